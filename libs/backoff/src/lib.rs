@@ -1,0 +1,82 @@
+//! Exponential backoff: computes how long to wait before the next try of a failed operation.
+//!
+//! This crate reads no clock and never sleeps, so state machines and async tasks can both use it.
+
+use std::time::Duration;
+
+/// A retry delay that doubles after each failure, up to a maximum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Backoff {
+    initial: Duration,
+    max: Duration,
+}
+
+impl Backoff {
+    /// Creates a backoff whose first delay is `initial`, and whose delays never exceed `max`.
+    pub const fn new(initial: Duration, max: Duration) -> Backoff {
+        Backoff { initial, max }
+    }
+
+    /// Creates a backoff from its first and its maximum delay, both in milliseconds.
+    pub const fn from_millis(initial: u64, max: u64) -> Backoff {
+        Backoff::new(Duration::from_millis(initial), Duration::from_millis(max))
+    }
+
+    /// Returns the delay before the next retry. `retries` is the number of retries so far, so 0
+    /// returns the first delay.
+    pub fn delay(self, retries: u32) -> Duration {
+        self.initial.saturating_mul(2u32.saturating_pow(retries)).min(self.max)
+    }
+
+    /// Returns the delay before the next retry in milliseconds. See [`Backoff::delay`].
+    pub fn delay_ms(self, retries: u32) -> i64 {
+        i64::try_from(self.delay(retries).as_millis()).unwrap_or(i64::MAX)
+    }
+
+    /// Returns the sequence of delays for one retry loop.
+    pub const fn delays(self) -> Delays {
+        Delays { backoff: self, retries: 0 }
+    }
+}
+
+/// The growing delays of one retry loop.
+#[derive(Clone, Debug)]
+pub struct Delays {
+    backoff: Backoff,
+    retries: u32,
+}
+
+impl Delays {
+    /// Counts a failure, and returns the delay before the next retry.
+    pub fn next_delay(&mut self) -> Duration {
+        let delay = self.backoff.delay(self.retries);
+        self.retries = self.retries.saturating_add(1);
+        delay
+    }
+
+    /// Starts again with the shortest delay. Call this method after the operation has succeeded.
+    pub fn reset(&mut self) {
+        self.retries = 0;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Backoff;
+
+    const BACKOFF: Backoff = Backoff::from_millis(100, 500);
+
+    #[test]
+    fn the_delay_doubles_up_to_the_maximum_and_starts_again_after_a_success() {
+        let mut delays = BACKOFF.delays();
+        let millis: Vec<u128> = (0..5).map(|_| delays.next_delay().as_millis()).collect();
+        assert_eq!(millis, [100, 200, 400, 500, 500]);
+        delays.reset();
+        assert_eq!(delays.next_delay().as_millis(), 100);
+    }
+
+    #[test]
+    fn any_number_of_retries_results_in_the_maximum() {
+        assert_eq!(BACKOFF.delay_ms(u32::MAX), 500);
+    }
+}
