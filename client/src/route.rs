@@ -3,10 +3,15 @@
 
 use std::time::Duration;
 
+use tenon_backoff::{Backoff, Delays};
+
 /// The time that a client waits after all coordinators have failed for the first time.
 const MIN_DELAY: Duration = Duration::from_millis(50);
 /// The maximum time that a client waits between two attempts to reach the coordinators.
 const MAX_DELAY: Duration = Duration::from_secs(2);
+/// The delays after all coordinators have failed. They grow slowly, because an election takes only
+/// a few tenths of a second.
+const BACKOFF: Backoff = Backoff::new(MIN_DELAY, MAX_DELAY).growing_by(30);
 
 /// The coordinators of a cluster, in the order in which a client tries them.
 ///
@@ -25,8 +30,7 @@ pub struct Route {
     named_leader: Option<String>,
     /// Whether the last request was sent to a leader that another coordinator has named.
     is_named_leader: bool,
-    /// How often the client has waited between two attempts since a coordinator last worked.
-    delay_count: u32,
+    delays: Delays,
     /// The state of the random number generator for the jitter of the delays.
     jitter: u64,
 }
@@ -52,7 +56,7 @@ impl Route {
             failed_count: 0,
             named_leader: None,
             is_named_leader: false,
-            delay_count: 0,
+            delays: BACKOFF.delays(),
             // With the state 0, the Xorshift generator would only return 0.
             jitter: seed | 1,
         }
@@ -89,7 +93,7 @@ impl Route {
         self.learn([url.to_owned()]);
         self.next_index = self.urls.iter().position(|known| known == url).unwrap_or(0);
         self.failed_count = 0;
-        self.delay_count = 0;
+        self.delays.reset();
         self.named_leader = None;
     }
 
@@ -121,15 +125,11 @@ impl Route {
 
     fn next_delay(&mut self) -> Duration {
         self.failed_count = 0;
-        // The delay grows slowly. An election takes a few tenths of a second, and a long delay
-        // would waste time after it.
-        let grown = MIN_DELAY.mul_f64(1.3_f64.powi(self.delay_count.min(30).cast_signed()));
-        self.delay_count = self.delay_count.saturating_add(1);
         self.jitter ^= self.jitter << 13;
         self.jitter ^= self.jitter >> 7;
         self.jitter ^= self.jitter << 17;
         let part = (self.jitter % 1024) as f64 / 1024.0;
-        grown.min(MAX_DELAY).mul_f64(0.75 + 0.25 * part)
+        self.delays.next_delay().mul_f64(0.75 + 0.25 * part)
     }
 }
 

@@ -7,6 +7,7 @@ use hyper::body::{Bytes, Incoming};
 use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
+use tenon_backoff::Backoff;
 use tokio::task::JoinSet;
 
 use super::error::{ApiError, ApiErrorKind};
@@ -15,11 +16,8 @@ use crate::health::Health;
 
 /// The timeout for a response of the Kubernetes API server.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The time before the first retry of a request to the Kubernetes API server. It is doubled with
-/// each further retry.
-const MIN_BACKOFF: Duration = Duration::from_millis(200);
-/// The maximum time between two retries of a request to the Kubernetes API server.
-const MAX_BACKOFF: Duration = Duration::from_secs(10);
+/// The delays between retries of a request to the Kubernetes API server.
+pub(super) const API_BACKOFF: Backoff = Backoff::from_millis(200, 10_000);
 
 /// The types of Kubernetes objects that this backend uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -167,12 +165,12 @@ impl Api {
         path: &str,
         body: Option<&Value>,
     ) -> Result<Value, ApiError> {
-        let mut pauses = Backoff::default();
+        let mut delays = API_BACKOFF.delays();
         loop {
             match self.send_once(method.clone(), path, body).await {
                 Err(error) if error.is_temporary() => {
                     tracing::debug!(%path, %error, "the request has failed and is repeated");
-                    pauses.next().await;
+                    tokio::time::sleep(delays.next_delay()).await;
                 }
                 answer => return answer,
             }
@@ -225,22 +223,6 @@ fn unavailable(why: &str) -> ApiError {
         ApiErrorKind::Unavailable,
         format!("the Kubernetes cluster does not respond: {why}"),
     )
-}
-
-/// Waits between the retries of a request. The waiting time increases exponentially.
-#[derive(Debug, Default)]
-pub(super) struct Backoff(Option<Duration>);
-
-impl Backoff {
-    pub async fn next(&mut self) {
-        let pause = self.0.map_or(MIN_BACKOFF, |pause| (pause * 2).min(MAX_BACKOFF));
-        self.0 = Some(pause);
-        tokio::time::sleep(pause).await;
-    }
-
-    pub fn reset(&mut self) {
-        self.0 = None;
-    }
 }
 
 /// Splits the body of a response into chunks of complete lines.

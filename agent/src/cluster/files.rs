@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_blocking};
 
-use super::api::{Api, Backoff, Resource, encode};
+use super::api::{API_BACKOFF, Api, Resource, encode};
 use super::archive::{self, DELETED_FILES, MAX_ARCHIVE_BYTES};
 use super::error::{ApiError, ApiErrorKind};
 use super::mirror::mirror;
@@ -283,9 +283,9 @@ async fn run_scripts(
     let mut done = run_to_end(api, place, &task_run).await?;
     if !is_unprivileged && is_refused_by_pod_security(&done) {
         api.delete(&path, &json!({})).await?;
-        let mut pauses = Backoff::default();
+        let mut delays = API_BACKOFF.delays();
         while exists(api, &path).await? {
-            pauses.next().await;
+            tokio::time::sleep(delays.next_delay()).await;
         }
         restricted::remove_privileges(&mut task_run, run);
         done = run_to_end(api, place, &task_run).await?;
@@ -383,11 +383,13 @@ pub(super) async fn remove(api: &Api, place: &RunLocation) -> Result<(), ApiErro
     }
     remove_parts(api, place, parts).await?;
     let claim = Resource::Claims.object_path(&place.namespace, &place.volume_claim());
-    let mut pauses = Backoff::default();
+    let mut delays = API_BACKOFF.delays();
     loop {
         match api.send_with_retries(Method::DELETE, &claim, None).await {
             // The run that used the volume is still being deleted.
-            Err(error) if error.kind == ApiErrorKind::Conflict => pauses.next().await,
+            Err(error) if error.kind == ApiErrorKind::Conflict => {
+                tokio::time::sleep(delays.next_delay()).await
+            }
             Err(error) if error.kind != ApiErrorKind::NotFound => return Err(error),
             _ => return Ok(()),
         }

@@ -9,7 +9,7 @@ use hyper::Method;
 use tenon_entrypoint::frame::Frame;
 use tokio::sync::watch;
 
-use super::api::{Api, Backoff, LineChunks, Resource, encode};
+use super::api::{API_BACKOFF, Api, LineChunks, Resource, encode};
 use super::error::ApiErrorKind;
 use super::record_writer::{KnownLines, RecordWriter};
 use super::state::{ContainerResult, parse_time};
@@ -72,7 +72,7 @@ impl ContainerLog {
     }
 
     async fn read_all(&mut self) -> io::Result<LogCompleteness> {
-        let mut pauses = Backoff::default();
+        let mut delays = API_BACKOFF.delays();
         let mut ended_well = false;
         loop {
             // After the container has ended, its log is complete. The next request is then the last
@@ -82,7 +82,7 @@ impl ContainerLog {
                 Ok(()) if is_last => return Ok(LogCompleteness::Complete),
                 Ok(()) => {
                     ended_well = true;
-                    pauses.reset();
+                    delays.reset();
                     let _ = tokio::time::timeout(RESULT_WAIT, self.result.changed()).await;
                 }
                 Err(error) if is_last && !error.is_temporary() => {
@@ -104,9 +104,9 @@ impl ContainerLog {
                     );
                     if error.kind == ApiErrorKind::Refused {
                         // The container is about to start.
-                        pauses.reset();
+                        delays.reset();
                     }
-                    pauses.next().await;
+                    tokio::time::sleep(delays.next_delay()).await;
                 }
             }
         }

@@ -13,7 +13,7 @@ use hyper::Method;
 use serde_json::Value;
 use tokio::sync::watch;
 
-use super::api::{Api, Backoff, LineChunks, encode};
+use super::api::{API_BACKOFF, Api, LineChunks, encode};
 use super::error::{ApiError, ApiErrorKind};
 
 /// The duration in seconds of one request that watches objects in the cluster for changes. It
@@ -36,7 +36,7 @@ pub(super) async fn mirror(
     selector: String,
     copy: watch::Sender<Objects>,
 ) {
-    let mut pauses = Backoff::default();
+    let mut delays = API_BACKOFF.delays();
     let mut version = None;
     while !copy.is_closed() {
         let begun = tokio::time::Instant::now();
@@ -46,7 +46,7 @@ pub(super) async fn mirror(
         };
         match followed {
             Ok(()) => {
-                pauses.reset();
+                delays.reset();
                 tokio::time::sleep(MIN_WATCH_INTERVAL.saturating_sub(begun.elapsed())).await;
             }
             Err(error) => {
@@ -54,7 +54,7 @@ pub(super) async fn mirror(
                 if error.kind == ApiErrorKind::Gone {
                     version = None;
                 }
-                pauses.next().await;
+                tokio::time::sleep(delays.next_delay()).await;
             }
         }
     }

@@ -16,7 +16,7 @@ use tenon_tekton::pod::{DIRECTORY_CLAIM, DIRECTORY_DRIVER};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::api::{Api, Backoff, Resource, encode};
+use super::api::{API_BACKOFF, Api, Resource, encode};
 use super::error::{ApiError, ApiErrorKind};
 use super::mirror::{Objects, mirror};
 use super::{files, run_objects};
@@ -223,7 +223,7 @@ async fn apply_status_requests(
     mut runs: watch::Receiver<Objects>,
     mut requested_status: watch::Receiver<Option<String>>,
 ) {
-    let (mut pauses, mut granted) = (Backoff::default(), None);
+    let (mut delays, mut granted) = (API_BACKOFF.delays(), None);
     loop {
         let wanted_status = requested_status.borrow_and_update().clone();
         let run = runs.borrow_and_update().as_ref().and_then(|runs| runs.get(&place.name).cloned());
@@ -236,14 +236,14 @@ async fn apply_status_requests(
             let change = json!({ "spec": { "status": status } });
             match api.send_once(Method::PATCH, &place.path(), Some(&change)).await {
                 Err(error) if error.is_temporary() => {
-                    pauses.next().await;
+                    tokio::time::sleep(delays.next_delay()).await;
                     continue;
                 }
                 // The run has already ended, but the local copy does not show this yet.
                 Err(error) => {
                     tracing::info!(run = %place.describe(), %error, "cannot end the run early");
                 }
-                Ok(_) => pauses.reset(),
+                Ok(_) => delays.reset(),
             }
             granted = Some(wanted_status.clone());
         }

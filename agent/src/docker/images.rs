@@ -3,13 +3,13 @@
 use std::collections::HashMap;
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use bollard::Docker;
 use bollard::models::ImageInspect;
 use bollard::query_parameters::{CreateImageOptionsBuilder, ListImagesOptions};
 use futures_util::StreamExt as _;
 use serde::{Deserialize, Serialize};
+use tenon_backoff::Backoff;
 use tenon_tekton::pod::NATIVE_IMAGE;
 
 use super::error;
@@ -24,8 +24,9 @@ use crate::image_map::has_tag;
 use crate::pod::PullPolicy;
 
 /// The waiting times between attempts to pull an image after temporary errors of the registry.
-const PULL_BACKOFF: [Duration; 3] =
-    [Duration::from_secs(1), Duration::from_secs(3), Duration::from_secs(9)];
+const PULL_BACKOFF: Backoff = Backoff::from_millis(1_000, 9_000).growing_by(200);
+/// The maximum number of retries of a pull after temporary errors of the registry.
+const MAX_PULL_RETRIES: u32 = 3;
 
 /// The maximum number of local images whose names the agent reports to the coordinators.
 const MAX_REPORTED_IMAGES: usize = 100;
@@ -204,7 +205,7 @@ impl Images {
         let mut all =
             registry::all_credentials(reference, pull_configs).await.into_iter().map(Some);
         let mut credentials = all.next().flatten();
-        let mut pauses = PULL_BACKOFF.iter();
+        let mut pauses = (0..MAX_PULL_RETRIES).map(|retries| PULL_BACKOFF.delay(retries));
         let mut refusals: Vec<String> = Vec::new();
         loop {
             let error = match self.pull_once(reference, credentials.clone(), sink).await {
@@ -225,7 +226,7 @@ impl Images {
                 && let Some(pause) = pauses.next()
             {
                 sink.progress(&format!("waiting to repeat the pull of {reference}: {text}"), 0, 0);
-                tokio::time::sleep(*pause).await;
+                tokio::time::sleep(pause).await;
                 continue;
             }
             if !refusals.contains(&text) {

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Map, Value};
+use tenon_backoff::Backoff;
 use tenon_steps::{
     Count, Definition, DurationParam, Error, Outcome, Result, TaskDirectories, definition,
 };
@@ -32,8 +33,8 @@ const BASE_DIR: &str = "/workspace";
 /// credentials.
 const PRIVATE_DIR: &str = "/tekton/creds";
 
-/// The maximum time between two attempts to execute a native step.
-const MAX_BACKOFF: Duration = Duration::from_secs(30);
+/// The delays between attempts to execute a native step.
+const BACKOFF: Backoff = Backoff::from_millis(2_000, 30_000);
 
 /// Runs the native step with this name, and returns its exit code.
 pub fn run(name: &str) -> ExitCode {
@@ -137,7 +138,7 @@ async fn run_with_retries(
                 if errors == 1 { "once".to_owned() } else { format!("{errors} times in a row") };
             return Err(Error { message: format!("{error}; it was tried {times}"), ..error });
         }
-        let pause = Duration::from_secs(1 << errors.min(5)).min(MAX_BACKOFF);
+        let pause = BACKOFF.delay(errors - 1);
         eprintln!("{error}; trying again in {} s", pause.as_secs());
         tokio::time::sleep(pause).await;
     }

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use tenon_backoff::Backoff;
 use tenon_blobs::{ChunkStore, Error, Options, SnapshotId, SnapshotIndex, is_unfinished};
 use tenon_proto::agent::v1::claim_use::From;
 use tenon_proto::agent::v1::ended::Outcome;
@@ -35,11 +36,8 @@ use notes::Notes;
 
 /// The maximum time for which saving or restoring a workspace is retried after temporary errors.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
-/// The time before the first retry of saving or restoring a workspace. It is doubled with each
-/// further retry.
-const MIN_BACKOFF: Duration = Duration::from_millis(250);
-/// The maximum time between two retries of saving or restoring a workspace.
-const MAX_BACKOFF: Duration = Duration::from_secs(5);
+/// The delays between attempts to save or restore a workspace.
+const BACKOFF: Backoff = Backoff::from_millis(250, 5_000);
 
 /// Saves and restores the claims on this agent, so that tasks on different agents can use the same
 /// files.
@@ -389,7 +387,7 @@ async fn retry<T: Send + 'static>(
     work: impl Fn(&Options) -> tenon_blobs::Result<T> + Send + Sync + 'static,
 ) -> tenon_blobs::Result<T> {
     let (began, work) = (Instant::now(), Arc::new(work));
-    let mut pause = MIN_BACKOFF;
+    let mut delays = BACKOFF.delays();
     loop {
         let (options, work) = (Options::default(), work.clone());
         let cancel = options.cancel.clone();
@@ -411,7 +409,7 @@ async fn retry<T: Send + 'static>(
             {
                 tracing::debug!(%error, "a workspace operation has failed and is repeated");
                 tokio::select! {
-                    () = tokio::time::sleep(pause) => pause = (pause * 2).min(MAX_BACKOFF),
+                    () = tokio::time::sleep(delays.next_delay()) => {}
                     () = stop.cancelled() => return Err(Error::Cancelled),
                 }
             }

@@ -4,17 +4,18 @@
 
 use std::time::Duration;
 
-/// A retry delay that doubles after each failure, up to a maximum.
+/// A retry delay that grows after each failure, up to a maximum. By default, it doubles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Backoff {
     initial: Duration,
     max: Duration,
+    growth_percent: u32,
 }
 
 impl Backoff {
     /// Creates a backoff whose first delay is `initial`, and whose delays never exceed `max`.
     pub const fn new(initial: Duration, max: Duration) -> Backoff {
-        Backoff { initial, max }
+        Backoff { initial, max, growth_percent: 100 }
     }
 
     /// Creates a backoff from its first and its maximum delay, both in milliseconds.
@@ -22,10 +23,23 @@ impl Backoff {
         Backoff::new(Duration::from_millis(initial), Duration::from_millis(max))
     }
 
+    /// Makes each delay `percent` percent longer than the previous one.
+    pub const fn growing_by(self, percent: u32) -> Backoff {
+        Backoff { growth_percent: percent, ..self }
+    }
+
     /// Returns the delay before the next retry. `retries` is the number of retries so far, so 0
     /// returns the first delay.
     pub fn delay(self, retries: u32) -> Duration {
-        self.initial.saturating_mul(2u32.saturating_pow(retries)).min(self.max)
+        let mut delay = self.initial;
+        for _ in 0..retries {
+            let growth = delay.saturating_mul(self.growth_percent) / 100;
+            if delay >= self.max || growth.is_zero() {
+                break;
+            }
+            delay = delay.saturating_add(growth);
+        }
+        delay.min(self.max)
     }
 
     /// Returns the delay before the next retry in milliseconds. See [`Backoff::delay`].
@@ -73,6 +87,12 @@ mod tests {
         assert_eq!(millis, [100, 200, 400, 500, 500]);
         delays.reset();
         assert_eq!(delays.next_delay().as_millis(), 100);
+    }
+
+    #[test]
+    fn the_delay_can_grow_more_slowly() {
+        let backoff = BACKOFF.growing_by(30);
+        assert_eq!([0, 1, 2].map(|retries| backoff.delay_ms(retries)), [100, 130, 169]);
     }
 
     #[test]
