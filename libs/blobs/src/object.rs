@@ -59,9 +59,7 @@ impl ObjectStore {
         let parsed = Url::parse(url).map_err(|error| {
             bad(format!("invalid address of an object store ({error}); use an address such as s3://bucket/path"))
         })?;
-        // reqwest is built without a cryptography provider. An error means that another part of the
-        // program has already installed one.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        tenon_webclient::install_tls_provider();
         let mut options: Vec<(String, String)> =
             options.into_iter().map(|(key, value)| (key.to_ascii_lowercase(), value)).collect();
         if parsed.scheme() == "http" {

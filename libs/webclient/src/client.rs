@@ -4,18 +4,20 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use reqwest::{Certificate, ClientBuilder, Response};
+use tenon_backoff::Backoff;
 use tokio::time::{Instant, sleep, timeout_at};
 use url::Url;
 
 use crate::network::{PublicResolver, is_not_public};
 use crate::prepared::{PreparedRequest, invalid};
-use crate::{AllowedHosts, Error, HttpResponse, Request, Result, server_of};
+use crate::{AllowedHosts, Error, HttpResponse, Request, Result, client_builder, server_of};
 
 /// Maximum number of redirects for a request. It is the same as in Go's HTTP client.
 const MAX_REDIRECTS: usize = 10;
 /// Maximum number of attempts if the server is busy.
 const MAX_ATTEMPTS: u32 = 5;
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+/// The delays between attempts if a busy server sends no `Retry-After` header.
+const BACKOFF: Backoff = Backoff::from_millis(500, 4_000);
 
 /// The options of a client.
 #[derive(Clone, Debug)]
@@ -57,9 +59,6 @@ type LazyClient =
 impl Client {
     /// Creates a client. This sends no requests.
     pub fn new(options: &Options) -> Result<Client> {
-        // reqwest is built without a cryptography provider. It is not an error if a provider is
-        // already installed.
-        let _ = rustls::crypto::ring::default_provider().install_default();
         let authorities = parse_authorities(options)?;
         let restricted = match &options.inside {
             AllowedHosts::Any => None,
@@ -91,8 +90,7 @@ impl Client {
             }
             let retry_after =
                 answer.header("retry-after").and_then(|text| text.trim().parse().ok());
-            let wait =
-                retry_after.map_or(Duration::from_millis(250 << attempt), Duration::from_secs);
+            let wait = retry_after.map_or(BACKOFF.delay(attempt - 1), Duration::from_secs);
             if deadline.saturating_duration_since(Instant::now()) <= wait {
                 return Ok(answer);
             }
@@ -167,10 +165,7 @@ fn lazy_client(
     with: impl FnOnce(ClientBuilder) -> ClientBuilder + Send + 'static,
 ) -> LazyClient {
     Arc::new(LazyLock::new(Box::new(move || {
-        let mut builder = reqwest::Client::builder()
-            .redirect(reqwest::redirect::Policy::none())
-            .connect_timeout(CONNECT_TIMEOUT)
-            .user_agent(concat!("tenon/", env!("CARGO_PKG_VERSION")));
+        let mut builder = client_builder().redirect(reqwest::redirect::Policy::none());
         if !authorities.is_empty() {
             builder = builder.tls_certs_merge(authorities);
         }

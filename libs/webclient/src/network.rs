@@ -168,9 +168,8 @@ mod tests {
     async fn hosts_with_private_addresses_are_rejected() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://localhost:{}/", listener.local_addr().unwrap().port());
-        let _ = rustls::crypto::ring::default_provider().install_default();
         let names = PublicResolver { proxies: BTreeSet::new() };
-        let client = reqwest::Client::builder().dns_resolver(names).build().unwrap();
+        let client = crate::client_builder().dns_resolver(names).build().unwrap();
         assert!(is_not_public(&client.get(url).send().await.unwrap_err()));
         let proxy = PublicResolver { proxies: BTreeSet::from(["localhost".to_owned()]) };
         assert!(proxy.resolve("localhost".parse().unwrap()).await.is_ok());

@@ -173,7 +173,7 @@ impl Destination {
         &self,
         builder: B,
     ) -> Result<B, ExportError> {
-        let client = reqwest::Client::builder().timeout(self.timeout);
+        let client = tenon_webclient::client_builder().timeout(self.timeout);
         let client = self.certificates()?.for_reqwest(client);
         let client = client.and_then(reqwest::ClientBuilder::build);
         let client = client.map_err(|error| self.failed(&error))?;
@@ -182,9 +182,7 @@ impl Destination {
     }
 
     fn certificates(&self) -> Result<Certificates, ExportError> {
-        // reqwest is built without a cryptography provider. An error means that another part of the
-        // program has already installed one.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        tenon_webclient::install_tls_provider();
         Certificates::find(self.signal).map_err(|why| self.failed(&why))
     }
 }

@@ -1,0 +1,21 @@
+//! The settings that all HTTP clients in Tenon share, including those of other libraries.
+
+use std::time::Duration;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Selects the cryptography library for TLS connections. Call this function before a library
+/// creates its own HTTP client, because reqwest is built without a default.
+pub fn install_tls_provider() {
+    // An error means that the provider is already installed.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+}
+
+/// Returns a builder with Tenon's TLS provider, user agent and connection timeout, for libraries
+/// that need a reqwest client. Other code uses [`Client`](crate::Client).
+pub fn client_builder() -> reqwest::ClientBuilder {
+    install_tls_provider();
+    reqwest::Client::builder()
+        .connect_timeout(CONNECT_TIMEOUT)
+        .user_agent(concat!("tenon/", env!("CARGO_PKG_VERSION")))
+}
