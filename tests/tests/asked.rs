@@ -1,11 +1,11 @@
-//! What `tenon run` is asked, and how it answers what cannot be meant: before anything runs.
+//! Tests that `tenon run` rejects mistaken options before anything runs.
 
 use std::fs;
 
 use tenon_tests::fleet::Fleet;
 use tenon_tests::{KillOnPanic, Tenon, finish, signal, wait_until};
 
-/// Deploys to production, unless it is told otherwise.
+/// A Pipeline whose param selects production by default.
 const DEPLOY: &str = r#"apiVersion: tekton.dev/v1
 kind: Pipeline
 metadata: {name: deploy}
@@ -22,7 +22,7 @@ spec:
       steps: [{name: s, image: x, script: 'echo deploying to $(params.to)'}]
 "#;
 
-/// Asserts that nothing was begun.
+/// Asserts that no run was started.
 #[track_caller]
 fn nothing_ran(tenon: &Tenon) {
     let runs = tenon.tenon(&["runs", "list"]).expect(0).stdout;
@@ -37,7 +37,7 @@ fn a_misspelt_param_or_workspace_runs_nothing() {
     let said = tenon.run(DEPLOY, &["-w", "sorce=."]).expect(2);
     assert!(said.stderr.contains("did you mean \"source\"?"), "{}", said.stderr);
     nothing_ran(&tenon);
-    // What a variable or a config file gives is for several pipelines.
+    // Environment variables and config files can contain params for other pipelines.
     let tenon = tenon.with_env("TENON_PARAM", "other=1");
     let said = tenon.run(DEPLOY, &["-o", "json"]).expect(0);
     assert_eq!(said.log(), ["deploying to production"]);
@@ -112,6 +112,6 @@ fn the_third_ctrl_c_leaves_a_cluster_that_is_gone() {
             said.push_str(&String::from_utf8_lossy(&some[..length]));
         }
     }
-    // It would be 3 if it had waited until it gives the cluster up.
+    // The exit code would be 3 if the command had waited for its connection timeout.
     finish(child).expect(130);
 }

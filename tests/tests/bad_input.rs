@@ -1,5 +1,6 @@
-//! Bad input and bad surroundings: each gives one clear, located message and the right exit code, in
-//! bounded time and memory, and loses nothing that was already reported.
+//! Tests with invalid input and a broken environment. Each case must result in one clear message
+//! with a position and in the right exit code, must need limited time and memory, and must not lose
+//! reported events.
 
 use std::fs;
 use std::io::Write;
@@ -22,7 +23,8 @@ fn step(script: &str) -> String {
     task_run(&format!("    - name: s\n      image: busybox\n      script: |\n        {script}\n"))
 }
 
-/// Refused before anything ran: nothing on stdout, the message once, nothing stored.
+/// Asserts that the input was rejected with exactly one message, and that nothing was printed to
+/// stdout or stored.
 #[track_caller]
 fn refused(tenon: &Tenon, said: CommandOutput, code: i32, message: &str) {
     let said = said.expect(code);
@@ -241,7 +243,7 @@ fn the_disk_is_full() {
         let mount = tenon_tests::mount::Tmpfs::on(&state, "2m");
         let script = format!("sleep {number} & head -c 50000000 /dev/urandom | od -x; wait");
         let said = tenon.run(&step(&script), &["-o", "json"]).expect(3);
-        // The journal of the run or the log of commands, whichever is first.
+        // Either the journal of the run or the Raft log fails first.
         assert!(said.stderr.contains("No space left on device"), "{}", said.stderr);
         assert!(said.stderr.contains(&state.display().to_string()), "{}", said.stderr);
         let events = said.events();
@@ -253,7 +255,7 @@ fn the_disk_is_full() {
             let left = Command::new("docker").args(["ps", "-aq", "--filter", &filter]).output();
             assert_eq!(String::from_utf8_lossy(&left.unwrap().stdout), "");
         }
-        // What was printed stays: with room again, it is what is replayed.
+        // When the disk has space again, the stored log contains everything that was printed.
         fs::create_dir_all(tenon.dir().join("copy")).unwrap();
         let roomy = tenon.dir().join("copy");
         let copied = Command::new("cp").arg("-a").arg(state.join(".")).arg(&roomy).status();
@@ -269,7 +271,7 @@ fn the_disk_is_full() {
     }
 }
 
-/// Only where the steps' output waits to be read is the disk full, or small.
+/// Mounts a small file system on the directory in which the agent buffers the output of steps.
 fn with_little_room(tenon: &Tenon, size: &str) -> tenon_tests::mount::Tmpfs {
     let agent = tenon.state_dir().join("agent");
     fs::create_dir_all(&agent).unwrap();
@@ -286,14 +288,15 @@ fn a_step_that_finds_no_room_for_its_output_is_given_up() {
         let child = command.stdout(fs::File::create(&out).unwrap()).spawn().unwrap();
         let _guard = KillOnPanic(child.id());
         wait_until("the step's line", || fs::read_to_string(&out).unwrap().contains("before"));
-        // Whatever room there is, another takes it.
+        // Another writer takes all free space.
         let ballast = fs::File::create(tenon.state_dir().join("agent/ballast")).unwrap();
         let over = AtomicBool::new(false);
         let said = std::thread::scope(|scope| {
             scope.spawn(|| {
                 while !over.load(Ordering::Relaxed) {
                     if (&ballast).write(&[1; 4096]).is_err() {
-                        // Full, which is what is wanted. The step's output looks for room far less often.
+                        // The disk is full, as intended. The step checks for free space much less
+                        // often than this loop.
                         std::thread::park_timeout(Duration::from_micros(100));
                     }
                 }
@@ -321,7 +324,7 @@ fn a_step_may_print_more_than_the_disk_holds() {
         let mount = with_little_room(&tenon, "12m");
         let script = "yes 0123456789012345678901234567890 | head -n 600000";
         let said = tenon.run(&step(script), &["-o", "json"]).expect(0);
-        // Not read as JSON: that would take longer than all the rest.
+        // The lines are not parsed as JSON, because that would take most of the test's time.
         let lines = said.stdout.lines().filter(|line| line.contains(r#""kind":"step-log""#));
         assert_eq!(lines.count(), 600_000);
         drop(mount);
@@ -396,7 +399,7 @@ fn ten_thousand_levels() {
 #[test]
 fn a_killed_run_leaves_a_history_that_says_so() {
     for tenon in [Tenon::host(), Tenon::docker()] {
-        // No other process says this.
+        // The unusual duration identifies the process of this test.
         let script = "echo started; sleep 86399.25";
         tenon.file("t.yaml", &step(script));
         let out = tenon.dir().join("out");
@@ -424,7 +427,7 @@ fn a_killed_run_leaves_a_history_that_says_so() {
     }
 }
 
-/// A run for pushes to main, as a CI system checks it out: a commit, and no branch.
+/// CI systems check out a commit without a branch. The run in this test is for pushes to main.
 #[test]
 fn an_event_without_a_branch_runs_or_says_what_is_missing() {
     const RUN: &str = "apiVersion: tekton.dev/v1\nkind: PipelineRun\nmetadata:\n  generateName: tests-\n  annotations:\n    pipelinesascode.tekton.dev/on-event: '[push, pull_request]'\n    pipelinesascode.tekton.dev/on-target-branch: '[main]'\nspec:\n  pipelineSpec:\n    tasks:\n    - name: t\n      taskSpec: {steps: [{name: s, image: x, script: 'echo tested'}]}\n";
@@ -442,10 +445,10 @@ fn an_event_without_a_branch_runs_or_says_what_is_missing() {
         let args = [&["run", "-o", "json", "--event"], args].concat();
         finish(tenon.command(&args).current_dir(&ci).spawn().unwrap())
     };
-    // Only main has the commit.
+    // Only the branch main contains the commit.
     assert_eq!(run(&tenon, &["push"]).expect(0).log(), ["tested"]);
 
-    // Another branch has it too.
+    // A second branch contains the commit too.
     git(&ci, &["branch", "other"]);
     let said = run(&tenon, &["push"]).expect(2);
     for word in ["no branch is checked out", "tests", "--branch"] {
@@ -455,7 +458,7 @@ fn an_event_without_a_branch_runs_or_says_what_is_missing() {
     let said = run(&tenon, &["push", "--branch", "other"]).expect(0);
     assert!(said.stderr.contains("it waits for the branch main"), "{}", said.stderr);
 
-    // A CI system says which one it is.
+    // The environment of a CI system names the branch.
     let in_ci = tenon.with_env("CI_COMMIT_BRANCH", "main");
     assert_eq!(run(&in_ci, &["push"]).expect(0).log(), ["tested"]);
 }

@@ -1,5 +1,5 @@
-//! Agents that run in a container themselves, with the daemon's socket: they find out what the daemon
-//! calls their directory, and copy where it has no name for it.
+//! Tests of agents that run in a container with the Docker socket. They must find the host path of
+//! their directory, and copy files if the daemon cannot access it.
 
 use std::fs;
 use std::process::{Command, Stdio};
@@ -14,17 +14,17 @@ fn docker(args: &[&str]) -> String {
     String::from_utf8_lossy(&said.stdout).trim().to_owned()
 }
 
-/// What this test makes of Docker's, and removes.
+/// The Docker objects of a test. They are removed when this value is dropped.
 struct Made {
     image: String,
     containers: Vec<String>,
     volume: String,
-    /// The directory of the agents, which is part of their names.
+    /// The data directory of the agents, which is part of their owner labels.
     data: String,
 }
 
 impl Made {
-    /// Lists what the agents have made: their names are on it.
+    /// Lists the Docker objects that have the owner label of one of the agents.
     fn of_agents(&self, list: &[&str]) -> Vec<String> {
         let listed = Command::new("docker").args(list).output();
         let listed = listed.map(|said| String::from_utf8_lossy(&said.stdout).into_owned());
@@ -38,14 +38,14 @@ impl Drop for Made {
     fn drop(&mut self) {
         let remove = |what: &[&str], names: &[String]| {
             if !names.is_empty() {
-                // Whatever of it is there.
+                // Errors are ignored, because some objects may not exist.
                 let mut docker = Command::new("docker");
                 let _ = docker.args(what).args(names).stdout(Stdio::null()).status();
             }
         };
         remove(&["rm", "-f"], &self.containers);
-        // Agents that are killed leave what they have just used, such as the helper that their files were copied
-        // with. It waits for them.
+        // A killed agent leaves its helper containers behind, for example the one that copies
+        // files.
         let format = "--format={{.Names}} {{.Label \"tenon.owner\"}}";
         let containers = self.of_agents(&["ps", "-a", format]);
         remove(&["rm", "-f"], &containers);
@@ -144,7 +144,7 @@ fn an_agent_in_a_container_finds_its_directory_and_goes_on_after_it_was_killed()
     start("shared", &names[0], &shared);
     let (child, out) = fleet.start_run(&COUNTING.replace("BOX", "shared"), &[]);
     wait_until("the step", || fs::read_to_string(&out).unwrap().contains("line 200\""));
-    // Another one whose directory has the same name leaves alone what is not its own.
+    // An agent does not remove the containers of another agent whose directory has the same path.
     start("bare", &names[1], &["--tmpfs", data]);
     docker(&["kill", &names[0]]);
     docker(&["start", &names[0]]);
@@ -164,7 +164,7 @@ fn an_agent_in_a_container_finds_its_directory_and_goes_on_after_it_was_killed()
         format!("in a container of this daemon, and the path of {data}/agent on the machine is");
     assert!(seen.contains(&called), "{seen}");
 
-    // With the socket alone nothing can be mounted: files are copied.
+    // With only the socket, the daemon cannot mount the agent's files, so they are copied.
     let seen = doctor(&["--tmpfs", data]);
     assert!(seen.contains("copied"), "{seen}");
     let said = fleet.run(&COUNTING.replace("BOX", "bare"), &["-o", "json"]).expect(0);

@@ -1,4 +1,5 @@
-//! Breakpoints of a TaskRun: steps wait until somebody lets them go on, here and on an agent.
+//! Tests of TaskRun breakpoints, locally and on a cluster: a step waits until the user continues
+//! it.
 
 use std::fs::{self, File};
 
@@ -20,7 +21,8 @@ spec:
     - {name: after, image: busybox, script: printf over > $(results.said.path)}
 "#;
 
-/// Has a run held three times, and lets it go on each time. `servers` is empty for this machine.
+/// Starts a run that stops at three breakpoints, and continues it each time. `servers` is empty for
+/// a local run.
 fn tell(tenon: &Tenon, servers: &str) {
     let shell = |command: &[&str]| -> CommandOutput {
         tenon.tenon(&[&["shell", "--server", servers, "t", "--"], command].concat())
@@ -44,7 +46,7 @@ fn tell(tenon: &Tenon, servers: &str) {
     assert_eq!(said.stdout, "broken\n", "{}", said.stderr);
     let said = shell(&["debug-beforestep-continue"]).expect(3);
     assert!(said.stderr.contains("step build has ended with exit code 3"), "{}", said.stderr);
-    // As in Tekton, it is a script in the step's place too.
+    // As in Tekton, a script in the container of the step also continues the run.
     let said = shell(&["/tekton/debug/scripts/debug-continue"]).expect(0);
     assert_eq!(said.stdout, "Executing step 0...\n");
 

@@ -1,10 +1,10 @@
-//! Tasks that need not run again, on this machine and in a fleet.
+//! Tests of cached tasks, locally and on a cluster.
 
 use serde_json::Value;
 use tenon_tests::fleet::Fleet;
 use tenon_tests::{CommandOutput, Tenon};
 
-/// What it writes is never the same.
+/// A manifest whose task writes a different result each time that it runs.
 const NOW: &str = r#"
 apiVersion: tekton.dev/v1
 kind: TaskRun
@@ -18,7 +18,7 @@ spec:
       script: cat /proc/sys/kernel/random/uuid | tee $(results.r.path)
 "#;
 
-/// What the event says of the end of a task: what became of its outcome, and its result.
+/// Returns the cache status and the result from the `task-end` event of a task.
 fn ended(said: &CommandOutput, task: &str) -> (String, String) {
     let events = said.events();
     let end = events.iter().find(|it| it["kind"] == "task-end" && it["task"] == task);

@@ -1,4 +1,4 @@
-//! Stories of claims that outlive runs: caches, here and in a fleet.
+//! Tests of claims that outlive runs, such as caches, locally and on a cluster.
 
 use std::fs;
 use std::path::PathBuf;
@@ -9,7 +9,7 @@ use tenon_tests::{CommandOutput, KillOnPanic, Tenon, finish, wait_until};
 
 const SHORT: [&str; 4] = ["--lease-ms", "2000", "--lease-margin-ms", "1000"];
 
-/// Adds a line to a file in the cache, and prints all of them; more is to be put in.
+/// A manifest template that appends a line to a file in the cache, and prints the file.
 const BUILD: &str = r#"apiVersion: tekton.dev/v1
 kind: TaskRun
 metadata: {name: NAME}
@@ -56,7 +56,7 @@ fn a_cache_is_there_for_the_next_run_and_goes_where_it_runs() {
     let claim = fleet.json(&["claims", "show", "cache"]);
     assert_eq!((&claim["state"], &claim["agent"]), (&"saved".into(), &"a1".into()));
     assert_eq!(claim["bytes"], 8);
-    // Another process of the agent still has it, and another agent gets it.
+    // The cache survives a restart of the agent, and moves to another agent.
     fleet.restart_agent();
     fleet.until_up("a1");
     assert_eq!(run(&fleet, "three"), ["one two three"]);
@@ -67,7 +67,7 @@ fn a_cache_is_there_for_the_next_run_and_goes_where_it_runs() {
     fleet.agent = Some(fleet.agent("a1"));
     wait_until("the old directory to go", || kept(&fleet, "a1").is_empty());
     assert_eq!(kept(&fleet, "a2").len(), 1);
-    // One that is made again is another.
+    // A claim that is removed and created again is empty.
     fleet.ask(&["claims", "remove", "cache"]).expect(0);
     wait_until("the directory to go", || kept(&fleet, "a2").is_empty());
     fleet.ask(&["claims", "create", "cache"]).expect(0);
@@ -87,7 +87,7 @@ fn a_claim_that_a_run_holds_stays_and_others_wait_for_its_agent() {
     assert!(refused.stderr.contains("is used by active runs"), "{}", refused.stderr);
     let mut other = fleet.agent("a2");
     fleet.until_up("a2");
-    // It shares the directory with the one that goes on, whatever other agent is free.
+    // The second run shares the directory with the run in progress, even if another agent is free.
     let said = fleet.run(&build("short", "touch go"), &["-o", "json"]).expect(0);
     assert_eq!(lines(&said), ["long short"]);
     finish(child).expect(0);

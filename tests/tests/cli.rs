@@ -1,4 +1,4 @@
-//! The commands as a person uses them.
+//! Tests of the commands, as a user runs them.
 
 #[path = "cli/first.rs"]
 mod first;
@@ -109,7 +109,7 @@ fn a_terminal_interrupts_tenon_and_no_step() {
     let child = command.spawn().unwrap();
     let _guard = KillOnPanic(child.id());
     wait_until("the step", || fs::read_to_string(&out).unwrap().contains(r#""started""#));
-    // As a terminal does: everybody in the foreground gets it.
+    // Like a terminal, send the signal to the whole foreground process group.
     let group = format!("-{}", child.id());
     assert!(Command::new("kill").args(["-INT", "--", &group]).status().unwrap().success());
     finish(child).expect(130);
@@ -161,7 +161,8 @@ fn history_can_be_listed_shown_read_and_pruned() {
     let list: serde_json::Value = serde_json::from_str(&list.stdout).unwrap();
     let runs = list.as_array().or_else(|| list["runs"].as_array()).unwrap();
     assert_eq!(runs.len(), 2);
-    // One that lists can answer, and one that takes the runs' objects.
+    // Test both kinds of filters: those that the list can answer, and those that need the objects
+    // of the runs.
     for (filter, count) in
         [("summary.status == SUCCESS", 2), ("data.spec.params[0].value == 'two'", 1)]
     {
@@ -210,7 +211,8 @@ fn a_run_of_this_machine_has_the_keys_of_the_api() {
     tenon.tenon(&["runs", "list", "--status", "done"]).expect(2);
 }
 
-/// `data` uses a volume, `hidden` has a secret for its result, and `last` fails until there is a file.
+/// A manifest with three tasks: `data` uses a volume, `hidden` writes a secret to its result, and
+/// `last` fails until a file exists.
 const AGAIN: &str = r#"
 apiVersion: tekton.dev/v1
 kind: PipelineRun
@@ -278,7 +280,7 @@ fn a_run_of_this_machine_runs_again_from_what_failed() {
     }
 }
 
-/// `data` writes to a claim that outlives runs, and `last` needs a Secret.
+/// A manifest in which `data` writes to a claim that outlives runs, and `last` needs a Secret.
 const CLAIMED: &str = r#"
 apiVersion: tekton.dev/v1
 kind: PipelineRun
@@ -317,7 +319,7 @@ fn what_a_run_lacked_can_be_given_and_what_it_left_in_a_claim_is_kept() {
     let said = tenon.tenon(&again).expect(0);
     assert_eq!(said.log(), ["data", "17"]);
     assert!(!said.stderr.contains("will run again"), "{}", said.stderr);
-    // It knows where the Secret is from then on.
+    // Later reruns remember the source of the Secret.
     let whole = tenon.tenon(&["runs", "rerun", "latest", "-o", "json"]).expect(0);
     assert_eq!(whole.log(), ["data", "data", "17"]);
 }

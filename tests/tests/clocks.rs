@@ -8,7 +8,8 @@ use serde_json::Value;
 use tenon_tests::process::Process;
 use tenon_tests::{CommandOutput, Tenon, finish, wait_until};
 
-/// The library of the package `faketime`, which shows another wall clock to a program. The loader finds the machine's `$LIB`.
+/// The library from the package `faketime`, which changes the wall clock of a program. The dynamic
+/// loader expands `$LIB`.
 const LIBRARY: &str = "/usr/$LIB/faketime/libfaketimeMT.so.1";
 const RUN: &str = "apiVersion: tekton.dev/v1\nkind: PipelineRun\nmetadata: {generateName: nothing-}\nspec:\n  \
     status: PipelineRunPending\n  pipelineSpec: {tasks: [{name: t, taskSpec: {steps: [{name: s, image: busybox, script: echo}]}}]}\n";
@@ -17,7 +18,7 @@ const RUN: &str = "apiVersion: tekton.dev/v1\nkind: PipelineRun\nmetadata: {gene
 struct WallClock(PathBuf);
 
 impl WallClock {
-    /// A clock that is wrong by this much, such as `+100d`.
+    /// Creates a clock with an offset, such as `+100d`.
     fn new(dir: &Path, wrong: &str) -> WallClock {
         let clock = WallClock(dir.join("clock"));
         clock.set(wrong);
@@ -95,7 +96,7 @@ fn a_coordinator_works_while_its_clock_is_ahead_and_afterwards() {
         let shown = cluster.ask(&["runs", "show", &run, "-o", "json"]).expect(0);
         assert!(shown.stdout.contains(&run), "{wrong}: {shown:?}");
     }
-    // A token is good for as long as was asked for, and not over before anybody can use it.
+    // The token must be valid for the requested time, and must not be expired when it is issued.
     let token = cluster.ask(&["tokens", "join"]).expect(0).stdout.trim().to_owned();
     let mut agent = cluster.command(&["agent", "--name", "a1", "--backend", "host"]);
     agent.env("TENON_AGENT_JOIN", token).env_remove("TENON_TOKEN");
@@ -120,7 +121,7 @@ fn a_coordinator_that_starts_with_a_wrong_clock_removes_no_run_until_somebody_co
         let tested: Value = serde_json::from_str(&tested.stdout).unwrap();
         tested["count"].as_u64().unwrap_or(0)
     };
-    // Also when it is started a second time, and knows of runs of that time.
+    // The runs also survive a second start with the wrong clock.
     cluster.clock.set("+100d");
     for _ in 0..2 {
         cluster.restart();

@@ -1,4 +1,4 @@
-//! Stories of a cluster: real coordinators, an agent, and `tenon` with `--server`.
+//! Tests of a cluster with real coordinators, a real agent, and `tenon --server`.
 
 use std::fs;
 
@@ -18,7 +18,7 @@ fn pipeline(tasks: &str) -> String {
     )
 }
 
-/// No line of the run is missing, none is there twice.
+/// Asserts that the events of a run have no gaps and no duplicates.
 fn assert_complete(events: &[Value]) {
     let numbers: Vec<u64> = events.iter().map(|event| event["runSeq"].as_u64().unwrap()).collect();
     assert_eq!(numbers, (1..=numbers.len() as u64).collect::<Vec<_>>());
@@ -62,7 +62,7 @@ fn the_same_commands_work_on_a_cluster() {
         "{objects}"
     );
 
-    // The same bytes again, from anywhere on.
+    // The stored log has the same bytes, from any starting position.
     assert_eq!(fleet.ask(&["logs", &run, "-o", "json"]).expect(0).stdout, said.stdout);
     assert_eq!(fleet.ask(&["events", &run]).expect(0).stdout, said.stdout);
     let since = events[4]["seq"].to_string();
@@ -73,7 +73,7 @@ fn the_same_commands_work_on_a_cluster() {
     let steps = fleet.ask(&["logs", &run, "--task", "one"]).expect(0).stdout;
     assert!(steps.contains("hello") && !steps.contains("second"), "{steps}");
 
-    // Again, as a whole and from where it failed.
+    // Rerun the whole run, and then only its failed tasks.
     let whole = fleet.json(&["runs", "rerun", &run])["id"].as_str().unwrap().to_owned();
     let followed = fleet.ask(&["logs", &whole, "--follow", "-o", "json"]).expect(0);
     assert_complete(&followed.events());
@@ -84,7 +84,7 @@ fn the_same_commands_work_on_a_cluster() {
     let explained = fleet.json(&["runs", "explain", rest]);
     assert_eq!(explained["run"]["rerunOf"], run.as_str());
 
-    // Bad questions.
+    // Invalid requests are rejected.
     for (args, code, says) in [
         (&["runs", "show", "nothing"][..], 2, "no run \"nothing\""),
         (&["runs", "show", "01ARZ3NDEKTSV4RRFFQ69G5FAV"], 2, "not-found/run"),
@@ -95,7 +95,7 @@ fn the_same_commands_work_on_a_cluster() {
         assert!(said.stderr.contains(says), "{args:?}: {}", said.stderr);
     }
 
-    // What is removed is gone, and only that.
+    // Only the selected runs are removed.
     let would = fleet.json(&["runs", "prune", "--keep", "1", "--dry-run"]);
     let old = [&whole, &run].map(|id| Value::from(id.as_str()));
     assert_eq!((&would["runs"][0]["id"], &would["runs"][1]["id"]), (&old[0], &old[1]), "{would}");
@@ -120,7 +120,7 @@ fn submissions_with_a_key_are_one_run_and_can_be_left_alone() {
     let log = fleet.ask(&["logs", first.trim(), "--follow", "-o", "json"]).expect(0);
     assert_eq!(log.log(), ["once"]);
     assert_eq!(fleet.json(&["runs", "list"]).as_array().unwrap().len(), 1);
-    // The answer of a run that has ended is the end of that run.
+    // Repeating the submission of an ended run returns its result.
     let again = fleet.run(&yaml, &["--idempotency-key", "build-17", "-o", "json"]).expect(0);
     assert_eq!(again.stdout, log.stdout);
 }
@@ -147,7 +147,7 @@ fn a_run_can_be_cancelled_from_here_and_from_there() {
     let log = fleet.ask(&["logs", &id, "--follow", "-o", "json"]).expect(0);
     assert_eq!(log.events().last().unwrap()["status"], "cancelled");
     assert_eq!(log.log(), ["started"]);
-    // Again changes nothing.
+    // Cancelling the run a second time has no effect.
     fleet.ask(&["runs", "cancel", &id]).expect(0);
 }
 
@@ -183,7 +183,7 @@ fn a_run_survives_the_death_of_the_leader() {
     let starts = said.events().iter().filter(|event| event["kind"] == "task-start").count();
     assert_eq!(starts, 3, "no task ran twice");
 
-    // The dead node comes back, and tells the same story as the others.
+    // The killed coordinator restarts, and returns the same events as the others.
     fleet.restart(leader);
     let run = said.events()[0]["runId"].as_str().unwrap().to_owned();
     for node in &fleet.coordinators {
@@ -199,7 +199,7 @@ fn a_run_survives_the_death_of_the_leader() {
 fn nodes_are_restarted_one_after_the_other_and_no_request_fails() {
     let mut fleet = Fleet::start(3);
     for position in 0..3 {
-        // The agent and clients go elsewhere meanwhile.
+        // The agent and the clients use the other coordinators during the restart.
         let node = &fleet.coordinators[position];
         signal(node.child.id(), libc::SIGTERM);
         let yaml = pipeline(&task("t", "echo ok"));
@@ -217,7 +217,7 @@ fn nodes_are_restarted_one_after_the_other_and_no_request_fails() {
     let to = fleet.coordinators[(fleet.leader() + 1) % 3].name.clone();
     fleet.ask(&["cluster", "transfer", &to]).expect(0);
     wait_until("the new leader", || fleet.coordinators[fleet.leader()].name == to);
-    // The agent follows it.
+    // The agent connects to the new leader.
     wait_until("the agent at the new leader", || {
         let status = fleet.ask(&["cluster", "status"]).expect(0).stdout;
         status.contains("leads") && status.contains("a1")
@@ -251,7 +251,7 @@ fn a_cluster_is_backed_up_restored_grown_shrunk_and_recovered() {
     let again = fleet.ask(&["cluster", "backup", "saved"]).expect(2);
     assert!(again.stderr.contains("already exists"), "{}", again.stderr);
 
-    // The machine burns down; another one takes its place, and its address.
+    // The machine is lost, and a new one with the same address replaces it.
     fleet.agent = None;
     let url = fleet.coordinators.remove(0).url.clone();
     let dir = fleet.tenon.dir().join("r1");
@@ -273,7 +273,7 @@ fn a_cluster_is_backed_up_restored_grown_shrunk_and_recovered() {
     fleet.leader();
     assert_eq!(fleet.ask(&["events", &run]).expect(0).stdout, first.stdout);
 
-    // It gets company, and the company can do without it.
+    // Two more coordinators join, and can continue without the first one.
     for name in ["r2", "r3"] {
         let node = fleet.coordinator(name, "127.0.0.1:0");
         fleet.ask(&["cluster", "add", &node.url]).expect(0);
@@ -288,7 +288,8 @@ fn a_cluster_is_backed_up_restored_grown_shrunk_and_recovered() {
     let members = fleet.json(&["cluster", "status"])["members"].as_array().unwrap().len();
     assert_eq!(members, 2);
 
-    // One of the two is lost for ever: alone the other one can do nothing, until it is told to.
+    // One of the two coordinators is lost. The other has no quorum until an operator recovers the
+    // cluster.
     let other = (fleet.leader() + 1) % 2;
     fleet.coordinators.remove(other);
     let mut survivor = fleet.coordinators.remove(0);
@@ -334,7 +335,7 @@ fn an_agent_is_cordoned_drained_and_removed() {
         assert!(fleet.ask(&command).expect(0).stdout.contains("tenon.dev/backend-host=true\n"));
     }
     fleet.ask(&["agents", "cordon", "a1"]).expect(0);
-    // Every node knows of it.
+    // Every coordinator reports the change.
     for node in &fleet.coordinators {
         let said =
             fleet.tenon.tenon(&["agents", "show", "a1", "-o", "json", "--server", &node.url]);
@@ -358,7 +359,8 @@ fn an_agent_is_cordoned_drained_and_removed() {
     let log = fleet.ask(&["logs", &id, "--follow", "-o", "json"]).expect(0);
     assert_eq!(log.log(), ["ran"]);
 
-    // What runs at the deadline of a drain runs again elsewhere, and costs no retry.
+    // A task that still runs at the deadline of a drain moves to another agent, and does not use a
+    // retry.
     let slow = pipeline(&task("slow", "echo began; sleep 4; echo ended"));
     let (child, out) = fleet.start_run(&slow, &[]);
     wait_until("the step to print", || fs::read_to_string(&out).unwrap().contains("began"));
@@ -376,7 +378,7 @@ fn an_agent_is_cordoned_drained_and_removed() {
     assert_eq!(events.iter().rev().find(|e| e["kind"] == "task-end").unwrap()["agent"], "a2");
     assert_eq!(fleet.json(&["agents", "show", "a1"])["state"], "drained");
 
-    // Gone for good, once it is not in contact any more.
+    // An agent can only be removed after it has disconnected.
     let refused = fleet.ask(&["agents", "remove", "a1"]).expect(2);
     assert!(refused.stderr.contains("conflict/agent-up"), "{}", refused.stderr);
     fleet.agent = Some(second);
@@ -408,7 +410,7 @@ fn runs_of_a_group_wait_for_each_other_cancel_each_other_or_are_refused() {
     let listed = fleet.json(&["runs", "list", "--status", "pending"]);
     assert_eq!(listed[0]["id"], second.as_str());
 
-    // The third takes the place of both.
+    // The third run cancels both earlier runs.
     let third = annotated("third", &group("cancel-running"), "echo third");
     let third = fleet.run(&third, &["-o", "json"]).expect(0);
     assert_eq!(third.log(), ["third"]);

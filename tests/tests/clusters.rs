@@ -1,7 +1,7 @@
-//! Runs on Docker, on the host and on a Kubernetes cluster tell the same.
+//! Tests that runs produce the same events on Docker, on the host and on a Kubernetes cluster.
 //!
-//! The cluster is a second Tenon, or the one that `TENON_TEST_KUBECONFIG` names a kubeconfig of, with Tekton on it, and
-//! `TENON_TEST_KUBE_NAMESPACE` a namespace in it, if not `default`.
+//! By default, a second Tenon acts as the Kubernetes cluster. To use a real cluster with Tekton,
+//! set `TENON_TEST_KUBECONFIG`, and optionally `TENON_TEST_KUBE_NAMESPACE`.
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -11,7 +11,8 @@ use tenon_tests::fleet::Fleet;
 use tenon_tests::process::{self, Process};
 use tenon_tests::{CommandOutput, Tenon};
 
-/// Name, exit code, and what runs. Nothing of it prints on stderr, which Kubernetes mixes with stdout.
+/// The name, exit code and specification of each case. No case prints to stderr, because Kubernetes
+/// mixes it with stdout.
 const CASES: [(&str, i32, &str); 7] = [
     (
         "results-and-params",
@@ -121,7 +122,8 @@ const CASES: [(&str, i32, &str); 7] = [
     ),
 ];
 
-/// What one of them refers to. The Task's param has the name of the Pipeline's, and another value.
+/// The objects that one of the cases refers to. The Task and the Pipeline have a param with the
+/// same name and different values.
 const BESIDE: &str = r#"
 ---
 apiVersion: tekton.dev/v1
@@ -170,8 +172,8 @@ fn all_backends_tell_the_same() {
     }
 }
 
-/// What a stream says of each TaskRun and of the run itself, without times, ids and what only some machines know.
-/// TaskRuns run at the same time, so their events have no order among them.
+/// Groups events by TaskRun, and removes times, IDs and fields that depend on the backend. Events
+/// of different TaskRuns have no fixed order.
 fn told(events: &[Value]) -> BTreeMap<String, Vec<Value>> {
     const KEYS: [&str; 16] = [
         "kind",
@@ -194,9 +196,9 @@ fn told(events: &[Value]) -> BTreeMap<String, Vec<Value>> {
     let mut told: BTreeMap<String, Vec<Value>> = BTreeMap::new();
     for event in events {
         let of = event["taskRun"].as_str().or(event["task"].as_str()).unwrap_or_default();
-        // It prints beside the steps.
+        // The output of a sidecar has no fixed order relative to the steps.
         let beside = if event["kind"] == "sidecar-log" { " beside" } else { "" };
-        // How a sidecar ends that is told to is up to whoever tells it.
+        // The exit code of a stopped sidecar depends on the backend.
         let is_sidecar = event["kind"] == "sidecar-end";
         let known = KEYS.iter().filter(|key| !event[**key].is_null());
         let known = known.filter(|key| !is_sidecar || **key != "exitCode");
@@ -206,7 +208,7 @@ fn told(events: &[Value]) -> BTreeMap<String, Vec<Value>> {
     told
 }
 
-/// Changes what is in its workspace, and fails.
+/// A manifest that changes the files in its workspace, and then fails.
 const BUILD: &str = r#"
 apiVersion: tekton.dev/v1
 kind: PipelineRun
@@ -232,7 +234,7 @@ spec:
         steps: [{name: s, image: busybox, script: 'echo "$(cat $(workspaces.src.path)/out/made)"; exit 3'}]
 "#;
 
-/// What it works with.
+/// Creates the source files for `BUILD`.
 fn sources(tenon: &Tenon) {
     for (name, text) in [
         ("src/old", "old"),
@@ -244,7 +246,8 @@ fn sources(tenon: &Tenon) {
     }
 }
 
-/// It has said what was sent, and what it has left is in `left`.
+/// Asserts that the run reported the uploaded files, and that its output files are in the directory
+/// `left`.
 fn check_built(tenon: &Tenon, run: &CommandOutput) {
     let lines =
         run.events().into_iter().filter_map(|event| event["line"].as_str().map(str::to_owned));
@@ -319,7 +322,7 @@ fn flags_that_do_not_fit_are_refused_with_words() {
                 spec: {workspaces: [], taskSpec: {workspaces: [{name: w, optional: true}], steps: [{name: s, image: busybox, script: echo}]}}\n";
     let labelled = task.replace("LABEL", "tenon.dev/backend: cluster");
     let plain = task.replace("LABEL", "");
-    // Nobody is asked there.
+    // No request may reach this listener.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let server = format!("http://{}", listener.local_addr().unwrap());
     let refused = |yaml: &str, args: &[&str]| tenon.run(yaml, args).expect(2).stderr;
@@ -344,7 +347,7 @@ fn flags_that_do_not_fit_are_refused_with_words() {
         let said = refused(yaml, args);
         assert!(said.contains(words), "{args:?}: {said}");
     }
-    // Whoever says where the steps run is believed.
+    // The option `--backend` takes precedence over the label.
     tenon.run(&labelled, &["--backend", "host"]).expect(0);
     let agent = ["agent", "--server", &server];
     for (args, words) in [

@@ -1,8 +1,8 @@
-//! Tekton's behaviour, case by case: each file of `tests/conformance/` is a Tekton document with what
-//! must come of it in `#:` lines at its top (JSON; see `tests/conformance/README.md`), or has several of these.
+//! Conformance tests for the behaviour of Tekton. Each file in `tests/conformance/` contains Tekton
+//! documents and their expected result; its README describes the format.
 //!
-//! Every case runs on every backend that it names, through `tenon run -o yaml`; through `-o json` when it says something about
-//! the log, and then the run's history has its objects.
+//! Each case runs with `tenon run -o yaml` on all backends that it names. A case that checks the
+//! log uses `-o json` instead, and reads the objects from the history.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -25,10 +25,10 @@ fn on_the_host() {
     run_all("host", Tenon::host);
 }
 
-/// On the one that `TENON_TEST_KUBECONFIG` names, if it names one: see `clusters.rs`.
+/// Runs the cases on the Kubernetes cluster in `TENON_TEST_KUBECONFIG`, if this variable is set.
 #[test]
 fn on_a_kubernetes_cluster() {
-    // Custom tasks are refused there, and the object that is made there has a name of its own.
+    // A Kubernetes cluster rejects custom tasks, and gives the submitted object another name.
     let differ = ["custom-task", "pipeline-context-variables", "no-escape-for-references"];
     let is_meant = |name: &str| !differ.iter().any(|word| name.contains(word));
     if let Ok(kubeconfig) = std::env::var("TENON_TEST_KUBECONFIG") {
@@ -36,7 +36,7 @@ fn on_a_kubernetes_cluster() {
     }
 }
 
-/// A test for each file that has many cases.
+/// Defines one test for each file that contains several cases.
 macro_rules! many {
     ($($name:ident: $file:literal,)*) => {
         const MANY: &[&str] = &[$($file),*];
@@ -65,7 +65,7 @@ many! {
     workspaces: "workspaces.yaml",
 }
 
-/// A case: a file, or a part of one.
+/// A conformance case, which is a file or a section of a file.
 struct Case {
     name: String,
     yaml: String,
@@ -82,7 +82,7 @@ fn on_a_docker_daemon_that_sees_no_file_of_ours() {
     for image in ["busybox", "alpine"] {
         daemon.copy_image(image);
     }
-    // Those that have to do with files, and that leave time for the way.
+    // Select the cases that use files and have no short timeouts.
     let words =
         ["claim", "secret", "sidecar", "volume", "emptydir", "working", "directories", "step-"];
     let is_meant =
@@ -102,7 +102,7 @@ fn run_some(backend: &str, is_meant: impl Fn(&str) -> bool, tenon: impl Fn() -> 
         let found = read(&path);
         let is_told = MANY.contains(&&*path.file_name().unwrap().to_string_lossy());
         assert_eq!(found.len() > 1, is_told, "{} has no test", path.display());
-        // Those have tests of their own on the host.
+        // On the host, files with several cases have separate tests.
         cases.extend(found.into_iter().filter(|_| !is_told || backend != "host"));
     }
     cases.retain(|case| is_meant(&case.name));
@@ -110,7 +110,7 @@ fn run_some(backend: &str, is_meant: impl Fn(&str) -> bool, tenon: impl Fn() -> 
     run_cases(cases, backend, tenon);
 }
 
-/// Runs those of the cases that are for this backend, two at a time.
+/// Runs the cases that support this backend, two at a time.
 fn run_cases(mut cases: Vec<Case>, backend: &str, tenon: impl Fn() -> Tenon + Sync) {
     cases.retain(|case| match &case.expect["backends"] {
         Value::Array(backends) => backends.contains(&json!(backend)),
@@ -160,7 +160,7 @@ fn read(path: &Path) -> Vec<Case> {
     let cases = cases.split("\n#= ").map(|part| {
         let (name, yaml) = part.split_once('\n').unwrap();
         let mut case = case(name, yaml);
-        // They are about what Tekton decides, and not about what runs it.
+        // These cases test the decisions of Tekton, which do not depend on the backend.
         let backends = case.expect.as_object_mut().unwrap().entry("backends");
         backends.or_insert_with(|| json!(["host"]));
         case
@@ -175,7 +175,7 @@ fn case(name: &str, yaml: &str) -> Case {
     Case { name: name.to_owned(), yaml: yaml.to_owned(), expect }
 }
 
-/// Runs a case and says what is not as expected.
+/// Runs a case, and returns the differences from the expected result.
 fn check(case: &Case, tenon: &Tenon) -> Vec<String> {
     let expect = &case.expect;
     let args: Vec<&str> =
@@ -255,7 +255,7 @@ impl Faults {
         }
     }
 
-    /// The keys that the run itself and each of its TaskRuns can have.
+    /// Checks the expectations that apply to both a run and a TaskRun.
     fn object(&mut self, what: &str, expect: &Value, object: &Value) {
         let condition = &object["status"]["conditions"][0];
         for key in ["status", "reason"] {

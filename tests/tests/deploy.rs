@@ -1,4 +1,4 @@
-//! What is in `deploy/` fits what the programs do.
+//! Tests that the files in `deploy/` match the behaviour of the programs.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -26,7 +26,7 @@ fn deploy(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy").join(file)
 }
 
-/// The families of a real node's figures.
+/// Returns the names of the metrics that a coordinator exports.
 fn families(url: &str) -> BTreeSet<String> {
     let mut stream = TcpStream::connect(url.strip_prefix("http://").unwrap()).unwrap();
     stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
@@ -39,7 +39,7 @@ fn families(url: &str) -> BTreeSet<String> {
 #[test]
 fn dashboard_and_alerts_ask_for_figures_that_nodes_have() {
     let fleet = Fleet::start(1);
-    // What is counted by its labels is not there before it has happened.
+    // A metric with labels only appears after its first observation.
     fleet.run(RUN, &[]).expect(0);
     let families = || families(&fleet.coordinators[0].url);
     wait_until("the run to be counted", || families().contains("tenon_run_wait_seconds"));
@@ -78,7 +78,7 @@ fn prometheus_takes_its_configuration_and_the_alerts() {
     for (what, file) in checks {
         let mut promtool = Command::new("promtool");
         promtool.args(what);
-        // The token and the authority are where it runs.
+        // The files with the token and the CA certificate only exist on the target machine.
         promtool.args((what == ["check", "config"]).then_some("--syntax-only"));
         let said = promtool.arg(deploy("prometheus").join(file)).output().unwrap();
         assert!(said.status.success(), "{}", String::from_utf8_lossy(&said.stderr));
@@ -100,7 +100,7 @@ fn an_upgrade_of_the_package_restarts_only_a_machine_that_works_for_itself() {
     program("deb-systemd-invoke", &format!("echo \"$*\" >> {}", calls.display()));
     let upgrade = |settings: &[(&str, &str)], previous: &str| -> (String, String) {
         let _ = fs::remove_file(&calls);
-        // Stands for the running coordinator: the script reads the settings of its process.
+        // This process replaces a running coordinator, whose environment the script reads.
         let mut service = Command::new("sleep");
         let service = service.arg("600").env_clear().envs(settings.iter().copied());
         let mut service = service.env("PATH", "/usr/bin:/bin").spawn().unwrap();

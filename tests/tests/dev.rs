@@ -1,4 +1,4 @@
-//! `tenon dev`: a fleet for trying out, from its start to the end of everything.
+//! Tests of `tenon dev`, from starting a local cluster to removing it.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
@@ -10,7 +10,7 @@ use tenon_tests::{KillOnPanic, Tenon, finish, processes_with, signal, wait_until
 const ECHO: &str = "apiVersion: tekton.dev/v1\nkind: TaskRun\nmetadata: {name: echo}\nspec:\n  \
                     taskSpec:\n    steps: [{name: s, image: busybox, script: echo hello}]\n";
 
-/// Starts a fleet and waits until it says where it is.
+/// Starts a local cluster, and waits until it prints its address.
 fn up(tenon: &Tenon, args: &[&str]) -> (Child, Value) {
     let all = [&["dev", "up", "--backend", "host", "-o", "json"], args].concat();
     let log = tenon.dir().join("up.log");
@@ -22,7 +22,8 @@ fn up(tenon: &Tenon, args: &[&str]) -> (Child, Value) {
     (child, fleet.unwrap_or_else(|error| panic!("{error} in {line:?}, after {}", said())))
 }
 
-/// Processes of the fleet in that directory, without the one that keeps it.
+/// Returns the process IDs of the coordinators and agents, without the process that supervises
+/// them.
 fn parts(tenon: &Tenon) -> Vec<u32> {
     processes_with(&tenon.state_dir().join("dev").display().to_string())
 }
@@ -58,7 +59,7 @@ fn a_fleet_comes_up_works_and_ends_and_nothing_of_it_is_left() {
     finish(child).expect(0);
     wait_until("all parts to be gone", || parts(&tenon).is_empty());
 
-    // What it stored is there at the next start, which somebody kills.
+    // The stored runs survive a restart. Then the supervisor is killed.
     let (child, fleet) = up(&tenon, &["--coordinators", "3", "--agents", "1"]);
     assert_eq!(fleet["server"], server);
     let runs = tenon.tenon(&["runs", "list", "--server", server]).expect(0).stdout;
@@ -76,7 +77,7 @@ fn what_a_killed_agent_left_ends_with_the_fleet() {
     let tenon = Tenon::host();
     let (child, fleet) = up(&tenon, &["--coordinators", "1", "--agents", "2"]);
     let _guard = KillOnPanic(child.id());
-    // No other process sleeps for so long.
+    // The unusual duration identifies the process of this test.
     let sleep = format!("sleep 86400.{}", child.id());
     let yaml = tenon.file("sleep.yaml", &ECHO.replace("echo hello", &sleep));
     let server = fleet["server"].as_str().unwrap();

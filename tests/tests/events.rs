@@ -1,4 +1,5 @@
-//! The event stream keeps its contract: order, numbers without gaps, the same bytes when replayed.
+//! Tests of the guarantees of the event stream: order, numbers without gaps, and identical bytes
+//! when it is read again.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Custom tasks that programs of somebody else run: the examples of the manual, and two executors that go on with each
-//! other's tasks while everything around them is killed.
+//! Tests of external executors for custom tasks: the examples from the manual, and two executors
+//! that continue each other's tasks while processes are killed.
 
 mod own;
 
@@ -11,7 +11,8 @@ use serde_json::Value;
 use tenon_tests::fleet::{Fleet, Process};
 use tenon_tests::{CommandOutput, Tenon, binary, finish, wait_until};
 
-/// A Python that has the package: `cargo xtask test` makes one.
+/// Returns a Python interpreter that can import the executor package. `cargo xtask test` creates
+/// it.
 fn python() -> PathBuf {
     std::env::var_os("TENON_PYTHON").map_or_else(|| "python3".into(), PathBuf::from)
 }
@@ -20,7 +21,7 @@ fn repository() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
 }
 
-/// An example of the crate, as it was built beside this test.
+/// Returns the command for an example program of the executor crate.
 fn example(name: &str) -> Command {
     let program = binary().with_file_name("examples").join(name);
     assert!(program.exists(), "{} is not built: use `cargo xtask test`", program.display());
@@ -41,7 +42,7 @@ fn start(fleet: &Fleet, name: &str, mut command: Command) -> Process {
     Process::start(command, name, &dir.join(format!("{name}.log"))).unwrap()
 }
 
-/// Waits until so many executors of this kind are in contact.
+/// Waits until `count` executors for this kind are connected.
 fn until_in_contact(fleet: &Fleet, kind: &str, count: usize) {
     wait_until(&format!("{count} executors of {kind}"), || {
         let found = fleet.ask(&["executors", "list", "-o", "json"]);
@@ -51,7 +52,7 @@ fn until_in_contact(fleet: &Fleet, kind: &str, count: usize) {
     });
 }
 
-/// The code blocks of a language on the manual's page.
+/// Returns the code blocks in this language from the manual's page about executors.
 fn blocks(language: &str) -> Vec<String> {
     let page = fs::read_to_string(repository().join("docs/executors.md")).unwrap();
     let begin = format!("```{language}\n");
@@ -77,15 +78,15 @@ fn the_examples_of_the_manual_run_tasks() {
         let said = fleet.run(yaml, &["-o", "json", "-p", &format!("who={who}")]).expect(0);
         let end = said.events().pop().unwrap();
         assert_eq!(end["results"]["said"], format!("Hello, {who}!"));
-        // It says goodbye when it is told to end.
+        // The executor shuts down cleanly after SIGTERM.
         assert!(executor.end(libc::SIGTERM));
         assert!(executor.ended().unwrap().success(), "{}", fleet.said_by(who));
         until_in_contact(&fleet, "Greeting", 0);
     }
 }
 
-/// Scripts that tell when two attempts of one task act at a time, until there is a file `gate`; then a step that needs
-/// what they have said.
+/// Returns a manifest with scripts that wait for the file `gate`, and that detect overlapping
+/// attempts of a task. A final step uses their results.
 fn scripts(dir: &Path) -> String {
     let dir = dir.display();
     format!(
@@ -121,7 +122,7 @@ fn lines(path: &Path) -> Vec<String> {
     fs::read_to_string(path).unwrap_or_default().lines().map(str::to_owned).collect()
 }
 
-/// The jobs that executors have under way: the example makes a directory for each.
+/// Returns the number of jobs in progress. The example executor creates a directory for each job.
 fn jobs(dir: &Path) -> usize {
     fs::read_dir(dir.join("jobs")).map_or(0, |jobs| jobs.count())
 }
@@ -138,7 +139,7 @@ fn whoever_is_killed_no_attempt_acts_twice_and_every_abort_is_confirmed() {
     let (run, out) = fleet.start_run(&yaml, &[]);
     wait_until("all scripts to have begun", || lines(&dir.join("begun")).len() == 6);
 
-    // Everybody dies once, and somebody else goes on.
+    // Each process is killed once, and another one continues its work.
     drop(python);
     let leader = fleet.leader();
     fleet.restart(leader);
@@ -155,7 +156,7 @@ fn whoever_is_killed_no_attempt_acts_twice_and_every_abort_is_confirmed() {
     assert_eq!(lines(&dir.join("begun")).len(), 6, "each has acted once");
     wait_until("what the scripts have left to be removed", || jobs(&dir) == 0);
 
-    // A run that is cancelled ends when an executor has said that nothing of it runs, however long that takes.
+    // A cancelled run only ends after an executor has confirmed that its tasks have stopped.
     fs::remove_file(dir.join("gate")).unwrap();
     let (run, out) = fleet.start_run(&yaml, &[]);
     wait_until("all scripts to have begun", || lines(&dir.join("begun")).len() == 12);
@@ -175,7 +176,7 @@ fn whoever_is_killed_no_attempt_acts_twice_and_every_abort_is_confirmed() {
 #[test]
 fn an_executor_shows_a_token_and_only_the_right_cluster_sees_it() {
     let tenon = Tenon::host();
-    // A cluster that wants to know who asks.
+    // Start a cluster that requires authentication.
     let mut command = tenon.command(&[]);
     let data = tenon.dir().join("c1");
     tenon_tests::process::coordinator(&mut command, "c1", "127.0.0.1:0", &data);
@@ -200,7 +201,7 @@ fn an_executor_shows_a_token_and_only_the_right_cluster_sees_it() {
         wait_until("it to be gone", || {
             !tenon.tenon(&["executors", "list", "-o", "json"]).stdout.contains("Greeting")
         });
-        // A token of another cluster is not even shown.
+        // The executor does not send its token to a cluster that the token does not belong to.
         let mut other = if name == "python" { script(&page) } else { example("greeting") };
         let stranger = format!("{}{}", &token[..token.len() - 8], "00000000");
         other.env("TENON_SERVER", &node.url).env("TENON_TOKEN", stranger);

@@ -1,4 +1,4 @@
-//! Stories of agents that die, lose contact, and come back, on real Docker and on this machine itself.
+//! Tests of agents that crash, disconnect and return, on Docker and on the host.
 
 mod shell;
 
@@ -10,10 +10,10 @@ use serde_json::Value;
 use tenon_tests::fleet::Fleet;
 use tenon_tests::{CommandOutput, KillOnPanic, Tenon, finish, signal, wait_until};
 
-/// A lease that a test can wait for, and one that ends no test.
+/// Options for a lease that is short enough for a test to wait for its end.
 const SHORT: [&str; 4] = ["--lease-ms", "2000", "--lease-margin-ms", "100000"];
 
-/// Tells the story on each backend, at the same time: most of it is waiting.
+/// Runs a test on both backends in parallel, because it mostly waits.
 fn on_both(story: impl Fn(Tenon) + Sync) {
     std::thread::scope(|scope| {
         scope.spawn(|| story(Tenon::host()));
@@ -39,7 +39,7 @@ fn end(child: Child, out: &Path, code: i32) -> Vec<Value> {
     CommandOutput { stdout: fs::read_to_string(out).unwrap(), ..said }.events()
 }
 
-/// Lines of a step, as they came.
+/// Returns the log lines of a step in the order of their events.
 fn log(events: &[Value], step: &str) -> Vec<String> {
     let of_step =
         events.iter().filter(|event| event["kind"] == "step-log" && event["step"] == step);
@@ -85,7 +85,7 @@ fn assert_counted(events: &[Value]) {
     assert!(events.iter().any(|event| event.to_string().contains("of the first")), "{end}");
 }
 
-/// A run of [`COUNTING`] that is in the middle of its lines.
+/// Starts a run of [`COUNTING`], and waits until it has printed some of its lines.
 fn start_counting(fleet: &Fleet) -> (Child, PathBuf, KillOnPanic) {
     let (child, out) = fleet.start_run(COUNTING, &[]);
     let guard = KillOnPanic(child.id());
@@ -104,7 +104,7 @@ fn an_agent_that_is_killed_goes_on_with_its_containers_and_no_line_is_lost_or_do
         let mut fleet = Fleet::start_on(tenon, 1, &[]);
         let (child, out) = fleet.start_run(COUNTING, &[]);
         let _guard = KillOnPanic(child.id());
-        // While the first step prints, between steps, and while all of it ends.
+        // Kill the agent during the first step, between steps, and at the end of the task.
         for lines in [300, 1500, 3000] {
             wait_until("more lines", || lines_of(&out) > lines);
             fleet.restart_agent();
@@ -177,12 +177,12 @@ fn steps_are_frozen_while_nobody_answers_and_go_on_after() {
     on_both(|tenon| {
         let mut fleet = Fleet::start_on(tenon, 1, &SHORT);
         let (child, out, _guard) = start_counting(&fleet);
-        // The only coordinator dies for longer than the lease.
+        // The only coordinator is down for longer than the lease.
         fleet.coordinators[0].kill();
         wait_until_frozen(&fleet);
         let said = fleet.said_by("a1");
         assert!(said.contains("WARN the lease has expired"), "{said}");
-        // The agent dies too, and comes back to frozen containers: they stay so.
+        // The agent restarts too, and leaves its containers frozen.
         fleet.restart_agent();
         let said = fleet.said_by("a1");
         wait_until("the agent to try", || fleet.said_by("a1").len() > said.len());
@@ -272,7 +272,7 @@ fn what_an_agent_ran_that_is_gone_for_good_is_done_by_another_and_killed_where_i
         assert!(lost[0].to_string().contains("infra/agent-lost"), "{}", lost[0]);
         let left: Vec<String> = fleet.containers(Some("running"));
         assert!(before.iter().all(|id| !left.contains(id)), "what was lost does not act");
-        // It comes back, and is told that nothing of it is its own any more.
+        // The agent returns, and learns that its attempts were moved.
         fleet.agent = Some(fleet.agent("a1"));
         wait_until("nothing to be left", || fleet.containers(None).is_empty());
         other.kill();
@@ -282,7 +282,7 @@ fn what_an_agent_ran_that_is_gone_for_good_is_done_by_another_and_killed_where_i
 #[test]
 fn an_agent_that_is_told_to_stop_is_down_at_once() {
     on_both(|tenon| {
-        // With these leases nobody would miss it in time.
+        // The lease is so long that it cannot expire during the test.
         let mut fleet = Fleet::start_on(tenon, 1, &["--lease-ms", "600000"]);
         let (child, out, _guard) = start_counting(&fleet);
         let mut first = fleet.agent.take().unwrap();
@@ -295,7 +295,7 @@ fn an_agent_that_is_told_to_stop_is_down_at_once() {
         assert_eq!(fleet.json(&["agents", "show", "a1"])["state"], "stopped");
         fleet.ask(&["agents", "remove", "a1"]).expect(0);
 
-        // So it is with one that runs nothing.
+        // The same applies to an idle agent.
         let mut idle = fleet.agent.take().unwrap();
         signal(idle.child.id(), libc::SIGTERM);
         assert_eq!(idle.child.wait().unwrap().code(), Some(0), "{}", fleet.said_by("a2"));

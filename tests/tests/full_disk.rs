@@ -1,5 +1,6 @@
-//! Coordinators on full disks. One of three says so and stops, the others go on, and with room again it has all that it missed.
-//! If all disks are full, runs can still be cancelled and removed, and that makes room.
+//! Tests of coordinators with full disks. If one of three disks is full, its coordinator stops with
+//! an error, and catches up later. If all disks are full, users can still cancel and remove runs to
+//! free space.
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -19,7 +20,7 @@ fn a_coordinator_whose_disk_is_full_costs_the_others_nothing_and_comes_back() {
     let dir = tenon.dir().join("c3");
     fs::create_dir_all(&dir).unwrap();
     let room = Tmpfs::on(&dir, "64m");
-    // So that each needs new room soon, and finds none.
+    // Small segments and frequent saves make each coordinator need new space soon.
     let hasty = ["--log-segment-kib", "32", "--persist-ms", "700", "--disk-reserve", "none"];
     let mut fleet = Fleet::start_on(tenon, 3, &hasty);
     let filler = dir.join("filler");
@@ -49,20 +50,20 @@ fn a_coordinator_whose_disk_is_full_costs_the_others_nothing_and_comes_back() {
     drop(room);
 }
 
-/// Prints without end.
+/// A TaskRun that prints output forever.
 const ENDLESS: &str = "{apiVersion: tekton.dev/v1, kind: TaskRun, metadata: {name: endless}, spec: {taskSpec: {steps: \
     [{name: s, image: x, script: 'while true; do head -c 1000000 /dev/urandom | base64; done'}]}}}";
 
-/// What the log of a step says while the disks are full.
+/// The note in the log of a step whose output is dropped because the disks are full.
 const NOTE: &str = "dropped: the disks of the coordinators are nearly full";
 
-/// Occupies all that is free on the disk of a directory.
+/// Fills the disk that contains a directory.
 fn fill(dir: &Path) {
     let filled = File::create(dir.join("filler")).unwrap().write_all(&vec![0; 256 << 20]);
     assert_eq!(filled.unwrap_err().kind(), std::io::ErrorKind::StorageFull);
 }
 
-/// Submits a run to one node and does not try again. Returns the answer.
+/// Submits a run to one coordinator without retries, and returns the response.
 fn submit(url: &str, yaml: &str) -> String {
     let address = url.strip_prefix("http://").unwrap();
     let mut stream = TcpStream::connect(address).unwrap();
@@ -93,7 +94,7 @@ fn endless_output_fills_all_disks_and_the_run_can_be_cancelled_and_removed() {
             let log = fleet.tenon.dir().join(format!("{name}.log"));
             assert!(node.ended().is_none(), "{name}: {}", fs::read_to_string(log).unwrap());
         }
-        // Compacting the log may make room once more: then the run prints on.
+        // Compacting the log can free some space, and then more output is stored.
         fleet.ask(&["logs", "endless", "--tail", "3"]).stdout.contains(NOTE)
             && submit(&urls[0], RUN).contains("overloaded/disk-full")
     });
@@ -104,7 +105,7 @@ fn endless_output_fills_all_disks_and_the_run_can_be_cancelled_and_removed() {
     wait_until("new runs to be accepted", || submit(&urls[1], RUN).contains("201"));
     fleet.run(RUN, &[]).expect(0);
 
-    // The run before the removed one is still there, and all nodes tell the same of it.
+    // The earlier run still exists, and all coordinators return the same events for it.
     let ends = |url: &String| {
         let told = fleet.tenon.tenon(&["events", "--kind", "run-end", "--server", url]).expect(0);
         told.events().into_iter().filter(|it| it["taskRun"] != "endless").collect::<Vec<_>>()

@@ -1,4 +1,4 @@
-//! Machines that join a cluster, and that come back without what they had.
+//! Tests of machines that join a cluster, or that return after losing their data.
 
 use std::fs;
 
@@ -54,7 +54,7 @@ fn an_agent_that_was_shut_out_joins_again_with_a_new_token() {
     let first = new_token();
     let mut running = starts(&first);
     ask(&["certificates", "revoke", "a1"]).expect(0);
-    // It ends by itself.
+    // The process exits by itself.
     assert_eq!(running.child.wait().unwrap().code(), Some(3));
     let refused = finish(agent(&first).spawn().unwrap());
     assert!(refused.stderr.contains("denied/used"), "{refused:?}");
@@ -64,7 +64,7 @@ fn an_agent_that_was_shut_out_joins_again_with_a_new_token() {
     let certificate = || fs::read(tenon.state_dir().join("agents/a1/tls/own.crt")).unwrap();
     let joined = certificate();
     running.kill();
-    // A token that was used does no harm where the certificate is good.
+    // A used join token is ignored if the certificate is still valid.
     let _running = starts(&second);
     assert_eq!(certificate(), joined);
 }
@@ -89,7 +89,7 @@ fn a_restored_cluster_is_secured_as_it_was() {
     node.kill();
     let restore = ["cluster", "restore", "saved", "--data-dir", "r1", "--advertise"];
     let restore = [&restore[..], &["http://127.0.0.1:7070"]].concat();
-    // With another key nobody could read the Secrets in it.
+    // With another key, the stored Secrets could not be decrypted.
     tenon.file("other.key", &"1f".repeat(32));
     let other = ["--secrets-key", "other.key"];
     let refused = tenon.tenon(&[&restore[..], &other].concat()).expect(2);
@@ -101,7 +101,7 @@ fn a_restored_cluster_is_secured_as_it_was() {
     let refused = tenon.tenon(&[&start[..], &other].concat()).expect(2);
     assert!(refused.stderr.contains("is not the key of the cluster"), "{refused:?}");
 
-    // Nobody has to say again that it is.
+    // The coordinator remembers that the cluster is secured.
     let node = coordinator(&tenon, &["--data-dir", "r1", "--secrets-key", "c1/secrets.key"]);
     assert!(node.url.starts_with("https://"), "{}", node.url);
     wait_until("the new cluster", || ask(&node.url, &["cluster", "ready"]).code == 0);

@@ -1,4 +1,4 @@
-//! `tenon k3d`, with programs in the place of `k3d` and `kubectl` that write down how they are called.
+//! Tests of `tenon k3d`. Scripts that record their arguments replace `k3d` and `kubectl`.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -17,7 +17,7 @@ case "$1 $2" in
 esac
 "#;
 
-/// Tekton is ready the second time that somebody looks.
+/// A replacement for kubectl that reports Tekton as ready on the second check.
 const KUBECTL: &str = r#"#!/bin/sh
 echo "kubectl $*" >> "$CALLS"
 of() { echo "{\"metadata\":{\"name\":\"tekton-pipelines-$1\"},\"spec\":{\"replicas\":1},\"status\":{\"readyReplicas\":$2}}"; }
@@ -34,7 +34,7 @@ case "$*" in
 esac
 "#;
 
-/// `tenon` with these programs, and no others.
+/// Returns a `tenon` whose `PATH` contains only these programs.
 fn with_programs(programs: &[(&str, &str)]) -> (Tenon, PathBuf) {
     let tenon = Tenon::host();
     let bin = tenon.dir().join("bin");

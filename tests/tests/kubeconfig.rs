@@ -1,4 +1,4 @@
-//! `tenon cluster kubeconfig`: what Kubernetes' tools need to know of a cluster.
+//! Tests of `tenon cluster kubeconfig`, which configures Kubernetes clients for a cluster.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -56,7 +56,7 @@ fn kubectl_finds_a_secured_cluster_and_keeps_the_others() {
         command.env("KUBECONFIG", &config).env("HOME", tenon.dir());
         command.output()
     };
-    // Whoever has no kubectl has seen that the file is right.
+    // Without kubectl, the test can only check the content of the file.
     let Ok(all) = kubectl("all", &["get", "pipelineruns"]) else { return };
     assert!(all.status.success(), "{all:?}");
     let may = kubectl("web", &["auth", "can-i", "create", "pipelineruns"]).unwrap();

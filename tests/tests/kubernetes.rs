@@ -1,4 +1,5 @@
-//! A cluster without Kubernetes, and the real `kubectl`: an old one and what this machine has.
+//! Tests of Tenon's Kubernetes API with the real kubectl, both an old version and the installed
+//! one.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -33,7 +34,7 @@ metadata: {generateName: greetings-, labels: {team: blue}}
 spec: {pipelineRef: {name: greetings}}
 ";
 
-/// A run that goes on until somebody ends it.
+/// A run that continues until it is cancelled.
 const LONG: &str = "apiVersion: tekton.dev/v1
 kind: TaskRun
 metadata: {name: long}
@@ -44,13 +45,14 @@ spec:
     - {name: b, image: busybox, script: 'echo never'}
 ";
 
-/// One `kubectl` with a cluster.
+/// A kubectl program that is configured for a cluster.
 struct Kubectl<'a> {
     program: String,
     fleet: &'a Fleet,
 }
 
-/// What there is: `TENON_KUBECTL`, which `cargo xtask test` fetches, and the machine's own.
+/// Returns the kubectl programs to test: the installed one, and the one that `cargo xtask test`
+/// sets in `TENON_KUBECTL`.
 fn programs() -> Vec<String> {
     let has = |program: &String| {
         let version = Command::new(program).args(["version", "--client"]).output();
@@ -80,25 +82,25 @@ impl Kubectl<'_> {
         finish(self.command(args).spawn().unwrap())
     }
 
-    /// What it prints when it succeeds.
+    /// Runs kubectl, asserts that it succeeds, and returns its output.
     fn says(&self, args: &[&str]) -> String {
         let said = self.run(args);
         assert_eq!(said.code, 0, "{} {args:?}: {said:?}", self.program);
         said.stdout
     }
 
-    /// What it complains of.
+    /// Runs kubectl, asserts that it fails, and returns its error message.
     fn fails(&self, args: &[&str]) -> String {
         let said = self.run(args);
         assert_ne!(said.code, 0, "{} {args:?}: {said:?}", self.program);
         said.stderr
     }
 
-    /// The same with a document on standard input.
+    /// Runs kubectl with a document on standard input.
     fn with(&self, args: &[&str], yaml: &str) -> CommandOutput {
         let all = [args, &["-f", "-"]].concat();
         let mut child = self.command(&all).stdin(Stdio::piped()).spawn().unwrap();
-        // It may end before it has read everything.
+        // kubectl may exit before it has read all input.
         let _ = child.stdin.take().unwrap().write_all(yaml.as_bytes());
         finish(child)
     }
@@ -107,7 +109,7 @@ impl Kubectl<'_> {
         serde_json::from_str(&self.says(&[args, &["-o", "json"]].concat())).unwrap()
     }
 
-    /// 20 of 1.20.
+    /// Returns the minor version of kubectl, for example 20 for 1.20.
     fn minor(&self) -> u32 {
         let version = self.says(&["version", "--client", "-o", "json"]);
         let version: Value = serde_json::from_str(&version).unwrap();
@@ -126,7 +128,7 @@ fn kubectl_works_with_stored_objects_and_runs() {
         for yaml in [TASK, PIPELINE] {
             let said = kubectl.with(&["apply"], yaml).expect(0);
             assert!(said.stdout.contains("created"), "{said:?}");
-            // Again, which changes nothing.
+            // Applying the same files again changes nothing.
             let versions = || {
                 kubectl.says(&[
                     "get",
@@ -174,13 +176,13 @@ fn kubectl_works_with_stored_objects_and_runs() {
         assert!(all.contains("hello moon"), "{all}");
         let stamped = kubectl.says(&["logs", pod, "-c", "step-say", "--timestamps", "--tail=1"]);
         assert!(stamped.contains("Z hello sun\n") && stamped.starts_with("20"), "{stamped}");
-        // What is stored runs by its name alone.
+        // A stored Pipeline can be started by its name.
         let by_name = fleet.ask(&["run", "--pipeline", "greetings", "-o", "json"]).expect(0);
         assert_eq!(by_name.log(), ["hello sun", "bye", "hello moon", "bye"]);
         fleet.ask(&["runs", "remove", "latest"]).expect(0);
         let unknown = fleet.ask(&["run", "--pipeline", "none"]).expect(2);
         assert!(unknown.stderr.contains("contains no Pipeline \"none\""), "{unknown:?}");
-        // The same run for everybody.
+        // Tenon's own commands show the same run.
         assert_eq!(fleet.json(&["runs", "list"])[0]["name"], name);
         kubectl.says(&["delete", run]);
         assert!(kubectl.fails(&["get", run]).contains("not found"));
@@ -203,7 +205,7 @@ fn kubectl_follows_and_ends_runs() {
             kubectl.run(&["get", "tr", "long", "-o", "jsonpath={.status.podName}"]).stdout
                 == "long-pod"
         });
-        // The second step has not begun.
+        // The second step has not started yet.
         let waiting = kubectl.command(&["logs", "-f", "long-pod", "-c", "step-b"]).spawn().unwrap();
         let logs = kubectl.command(&["logs", "-f", "long-pod", "-c", "step-a"]).spawn().unwrap();
         wait_until("the first line", || {
@@ -220,7 +222,7 @@ fn kubectl_follows_and_ends_runs() {
         assert_eq!(watched.matches("SUCCEEDED").count(), 1, "{watched}");
         assert!(watched.contains("Running"), "{watched}");
 
-        // What goes on is ended when it is deleted.
+        // Deleting a run in progress cancels it.
         kubectl.with(&["create"], &LONG.replace("name: long", "name: other")).expect(0);
         kubectl.says(&["delete", "tr", "other", "--timeout=60s"]);
         assert!(kubectl.fails(&["get", "tr", "other"]).contains("not found"));
@@ -247,7 +249,7 @@ fn kubectl_keeps_configuration_and_never_reads_secrets_back() {
             (&"blue".into(), &"large".into())
         );
 
-        // Somebody else has changed it meanwhile.
+        // An update that is based on an old version is a conflict.
         let old = map.to_string().replace("blue", "red");
         let now = kubectl.with(&["replace"], &old).expect(0);
         assert!(now.stdout.contains("replaced"), "{now:?}");
@@ -255,7 +257,7 @@ fn kubectl_keeps_configuration_and_never_reads_secrets_back() {
         assert!(late.stderr.contains("the object has been modified"), "{late:?}");
         kubectl.says(&["delete", "cm", "settings"]);
 
-        // A task reads what was stored.
+        // A task can read the stored objects.
         let run = "apiVersion: tekton.dev/v1\nkind: TaskRun\nmetadata: {name: reads}\nspec:\n  taskSpec:\n    steps:\n    - name: s\n      image: busybox\n      env: [{name: P, valueFrom: {secretKeyRef: {name: login, key: password}}}]\n      script: 'echo \"${#P}\"; echo \"$P\"'\n";
         kubectl.with(&["create"], run).expect(0);
         kubectl.says(&["wait", "--for=condition=Succeeded", "tr/reads", "--timeout=100s"]);
@@ -265,7 +267,8 @@ fn kubectl_keeps_configuration_and_never_reads_secrets_back() {
         assert!(kubectl.run(&["auth", "can-i", "create", "pods"]).stdout.contains("no"));
         let namespaces = kubectl.says(&["get", "ns"]);
         assert!(namespaces.contains("default") && namespaces.contains("Active"), "{namespaces}");
-        // Fields that nobody knows: old ones do not ask for a check, and get a run without them.
+        // Old versions of kubectl do not ask the server to check for unknown fields, so the server
+        // drops these fields.
         let wrong = run
             .replace("name: reads", "name: wrong")
             .replace("taskSpec:", "tsakSpec: {}\n  taskSpec:");

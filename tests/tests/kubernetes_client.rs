@@ -1,4 +1,5 @@
-//! HTTP as Tekton's own tools speak it, without a library that would mend what is wrong with the answers.
+//! An HTTP client that sends the same requests as Tekton's tools. It uses no library, because a
+//! library could hide malformed responses.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -6,12 +7,12 @@ use std::net::TcpStream;
 use serde_json::Value;
 use tenon_tests::LIMIT;
 
-/// A server, and what every request to it has.
+/// The address of a server, and the headers for each request to it.
 pub struct Client {
     address: String,
 }
 
-/// A whole answer.
+/// A complete HTTP response.
 #[derive(Debug)]
 pub struct Response {
     pub status: u16,
@@ -73,26 +74,26 @@ impl Client {
         Response { status, head, body }
     }
 
-    /// As dynamic clients ask for objects.
+    /// Requests an object in the same way as a dynamic Kubernetes client.
     pub fn get(&self, path: &str) -> Value {
         let answer = self.ask("GET", path, "Accept: application/json\r\n", "");
         assert_eq!(answer.status, 200, "{path}: {answer:?}");
         answer.json()
     }
 
-    /// The lines of a stream, as they come.
+    /// Returns the lines of a streamed response as they arrive.
     pub fn lines(&self, path: &str) -> impl Iterator<Item = String> + use<> {
         let (head, stream) = self.open("GET", path, "Accept: application/json\r\n", "");
         assert!(head.starts_with("HTTP/1.1 200"), "{path}: {head}");
         stream.lines().map(Result::unwrap)
     }
 
-    /// The events of a watch, as they come.
+    /// Returns the events of a watch as they arrive.
     pub fn watch(&self, path: &str) -> impl Iterator<Item = Value> + use<> {
         self.lines(path).map(|line| serde_json::from_str(&line).unwrap())
     }
 
-    /// The text frames of a WebSocket, as they come.
+    /// Returns the text frames of a WebSocket as they arrive.
     pub fn web_socket(&self, path: &str, headers: &str) -> impl Iterator<Item = Value> + use<> {
         let headers = format!(
             "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
@@ -100,7 +101,7 @@ impl Client {
         );
         let (head, mut stream) = self.open("GET", path, &headers, "");
         assert!(head.starts_with("HTTP/1.1 101"), "{path}: {head}");
-        // What the example of RFC 6455 answers to this key.
+        // This is the response to the example key in RFC 6455.
         assert!(head.contains("s3pPLMBiTxaQ9kYGzzhZRbK+xOo="), "{head}");
         std::iter::from_fn(move || {
             let mut begin = [0; 2];
@@ -120,7 +121,7 @@ impl Client {
             };
             let mut text = vec![0; usize::try_from(length).unwrap()];
             stream.read_exact(&mut text).unwrap();
-            // A whole text; anything else ends it.
+            // Any frame other than a complete text frame ends the stream.
             (begin[0] == 0x81).then(|| serde_json::from_slice(&text).unwrap())
         })
     }

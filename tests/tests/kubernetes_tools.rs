@@ -1,4 +1,4 @@
-//! What `tkn` and the Tekton Dashboard ask for, request by request.
+//! Tests that repeat the requests of `tkn` and Tekton Dashboard.
 
 use serde_json::{Value, json};
 use tenon_tests::fleet::Fleet;
@@ -15,7 +15,7 @@ const RUN: &str = r#"{"apiVersion": "tekton.dev/v1", "kind": "PipelineRun",
 {"name": "two", "runAfter": ["one"], "taskSpec": {"steps": [
     {"image": "busybox", "script": "echo third; sleep 1; echo fourth"}]}}]}}}"#;
 
-/// A JSON Patch of what is not there, as `tkn` and the Dashboard send it.
+/// Sends a JSON Patch for a field that does not exist yet, as `tkn` and the Dashboard do.
 fn patch(client: &Client, path: &str, operation: &Value) -> super::kubernetes_client::Response {
     let headers = "Content-Type: application/json-patch+json\r\nAccept: application/json\r\n";
     client.ask("PATCH", path, headers, &json!([operation]).to_string())
@@ -32,12 +32,12 @@ fn name(object: &Value) -> &str {
     object["metadata"]["name"].as_str().unwrap()
 }
 
-/// The condition that clients look at.
+/// Returns the status of an object's `Succeeded` condition.
 fn condition(object: &Value) -> &str {
     object["status"]["conditions"][0]["status"].as_str().unwrap_or("Unknown")
 }
 
-/// `tkn pipelinerun logs -f`.
+/// Repeats the requests of `tkn pipelinerun logs -f`.
 #[test]
 fn tkn_follows_a_run_from_its_first_to_its_last_line() {
     let fleet = Fleet::start(1);
@@ -48,7 +48,7 @@ fn tkn_follows_a_run_from_its_first_to_its_last_line() {
     let run = create(&client, "pipelineruns", RUN);
     let run = name(&run);
 
-    // An informer: everything there is, a mark, then what changes.
+    // An informer receives all existing objects, then a bookmark, and then the changes.
     let informer = |kind: &str, name: &str| {
         let path = if kind == "pods" { "/api/v1/namespaces/default" } else { GROUP };
         client.watch(&format!(
@@ -69,7 +69,7 @@ fn tkn_follows_a_run_from_its_first_to_its_last_line() {
             if followed.contains(&child) {
                 continue;
             }
-            // Without a version: what is there comes first.
+            // A watch without a resource version starts with the existing objects.
             let path = format!("{GROUP}/taskruns?fieldSelector=metadata.name%3D{child}&watch=true");
             let pods = client.watch(&path).find_map(|event| {
                 let pod = event["object"]["status"]["podName"].as_str()?;
@@ -161,7 +161,7 @@ fn the_dashboard_lists_watches_and_shows_a_run() {
         let object = &event["object"];
         assert_eq!(name(object), run);
         kinds.push(event["type"].as_str().unwrap().to_owned());
-        // What is not newer is not taken.
+        // Clients ignore an object unless its resource version is newer.
         let version = object["metadata"]["resourceVersion"].as_str().unwrap().parse().unwrap();
         assert!(version > newest, "{version} after {newest}");
         newest = version;
@@ -198,7 +198,7 @@ fn the_dashboard_lists_watches_and_shows_a_run() {
     );
 }
 
-/// `tkn version`, and what an administrator of Tekton switches on.
+/// Covers `tkn version`, and the feature flags that an administrator of Tekton sets.
 #[test]
 fn tekton_s_own_settings_are_where_tekton_has_them() {
     let fleet = Fleet::start(1);
@@ -271,7 +271,8 @@ fn a_run_is_released_by_the_object_that_go_writes() {
     assert!(client.watch(&path).any(|event| condition(&event["object"]) == "True"));
 }
 
-/// `tkn taskrun logs -f` asks at once for the pod, and gives up soon where none has a name.
+/// `tkn taskrun logs -f` requests the Pod immediately, and soon gives up if the TaskRun has no Pod
+/// name.
 #[test]
 fn tkn_waits_for_the_pod_of_a_run_that_no_agent_can_take_yet() {
     let fleet = Fleet::start(1);

@@ -1,5 +1,5 @@
-//! However a run ends, nothing of it is left: no container, network or volume, no process, no
-//! directory on the disk or in memory. What `--keep` keeps, it names.
+//! Tests that a run leaves no container, network, volume, process or directory behind, however it
+//! ends. With `--keep`, the output lists what was kept.
 
 mod shell;
 
@@ -9,8 +9,9 @@ use std::process::Command;
 
 use tenon_tests::{CommandOutput, KillOnPanic, Tenon, finish, processes_with, signal, wait_until};
 
-/// A pipeline with what can be left behind: a claim, a sidecar, an emptyDir, steps that wait for
-/// each other; `END` is how its last step ends. The odd number tells its processes from others.
+/// A pipeline with everything that could be left behind: a claim, a sidecar, an emptyDir and
+/// waiting steps. `END` is replaced with the end of the last step. The unusual number identifies
+/// its processes.
 const PIPELINE: &str = r#"
 apiVersion: tekton.dev/v1
 kind: PipelineRun
@@ -34,7 +35,7 @@ spec:
     finally: [{name: f, taskSpec: {steps: [{image: busybox, script: echo over}]}}]
 "#;
 
-/// What a run may leave on the machine, seen from outside.
+/// A run whose containers, processes and files the test checks.
 struct Case {
     tenon: Tenon,
     number: String,
@@ -55,7 +56,7 @@ impl Case {
         self.leaves_nothing(&said);
     }
 
-    /// Interrupts the run while its last step waits; again after each of the notices.
+    /// Interrupts the run while its last step waits, and again after each of the notices.
     fn interrupt(self, notices: &[&str]) {
         self.tenon.file("p.yaml", &self.yaml("sleep NUMBER", "{}"));
         let (out, notes) = (self.tenon.dir().join("out"), self.tenon.dir().join("notes"));
@@ -160,7 +161,7 @@ fn what_is_kept_is_named_once() {
             let removed = Command::new("docker").args(["rm", name]).output().unwrap();
             assert!(removed.status.success(), "{}", String::from_utf8_lossy(&removed.stderr));
         }
-        // The next run is not its heir.
+        // The next run does not remove what was kept.
         case.tenon.run(&yaml.replace("kept", "other"), &[]).expect(0);
         assert_eq!(case.tenon.directories_of(&run), directories);
         for directory in directories {

@@ -1,4 +1,5 @@
-//! The `tenon` program as its users meet it. One program has all stories, since each more takes its time to link.
+//! Tests that run the program `tenon` as a user would. All tests are in one program, because
+//! linking takes a long time.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 

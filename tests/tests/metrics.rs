@@ -1,4 +1,4 @@
-//! Metrics in a real Prometheus: it scrapes a node, and is asked for everything that is documented.
+//! Tests that a real Prometheus can scrape a coordinator, and finds all documented metrics.
 
 use std::io::Write as _;
 use std::net::TcpListener;
@@ -12,13 +12,14 @@ use tenon_tests::{http_get, wait_until};
 const RUN: &str = "apiVersion: tekton.dev/v1\nkind: TaskRun\nmetadata: {name: t}\nspec:\n  \
     taskSpec: {steps: [{name: s, image: x, script: 'echo one'}]}\n";
 
-/// Where Prometheus' programs are: where `cargo xtask test` has unpacked them, else on the path.
+/// Returns the path of a Prometheus program. Prefers the one that `cargo xtask test` has unpacked
+/// to the one in `PATH`.
 fn program(name: &str) -> PathBuf {
     std::env::var_os("TENON_PROMETHEUS")
         .map_or_else(|| name.into(), |dir| PathBuf::from(dir).join(name))
 }
 
-/// It does not outlive the test.
+/// A Prometheus process and its address. The process is killed when this value is dropped.
 struct Prometheus(Child, String);
 
 impl Drop for Prometheus {
@@ -29,14 +30,15 @@ impl Drop for Prometheus {
 }
 
 impl Prometheus {
-    /// Scrapes this node twice a second.
+    /// Starts Prometheus, which scrapes this coordinator twice a second.
     fn start(fleet: &Fleet, node: &str) -> Prometheus {
         let config = format!(
             "global: {{scrape_interval: 500ms}}\nscrape_configs:\n- job_name: tenon\n  \
              static_configs: [{{targets: [\"{node}\"]}}]\n"
         );
         let config = fleet.tenon.file("prometheus.yaml", &config);
-        // It takes no port 0. Whoever takes this one meanwhile fails the test.
+        // Prometheus does not support port 0. The test fails if another process takes this port
+        // first.
         let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
         let child = Command::new(program("prometheus"))
             .arg(format!("--config.file={}", config.display()))
@@ -51,14 +53,14 @@ impl Prometheus {
         prometheus
     }
 
-    /// The values of a query, none where there are none.
+    /// Returns the results of a query, which can be empty.
     fn query(&self, text: &str) -> Vec<Value> {
         let answer = http_get(&self.1, &format!("/api/v1/query?query={text}")).unwrap_or_default();
         let answer: Value = serde_json::from_str(&answer).unwrap_or_default();
         answer["data"]["result"].as_array().cloned().unwrap_or_default()
     }
 
-    /// What it knows of a metric: its kind and its help.
+    /// Returns the type and help text that Prometheus has stored for a metric.
     fn metadata(&self, name: &str) -> Value {
         let answer =
             http_get(&self.1, &format!("/api/v1/metadata?metric={name}")).unwrap_or_default();
@@ -67,7 +69,8 @@ impl Prometheus {
     }
 }
 
-/// What `promtool check` reads: the older format, which has no end, and names counters by their samples.
+/// Converts OpenMetrics to the older text format that `promtool check` reads. It has no end marker,
+/// and names counters like their samples.
 fn in_prometheus_own_format(metrics: &str) -> String {
     let counters: Vec<&str> = metrics
         .lines()
@@ -85,7 +88,7 @@ fn in_prometheus_own_format(metrics: &str) -> String {
     lines.collect()
 }
 
-/// Name, whether it has labels, and kind of every metric that docs/operations.md names.
+/// Returns the name and type of each documented metric, and whether it has labels.
 fn documented() -> Vec<(String, bool, String)> {
     let text = include_str!("../../docs/operations.md");
     let mut found = Vec::new();
@@ -130,7 +133,7 @@ fn everything_that_is_documented_is_in_a_real_prometheus() {
         let known = [prometheus.metadata(&name), prometheus.metadata(base)];
         let known = known.into_iter().find(|known| !known.is_null());
         let Some(known) = known else {
-            // With labels there is nothing before it has happened.
+            // A metric with labels only appears after its first observation.
             assert!(has_labels, "Prometheus knows no {name}");
             continue;
         };

@@ -1,4 +1,4 @@
-//! What operators see of a fleet, and how they steer it.
+//! Tests of the commands with which operators monitor and control a cluster.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use serde_json::Value;
 use tenon_tests::fleet::Fleet;
 use tenon_tests::{http_get, wait_until};
 
-/// A run that goes on until it is cancelled.
+/// Returns a run that continues until it is cancelled.
 fn long_run(name: &str, team: &str) -> String {
     format!(
         "apiVersion: tekton.dev/v1\nkind: PipelineRun\nmetadata: {{name: {name}, labels: {{team: {team}}}}}\n\
@@ -36,10 +36,10 @@ fn several_runs_are_cancelled_by_their_labels_or_names() {
     let cancelled = fleet.json(&["runs", "cancel", "--selector", "team=web"]);
     assert_eq!(names(&cancelled["runs"]), ["web-1", "web-2"]);
     wait_until("the runs of team web to end", || names(&live()) == ["api-1", "api-2"]);
-    // An inline pipeline is known by the name of its run, and not by a part of that.
+    // An inline pipeline only matches the complete name of its run.
     assert!(names(&fleet.json(&["runs", "cancel", "--pipeline", "api"])["runs"]).is_empty());
 
-    // One run that is named is the answer itself, as it always was.
+    // For a single named run, the JSON output is an object and not a list.
     assert_eq!(fleet.json(&["runs", "cancel", "api-1"])["name"], "api-1");
     fleet.ask(&["runs", "cancel", "api-2", "api-2"]).expect(0);
     wait_until("all runs to end", || names(&live()).is_empty());
@@ -54,7 +54,7 @@ fn a_node_that_is_cut_off_does_not_hide_a_healthy_cluster() {
     let lost = (leader + 1) % 3;
     let (name, url) = (fleet.coordinators[lost].name.clone(), fleet.coordinators[lost].url.clone());
     fleet.coordinators[lost].kill();
-    // It does not hear that it is no member any more.
+    // The coordinator is not notified that it was removed.
     fleet.ask(&["cluster", "remove", &name]).expect(0);
     fleet.restart(lost);
     let said = fleet.tenon.tenon(&["cluster", "status", "--server", &url]).expect(0);

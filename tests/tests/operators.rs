@@ -1,4 +1,4 @@
-//! Getting an operator out of trouble: lost tokens, wrong keys, expired certificates.
+//! Tests of recovery from lost tokens, wrong keys and expired certificates.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
@@ -17,7 +17,7 @@ spec:
   taskSpec:
     steps: [{name: hello, image: busybox, script: echo hello}]
 ";
-/// A user of this machine who runs nothing.
+/// The ID of a user that has no processes on this machine.
 const NOBODY: u32 = 65_534;
 
 /// A secured cluster, and the first admin token.
@@ -90,7 +90,7 @@ fn coordinator(tenon: &Tenon, name: &str, args: &[&str]) -> std::process::Comman
     command
 }
 
-/// What a coordinator says that does not start.
+/// Starts a coordinator that must refuse to start, and returns its output.
 fn refused(tenon: &Tenon, name: &str, args: &[&str]) -> CommandOutput {
     let said = finish(coordinator(tenon, name, args).spawn().unwrap());
     assert!(said.code != 0 && said.stdout.is_empty(), "{said:?}");
@@ -125,7 +125,7 @@ fn a_lost_admin_token_is_replaced_while_the_cluster_works() {
     let entry = &audit["entries"][0];
     assert_eq!(entry["what"], "tenon cluster reset-admin", "{audit}");
     assert_eq!(entry["node"], "c2");
-    // The secret is nowhere but on stdout.
+    // The secret appears only on stdout.
     let secret = token.split('_').nth(2).unwrap();
     for node in ["c1", "c2", "c3"] {
         assert!(!cluster.log(node).contains(secret));
@@ -191,7 +191,8 @@ fn a_coordinator_with_a_wrong_secrets_key_does_not_start() {
         assert!(said.stderr.contains(why) && said.stderr.contains("secrets.key"), "{said:?}");
         assert!(!said.stderr.contains(&other[1..]), "{said:?}");
     }
-    // A data directory of an earlier release has no fingerprint; the authority's key shows it all the same.
+    // A data directory of an earlier release has no fingerprint. The wrong key is then detected
+    // with the key of the certificate authority.
     fs::remove_file(&known).unwrap();
     fs::write(&key, &other).unwrap();
     let said = refused(&cluster.tenon, "c1", &[]);
@@ -211,14 +212,14 @@ fn files_that_root_makes_offline_belong_to_the_owner_of_the_directory() {
     let own = |dir: &Path| chown(dir, Some(NOBODY), Some(NOBODY)).unwrap();
     let tenon = &cluster.tenon;
 
-    // A new directory belongs to the owner of the one around it.
+    // A new directory gets the owner of its parent directory.
     let home = tenon.dir().join("home");
     fs::create_dir(&home).unwrap();
     own(&home);
     let restore = ["cluster", "restore", "saved", "--data-dir"];
     tenon.tenon(&[&restore[..], &["home/r1"]].concat()).expect(0);
     assert_eq!(others_than(NOBODY, &home), Vec::<PathBuf>::new());
-    // A key that root has put there first, too.
+    // A key file that root has created before also gets this owner.
     let r2 = tenon.dir().join("r2");
     fs::create_dir(&r2).unwrap();
     own(&r2);
@@ -278,7 +279,7 @@ fn a_backup_is_restored_only_into_an_empty_directory() {
         |file: &str, dir: &str| tenon.tenon(&["cluster", "restore", file, "--data-dir", dir]);
     let said = restore("saved", "c1").expect(3);
     assert!(said.stderr.contains("is not empty: it has admin.token, audit"), "{said:?}");
-    // One that is the file is incomplete leaves nothing behind.
+    // Restoring an incomplete backup leaves nothing behind.
     let whole = fs::read(tenon.dir().join("saved")).unwrap();
     fs::write(tenon.dir().join("cut"), &whole[..whole.len() - 10]).unwrap();
     let said = restore("cut", "r1").expect(3);
@@ -303,7 +304,7 @@ fn a_node_joins_no_second_cluster() {
         let said = refused(&other, "c2", &joins);
         assert!(said.stderr.contains("already belongs to another cluster"), "{said:?}");
     }
-    // The settings of a node keep the token that it has joined with.
+    // The configuration of a coordinator still contains the token with which it has joined.
     let mut second = node(&cluster.tenon, "c2", &joins);
     wait_until("the node to become a voter", || cluster.voters() == 2);
     second.end(libc::SIGTERM);
@@ -324,7 +325,7 @@ fn a_copy_of_a_data_directory_does_not_run_beside_the_original() {
     let url = cluster.nodes[1].url.clone();
     assert!(said.stderr.contains(&format!("is running at {url}")), "{said:?}");
     assert_eq!(cluster.voters(), 2);
-    // It may move.
+    // The coordinator can change its address.
     cluster.nodes[1].end(libc::SIGTERM);
     fs::remove_dir_all(&copy).unwrap();
     fs::rename(cluster.dir("c2"), &copy).unwrap();
@@ -340,7 +341,8 @@ fn a_node_without_its_certificate_issues_itself_another_one() {
     let mut cluster = Secured::start(1);
     cluster.nodes[0].kill();
     for lost in ["tls", "tls/ca.crt"] {
-        // Killed before it has written its state: that there is an authority is only in its log.
+        // The coordinator was killed before it saved its state, so the certificate authority exists
+        // only in its log.
         let path = cluster.dir("c1").join(lost);
         let _ = fs::remove_dir_all(&path).or_else(|_| fs::remove_file(&path));
         cluster.nodes[0] = node(&cluster.tenon, "c1", &[]);
@@ -364,7 +366,7 @@ fn tokens_for_a_single_purpose_permit_nothing_else() {
         (&backup, &["runs", "list"][..]),
         (&backup, &["tokens", "join"]),
         (&join, &["cluster", "backup", "other"]),
-        // They would get the secrets key, or the place of another agent.
+        // With these requests, the caller could get the secrets key or replace another agent.
         (&join, &["tokens", "join", "--node"]),
         (&join, &["tokens", "join", "--agent", "a1"]),
         (&metrics, &["runs", "list"]),
@@ -389,7 +391,7 @@ fn the_audit_log_and_the_list_of_tokens_show_who_uses_what() {
     let runs = cluster.json(&["runs", "list"]);
     let run = runs[0]["id"].as_str().or(runs["runs"][0]["id"].as_str()).unwrap().to_owned();
 
-    // At each node; two reads are one entry of that node.
+    // Each coordinator combines two equal reads into one entry.
     for node in &cluster.nodes {
         for _ in 0..2 {
             let mut command = cluster.tenon.command(&["runs", "show", &run, "-o", "yaml"]);
@@ -459,7 +461,8 @@ fn an_agent_with_an_expired_certificate_says_how_to_join_again() {
     assert!(ended.stderr.contains("joining again failed"), "{ended:?}");
     assert!(ended.stderr.contains("denied/used"), "{ended:?}");
 
-    // A service is not restarted at once, but may be stopped.
+    // A service waits before it exits, so that it is not restarted immediately. It can be stopped
+    // during this time.
     let mut service = std::process::Command::new("sh");
     service.args(["-c", "SYSTEMD_EXEC_PID=$$ exec \"$0\" \"$@\""]);
     let plain = agent(None);

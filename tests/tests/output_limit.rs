@@ -4,7 +4,7 @@ use serde_json::Value;
 use tenon_tests::Tenon;
 use tenon_tests::fleet::Fleet;
 
-/// Prints 80,000 lines that hardly compress, then one line in another step.
+/// A manifest that prints 80,000 lines that hardly compress, and then one line in another step.
 const TALKATIVE: &str = r"
 apiVersion: tekton.dev/v1
 kind: TaskRun
@@ -20,7 +20,7 @@ spec:
       script: echo more
 ";
 
-/// The lines of a step that are stored, and those that notes count as dropped.
+/// Returns the numbers of stored and dropped log lines of a step.
 fn lines_of(events: &[Value], step: &str) -> (u64, u64) {
     let lines = events.iter().filter(|it| it["kind"] == "step-log" && it["step"] == step);
     let (notes, stored): (Vec<&Value>, Vec<&Value>) =

@@ -1,4 +1,4 @@
-//! What people install, from packaging to a pipeline that runs outside of the checkout.
+//! Tests of the packages, from building them to running a pipeline outside of the repository.
 
 use std::fs;
 use std::io::Write as _;
@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use tempfile::TempDir;
 use tenon_tests::{LIMIT, binary, finish};
 
-/// Runs a command to its end; what it printed.
+/// Runs a command, and returns its output.
 fn run(command: &mut Command) -> String {
     let said = command.stdin(Stdio::null()).output().unwrap();
     let stdout = String::from_utf8_lossy(&said.stdout).into_owned();
@@ -18,7 +18,7 @@ fn run(command: &mut Command) -> String {
     stdout
 }
 
-/// The only file in a directory whose name ends so.
+/// Returns the only file in a directory whose name has this suffix.
 fn only(dir: &Path, end: &str) -> PathBuf {
     let entries = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     let found: Vec<PathBuf> =
@@ -27,7 +27,7 @@ fn only(dir: &Path, end: &str) -> PathBuf {
     found[0].clone()
 }
 
-/// All that is installed below a prefix is there, and runs the first example.
+/// Asserts that the installation in `prefix` is complete, and can run the first example.
 fn works(prefix: &Path, zsh: &str) {
     for file in [
         "lib/systemd/system/tenon-coordinator.service",
@@ -48,12 +48,12 @@ fn works(prefix: &Path, zsh: &str) {
     assert!(said.contains("HELLO, WORLD!"), "{said}");
 }
 
-/// What systemd does to start a service, as a shell script: directories, environment, commands.
+/// Converts a systemd unit to a shell script with the same directories, environment and commands.
 fn script_of(unit: &Path) -> String {
     let text = fs::read_to_string(unit).unwrap().replace("\\\n", " ").replace("$$", "$");
     let (mut script, mut files) = (String::new(), String::new());
     for (key, value) in text.lines().filter_map(|line| line.split_once('=')) {
-        // A failure of what begins with a dash does not count.
+        // systemd ignores the failure of a command that starts with a dash.
         let (optional, value) = value.strip_prefix('-').map_or((false, value), |rest| (true, rest));
         match key {
             "Environment" => script.push_str(&format!("export {value}\n")),
@@ -74,7 +74,7 @@ fn script_of(unit: &Path) -> String {
     script
 }
 
-/// Both services, started as their units say on a machine without any settings, make a cluster that runs a pipeline.
+/// Asserts that both services form a cluster and run a pipeline, without any configuration.
 fn services_work(prefix: &Path) {
     let dir = TempDir::new().unwrap();
     let socket = dir.path().join("notify");
@@ -90,7 +90,7 @@ fn services_work(prefix: &Path) {
         unit("tenon-agent.service"),
         prefix.display()
     );
-    // A machine of its own: other disks, network and processes, which end with it.
+    // New mount, network and PID namespaces act as a separate machine.
     let mut machine = Command::new("unshare")
         .args(["--mount", "--net", "--pid", "--fork", "--mount-proc", "--kill-child"])
         .args(["sh", "-ec", &script])
@@ -104,7 +104,7 @@ fn services_work(prefix: &Path) {
         .unwrap();
     let mut message = [0; 64];
     let ready = notified.recv(&mut message).map(|length| message[..length].to_vec());
-    // Whatever came, it ends, and says why.
+    // Let the script finish in any case, so that it prints its errors.
     machine.stdin.take().unwrap().write_all(b"ready\n").unwrap();
     let said = finish(machine).expect(0);
     assert_eq!(ready.unwrap(), b"READY=1", "{said:?}");
@@ -128,7 +128,7 @@ fn what_is_installed_from_the_archive_or_the_package_runs_a_pipeline() {
     works(&local, "share/zsh/site-functions/_tenon");
     services_work(&local);
 
-    // A system with nothing in it, not even what the package needs.
+    // Install into an empty system that lacks even the dependencies of the package.
     let root = path("root");
     fs::create_dir_all(root.join("var/lib/dpkg/updates")).unwrap();
     fs::write(root.join("var/lib/dpkg/status"), "").unwrap();
@@ -146,7 +146,7 @@ fn what_is_installed_from_the_archive_or_the_package_runs_a_pipeline() {
     fs::write(&settings, "TENON_AGENT_SLOTS=3\n").unwrap();
     fs::create_dir_all(data.parent().unwrap()).unwrap();
     fs::write(&data, "{}").unwrap();
-    // An upgrade and a removal keep what is the user's, a purge does not.
+    // An upgrade and a removal keep the data of the user. A purge deletes it.
     dpkg(&["--install", &package]);
     dpkg(&["--remove", "tenon"]);
     assert_eq!(fs::read_to_string(&settings).unwrap(), "TENON_AGENT_SLOTS=3\n");

@@ -1,4 +1,4 @@
-//! Stories of people whose directories runs write into: nothing of theirs is lost.
+//! Tests that users lose no files if a run writes to their directories.
 
 mod later_edits;
 mod owners;
@@ -18,7 +18,7 @@ use tenon_tests::{CommandOutput, KillOnPanic, Tenon, finish, signal, wait_until}
 
 use later_edits::wait_for_heartbeat;
 
-/// A Task with a workspace `source`, in which its step runs this.
+/// Returns a Task that runs a script in the workspace `source`.
 fn task(script: &str) -> String {
     format!(
         "apiVersion: tekton.dev/v1\nkind: Task\nmetadata: {{name: t}}\nspec:\n  workspaces: [{{name: source}}]\n  \
@@ -28,11 +28,12 @@ fn task(script: &str) -> String {
     )
 }
 
-/// What the first task of most pipelines does; here only where it finds the test's own checkout.
+/// A script that empties the workspace, like the Task git-clone. It only does so in the checkout of
+/// the test.
 const CLONE: &str =
     "grep -q nobody ignored/notes.txt || exit 9\nrm -rf ./* ./.[!.]*\necho 'fresh clone' > README";
 
-/// All that there is to see of a directory: permissions, times, contents.
+/// Returns the permissions, modification time and content of all files in a directory.
 fn look(dir: &Path) -> BTreeMap<PathBuf, (u32, i64, Vec<u8>)> {
     let mut seen = BTreeMap::new();
     let mut rest = vec![dir.to_owned()];
@@ -41,7 +42,7 @@ fn look(dir: &Path) -> BTreeMap<PathBuf, (u32, i64, Vec<u8>)> {
         let mut time = meta.mtime_nsec() + meta.mtime() * 1_000_000_000;
         let content = if meta.is_dir() {
             rest.extend(fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()));
-            // Of what is put into it later.
+            // The time of this directory changes when files are added later.
             time = 0;
             Vec::new()
         } else if meta.is_symlink() {
@@ -55,7 +56,7 @@ fn look(dir: &Path) -> BTreeMap<PathBuf, (u32, i64, Vec<u8>)> {
     seen
 }
 
-/// A checkout with all that people have in one.
+/// Creates a Git checkout with all common kinds of files.
 fn checkout(tenon: &Tenon) -> PathBuf {
     let dir = tenon.dir().join("project");
     for (name, content) in [
@@ -184,13 +185,13 @@ fn what_a_killed_run_has_removed_comes_back_too() {
         finish(child).expect(137);
     };
     wipe();
-    // The next run says what the killed one has done.
+    // The next run reports the changes of the killed run.
     let said = tenon.run(&task("true"), &["-w", "source=project"]).expect(0);
     assert!(said.stderr.contains("the run has removed 9 files and changed 1"), "{}", said.stderr);
     tenon.tenon(&["runs", "restore"]).expect(0);
     assert_eq!(look(&dir), before);
     wipe();
-    // Nobody has looked since.
+    // No command has recorded the changes of the killed run yet.
     tenon.tenon(&["runs", "restore"]).expect(0);
     assert_eq!(look(&dir), before);
 }
@@ -222,7 +223,7 @@ fn nothing_is_saved_of_what_no_step_may_change() {
     tenon.run(&reads, &["-w", "source=project"]).expect(0);
     tenon.run(&task("cat README"), &["-w", "source=emptyDir"]).expect(5);
     tenon.run(&task("rm README"), &["-w", "source=project", "--protect", "no"]).expect(0);
-    // What is there can be looked at where it is, and fetched into the directory itself.
+    // The files of the run can be listed, and downloaded into the same directory.
     let list = ["runs", "files", "latest", "source", "-o", "json"];
     let list = json(&tenon.tenon(&list).expect(0));
     assert_eq!((&list[0]["path"], list[0]["size"].as_u64()), (&Value::from(".git/HEAD"), Some(21)));
@@ -261,7 +262,7 @@ fn what_a_home_directory_is_in_is_not_given_away_by_mistake() {
     let tenon = Tenon::host();
     let project = checkout(&tenon);
     let before = look(&project);
-    // As if the project were `/home`, and somebody's home directory in it.
+    // The project contains the home directory, as `/home` would.
     let tenon = tenon.with_env("HOME", project.join("src").to_str().unwrap());
     let said = tenon.run(&task("touch ran"), &["-w", "source=project"]).expect(2);
     assert!(said.stderr.contains("a parent of your home directory"), "{}", said.stderr);
@@ -280,7 +281,7 @@ fn ctrl_c_while_a_directory_is_saved_starts_nothing() {
     let tenon = Tenon::host();
     let dir = checkout(&tenon);
     let before = look(&dir);
-    // Somebody else has the store, so the save does not end.
+    // Another process has locked the store, so saving has to wait.
     let packs = tenon.state_dir().join("kept/packs");
     fs::create_dir_all(&packs).unwrap();
     let lock = fs::File::create(packs.join("lock")).unwrap();
@@ -289,7 +290,7 @@ fn ctrl_c_while_a_directory_is_saved_starts_nothing() {
     let args = ["run", "-f", yaml.to_str().unwrap(), "-w", "source=project"];
     let mut child = tenon.command(&args).spawn().unwrap();
     let _guard = KillOnPanic(child.id());
-    // It says so after a second.
+    // The command reports after one second that it is waiting.
     let mut stderr = child.stderr.take().unwrap();
     let mut said = String::new();
     while !said.contains("before the run") {
@@ -314,7 +315,7 @@ fn runs_in_one_directory_each_have_what_was_there_before_them() {
     let before = look(&dir);
     let yaml =
         tenon.file("t.yaml", &task("until [ -e go ]; do sleep 0.01; done\nrm -f secret.env"));
-    // One binds a directory in the other's.
+    // One run binds a subdirectory of the others' workspace.
     let children = ["source=project", "source=project/src", "source=project"].map(|source| {
         let args = ["run", "-f", yaml.to_str().unwrap(), "-w", source];
         tenon.command(&args).spawn().unwrap()
@@ -381,11 +382,11 @@ fn a_copy_leaves_the_directory_alone_and_its_files_can_be_had() {
     assert_eq!(files[0]["path"], "README");
     tenon.tenon(&["runs", "files", "latest", "--to", "made"]).expect(0);
     assert_eq!(fs::read_to_string(tenon.dir().join("made/README")).unwrap(), "fresh clone\n");
-    // Again means: of what is in the directory now.
+    // A rerun copies the current content of the directory.
     tenon.tenon(&["runs", "rerun", "latest"]).expect(0);
     assert_eq!(look(&dir), before);
 
-    // A directory may really be called so.
+    // The name of a directory can really end with `:copy`.
     fs::create_dir(tenon.dir().join("x:copy")).unwrap();
     tenon.run(&task("echo > here"), &["-w", "source=x:copy"]).expect(0);
     assert!(tenon.dir().join("x:copy/here").exists());
@@ -406,7 +407,7 @@ fn a_disk_without_room_is_told_before_the_run() {
     let said = tenon.run(&task(CLONE), &strict).expect(3);
     assert!(said.stderr.contains("of the disk free"), "{}", said.stderr);
     assert_eq!(look(&dir), before, "nothing has run");
-    // The large file has no room, all others have.
+    // The limit is too small for the large file, but sufficient for all others.
     let args = ["-w", "source=project", "--protect-free", "0"];
     let said = tenon.run(&task(CLONE), &args).expect(0);
     assert!(said.stderr.contains("the largest is large with 3.0 MB"), "{}", said.stderr);

@@ -8,9 +8,9 @@ use std::process::Command;
 
 use tenon_tests::{CommandOutput, Tenon, finish};
 
-/// `user:password` in base64, as a Docker configuration holds it.
+/// The user name and password in base64, as a Docker configuration contains them.
 const BASIC: &str = "dGVub246c3RhbmRpbi1wYXNzd29yZA==";
-/// The same with another password.
+/// The user name and a wrong password in base64.
 const WRONG: &str = "dGVub246d3Jvbmc=";
 
 fn registry(name: &str) -> Option<String> {
@@ -21,12 +21,12 @@ fn registry(name: &str) -> Option<String> {
     address
 }
 
-/// Pulls `tenon/busybox:1` under a tag that no other test uses, always anew.
+/// Runs a task that always pulls `tenon/busybox:1`, with a tag that no other test uses.
 fn run_with_image(tenon: &Tenon, image: &str, docker_config: Option<&str>) -> CommandOutput {
     run_with_secrets(tenon, image, docker_config, &[])
 }
 
-/// The same with pull secrets that hold these `.dockerconfigjson`.
+/// Runs a task that pulls an image with pull secrets. Each secret contains one `.dockerconfigjson`.
 fn run_with_secrets(
     tenon: &Tenon,
     image: &str,
@@ -56,7 +56,7 @@ fn run_with_secrets(
 }
 
 fn remove(image: &str) {
-    // The image is not there where pulling it was refused.
+    // Removing the image fails if the pull was denied.
     let _ = Command::new("docker").args(["image", "rm", image]).output();
 }
 
@@ -67,12 +67,12 @@ fn an_image_is_pulled_from_an_open_registry() {
     let said = run_with_image(&Tenon::docker(), &image, None).expect(0);
     remove(&image);
     assert_eq!(said.log(), ["pulled and run"]);
-    // The end of the task says what its steps have waited for.
+    // The `task-end` event reports the time that the steps waited for the image.
     let end = said.events().into_iter().find(|event| event["kind"] == "task-end").unwrap();
     assert_eq!(end["prepared"]["pulls"][0]["image"], *image, "{end}");
 }
 
-/// One test, because only one at a time may pull and remove the image.
+/// All cases are in one test, because they pull and remove the same image.
 #[test]
 fn credentials_are_used_wherever_they_are() {
     let Some(address) = registry("TENON_TEST_REGISTRY_GUARDED") else { return };
@@ -82,18 +82,18 @@ fn credentials_are_used_wherever_they_are() {
     let said = run_with_image(&Tenon::docker(), &image, Some(&right)).expect(0);
     assert_eq!(said.log(), ["pulled and run"]);
 
-    // The variable of Docker's own client goes before its file.
+    // `DOCKER_AUTH_CONFIG` takes precedence over the configuration file.
     let tenon = Tenon::docker().with_env("DOCKER_AUTH_CONFIG", &right);
     run_with_image(&tenon, &image, Some(&wrong)).expect(0);
 
-    // Of pull secrets all that fit are tried, the more exact key first, and a key may be a pattern.
+    // All matching pull secrets are tried, the most specific key first. A key can be a pattern.
     let port = address.rsplit(':').next().unwrap();
     let exact = config(&format!("{address}/tenon"), WRONG);
     let pattern = config(&format!("127.*.0.1:{port}"), BASIC);
     run_with_secrets(&Tenon::docker(), &image, None, &[&exact, &pattern]).expect(0);
     run_with_secrets(&Tenon::docker(), &image, None, &[&exact]).expect(5);
 
-    // And without them the same image is refused, although it is there now.
+    // Without credentials, the image is refused even though it is now on this machine.
     let said = run_with_image(&Tenon::docker(), &image, None).expect(5);
     remove(&image);
     assert!(said.log().is_empty());

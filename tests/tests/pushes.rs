@@ -1,4 +1,4 @@
-//! Pushes that no webhook reported.
+//! Tests of pushes that no webhook has reported.
 
 use std::os::unix::fs::PermissionsExt;
 
@@ -46,7 +46,7 @@ fn a_push_while_the_only_coordinator_is_down_starts_its_run_afterwards() {
         let is_it = |run: &&Value| run["labels"][&label] == *value;
         all.as_array().unwrap().iter().filter(is_it).count()
     };
-    // The first comparison only remembers the branches. From outside it cannot be seen when that has happened.
+    // The first comparison only records the branches. The test cannot see when it has happened.
     wait_until("a comparison to find a push", || {
         push("refs/heads/main");
         runs_of(&fleet, "branch", "main") > 0

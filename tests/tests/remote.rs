@@ -1,5 +1,5 @@
-//! Docker daemons on other machines, over TCP, TLS and ssh: real daemons in a network and with files of
-//! their own, that do not see the agent's.
+//! Tests of remote Docker daemons over TCP, TLS and SSH. Each daemon has its own network, and
+//! cannot see the files of the agent.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -12,7 +12,7 @@ use tenon_tests::docker::Daemon;
 use tenon_tests::fleet::Fleet;
 use tenon_tests::{CommandOutput, Tenon, finish, processes_with, signal, wait_until};
 
-/// Where the daemon sees none of the agent's files.
+/// Returns the directories of the agent that are hidden from the daemon.
 fn hidden(base: &TempDir) -> [&Path; 2] {
     [base.path(), Path::new("/dev/shm")]
 }
@@ -96,7 +96,7 @@ fn a_pipeline_on_a_daemon_over_tcp_is_like_any_other_and_leaves_nothing_there() 
     }
     let doctor = tenon.tenon(&["doctor"]).expect(0).stdout;
     assert!(doctor.contains("tcp://127.0.0.1:2375") && doctor.contains("copied"), "{doctor}");
-    // What is on this machine cannot be had there.
+    // A remote daemon cannot mount paths of this machine.
     let task = "apiVersion: tekton.dev/v1\nkind: TaskRun\nmetadata: {name: t}\nspec:\n  \
                 workspaces: [{name: w, emptyDir: {}}]\n  taskSpec:\n    workspaces: [{name: w}]\n    \
                 steps: [{name: s, image: busybox, script: 'true'}]\n";
@@ -196,7 +196,7 @@ fn a_relay_that_ended_comes_back_and_others_leave_what_is_not_theirs() {
         || daemon.says(&["ps", "-a", "--filter", "name=tenon-relay", "--format={{.Names}}"]);
     let name = relay();
     assert!(name.starts_with("tenon-relay-"), "nothing keeps the claim: {name:?}");
-    // As after an hour without a word. Claims outlive it.
+    // Stop the helper container, as happens after an idle hour. Claims must survive this.
     daemon.says(&["stop", &name]);
     let again = fleet.json(&["runs", "rerun", "latest", "--from-failed"]);
     let id = again["id"].as_str().unwrap().to_owned();
@@ -208,7 +208,7 @@ fn a_relay_that_ended_comes_back_and_others_leave_what_is_not_theirs() {
     let agent = fleet.agent.take().unwrap();
     fleet.kill_guard(&agent.name);
     drop(agent);
-    // It may come back, and others know nothing of it.
+    // The agent may return, so other agents do not remove its containers.
     let left = [name_of(&daemon, "step"), relay()];
     let other = Tenon::far(base.path(), &daemon);
     other.run(ECHO, &[]).expect(0);
@@ -220,12 +220,13 @@ fn a_relay_that_ended_comes_back_and_others_leave_what_is_not_theirs() {
     child.wait().unwrap();
 }
 
-/// The names of a daemon's containers with such a word in them.
+/// Returns the names of the daemon's containers that contain this word.
 fn name_of(daemon: &Daemon, word: &str) -> String {
     daemon.says(&["ps", "-a", "--filter", &format!("name={word}"), "--format={{.Names}}"])
 }
 
-/// Whether a process is in that daemon's care: others may test at the same time.
+/// Returns whether a process is a descendant of this daemon. Other tests run similar processes at
+/// the same time.
 fn is_below(mut pid: u32, daemon: &Daemon) -> bool {
     let directory = daemon.socket().parent().unwrap().display().to_string();
     while pid > 1 {
@@ -334,7 +335,7 @@ fn tls_is_checked_on_both_sides() {
         "{}",
         said.stderr
     );
-    // Another authority than the daemon's.
+    // Use a certificate authority that has not signed the certificate of the daemon.
     let strange = TempDir::new().unwrap();
     for name in ["key.pem", "cert.pem"] {
         fs::copy(keys.path().join(name), strange.path().join(name)).unwrap();
@@ -344,12 +345,11 @@ fn tls_is_checked_on_both_sides() {
     assert!(said.stderr.contains("certificate"), "{}", said.stderr);
 }
 
-/// sshd in a daemon's network.
+/// An SSH server in the network of a daemon.
 struct Sshd(Child);
 
 impl Drop for Sshd {
     fn drop(&mut self) {
-        // It ends with the test, however that goes.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -370,7 +370,7 @@ fn over_ssh_as_the_docker_command_does_it() {
     fs::copy(path("user.pub"), path("authorized")).unwrap();
     let host_key = fs::read_to_string(path("host.pub")).unwrap();
     fs::write(path("known"), format!("[127.0.0.1]:2222 {host_key}")).unwrap();
-    // What root's shell does first at each login is not part of the story: SHLVL says that it has been done.
+    // Setting SHLVL prevents root's shell from running its start-up files at each login.
     let config = format!(
         "ListenAddress 127.0.0.1:2222\nHostKey {}\nAuthorizedKeysFile {}\nStrictModes no\nUsePAM no\n\
          PermitRootLogin yes\nPidFile none\nSetEnv SHLVL=2\n",
@@ -389,7 +389,7 @@ fn over_ssh_as_the_docker_command_does_it() {
     wait_until("sshd", || {
         fs::read_to_string(path("sshd.log")).unwrap().contains("Server listening")
     });
-    // Keys are ssh's own business: its configuration is given to it by another `ssh` in the path.
+    // Tenon does not handle SSH keys. A wrapper for `ssh` in `PATH` passes the configuration.
     let wrapper = |identity: &str| {
         let dir = keys.path().join(format!("bin-{identity}"));
         fs::create_dir_all(&dir).unwrap();
@@ -423,12 +423,12 @@ fn over_ssh_as_the_docker_command_does_it() {
     assert!(doctor.to_string().contains("ssh://root@127.0.0.1:2222"), "{doctor}");
 }
 
-/// Podman's service; it ends with the test.
+/// A Podman service. It is killed when this value is dropped.
 struct Podman(Child);
 
 impl Drop for Podman {
     fn drop(&mut self) {
-        // Its containers have ended: the run has removed them.
+        // The run has already removed its containers.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -438,7 +438,7 @@ impl Drop for Podman {
 fn podman_is_as_good_a_daemon() {
     let dir = TempDir::new().unwrap();
     let path = |name: &str| dir.path().join(name).display().to_string();
-    // Its defaults want more than a container may have where this runs in one.
+    // Podman's default limits are too high if this test itself runs in a container.
     let config = "[containers]\ndefault_ulimits = [\"nofile=1024:1024\", \"nproc=4096:4096\"]\n\
                   [engine]\ncgroup_manager = \"cgroupfs\"\nevents_logger = \"file\"\n";
     fs::write(path("containers.conf"), config).unwrap();
@@ -449,7 +449,7 @@ fn podman_is_as_good_a_daemon() {
     service.args(["--net", "--mount", "sh", "-ec", script, "sh"]);
     service.args(["--root", &path("root"), "--runroot", &path("run")]);
     service.args(["system", "service", "--time", "0", &url]);
-    // It keeps what it is sent where it puts passing files, also after it has ended.
+    // Podman leaves uploaded files in its temporary directory.
     service.env("CONTAINERS_CONF", path("containers.conf")).env("TMPDIR", path("podman"));
     let log = fs::File::create(path("log")).unwrap();
     let podman = Podman(service.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap());
@@ -482,7 +482,7 @@ fn podman_is_as_good_a_daemon() {
     drop(podman);
     for mount in fs::read_to_string("/proc/self/mounts").unwrap().lines() {
         if let Some(mount) = mount.split(' ').nth(1).filter(|mount| mount.starts_with(&path(""))) {
-            // One that went by itself is no failure.
+            // It is not an error if the file system is already unmounted.
             let _ = Command::new("umount").args(["-l", mount]).status();
         }
     }

@@ -1,4 +1,5 @@
-//! `git push` to a server of one's own starts a run, and the forge that shows the repository hears how it went.
+//! Tests that `git push` to a self-hosted server starts a run, and that the forge receives the
+//! commit status.
 
 mod forges;
 mod shapes;
@@ -40,7 +41,7 @@ spec:
 
 type Heard = Arc<Mutex<Vec<(String, Value)>>>;
 
-/// The API of Gitea, as far as it takes statuses.
+/// Starts a server that accepts commit statuses like the API of Gitea.
 fn gitea(runtime: &tokio::runtime::Runtime) -> (Heard, String) {
     let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -133,7 +134,7 @@ fn a_push_to_a_git_server_runs_and_its_commit_shows_that() {
     let deliveries = tenon(&["repos", "deliveries", "app"]);
     assert!(deliveries.contains("push to main") && deliveries.contains(id), "{deliveries}");
 
-    // Whoever sets a branch back pushes too.
+    // Resetting a branch also counts as a push.
     let count = || {
         let runs: Value = serde_json::from_str(&tenon(&["runs", "list", "-o", "json"])).unwrap();
         runs.as_array().unwrap().len()
@@ -144,7 +145,7 @@ fn a_push_to_a_git_server_runs_and_its_commit_shows_that() {
     git(&work, &["push", "--quiet", "--force", &url, "HEAD^:main"]);
     wait_until("another run of the first commit", || count() == 3);
 
-    // The same files at night.
+    // A schedule starts the same files.
     let files = work.join(".tekton/pipeline.yaml").display().to_string();
     let nightly =
         ["schedules", "add", "0 3 * * *", "-f", &files, "-p", "commit=x", "--name", "nightly"];

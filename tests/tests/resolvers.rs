@@ -1,4 +1,5 @@
-//! References to resolvers: what they lead to is fetched before anything runs. All servers are this test's own, on loopback.
+//! Tests that remote references are fetched before a run starts. All servers belong to the test and
+//! listen on the loopback interface.
 
 mod as_code;
 pub mod bundles;
@@ -15,7 +16,7 @@ use tenon_tests::fleet::Fleet;
 
 const TASK: &str = "apiVersion: tekton.dev/v1\nkind: Task\nmetadata: {name: hello}\nspec:\n  params: [{name: who, default: world}]\n  steps: [{name: s, image: busybox, script: 'echo hello $(params.who)'}]\n";
 
-/// A `tenon` that may ask the servers of its test.
+/// Returns a `tenon` that may send requests to the servers of the test.
 fn tenon() -> Tenon {
     Tenon::host().with_env("TENON_OFFLINE", "false").with_env("TENON_VALIDATE_OFFLINE", "false")
 }
@@ -36,7 +37,7 @@ fn task_run(resolver: &str, of: &Value) -> String {
     )
 }
 
-/// An Artifact Hub with a Task in two versions, and files beside it.
+/// Responds like an Artifact Hub that has two versions of a Task, and some other files.
 fn hub(question: &ReceivedRequest) -> Reply {
     const PACKAGE: &str = "/api/v1/packages/tekton-task/tekton-catalog-tasks/hello";
     let with_action = "apiVersion: tekton.dev/v1\nkind: Task\nmetadata: {name: acts}\nspec:\n  params: [{name: base}]\n  steps:\n  - name: act\n    ref: {resolver: http, params: [{name: url, value: $(params.base)/action.yaml}]}\n";
@@ -87,7 +88,7 @@ fn a_pipeline_its_tasks_and_their_step_actions() {
     assert_eq!(events[0]["kind"], "run-start");
     assert_eq!(events[1]["kind"], "resolver-start");
 
-    // With nobody there the same run works again, and another one does not.
+    // Without the server, the same run uses the cache, and another run fails.
     drop(server);
     let said = tenon.run(&yaml, &["-o", "yaml", "-p", "names=you", "--offline"]).expect(0);
     assert_eq!(said.stdout.matches("refSource:").count(), 4, "{}", said.stdout);
@@ -163,7 +164,7 @@ fn all_that_is_missing_is_named_at_once() {
         said.stderr
     );
     assert!(said.stderr.contains("url ftp://x is not a valid http(s) url"), "{}", said.stderr);
-    // Each reference is told where it stands, and the end of the run repeats none of them.
+    // Each reference is reported once, with its position.
     assert_eq!(said.stderr.matches("/gone' is not found").count(), 1, "{}", said.stderr);
 }
 

@@ -1,5 +1,5 @@
-//! What tasks may have of a machine, and what a run says of what it has used: through the command line,
-//! here and in a fleet.
+//! Tests of the permissions of tasks and of their reported resource usage, locally and on a
+//! cluster.
 
 use serde_json::Value;
 use tenon_tests::fleet::Fleet;
@@ -34,7 +34,7 @@ fn what_is_beyond_the_baseline_is_refused_and_the_flag_is_named() {
     assert!(shared.join("file").exists());
 }
 
-/// Why the first task of the newest run waits.
+/// Returns the reason why the first task of the newest run waits.
 fn why(fleet: &Fleet) -> String {
     let explained = fleet.ask(&["runs", "explain", "latest", "-o", "json"]);
     let told: Value = serde_json::from_str(&explained.stdout).unwrap_or_default();
@@ -63,7 +63,7 @@ fn a_task_goes_to_an_agent_that_allows_it() {
 #[test]
 fn an_agent_whose_disk_is_nearly_full_gets_no_new_work() {
     let fleet = Fleet::start(1);
-    // More than any disk has.
+    // The agent requires more free space than any disk has.
     let _full = fleet.agent_with("a2", &["--disk-floor-mib", "1073741824", "--label", "disk=full"]);
     let yaml = r#"apiVersion: tekton.dev/v1
 kind: TaskRun

@@ -1,5 +1,5 @@
-//! Values of Secrets appear nowhere but where steps are to find them (invariant 9): not in any
-//! output, not on the disk, not in a command line, not in what Docker knows of a container.
+//! Tests that only steps can see the values of Secrets (invariant 9). They must not appear in
+//! output, files, command lines or the configuration of containers.
 
 use std::fs;
 use std::path::Path;
@@ -8,7 +8,8 @@ use std::process::Command;
 use tenon_tests::fleet::Fleet;
 use tenon_tests::{KillOnPanic, Tenon, finish, wait_until};
 
-/// What is looked for: whole values, a line of one with several lines, and base64 of both.
+/// The texts that must not appear: complete values, one line of a multi-line value, and both in
+/// base64.
 const VALUES: [&str; 8] = [
     "hunter2-of-the-env",
     "aHVudGVyMi1vZi10aGUtZW52",
@@ -124,9 +125,9 @@ fn holds_no_value(what: &str, text: &[u8]) {
     }
 }
 
-/// Every file below a directory.
+/// Asserts that no file in a directory tree contains a secret value.
 fn no_file_holds_a_value(dir: &Path) {
-    // What is being removed meanwhile holds nothing.
+    // The directory may have been removed in the meantime.
     let Ok(entries) = fs::read_dir(dir) else { return };
     for entry in entries.flatten() {
         let Ok(kind) = entry.file_type() else { continue };
@@ -161,7 +162,7 @@ fn no_container_shows_a_value() {
 fn values_stay_where_they_belong(tenon: &Tenon, on_docker: bool) {
     let gate = tenon.dir().join("gate");
     fs::create_dir_all(&gate).unwrap();
-    // Outside of the state directory, where the values may be.
+    // This file is outside of the state directory, so it may contain the values.
     tenon.file("p.yaml", &PIPELINE.replace("GATE", gate.to_str().unwrap()));
     let (out, notes) = (tenon.dir().join("out"), tenon.dir().join("notes"));
     let mut command = tenon.command(&["run", "-o", "json", "--debug", "-f", "p.yaml"]);
@@ -243,12 +244,12 @@ fn a_secret_of_the_command_line_takes_the_place_of_one_of_the_files() {
     let file = tenon.file("s.yaml", yaml);
     let args = ["run", "-f", file.to_str().unwrap(), "--secret", "s:word=WORD", "-o", "json"];
     assert_eq!(tenon.tenon(&args).expect(0).log(), ["20 19"]);
-    // Also where its file is read again for another one.
+    // The values also stay hidden when a rerun reads the file again.
     let args = ["runs", "rerun", "latest", "-o", "json"];
     assert_eq!(tenon.tenon(&args).expect(0).log(), ["20 19"]);
 }
 
-/// Anybody can read what results are compared with.
+/// A manifest whose `when` expressions use a result that equals a value in a Secret.
 const COMPARED: &str = r#"
 apiVersion: v1
 kind: Secret
@@ -292,7 +293,8 @@ fn a_result_is_compared_as_what_it_is() {
     assert!(of("task-end", "when-it-is") && of("task-skip", "when-it-is-not"));
 }
 
-/// A step that prints what a file in a Secret has in common with others, and a database's settings, some of them short.
+/// A manifest that prints common lines of a secret file, and database settings with some short
+/// values.
 const SETTINGS: &str = r#"
 apiVersion: v1
 kind: Secret
@@ -373,7 +375,7 @@ fn settings_and_files_hide_what_is_secret_in_them_and_no_more() {
         assert!(!said.stdout.contains(value), "{value}: {}", said.stdout);
     }
     assert!(said.stdout.contains("postgres://app:***@localhost:***/latest"), "{}", said.stdout);
-    // What is too short is told by its name.
+    // A warning names each value that is too short to be masked.
     let told: Vec<&str> =
         said.stderr.lines().filter(|line| line.contains("too short to be masked")).collect();
     let [told] = told[..] else { panic!("{}", said.stderr) };
@@ -399,7 +401,7 @@ fn a_file_with_secrets_that_the_run_was_given_is_not_sent_with_its_directory() {
     assert!(list.contains("ci/run.yaml") && !list.contains("secret"), "{list}");
 }
 
-/// A password that shells and programs print in many ways, by whatever is on this machine.
+/// A manifest that prints a password with the escaping of the shells and programs on this machine.
 const ESCAPED: &str = r#"
 apiVersion: v1
 kind: Secret

@@ -38,7 +38,7 @@ fn hooks_and_probes_run_inside_the_sidecar() {
     for tenon in [Tenon::host(), Tenon::docker()] {
         let said = run(&tenon, "sleep 0.3; echo hook after the start > /shared/started").expect(0);
         let mut log = said.log();
-        // What the machine's shell says of the `sleep` that the same signal ended.
+        // The shell of the machine prints this line when the signal ends `sleep`.
         log.retain(|line| line != "Terminated");
         assert_eq!(log, ["hook after the start", "probed", "hook before the end"]);
     }
@@ -54,7 +54,7 @@ fn a_failed_hook_after_the_start_ends_the_sidecar() {
     }
 }
 
-/// As in Tekton's own example `sidecar-ready-script`, but slower.
+/// This is a slower version of Tekton's example `sidecar-ready-script`.
 #[test]
 fn a_step_finds_what_a_sidecar_without_a_probe_writes_first() {
     let task_run = r#"

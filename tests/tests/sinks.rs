@@ -1,4 +1,5 @@
-//! Sinks: a web hook that fails at first, hears of a run from whoever leads; and one that nobody has allowed, of nothing.
+//! Tests of sinks: a webhook that fails at first still receives all events after a leader change,
+//! and a host that is not allowed receives nothing.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -24,7 +25,7 @@ spec:
       taskSpec: {steps: [{name: s, image: busybox, script: 'exit 1'}]}
 ";
 
-/// What came, by path.
+/// The received requests, each with its path, headers and body.
 #[derive(Clone, Default)]
 struct Hooks(Arc<Mutex<Vec<(String, HeaderMap, Value)>>>);
 
@@ -53,7 +54,7 @@ impl Hooks {
         there.map(|(_, headers, body)| (headers.clone(), body.clone())).collect()
     }
 
-    /// `runSeq` of the run's events, in the order in which they first came.
+    /// Returns the `runSeq` of the received events, in the order of their first delivery.
     fn heard(&self, path: &str) -> Vec<u64> {
         let mut known = BTreeSet::new();
         let bodies = self.at(path).into_iter().map(|(_, body)| body);

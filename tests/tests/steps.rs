@@ -1,4 +1,5 @@
-//! Native steps: a promotion as users write it, on a git server and a webhook of this test; and what steps in containers see of them.
+//! Tests of native steps: a typical promotion with a Git server and a webhook, and their
+//! interaction with steps in containers.
 
 use std::path::{Path, PathBuf};
 
@@ -12,7 +13,7 @@ use crate::resolvers::server::{ReceivedRequest, Reply, Server, git as serve, rep
 const VALUES: &str =
     "# set by promotions\nimage:\n  repository: example.com/app # ours\n  tag: v1\n";
 
-/// A repository `config.git` that may be pushed to, below the directory that is returned.
+/// Creates the repository `config.git`, which accepts pushes. Returns its parent directory.
 fn repository(tenon: &Tenon) -> PathBuf {
     tenon.file("work/values.yaml", VALUES);
     let work = tenon.dir().join("work");
@@ -26,7 +27,8 @@ fn repository(tenon: &Tenon) -> PathBuf {
     root
 }
 
-/// The repository for who knows the password, and a deployment that says how it is.
+/// Returns a request handler that serves the repository with a password, and the health of a
+/// deployment.
 fn world(root: PathBuf, health: &'static str) -> impl Fn(&ReceivedRequest) -> Reply {
     move |question| match question.path.as_str() {
         "/hook" => reply(200, json!({"id": 7}).to_string()),
@@ -39,7 +41,7 @@ fn world(root: PathBuf, health: &'static str) -> impl Fn(&ReceivedRequest) -> Re
     }
 }
 
-/// A step by its name in the catalogue.
+/// Returns a step that uses the native step with this name.
 fn step(name: &str, uses: &str, params: &serde_json::Value) -> serde_json::Value {
     let params = params.as_object().unwrap().iter();
     let params: Vec<_> =
@@ -109,7 +111,7 @@ fn promotion(url: &str) -> String {
     )
 }
 
-/// Runs it, and approves as soon as it asks.
+/// Runs the pipeline, and approves it as soon as it waits for an approval.
 fn promote(tenon: &Tenon, yaml: &str) -> CommandOutput {
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -200,7 +202,8 @@ fn what_others_push_meanwhile_stays() {
     assert!(said.log().join("\n").contains("change the same lines"), "{:?}", said.log());
     assert_eq!(history(&root)[0], "a was here");
 
-    // Programs that the repository's settings name run in a rebase: none does beside a Secret of the step.
+    // A rebase can run programs from the configuration of the repository. They must not run while
+    // the step has a Secret.
     let before = history(&root).len();
     let said = run("third", "fourth", json!({"url": repository, "secret": "access"})).expect(5);
     let why = "main has new commits, and a push with a Secret cannot rebase onto them";
@@ -255,7 +258,7 @@ fn submodules_are_fetched_and_a_revision_may_be_any_ref() {
     assert!(said.log().join("\n").contains("has no revision \"refs/pull/8/head\""));
 }
 
-/// A Task that is native but for its last step, which has another user than all others.
+/// Returns a Task with native steps, followed by a step that runs as another user.
 fn mixed(last: &str) -> String {
     let write = json!({"path": "out/app/config.json", "contents": "{\"a\": {\"b\": 1}}"});
     let update = json!({"path": "out/app/config.json", "updates": {"a.b": "2"}});
@@ -334,14 +337,14 @@ fn limits_errors_and_refusals() {
         let log = said.log().join("\n");
         assert!(log.contains(message), "{log}");
     }
-    // An error that is ignored, and a step that is left out.
+    // One step fails with an ignored error, and another step is skipped.
     let mut ignored = step("ignored", "fail", &json!({}));
     ignored["onError"] = "continue".into();
     let mut skipped = step("skipped", "fail", &json!({}));
     skipped["when"] = json!([{"input": "a", "operator": "in", "values": ["b"]}]);
     tenon.run(&task(json!([ignored, skipped])), &[]).expect(0);
 
-    // What is wrong with its params is said with its place, and nothing runs.
+    // Invalid params are reported with their position, and nothing runs.
     let wrong = "apiVersion: tekton.dev/v1\nkind: Task\nmetadata: {name: t}\nspec:\n  steps:\n  - name: s\n    ref:\n      resolver: native\n      params: [{name: name, value: copy}]\n    params:\n    - {name: inPaht, value: a}\n    - {name: outPath, value: b}\n";
     let file = tenon.file("wrong.yaml", wrong);
     for command in ["validate", "run"] {
@@ -353,7 +356,7 @@ fn limits_errors_and_refusals() {
         );
         assert!(all.contains("did you mean `inPath`?"), "{all}");
     }
-    // A cluster with Tekton has no such steps.
+    // A Kubernetes cluster with Tekton has no native steps.
     let yaml = task(json!([step("s", "fail", &json!({}))]));
     let said = tenon.run(&yaml, &["--backend", "cluster"]).expect(2);
     assert!(said.stderr.contains("is a native step"), "{}", said.stderr);
@@ -372,7 +375,7 @@ fn the_catalogue() {
     let json = tenon.tenon(&["steps", "show", "git-push", "-o", "json"]).expect(0).stdout;
     let json: serde_json::Value = serde_json::from_str(&json).unwrap();
     assert_eq!(json["params"]["required"], json!(["path"]));
-    // The example is one that a Task can have.
+    // The example in the help is a valid list of steps.
     let steps = json["example"].as_str().unwrap();
     let task = format!(
         "apiVersion: tekton.dev/v1\nkind: Task\nmetadata: {{name: t}}\nspec:\n  steps:\n{}",

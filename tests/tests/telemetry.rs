@@ -1,4 +1,4 @@
-//! Lines of steps and figures of coordinators, as a backend gets them that speaks OTLP.
+//! Tests that an OTLP backend receives the log lines of steps and the metrics of coordinators.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -50,7 +50,8 @@ spec:
             echo careful >&2
 ";
 
-/// What a backend was sent: `stream step span line`, names of metrics, and by which ways.
+/// The data that a backend has received: log lines as `stream step span line`, metric names, and
+/// the protocols that were used.
 #[derive(Clone, Default)]
 struct Received {
     lines: Arc<Mutex<BTreeSet<String>>>,
@@ -58,7 +59,7 @@ struct Received {
     ways: Arc<Mutex<BTreeSet<&'static str>>>,
 }
 
-/// Faults whoever does not show the token.
+/// Rejects requests without the token.
 fn admitted<T>(request: Request<T>) -> Result<T, Status> {
     let shown = request.metadata().get("authorization").is_some_and(|token| token == TOKEN);
     shown.then(|| request.into_inner()).ok_or_else(|| Status::unauthenticated("no token"))
@@ -90,7 +91,8 @@ impl MetricsService for Received {
 }
 
 impl Received {
-    /// Listens on a free port of this machine, for all over gRPC, and for lines over HTTP below `/otlp`.
+    /// Starts a backend on a free port. It accepts all signals over gRPC, and logs over HTTP at
+    /// `/otlp`.
     fn listen() -> (Received, String, tokio::runtime::Runtime) {
         let runtime = tokio::runtime::Runtime::new().unwrap();
         let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
@@ -169,7 +171,7 @@ fn lines_of_a_run_of_this_machine_know_their_span_and_no_secret() {
 
 #[test]
 fn a_backend_that_never_answers_holds_up_no_run_and_what_it_lacks_is_counted() {
-    // It takes connections, and reads nothing.
+    // This backend accepts connections, but never reads from them.
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let tenon = Tenon::host().with_env("OTEL_EXPORTER_OTLP_LOGS_ENDPOINT", &url);
@@ -189,7 +191,7 @@ fn a_cluster_sends_what_steps_print_and_what_its_page_of_metrics_shows() {
     let fleet = Fleet::start_on(tenon, 1, &[]);
     let (_, run) = RUN.split_once("---").unwrap();
     let run = run.replace("env: [", "env: [] # ").replace("with $PASSWORD", "hello");
-    // What is printed before the new leader looks for lines is not sent.
+    // Lines that are printed before the new leader starts to export are not sent.
     wait_until("lines of a run", || {
         fleet.run(&run, &[]).expect(0);
         received.lines().iter().any(|line| line.ends_with(" hello"))

@@ -1,4 +1,4 @@
-//! Traces: one for each run, with a span for everything that took time, whoever leads meanwhile.
+//! Tests that each run has one complete trace, even if the leader changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -43,7 +43,7 @@ spec:
             test $(context.task.retry-count) = 1
 ";
 
-/// What OTLP clients sent, by span id, and by which ways.
+/// The received spans by their ID, and the protocols that were used.
 #[derive(Clone, Default)]
 struct Received {
     spans: Arc<Mutex<BTreeMap<String, Span>>>,
@@ -64,7 +64,7 @@ impl TraceService for Received {
 }
 
 impl Received {
-    /// Takes spans; false if one of them is called `refused`, and then none of them.
+    /// Stores spans. If one of them has the name `refused`, stores none and returns false.
     fn take(&self, way: &'static str, request: ExportTraceServiceRequest) -> bool {
         let resources = request.resource_spans.into_iter();
         let scopes = resources.flat_map(|resource| resource.scope_spans);
@@ -88,7 +88,7 @@ impl Received {
         (received, url, runtime)
     }
 
-    /// The same over TLS, with the certificate to trust.
+    /// Starts a backend with TLS. Also returns its certificate.
     fn listen_with_tls() -> (Received, String, String, tokio::runtime::Runtime) {
         let runtime = tokio::runtime::Runtime::new().unwrap();
         let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
@@ -115,7 +115,7 @@ impl Received {
         (received, router)
     }
 
-    /// `parent name` of each span, the parent by its name; the uppermost spans' parents by their ids.
+    /// Returns `parent name` for each span. For a root span, the parent is an ID instead of a name.
     fn tree(&self) -> Vec<String> {
         let spans = self.spans.lock().unwrap();
         let mut tree: Vec<String> = spans
@@ -162,7 +162,7 @@ fn a_run_of_this_machine_is_one_trace_below_whoever_started_it() {
     assert_eq!(received.tree(), TREE, "{}", said.stderr);
     assert_eq!(received.traces(), [TRACE]);
 
-    // A step knows the span that it is in.
+    // Each step receives the ID of its span.
     let events = said.events();
     let logs = events.iter().filter(|event| event["kind"] == "step-log");
     let spans = received.spans.lock().unwrap();
@@ -201,7 +201,7 @@ fn a_backend_with_tls_is_trusted_by_the_certificate_that_the_environment_names()
         assert_eq!(received.tree(), TREE, "{protocol}: {}", said.stderr);
         assert_eq!(*received.ways.lock().unwrap(), BTreeSet::from([way]));
 
-        // Nobody else has signed it.
+        // The certificate of the backend is self-signed.
         received.spans.lock().unwrap().clear();
         let said = of_this().run(PIPELINE, &args).expect(0);
         assert!(said.stderr.contains("the trace of run"), "{protocol}: {}", said.stderr);
@@ -218,7 +218,7 @@ fn what_a_backend_refuses_for_good_holds_up_nothing() {
             .with_env("OTEL_EXPORTER_OTLP_ENDPOINT", &format!("{url}{path}"));
         let fleet = Fleet::start_on(tenon, 1, &[]);
         let refused = PIPELINE.replace("name: compile", "name: refused");
-        // What ends before the new leader looks for spans has none.
+        // Tasks that end before the new leader starts to export have no spans.
         wait_until("spans to be refused", || {
             fleet.run(&refused, &[]).expect(0);
             received.ways.lock().unwrap().contains("refused")
@@ -293,7 +293,7 @@ fn a_real_backend_has_the_whole_trace() {
     look_into(&phoenix, &over_http, &format!("http://{phoenix}"));
 }
 
-/// Runs the pipeline, has its trace sent, and asks the backend for it.
+/// Runs the pipeline, and checks its trace through the API of Phoenix.
 fn look_into(phoenix: &str, tenon: &Tenon, otlp: &str) {
     let said = tenon.run(PIPELINE, &["-o", "json", "--otlp-endpoint", otlp]).expect(0);
     let events = said.events();
@@ -335,7 +335,7 @@ fn look_into(phoenix: &str, tenon: &Tenon, otlp: &str) {
             "traced > build OK",
         ]
     );
-    // Events and spans are joined by these.
+    // The trace ID and span ID connect events with spans.
     let path = format!("/v1/projects/default/spans?limit=1000&trace_id={trace}");
     let spans = tenon_tests::http_get(phoenix, &path).unwrap();
     for event in events.iter().filter(|event| event["kind"] == "step-end") {

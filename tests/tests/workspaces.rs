@@ -1,4 +1,4 @@
-//! Stories of workspaces that move from one agent to another, with three coordinators that keep them meanwhile.
+//! Tests of workspaces that move between agents, through the storage of three coordinators.
 
 use std::fs;
 use std::io::Read as _;
@@ -9,10 +9,11 @@ use serde_json::Value;
 use tenon_tests::fleet::Fleet;
 use tenon_tests::{CommandOutput, KillOnPanic, Tenon, finish, wait_until};
 
-/// Leases that a test can wait for.
+/// Options for a lease that is short enough for a test to wait for its end.
 const SHORT: [&str; 4] = ["--lease-ms", "2000", "--lease-margin-ms", "1000"];
 
-/// `make` fills a workspace, `use` looks at it; more of `use` is to be put in.
+/// A manifest template in which the task `make` fills a workspace, and the task `use` prints its
+/// content.
 const PIPELINE: &str = r#"apiVersion: tekton.dev/v1
 kind: PipelineRun
 metadata: {name: moving}
@@ -64,7 +65,7 @@ spec:
             MORE
 "#;
 
-/// What `use` prints.
+/// The expected output of the task `use`.
 const SEEN: [&str; 6] = [
     "hello from make",
     "640,2",
@@ -122,7 +123,7 @@ fn what_an_agent_has_made_that_is_gone_for_good_is_there_on_another() {
     let (child, out) = fleet.start_run(&yaml, &[]);
     let _guard = KillOnPanic(child.id());
     wait_until("make to end", || ended(&out, "make"));
-    // The agent and its disk are gone, and one of those who keep what it saved.
+    // The agent with its disk is lost, and so is one of the coordinators that store its snapshot.
     fleet.agent = None;
     fs::remove_dir_all(fleet.tenon.dir().join("state/agents/a1")).unwrap_or_default();
     let leader = fleet.leader();
@@ -153,7 +154,7 @@ fn a_rerun_from_the_failed_tasks_has_its_files_on_another_agent() {
     let again = again["id"].as_str().unwrap();
     let events = fleet.ask(&["events", again, "--follow"]).expect(0).events();
     let mut expected = SEEN.map(str::to_owned);
-    // What the task that failed has left is there too, as on its own agent.
+    // The files of the failed task are restored too.
     expected[5] = "deep empty hard link old sparse tried ".to_owned();
     assert_eq!(lines(&events, "use"), expected);
     assert_eq!(ends(&events, "use")[0]["agent"], "a2");
@@ -183,7 +184,8 @@ fn a_task_that_a_drain_moves_finds_its_files_elsewhere() {
     other.kill();
 }
 
-/// `make` fills a workspace with so much that it takes a moment, and `use` looks whether all of it is there.
+/// A manifest in which `make` creates a workspace that takes some time to transfer, and `use`
+/// checks that it is complete.
 const LARGE: &str = r#"apiVersion: tekton.dev/v1
 kind: PipelineRun
 metadata: {name: large}
@@ -221,13 +223,13 @@ spec:
             ls -A | wc -l
 "#;
 
-/// Bytes of chunks that a coordinator has on its disk, as far as they are written.
+/// Returns the size in bytes of the chunks that a coordinator has written to its disk.
 fn stored(fleet: &Fleet, name: &str) -> u64 {
     let dir = fleet.tenon.dir().join(name).join("blobs");
     fs::read_dir(dir).unwrap().flatten().map(|entry| entry.metadata().unwrap().len()).sum()
 }
 
-/// The directories of an agent into which a restore is under way.
+/// Returns the directories into which an agent is currently restoring a workspace.
 fn unfinished(fleet: &Fleet, agent: &str) -> Vec<PathBuf> {
     let runs = fleet.tenon.state_dir().join("agents").join(agent).join("runs");
     let below = |dir: &Path| -> Vec<PathBuf> {
@@ -282,8 +284,8 @@ fn workspaces_move_through_a_bucket() {
     assert!(there.contains("<Key>workspaces/chunks/"), "{there}");
 }
 
-/// A workspace made on one agent and used on another, while the leader is killed, by coordinators that keep chunks at
-/// `url` and nowhere else.
+/// Moves a workspace between two agents while the leader is killed. The coordinators store chunks
+/// only in the object store at `url`.
 fn move_through(tenon: Tenon, url: &str) {
     let args = [&SHORT[..], &["--blobs", url]].concat();
     let mut fleet = Fleet::start_on(tenon.allowing_its_directory(), 3, &args);
@@ -307,7 +309,7 @@ fn move_through(tenon: Tenon, url: &str) {
     other.kill();
 }
 
-/// A file system of its own at a directory, for as long as this lives.
+/// A separate file system that is unmounted when this value is dropped.
 struct Mounted(PathBuf);
 
 impl Mounted {
@@ -323,7 +325,7 @@ impl Mounted {
 
 impl Drop for Mounted {
     fn drop(&mut self) {
-        // Lazily: who has it open may still be there.
+        // Unmount lazily, because a process may still have open files there.
         let _ = Command::new("umount").arg("-l").arg(&self.0).status();
     }
 }
@@ -331,7 +333,7 @@ impl Drop for Mounted {
 #[test]
 fn coordinators_without_room_for_workspaces_leave_them_where_they_are() {
     let tenon = Tenon::host().allowing_its_directory();
-    // Less than they leave free in any case.
+    // The disks are smaller than the space that coordinators always keep free.
     let _full =
         ["c1", "c2", "c3"].map(|node| Mounted::tmpfs(tenon.dir().join(node).join("blobs"), "64m"));
     let fleet = Fleet::start_on(tenon, 3, &SHORT);
@@ -341,7 +343,7 @@ fn coordinators_without_room_for_workspaces_leave_them_where_they_are() {
     let make = ends(&events, "make")[0];
     let told = make["workspaces"][0]["message"].as_str().unwrap();
     assert!(told.contains("[overloaded/blobs-full]"), "{told}");
-    // Who may run elsewhere only waits, and is told for what.
+    // A task that must run on another agent waits, and its status gives the reason.
     let specs = format!("[{{pipelineTaskName: use, {}}}]", on("a2"));
     let (mut child, out) = fleet.start_run(&pipeline(&fleet, &specs, ":"), &[]);
     let _guard = KillOnPanic(child.id());
@@ -356,7 +358,8 @@ fn coordinators_without_room_for_workspaces_leave_them_where_they_are() {
     other.kill();
 }
 
-/// One task with two directories of the user's machine, and one after it with a part of the first.
+/// A manifest whose first task uses two local directories. The second task uses a part of the first
+/// directory.
 const SENT: &str = r#"apiVersion: tekton.dev/v1
 kind: PipelineRun
 metadata: {name: sent}
@@ -427,7 +430,7 @@ fn a_directory_of_the_users_machine_is_a_workspace_of_a_run_on_a_cluster() {
     assert_eq!(lines(&events, "part"), ["as it is", "more"]);
     assert_eq!(fs::read_to_string(&file).unwrap(), "as it is\n", "nothing comes back");
 
-    // The run began with what was there then.
+    // The run uses the files from the time of its submission.
     fs::write(&file, "changed\n").unwrap();
     let again = fleet.json(&["runs", "rerun", "latest"]);
     let again = again["id"].as_str().unwrap();
@@ -440,7 +443,7 @@ fn a_directory_of_the_users_machine_is_a_workspace_of_a_run_on_a_cluster() {
     assert!(yaml.contains("kind: Snapshot") && !yaml.contains(source.to_str().unwrap()), "{yaml}");
 }
 
-/// Its second task fails until the directory says otherwise.
+/// A manifest whose second task fails until a file in the uploaded directory is corrected.
 const MENDED: &str = r#"
 apiVersion: tekton.dev/v1
 kind: PipelineRun
@@ -484,7 +487,7 @@ fn a_rerun_says_whose_files_it_takes_and_takes_others() {
     );
 }
 
-/// Builds something in a directory that was sent, and uses a claim besides.
+/// A manifest that builds in an uploaded directory, and also uses a claim.
 const BUILT: &str = r#"
 apiVersion: tekton.dev/v1
 kind: PipelineRun
@@ -548,7 +551,7 @@ fn what_a_run_has_left_in_its_workspaces_can_be_fetched() {
     fetch(&["cache"], "cache").expect(0);
     assert_eq!(fs::read_to_string(at("cache").join("it")).unwrap(), "cached\n");
 
-    // What is wrong changes nothing.
+    // Invalid requests change nothing.
     let wrong = [
         (fetch(&["source"], "source"), "the directory is not empty"),
         (fetch(&[], "new"), "has several workspaces"),
@@ -580,7 +583,7 @@ fn a_directory_arrives_as_a_whole_though_the_coordinator_dies_that_takes_it() {
                 script: sha256sum --quiet -c sums}]\n";
     let (child, out) = fleet.start_run(task, &["-w", &format!("w={}", source.display())]);
     let _guard = KillOnPanic(child.id());
-    // The first that is named is asked first.
+    // The client contacts the first coordinator in its list first.
     wait_until("the first chunks", || stored(&fleet, "c1") > 5_000_000);
     fleet.coordinators[0].kill();
     assert_eq!(

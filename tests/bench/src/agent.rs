@@ -1,6 +1,6 @@
-//! Agents that only pretend: a real session over gRPC, with many slots, in which every attempt is
-//! over as soon as it is started. They keep the rules of a real one: reports are numbered, kept until
-//! they are acknowledged, and sent again in the next session.
+//! Simulated agents. Each has a real gRPC session and many slots, and ends every attempt
+//! immediately. Like a real agent, it numbers its reports, keeps them until they are acknowledged,
+//! and repeats them in the next session.
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,38 +26,38 @@ use tokio_stream::wrappers::ReceiverStream;
 use crate::cached::IMAGE;
 use crate::load::STEP;
 
-/// Reports that go in one message at most, as of a real agent.
+/// Maximum number of reports in one message. A real agent has the same limit.
 const BATCH: usize = 128;
-/// Messages that may wait to be sent.
+/// Capacity of the queue for outgoing messages.
 const WAITING: usize = 64;
 
-/// Pretending agents; they end when this is dropped.
+/// A group of simulated agents. They stop when this value is dropped.
 pub struct Fleet {
     board: Arc<Board>,
     _tasks: JoinSet<()>,
 }
 
-/// What the agents have seen.
+/// The progress that the simulated agents have observed.
 pub struct Board {
     tasks: AtomicU64,
     ended: Mutex<HashSet<String>>,
-    /// A permit for each run that is over.
+    /// Receives one permit for each run that has ended.
     pub room: Semaphore,
 }
 
 impl Board {
-    /// Tasks whose end is acknowledged: it is on the disks of a majority, and applied.
+    /// Returns the number of tasks whose end the cluster has acknowledged.
     pub fn tasks(&self) -> u64 {
         self.tasks.load(Ordering::Relaxed)
     }
 
-    /// Runs that are over.
+    /// Returns the number of runs that have ended.
     pub fn runs(&self) -> usize {
         self.ended.lock().unwrap_or_else(PoisonError::into_inner).len()
     }
 
     fn run_ended(&self, run: String) {
-        // Each agent that had a part in it is told.
+        // Each agent that took part in a run is notified of its end.
         if self.ended.lock().unwrap_or_else(PoisonError::into_inner).insert(run) {
             self.room.add_permits(1);
         }
@@ -65,12 +65,13 @@ impl Board {
 }
 
 impl Fleet {
-    /// Starts so many agents with so many slots each; they find the leader by themselves.
+    /// Starts `agents` simulated agents with `slots` slots each. They find the leader themselves.
     pub fn start(urls: &[String], agents: usize, slots: u32) -> Fleet {
         Fleet::secured(urls, vec![Access::default(); agents], slots)
     }
 
-    /// Starts one agent for each of these; certificates bear the agents' names.
+    /// Starts one simulated agent for each certificate. The certificates contain the names of the
+    /// agents.
     pub fn secured(urls: &[String], agents: Vec<Access>, slots: u32) -> Fleet {
         let board = Arc::new(Board {
             tasks: AtomicU64::new(0),
@@ -97,7 +98,7 @@ impl Fleet {
         Fleet { board, _tasks: tasks }
     }
 
-    /// What the agent with this number is called.
+    /// Returns the name of the agent with this number.
     pub fn name(number: usize) -> String {
         format!("pretender-{number}")
     }
@@ -115,15 +116,15 @@ struct Agent {
     board: Arc<Board>,
     /// The number of the last report.
     last: u64,
-    /// Reports that are not acknowledged.
+    /// The reports that the cluster has not acknowledged yet.
     kept: VecDeque<Report>,
-    /// How many of them this session has sent.
+    /// The number of reports in `kept` that the current session has sent.
     sent: usize,
-    /// Attempts that were started, of runs that go on.
+    /// The started attempts of all runs that are still in progress.
     answered: HashSet<(String, String, u32, u32)>,
-    /// Runs that it was told to prepare.
+    /// The runs that the leader has asked this agent to prepare.
     runs: HashSet<String>,
-    /// The session stood.
+    /// Whether the leader has accepted the current session.
     welcomed: bool,
 }
 
@@ -148,7 +149,7 @@ impl Agent {
         let channel = connect_for_session(url, &self.access).await?;
         let (outbox, inbox) = mpsc::channel(WAITING);
         let hello = agent_message::Message::Hello(self.hello());
-        // The receiver is here.
+        // Sending cannot fail, because this function still owns the receiver.
         let _ = outbox.send(AgentMessage { message: Some(hello) }).await;
         let refused = |status| tenon_client::Error::of_status(url, &status);
         let mut client = AgentsClient::new(channel);
@@ -173,7 +174,7 @@ impl Agent {
                     continue;
                 }
             };
-            // Everything that is there is answered together.
+            // Answer all available messages in one batch.
             loop {
                 let Some(message) = told else { return Ok(()) };
                 if let Some(Told::Welcome(welcome)) = &message.message {
@@ -234,12 +235,12 @@ impl Agent {
                     attempt.attempt,
                     attempt.placement,
                 );
-                // A new leader tells again what the last one had told.
+                // A new leader repeats the messages of the previous leader.
                 if self.answered.insert(id) {
                     self.pretend(&attempt);
                 }
             }
-            // What is to be stopped is over.
+            // No attempt needs to be stopped, because each one ends immediately.
             Told::Stop(_)
             | Told::Heartbeat(_)
             | Told::Goodbye(_)

@@ -1,5 +1,5 @@
-//! What a task costs whose outcome is remembered: from the request for a run that has only this one until a subscriber sees
-//! the run's end.
+//! Measures the duration of a run whose only task has a cached result, from the request until a
+//! subscriber sees the end of the run.
 
 use std::time::Instant;
 
@@ -13,7 +13,7 @@ use crate::load::{STEP, submit_request};
 use crate::setting::Setting;
 use crate::watch::Watch;
 
-/// An image with a digest: no agent has to be asked for it.
+/// An image with a digest, so that the coordinator does not have to ask an agent for the digest.
 pub const IMAGE: &str =
     "busybox@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
@@ -36,7 +36,7 @@ pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
                 break seen.at;
             }
         };
-        // The first one has to run.
+        // The first round fills the cache, and is not measured.
         if round > 0 {
             times.push(ended.duration_since(at).as_secs_f64() * 1000.0);
         }

@@ -16,16 +16,16 @@ use crate::process::{ResourceUsage, free_ports};
 use crate::setting::Setting;
 use crate::{Result, http};
 
-/// How long anything may take before the measurement is given up.
+/// Timeout for each operation of a benchmark.
 pub const PATIENCE: Duration = Duration::from_secs(60);
-/// Between looks at something that is waited for.
+/// The interval between two checks of a condition.
 const LOOK: Duration = Duration::from_millis(5);
 
-/// The nodes of one cluster.
+/// The coordinator processes of one cluster.
 pub struct Cluster {
     tenon: PathBuf,
     nodes: Vec<Node>,
-    /// What its nodes are told besides.
+    /// Additional command-line options for each coordinator.
     options: Vec<String>,
 }
 
@@ -36,12 +36,12 @@ struct Node {
 }
 
 impl Cluster {
-    /// Starts so many nodes on empty directories and makes a cluster of them.
+    /// Starts a cluster of `size` coordinators with empty data directories.
     pub async fn start(setting: &Setting, name: &str, size: usize) -> Result<Cluster> {
         Cluster::start_with(setting, name, size, &[]).await
     }
 
-    /// The same, with further options for each node.
+    /// Starts a cluster whose coordinators get additional command-line options.
     pub async fn start_with(
         setting: &Setting,
         name: &str,
@@ -83,7 +83,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// `kill -9`.
+    /// Kills a coordinator with SIGKILL.
     pub fn kill(&mut self, number: usize) {
         self.nodes[number].process = None;
     }
@@ -109,12 +109,12 @@ impl Cluster {
         self.nodes[number].process.as_ref().ok_or("the node is not running")?.resident()
     }
 
-    /// A client that finds the leader by itself.
+    /// Returns a client that finds the leader itself.
     pub fn client(&self) -> Result<Client> {
         Client::new(&self.urls(), Options::default()).map_err(|error| error.to_string())
     }
 
-    /// Processor time that a node has used, in seconds.
+    /// Returns the CPU time that a coordinator has used, in seconds.
     pub fn processor_time(&self, number: usize) -> Result<f64> {
         self.nodes[number].process.as_ref().ok_or("the node is not running")?.processor_time()
     }
@@ -132,7 +132,7 @@ impl Cluster {
         Ok(status.map_err(|status| status.message().to_owned())?.into_inner())
     }
 
-    /// The number of the leader, once there is one.
+    /// Waits until the cluster has a leader, and returns its number.
     pub async fn leader(&self) -> Result<usize> {
         let began = Instant::now();
         while began.elapsed() < PATIENCE {
@@ -166,7 +166,7 @@ impl Cluster {
         Err(format!("node {} does not listen", number + 1))
     }
 
-    /// Waits until `/readyz` of a node says yes.
+    /// Waits until the route `/readyz` of a coordinator reports that it is ready.
     pub async fn wait_until_ready(&mut self, number: usize) -> Result<()> {
         self.wait_until_it_answers(number).await?;
         let began = Instant::now();

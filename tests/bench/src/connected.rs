@@ -1,5 +1,5 @@
-//! Ten thousand agents in contact with three nodes and nothing to do: what their heartbeats cost the node that
-//! leads, and what each takes of its memory. The agents pretend, with the session of a real one.
+//! Measures the CPU time and memory that the leader needs for 10,000 idle agents. The agents are
+//! simulated, but have real sessions.
 
 use std::time::Instant;
 
@@ -13,9 +13,9 @@ use crate::cluster::Cluster;
 use crate::figure::{Figure, Goal};
 use crate::setting::Setting;
 
-/// How long all agents may take to dial in.
+/// Timeout for all agents to connect.
 const ARRIVE: Duration = Duration::from_secs(300);
-/// Until what was done for the beginning is over.
+/// The time to wait before measuring, so that the work of the start has finished.
 const SETTLE: Duration = Duration::from_secs(15);
 
 pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
@@ -59,7 +59,7 @@ pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
     ])
 }
 
-/// How many agents are in contact.
+/// Returns the number of connected agents.
 async fn up(cluster: &Cluster, leader: usize) -> Result<usize> {
     let mut client = FleetClient::new(cluster.connect(leader).await?);
     let list = client.list_agents(ListAgentsRequest::default()).await;
@@ -67,10 +67,10 @@ async fn up(cluster: &Cluster, leader: usize) -> Result<usize> {
     Ok(list.into_inner().agents.iter().filter(|agent| agent.state == "up").count())
 }
 
-/// A session is a connection, and a connection a file.
+/// Raises the limit on open files, because each session needs a connection.
 fn allow_many_files() -> Result<()> {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: both only read or write the struct that is here.
+    // SAFETY: both calls only access the local variable that they receive.
     let done = unsafe {
         libc::getrlimit(libc::RLIMIT_NOFILE, &mut limit);
         limit.rlim_cur = limit.rlim_max;

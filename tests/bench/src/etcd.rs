@@ -1,4 +1,5 @@
-//! Three nodes of etcd, as Debian packages it, and the two calls of its gRPC API that are needed.
+//! Starts three nodes of Debian's etcd for comparison, and implements the two gRPC calls that the
+//! benchmark needs.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -49,13 +50,13 @@ struct StatusResponse {
     leader: u64,
 }
 
-/// A cluster of three, with everything that etcd does by default.
+/// An etcd cluster with three nodes and default settings.
 pub struct Etcd {
     nodes: Vec<(Process, u16)>,
 }
 
 impl Etcd {
-    /// Starts it and waits for its leader; `None` where etcd is not installed.
+    /// Starts etcd and waits until it has a leader. Returns `None` if etcd is not installed.
     pub async fn start(setting: &Setting) -> Result<Option<Etcd>> {
         let Some(program) = program() else { return Ok(None) };
         let ports = free_ports(6)?;
@@ -83,7 +84,7 @@ impl Etcd {
         Ok(Some(etcd))
     }
 
-    /// Where the leader's clients connect.
+    /// Returns the client URL of the leader.
     pub async fn leader(&self) -> Result<String> {
         let began = Instant::now();
         while began.elapsed() < PATIENCE {
@@ -110,7 +111,7 @@ async fn leads(url: &str) -> Result<bool> {
     Ok(answer.leader != 0 && answer.header.is_some_and(|header| header.member_id == answer.leader))
 }
 
-/// Stores a value, which etcd agrees on and makes durable before it answers.
+/// Stores a value. etcd responds after a majority of its nodes has written the value to disk.
 pub async fn put(connection: &Lean, key: Vec<u8>, value: Vec<u8>) -> Result<()> {
     let path = PathAndQuery::from_static("/etcdserverpb.KV/Put");
     let answer: PutResponse = call(connection, path, PutRequest { key, value }).await?;

@@ -1,6 +1,6 @@
-//! How long nothing starts when the leader dies: from `kill -9` until the first task has started of a
-//! run that was submitted after it, as a subscriber of a surviving node sees it. Clients and agents
-//! have to notice, to find the new leader, and to begin anew.
+//! Measures the interruption after the leader is killed: the time from SIGKILL until a subscriber
+//! sees the first task of a new run start. This includes the time that clients and agents need to
+//! find the new leader.
 
 use std::time::Instant;
 
@@ -16,7 +16,7 @@ use crate::load::{submit_request, task_run};
 use crate::setting::Setting;
 use crate::watch::Watch;
 
-/// Runs are submitted all the time, one after the other with this pause.
+/// The interval between the runs that create background load.
 const PAUSE: Duration = Duration::from_millis(20);
 
 pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
@@ -27,7 +27,7 @@ pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
     let mut background = JoinSet::new();
     background.spawn(async move {
         for number in 0.. {
-            // One that fails was submitted in vain; the measured ones are others.
+            // Errors are ignored, because these runs are not measured.
             let _ = client.submit(submit_request(task_run(&format!("load-{number}")))).await;
             sleep(PAUSE).await;
         }
@@ -41,7 +41,7 @@ pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
             let channel = cluster.connect(number).await?;
             watches.push(Watch::begin(channel, since, &["task-start"]).await?);
         }
-        // Connected to the leader, like everybody who was at work when it died.
+        // The client is connected to the leader when the leader is killed.
         let client = cluster.client()?;
         let before = client.submit(submit_request(task_run(&format!("before-{round}")))).await;
         before.map_err(|error| format!("submit a run: {error}"))?;

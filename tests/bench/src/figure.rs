@@ -1,23 +1,23 @@
-//! One measured figure, and medians and percentiles.
+//! The result of a measurement, and functions for medians and percentiles.
 
 use serde_json::json;
 
-/// A figure beside its rival's, and what it should be.
+/// A measured value, with its goal and the value of a comparable program.
 pub struct Figure {
     pub name: String,
     pub value: f64,
     pub unit: &'static str,
-    /// How the rival is called, and its figure.
+    /// The name of the program that Tenon is compared with, and its measured value.
     pub rival: Option<(String, f64)>,
     pub goal: Goal,
 }
 
-/// What a value should be.
+/// The goal for a measured value.
 #[derive(Clone, Copy)]
 pub enum Goal {
     AtMost(f64),
     AtLeast(f64),
-    /// Nothing is asked of it.
+    /// The value has no goal.
     None,
 }
 
@@ -31,7 +31,7 @@ impl Figure {
         self
     }
 
-    /// As one line of JSON on standard output.
+    /// Prints the measurement as one line of JSON.
     pub fn print(&self) {
         let (goal, limit) = match self.goal {
             Goal::AtMost(limit) => ("atMost", Some(limit)),
@@ -47,12 +47,12 @@ impl Figure {
     }
 }
 
-/// The middle value.
+/// Returns the median of the values.
 pub fn median(values: Vec<f64>) -> f64 {
     quantile(values, 0.5)
 }
 
-/// The value below which this share of the values is.
+/// Returns the value below which the fraction `share` of all values lies.
 pub fn quantile(mut values: Vec<f64>, share: f64) -> f64 {
     values.sort_by(f64::total_cmp);
     let at = (values.len() as f64 * share) as usize;

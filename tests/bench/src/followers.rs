@@ -1,5 +1,5 @@
-//! How much later a follower's subscriber sees an event than the leader's: the leader shows an event
-//! as soon as its entry is committed and applied, so this is the time from the commit, by one clock.
+//! Measures how much later an event reaches a subscriber of a follower than a subscriber of the
+//! leader.
 
 use std::collections::HashMap;
 
@@ -13,7 +13,7 @@ use crate::latency::{paced_runs, warm_up};
 use crate::setting::Setting;
 use crate::watch::{ReceivedEvent, Watch};
 
-/// How long no event may come before all have come.
+/// If no event arrives for this time, all events are considered received.
 const QUIET: Duration = Duration::from_millis(500);
 
 pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {

@@ -1,5 +1,5 @@
-//! Memory of a node that has nothing to do, and of one with a history; and how soon such a node is
-//! there again after `kill -9`.
+//! Measures the memory of an idle coordinator and of one with many stored runs, and its time to
+//! restart after SIGKILL.
 
 use std::time::Instant;
 
@@ -12,11 +12,11 @@ use crate::figure::{Figure, Goal, median};
 use crate::load::{Load, task_run};
 use crate::setting::Setting;
 
-/// Until what was done for the start is over.
+/// The time to wait before measuring, so that the work of the start has finished.
 const SETTLE: Duration = Duration::from_secs(3);
-/// Until what was applied has gone to the disk: a node does that at least every ten seconds.
+/// The time to wait until the state is on disk. A coordinator saves it at least every ten seconds.
 const PERSIST: Duration = Duration::from_secs(12);
-/// Runs that go on at a time, and submissions.
+/// The number of runs that are in progress at the same time.
 const RUNS: usize = 256;
 const SUBMITTERS: usize = 32;
 
@@ -61,7 +61,8 @@ pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
     ])
 }
 
-/// Runs so many TaskRuns, each with one step; gives the agents, which may run more.
+/// Completes `runs` TaskRuns with one step each. Returns the agents, which can execute further
+/// runs.
 pub async fn finish_runs(cluster: &Cluster, runs: usize) -> Result<Fleet> {
     let fleet = Fleet::start(&cluster.urls(), 2, 1024);
     let client = cluster.client()?;

@@ -1,11 +1,13 @@
-//! GET requests that no library has a part in, so that only the node is measured.
+//! Sends GET requests without an HTTP library, so that the client adds almost nothing to the
+//! measured time.
 
 use std::io::{Error, Result};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// The whole answer, head and body. HTTP/1.0: the body is not in chunks, and its end is the connection's.
+/// Returns the complete response with its headers. The request uses HTTP/1.0, so the body is not
+/// chunked and ends with the connection.
 pub async fn get(port: u16, path: &str, accept: &str) -> Result<String> {
     let mut stream = ask(port, path, accept).await?;
     let mut answer = String::new();
@@ -13,7 +15,7 @@ pub async fn get(port: u16, path: &str, accept: &str) -> Result<String> {
     Ok(answer)
 }
 
-/// The same, where an answer that is no success is an error.
+/// Sends a GET request, and returns an error if the status does not indicate success.
 pub async fn fetch(port: u16, path: &str, accept: &str) -> Result<String> {
     let answer = get(port, path, accept).await?;
     match answer.split_once("\r\n\r\n") {
@@ -22,7 +24,7 @@ pub async fn fetch(port: u16, path: &str, accept: &str) -> Result<String> {
     }
 }
 
-/// Asks, and leaves it to the caller to read.
+/// Sends a GET request, and returns the connection from which the caller reads the response.
 pub async fn ask(port: u16, path: &str, accept: &str) -> Result<TcpStream> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
     let request = format!("GET {path} HTTP/1.0\r\nHost: 127.0.0.1\r\nAccept: {accept}\r\n\r\n");

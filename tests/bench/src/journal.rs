@@ -1,5 +1,5 @@
-//! What the disk takes for a sync, to read the other figures by; and how fast records get durable in the
-//! journal, beside a plain file: batches of 64 records of 300 bytes, a sync after each.
+//! Measures the duration of a disk sync, and compares the journal with a plain file. Both write
+//! batches of 64 records of 300 bytes, and sync after each batch.
 
 use std::fs::File;
 use std::io::Write;

@@ -1,8 +1,7 @@
-//! How long a run waits for its first task to start: from the request until a subscriber sees the
-//! `task-start` event. That takes three agreements one after the other (the run, its place, the
-//! agent's report), each on the disks of a majority.
+//! Measures the time from submitting a run until a subscriber sees its first `task-start` event.
+//! This takes three Raft commits: the submission, the placement, and the report of the agent.
 //!
-//! Runs come at random moments, on average fifty a second, whatever became of those before.
+//! Runs are submitted at random times, on average 50 per second, without waiting for earlier runs.
 
 use std::collections::HashMap;
 use std::time::Instant;
@@ -18,7 +17,7 @@ use crate::load::{submit_request, task_run};
 use crate::setting::Setting;
 use crate::watch::Watch;
 
-/// Between runs, on average.
+/// The average interval between two runs, in seconds.
 const MEAN: f64 = 0.02;
 
 pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
@@ -50,7 +49,7 @@ pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
     Ok(figures)
 }
 
-/// Connections are made, the agent is there.
+/// Opens the connections and waits for the agent, so that this time is not measured.
 pub async fn warm_up(cluster: &Cluster) -> Result<()> {
     let client = cluster.client()?;
     for number in 0..20 {
@@ -62,14 +61,14 @@ pub async fn warm_up(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Submits so many runs; gives the id of each and when it was asked for.
+/// Submits `runs` runs. Returns the ID and the submission time of each.
 pub async fn paced_runs(cluster: &Cluster, runs: usize) -> Result<Vec<(String, Instant)>> {
     let client = cluster.client()?;
     let mut random = Random(0x7E_404);
     let mut next = tokio::time::Instant::now();
     let mut tasks = JoinSet::new();
     for number in 0..runs {
-        // Times between events that come by themselves are exponential.
+        // The intervals between independent events have an exponential distribution.
         next += Duration::from_secs_f64(-MEAN * (1.0 - random.next()).ln());
         sleep_until(next).await;
         let client = client.clone();
@@ -87,7 +86,7 @@ pub async fn paced_runs(cluster: &Cluster, runs: usize) -> Result<Vec<(String, I
     Ok(submitted)
 }
 
-/// Numbers from 0 to 1, the same in every run.
+/// A generator of random numbers between 0 and 1 with a fixed seed.
 struct Random(u64);
 
 impl Random {

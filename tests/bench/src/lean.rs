@@ -1,5 +1,5 @@
-//! A gRPC connection that costs its client little. Clients and nodes share the machine's cores here: what the clients
-//! take is missing in what is measured of the nodes, ours and the rival's alike.
+//! A gRPC connection that needs little CPU time. Clients and servers share the processors of one
+//! machine, so an expensive client would slow down the measured server.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -16,17 +16,17 @@ use tower::Service;
 
 use crate::Result;
 
-/// One connection, for any number of clients.
+/// An HTTP/2 connection that any number of clients can share.
 #[derive(Clone)]
 pub struct Lean {
     sender: SendRequest<Body>,
     origin: Uri,
-    /// Ends with the last client.
+    /// The task that drives the connection. It stops when the last client is dropped.
     _connection: Arc<JoinSet<Result<(), hyper::Error>>>,
 }
 
 impl Lean {
-    /// Connects to `http://HOST:PORT`, with the windows that our own client has.
+    /// Connects to `http://HOST:PORT`, with the same flow control windows as Tenon's client.
     pub async fn connect(url: &str) -> Result<Lean> {
         let failed = |why: String| format!("connect to {url}: {why}");
         let origin: Uri = url.parse().map_err(|_| failed("not a URL".to_owned()))?;
@@ -43,7 +43,7 @@ impl Lean {
         Ok(Lean { sender, origin, _connection: Arc::new(task) })
     }
 
-    /// Where it is connected to.
+    /// Returns the address of the server.
     pub fn origin(&self) -> Uri {
         self.origin.clone()
     }

@@ -1,5 +1,5 @@
-//! Lines of 100 bytes from a step, through its agent and three nodes, to a subscriber of a follower. All of
-//! them have to come, in their order. Beside it `docker run` with the same command.
+//! Measures how fast log lines of 100 bytes get from a step to a subscriber of a follower, compared
+//! with `docker run`. All lines must arrive in order.
 
 use std::process::Stdio;
 use std::time::Instant;
@@ -17,7 +17,7 @@ use crate::real;
 use crate::setting::Setting;
 
 const IMAGE: &str = "busybox";
-/// Digits of a line's number; the rest of its 100 bytes is the same in all.
+/// The number of digits in a line number. The rest of each line is always the same.
 const DIGITS: usize = 7;
 
 pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
@@ -45,7 +45,8 @@ pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
     ])
 }
 
-/// Seconds from the first line of a run to its last one, as a follower's subscriber sees them.
+/// Returns the seconds between the first and the last log line of a run, as a subscriber of a
+/// follower sees them.
 async fn talk(cluster: &Cluster, round: usize, lines: usize) -> Result<f64> {
     let follower = (cluster.leader().await? + 1) % cluster.size();
     let since = cluster.status(follower).await?.last_seq;
@@ -78,8 +79,8 @@ async fn talk(cluster: &Cluster, round: usize, lines: usize) -> Result<f64> {
     }
 }
 
-/// The number in a line's event; none in the run's end. The event is not parsed: who subscribes is to cost
-/// little, because it runs on the same processors.
+/// Returns the line number in a log event, or `None` for the end of the run. To save CPU time, the
+/// JSON is not parsed.
 fn number_in(event: &[u8]) -> Option<usize> {
     let key = br#""line":""#;
     let at = event.windows(key.len()).position(|window| window == key)? + key.len();

@@ -1,4 +1,4 @@
-//! Runs that are submitted, and how many at a time.
+//! Generates runs, and keeps a fixed number of them in progress.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use crate::Result;
 use crate::agent::Board;
 
-/// The name of the one step of every task.
+/// The name of the only step of each task.
 pub const STEP: &str = "work";
 
 /// A TaskRun with one step.
@@ -20,8 +20,8 @@ pub fn task_run(name: &str) -> String {
     )
 }
 
-/// A PipelineRun of so many tasks with one step each: the first half side by side, each of the second
-/// half after one of the first.
+/// Returns a PipelineRun with `tasks` tasks. The first half runs in parallel, and each other task
+/// depends on one task of the first half.
 pub fn pipeline_run(name: &str, tasks: usize) -> String {
     let mut text = format!(
         "apiVersion: tekton.dev/v1\nkind: PipelineRun\nmetadata: {{name: {name}}}\nspec:\n  \
@@ -44,14 +44,14 @@ pub fn submit_request(manifest: String) -> SubmitRequest {
     SubmitRequest { manifest, ..SubmitRequest::default() }
 }
 
-/// Keeps so many runs going: one that is over makes room for the next. Ends when dropped, after
-/// `limit` runs, or with the first refusal, which [`Load::failure`] gives.
+/// Keeps a fixed number of runs in progress, by submitting a new run whenever one ends. Stops when
+/// it is dropped, after `limit` runs, or after a failed submission.
 pub struct Load {
     tasks: JoinSet<Result<()>>,
 }
 
 impl Load {
-    /// `manifest` makes the text of a run from its number.
+    /// Starts to submit runs. `manifest` returns the YAML of the run with a given number.
     pub fn start(
         client: &Client,
         board: &Arc<Board>,
@@ -84,7 +84,7 @@ impl Load {
         Load { tasks }
     }
 
-    /// Why it has ended, if a submission failed.
+    /// Returns the error of the first failed submission, if there is one.
     pub fn failure(&mut self) -> Option<String> {
         while let Some(ended) = self.tasks.try_join_next() {
             match ended {

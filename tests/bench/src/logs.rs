@@ -1,4 +1,4 @@
-//! The log of one step with 1 GB of lines, asked for by line number and text: over HTTP, and as people do, with `tenon logs`.
+//! Measures requests for lines and searches in a log of 1 GB, both over HTTP and with `tenon logs`.
 
 use std::process::{Command, Stdio};
 use std::time::Instant;
@@ -24,11 +24,11 @@ use crate::setting::Setting;
 
 const MANIFEST: &str = "apiVersion: tekton.dev/v1\nkind: TaskRun\nmetadata: {name: long}\nspec:\n  \
     taskSpec:\n    steps: [{name: talk, image: busybox, script: 'true'}]\n";
-/// Bytes of a line, with its end.
+/// The length of a log line in bytes, including the newline.
 const LINE: usize = 100;
-/// Lines that an agent sends at a time.
+/// The number of log lines in one report.
 const CHUNK: usize = 600;
-/// In one line, near the end.
+/// A word that appears in only one line, near the end of the log.
 const RARE: &str = "the-needle";
 
 pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
@@ -51,7 +51,7 @@ pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
         sleep(Duration::from_millis(20)).await;
     }
     eprintln!("{lines} lines stored in {:.1} s", began.elapsed().as_secs_f64());
-    // A node that knows nothing of the log yet.
+    // Restart the coordinator, so that it has no index of the log.
     cluster.kill(0);
     cluster.spawn(0)?;
     cluster.wait_until_ready(0).await?;
@@ -103,7 +103,7 @@ pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
     Ok(figures)
 }
 
-/// How long an answer takes, in milliseconds.
+/// Returns the duration of a request in milliseconds.
 async fn ask(cluster: &Cluster, path: &str) -> Result<f64> {
     let began = Instant::now();
     let answer = fetch(cluster.port(0), path, "*/*").await.map_err(|error| error.to_string())?;
@@ -113,7 +113,7 @@ async fn ask(cluster: &Cluster, path: &str) -> Result<f64> {
     }
 }
 
-/// Plays an agent that runs the one task, which prints so many lines.
+/// Simulates an agent whose only task prints `lines` lines.
 async fn talk(cluster: &Cluster, lines: usize) -> Result<()> {
     let mut client = AgentsClient::new(cluster.connect(0).await?);
     let (outbox, messages) = mpsc::channel(64);
@@ -164,7 +164,7 @@ async fn talk(cluster: &Cluster, lines: usize) -> Result<()> {
     outbox.send(report(What::StepEnded(ended))).await.map_err(gone)?;
     let outcome = Some(ended::Outcome::Ran(Ran {}));
     outbox.send(report(What::Ended(Ended { outcome, ..Ended::default() }))).await.map_err(gone)?;
-    // Until all of it is acknowledged the session has to last.
+    // The session must stay open until all reports are acknowledged.
     while let Ok(Some(message)) = told.message().await {
         if matches!(message.message, Some(Told::Acknowledge(done)) if done.number >= number) {
             break;

@@ -1,9 +1,9 @@
-//! Measures clusters: real nodes of the release binary on loopback. In the suite `control-plane` agents only
-//! pretend; in `fleet` some are real. `cargo xtask bench SUITE` builds and runs it, and shows what it prints:
-//! one JSON object a line for each figure, as soon as it is known.
+//! Benchmarks of clusters with real coordinator processes on the loopback interface. The suite
+//! `control-plane` uses simulated agents, and `fleet` also uses real ones. `cargo xtask bench
+//! SUITE` runs this program, which prints each result as one line of JSON.
 //!
-//! Rivals are measured in turn with us, in the same run, on the same disk. Seeds are fixed. A missed
-//! goal is printed as missed; only what cannot be measured is an error.
+//! Other programs are measured in the same run and on the same disk. Random seeds are fixed. A
+//! missed goal is reported, but is not an error.
 
 mod agent;
 mod cached;
@@ -38,15 +38,15 @@ use figure::Figure;
 use mimalloc::MiMalloc;
 use setting::Setting;
 
-/// The clients are to cost little, beside the nodes.
+/// A fast allocator, so that the clients take little CPU time from the coordinators.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
-/// What went wrong, for people.
+/// An error message for the user.
 type Failure = String;
 type Result<T, E = Failure> = std::result::Result<T, E>;
 
-/// What can be measured, in the order in which it is, by suite.
+/// The names of the benchmarks in each suite, in the order in which they run.
 const SUITES: [(&str, &[&str]); 2] = [
     (
         "control-plane",

@@ -1,5 +1,5 @@
-//! Kubernetes' API on a node with many runs: how soon a list's first page is there, and what a thousand watches cost
-//! beside as many subscribers of events.
+//! Measures the Kubernetes API of a coordinator with many runs: the time to the first page of a
+//! list, and the cost of 1,000 watches compared with 1,000 event subscribers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -19,11 +19,11 @@ use crate::load::{Load, task_run};
 use crate::setting::Setting;
 use crate::watch::Watch;
 
-/// What kubectl asks for: pages of 500, as a table.
+/// The request that kubectl sends: a table with pages of 500 objects.
 const LIST: &str = "/apis/tekton.dev/v1/taskruns?limit=500";
 const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json";
 const WATCH: &str = "/apis/tekton.dev/v1/taskruns?watch=true&resourceVersion=";
-/// Runs that go on at a time while somebody watches, and submissions.
+/// The number of runs that are in progress at the same time while watches are measured.
 const RUNS: usize = 16;
 
 pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
@@ -52,7 +52,7 @@ pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
     Ok(figures)
 }
 
-/// How long a page takes, in milliseconds.
+/// Returns the time to fetch one page, in milliseconds.
 async fn list(cluster: &Cluster, accept: &str) -> Result<f64> {
     let began = Instant::now();
     let answer = fetch(cluster.port(0), LIST, accept).await.map_err(|error| error.to_string())?;
@@ -63,7 +63,8 @@ async fn list(cluster: &Cluster, accept: &str) -> Result<f64> {
     }
 }
 
-/// Processor time of the node for some runs with so many watches, beside the same with subscribers of events.
+/// Measures the CPU time of the coordinator with many watches, and with the same number of event
+/// subscribers.
 async fn watches(setting: &Setting, cluster: &Cluster, fleet: &Fleet) -> Result<Figure> {
     let (count, runs) = (setting.count(1_000, 100), setting.count(400, 50));
     let seen = Arc::new(AtomicUsize::new(0));
@@ -103,7 +104,7 @@ async fn watches(setting: &Setting, cluster: &Cluster, fleet: &Fleet) -> Result<
     Ok(Figure::new(name, watched, "s", Goal::AtMost(beside)).beside("event subscribers", beside))
 }
 
-/// What a watch goes on from.
+/// Returns the resource version at which a watch starts.
 async fn version(cluster: &Cluster) -> Result<String> {
     let list = fetch(cluster.port(0), LIST, "application/json").await;
     let list = list.map_err(|error| error.to_string())?;
@@ -128,7 +129,7 @@ async fn run(cluster: &Cluster, fleet: &Fleet, name: &'static str, runs: usize) 
         }
         sleep(Duration::from_millis(50)).await;
     }
-    // What is late belongs to it.
+    // Include the work for events that are delivered late.
     sleep(Duration::from_secs(3)).await;
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! The history of a node with very many runs, as Tekton Results' clients ask for it: how soon a page, a rare run and the
-//! figures of all are there, and what memory that takes.
+//! Measures requests of Tekton Results clients to a coordinator with very many runs: the time for a
+//! page, a single run and statistics, and the memory that they need.
 
 use std::time::Instant;
 
@@ -13,7 +13,8 @@ use crate::http::fetch;
 use crate::setting::Setting;
 
 const ROOT: &str = "/apis/results.tekton.dev/v1alpha2/parents/-/results/-/records";
-/// What is asked, and how: the oldest run but one, which is the last that is looked at.
+/// The measured requests. The search for a single run asks for the second oldest one, which is
+/// found last.
 const ASKED: [(&str, &str); 3] = [
     ("first page", "?order_by=create_time%20desc"),
     ("a run by its name", "?filter=data_type==TASK_RUN%26%26data.metadata.name=='old-1'"),
@@ -22,9 +23,9 @@ const ASKED: [(&str, &str); 3] = [
         "/summary?summary=total,succeeded,failed,avg_duration&group_by=day&filter=data_type==TASK_RUN",
     ),
 ];
-/// Until what was applied has gone to the disk.
+/// The time to wait until the coordinator has saved its state.
 const PERSIST: Duration = Duration::from_secs(12);
-/// The first question takes no longer, or something is wrong.
+/// Timeout for the first request, which builds the index.
 const MOST: Duration = Duration::from_secs(120);
 
 pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
@@ -39,7 +40,7 @@ pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
     cluster.wait_until_ready(0).await?;
     let mut figures = Vec::new();
     let began = Instant::now();
-    // Who asks while the index is being made may be told to ask again.
+    // While the index is being built, the coordinator can ask the client to retry.
     while let Err(error) = ask(&cluster, ASKED[1].1).await {
         if began.elapsed() > MOST {
             return Err(error);
@@ -62,7 +63,7 @@ pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
     Ok(figures)
 }
 
-/// How long an answer takes, in milliseconds. It has to have something in it.
+/// Returns the duration of a request in milliseconds. An empty result is an error.
 async fn ask(cluster: &Cluster, path: &str) -> Result<f64> {
     let began = Instant::now();
     let answer = fetch(cluster.port(0), &format!("{ROOT}{path}"), "application/json").await;

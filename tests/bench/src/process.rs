@@ -1,4 +1,4 @@
-//! What programs take that are measured.
+//! Measures the memory and CPU time of processes.
 
 use std::fs;
 use std::net::TcpListener;
@@ -7,11 +7,11 @@ use tenon_tests::process::Process;
 
 use crate::Result;
 
-/// What a program takes.
+/// The resources that a process uses.
 pub trait ResourceUsage {
     /// Resident memory in MB.
     fn resident(&self) -> Result<f64>;
-    /// Processor time that it has used, in seconds.
+    /// Returns the CPU time that the process has used, in seconds.
     fn processor_time(&self) -> Result<f64>;
 }
 
@@ -27,11 +27,12 @@ impl ResourceUsage for Process {
     fn processor_time(&self) -> Result<f64> {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.child.id()))
             .map_err(|error| format!("the process is gone: {error}"))?;
-        // Its name, in brackets, may hold blanks. `utime` and `stime` are the twelfth and thirteenth behind it.
+        // The process name is in parentheses and can contain spaces. `utime` and `stime` are the
+        // 12th and 13th field after it.
         let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields).split_whitespace();
         let ticks: Vec<f64> =
             fields.skip(11).take(2).filter_map(|field| field.parse().ok()).collect();
-        // SAFETY: sysconf only reads.
+        // SAFETY: `sysconf` has no preconditions.
         let a_second = unsafe { libc::sysconf(libc::_SC_CLK_TCK) } as f64;
         match ticks[..] {
             [user, system] => Ok((user + system) / a_second),
@@ -40,7 +41,7 @@ impl ResourceUsage for Process {
     }
 }
 
-/// Ports that nobody uses at the moment.
+/// Returns TCP ports that are currently free.
 pub fn free_ports(count: usize) -> Result<Vec<u16>> {
     let listeners: Vec<TcpListener> = (0..count)
         .map(|_| TcpListener::bind("127.0.0.1:0"))

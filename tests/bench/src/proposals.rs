@@ -1,6 +1,6 @@
-//! How many entries a second three nodes agree on, beside etcd: the same payload, the same clients,
-//! the same disk, one after the other. Ours is `Cluster.Probe`, theirs `KV.Put`; both over gRPC to the leader,
-//! both answered when a majority has the entry on its disk and the leader has applied it.
+//! Compares the Raft commits per second of three coordinators with those of three etcd nodes. Both
+//! get the same payload, clients and disk. The calls `Cluster.Probe` and `KV.Put` go to the leader,
+//! and return when a majority has stored the entry and the leader has applied it.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -17,18 +17,18 @@ use crate::lean::Lean;
 use crate::setting::Setting;
 use crate::{Failure, Result};
 
-/// How many clients ask at a time.
+/// The numbers of concurrent clients that are measured.
 const CLIENTS: [usize; 2] = [64, 256];
-/// Bytes of each entry.
+/// The size of each entry in bytes.
 const PAYLOAD: usize = 256;
 /// Connections that the clients share.
 const CONNECTIONS: usize = 8;
-/// Values are stored under so many keys.
+/// The number of different keys under which values are stored.
 const KEYS: u64 = 10_000;
 
 pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
-    // One after the other, and what one has written is on the disk before the next begins: neither has to bear what the
-    // other does when it is idle, or has left to be done.
+    // The clusters run one after the other, with a sync between them, so that neither slows down
+    // the other.
     let cluster = Cluster::start(setting, "proposals", 3).await?;
     let ours = rates(setting, &cluster.url(cluster.leader().await?), Kind::Probe).await?;
     drop(cluster);
@@ -57,7 +57,7 @@ pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
     Ok(figures)
 }
 
-/// The rate of each number of clients, in the middle of some rounds.
+/// Returns the median rate of several rounds for each number of clients.
 async fn rates(setting: &Setting, url: &str, kind: Kind) -> Result<Vec<f64>> {
     let mut rates = Vec::new();
     for clients in CLIENTS {
@@ -76,14 +76,14 @@ enum Kind {
     Put,
 }
 
-/// Waits until everything is on the disk that anybody has written.
+/// Waits until all cached writes of this machine are on disk.
 fn written() {
     // SAFETY: sync has no preconditions.
     unsafe { libc::sync() };
 }
 
-/// Entries a second by so many clients, each of which waits for its answer. All of them share a thread of their own,
-/// so that they take little from the nodes.
+/// Returns the entries per second for `clients` clients that each wait for their response. All
+/// clients share one thread, so that they take little CPU time from the servers.
 async fn rate(setting: &Setting, url: &str, clients: usize, round: u64, kind: Kind) -> Result<f64> {
     let (url, time) = (url.to_owned(), setting.round());
     let driven = tokio::task::spawn_blocking(move || {
@@ -105,7 +105,7 @@ async fn drive(url: &str, clients: usize, round: u64, kind: Kind, time: Duration
     for client in 0..clients {
         let connection = connections[client % CONNECTIONS].clone();
         let done = done.clone();
-        // The same keys in every run.
+        // Each benchmark run uses the same keys.
         let mut next = round * 1_000_003 + client as u64 * 7919 + 1;
         tasks.spawn_local_on(
             async move {

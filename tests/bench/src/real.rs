@@ -8,7 +8,7 @@ use crate::Result;
 use crate::cluster::Cluster;
 use crate::setting::Setting;
 
-/// Starts agents of a cluster; they end when the processes are dropped.
+/// Starts real agents. They stop when the returned processes are dropped.
 pub fn agents(setting: &Setting, cluster: &Cluster, count: usize) -> Result<Vec<Process>> {
     let start = |number: usize| {
         let name = format!("agent-{number}");
@@ -21,7 +21,7 @@ pub fn agents(setting: &Setting, cluster: &Cluster, count: usize) -> Result<Vec<
     (1..=count).map(start).collect()
 }
 
-/// Says what Docker cannot do, before anything is measured against it.
+/// Returns an error if Docker is unavailable or does not have this image.
 pub fn docker_has(image: &str) -> Result<()> {
     let mut inspect = Command::new("docker");
     inspect.args(["image", "inspect", "--format", "{{.Id}}", image]);
@@ -35,7 +35,7 @@ pub fn docker_has(image: &str) -> Result<()> {
     }
 }
 
-/// A `docker run` of a command in a container of its own.
+/// Returns a `docker run` command that executes `command` in a new container.
 pub fn docker_run(image: &str, command: &[&str]) -> Command {
     let mut run = Command::new("docker");
     run.args(["run", "--rm", image]).args(command).stdin(std::process::Stdio::null());

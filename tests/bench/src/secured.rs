@@ -1,5 +1,5 @@
-//! What an agent takes of a node's memory where the cluster is secured: its session is a connection with TLS, made with a
-//! certificate of its own.
+//! Measures the memory that a coordinator needs for each agent in a secured cluster, where each
+//! agent has a TLS connection and its own certificate.
 
 use std::process::Command;
 use std::time::Instant;
@@ -18,9 +18,9 @@ use crate::figure::{Figure, Goal};
 use crate::process::{ResourceUsage, free_ports};
 use crate::setting::Setting;
 
-/// Agents that join at a time.
+/// The number of agents that join at the same time.
 const AT_ONCE: usize = 16;
-/// Until what was done for the beginning is over.
+/// The time to wait before measuring, so that the work of the start has finished.
 const SETTLE: Duration = Duration::from_secs(15);
 const LOOK: Duration = Duration::from_millis(250);
 
@@ -54,12 +54,12 @@ pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
         for number in joined.len()..agents.min(joined.len() + AT_ONCE) {
             joining.spawn(join(client.clone(), url.clone(), number));
         }
-        // In the order of their numbers, which are their names.
+        // The name of an agent contains its number, so the order matters.
         let mut these = joining.join_all().await.into_iter().collect::<Result<Vec<_>>>()?;
         these.sort_by_key(|(number, _)| *number);
         joined.extend(these.into_iter().map(|(_, access)| access));
     }
-    // Without what joining took.
+    // Restart the coordinator, so that the memory for joining is not measured.
     process.kill();
     let process = node()?;
     up(&client).await?;
@@ -88,7 +88,7 @@ fn client(url: &str, access: Access) -> Result<Client> {
     Client::new(&[url], options).map_err(|error| error.to_string())
 }
 
-/// Gives a pretending agent its certificate.
+/// Lets a simulated agent join the cluster, and returns its certificate.
 async fn join(admin: Client, url: String, number: usize) -> Result<(usize, Access)> {
     let told = |error: tenon_client::Error| format!("join: {error}");
     let wrong = |error: tenon_trust::Error| format!("join: {error}");
@@ -107,7 +107,7 @@ async fn join(admin: Client, url: String, number: usize) -> Result<(usize, Acces
     Ok((number, Access::of_machine(SharedIdentity::new(identity))))
 }
 
-/// How many agents are in contact.
+/// Returns the number of connected agents.
 async fn up(client: &Client) -> Result<usize> {
     let list = client.list_agents(ListAgentsRequest::default()).await;
     let list = list.map_err(|error| format!("list the agents: {error}"))?;

@@ -1,4 +1,4 @@
-//! What is to be measured, where, and how long.
+//! The command-line options of the benchmarks.
 
 use std::ffi::CString;
 use std::fs;
@@ -8,18 +8,18 @@ use std::time::Duration;
 
 use crate::{Result, SUITES};
 
-/// The type that statfs gives for a filesystem in memory.
+/// The file system type that `statfs` returns for tmpfs.
 const TMPFS: i64 = 0x0102_1994;
 
-/// The command line, understood.
+/// The parsed command-line options.
 pub struct Setting {
     /// The `tenon` binary.
     pub tenon: PathBuf,
-    /// Everything that is measured writes below this directory.
+    /// The directory in which all measured programs store their data.
     dir: PathBuf,
-    /// What to measure, in this order.
+    /// The names of the selected benchmarks.
     names: Vec<&'static str>,
-    /// Fewer and shorter rounds: to see that it works, not to believe what it says.
+    /// Whether to run fewer and shorter rounds, with less precise results.
     quick: bool,
 }
 
@@ -62,12 +62,12 @@ impl Setting {
         Ok(Setting { tenon: tenon.into(), dir, names, quick })
     }
 
-    /// What is to be measured, in this order.
+    /// Returns the names of the selected benchmarks, in the order in which they run.
     pub fn names(&self) -> &[&'static str] {
         &self.names
     }
 
-    /// An empty directory of this name.
+    /// Creates an empty directory with this name.
     pub fn dir(&self, name: &str) -> Result<PathBuf> {
         let dir = self.dir.join(name);
         if dir.exists() {
@@ -83,12 +83,12 @@ impl Setting {
             .map_err(|error| format!("remove {}: {error}", self.dir.display()))
     }
 
-    /// This many, or fewer when it is to be quick.
+    /// Returns `quick` if the option `--quick` is set, and otherwise `full`.
     pub fn count(&self, full: usize, quick: usize) -> usize {
         if self.quick { quick } else { full }
     }
 
-    /// How long a round of a throughput lasts.
+    /// Returns the duration of one round of a throughput benchmark.
     pub fn round(&self) -> Duration {
         Duration::from_secs(if self.quick { 2 } else { 8 })
     }
@@ -96,7 +96,7 @@ impl Setting {
 
 fn file_system(path: &Path) -> Option<i64> {
     let path = CString::new(path.as_os_str().as_bytes()).ok()?;
-    // SAFETY: statfs is plain numbers, for which all-zero is valid; the path ends with a zero byte.
+    // SAFETY: zero is a valid value for all fields of `statfs`, and the path ends with a zero byte.
     let (done, stat) = unsafe {
         let mut stat: libc::statfs = std::mem::zeroed();
         (libc::statfs(path.as_ptr(), &mut stat), stat)

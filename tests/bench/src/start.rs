@@ -1,5 +1,6 @@
-//! How soon a first step runs on an idle fleet of three nodes and three agents: from the request until a
-//! subscriber has the `step-start`. Beside it `docker run` until the first byte of its command is there.
+//! Measures the time from submitting a run to an idle cluster until a subscriber sees `step-start`.
+//! The cluster has three coordinators and three agents. The comparison is the time until `docker
+//! run` prints its first byte.
 
 use std::io::Read;
 use std::process::Stdio;
@@ -22,7 +23,7 @@ pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
     let cluster = Cluster::start(setting, "start", 3).await?;
     let _agents = real::agents(setting, &cluster, 3)?;
     let client = cluster.client()?;
-    // A follower's subscriber: the way is the longest that there is.
+    // Subscribe at a follower, because its events take the longest path.
     let follower = (cluster.leader().await? + 1) % cluster.size();
     let mut watch = Watch::begin(cluster.connect(follower).await?, 0, &["step-start"]).await?;
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
@@ -43,7 +44,8 @@ pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
         let ended = timeout(PATIENCE, client.wait(&run)).await;
         ended.map_err(|_| "a run does not end")?.map_err(|error| error.to_string())?;
         let docker = tokio::task::spawn_blocking(first_byte).await.map_err(|e| e.to_string())??;
-        // The first rounds are for agents to dial in and files to be read.
+        // The first rounds are not measured, because agents connect and files are cached during
+        // them.
         if round >= first {
             ours.push(begun.duration_since(at).as_secs_f64() * 1000.0);
             theirs.push(docker);
@@ -65,7 +67,7 @@ pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
     ])
 }
 
-/// Milliseconds from the start of a `docker run` until its command has written something.
+/// Returns the milliseconds from the start of `docker run` until its command prints the first byte.
 fn first_byte() -> Result<f64> {
     let at = Instant::now();
     let mut child = real::docker_run(IMAGE, &["echo", "x"])

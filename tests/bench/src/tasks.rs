@@ -1,4 +1,5 @@
-//! How many tasks a second are completed: their ends durable, applied and acknowledged.
+//! Measures the completed tasks per second. A task counts when its end is stored, applied and
+//! acknowledged.
 
 use std::time::Instant;
 
@@ -11,13 +12,13 @@ use crate::figure::{Figure, Goal, median};
 use crate::load::{Load, pipeline_run};
 use crate::setting::Setting;
 
-/// Tasks of each run.
+/// The number of tasks in each run.
 const TASKS: usize = 20;
-/// Runs that go on at a time.
+/// The number of runs that are in progress at the same time.
 const RUNS: usize = 128;
-/// Submissions that are under way at a time.
+/// The number of concurrent submissions.
 const SUBMITTERS: usize = 16;
-/// Agents, and how many tasks each takes at a time.
+/// The number of simulated agents.
 const AGENTS: usize = 4;
 const SLOTS: u32 = 1024;
 

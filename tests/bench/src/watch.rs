@@ -1,4 +1,4 @@
-//! Subscribers of one node's events, which note when they saw what.
+//! Subscribes to the events of a coordinator, and records when each event arrives.
 
 use std::time::Instant;
 
@@ -11,21 +11,22 @@ use tonic::transport::Channel;
 
 use crate::Result;
 
-/// An event that was seen.
+/// An event with the time of its arrival.
 pub struct ReceivedEvent {
     pub seq: u64,
     pub run: String,
     pub at: Instant,
 }
 
-/// A subscription of one node; ends when dropped.
+/// A subscription to the events of one coordinator. It ends when this value is dropped.
 pub struct Watch {
     pub events: mpsc::UnboundedReceiver<ReceivedEvent>,
     _task: JoinSet<()>,
 }
 
 impl Watch {
-    /// Events of these kinds (of all, if none is named) behind `since`.
+    /// Subscribes to the events after the sequence number `since`. If `kinds` is not empty, only
+    /// events of these kinds are received.
     pub async fn begin(channel: Channel, since: u64, kinds: &[&str]) -> Result<Watch> {
         let request = SubscribeRequest {
             since,
@@ -38,7 +39,7 @@ impl Watch {
         let (sender, events) = mpsc::unbounded_channel();
         let mut task = JoinSet::new();
         task.spawn(async move {
-            // The end of the stream is what a node that dies leaves.
+            // The stream ends if the coordinator is killed.
             while let Some(Ok(batch)) = stream.next().await {
                 let at = Instant::now();
                 for line in &batch.lines {

@@ -1,4 +1,4 @@
-//! The first minutes with a project: `tenon init`, and what people try next.
+//! Tests of the first steps in a project: `tenon init`, and the commands that users try next.
 
 use std::fs;
 use std::process::{Command, Stdio};
@@ -7,11 +7,11 @@ use serde_json::Value;
 use tenon_tests::fleet::Fleet;
 use tenon_tests::{CommandOutput, Tenon, finish};
 
-/// Images that are made by `cargo xtask images` in place of those that people get from a registry.
+/// An image map that replaces public images with those from `cargo xtask images`.
 const IMAGES: &str =
     "*/python:* tenon-test/python\n*/node:* tenon-test/node\n*/busybox:* tenon-test/busybox\n";
 
-/// A project in a directory beside the state directory.
+/// A project directory next to the state directory.
 struct Project(Tenon);
 
 impl Project {
@@ -51,7 +51,7 @@ const C: (&str, &str) = ("main.c", "int main(void) { return 0; }\n");
 const DOCKERFILE: [(&str, &str); 2] =
     [("Dockerfile", "FROM scratch\nCOPY --chown=1 site ./\n"), ("site/index.html", "hello\n")];
 
-/// Asserts that what `tenon init` writes runs green without anything more being said.
+/// Asserts that the pipeline from `tenon init` succeeds without any options.
 #[track_caller]
 fn runs_green(tenon: Tenon, files: &[(&str, &str)], task: &str) {
     let project = Project::new(tenon, files);
@@ -117,7 +117,7 @@ fn what_is_there_stays() {
     assert!(said.stdout.ends_with("tenon run -w source=.\n"), "{}", said.stdout);
     assert_eq!(project.read("tenon.toml"), "[run]\nquiet = true\n");
     project.tenon(&["run", "-w", "source=."]).expect(0);
-    // The file names a schema that is there.
+    // The schema that the file refers to exists.
     let first = project.read(".tekton/pipeline.yaml");
     let schema = first.lines().next().unwrap().strip_prefix("# yaml-language-server: $schema=");
     let schema = project.read(&format!(".tekton/{}", schema.unwrap()));
@@ -229,7 +229,7 @@ fn a_secret_of_the_environment_reaches_a_step_and_nothing_else() {
     for said in [fleet.tenon.run(&task, &secret), fleet.run(&task, &secret)] {
         assert_eq!(said.expect(0).log(), ["21 ***"]);
     }
-    // It is read again for a run that is run again, from where it was.
+    // A rerun reads the Secret again from its original source.
     let again = fleet.tenon.tenon(&["runs", "rerun", "latest", "-o", "json"]).expect(0);
     assert_eq!(again.log(), ["21 ***"]);
     let found = Command::new("grep")
@@ -241,13 +241,13 @@ fn a_secret_of_the_environment_reaches_a_step_and_nothing_else() {
     assert_eq!(String::from_utf8_lossy(&found.stdout), "");
     let unset = fleet.tenon.run(&task, &["--secret", "deploy:token=NO_SUCH_TOKEN"]).expect(2);
     assert!(unset.stderr.contains("the variable NO_SUCH_TOKEN is not set"), "{}", unset.stderr);
-    // A run that lacked it gets it later.
+    // The rerun of a run that lacked the Secret can receive it.
     fleet.tenon.run(&task, &[]).expect(5);
     let args = ["runs", "rerun", "latest", "--secret", "deploy:token=DEPLOY_TOKEN", "-o", "json"];
     assert_eq!(fleet.tenon.tenon(&args).expect(0).log(), ["21 ***"]);
 }
 
-/// What bash offers at the end of a line.
+/// Returns the completions that Bash offers at the end of a command line.
 fn offered(project: &Project, line: &[&str]) -> Vec<String> {
     let script = r#"
         PATH="$1:$PATH"; shift
@@ -259,7 +259,7 @@ fn offered(project: &Project, line: &[&str]) -> Vec<String> {
     let binary = tenon_tests::binary();
     let mut bash = Command::new("bash");
     bash.args(["--norc", "-c", script, "bash"]).arg(binary.parent().unwrap()).args(line);
-    // As `tenon` is started everywhere else, but by bash.
+    // Bash gets the same environment as `tenon` in all other tests.
     let settings = project.0.command(&[]);
     bash.envs(settings.get_envs().filter_map(|(name, value)| Some((name, value?))));
     bash.current_dir(project.0.dir().join("project")).stdin(Stdio::null());

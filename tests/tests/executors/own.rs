@@ -1,4 +1,4 @@
-//! The custom tasks that Tenon runs itself, here and in a cluster.
+//! Tests of the built-in custom tasks, locally and on a cluster.
 
 use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tenon_tests::fleet::Fleet;
 use tenon_tests::{CommandOutput, KillOnPanic, Tenon, finish, wait_until};
 
-/// One that needs a word, and a task that says whose it was.
+/// A manifest with an approval, and a task that prints who has approved.
 const DEPLOY: &str = r#"apiVersion: tekton.dev/v1
 kind: Pipeline
 metadata: {name: deploy}
@@ -29,7 +29,7 @@ spec:
       steps: [{name: s, image: x, script: 'echo deploying, because $(params.why)'}]
 "#;
 
-/// `tenon run` of some files in the background, and what it prints.
+/// Starts `tenon run` in the background. Returns the process and the file with its output.
 fn begin(tenon: &Tenon, yaml: &str, args: &[&str]) -> (Child, PathBuf) {
     let file = tenon.file("p.yaml", yaml).display().to_string();
     let out = tenon.dir().join("run.out");
@@ -38,7 +38,7 @@ fn begin(tenon: &Tenon, yaml: &str, args: &[&str]) -> (Child, PathBuf) {
     (child, out)
 }
 
-/// Waits for a text in what a run prints.
+/// Waits until the output of a run contains a text.
 fn until(out: &Path, text: &str) -> String {
     let mut printed = String::new();
     wait_until(text, || {
@@ -48,7 +48,7 @@ fn until(out: &Path, text: &str) -> String {
     printed
 }
 
-/// The words of the command that a run has named, behind `tenon`.
+/// Returns the arguments of the `tenon` command that the output of a run suggests.
 fn command_in(printed: &str) -> Vec<String> {
     let command = printed.split("Answer with: tenon ").nth(1).unwrap();
     let command = command.split(" (or reject)").next().unwrap();
@@ -117,7 +117,7 @@ spec:
     until(&out, r#""results":{"state":"ready"}"#);
 }
 
-/// A Pipeline that another one runs, by its name and written down; it may wait for a word itself.
+/// A Pipeline that runs other Pipelines, by name and inline. A child can wait for an approval.
 const FAMILY: &str = r#"apiVersion: tekton.dev/v1
 kind: Pipeline
 metadata: {name: child}
@@ -161,7 +161,7 @@ spec:
     params: [{name: who, value: $(tasks.by-name.results.said)}]
 "#;
 
-/// One whose child is to be fetched from where another task says.
+/// A Pipeline whose child is fetched from an address that another task returns.
 const LATE: &str = r#"apiVersion: tekton.dev/v1
 kind: Pipeline
 metadata: {name: p}
@@ -179,7 +179,7 @@ spec:
       spec: {pipelineRef: {resolver: http, params: [{name: url, value: $(params.url)}]}}
 "#;
 
-/// One whose child waits until it is told to end.
+/// A Pipeline whose child waits until it is cancelled.
 const WAITING: &str = r#"apiVersion: tekton.dev/v1
 kind: Pipeline
 metadata: {name: p}
@@ -224,7 +224,7 @@ fn a_task_runs_another_pipeline_and_takes_it_with_it() {
     assert_eq!(statuses(&tenon)[..2], ["cancelled"; 2]);
 }
 
-/// A web server that says `starting`, and `ok` once it may.
+/// Starts a web server that responds with `starting`, and with `ok` once `ready` is set.
 fn server(ready: Arc<AtomicBool>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();

@@ -1,4 +1,5 @@
-//! A shell on the agent that ran a step: it has what the step had, and ends with either end.
+//! Tests of `tenon shell` on a cluster: the shell has the environment of the step, and closes if
+//! either side disconnects.
 
 use std::fs::{self, File};
 use std::process::{Command, Stdio};
@@ -45,7 +46,7 @@ spec:
           script: echo log >> LOG; exit 3
 "#;
 
-/// Runs the pipeline, which fails; gives the command that it names.
+/// Runs the failing pipeline, and returns the shell command that its output suggests.
 fn fail(fleet: &Fleet) -> Vec<String> {
     fleet.tenon.file("source/LOG", "sent\n");
     let said = fleet.run(PIPELINE, &["-w", "source=source"]).expect(5);
@@ -62,7 +63,7 @@ fn command(tenon: &Tenon, shell: &[String], more: &[&str]) -> Command {
     tenon.command(&args)
 }
 
-/// Containers and directories that there are of a run: of one that failed its files are kept.
+/// Returns the containers and directories of a run. The agent keeps the files of a failed run.
 fn things_of(fleet: &Fleet, run: &str) -> Vec<String> {
     let mut command = Command::new("docker");
     command.args(["ps", "-aq", "--filter", &format!("label=tenon.run={run}")]);
@@ -84,13 +85,13 @@ fn a_shell_has_what_the_step_had_on_its_agent() {
         let before = things_of(&fleet, run);
         let look = "echo $VERSION $WORD; pwd; cat LOG /tekton/results/digest; echo mine > LOG";
         let want = "1.2 open-sesame\n/workspace/source\nsent\nlog\nabc";
-        // What one has changed the next one does not see.
+        // A shell does not see the changes of an earlier shell.
         for _ in 0..2 {
             let said = finish(command(tenon, &shell, &["--", "sh", "-c", look]).spawn().unwrap());
             assert_eq!(said.expect(0).stdout, want);
         }
 
-        // Standard input, both outputs and the exit code are the command's.
+        // The command receives standard input, and its output and exit code are forwarded.
         let args = ["--", "sh", "-c", "cat; echo wrong >&2; exit 7"];
         let mut child = command(tenon, &shell, &args).stdin(Stdio::piped()).spawn().unwrap();
         let mut input = child.stdin.take().unwrap();
@@ -114,7 +115,7 @@ fn a_shell_has_what_the_step_had_on_its_agent() {
         terminal.type_in("exit 9\n");
         terminal.finish().expect(9);
 
-        // Whoever goes without a word leaves nothing either.
+        // A client that is killed leaves no container behind.
         let out = tenon.dir().join("out");
         let mut sleeping = command(tenon, &shell, &["--", "sh", "-c", "echo here; sleep 864000"]);
         let child = sleeping.stdout(File::create(&out).unwrap()).spawn().unwrap();
@@ -150,7 +151,7 @@ fn a_shell_ends_with_its_agent_or_its_leader_and_says_so() {
                     .stderr
                     .contains("agent a1, which has executed this attempt, is not connected")
             );
-            // What a killed one has left goes when it is started again.
+            // After a restart, the agent removes what the killed process left behind.
             fleet.agent = Some(fleet.agent("a1"));
             fleet.until_up("a1");
             finish(command(&fleet.tenon, &shell, &["--", "true"]).spawn().unwrap()).expect(0);
@@ -178,13 +179,13 @@ fn where_there_is_no_shell_on_a_cluster_it_says_why() {
         "its steps are prepare, compile",
     );
     refused(&fleet, &["shell", "latest", "-f", "x.yaml"], 2, "a cluster already has the Secrets");
-    // Of a run that succeeded it opens where that ended.
+    // For a successful run, the shell opens at the last step.
     fleet.run(&PIPELINE.replace("exit 3", "true"), &["-w", "source=emptyDir"]).expect(0);
     let servers = fleet.servers();
     let args = ["shell", "--server", &servers, "--", "cat", "/tekton/results/digest"];
     assert_eq!(fleet.tenon.tenon(&args).expect(0).stdout, "abc");
 
-    // The owner of a machine may have none on it.
+    // The owner of an agent can disable shells.
     fleet.agent = None;
     fleet.agent = Some(fleet.agent_with("a1", &["--shells", "0"]));
     wait_until("the agent", || {

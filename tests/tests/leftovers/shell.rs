@@ -1,4 +1,5 @@
-//! Looking into a step: a shell has what the step had, says what is not there any more, and leaves nothing.
+//! Tests of `tenon shell`: the shell has the environment of the step, reports what no longer
+//! exists, and leaves nothing behind.
 
 use std::fs;
 use std::path::PathBuf;
@@ -7,7 +8,8 @@ use std::process::{Command, Stdio};
 use tenon_tests::terminal::Terminal;
 use tenon_tests::{CommandOutput, KillOnPanic, Tenon, finish, signal, wait_until};
 
-/// A pipeline whose second task fails in its second step, with all that a step can have.
+/// A pipeline whose second task fails in its second step. This step uses variables, Secrets and
+/// workspaces.
 const PIPELINE: &str = r#"
 apiVersion: v1
 kind: Secret
@@ -52,14 +54,14 @@ spec:
     finally: [{name: last, taskSpec: {steps: [{name: s, image: busybox, script: echo the end}]}}]
 "#;
 
-/// Prints what the step had, a line for each.
+/// A command that prints the environment of the step, one part on each line.
 const LOOK: &str = "echo $VERSION $WORD; cat /keys/word; echo; pwd; cat LOG /tekton/results/digest";
 
 fn both() -> [Tenon; 2] {
     [Tenon::host(), Tenon::docker()]
 }
 
-/// Runs the pipeline, with a directory of this machine.
+/// Runs the pipeline with a local directory as its workspace.
 fn run(tenon: &Tenon, more: &[&str]) -> CommandOutput {
     tenon.file("p.yaml", PIPELINE);
     fs::create_dir_all(tenon.dir().join("source")).unwrap();
@@ -73,7 +75,7 @@ fn latest(tenon: &Tenon) -> String {
     run["id"].as_str().unwrap().to_owned()
 }
 
-/// Nothing is left of the latest run, nor of shells in it.
+/// Asserts that nothing is left of the latest run or its shells.
 fn assert_nothing_left(tenon: &Tenon) {
     let run = latest(tenon);
     assert_eq!(tenon.directories_of(&run), Vec::<PathBuf>::new());
@@ -100,7 +102,7 @@ fn a_command_runs_where_the_step_failed_without_a_terminal() {
         assert!(said.stderr.contains(gone), "{}", said.stderr);
         assert_nothing_left(&tenon);
 
-        // Standard input, both outputs and the exit code are the command's.
+        // The command receives standard input, and its output and exit code are forwarded.
         let command = "cat; echo wrong >&2; exit 7";
         let mut command = tenon.command(&["shell", "latest", "first", "--", "sh", "-c", command]);
         let mut child = command.stdin(Stdio::piped()).spawn().unwrap();
@@ -111,7 +113,7 @@ fn a_command_runs_where_the_step_failed_without_a_terminal() {
         assert_eq!(said.stdout.len(), 300_000);
         assert!(said.stderr.ends_with("wrong\n"), "{}", said.stderr);
 
-        // A command that is interrupted is gone.
+        // An interrupted command leaves nothing behind.
         let mut command = tenon.command(&["shell", "--", "sh", "-c", "echo here; sleep 864000"]);
         let out = tenon.dir().join("out");
         let child = command.stdout(fs::File::create(&out).unwrap()).spawn().unwrap();
@@ -134,11 +136,12 @@ fn a_shell_is_one_as_at_a_terminal() {
         shell.type_in("echo $VERSION-$((40+2)); stty size\n");
         shell.until("1.2-42");
         shell.until("24 80");
-        // Ctrl-C is for what runs in it. One command prints and sleeps: between two, a shell overhears it.
+        // Ctrl-C must interrupt the command in the shell. A single command prints and sleeps,
+        // because a shell ignores Ctrl-C between two commands.
         shell.type_in("sh -c 'echo asleep-$((3+4)); exec sleep 864000'; echo awake\n");
         shell.until("asleep-7");
         shell.type_in("\x03");
-        // What is typed before the shell asks again is lost with the line.
+        // Input before the next prompt would be discarded with the interrupted line.
         shell.until("^C");
         shell.until("/workspace/source");
         shell.type_in("echo back-$((1+1)); exit 9\n");
@@ -157,7 +160,7 @@ fn a_shell_opens_in_the_place_of_a_step_before_its_files_go() {
         let args = ["run", "-f", "p.yaml", "-w", "source=source", "--on-failure", "shell"];
         let mut run = Terminal::start(tenon.command(&args));
         run.until("step compile of p-build ended with exit code 3");
-        // What is typed before the shell asks may be lost.
+        // Input before the first prompt may be lost.
         run.until("/workspace/source");
         run.type_in("cat /workspace/scratch/object; echo is-$WORD\n");
         run.until("object");
@@ -181,7 +184,8 @@ fn what_a_step_has_left_in_its_container_is_there_while_it_is_kept() {
     assert_eq!(said.stdout, "made\nkept\n", "{}", said.stderr);
     tenon.tenon(&["runs", "remove", "latest"]).expect(0);
 
-    // Without that its image is as it was, and what it wrote is gone.
+    // Without `--keep`, the shell uses the unchanged image, and the files that the step wrote
+    // are missing.
     tenon.run(yaml, &[]).expect(5);
     tenon.tenon(&["shell", "--", "cat", "/made"]).expect(1);
     assert_nothing_left(&tenon);
@@ -217,7 +221,7 @@ fn where_there_is_no_shell_it_says_why() {
     refused(&["shell", "latest", "build", "--attempt", "2"], 2, "no attempt 2");
     refused(&["run", "-f", "p.yaml", "--on-failure", "shell"], 2, "requires a terminal");
 
-    // While a run goes on its steps are at work.
+    // The steps of a run in progress are still in use.
     let yaml = "apiVersion: tekton.dev/v1\nkind: TaskRun\nmetadata: {name: slow}\nspec:\n  taskSpec:\n    steps: [{name: s, image: busybox, script: 'echo on; sleep 864000'}]\n";
     tenon.file("slow.yaml", yaml);
     let out = tenon.dir().join("out");
@@ -246,7 +250,7 @@ fn an_image_that_is_not_there_is_named() {
     let said = tenon.tenon(&["shell"]).expect(2);
     assert!(said.stderr.contains("task t never started a step"), "{}", said.stderr);
 
-    // One that was removed after the run.
+    // The image was removed after the run.
     let own = format!("127.0.0.1:9/tenon-shell-test:{}", std::process::id());
     let docker = |args: &[&str]| {
         assert!(

@@ -1,4 +1,5 @@
-//! Stories of people who go on working in a directory after a run, and then restore what the run has done to it.
+//! Tests of users who edit a directory after a run, and then restore the files that the run has
+//! changed.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -8,7 +9,7 @@ use tenon_tests::{CommandOutput, KillOnPanic, Tenon, finish, signal, wait_until}
 
 use super::{json, task};
 
-/// A directory `name` with the files `a`, `b` and `c`, which say `old`.
+/// Creates the directory `name` with the files `a`, `b` and `c`, which contain `old`.
 fn project(tenon: &Tenon, name: &str) -> PathBuf {
     for file in ["a", "b", "c"] {
         tenon.file(&format!("{name}/{file}"), "old");
@@ -48,7 +49,7 @@ fn files_that_were_edited_after_the_run_stay_and_are_named() {
         assert_eq!(read(&dir, former), "old", "{line}");
     }
 
-    // The same again has nothing to add.
+    // Restoring a second time creates no further files.
     let count = fs::read_dir(&dir).unwrap().count();
     let again = json(&tenon.tenon(&["runs", "restore", "-o", "json"]).expect(0));
     assert_eq!(again["directories"][0]["kept"][0]["path"], "a", "{again}");
@@ -98,7 +99,7 @@ fn containers_of_a_killed_run_are_ended_before_its_files_come_back() {
     assert!(left.is_empty(), "{}", String::from_utf8_lossy(&left));
 }
 
-/// Waits until the process of the only run has shown a sign of life after a file was written.
+/// Waits until the process of the only run has written a heartbeat that is newer than `file`.
 pub fn wait_for_heartbeat(tenon: &Tenon, file: &Path) {
     let written = file.metadata().unwrap();
     wait_until("a sign of life of the run", || {

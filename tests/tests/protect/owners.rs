@@ -1,4 +1,4 @@
-//! Stories of somebody who is not root, may use Docker, and runs pipelines in a checkout of their own.
+//! Tests of a user without root privileges who runs pipelines on Docker in their own checkout.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,7 +9,7 @@ use tenon_tests::{KillOnPanic, Tenon, finish, signal, wait_until};
 
 use super::task;
 
-/// The number of that user; nobody on this machine has it.
+/// The ID of the test user, which does not exist on this machine.
 const USER: u32 = 54_321;
 
 /// Owner and permissions of all that is in a directory.
@@ -43,7 +43,7 @@ fn repository(tenon: &Tenon) -> PathBuf {
 fn git_works_any_step_may_write_and_all_is_the_users_afterwards() {
     let tenon = Tenon::docker().of_user(USER);
     let dir = repository(&tenon);
-    // What others have there, and what has another name elsewhere.
+    // Add files of other users, and a file with a hard link outside of the project.
     tenon.file("project/database/table", "of a service");
     for path in ["database/table", "database"] {
         chown(dir.join(path), Some(999), Some(999)).unwrap();
@@ -107,7 +107,7 @@ spec:
     assert_eq!(owners(&outside), BTreeMap::from([(PathBuf::new(), before[Path::new("outside")])]));
     assert!(!said.stderr.contains("warning"), "{}", said.stderr);
 
-    // The user can do all with it, also without root.
+    // The user can restore everything without root privileges.
     tenon.tenon(&["runs", "restore"]).expect(0);
     assert_eq!(fs::read_to_string(dir.join("README")).unwrap(), "of mine\n");
     tenon.tenon(&["runs", "restore", "--exact", "latest"]).expect(0);

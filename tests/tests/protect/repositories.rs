@@ -1,4 +1,5 @@
-//! Stories of runs that change a Git repository: it comes back as a whole, and commits that were made since are never lost.
+//! Tests of runs that change a Git repository. A restore returns the whole repository, and never
+//! loses later commits.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -23,13 +24,14 @@ fn commit(dir: &Path, message: &str) {
     git(dir, &["commit", "-q", "-m", message]);
 }
 
-/// The messages of all commits, the latest first, of a repository that is whole.
+/// Checks that a repository is intact, and returns its commit messages, the latest first.
 fn history(dir: &Path) -> Vec<String> {
     git(dir, &["fsck", "--strict"]);
     git(dir, &["log", "--format=%s"]).lines().map(str::to_owned).collect()
 }
 
-/// A clone with commits that nobody else has; in its directory `clone`, which Git ignores, is a shallow clone without them.
+/// Creates a clone with unpushed commits. Its ignored directory `clone` contains a shallow clone
+/// without these commits.
 fn cloned(tenon: &Tenon) -> PathBuf {
     let [up, mine] = ["up", "mine"].map(|name| tenon.dir().join(name));
     fs::create_dir(&up).unwrap();
@@ -56,7 +58,7 @@ fn a_repository_that_was_replaced_by_a_clone_comes_back_whole() {
     let wipe = "new=$(mktemp -d)\ncp -r clone/. $new\nrm -rf ./* ./.[!.]*\ncp -r $new/. .";
     tenon.run(&task(wipe), &["-w", "source=mine"]).expect(0);
     assert_eq!(history(&mine), ["2"]);
-    // Looking at it writes the index.
+    // `git status` rewrites the index.
     git(&mine, &["status"]);
     tenon.tenon(&["runs", "restore"]).expect(0);
     assert_eq!(history(&mine), ["latest", "unpushed", "2", "1"]);
@@ -84,7 +86,7 @@ fn commits_of_a_run_are_reverted_and_those_of_the_user_are_kept() {
     let all = git(&mine, &["--git-dir", former.to_str().unwrap(), "log", "--format=%s"]);
     assert_eq!(all, "latest\nunpushed\n2\n1\n");
 
-    // What a restore has brought back is the user's as soon as there are commits in it.
+    // A restored repository counts as the user's work as soon as it has new commits.
     tenon.run(&task("rm -rf .git"), &["-w", "source=mine"]).expect(0);
     tenon.tenon(&["runs", "restore"]).expect(0);
     commit(&mine, "after the restore");
@@ -125,7 +127,7 @@ fn nested_repositories_submodules_and_worktrees_come_back() {
     assert!(mine.join("module/.git").is_file());
     assert_eq!(git(&mine.join("bare.git"), &["tag"]), "");
 
-    // The repository of a worktree lies elsewhere; the directory has only a file that says where.
+    // A worktree only contains a file that points to its repository.
     git(&mine, &["worktree", "add", "-q", "../tree"]);
     let tree = tenon.dir().join("tree");
     tenon.run(&task("rm -rf .git file"), &["-w", "source=tree"]).expect(0);

@@ -1,4 +1,4 @@
-//! Stories of projects that are built where they are: what anybody can build again takes no space and causes no warning.
+//! Tests that build output takes no space in the state directory, and causes no warnings.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -9,7 +9,7 @@ use tenon_tests::Tenon;
 
 use super::{json, task};
 
-/// Bytes that do not compress; other seeds give others.
+/// Returns random bytes that cannot be compressed.
 fn noise(seed: u64, length: usize) -> Vec<u8> {
     let mut state = seed + 1;
     let next = || {
@@ -27,7 +27,7 @@ fn usage(path: &Path) -> u64 {
     meta.blocks() * 512 + inside.map(|entry| usage(&entry.path())).sum::<u64>()
 }
 
-/// A project in which things were built, with settings and a database that Git ignores.
+/// Creates a project with build output, and with settings and a database that Git ignores.
 fn project(tenon: &Tenon) -> PathBuf {
     let dir = tenon.dir().join("project");
     for (file, content) in [

@@ -1,4 +1,5 @@
-//! GitHub with an App, GitLab, and Bitbucket in both kinds: from a delivery as each of them sends it to what its pages show.
+//! Tests of GitHub Apps, GitLab, Bitbucket Cloud and Bitbucket Data Center, from a webhook delivery
+//! to the commit status.
 
 use std::process::Command;
 
@@ -37,7 +38,7 @@ fn what_forges_send_and_hear() {
     bitbucket_data_center(&world);
 }
 
-/// Bodies that were sent to a path that ends like this, with the methods.
+/// Returns the method and body of each request whose path has this suffix.
 fn heard(world: &World, end: &str) -> Vec<(String, Value)> {
     let asked = world.forge.asked().into_iter().filter(|it| it.path.ends_with(end));
     asked.map(|it| (it.method, serde_json::from_slice(&it.body).unwrap_or_default())).collect()
@@ -71,7 +72,7 @@ fn an_app_of_github(world: &World) {
     let pushed = it.tells("push", &it.push("main", NOTHING, &commit));
     let [(NAME, run)] = runs(&pushed)[..] else { panic!("{pushed:#}") };
     world.ended(run);
-    // It may be over before the forge is told of it for the first time.
+    // The run may have ended before its first status is sent.
     let good = |(_, body): &(String, Value)| body["conclusion"] == "success";
     wait_until("the check to be good", || {
         let first = heard(world, "/o/app/check-runs").iter().any(good);
@@ -82,7 +83,7 @@ fn an_app_of_github(world: &World) {
     assert_eq!(body["name"], format!("Pipelines as Code CI / {NAME}"));
     assert!(body["details_url"].as_str().unwrap().ends_with(&format!("/runs/{run}")));
 
-    // Who the App is, is proved by its key.
+    // The App authenticates with its private key.
     let asked =
         world.forge.asked().into_iter().find(|it| it.path.ends_with("/installation")).unwrap();
     let pass = asked.header("authorization").strip_prefix("Bearer ").unwrap().to_owned();
@@ -94,7 +95,7 @@ fn an_app_of_github(world: &World) {
     let claims: Value = serde_json::from_slice(&claims).unwrap();
     assert_eq!(claims["iss"], "7");
 
-    // The button beside a check.
+    // The user clicks the button that reruns a check.
     let suite = json!({"head_sha": commit, "head_branch": "main", "pull_requests": []});
     let again = json!({
         "action": "rerequested", "repository": it.described(), "sender": {"login": "octocat"},
@@ -165,7 +166,7 @@ fn a_renamed_repository(world: &World) {
     });
 }
 
-/// Anybody who can read a repository of Gitea may push to `refs/for/main`.
+/// Anyone who can read a Gitea repository may push to `refs/for/main`.
 fn agit_requests_of_gitea(world: &World) {
     let it = world.repository("agit", &["--forge", "gitea"], &[(".tekton/run.yaml", FILE)]);
     let commit = it.commit("main", &[], "Change it");
@@ -201,7 +202,7 @@ fn agit_requests_of_gitea(world: &World) {
     assert_eq!(names(&opened("ann")), [NAME]);
 }
 
-/// Sends what either Bitbucket sends.
+/// Sends a webhook delivery of Bitbucket Cloud or Bitbucket Data Center.
 fn tell(world: &World, it: &Repository<'_>, event: &str, id: &str, body: &Value) -> Value {
     let body = body.to_string();
     let signed = signature(&body);
@@ -236,7 +237,7 @@ fn bitbucket(world: &World) {
     let status = statuses(&commit).remove(0);
     assert!(status["key"].as_str().unwrap().len() <= 40 && status["refname"] == "main", "{status}");
 
-    // Somebody whom nobody knows wants something pulled.
+    // An unknown user opens a pull request.
     let commit = it.commit("topic", &[], "Change it");
     it.move_to_fork("eve", "topic");
     let side = |branch: &str, commit: &str, owner: &str| json!({"branch": {"name": branch}, "commit": {"hash": commit.get(..12)}, "repository": described(owner)});

@@ -1,4 +1,5 @@
-//! Twelve shapes of files that real repositories have for Pipelines-as-Code, and what has to start when GitHub tells of something.
+//! Tests with twelve kinds of Pipelines-as-Code files from real repositories. They check which runs
+//! each GitHub event starts.
 
 use serde_json::json;
 use tenon_tests::wait_until;
@@ -7,7 +8,7 @@ use super::world::{World, names, runs};
 use crate::resolvers::bundles::{digest, entry, layer, manifest};
 use crate::resolvers::git::run as git;
 
-/// What git calls a commit that is not there.
+/// The commit ID that Git uses for a commit that does not exist.
 const NOTHING: &str = "0000000000000000000000000000000000000000";
 
 const CLONE: &str = r#"apiVersion: tekton.dev/v1
@@ -30,7 +31,8 @@ spec:
       git -C "$(workspaces.output.path)/source" checkout --quiet "$(params.revision)"
 "#;
 
-/// A PipelineRun with these annotations; `@` stands for what all of those begin with, `SMALL` for a Pipeline of one task.
+/// Returns a PipelineRun with these annotations. `@` stands for the prefix of the annotations, and
+/// `SMALL` for a Pipeline with one task.
 fn file(name: &str, annotations: &str, spec: &str) -> String {
     let small = "pipelineSpec: {tasks: [{name: t, taskSpec: {steps: [{name: s, image: busybox, script: echo done}]}}]}";
     let annotations = annotations.replace('@', "pipelinesascode.tekton.dev/");
@@ -77,7 +79,7 @@ fn requests_and_pushes_apart(world: &World) {
     assert_eq!(it.requested(2, "ready_for_review"), ["pr"]);
     assert_eq!(it.requested_as("synchronize", &it.request(2, "dev", &[])), NONE);
 
-    // Whoever wants nothing to run may still ask for it.
+    // After `[skip ci]`, a comment can still start the run.
     let quiet = it.commit("main", &[], "Say more [skip ci]");
     assert_eq!(names(&it.tells("push", &it.push("main", NOTHING, &quiet))), NONE);
     it.commit("topic-3", &[], "Say more [skip ci]");
@@ -96,7 +98,7 @@ fn one_run_for_both(world: &World) {
     let commit = it.commit("main", &[], "Release it");
     assert_eq!(names(&it.tells("push", &it.push("refs/tags/v1", NOTHING, &commit))), NONE);
 
-    // The branch of an open request: GitHub tells of it twice.
+    // For the branch of an open pull request, GitHub sends two deliveries.
     let commit = it.commit("topic-1", &[], "Change it");
     let open = json!([it.request(1, "main", &[])]).to_string();
     world.knows(&format!("/api/v3/repos/o/both/commits/{commit}/pulls"), open);
@@ -111,7 +113,7 @@ fn an_expression_and_a_bundle(world: &World) {
     let layer = layer(&world.fleet.tenon, task);
     world.knows("/v2/tasks/manifests/1.0", manifest(&[entry("init", &layer)]));
     world.knows(&format!("/v2/tasks/blobs/{}", digest(&layer)), layer);
-    // As generators write it, with what an API server would add.
+    // Generated files contain the fields that an API server would add.
     let text = format!(
         r#"apiVersion: tekton.dev/v1
 kind: PipelineRun
@@ -322,7 +324,8 @@ fn task(name: &str, script: &str) -> String {
     )
 }
 
-/// A server is away for a moment that has a Task for an annotation, and for a resolver: the commit waits, and so do the runs.
+/// If the server with a remote Task is temporarily unavailable, the delivery and its runs wait for
+/// it.
 fn what_is_away_comes_later(world: &World) {
     let url = format!("{}/later.yaml", world.forge.url);
     let named = format!(r#"{TO_MAIN}, "@task": "{url}""#);
@@ -381,7 +384,8 @@ fn a_pipeline_in_another_file(world: &World) {
 
 fn tasks_from_a_hub_the_repository_and_an_address(world: &World) {
     world.knows("/lint.yaml", task("lint", "echo lints as told"));
-    // Only who may read this other repository finds it, by the page that shows it.
+    // A Task in another private repository is fetched by its web address, with the credentials of
+    // that repository.
     world.repository("shared", &[], &[("tasks/sign.yaml", &task("sign", "echo signs"))]);
     let url = &world.forge.url;
     let named = format!(

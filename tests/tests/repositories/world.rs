@@ -1,4 +1,5 @@
-//! A cluster, and a forge that has repositories: it serves them by git, sends deliveries as GitHub does, and hears how commits stand.
+//! A cluster and a mock forge. The forge serves Git repositories, sends webhook deliveries like
+//! GitHub, and receives commit statuses.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -17,13 +18,13 @@ use crate::kubernetes_client::Client;
 use crate::resolvers::git::run as git;
 use crate::resolvers::server::{ReceivedRequest, Reply, Server, git as served, reply};
 
-/// What webhooks are signed with.
+/// The secret with which webhook deliveries are signed.
 const SECRET: &str = "open-sesame";
-/// What git and the API want to see.
+/// The token that the Git server and the API of the forge require.
 const TOKEN: &str = "tok/en+1";
 
 type Known = Arc<Mutex<BTreeMap<String, Vec<u8>>>>;
-/// Addresses that were moved, by what they began with before.
+/// The redirects of the forge: the new prefix for each old prefix of a path.
 type Moved = Arc<Mutex<BTreeMap<String, String>>>;
 
 /// A cluster and a forge.
@@ -36,18 +37,18 @@ pub struct World {
     deliveries: AtomicU32,
 }
 
-/// A repository of the forge that the cluster knows.
+/// A repository on the forge that is registered in the cluster.
 pub struct Repository<'w> {
     world: &'w World,
     pub name: String,
-    /// Where somebody works on it.
+    /// The working directory in which the test creates commits.
     pub work: PathBuf,
 }
 
 fn answer(known: &Known, moved: &Moved, root: &Path, question: &ReceivedRequest) -> Reply {
     for (from, to) in moved.lock().unwrap().iter() {
         if let Some(rest) = question.path.strip_prefix(from) {
-            // As GitHub does it: a request that changes something is to be repeated as it is.
+            // Like GitHub, use status 307 for requests that must keep their method and body.
             let status = if question.method == "GET" { 301 } else { 307 };
             return reply(status, "{}").header("location", &format!("{to}{rest}"));
         }
@@ -60,7 +61,7 @@ fn answer(known: &Known, moved: &Moved, root: &Path, question: &ReceivedRequest)
         let shown = question.header("authorization");
         let login = shown.strip_prefix("Basic ");
         let login = login.map(|login| STANDARD.decode(login).unwrap()).unwrap_or_default();
-        // Bitbucket Data Center takes the tokens of its repositories only like this.
+        // Bitbucket Data Center only accepts repository tokens as bearer tokens.
         let is_known = match question.path.contains("/center") {
             true => shown == format!("Bearer {TOKEN}"),
             false => login.ends_with(format!(":{TOKEN}").as_bytes()),
@@ -88,23 +89,23 @@ impl World {
         World { fleet, forge, client, known, moved, deliveries: AtomicU32::default() }
     }
 
-    /// Has the forge, or the hub beside it, answer this.
+    /// Sets the response of the forge or the hub for a path.
     pub fn knows(&self, path: &str, answer: impl Into<Vec<u8>>) {
         self.known.lock().unwrap().insert(path.to_owned(), answer.into());
     }
 
-    /// Has it redirect everything that begins like this.
+    /// Redirects all paths with the prefix `from` to the prefix `to`.
     pub fn moves(&self, from: &str, to: &str) {
         self.moved.lock().unwrap().insert(from.to_owned(), to.to_owned());
     }
 
-    /// Has it fail to answer this, until it knows it.
+    /// Lets requests for a path fail until a response is set for it.
     pub fn is_away(&self, path: &str) {
         self.knows(path, "");
     }
 
-    /// A repository `o/NAME` that the cluster is told of, with files on its branch `main`. `more` may name an App in place of a
-    /// token.
+    /// Creates the repository `o/NAME` with files on the branch `main`, and registers it in the
+    /// cluster. `more` contains further options, for example for a GitHub App.
     pub fn repository(&self, name: &str, more: &[&str], files: &[(&str, &str)]) -> Repository<'_> {
         let dir = self.fleet.tenon.dir();
         let (work, served) = (dir.join("work").join(name), dir.join("served/o"));
@@ -127,7 +128,7 @@ impl World {
         repository
     }
 
-    /// Sends a delivery, which the cluster has to take.
+    /// Sends a webhook delivery, and asserts that the cluster accepts it.
     pub fn send(&self, repository: &str, headers: &str, body: &str) -> Value {
         let path = format!("/v1/hooks/{repository}");
         let headers = format!("Content-Type: application/json\r\n{headers}");
@@ -136,7 +137,7 @@ impl World {
         taken.json()
     }
 
-    /// What has come of a delivery.
+    /// Returns the result of a webhook delivery.
     pub fn outcome(&self, repository: &str, id: &str) -> Value {
         let mut found = Value::Null;
         wait_until(&format!("an answer to {id} of {repository}"), || {
@@ -148,14 +149,14 @@ impl World {
         found
     }
 
-    /// A run when it is over.
+    /// Waits until a run has ended, and returns it.
     pub fn ended(&self, id: &str) -> Value {
         let run = || self.client.get(&format!("/v1/runs/{id}"));
         wait_until(&format!("the end of run {id}"), || run()["endedAt"].is_string());
         run()
     }
 
-    /// What its steps have printed.
+    /// Returns the output of the steps of a run.
     pub fn log(&self, run: &str) -> String {
         self.fleet.ask(&["logs", run]).expect(0).stdout
     }
@@ -176,7 +177,7 @@ pub fn runs(delivery: &Value) -> Vec<(&str, &str)> {
 }
 
 impl Repository<'_> {
-    /// A commit on a branch, which leaves `main` if it is new. An empty text stands for no file.
+    /// Creates a commit on a branch. A new branch starts at `main`. An empty text deletes the file.
     pub fn commit(&self, branch: &str, files: &[(&str, &str)], message: &str) -> String {
         let git = |args: &[&str]| git(&self.work, args);
         let is_known = !git(&["branch", "--list", branch]).is_empty();
@@ -199,7 +200,7 @@ impl Repository<'_> {
         git(&["rev-parse", "HEAD"])
     }
 
-    /// Moves a branch to the fork of somebody else: the repository itself does not have it any more.
+    /// Moves a branch to the fork of another user, and deletes it in this repository.
     pub fn move_to_fork(&self, owner: &str, branch: &str) {
         let fork = self.world.fleet.tenon.dir().join("served").join(owner);
         std::fs::create_dir_all(&fork).unwrap();
@@ -209,14 +210,14 @@ impl Repository<'_> {
         git(&self.work, &["push", "--quiet", "origin", &format!(":{branch}")]);
     }
 
-    /// Sends what GitHub sends.
+    /// Sends a GitHub webhook delivery, and returns its result.
     pub fn tells(&self, event: &str, body: &Value) -> Value {
         let (id, headers, body) = self.sent(event, body);
         self.world.send(&self.name, &headers, &body);
         self.world.outcome(&self.name, &id)
     }
 
-    /// Id, headers and body of what GitHub sends.
+    /// Returns the ID, headers and body of a GitHub webhook delivery.
     pub fn sent(&self, event: &str, body: &Value) -> (String, String, String) {
         let number = self.world.deliveries.fetch_add(1, Ordering::Relaxed);
         let id = format!("72d3162e-cc78-11e3-81ab-4c9367dc{number:04x}");
@@ -233,7 +234,7 @@ impl Repository<'_> {
         format!("/api/v3/repos/o/{}", self.name)
     }
 
-    /// As GitHub describes it.
+    /// Returns the description of the repository in the format of GitHub.
     pub fn described(&self) -> Value {
         let page = format!("{}/o/{}", self.world.forge.url, self.name);
         json!({
@@ -242,7 +243,7 @@ impl Repository<'_> {
         })
     }
 
-    /// That a branch, or `refs/tags/…`, leads to another commit.
+    /// Reports that a branch or a tag (`refs/tags/…`) points to another commit.
     pub fn push(&self, reference: &str, before: &str, after: &str) -> Value {
         let git = |args: &[&str]| git(&self.work, args);
         let full = match reference.starts_with("refs/") {
@@ -265,14 +266,14 @@ impl Repository<'_> {
         })
     }
 
-    /// Somebody pushes a commit with these files to a branch. The runs that it starts.
+    /// Pushes a commit with these files to a branch, and returns the started runs.
     pub fn pushed(&self, branch: &str, files: &[(&str, &str)]) -> Vec<String> {
         let commit = self.commit(branch, files, "Change it");
         let before = git(&self.work, &["rev-parse", &format!("{commit}^")]);
         names(&self.tells("push", &self.push(branch, &before, &commit)))
     }
 
-    /// A pull request from the branch `topic-NUMBER`, as it is now.
+    /// Returns the current state of the pull request for the branch `topic-NUMBER`.
     pub fn request(&self, number: u32, base: &str, labels: &[&str]) -> Value {
         let commit = |branch: &str| git(&self.work, &["rev-parse", branch]);
         let branch = format!("topic-{number}");
@@ -287,24 +288,24 @@ impl Repository<'_> {
         request
     }
 
-    /// Something happens to a pull request. The runs that it starts.
+    /// Reports an action on a pull request, and returns the started runs.
     pub fn requested(&self, number: u32, action: &str) -> Vec<String> {
         self.requested_as(action, &self.request(number, "main", &[]))
     }
 
-    /// The same of a request that is not like all others.
+    /// Reports an action on a pull request with a custom description, and returns the started runs.
     pub fn requested_as(&self, action: &str, request: &Value) -> Vec<String> {
         names(&self.changed(action, request))
     }
 
-    /// Tells what has happened to a pull request.
+    /// Reports an action on a pull request, and returns the result of the delivery.
     pub fn changed(&self, action: &str, request: &Value) -> Value {
         let body = json!({"action": action, "number": request["number"], "pull_request": request,
             "repository": self.described(), "sender": {"login": "octocat"}});
         self.tells("pull_request", &body)
     }
 
-    /// Somebody says something about a pull request.
+    /// Reports a comment on a pull request.
     pub fn said(&self, number: u32, association: &str, text: &str, action: &str) -> Value {
         let title = "Change it";
         let url = format!("https://api.github.com/repos/o/r/pulls/{number}");
@@ -316,7 +317,7 @@ impl Repository<'_> {
         self.tells("issue_comment", &body)
     }
 
-    /// What the forge was told of a commit so far: names and states.
+    /// Returns the statuses that the forge has received for a commit.
     pub fn statuses(&self, commit: &str) -> Vec<(String, String, String)> {
         let path = format!("{}/statuses/{commit}", self.api());
         let asked = self.world.forge.asked().into_iter().filter(|it| it.path == path);
@@ -328,7 +329,7 @@ impl Repository<'_> {
         asked.map(read).collect()
     }
 
-    /// Waits until the forge was told that something of a commit has failed, and why.
+    /// Waits until the forge has received a failed status with this reason for a commit.
     pub fn until_failed(&self, commit: &str, why: &str) {
         wait_until(&format!("a failed status that says {why:?}"), || {
             let all = self.statuses(commit);

@@ -9,7 +9,7 @@ use super::git::run as git;
 use super::server::{Server, git as serve};
 use super::{TASK, hub, tenon};
 
-/// What git-clone does, as far as it matters here.
+/// A simplified version of the Task git-clone.
 const CLONE: &str = r#"apiVersion: tekton.dev/v1
 kind: Task
 metadata: {name: clone}
@@ -71,7 +71,8 @@ spec:
         - {name: s, image: busybox, script: "echo request {{ body.number }} to {{ target_branch }}"}
 "#;
 
-/// A repository with a remote that has its first two commits, on a branch whose name looks like code.
+/// Creates a repository whose remote has the first two commits. The name of its branch looks like
+/// shell code.
 fn repository(tenon: &Tenon) -> (PathBuf, Server) {
     tenon.file("work/greeting", "hello\n");
     tenon.file("work/ci/clone.yaml", CLONE);
@@ -87,7 +88,7 @@ fn repository(tenon: &Tenon) -> (PathBuf, Server) {
     tenon.file("work/greeting", "good evening\n");
     git(&work, &["commit", "--quiet", "-a", "-m", "second"]);
     git(&work, &["push", "--quiet", "origin", "HEAD"]);
-    // Steps reach it as they would reach a forge.
+    // Steps fetch from the remote over HTTP, as from a forge.
     let root = tenon.dir().to_owned();
     let server = Server::start(move |question| serve(&root, question));
     let address = server.url.replace("://", "://me:secret@");
@@ -109,7 +110,7 @@ fn a_push_runs_with_the_commit_that_is_checked_out() {
     let stored = tenon_in(&tenon, &work, &["runs", "show", "latest", "-o", "yaml"]).expect(0);
     assert!(!stored.stdout.contains("secret"), "{}", stored.stdout);
 
-    // What was changed since is not in the commit that a step fetches.
+    // Uncommitted changes are not part of the commit that a step fetches.
     tenon.file("work/greeting", "good night\n");
     let args = ["run", "--run", "on-push", "-o", "json", "-p", "source_branch=mine"];
     let said = tenon_in(&tenon, &work, &args).expect(0);
@@ -132,7 +133,7 @@ fn runs_for_different_events_are_not_run_together() {
     let said = tenon_in(&tenon, &work, &["run", "--run", "on-pusch"]).expect(2);
     assert!(said.stderr.contains("did you mean \"on-push\"?"), "{}", said.stderr);
 
-    // A pull request starts its run only if what it waits for has changed.
+    // A pull request only starts the run if the paths in its condition have changed.
     let request = ["run", "--event", "pull_request", "-o", "json"];
     let said = tenon_in(&tenon, &work, &request).expect(0);
     assert!(said.stderr.contains("none of the files that it waits for"), "{}", said.stderr);
@@ -148,7 +149,7 @@ fn runs_for_different_events_are_not_run_together() {
     let said = tenon_in(&tenon, &work, &[&request[..], &["-p", "body.number=7;id"]].concat());
     assert!(said.expect(4).stderr.contains("would be code here"));
 
-    // One file that cannot be read hinders no other.
+    // An unreadable file does not block the other files.
     tenon.file(
         "work/.tekton/broken.yaml",
         "kind: PipelineRun\napiVersion: tekton.dev/v1\nspec: [\n",
@@ -190,7 +191,7 @@ fn tasks_that_annotations_name_count_more_than_those_of_the_files() {
     assert_eq!(said.log(), ["hello world"]);
 }
 
-/// Without access to a private repository, the Secret that its files expect is empty, also when they run again.
+/// Without credentials for a private repository, the Git Secret is empty, also in a rerun.
 #[test]
 fn a_secret_for_git_is_there_when_it_is_asked_for() {
     let tenon = tenon();

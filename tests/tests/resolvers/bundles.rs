@@ -1,4 +1,5 @@
-//! `resolver: bundles`: a real registry where `cargo xtask test` has started one, and one that does what only some do.
+//! Tests of `resolver: bundles`, with a real registry and with a mock that has the features of
+//! large registries.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -22,7 +23,7 @@ pub fn digest(bytes: &[u8]) -> String {
     format!("sha256:{}", String::from_utf8_lossy(&output[..64]))
 }
 
-/// The layer as `tkn` makes it.
+/// Returns a bundle layer in the format of `tkn`.
 pub fn layer(tenon: &Tenon, content: &str) -> Vec<u8> {
     tenon.file("hello", content);
     let packed = Command::new("tar").args(["-czf", "-", "hello"]).current_dir(tenon.dir()).output();
@@ -45,7 +46,7 @@ pub fn manifest(layers: &[Value]) -> Vec<u8> {
         .into()
 }
 
-/// One question to a registry: the answer's head.
+/// Sends a request to a registry, and returns the headers of the response.
 fn send(address: &str, method: &str, path: &str, kind: &str, body: &[u8]) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     let length = body.len();
@@ -93,7 +94,8 @@ fn a_bundle_of_a_real_registry() {
     assert!(said.stderr.contains("could not find image"), "{}", said.stderr);
 }
 
-/// Signing in, "too many requests", an index, and blobs that another host has: as large registries do.
+/// Large registries require a sign-in, limit the request rate, return an index, and redirect blobs
+/// to another host.
 #[test]
 fn a_registry_with_all_that_large_ones_do() {
     let tenon = tenon();
@@ -160,7 +162,7 @@ fn a_registry_with_all_that_large_ones_do() {
     }
 }
 
-/// Three megabytes that do not become smaller.
+/// Returns a layer of 3 MB that cannot be compressed.
 fn layer_of_noise(tenon: &Tenon) -> Vec<u8> {
     let mut state = 1_u32;
     let noise = (0..3_000_000).map(|_| {

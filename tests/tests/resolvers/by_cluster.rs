@@ -1,4 +1,4 @@
-//! References of runs that a cluster has taken as they were: it follows them itself.
+//! Tests of runs that are submitted with unresolved references, which the cluster then fetches.
 
 use serde_json::{Value, json};
 use tenon_tests::fleet::Fleet;
@@ -30,7 +30,8 @@ fn a_cluster_follows_what_nobody_has_followed_before() {
         answer.json()["run"]["id"].as_str().unwrap().to_owned()
     };
 
-    // A Pipeline, its Tasks and their StepActions; the param's type is what the Pipeline says.
+    // The cluster fetches a Pipeline, its Tasks and their StepActions. The Pipeline determines the
+    // type of the param.
     let run = submit(&pipeline_run(&allowed));
     assert_eq!(until_over(&run)["status"], "succeeded");
     let events = fleet.ask(&["logs", &run, "-o", "json"]).expect(0).events();
@@ -42,7 +43,7 @@ fn a_cluster_follows_what_nobody_has_followed_before() {
     fleet.ask(&["runs", "rerun", &run]).expect(0);
     assert_eq!(allowed.asked().len(), asked, "a run that is repeated has what was found");
 
-    // And what a run refers to that one of its tasks starts.
+    // The cluster also fetches the references of a run that a task starts.
     let starts = format!(
         "apiVersion: tekton.dev/v1\nkind: PipelineRun\nmetadata: {{generateName: starts-}}\nspec:\n  pipelineSpec:\n    tasks:\n    - name: start\n      params: [{{name: base, value: '{}'}}, {{name: names, value: [you]}}]\n      taskSpec:\n        apiVersion: tenon.dev/v1\n        kind: Run\n        spec: {{pipelineRef: {{resolver: http, params: [{{name: url, value: $(params.base)/pipeline.yaml}}]}}}}\n",
         allowed.url
@@ -50,7 +51,7 @@ fn a_cluster_follows_what_nobody_has_followed_before() {
     let ended = until_over(&submit(&starts));
     assert_eq!(ended["status"], "succeeded", "{ended:#}");
 
-    // Also where results of other tasks say what that is.
+    // The reference can depend on the results of other tasks.
     let told = format!(
         "    - name: where\n      taskSpec: {{results: [{{name: r}}], steps: [{{name: s, image: x, script: 'printf {} > $(results.r.path)'}}]}}\n",
         allowed.url
@@ -61,7 +62,7 @@ fn a_cluster_follows_what_nobody_has_followed_before() {
     let ended = until_over(&submit(&starts));
     assert_eq!(ended["status"], "succeeded", "{ended:#}");
 
-    // Whoever submits a run does not say whom the coordinator may ask.
+    // The submitter of a run cannot choose which hosts the coordinator may contact.
     let ended = until_over(&submit(&pipeline_run(&other)));
     assert_eq!(
         (&ended["status"], &ended["reason"]),

@@ -1,4 +1,5 @@
-//! `resolver: git` against real repositories: over https with a token, over ssh, and the servers' own interface.
+//! Tests of `resolver: git` with real repositories: over HTTPS with a token, over SSH, and through
+//! the API of a forge.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,7 +21,8 @@ pub fn run(dir: &Path, args: &[&str]) -> String {
     String::from_utf8_lossy(&output.stdout).trim().to_owned()
 }
 
-/// A repository `r.git` with a Task, links, and other files; and its commit.
+/// Creates the repository `r.git` with a Task, links and other files. Returns its directory and its
+/// commit.
 pub fn repository(tenon: &Tenon) -> (PathBuf, String) {
     tenon.file("work/tasks/hello.yaml", TASK);
     tenon.file("work/big.bin", &"0123456789".repeat(200_000));
@@ -38,7 +40,7 @@ pub fn repository(tenon: &Tenon) -> (PathBuf, String) {
     (root, run(&work, &["rev-parse", "HEAD"]))
 }
 
-/// Only for who knows the token.
+/// Returns a request handler that serves repositories only to clients with the token.
 pub fn guarded(root: PathBuf) -> impl Fn(&ReceivedRequest) -> Reply {
     let basic = format!("Basic {}", STANDARD.encode("git:tok/en+1"));
     move |question| match question.header("authorization") == basic {
@@ -65,13 +67,13 @@ fn a_private_repository_over_https() {
     assert!(said.stdout.contains(&commit), "{}", said.stdout);
     assert!(said.stdout.contains("entryPoint: tasks/hello.yaml"), "{}", said.stdout);
 
-    // A whole commit id never changes: the second time nobody is asked.
+    // The content of a full commit ID never changes, so the second run sends no request.
     let yaml = task_run("git", &params("tasks/link.yaml", &commit)) + SECRET;
     tenon.run(&yaml, &[]).expect(0);
     let asked = server.asked().len();
     tenon.run(&yaml, &[]).expect(0);
     assert_eq!(server.asked().len(), asked);
-    // Nor is it there for who has another token.
+    // A client with another token does not get the cached content.
     let other = yaml.replace("tok/en+1", "other");
     let said = tenon.run(&other, &[]).expect(4);
     assert!(said.stderr.contains("authentication required"), "{}", said.stderr);
@@ -120,14 +122,14 @@ fn a_repository_over_ssh() {
             .status();
         assert!(made.unwrap().success());
     }
-    // sshd wants it, and only an installed service makes it.
+    // sshd needs this directory, which only its system service creates.
     fs::create_dir_all("/run/sshd").unwrap();
     let shown = dir.display();
     let config = format!(
         "HostKey {shown}/host\nAuthorizedKeysFile {shown}/user.pub\nStrictModes no\nPermitRootLogin yes\nPasswordAuthentication no\nPidFile none\n"
     );
     tenon.file("sshd_config", &config);
-    // A server for one connection, on the other end of a pipe: no port is needed.
+    // The SSH server handles one connection through a pipe, so it needs no port.
     let ssh = format!(
         "ssh -F none -i {shown}/user -o BatchMode=yes -o StrictHostKeyChecking=no -o UserKnownHostsFile={shown}/known -o 'ProxyCommand=/usr/sbin/sshd -i -f {shown}/sshd_config'"
     );

@@ -1,4 +1,4 @@
-//! A web server of one test, on loopback, with TLS if wanted; and `git http-backend` behind it.
+//! A web server for one test on the loopback interface, with optional TLS and `git http-backend`.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -10,7 +10,7 @@ use axum::body::{Body, Bytes};
 use axum::http::{HeaderMap, Response, Uri};
 use tokio::net::TcpListener;
 
-/// What somebody asked.
+/// A request that the server has received.
 #[derive(Clone, Debug)]
 pub struct ReceivedRequest {
     pub method: String,
@@ -26,12 +26,12 @@ impl ReceivedRequest {
     }
 }
 
-/// What it is told.
+/// The response of the server.
 pub struct Reply {
     pub status: u16,
     pub headers: Vec<(String, String)>,
     pub body: Vec<u8>,
-    /// Nothing comes, and the connection stays.
+    /// Whether the server keeps the connection open without responding.
     pub hangs: bool,
 }
 
@@ -46,7 +46,7 @@ impl Reply {
     }
 }
 
-/// The server; it ends with this value.
+/// A web server that stops when this value is dropped.
 pub struct Server {
     /// `http://127.0.0.1:PORT` or `https://localhost:PORT`.
     pub url: String,
@@ -110,7 +110,7 @@ impl Server {
         Server { url, certificate, asked, _runtime: runtime }
     }
 
-    /// What was asked by now.
+    /// Returns the requests that the server has received so far.
     pub fn asked(&self) -> Vec<ReceivedRequest> {
         self.asked.lock().unwrap().clone()
     }
@@ -121,7 +121,7 @@ impl Server {
     }
 }
 
-/// Answers for the repositories below `root`, as `git http-backend` does.
+/// Serves the repositories in `root` with `git http-backend`.
 pub fn git(root: &Path, question: &ReceivedRequest) -> Reply {
     let mut child = Command::new("git")
         .arg("http-backend")

@@ -1,4 +1,4 @@
-//! Signed Tasks: what a VerificationPolicy vouches for runs, and nothing else, here and on a cluster.
+//! Tests that only Tasks that satisfy a VerificationPolicy can run, locally and on a cluster.
 
 use serde_json::{Value, json};
 use tenon_tests::fleet::Fleet;
@@ -35,7 +35,7 @@ fn tasks(question: &ReceivedRequest) -> Reply {
     }
 }
 
-/// The Task is named in Tekton's concise syntax.
+/// Returns a run that refers to its Task with Tekton's concise resolver syntax.
 fn run_of(server: &Server, file: &str) -> String {
     let reference = format!("{{resolver: http, name: '{}/{file}.yaml'}}", server.url);
     format!(
@@ -43,7 +43,7 @@ fn run_of(server: &Server, file: &str) -> String {
     )
 }
 
-/// The same with a policy of its own.
+/// Returns a run together with a VerificationPolicy.
 fn yaml(server: &Server, file: &str) -> String {
     format!("{POLICY}---\n{}", run_of(server, file))
 }
@@ -69,14 +69,14 @@ fn only_what_is_signed_runs() {
     }
     stored_policies_hold_too(&fleet, &server);
 
-    // What no policy is about is the setting's to decide.
+    // If no policy matches a Task, the feature flag decides.
     let other = yaml(&server, "signed").replace(r"127\.0", r"128\.0");
     let fail = "trusted-resources-verification-no-match-policy=fail";
     let said = fleet.tenon.run(&other, &[&args[..], &["--feature-flag", fail]].concat()).expect(4);
     assert!(said.stderr.contains("no matching policies are found"), "{}", said.stderr);
 }
 
-/// As `kubectl apply` stores them.
+/// Checks policies that were stored with `kubectl apply`.
 fn stored_policies_hold_too(fleet: &Fleet, server: &Server) {
     let client = Client::new(&fleet.coordinators[0].url);
     let create = |path: &str, object: &Value| {
@@ -113,7 +113,7 @@ fn stored_policies_hold_too(fleet: &Fleet, server: &Server) {
         assert_eq!(condition()["status"], status, "{:#}", condition());
     }
 
-    // By other ways too: with what the command line has fetched, and with what the cluster does.
+    // The policies apply whether the command line or the cluster fetches the Task.
     let concise = ["--feature-flag", "enable-concise-resolver-syntax=true"];
     fleet.run(&run_of(server, "signed"), &concise).expect(0);
     let said = fleet.run(&run_of(server, "changed"), &concise).expect(4);

@@ -1,3 +1,3 @@
-//! What several stories need.
+//! Helpers that several tests share.
 
 pub mod tls;

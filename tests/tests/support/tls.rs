@@ -1,4 +1,4 @@
-//! Connections over TLS to a server of one test, under a certificate that only the test knows.
+//! Accepts TLS connections for a test server, with a certificate that only the test trusts.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,14 +10,15 @@ use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::server::TlsStream;
 
-/// Takes connections to `localhost`.
+/// A TLS listener for `localhost`.
 pub struct Tls {
     listener: TcpListener,
     acceptor: TlsAcceptor,
 }
 
 impl Tls {
-    /// With the certificate to trust, as PEM. `protocols` are offered, such as `h2`.
+    /// Returns the listener and its certificate in PEM format. `protocols` are offered with ALPN,
+    /// for example `h2`.
     pub fn new(listener: TcpListener, protocols: &[&str]) -> (Tls, String) {
         let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
         let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).unwrap();
@@ -40,7 +41,7 @@ impl Listener for Tls {
     async fn accept(&mut self) -> (Self::Io, Self::Addr) {
         loop {
             let Ok((stream, address)) = self.listener.accept().await else { continue };
-            // Whoever does not like the certificate goes.
+            // The handshake fails if a client does not trust the certificate.
             if let Ok(stream) = self.acceptor.accept(stream).await {
                 return (stream, address);
             }
