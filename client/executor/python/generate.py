@@ -1,4 +1,4 @@
-"""Makes the package's types of the .proto: `python generate.py`; with --check it only says whether they are up to date."""
+"""Generates the protobuf types of the package. With --check, only checks that they are current."""
 
 import sys
 import tempfile
@@ -13,7 +13,7 @@ NAMES = ("executors_pb2.py", "executors_pb2.pyi")
 
 
 def generate(into: Path) -> None:
-    """Writes the types below a directory."""
+    """Writes the generated files to a directory."""
     arguments = [
         "protoc",
         f"-Itenon_executor={PROTO}",
@@ -27,7 +27,7 @@ def generate(into: Path) -> None:
 
 
 def main() -> None:
-    """Generates, or checks."""
+    """Generates the files, or compares them with the existing ones."""
     if "--check" not in sys.argv:
         generate(HERE)
         return
@@ -36,7 +36,7 @@ def main() -> None:
         for name in NAMES:
             new = Path(place, "tenon_executor", name).read_text()
             if new != (HERE / "tenon_executor" / name).read_text():
-                sys.exit(f"{name} is not what the .proto says: run `cargo xtask python --fix`")
+                sys.exit(f"{name} differs from the .proto file; run `cargo xtask python --fix`")
 
 
 if __name__ == "__main__":

@@ -1,7 +1,8 @@
-"""Runs `kind: Script` of `example.com/v1`: a script on this machine, once, however often and by whomever it is told.
+"""An executor for `kind: Script` of `example.com/v1`, which runs a shell script exactly once.
 
-That holds also while executors are killed. `examples/script.rs` is the same: either goes on with what the other has begun.
-What it makes for an attempt is below `jobs/KEY`. Whoever runs the script has the lock there, as its standard input.
+The script also runs only once if executors are killed. This program and `examples/script.rs` can
+continue each other's tasks. The files of an attempt are in `jobs/KEY`. The running script holds the
+lock file in this directory open as its standard input.
 """
 
 import fcntl
@@ -32,7 +33,7 @@ class Script(Executor):
     """Runs a script."""
 
     def start(self, task: Task) -> Answer:
-        """Begins it, unless it was begun before."""
+        """Starts the script, unless an earlier call has started it."""
         job = Path("jobs", task.key)
         job.mkdir(parents=True, exist_ok=True)
         goes_on = Running("the script runs", check_after=0.2)
@@ -52,7 +53,7 @@ class Script(Executor):
             return goes_on
 
     def kill(self, task: Task, reason: str) -> Ended:
-        """Kills it, and all that it has started."""
+        """Kills the script and all of its child processes."""
         job = Path("jobs", task.key)
         if not job.exists():
             return Gone()
@@ -65,7 +66,7 @@ class Script(Executor):
                 return NotYet("the script ends")
 
     def finalize(self, task: Task) -> Ended:
-        """Removes what it has left."""
+        """Removes the files of the attempt."""
         shutil.rmtree(Path("jobs", task.key), ignore_errors=True)
         return Gone()
 

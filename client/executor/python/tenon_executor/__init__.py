@@ -1,7 +1,8 @@
-"""Runs custom tasks: tasks whose taskRef or taskSpec has an apiVersion and a kind of your own.
+"""Executes custom tasks for Tenon.
 
-An `Executor` says how one kind is begun, looked at, ended and tidied up; `serve` dials in to the coordinators of a cluster and
-answers what the leader asks, whichever node that is.
+A custom task has a `taskRef` or `taskSpec` with your own `apiVersion` and `kind`. Implement
+`Executor` to start, check, stop and clean up such tasks. `serve` connects the executor to a
+cluster.
 """
 
 from ._answers import Answer, Ended, Failed, Gone, NotReady, NotYet, Running, Succeeded

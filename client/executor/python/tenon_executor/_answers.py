@@ -1,4 +1,4 @@
-"""What an executor says of an attempt, and how that travels."""
+"""The responses of an executor, and their conversion to protobuf messages."""
 
 from __future__ import annotations
 
@@ -7,56 +7,56 @@ from dataclasses import dataclass, field
 
 from . import executors_pb2 as pb
 
-MOST_STATE = 64 << 10
-"""What a coordinator keeps of an attempt's state, in bytes."""
+MAX_STATE_BYTES = 64 << 10
+"""The maximum size of the state that a coordinator stores for an attempt."""
 
 
 @dataclass(frozen=True)
-class _Said:
+class _AttemptStatus:
     message: str = ""
-    """For people: what it does, waits for, or why it failed."""
+    """A message for users: what the task does or waits for, or why it has failed."""
     reason: str = field(default="", kw_only=True)
-    """For programs, in CamelCase."""
+    """A reason for programs, in CamelCase."""
     state: bytes | None = field(default=None, kw_only=True)
-    """Comes back with the next call, at most 64 KiB; without it, what came with this one."""
+    """Data of at most 64 KiB that the next call receives. None keeps the current state."""
     check_after: float = field(default=0, kw_only=True)
-    """When to ask again, in seconds; 0 for when the coordinator likes."""
+    """The seconds until the next call. With 0, the coordinator decides."""
     lines: Sequence[str] = field(default=(), kw_only=True)
-    """Lines for the run's log, behind the `Task.lines` that are there."""
+    """New lines for the log of the run. They follow the first `Task.lines` lines."""
 
 
 @dataclass(frozen=True)
-class NotReady(_Said):
-    """Nothing has begun, for want of something that will come. It is started again; no retry is used up."""
+class NotReady(_AttemptStatus):
+    """The task cannot start yet. The coordinator calls `start` again, without using a retry."""
 
 
 @dataclass(frozen=True)
-class Running(_Said):
-    """It goes on."""
+class Running(_AttemptStatus):
+    """The task is in progress."""
 
 
 @dataclass(frozen=True)
-class Succeeded(_Said):
-    """It has succeeded, with these results."""
+class Succeeded(_AttemptStatus):
+    """The task has succeeded."""
 
     results: Mapping[str, str] = field(default_factory=dict, kw_only=True)
 
 
 @dataclass(frozen=True)
-class Failed(_Said):
-    """It has failed. Another attempt may do better, unless it is `for_good`: then there is none."""
+class Failed(_AttemptStatus):
+    """The task has failed. If `for_good` is set, it is not retried."""
 
     for_good: bool = field(default=False, kw_only=True)
 
 
 @dataclass(frozen=True)
 class Gone:
-    """Nothing of it runs any more, and nothing is left."""
+    """The task has stopped, and its resources are removed."""
 
 
 @dataclass(frozen=True)
 class NotYet:
-    """It is on its way out: ask again."""
+    """The task is still stopping. The coordinator repeats the call."""
 
     message: str = ""
     check_after: float = 0
@@ -66,11 +66,11 @@ Answer = NotReady | Running | Succeeded | Failed
 Ended = Gone | NotYet
 
 
-def message_of(answer: Answer, known: pb.Attempt, newer_by: int = 0) -> pb.Answer:
-    """An answer as it travels. What changes nothing has the version that came with the call."""
-    state = known.state if answer.state is None else answer.state
-    if len(state) > MOST_STATE:
-        raise ValueError(f"its state has {len(state)} bytes, and {MOST_STATE} are kept")
+def encode_answer(answer: Answer, attempt: pb.Attempt, newer_by: int = 0) -> pb.Answer:
+    """Converts a response to its message. The version only increases if something has changed."""
+    state = attempt.state if answer.state is None else answer.state
+    if len(state) > MAX_STATE_BYTES:
+        raise ValueError(f"the state has {len(state)} bytes, but the limit is {MAX_STATE_BYTES}")
     message = pb.Answer(
         reason=answer.reason or type(answer).__name__,
         message=answer.message,
@@ -88,27 +88,27 @@ def message_of(answer: Answer, known: pb.Attempt, newer_by: int = 0) -> pb.Answe
         case Failed(for_good=for_good):
             message.phase = pb.PHASE_FAILED_FOR_GOOD if for_good else pb.PHASE_FAILED
     if answer.lines:
-        setattr(message.output, "from", known.lines)
+        setattr(message.output, "from", attempt.lines)
         message.output.lines.extend(answer.lines)
-    is_new = message.phase != known.phase or state != known.state
-    message.version = known.version + max(newer_by, int(is_new))
+    is_new = message.phase != attempt.phase or state != attempt.state
+    message.version = attempt.version + max(newer_by, int(is_new))
     return message
 
 
-def message_of_end(ended: Ended, known: pb.Attempt) -> pb.Answer:
-    """The answer to whoever wants an attempt to be gone."""
+def encode_ended(ended: Ended, attempt: pb.Attempt) -> pb.Answer:
+    """Converts the response of `kill` or `finalize` to its message."""
     match ended:
         case NotYet(message=text, check_after=after):
-            return message_of(Running(text, reason="Ending", check_after=after), known)
+            return encode_answer(Running(text, reason="Ending", check_after=after), attempt)
         case Gone():
-            return pb.Answer(phase=pb.PHASE_GONE, version=known.version + 1)
+            return pb.Answer(phase=pb.PHASE_GONE, version=attempt.version + 1)
 
 
-def trouble(text: str) -> pb.Answer:
-    """The executor itself is at fault: the call comes again."""
+def encode_executor_error(text: str) -> pb.Answer:
+    """Returns the message for an error of the executor itself. The coordinator repeats the call."""
     return pb.Answer(reason="ExecutorFailed", message=text, system_failure=True)
 
 
 def _millis(seconds: float) -> int:
-    # 0 has a meaning of its own.
+    # Round small values up, because 0 lets the coordinator decide.
     return max(int(seconds * 1000), int(seconds > 0))

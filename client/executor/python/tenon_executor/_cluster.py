@@ -1,4 +1,4 @@
-"""Where executors dial in, and what they show there."""
+"""The addresses and credentials with which an executor connects to a cluster."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from urllib.parse import urlsplit
 
 import grpc
 
-NODE = "coordinator.tenon.internal"
-"""The name that every node's certificate has, wherever the node is reached."""
-CONNECT = 2.0
-"""How long a node may take to accept a connection, in seconds."""
+COORDINATOR_NAME = "coordinator.tenon.internal"
+"""The host name in the certificate of every coordinator, regardless of its address."""
+CONNECT_TIMEOUT = 2.0
+"""The timeout for connecting to a coordinator, in seconds."""
 OPTIONS = [
-    # A node that hangs is noticed within some seconds.
+    # Detect within a few seconds that a coordinator no longer responds.
     ("grpc.keepalive_time_ms", 2000),
     ("grpc.keepalive_timeout_ms", 2000),
     ("grpc.http2.max_pings_without_data", 0),
@@ -30,32 +30,34 @@ OPTIONS = [
 
 @dataclass(frozen=True)
 class Cluster:
-    """Nodes of a cluster, some or all of them, and what they are shown."""
+    """The addresses of some or all coordinators of a cluster, and the credentials for them."""
 
     servers: Sequence[str]
-    """`https://host:port`, or `http://host:port` where nobody has to say who they are."""
+    """URLs such as `https://host:port`, or `http://host:port` for a cluster without authentication."""
     token: str = field(default="", repr=False)
-    """An API token: it knows the cluster too."""
+    """An API token. It also contains the fingerprint of the cluster's certificate authority."""
     authority: bytes = field(default=b"", repr=False)
-    """The certificate of the cluster's authority (PEM), where there is no token."""
+    """The cluster's CA certificate in PEM format. Only needed without a token."""
     certificate: bytes = field(default=b"", repr=False)
-    """A certificate to show (PEM), with its key."""
+    """A client certificate in PEM format."""
     key: bytes = field(default=b"", repr=False)
-    """The key of the certificate (PEM)."""
+    """The private key of the client certificate in PEM format."""
 
     def __post_init__(self) -> None:
         if not self.servers:
-            raise ValueError("no server is named: TENON_SERVER=https://host:7070")
+            raise ValueError("no server is configured; set TENON_SERVER=https://host:7070")
         for server in self.servers:
             parts = urlsplit(server)
             if parts.scheme not in ("http", "https") or not parts.hostname or not parts.port:
-                raise ValueError(f"{server} is no address: for example https://host:7070")
+                raise ValueError(
+                    f"invalid server address {server}; use a URL such as https://host:7070"
+                )
             if parts.scheme == "http" and (self.token or self.key):
-                raise ValueError(f"{server}: a token or certificate is for https:// only")
+                raise ValueError(f"{server}: a token or certificate requires an https:// address")
 
     @classmethod
     def from_environment(cls) -> Cluster:
-        """What the variables say that `tenon` reads too: TENON_SERVER, TENON_TOKEN, and TENON_CA, a file."""
+        """Reads the environment variables TENON_SERVER, TENON_TOKEN and TENON_CA, like `tenon`."""
         texts = [it.strip().rstrip("/") for it in os.environ.get("TENON_SERVER", "").split(",")]
         authority = os.environ.get("TENON_CA", "")
         return cls(
@@ -65,46 +67,48 @@ class Cluster:
         )
 
     def metadata(self) -> list[tuple[str, str]]:
-        """The header that shows the token."""
+        """Returns the gRPC header that contains the token."""
         return [("authorization", f"Bearer {self.token}")] if self.token else []
 
     def channel(self, url: str) -> Any:
-        """A connection to one node; it is told a secret only if the cluster's authority has signed its certificate."""
+        """Connects to a coordinator. The cluster's authority must have signed its certificate."""
         address = url.split("://", 1)[1]
         if url.startswith("http://"):
             return grpc.insecure_channel(address, options=OPTIONS)
-        shown = _shown(url)
-        authority = self.authority or self._pinned(url, shown)
+        certificates = _fetch_certificates(url)
+        authority = self.authority or self._find_authority(url, certificates)
         credentials = grpc.ssl_channel_credentials(
             authority, self.key or None, self.certificate or None
         )
         # A proxy has a certificate for its own name.
-        is_node = NODE.encode() in shown[0]
-        options = [*OPTIONS, ("grpc.ssl_target_name_override", NODE)] if is_node else OPTIONS
+        is_node = COORDINATOR_NAME.encode() in certificates[0]
+        options = (
+            [*OPTIONS, ("grpc.ssl_target_name_override", COORDINATOR_NAME)] if is_node else OPTIONS
+        )
         return grpc.secure_channel(address, credentials, options=options)
 
-    def _pinned(self, url: str, shown: list[bytes]) -> bytes:
+    def _find_authority(self, url: str, certificates: list[bytes]) -> bytes:
         fingerprint = self.token.rsplit("_", 1)[-1]
-        for certificate in shown:
+        for certificate in certificates:
             if fingerprint and hashlib.sha256(certificate).hexdigest() == fingerprint:
                 return ssl.DER_cert_to_PEM_cert(certificate).encode()
-        raise ConnectionError(f"{url} is of another cluster than the token")
+        raise ConnectionError(f"{url} belongs to another cluster than the token")
 
 
-def _shown(url: str) -> list[bytes]:
-    """The certificates that a server shows, its own first. Nothing is told to it, and nothing believed yet."""
+def _fetch_certificates(url: str) -> list[bytes]:
+    """Returns the certificate chain of a server, without verifying it or sending credentials."""
     parts = urlsplit(url)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
     context.set_alpn_protocols(["h2"])
     with (
-        socket.create_connection((parts.hostname, parts.port or 443), CONNECT) as plain,
-        context.wrap_socket(plain, server_hostname=NODE) as secure,
+        socket.create_connection((parts.hostname, parts.port or 443), CONNECT_TIMEOUT) as plain,
+        context.wrap_socket(plain, server_hostname=COORDINATOR_NAME) as secure,
     ):
-        # Python 3.13 has made it public.
-        look: Any = secure if hasattr(secure, "get_unverified_chain") else secure._sslobj  # type: ignore[attr-defined]
-        chain = look.get_unverified_chain()
+        # This method is only public in Python 3.13 and later.
+        ssl_object: Any = secure if hasattr(secure, "get_unverified_chain") else secure._sslobj  # type: ignore[attr-defined]
+        chain = ssl_object.get_unverified_chain()
         return [it if isinstance(it, bytes) else _der(it) for it in chain]
 
 

@@ -1,17 +1,18 @@
-"""Which node to try next, and after how long. It knows no clock and no network."""
+"""Decides which coordinator to try next, and how long to wait. Uses no clock and no network."""
 
 from __future__ import annotations
 
 import random
 
-SHORTEST, LONGEST = 0.05, 2.0
-"""The pauses after every node was tried in vain grow between these, in seconds."""
+MIN_DELAY, MAX_DELAY = 0.05, 2.0
+"""The limits of the delay after all coordinators have failed, in seconds."""
 
 
 class Route:
-    """The nodes of a cluster in the order in which they are tried.
+    """The coordinators of a cluster, in the order in which the executor tries them.
 
-    A node that works is kept. One that does not is left for the leader that it named, else for the next one.
+    The executor keeps a coordinator that works. After a failure, it tries the leader if the
+    coordinator has named one, and otherwise the next coordinator.
     """
 
     def __init__(self, urls: list[str]) -> None:
@@ -21,7 +22,7 @@ class Route:
         self._hinted = False
 
     def next_try(self) -> tuple[str, float]:
-        """What to try, after which pause in seconds."""
+        """Returns the URL to try next, and the seconds to wait before."""
         if self._hint is not None:
             url, self._hint, self._hinted = self._hint, None, True
             return url, 0.0
@@ -29,7 +30,7 @@ class Route:
         return self.urls[self._next], self._pause() if self._tried >= len(self.urls) else 0.0
 
     def worked(self, url: str) -> None:
-        """The node that was tried last works: it will be tried first the next time."""
+        """Records that a coordinator works, so that it is tried first the next time."""
         if url not in self.urls:
             self.urls.append(url)
         self._next = self.urls.index(url)
@@ -37,9 +38,9 @@ class Route:
         self._hint = None
 
     def failed(self, url: str, leader: str = "") -> None:
-        """It did not, and perhaps it said who leads."""
+        """Records that a coordinator has failed. `leader` is the leader that it has named, if any."""
         if self._hinted:
-            # Two that name each other would be asked for ever.
+            # Otherwise, two coordinators that name each other would be tried forever.
             return
         if leader and leader != url:
             self._hint = leader
@@ -48,6 +49,6 @@ class Route:
 
     def _pause(self) -> float:
         self._tried = 0
-        grown = min(SHORTEST * 1.3 ** min(self._pauses, 30), LONGEST)
+        grown = min(MIN_DELAY * 1.3 ** min(self._pauses, 30), MAX_DELAY)
         self._pauses += 1
         return grown * random.uniform(0.75, 1)

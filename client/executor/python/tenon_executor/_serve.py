@@ -1,4 +1,4 @@
-"""Dials the coordinators until one of them leads and listens, answers it, and dials again when that breaks."""
+"""Connects an executor to the leader of a cluster, answers its calls, and reconnects."""
 
 from __future__ import annotations
 
@@ -15,24 +15,24 @@ from typing import Any
 import grpc
 
 from . import executors_pb2 as pb
-from ._answers import Answer, message_of, message_of_end, trouble
+from ._answers import Answer, encode_answer, encode_ended, encode_executor_error
 from ._cluster import Cluster
 from ._route import Route
-from ._task import Executor, task_of
+from ._task import Executor, decode_task
 
-ANSWER, FAREWELL, LAST_WORDS = 5.0, 10.0, 1.0
-"""In seconds: for a coordinator to welcome an executor; for calls under way when it is to end; for the last answers to arrive."""
-FOR_GOOD = ("conflict", "denied", "invalid", "unauthenticated")
-"""Refusals that neither another node nor waiting will change begin so."""
+WELCOME_TIMEOUT, SHUTDOWN_TIMEOUT, FLUSH_TIMEOUT = 5.0, 10.0, 1.0
+"""Timeouts in seconds: to open a session, to finish calls at shutdown, and to send their responses."""
+PERMANENT_ERRORS = ("conflict", "denied", "invalid", "unauthenticated")
+"""The categories of error codes for which neither a retry nor another coordinator can help."""
 
-BEGINNING = time.time() - time.monotonic()
-"""When the steady clock began, in seconds since 1970: the machine's own clock may be set back."""
+MONOTONIC_EPOCH = time.time() - time.monotonic()
+"""The time at which the monotonic clock started, in seconds since 1970. The wall clock can jump."""
 
 log = logging.getLogger("tenon_executor")
 
 
 class Refused(Exception):
-    """The cluster wants nothing of this executor, and trying again would change nothing."""
+    """The cluster has rejected this executor, and a retry cannot help."""
 
 
 def serve(
@@ -43,26 +43,27 @@ def serve(
     parallel: int = 16,
     stop: threading.Event | None = None,
 ) -> None:
-    """Answers the cluster's leader, whichever node that is, until SIGTERM, Ctrl-C or `stop`.
+    """Executes custom tasks for a cluster until SIGTERM or Ctrl-C arrives, or `stop` is set.
 
-    `executors` are by apiVersion and kind: `{"example.com/v1/Greeting": Greeting()}`. The name is unique in the cluster: a
-    second process with it takes the place of the first. At most `parallel` calls come at a time.
+    The keys of `executors` consist of the `apiVersion` and the `kind`, for example
+    `{"example.com/v1/Greeting": Greeting()}`. `name` must be unique in the cluster, because a
+    second process with this name replaces the first. `parallel` limits the concurrent calls.
     """
     service = _Service(name, executors, parallel)
     cluster = cluster or Cluster.from_environment()
-    over = threading.Event()
-    # Signals may come while one is being handled: this is safe then, and an event is not.
+    stopping = threading.Event()
+    # Unlike an Event, a SimpleQueue is safe to use in nested signal handlers.
     woken: SimpleQueue[None] = SimpleQueue()
     if threading.current_thread() is threading.main_thread():
         for number in (signal.SIGTERM, signal.SIGINT):
             signal.signal(number, lambda *_: woken.put(None))
-            # Python forgets this while it ends, and one more signal would be what the process has ended of.
+            # Python resets the handler at exit, so a second signal would then kill the process.
             atexit.register(signal.signal, number, signal.SIG_IGN)
     failures: list[Exception] = []
 
-    def dial() -> None:
+    def connect() -> None:
         try:
-            service.dial(cluster, over)
+            service.connect(cluster, stopping)
         except Exception as error:
             failures.append(error)
         woken.put(None)
@@ -73,51 +74,51 @@ def serve(
 
     if stop is not None:
         threading.Thread(target=listen, args=(stop,), daemon=True).start()
-    dialling = threading.Thread(target=dial, name="dial", daemon=True)
-    dialling.start()
+    connector = threading.Thread(target=connect, name="connect", daemon=True)
+    connector.start()
     woken.get()
-    over.set()
-    dialling.join(FAREWELL + 2 * LAST_WORDS)
+    stopping.set()
+    connector.join(SHUTDOWN_TIMEOUT + 2 * FLUSH_TIMEOUT)
     if failures:
         raise failures[0]
 
 
-class _Turns:
-    """One call at a time for each attempt: a call that comes again while the first one still acts waits for it."""
+class _AttemptLocks:
+    """One lock for each attempt, so that a repeated call waits until the first call has returned."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._turns: dict[str, threading.Lock] = {}
+        self._locks: dict[str, threading.Lock] = {}
         self._users: Counter[str] = Counter()
 
-    def take(self, key: str, within: float) -> bool:
+    def acquire(self, key: str, within: float) -> bool:
         with self._lock:
-            turn = self._turns.setdefault(key, threading.Lock())
+            lock = self._locks.setdefault(key, threading.Lock())
             self._users[key] += 1
-        if turn.acquire(timeout=within or -1):
+        if lock.acquire(timeout=within or -1):
             return True
         self._leave(key)
         return False
 
-    def give(self, key: str) -> None:
-        self._turns[key].release()
+    def release(self, key: str) -> None:
+        self._locks[key].release()
         self._leave(key)
 
     def _leave(self, key: str) -> None:
         with self._lock:
             self._users[key] -= 1
             if not self._users[key]:
-                del self._users[key], self._turns[key]
+                del self._users[key], self._locks[key]
 
 
 class _Session:
-    """What is said to one coordinator."""
+    """The outgoing messages of a session with one coordinator."""
 
     def __init__(self) -> None:
         self._queue: SimpleQueue[pb.ExecutorMessage | None] = SimpleQueue()
         self.is_open = True
 
-    def say(self, message: pb.ExecutorMessage) -> bool:
+    def send(self, message: pb.ExecutorMessage) -> bool:
         self._queue.put(message)
         return self.is_open
 
@@ -134,51 +135,53 @@ class _Service:
         self.executors = dict(executors)
         kinds = [it.rsplit("/", 1) for it in executors]
         if any(len(kind) != 2 or "/" not in kind[0] for kind in kinds):
-            raise ValueError("executors are by apiVersion and kind: example.com/v1/Greeting")
+            raise ValueError(
+                "name each executor by apiVersion and kind, like example.com/v1/Greeting"
+            )
         self.hello = pb.Hello(
             name=name,
             kinds=[pb.Kind(api_version=version, kind=kind) for version, kind in kinds],
             parallel=parallel,
             software="tenon-executor 0.1.0 (Python)",
         )
-        self.turns = _Turns()
+        self.locks = _AttemptLocks()
         self.session = _Session()
         self.calls: set[threading.Thread] = set()
 
-    def dial(self, cluster: Cluster, over: threading.Event) -> None:
-        """Keeps one session after the other going, until it is over."""
+    def connect(self, cluster: Cluster, stopping: threading.Event) -> None:
+        """Opens a new session whenever the previous one ends, until `stopping` is set."""
         route = Route(list(cluster.servers))
-        told = False
-        while not over.is_set():
+        has_warned = False
+        while not stopping.is_set():
             url, pause = route.next_try()
-            if over.wait(pause):
+            if stopping.wait(pause):
                 return
             was_welcome, leader = False, ""
             try:
-                was_welcome = self.converse(cluster, url, over)
-                why = "it ended the session"
-            except _Lost as lost:
+                was_welcome = self.run_session(cluster, url, stopping)
+                why = "the coordinator has closed the session"
+            except _SessionError as lost:
                 was_welcome, leader, why = lost.was_welcome, lost.leader, lost.why
-                if lost.code.split("/")[0] in FOR_GOOD:
+                if lost.code.split("/")[0] in PERMANENT_ERRORS:
                     raise Refused(f"{lost.why} [{lost.code}]") from None
             except OSError as error:
                 why = str(error)
-            if over.is_set():
+            if stopping.is_set():
                 return
             if was_welcome:
                 route.worked(url)
-                told = False
+                has_warned = False
             route.failed(url, leader)
-            # A node that knows the leader is no trouble.
-            if not told and not leader:
-                told = True
+            # A redirect to the leader needs no warning.
+            if not has_warned and not leader:
+                has_warned = True
                 log.warning("%s: %s; trying again", url, why)
 
-    def converse(self, cluster: Cluster, url: str, over: threading.Event) -> bool:
-        """One session from the first dial to its end; whether the coordinator had welcomed this executor."""
+    def run_session(self, cluster: Cluster, url: str, stopping: threading.Event) -> bool:
+        """Runs one session. Returns whether the coordinator has accepted this executor."""
         session = self.session = _Session()
-        self.hello.said_at_ms = int((BEGINNING + time.monotonic()) * 1000)
-        session.say(pb.ExecutorMessage(hello=self.hello))
+        self.hello.said_at_ms = int((MONOTONIC_EPOCH + time.monotonic()) * 1000)
+        session.send(pb.ExecutorMessage(hello=self.hello))
         was_welcome = False
         with cluster.channel(url) as channel:
             method = channel.stream_stream(
@@ -187,53 +190,53 @@ class _Service:
                 response_deserializer=pb.CoordinatorMessage.FromString,
             )
             stream = method(iter(session), metadata=cluster.metadata())
-            patience = threading.Timer(ANSWER, stream.cancel)
-            patience.daemon = True
-            patience.start()
+            welcome_timer = threading.Timer(WELCOME_TIMEOUT, stream.cancel)
+            welcome_timer.daemon = True
+            welcome_timer.start()
             ended = threading.Event()
-            leaving = threading.Thread(
-                target=self.leave, args=(session, stream, over, ended), daemon=True
+            closer = threading.Thread(
+                target=self.close_on_shutdown, args=(session, stream, stopping, ended), daemon=True
             )
-            leaving.start()
+            closer.start()
             try:
                 for message in stream:
                     if message.HasField("welcome"):
-                        patience.cancel()
+                        welcome_timer.cancel()
                         was_welcome = True
                         log.info("connected to %s at %s", message.welcome.node_name, url)
-                    elif message.HasField("call") and not over.is_set():
-                        self.begin(message.call, session)
+                    elif message.HasField("call") and not stopping.is_set():
+                        self.start_call(message.call, session)
             except grpc.RpcError as error:
-                raise _Lost(error, was_welcome) from None
+                raise _SessionError(error, was_welcome) from None
             finally:
-                patience.cancel()
+                welcome_timer.cancel()
                 session.end()
                 ended.set()
         return was_welcome
 
-    def leave(
-        self, session: _Session, stream: Any, over: threading.Event, ended: threading.Event
+    def close_on_shutdown(
+        self, session: _Session, stream: Any, stopping: threading.Event, ended: threading.Event
     ) -> None:
-        """Ends a session when all is over: what is under way is answered first."""
-        while not over.wait(0.5):
+        """Closes the session at shutdown, after the calls in progress have been answered."""
+        while not stopping.wait(0.5):
             if ended.is_set():
                 return
-        until = time.monotonic() + FAREWELL
+        until = time.monotonic() + SHUTDOWN_TIMEOUT
         for call in list(self.calls):
             call.join(max(0.0, until - time.monotonic()))
         session.end()
-        ended.wait(LAST_WORDS)
+        ended.wait(FLUSH_TIMEOUT)
         stream.cancel()
 
-    def begin(self, call: pb.Call, session: _Session) -> None:
-        """Answers a call beside others."""
+    def start_call(self, call: pb.Call, session: _Session) -> None:
+        """Answers a call in a new thread."""
 
         def work() -> None:
             try:
                 answer = self.answer(call, session)
                 if answer is not None:
                     answer.call = call.id
-                    session.say(pb.ExecutorMessage(answer=answer))
+                    session.send(pb.ExecutorMessage(answer=answer))
             finally:
                 self.calls.discard(threading.current_thread())
 
@@ -242,56 +245,60 @@ class _Service:
         thread.start()
 
     def answer(self, call: pb.Call, session: _Session) -> pb.Answer | None:
-        """The answer to a call; None if nobody waits for it any more."""
+        """Returns the response to a call, or None if the coordinator no longer waits for it."""
         key, within = call.attempt.key, call.answer_within_ms / 1000
-        if not self.turns.take(key, within):
+        if not self.locks.acquire(key, within):
             return None
         try:
-            # A session that is over has no say: another executor may have the attempt.
-            return self.act(call, within) if session.is_open else None
+            # After the session has closed, another executor may own the attempt.
+            return self.call_executor(call, within) if session.is_open else None
         except Exception as error:
             log.exception("%s of %s", pb.Verb.Name(call.verb), key)
-            return trouble(f"{type(error).__name__}: {error}")
+            return encode_executor_error(f"{type(error).__name__}: {error}")
         finally:
-            self.turns.give(key)
+            self.locks.release(key)
 
-    def act(self, call: pb.Call, within: float) -> pb.Answer:
-        """Has the executor do it."""
-        known = call.attempt
-        told = Counter[str]()
+    def call_executor(self, call: pb.Call, within: float) -> pb.Answer:
+        """Calls the method of the executor that the coordinator has requested."""
+        attempt = call.attempt
+        counts = Counter[str]()
 
         def tell(answer: Answer) -> bool:
-            told["news"] += 1
+            counts["updates"] += 1
             seen = pb.Attempt()
-            seen.CopyFrom(known)
-            seen.lines += told["lines"]
-            told["lines"] += len(answer.lines)
-            message = message_of(answer, seen, told["news"])
+            seen.CopyFrom(attempt)
+            seen.lines += counts["lines"]
+            counts["lines"] += len(answer.lines)
+            message = encode_answer(answer, seen, counts["updates"])
             for large in ("object_json", "decisions", "state"):
                 seen.ClearField(large)
             message.attempt.CopyFrom(seen)
-            return self.session.say(pb.ExecutorMessage(answer=message))
+            return self.session.send(pb.ExecutorMessage(answer=message))
 
-        task = task_of(known, within, tell)
-        asked = task.object["spec"].get("customRef") or task.object["spec"].get("customSpec") or {}
-        kind = f"{asked.get('apiVersion')}/{asked.get('kind')}"
+        task = decode_task(attempt, within, tell)
+        reference = (
+            task.object["spec"].get("customRef") or task.object["spec"].get("customSpec") or {}
+        )
+        kind = f"{reference.get('apiVersion')}/{reference.get('kind')}"
         executor = self.executors.get(kind)
         if executor is None:
-            return trouble(f"executor {self.hello.name} runs no {kind}")
+            return encode_executor_error(f"executor {self.hello.name} does not support {kind}")
         match call.verb:
             case pb.VERB_START:
-                return message_of(executor.start(task), known)
+                return encode_answer(executor.start(task), attempt)
             case pb.VERB_CHECK:
-                return message_of(executor.check(task), known)
+                return encode_answer(executor.check(task), attempt)
             case pb.VERB_KILL:
-                return message_of_end(executor.kill(task, call.reason), known)
+                return encode_ended(executor.kill(task, call.reason), attempt)
             case pb.VERB_FINALIZE:
-                return message_of_end(executor.finalize(task), known)
-        return trouble("this executor is older than the call")
+                return encode_ended(executor.finalize(task), attempt)
+        return encode_executor_error(
+            "this executor does not support the call; upgrade tenon-executor"
+        )
 
 
-class _Lost(Exception):
-    """How a session was lost, as the status of the call says it."""
+class _SessionError(Exception):
+    """The reason why a session has ended, from the status of its gRPC call."""
 
     def __init__(self, error: Any, was_welcome: bool) -> None:
         keys = {key: str(value) for key, value in error.trailing_metadata() or ()}

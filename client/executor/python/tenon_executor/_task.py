@@ -1,4 +1,4 @@
-"""The contract of an executor, and one try of one custom task, as it comes with every call."""
+"""The interface of an executor, and the attempt of a custom task that each call receives."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from ._answers import Answer, Ended, Gone
 
 @dataclass(frozen=True)
 class Decision:
-    """What somebody has said by `tenon runs approve` or `reject`."""
+    """A decision that a user has made with `tenon runs approve` or `tenon runs reject`."""
 
     by: str
     roles: Sequence[str]
@@ -25,67 +25,67 @@ class Decision:
 
 @dataclass(frozen=True)
 class Task:
-    """One try of one custom task."""
+    """One attempt of a custom task."""
 
     run_id: str
-    """The run that it belongs to."""
+    """The ID of the run that contains the task."""
     custom_run: str
-    """The CustomRun's name, unique in the run."""
+    """The name of the CustomRun, which is unique in the run."""
     number: int
-    """Which try, from 1; a retry is the next one."""
+    """The number of the attempt, starting at 1. Each retry has the next number."""
     key: str
-    """Names this try and no other, in letters, digits and dashes: what you make, make it under this name."""
+    """A unique name of the attempt, of letters, digits and dashes. Use it to name your resources."""
     object: dict[str, Any]
-    """The CustomRun of tekton.dev/v1beta1; its variables are replaced by their values."""
+    """The CustomRun object (tekton.dev/v1beta1), with all variables replaced."""
     state: bytes
-    """What the last answer has left here."""
+    """The state from the previous response of the executor."""
     has_begun: bool
-    """Whether an answer that it goes on was kept before."""
+    """Whether the coordinator has already stored a `Running` response for this attempt."""
     started_ms: int
-    """When it began, in milliseconds since 1970."""
+    """The start time of the attempt, in milliseconds since 1970."""
     deadline_ms: int | None
-    """When its time is up, likewise; None for never."""
+    """The deadline of the attempt, in milliseconds since 1970. None if it has no timeout."""
     lines: int
-    """How many of its lines the coordinator has: those of an answer go on there."""
+    """The number of log lines that the coordinator has stored for this attempt."""
     decisions: Sequence[Decision]
-    """What people have said to it, oldest first."""
+    """The approvals and rejections by users, the oldest first."""
     answer_within: float
-    """How long this call may take, in seconds; 0 for as long as it likes."""
+    """The timeout for this call in seconds. 0 means no timeout."""
     tell: Callable[[Answer], bool] = field(compare=False, repr=False)
-    """Says how the attempt is before the next call comes. False if no coordinator listens just now."""
+    """Reports a status before the next call. Returns False if no coordinator is connected."""
 
     @property
     def params(self) -> dict[str, Any]:
-        """The task's params: strings, lists and dictionaries of strings."""
+        """The params of the task. Each value is a string, a list or a dictionary of strings."""
         return {it["name"]: it["value"] for it in self.object["spec"].get("params") or []}
 
     @property
     def spec(self) -> Any:
-        """The `spec` of an embedded taskSpec; None where there is a taskRef."""
+        """The `spec` of an embedded `taskSpec`, or None if the task has a `taskRef`."""
         return (self.object["spec"].get("customSpec") or {}).get("spec")
 
     @property
     def name(self) -> str:
-        """The name in the taskRef; empty if it has none."""
+        """The name in the `taskRef`, or an empty string if it has none."""
         return str((self.object["spec"].get("customRef") or {}).get("name") or "")
 
 
-def task_of(known: pb.Attempt, answer_within: float, tell: Callable[[Answer], bool]) -> Task:
-    """An attempt as executors get it."""
+def decode_task(attempt: pb.Attempt, answer_within: float, tell: Callable[[Answer], bool]) -> Task:
+    """Converts the protobuf message of an attempt to a `Task`."""
     return Task(
-        run_id=known.run_id,
-        custom_run=known.custom_run,
-        number=known.number,
-        key=known.key,
-        object=json.loads(known.object_json),
-        state=known.state,
-        has_begun=known.phase == pb.PHASE_RUNNING,
-        started_ms=known.started_ms,
-        deadline_ms=known.deadline_ms if known.HasField("deadline_ms") else None,
-        lines=known.lines,
+        run_id=attempt.run_id,
+        custom_run=attempt.custom_run,
+        number=attempt.number,
+        key=attempt.key,
+        object=json.loads(attempt.object_json),
+        state=attempt.state,
+        has_begun=attempt.phase == pb.PHASE_RUNNING,
+        started_ms=attempt.started_ms,
+        deadline_ms=attempt.deadline_ms if attempt.HasField("deadline_ms") else None,
+        lines=attempt.lines,
         decisions=[
             Decision(it.by, list(it.roles), it.time_ms, it.approved, it.message)
-            for it in known.decisions
+            for it in attempt.decisions
         ],
         answer_within=answer_within,
         tell=tell,
@@ -93,26 +93,29 @@ def task_of(known: pb.Attempt, answer_within: float, tell: Callable[[Answer], bo
 
 
 class Executor(ABC):
-    """Runs one kind of custom tasks.
+    """Executes one kind of custom task.
 
-    Every call may come any number of times for one attempt, because an answer was lost or another executor was asked before,
-    and has to have one effect: make what you make under `Task.key`, and find it there the next time. Calls for one attempt
-    never overlap in one process. None may take longer than `Task.answer_within`: what takes longer is begun by one call and
-    looked at by the next ones. An exception means that the executor itself is at fault, and the call comes again.
+    Each method must be idempotent, because the coordinator repeats a call if its response is lost.
+    Name your resources after `Task.key`, so that a repeated call finds them. Calls for one attempt
+    never overlap within a process.
+
+    A call must return within `Task.answer_within` seconds. Start longer work in one call, and check
+    it in later calls. An exception counts as an error of the executor, not of the task, and the
+    coordinator repeats the call.
     """
 
     @abstractmethod
     def start(self, task: Task) -> Answer:
-        """Begins the attempt, or finds what an earlier call has begun for it."""
+        """Starts the attempt, unless an earlier call has already started it."""
 
     def check(self, task: Task) -> Answer:
-        """Says how it is. The same as `start`, if you do not say otherwise."""
+        """Returns the status of the attempt. By default, calls `start`."""
         return self.start(task)
 
     @abstractmethod
     def kill(self, task: Task, reason: str) -> Ended:
-        """Ends it, however far it is, also if it has never begun. Comes again until it is `Gone`."""
+        """Stops the attempt, which may not have started. Is repeated until it returns `Gone`."""
 
     def finalize(self, task: Task) -> Ended:
-        """Removes what an attempt that has ended has left. Comes after every end, before the next attempt begins."""
+        """Removes the resources of an ended attempt. Is called before the next attempt starts."""
         return Gone()

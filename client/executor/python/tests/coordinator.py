@@ -1,4 +1,4 @@
-"""A coordinator that does what a test wants, on a port of its own."""
+"""A coordinator that a test controls. It listens on a free port."""
 
 from __future__ import annotations
 
@@ -12,19 +12,19 @@ import grpc
 
 from tenon_executor import executors_pb2 as pb
 
-BOUND = 20.0
-"""How long anything may take, in seconds."""
+TIMEOUT = 20.0
+"""The timeout for each operation of a test, in seconds."""
 
 
 def attempt(key: str = "a", **more: Any) -> pb.Attempt:
-    """An attempt of a Greeting."""
+    """Returns an attempt of the custom task Greeting."""
     reference = {"apiVersion": "example.com/v1", "kind": "Greeting"}
     spec = {"customRef": reference, "params": [{"name": "who", "value": "you"}]}
     return pb.Attempt(key=key, number=1, object_json=json.dumps({"spec": spec}), **more)
 
 
 class Coordinator(grpc.GenericRpcHandler):  # type: ignore[misc]
-    """Takes sessions, unless it names another leader."""
+    """Accepts sessions, or redirects them if `leader` is set."""
 
     def __init__(self, leader: str = "") -> None:
         self.leader = leader
@@ -36,7 +36,7 @@ class Coordinator(grpc.GenericRpcHandler):  # type: ignore[misc]
         self.server.start()
 
     def service(self, handler_call_details: Any) -> Any:
-        """The only method that there is."""
+        """Returns the handler for the only gRPC method."""
         assert handler_call_details.method == "/tenon.executor.v1.Executors/Serve"
         return grpc.stream_stream_rpc_method_handler(
             self.serve,
@@ -44,24 +44,24 @@ class Coordinator(grpc.GenericRpcHandler):  # type: ignore[misc]
             response_serializer=pb.CoordinatorMessage.SerializeToString,
         )
 
-    def serve(self, said: Iterator[pb.ExecutorMessage], context: Any) -> Iterator[Any]:
-        """One session; it ends with the call None."""
+    def serve(self, messages: Iterator[pb.ExecutorMessage], context: Any) -> Iterator[Any]:
+        """Runs one session, which ends when None is put into `calls`."""
         if self.leader:
             context.set_trailing_metadata(
                 [("tenon-code", "unavailable/not-leader"), ("tenon-leader", self.leader)]
             )
             context.abort(grpc.StatusCode.UNAVAILABLE, "this node is not the leader")
-        self.hellos.put(next(said).hello)
-        ears = ThreadPoolExecutor(1)
-        ears.submit(self.listen, said)
+        self.hellos.put(next(messages).hello)
+        reader = ThreadPoolExecutor(1)
+        reader.submit(self.listen, messages)
         yield pb.CoordinatorMessage(welcome=pb.Welcome(node_name="c1"))
         while (call := self.calls.get()) is not None:
             yield pb.CoordinatorMessage(call=call)
 
-    def listen(self, said: Iterator[pb.ExecutorMessage]) -> None:
-        """Keeps what is said; the end of it ends the session."""
+    def listen(self, messages: Iterator[pb.ExecutorMessage]) -> None:
+        """Collects the responses of the executor. Ends the session when the executor closes it."""
         try:
-            for message in said:
+            for message in messages:
                 self.answers.put(message.answer)
         finally:
             self.calls.put(None)
@@ -71,9 +71,9 @@ class Coordinator(grpc.GenericRpcHandler):  # type: ignore[misc]
         self.calls.put(pb.Call(id=number, verb=verb, attempt=known, answer_within_ms=within))
 
     def answer(self) -> pb.Answer:
-        """The next thing that it says."""
-        return self.answers.get(timeout=BOUND)
+        """Returns the next response of the executor."""
+        return self.answers.get(timeout=TIMEOUT)
 
     def wait(self, of: Callable[[], Any]) -> Any:
-        """Anything that blocks, bounded."""
-        return ThreadPoolExecutor(1).submit(of).result(BOUND)
+        """Calls a blocking function with a timeout."""
+        return ThreadPoolExecutor(1).submit(of).result(TIMEOUT)

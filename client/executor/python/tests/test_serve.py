@@ -1,4 +1,4 @@
-"""An executor and its coordinators."""
+"""Tests of an executor that is connected to coordinators."""
 
 import os
 import subprocess
@@ -24,11 +24,11 @@ from tenon_executor import (
 )
 from tenon_executor import executors_pb2 as pb
 
-from .coordinator import BOUND, Coordinator, attempt
+from .coordinator import TIMEOUT, Coordinator, attempt
 
 
 class Greeting(Executor):
-    """Greets once it was looked at twice."""
+    """An executor whose task succeeds at the first check."""
 
     def __init__(self) -> None:
         self.begun = threading.Event()
@@ -41,7 +41,7 @@ class Greeting(Executor):
         self.acting += 1
         self.most = max(self.most, self.acting)
         self.begun.set()
-        self.may_go_on.wait(BOUND)
+        self.may_go_on.wait(TIMEOUT)
         self.acting -= 1
         return Running("greets", state=b"1", check_after=0.5, lines=["hm"])
 
@@ -58,7 +58,7 @@ class Greeting(Executor):
 
 
 class Serving:
-    """An executor that serves beside the test."""
+    """An executor that runs in a background thread."""
 
     def __init__(self, *urls: str, executors: Mapping[str, Executor] | None = None) -> None:
         self.greeting = Greeting()
@@ -80,15 +80,15 @@ class Serving:
 
     def end(self) -> None:
         self.stop.set()
-        self.thread.join(BOUND)
+        self.thread.join(TIMEOUT)
         assert not self.thread.is_alive()
 
 
-class Stories(unittest.TestCase):
+class ServeTests(unittest.TestCase):
     def test_a_task_from_its_beginning_to_its_end(self) -> None:
         node = Coordinator()
         serving = Serving(node.url)
-        hello = node.hellos.get(timeout=BOUND)
+        hello = node.hellos.get(timeout=TIMEOUT)
         self.assertEqual((hello.name, hello.kinds[0].kind), ("g", "Greeting"))
         node.ask(pb.VERB_START, attempt(lines=4))
         begun = node.answer()
@@ -113,11 +113,11 @@ class Stories(unittest.TestCase):
         one, other = Coordinator(), Coordinator()
         follower = Coordinator(leader=one.url)
         serving = Serving(follower.url, other.url)
-        one.hellos.get(timeout=BOUND)
-        # It leads no more, and says so by ending the session.
+        one.hellos.get(timeout=TIMEOUT)
+        # The coordinator loses its leadership, and ends the session.
         one.leader = other.url
         one.calls.put(None)
-        other.hellos.get(timeout=BOUND)
+        other.hellos.get(timeout=TIMEOUT)
         serving.end()
 
     def test_calls_for_one_attempt_do_not_overlap(self) -> None:
@@ -127,9 +127,9 @@ class Stories(unittest.TestCase):
         greeting.may_go_on.clear()
         for number in range(1, 5):
             node.ask(pb.VERB_START, attempt(), number)
-        # One that nobody waits for any more never begins.
+        # A call whose timeout has expired is never executed.
         node.ask(pb.VERB_START, attempt(), 5, within=1)
-        greeting.begun.wait(BOUND)
+        greeting.begun.wait(TIMEOUT)
         node.ask(pb.VERB_CHECK, attempt("b"), 6)
         self.assertEqual(node.answer().call, 6)
         greeting.may_go_on.set()
@@ -137,29 +137,29 @@ class Stories(unittest.TestCase):
         self.assertEqual(greeting.most, 1)
         serving.end()
 
-    def test_what_is_under_way_is_answered_before_the_end(self) -> None:
+    def test_calls_in_progress_are_answered_before_shutdown(self) -> None:
         node = Coordinator()
         serving = Serving(node.url)
         serving.greeting.may_go_on.clear()
         node.ask(pb.VERB_START, attempt())
-        serving.greeting.begun.wait(BOUND)
+        serving.greeting.begun.wait(TIMEOUT)
         serving.stop.set()
         serving.greeting.may_go_on.set()
         self.assertEqual(node.answer().call, 1)
         serving.end()
 
-    def test_a_process_ends_however_often_it_is_told(self) -> None:
+    def test_a_process_exits_cleanly_after_repeated_signals(self) -> None:
         node = Coordinator()
         program = "from tests.test_serve import *; serve('p', {'a/v1/B': Greeting()})"
         variables = {**os.environ, "TENON_SERVER": node.url, "TENON_TOKEN": "", "TENON_CA": ""}
         with subprocess.Popen([sys.executable, "-c", program], env=variables) as process:
-            node.hellos.get(timeout=BOUND)
-            late = time.monotonic() + BOUND
+            node.hellos.get(timeout=TIMEOUT)
+            late = time.monotonic() + TIMEOUT
             while process.poll() is None and time.monotonic() < late:
                 process.terminate()
-            self.assertEqual(process.wait(BOUND), 0)
+            self.assertEqual(process.wait(TIMEOUT), 0)
 
-    def test_an_exception_says_nothing_of_the_attempt(self) -> None:
+    def test_an_exception_is_an_error_of_the_executor(self) -> None:
         node = Coordinator()
         serving = Serving(node.url)
         known = attempt()
@@ -172,12 +172,12 @@ class Stories(unittest.TestCase):
         serving.end()
 
 
-class Mistakes(unittest.TestCase):
+class InvalidInputTests(unittest.TestCase):
     def test_addresses(self) -> None:
         for servers, token, why in [
-            ([], "", "no server is named"),
-            (["c1:7070"], "", "is no address"),
-            (["http://c1:7070"], "tna_x", "for https:// only"),
+            ([], "", "no server is configured"),
+            (["c1:7070"], "", "invalid server address"),
+            (["http://c1:7070"], "tna_x", "requires an https:// address"),
         ]:
             with self.assertRaisesRegex(ValueError, why):
                 Cluster(servers, token=token)
@@ -187,10 +187,10 @@ class Mistakes(unittest.TestCase):
             serve("g", {"Greeting": Greeting()}, cluster=Cluster(["http://127.0.0.1:1"]))
 
     def test_states_are_small(self) -> None:
-        from tenon_executor._answers import message_of
+        from tenon_executor._answers import encode_answer
 
         with self.assertRaisesRegex(ValueError, "65537 bytes"):
-            message_of(Running(state=bytes(65537)), attempt())
+            encode_answer(Running(state=bytes(65537)), attempt())
 
 
 if __name__ == "__main__":
