@@ -1,6 +1,6 @@
-# The first thing to run:  tenon run -f examples/hello.yaml
-# A parameter goes in, two steps of a task work on the same files, a result comes out and reaches the next task, and
-# `finally` runs whatever happens.   Say  -p name=you  to be greeted yourself.
+# A first example. Run it with: tenon run -f examples/hello.yaml
+# It shows a param, two steps that share files, a result that the next task uses, and a `finally` task that always runs.
+# To change the greeting, add `-p name=you`.
 apiVersion: tekton.dev/v1
 kind: PipelineRun
 metadata:

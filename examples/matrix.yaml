@@ -1,4 +1,4 @@
-# One task, run for every combination of parameters, two more named ones, and their results collected by the next task.
+# A matrix runs one task for each combination of params, and for two additional ones. The next task collects their results.
 apiVersion: tekton.dev/v1
 kind: PipelineRun
 metadata:

@@ -1,4 +1,4 @@
-# A task that fails twice before it succeeds, a step whose failure is ignored, and a task that runs only when it should.
+# A task that fails twice before it succeeds, a step whose failure is ignored, and a task with a `when` condition.
 apiVersion: tekton.dev/v1
 kind: PipelineRun
 metadata:

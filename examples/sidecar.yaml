@@ -1,5 +1,5 @@
-# A task with a server beside its steps: the first step waits until the sidecar's readiness probe succeeds, all share one
-# network, and the sidecar is stopped when the last step has ended.
+# A task with a server as its sidecar. The steps start when the readiness probe succeeds, and reach the server on
+# localhost. The sidecar stops after the last step.
 apiVersion: tekton.dev/v1
 kind: TaskRun
 metadata:

@@ -1,4 +1,4 @@
-# Tasks that share files through a workspace, and one that reads a ConfigMap mounted as another.
+# Tasks that share files through a workspace. One task also reads a ConfigMap from a second workspace.
 # To keep the files, bind a directory of your own:  tenon run -f examples/workspace.yaml -w source=$PWD/out
 apiVersion: v1
 kind: ConfigMap
