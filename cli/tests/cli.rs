@@ -1,5 +1,5 @@
-//! The command from outside: exit codes, places of faults, config layers, formats. Nothing here runs
-//! a pipeline.
+//! Tests of the command line that run no pipeline: exit codes, positions of errors, layers of
+//! configuration, and output formats.
 
 #![allow(clippy::unwrap_used, reason = "a test may end where its story breaks")]
 
@@ -165,7 +165,7 @@ fn tables_are_whole_where_there_is_no_terminal() {
     );
     let dir = dir_with(&[("a.yaml", &task)]);
     let list = ["list", "-f", "a.yaml"];
-    // Some shells tell everybody how wide their terminal is.
+    // Some shells export the width of their terminal to all programs.
     let whole = tenon(dir.path(), &list, &[("COLUMNS", "80")]);
     assert!(whole.stdout.contains(&format!("{name}  -p p={value}\n")), "{}", whole.stdout);
 }
@@ -267,7 +267,7 @@ fn who_types_something_else_is_told_what_there_is() {
         (&["cancel", "latest"], "`tenon runs cancel`"),
         (&["runs", "shwo"], "'show'"),
     ] {
-        // What is set by a variable is nothing that was typed.
+        // An environment variable does not count as an option on the command line.
         let answer = tenon(dir.path(), args, &[("TENON_STATE_DIR", "state")]);
         assert_eq!(answer.code, 2, "{args:?}: {}", answer.stderr);
         assert!(answer.stderr.contains(says), "{args:?}: {}", answer.stderr);

@@ -1,4 +1,5 @@
-//! A client and a cluster whose nodes refuse, lag, cut off and die: real gRPC servers in this process.
+//! Tests of the client with real gRPC servers that reject requests, lag behind, disconnect and
+//! crash.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
@@ -38,18 +39,18 @@ impl Choices {
     }
 }
 
-/// How nodes answer.
+/// The way in which the test servers respond to requests.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mood {
-    /// As they should.
+    /// All requests succeed.
     Well,
-    /// They do what they are asked, and half of the time say that they did not.
+    /// Requests take effect, but half of the responses are errors.
     Forgetful,
-    /// Only the leader answers, and is named.
+    /// Only the leader accepts requests. The other servers name the leader.
     Strict,
-    /// Nobody does anything.
+    /// All requests fail, because the cluster has no quorum.
     NoQuorum,
-    /// They take requests and never answer.
+    /// The servers accept requests, but never respond.
     Silent,
 }
 
@@ -61,7 +62,7 @@ struct Cluster {
     /// Runs by idempotency key.
     runs: BTreeMap<String, Run>,
     asked: u32,
-    /// How many events there are, in the end.
+    /// The total number of events in the stream.
     events: u64,
     cuts: u32,
 }
@@ -81,7 +82,7 @@ impl Node {
         self.cluster.lock().unwrap()
     }
 
-    /// Whether this node says that it did what it did.
+    /// Returns the error, if any, with which this server responds after it has executed a request.
     async fn mood(&self) -> Result<(), Status> {
         let (mood, silent) = {
             let mut cluster = self.cluster();
@@ -211,7 +212,8 @@ type Batches = Pin<Box<dyn Stream<Item = Result<EventBatch, Status>> + Send>>;
 impl Events for Node {
     type SubscribeStream = Batches;
 
-    /// Batches of random size; cuts off after some of them, with or without a word.
+    /// Sends events in batches of random size, and disconnects after some batches, with or without
+    /// an error.
     async fn subscribe(
         &self,
         request: Request<SubscribeRequest>,
@@ -230,14 +232,14 @@ impl Events for Node {
                 }
                 if cluster.choices.below(4) == 0 {
                     cluster.cuts += 1;
-                    // Without a word only where the stream could not have ended by itself.
+                    // Only a stream that has no regular end can be closed without an error.
                     let word = !follows_all || cluster.choices.below(2) == 0;
                     let status = Status::unavailable("the node stops");
                     return word.then_some((Err(status), None));
                 }
                 let size = cluster.choices.below(20) as u64;
                 let last = (since + size).min(cluster.events);
-                // A careless node repeats what it sent before.
+                // A faulty server repeats events that it has already sent.
                 let first = since.saturating_sub(cluster.choices.below(3) as u64);
                 let lines = (first + 1..=last).filter(|seq| seq % 3 != 0).map(|seq| {
                     let time = "2026-01-01T00:00:00.000Z";
@@ -324,7 +326,7 @@ async fn the_leader_is_found_also_where_nobody_listed_it() {
     let client = Client::new(&known, quick(BOUND)).unwrap();
     client.submit(SubmitRequest::default()).await.unwrap();
     client.submit(SubmitRequest::default()).await.unwrap();
-    // Once to be told, then always the right one.
+    // The first request learns the leader, and all later requests go there directly.
     assert_eq!(cluster.lock().unwrap().asked, 3);
     assert_eq!(client.nodes().len(), 2);
     assert_eq!(cluster.lock().unwrap().runs.len(), 2);
@@ -350,7 +352,7 @@ async fn every_event_comes_once_and_in_order_whatever_happens_to_streams() {
         let wanted: Vec<u64> = (11..=1000).filter(|seq| seq % 3 != 0).collect();
         assert_eq!(seen, wanted);
         assert!(cluster.lock().unwrap().cuts > 5);
-        // Of one run, and without following, it ends by itself.
+        // A stream ends regularly if it belongs to one run, or does not follow new events.
         for (run, follow) in [("r", true), ("", false)] {
             let request =
                 SubscribeRequest { run: run.into(), follow, ..SubscribeRequest::default() };
@@ -430,14 +432,14 @@ async fn the_user_hears_once_of_trouble_and_once_of_its_end() {
 
 #[tokio::test]
 async fn a_node_that_hangs_delays_only_one_command() {
-    // It takes connections, as the kernel does for a stopped process, and nothing else.
+    // Like a suspended process, this listener lets clients connect, but never responds.
     let frozen = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut servers = JoinSet::new();
     let working = urls(&cluster(1, 1, &mut servers).await).remove(0);
     let urls = [format!("http://{}", frozen.local_addr().unwrap()), working];
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("state/nodes");
-    // Each command is a process of its own.
+    // Each command creates a new client, like a separate process.
     let command = async || {
         let options = Options { attempt: Duration::from_secs(1), ..Options::default() };
         let client = Client::new(&urls, options).unwrap();
@@ -458,7 +460,7 @@ async fn a_node_that_hangs_delays_only_one_command() {
     let again = tokio::time::timeout(Duration::from_millis(50), frozen.accept()).await;
     assert!(again.is_err(), "it was asked again");
 
-    // A damaged file, or one about other nodes, changes nothing.
+    // A damaged file, or a file about other coordinators, is ignored.
     for text in ["\0", "a b c", &format!("{} http://elsewhere:1\n", urls.join(","))] {
         std::fs::write(&file, text).unwrap();
         assert_eq!(command().await, urls[1], "{text:?}");

@@ -20,7 +20,8 @@ fn main() {
     println!("{:.2}", millis[ROUNDS / 2]);
 }
 
-/// Ten layers of a hundred tasks; each depends on two of the layer before, once by result.
+/// Returns a Pipeline with ten layers of 100 tasks. Each task depends on two tasks of the previous
+/// layer, on one of them through a result.
 fn generated() -> String {
     let mut yaml = String::from(
         "apiVersion: tekton.dev/v1\nkind: PipelineRun\nmetadata: {name: big}\nspec:\n  params: [{name: who, value: you}]\n  pipelineSpec:\n    params: [{name: who}]\n    tasks:\n",

@@ -1,6 +1,6 @@
-//! Measures planning: 1,000 agents, 10,000 attempts that wait, waves of 100 placements.
+//! Measures the scheduler with 1,000 agents, 10,000 waiting attempts, and rounds of 100 placements.
 //!
-//! `cargo xtask bench planning` builds and runs it. It prints one JSON object a line for each figure.
+//! `cargo xtask bench planning` runs this program, which prints each result as one line of JSON.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ const WAVE: usize = 100;
 const ROUNDS: usize = 11;
 const NOW: Time = Time(1_700_000_000_000);
 
-/// Numbers without a pattern, equal in every run of this program.
+/// A random number generator with a fixed seed.
 struct Random(u64);
 
 impl Random {
@@ -44,7 +44,7 @@ fn main() {
     let name = "planning: 1,000 agents × 10,000 queued, 100 placements";
     figure(name, median(&mut waves), "ms", Some(10.0));
 
-    // All that has room is placed; from now on a slot gets free here and there.
+    // Fill all free slots. Afterwards, only single slots become free.
     loop {
         let placements = board.schedule(NOW, WAVE);
         if placements.is_empty() {
@@ -75,7 +75,7 @@ fn main() {
     figure("planning: why 100 attempts wait", millis(began), "ms", None);
 }
 
-/// How long a wave took, in milliseconds; it places as many as it may.
+/// Places up to `limit` attempts, and returns the duration in milliseconds.
 fn wave(board: &mut Scheduler, limit: usize) -> f64 {
     let began = Instant::now();
     let placements = board.schedule(NOW, limit);
@@ -85,7 +85,7 @@ fn wave(board: &mut Scheduler, limit: usize) -> f64 {
     took
 }
 
-/// What a leader does when the placements are agreed on.
+/// Applies placements to the scheduler, as the leader does after they are committed.
 fn apply(board: &mut Scheduler, placements: &[Placement]) {
     for Placement { attempt, agent } in placements {
         let used = board.agent(agent).map(|agent| agent.used).unwrap_or_default();
@@ -98,7 +98,8 @@ fn name_of(index: u64) -> String {
     format!("agent-{index:05}")
 }
 
-/// Eight slots, 16 CPUs, 64 GiB, a third of it in use; 20 of 200 images; one in twenty has a GPU.
+/// Returns an agent with 8 slots, 16 CPUs, 64 GiB of memory and 20 of 200 images. A third of its
+/// resources is in use. One in 20 agents has a GPU.
 fn agent(index: u64, random: &mut Random) -> Agent {
     let name = name_of(index);
     let mut labels = vec![
@@ -127,8 +128,8 @@ fn agent(index: u64, random: &mut Random) -> Agent {
     }
 }
 
-/// Of 50 namespaces and 200 tasks: each has its image, its size, and one in five a selector. One in
-/// ten goes to the agent where its volume is.
+/// Returns an attempt of one of 200 tasks in 50 namespaces. One in five has a node selector, and
+/// one in ten needs the agent that has its volume.
 fn waiting(index: u64, random: &mut Random) -> WaitingAttempt {
     let task = random.below(200);
     let label = |key: &str, value: &str| (key.to_owned(), value.to_owned());

@@ -32,7 +32,8 @@ impl Daemon {
             script.push_str(&format!("mount -t tmpfs hidden {}\n", dir.display()));
         }
         script.push_str("exec dockerd \"$@\"");
-        // In a network of its own: a second daemon would take the bridge of the first one away.
+        // The daemon needs its own network namespace, because it would otherwise remove the bridge
+        // of the first daemon.
         let child = Command::new("unshare")
             .args(["--net", "--mount", "sh", "-ec", &script, "sh"])
             .arg("--host")
@@ -101,20 +102,22 @@ impl Daemon {
 impl Drop for Daemon {
     fn drop(&mut self) {
         self.kill();
-        // Reaps it; the status of a killed daemon says nothing.
+        // Reap the process. The exit status of a killed daemon is irrelevant.
         let _ = self.child.wait();
-        // What it started names its directory: containerd and the shims, whose children are the containers'.
+        // containerd and its shims have the daemon's directory in their command lines. The
+        // processes of containers are their children.
         let directory = self.dir.path().display().to_string();
         let started = processes_with(&directory);
         let containers: Vec<u32> = started.iter().flat_map(|shim| children_of(*shim)).collect();
         for process in started.into_iter().chain(containers) {
             signal(process, libc::SIGKILL);
         }
-        // The file systems of its containers; lazily, because what was killed may take a moment.
+        // Unmount the file systems of the containers lazily, because killed processes need a moment
+        // to exit.
         let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap_or_default();
         let below = mounts.lines().filter_map(|line| line.split(' ').nth(1));
         for mount in below.filter(|mount| mount.starts_with(&directory)) {
-            // One that went by itself is no failure.
+            // It is not an error if the file system is already unmounted.
             let _ = Command::new("umount").arg("-l").arg(mount).status();
         }
     }

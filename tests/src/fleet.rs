@@ -65,7 +65,7 @@ impl Fleet {
     pub fn until_up(&self, name: &str) {
         let is_up = |agent: &Value| agent["name"] == name && agent["state"] == "up";
         wait_until(&format!("agent {name}"), || {
-            // The leader alone knows.
+            // Only the leader has this information.
             self.coordinators.iter().any(|node| {
                 let status = self.status(&node.url);
                 status["agents"].as_array().is_some_and(|agents| agents.iter().any(is_up))
@@ -91,7 +91,7 @@ impl Fleet {
         };
         let mut killed = 0;
         for process in fs::read_dir("/proc").unwrap().flatten() {
-            // One that has just gone says nothing.
+            // A process that has just exited has an empty command line.
             let line = fs::read(process.path().join("cmdline")).unwrap_or_default();
             if is_guard(&line) {
                 let pid = process.file_name().to_str().unwrap().parse().unwrap();
@@ -162,7 +162,7 @@ impl Fleet {
             match (state, status) {
                 (None | Some('Z' | 'X'), _) => false,
                 (Some('T'), Some(status)) => status == "paused",
-                // A shell in vfork stops when its stopped child lets it.
+                // A shell that waits in `vfork` only stops after its stopped child has continued.
                 (Some('D'), Some(status)) if is_about_to_stop(pid) => status == "paused",
                 (Some(_), Some(status)) => status == "running",
                 (Some(_), None) => true,
@@ -228,7 +228,7 @@ impl Fleet {
     pub fn status(&self, url: &str) -> Value {
         let answer = match self.tenon.network_of {
             None => http_get(url.strip_prefix("http://").unwrap(), "/v1/cluster"),
-            // Only programs are started in there.
+            // Only the programs are started in the other namespace.
             Some(_) => {
                 let ask = ["cluster", "status", "-o", "json", "--server", url];
                 Some(self.tenon.tenon(&ask).stdout)
@@ -276,7 +276,7 @@ impl Fleet {
 impl Drop for Fleet {
     fn drop(&mut self) {
         self.agent = None;
-        // What a killed agent has left waits for it, for ever.
+        // The containers of a killed agent would wait for it forever.
         self.remove_containers();
     }
 }

@@ -159,10 +159,10 @@ impl Tenon {
             .current_dir(self.dir())
             .env("TENON_STATE_DIR", self.state_dir())
             .env("TENON_BACKEND", self.backend)
-            // What files refer to may be anywhere: only tests with servers of their own look for it.
+            // Tests must not fetch remote references, unless they start their own servers.
             .env("TENON_OFFLINE", "true")
             .env("TENON_VALIDATE_OFFLINE", "true")
-            // Only tests that name a Kubernetes cluster have to do with one.
+            // Tests must not use the Kubernetes cluster of the developer.
             .env("KUBECONFIG", "/dev/null")
             .env("XDG_CONFIG_HOME", self.dir().join("config"))
             .env_remove("FORCE_COLOR")
@@ -195,7 +195,7 @@ impl Tenon {
         let size = libc::winsize { ws_row: 24, ws_col: 80, ws_xpixel: 0, ws_ypixel: 0 };
         let (mut ours, mut theirs) = (0, 0);
         let none = std::ptr::null_mut();
-        // SAFETY: both descriptors are written before they are used, and nobody else has them.
+        // SAFETY: `openpty` initialises both descriptors, and no other code owns them.
         let (ours, theirs) = unsafe {
             let size = (&raw const size).cast_mut();
             assert_eq!(libc::openpty(&raw mut ours, &raw mut theirs, none, none.cast(), size), 0);
@@ -204,7 +204,7 @@ impl Tenon {
         let child = self.command(args).stdout(theirs).spawn().unwrap();
         finish(child).expect(0);
         let mut text = Vec::new();
-        // It ends with an error when nobody has the other end any more.
+        // Reading fails when the other end of the terminal is closed.
         let _ = (&ours).read_to_end(&mut text);
         String::from_utf8(text).unwrap().replace("\r\n", "\n")
     }
@@ -219,14 +219,14 @@ impl Tenon {
         let mut all = vec!["run", "-f", "-"];
         all.extend(args);
         let mut child = self.command(&all).stdin(Stdio::piped()).spawn().unwrap();
-        // The child may refuse before it has read everything.
+        // The child process may exit before it has read all input.
         let _ = child.stdin.take().unwrap().write_all(yaml.as_bytes());
         finish(child)
     }
 }
 
 fn below(dir: &Path, depth: u32, run: &str, found: &mut Vec<PathBuf>) {
-    // What is not a directory, or has just gone, has nothing below it.
+    // A file, or a directory that was just removed, has no entries.
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         if entry.file_name().to_string_lossy().to_lowercase().contains(run) {
             found.push(entry.path());
@@ -243,8 +243,8 @@ pub struct KillOnPanic(pub u32);
 impl Drop for KillOnPanic {
     fn drop(&mut self) {
         let pid = i32::try_from(self.0).unwrap_or_default();
-        // SAFETY: no status is asked for. 0 means that it is a child and runs; one that was waited
-        // for is none any more, whoever has its number now.
+        // SAFETY: `waitpid` gets no status pointer. It only returns 0 for a running child of this
+        // process, so a reused process ID is never killed.
         if std::thread::panicking()
             && unsafe { libc::waitpid(pid, std::ptr::null_mut(), libc::WNOHANG) } == 0
         {
@@ -263,7 +263,7 @@ pub fn finish(child: Child) -> CommandOutput {
         }
     });
     let output: Output = child.wait_with_output().unwrap();
-    // The watch has ended by itself if it had to act.
+    // If the watchdog has killed the process, its thread has already ended.
     let _ = done.send(());
     watch.join().unwrap();
     let code = output.status.code().unwrap_or_else(|| {
@@ -289,7 +289,7 @@ pub fn signal(pid: u32, signal: i32) {
 pub fn processes_with(text: &str) -> Vec<u32> {
     let of_process = |entry: std::fs::DirEntry| {
         let pid: u32 = entry.file_name().to_str()?.parse().ok()?;
-        // One that has just ended has none.
+        // A process that has just exited has no command line.
         let line = std::fs::read(entry.path().join("cmdline")).ok()?;
         String::from_utf8_lossy(&line).replace('\0', " ").contains(text).then_some(pid)
     };
@@ -298,7 +298,7 @@ pub fn processes_with(text: &str) -> Vec<u32> {
 
 /// Returns the IDs of the child processes of a process.
 pub fn children_of(process: u32) -> Vec<u32> {
-    // One that has ended has none.
+    // A process that has exited has no threads.
     let threads =
         std::fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten();
     let children =

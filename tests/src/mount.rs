@@ -21,7 +21,7 @@ impl Tmpfs {
 
 impl Drop for Tmpfs {
     fn drop(&mut self) {
-        // Lazily, so that a process which still looks at it does not keep the test from ending.
+        // Unmount lazily, so that a process with open files does not block the end of the test.
         let status = Command::new("umount").arg("-l").arg(&self.0).status();
         assert!(status.is_ok_and(|status| status.success()), "cannot unmount {:?}", self.0);
     }

@@ -26,11 +26,11 @@ impl Terminal {
         let size = libc::winsize { ws_row: 24, ws_col: 80, ws_xpixel: 0, ws_ypixel: 0 };
         let (mut ours, mut theirs) = (0, 0);
         let none = std::ptr::null_mut();
-        // SAFETY: both descriptors are written before they are used, and nobody else has them.
+        // SAFETY: `openpty` initialises both descriptors, and no other code owns them.
         let (ours, theirs) = unsafe {
             let size = (&raw const size).cast_mut();
             assert_eq!(libc::openpty(&raw mut ours, &raw mut theirs, none, none.cast(), size), 0);
-            // A program that held our end would keep its own terminal open.
+            // If the child inherited this end, its terminal would never be closed.
             libc::fcntl(ours, libc::F_SETFD, libc::FD_CLOEXEC);
             libc::fcntl(theirs, libc::F_SETFD, libc::FD_CLOEXEC);
             (File::from_raw_fd(ours), File::from_raw_fd(theirs))
@@ -38,7 +38,7 @@ impl Terminal {
         command.stdin(theirs.try_clone().unwrap()).stdout(theirs.try_clone().unwrap());
         command.stderr(theirs).env("TERM", "xterm");
         let control = || {
-            // SAFETY: no memory is involved.
+            // SAFETY: these calls do not access memory.
             match unsafe { libc::setsid() >= 0 && libc::ioctl(0, libc::TIOCSCTTY, 0) == 0 } {
                 true => Ok(()),
                 false => Err(std::io::Error::last_os_error()),
@@ -52,7 +52,7 @@ impl Terminal {
         let (mut end, sees) = (ours.try_clone().unwrap(), Arc::clone(&seen));
         std::thread::spawn(move || {
             let mut buffer = [0; 4096];
-            // It ends with an error when nobody has the other end any more.
+            // Reading fails when the other end of the terminal is closed.
             while let Ok(count @ 1..) = end.read(&mut buffer) {
                 sees.lock().unwrap().push_str(&String::from_utf8_lossy(&buffer[..count]));
             }

@@ -1,7 +1,7 @@
-//! Feeds arbitrary bytes to the loader and shows what it says.
+//! Passes arbitrary bytes to the loader, and formats its messages.
 //!
-//! `cargo +nightly fuzz run load` in this folder's parent. The corpus is replayed and mutated by an
-//! ordinary test as well (`tekton/tests/load_corpus.rs`).
+//! Run `cargo +nightly fuzz run load` in the parent folder. The ordinary test
+//! `tekton/tests/load_corpus.rs` also uses the corpus.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

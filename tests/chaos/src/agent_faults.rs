@@ -89,7 +89,7 @@ impl AgentHarm {
             }
             25..40 => {
                 self.kill(agent, agents);
-                // Its guard freezes what it ran, and somebody else does it.
+                // The guard of the agent freezes its steps, and another agent takes over.
                 pause(random, 0, GIVEN_UP_MS + 3000).await;
                 agents.start_agent(agent)
             }
@@ -106,7 +106,7 @@ impl AgentHarm {
                 let how = self.cut(agent, agents, random)?;
                 pause(random, 500, GIVEN_UP_MS + 3000).await;
                 if random.below(4) == 0 {
-                    // While nobody hears of it.
+                    // Kill the agent while it is disconnected.
                     self.kill(agent, agents);
                     pause(random, 0, 1000).await;
                     agents.start_agent(agent)?;
@@ -116,7 +116,7 @@ impl AgentHarm {
                 agents.network.heal(Host::Agent(agent))
             }
             75..85 => {
-                // The agent is to start another one, also while it is out of contact.
+                // The agent must start a new guard, even while it is disconnected.
                 if random.below(2) == 0 {
                     agents.remark(agent, "guard killed");
                     self.guards += usize::from(agents.kill_guard(agent));

@@ -34,7 +34,7 @@ pub struct Agents {
     agents: Vec<Agent>,
     /// The data directories of agents whose machines were removed permanently.
     destroyed: Vec<PathBuf>,
-    // After the processes that use it.
+    // This field is dropped after the processes that use the network.
     /// The network that connects agents and coordinators.
     pub network: Rc<Network>,
 }
@@ -78,12 +78,12 @@ impl Agents {
     /// Starts an agent that is not running. It uses its previous directory.
     pub fn start_agent(&mut self, number: usize) -> Result<(), Failure> {
         let namespace = netns(&self.network.namespace(Host::Agent(number)));
-        // Not `ip netns exec`, which makes a mount name space besides.
+        // `ip netns exec` is not used, because it also creates a mount namespace.
         let mut command = Command::new("nsenter");
         command.arg(format!("--net={}", namespace.display())).arg(&self.binary);
         let name = self.name(number).to_owned();
         agent(&mut command, &name, self.backend.name(), &self.servers);
-        // Where the suite looks at what steps have written.
+        // Steps write to this directory, in which the test checks their output.
         command.args(["--slots", "4"]).arg("--allow-host-path").arg(&self.dir);
         self.agents[number - 1].process = Some(spawn(command, &self.dir, &name)?);
         Ok(())
@@ -143,7 +143,7 @@ impl Agents {
         let dir = self.data_dir(number);
         match self.backend {
             Backend::Docker => placements::clean_up(&dir),
-            // What they keep dies with them.
+            // Killing a launcher also kills its container.
             Backend::Host => launchers(&dir).into_iter().for_each(kill_process),
         }
     }
@@ -155,7 +155,7 @@ impl Agents {
         self.kill_guard(number);
         let gone = self.data_dir(number);
         self.kill_containers(number);
-        // What is still being written to it goes with the suite's directory.
+        // Files that are still being written are removed later, with the directory of the test.
         let _ = fs::remove_dir_all(&gone);
         self.destroyed.push(gone);
         self.agents[number - 1].name = format!("a{number}-{}", self.destroyed.len());
@@ -193,7 +193,7 @@ impl Agents {
         let mut held = Vec::new();
         for number in 1..=self.agents.len() {
             for what in ["runs", "pods"] {
-                // What was never made holds nothing.
+                // A missing directory counts as empty.
                 let entries = fs::read_dir(self.data_dir(number).join(what));
                 held.extend(entries.into_iter().flatten().flatten().map(|entry| entry.path()));
             }
@@ -224,7 +224,7 @@ impl Drop for Agents {
 
 /// Kills a process that `processes` has returned.
 fn kill_process(pid: i32) {
-    // SAFETY: kill has no effect on memory; the process is a guard or a launcher of ours.
+    // SAFETY: `kill` does not access memory. The process is a guard or launcher of this test.
     unsafe { libc::kill(pid, libc::SIGKILL) };
 }
 
@@ -248,7 +248,7 @@ fn processes(which: impl Fn(&[&[u8]]) -> bool) -> Vec<i32> {
     for process in fs::read_dir("/proc").into_iter().flatten().flatten() {
         let pid = process.file_name().to_str().and_then(|name| name.parse::<i32>().ok());
         let Some(pid) = pid else { continue };
-        // One that has just gone says nothing.
+        // A process that has just exited has an empty command line.
         let line = fs::read(process.path().join("cmdline")).unwrap_or_default();
         let words: Vec<&[u8]> = line.split(|&byte| byte == 0).collect();
         if which(&words) {

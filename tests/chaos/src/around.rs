@@ -92,7 +92,7 @@ impl Used {
 
 impl Drop for Used {
     fn drop(&mut self) {
-        // One that has ended needs no killing.
+        // The process may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

@@ -119,7 +119,7 @@ impl Harm {
         let mut round = 0;
         while self.leader_kills < kills {
             let leader = wait_for_leader(processes).await?;
-            // Every other round something happens while the harm of the last one still works.
+            // In most rounds, inject a second fault while the first one is still in effect.
             if random.below(3) > 0 {
                 progress(users).await;
             }
@@ -163,7 +163,7 @@ impl Harm {
                 processes.start_node(any)
             }
             58..63 => {
-                // Everything at once, as when the power fails.
+                // Kill all coordinators at once, as in a power failure.
                 for node in 1..=count {
                     self.kill(node, node == leader, processes);
                 }
@@ -179,10 +179,11 @@ impl Harm {
                 processes.remark(node, "stopped");
                 processes.stop(node);
                 self.stops += 1;
-                // Longer than an election takes.
+                // Wait longer than an election takes.
                 pause(random, 1200, 4000).await;
                 if random.below(3) == 0 {
-                    // Another one leads by now: so it is one of two, until the stopped one goes on.
+                    // Another coordinator is now the leader. The suspended one also considers
+                    // itself the leader when it resumes.
                     let next = wait_briefly(processes).await;
                     if let Some(next) = next.filter(|next| *next != node) {
                         self.kill(next, true, processes);
@@ -218,7 +219,7 @@ impl Harm {
         let began = Instant::now();
         self.kill(leader, true, processes);
         if random.below(4) == 0 {
-            // It is back before anybody misses it.
+            // Restart the leader before the others notice that it was down.
             return processes.start_node(leader);
         }
         let next = wait_briefly(processes).await;
@@ -255,7 +256,7 @@ impl Harm {
         self.cuts += 1;
         pause(random, 500, 5000).await;
         if random.below(4) == 0 {
-            // While it is cut off.
+            // Kill the coordinator while it is disconnected.
             self.kill(node, node == leader && how != Off && how != FromPeers, processes);
             pause(random, 0, 500).await;
             processes.start_node(node)?;

@@ -100,7 +100,7 @@ async fn round(fleet: &mut Fleet, most: usize, random: &mut Random) -> Result<us
     for &agent in &cut_off {
         fleet.until(agent, "down").await?;
     }
-    // Time for others to begin with it, or not.
+    // Wait for a random time, in which another agent may start the task.
     sleep(Duration::from_millis(random.between(0, MARGIN_MS))).await;
     for &agent in &cut_off {
         fleet.agents.remark(agent, "healed");
@@ -165,7 +165,7 @@ impl Written {
     /// Checks the lines of the shared file, which have the form `TASKRUN TOKEN NUMBER`.
     fn read(text: &str) -> Written {
         let mut written = Written::default();
-        // TaskRun to its highest token and the last line with that.
+        // For each TaskRun, its highest fencing token and the last line with this token.
         let mut last: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
         for line in text.lines() {
             written.lines += 1;

@@ -45,7 +45,7 @@ impl Fleet {
         let network = Rc::new(Network::new(NODES, agents)?);
         let (lease, margin) = (LEASE_MS.to_string(), MARGIN_MS.to_string());
         let leases = ["--lease-ms", &lease, "--lease-margin-ms", &margin];
-        // Events leave the disks for the archive all the time, and are read from there.
+        // Coordinators constantly move events to the archive, and read them from there.
         let archive = format!("file://{}", dir.join("archive").display());
         let archive = ["--archive", &archive, "--events-on-disk", "1", "--tidy-ms", "700"];
         let more = [&leases[..], &archive, &["--allow-sink-host", receiver::ADDRESS]].concat();
@@ -82,7 +82,7 @@ impl Fleet {
                         .await
                         .map_err(|error| error.to_string())
                 });
-                // Another node answers, or the same one later.
+                // After an error, try another coordinator, or the same one later.
                 let Ok(Ok(answer)) = asked.await else { continue };
                 let found = answer.agents.into_iter().find(|agent| agent.name == name);
                 last = found.map(|agent| agent.state).unwrap_or_default();
@@ -174,7 +174,7 @@ async fn make_cluster(processes: &mut Processes, dir: &Path) -> Result<(), Failu
         sleep(Duration::from_millis(50)).await;
     }
     let peers = urls[1..].to_vec();
-    // On a busy machine it takes longer than a node may take to answer otherwise.
+    // On a busy machine, creating the cluster takes longer than the usual request timeout.
     let founder = ClientOptions { deadline: AGREEMENT, attempt: AGREEMENT, ..Default::default() };
     let founder = Client::new(&[&urls[0]], founder).map_err(|error| error.to_string())?;
     founder.init(InitRequest { peers }).await.map_err(|error| format!("init: {error}"))?;

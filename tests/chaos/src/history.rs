@@ -76,7 +76,7 @@ impl Read {
         let placement =
             || (event["attempt"].as_u64().unwrap_or(0), event["placement"].as_u64().unwrap_or(0));
         match kind {
-            // A TaskRun of its own has no PipelineRun.
+            // A standalone TaskRun has no PipelineRun.
             "run-start" => {
                 let name = Some(text("pipelineRun")).filter(|name| !name.is_empty());
                 run.name = name.unwrap_or(task_run).to_owned();
@@ -119,7 +119,7 @@ impl Read {
                     }
                 }
                 if let Some(number) = line.strip_prefix("line ") {
-                    // Another placement begins at the beginning.
+                    // A new placement starts again with the first line.
                     let last = if run.line.0 == placement() { run.line.1 } else { 0 };
                     if number.parse() != Ok(last + 1) {
                         self.faults.push(format!("event {seq}: {line:?} as line {}", last + 1));
@@ -165,7 +165,7 @@ impl Read {
                 self.faults.push(told("it has no end".to_owned()));
                 continue;
             };
-            // An attempt that is lost too often ends its run: one of these was given up rightly.
+            // A run correctly fails if one of its attempts was lost too often.
             let often = run.losses.values().any(|times| *times >= REPLACEMENTS);
             if end["status"] == INFRAFAILED && often {
                 self.given_up += 1;

@@ -83,7 +83,7 @@ impl Listeners {
         let missing = difference(all, &self.subscriber.file(), 0, |_| true)?;
         outcome.lost.extend(missing.map(|what| format!("the subscriber {what}")));
         let is_told = |line: &[u8]| !is_output(line);
-        // The sink is older than all runs.
+        // The sink was created before all runs.
         let is_of_run = |line: &Vec<u8>| line.windows(9).any(|part| part == b"\"runSeq\":");
         let first = lines(all)?.find(is_of_run).and_then(|line| seq(&line));
         let before_runs = first.map_or(0, |first| first - 1);
@@ -115,7 +115,7 @@ fn difference(
 ) -> Result<Option<String>, Failure> {
     let mut known = HashSet::new();
     let mut heard = lines(heard)?
-        // What has no number is no event, but why a stream has ended.
+        // A line without a sequence number is not an event, but the error that has ended a stream.
         .filter_map(|line| Some((seq(&line).filter(|seq| *seq > since)?, line)))
         .filter(|(seq, _)| known.insert(*seq))
         .map(|(_, line)| line);

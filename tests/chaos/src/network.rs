@@ -84,7 +84,7 @@ impl Network {
             can_delay: false,
         };
         network.build()?;
-        // Not every kernel has it.
+        // Some kernels cannot delay packets.
         network.can_delay = network.delay(Host::Node(1)).is_ok();
         network.heal(Host::Node(1))?;
         Ok(network)
@@ -121,8 +121,8 @@ impl Network {
         let address = format!("{}/24", self.outside());
         run("ip", &["address", "add", &address, "dev", interface])?;
         run("ip", &["link", "set", interface, "up"])?;
-        // Agents reach the containers of this machine's daemon, which probe sidecars. Where there is no
-        // daemon nobody has to reach any.
+        // Agents must reach the containers of the Docker daemon to probe sidecars. Without a
+        // daemon, no route is needed.
         let outside = self.outside();
         for agent in (1..=self.agents).map(Host::Agent) {
             let namespace = self.namespace(agent);
@@ -159,7 +159,7 @@ impl Network {
         let namespace = netns(&self.namespace(host));
         let listen = move || {
             let namespace = File::open(namespace)?;
-            // SAFETY: it gets a descriptor that is open until the call is over.
+            // SAFETY: the file descriptor stays open during the call.
             if unsafe { libc::setns(namespace.as_raw_fd(), libc::CLONE_NEWNET) } != 0 {
                 return Err(std::io::Error::last_os_error());
             }
@@ -167,7 +167,7 @@ impl Network {
             listener.set_nonblocking(true)?;
             Ok(listener)
         };
-        // Only the thread that goes there is there, and ends with this.
+        // Only the new thread enters the network namespace, and it ends here.
         let listener = std::thread::spawn(listen).join();
         let listener = listener.map_err(|_| "the thread that listens has panicked".to_owned())?;
         listener.map_err(|error| format!("cannot listen on {address} of {host:?}: {error}"))
@@ -246,7 +246,7 @@ impl Network {
         let namespace = self.namespace(host);
         run("ip", &["netns", "exec", &namespace, "iptables", "-w", "-F"])?;
         if self.can_delay {
-            // Where there is no delay there is nothing to take back.
+            // The command fails if no delay was set, which is not an error.
             let _ = run("tc", &["-n", &namespace, "qdisc", "del", "dev", "eth0", "root"]);
         }
         Ok(())
@@ -258,7 +258,7 @@ impl Drop for Network {
         let mut names: Vec<String> = self.hosts().map(|host| self.namespace(host)).collect();
         names.push(self.switch());
         let _ = run("iptables", &[&["-w", "-D"], &forward(&self.interface)[..]].concat());
-        // The interface goes with its other end; what was never made cannot be removed.
+        // Deleting one end of the link also deletes the other. The interface may not exist.
         let _ = run("ip", &["link", "del", &self.interface]);
         for name in names.iter().filter(|name| netns(name).exists()) {
             if let Err(error) = run("ip", &["netns", "del", name]) {
@@ -297,7 +297,7 @@ fn remove_leftovers() {
             let _ = run("iptables", &[&["-w", "-D"], &forward(&interface)[..]].concat());
             let _ = run("ip", &["link", "del", &interface]);
             let _ = run("ip", &["netns", "del", &name]);
-            // Its pipe, if it had one.
+            // Also remove the pipe of the process, if it exists.
             let _ = std::fs::remove_file(pipe(pid));
         }
     }

@@ -63,10 +63,10 @@ impl Placements {
         let mut out = File::create(&file).map_err(failed)?;
         let recorder = match backend {
             Backend::Host => {
-                // Not in a directory that steps have one of their own of.
+                // The pipe must not be in a directory that is private to each step, such as `/tmp`.
                 let pipe = pipe(std::process::id());
                 run("mkfifo", &["-m", "666", &pipe.display().to_string()])?;
-                // Opened both ways, so that it has no end.
+                // Open the pipe for writing too, so that reading never reaches the end of the file.
                 let marks =
                     OpenOptions::new().read(true).write(true).open(&pipe).map_err(failed)?;
                 let reader = std::thread::spawn(move || {
@@ -126,7 +126,7 @@ impl Placements {
     fn end(&mut self) -> Result<(), Failure> {
         match &mut self.recorder {
             Recorder::Docker(child) => {
-                // It has no end of its own.
+                // The process never exits by itself.
                 let _ = child.kill();
                 let _ = child.wait();
             }
@@ -184,10 +184,10 @@ fn of_containers(text: &str, dir: &Path) -> PlacementReport {
     let mut found = PlacementReport::default();
     let mut placements = BTreeSet::new();
     let mut started = BTreeSet::new();
-    // TaskRun to the containers of it that act: id to placement.
+    // For each TaskRun, its running containers and their placements.
     let mut acting: BTreeMap<String, BTreeMap<String, String>> = BTreeMap::new();
-    // Containers that went on while others acted: when, and what is said of it if it was not for being
-    // killed.
+    // Containers that were unfrozen while another placement was running: the time, and the
+    // violation to report unless they were then killed.
     let mut thawed: BTreeMap<String, (i64, String)> = BTreeMap::new();
     for event in text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()) {
         let label = |name: &str| event["Actor"]["Attributes"][name].as_str().unwrap_or_default();
@@ -234,7 +234,7 @@ fn of_containers(text: &str, dir: &Path) -> PlacementReport {
     }
     found.doubled.extend(thawed.into_values().map(|(_, said)| said));
     found.began = placements.len();
-    // One placement is one agent's: nobody else has an attempt of that number.
+    // Each placement belongs to exactly one agent.
     let mut owners: BTreeMap<(&str, &str), &str> = BTreeMap::new();
     for (task_run, placement) in &placements {
         let (attempt, owner) = placement.split_once('@').unwrap_or((placement, ""));
@@ -272,7 +272,7 @@ pub fn clean_up(dir: &Path) {
         let mut words = line.split(' ');
         if let (Some(what), Some(id)) = (words.next(), words.next()) {
             let force = if what == "network" { &[][..] } else { &["--force"][..] };
-            // What another start of an agent has removed meanwhile is gone too.
+            // A restarted agent may have removed the object in the meantime.
             let _ = output("docker", &[&[what, "rm"], force, &[id]].concat());
         }
     }

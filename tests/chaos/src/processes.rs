@@ -30,7 +30,7 @@ pub struct Processes {
     /// The coordinators, sorted by number.
     pub nodes: Vec<Node>,
     options: Vec<String>,
-    // After the processes that use it.
+    // This field is dropped after the processes that use the network.
     /// The network that connects coordinators and agents.
     pub network: Rc<Network>,
 }
@@ -82,7 +82,7 @@ impl Processes {
         let listen = format!("{}:{PORT}", self.network.address(host));
         coordinator(&mut command, &name, &listen, &self.dir.join(&name));
         command.arg("--insecure").arg("--secrets-key").arg(self.key());
-        // So that the log is compacted, and snapshots are sent, all the time.
+        // These small limits cause frequent log compactions and snapshots.
         command.args(["--persist-ms", "700", "--log-segment-kib", "32"]);
         command.args(&self.options);
         self.nodes[number - 1].process = Some(spawn(command, &self.dir, &name)?);
@@ -154,7 +154,7 @@ pub fn log(dir: &Path, name: &str) -> PathBuf {
 pub fn remark(dir: &Path, name: &str, what: &str) {
     use std::io::Write;
     let log = OpenOptions::new().append(true).open(log(dir, name));
-    // A log is for people: a run does not fail for want of a line.
+    // The note only helps with debugging, so an error is ignored.
     let _ = log.and_then(|mut log: File| writeln!(log, "==== chaos: {what}"));
 }
 

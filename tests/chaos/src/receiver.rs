@@ -95,11 +95,13 @@ impl Receiver {
     pub async fn for_ever(&mut self, random: &mut Random) -> Result<(), Failure> {
         loop {
             let life = self.begin().await?;
-            // Who never takes anything is told ever more seldom.
+            // Wait until a message has been accepted. Otherwise, the backoff of the sink would keep
+            // growing.
             let _ = timeout(PATIENCE, life.answered.notified()).await;
             pause(random, 300).await;
-            // A second goes by before anybody tries again who was not answered. So every other time it dies between two
-            // messages, of which most are told without a failure.
+            // After a failure, the sink waits a second before it retries. In half of the cases, the
+            // receiver therefore stops between two messages, so that most messages arrive without a
+            // failure.
             if random.below(2) == 0 {
                 *life.death.lock().unwrap_or_else(PoisonError::into_inner) =
                     Some(*random.pick(&DEATHS));
@@ -120,7 +122,7 @@ async fn accept(listener: TcpListener, life: Arc<Life>) {
     let mut connections = JoinSet::new();
     while let Ok((connection, _)) = listener.accept().await {
         let life = life.clone();
-        // Whoever hangs up is told nothing.
+        // Errors are ignored, because the sender can close the connection at any time.
         connections.spawn(async move { life.serve(connection).await.unwrap_or_default() });
     }
 }
@@ -144,7 +146,7 @@ impl Life {
             }
             if death.is_some() {
                 self.died.notify_one();
-                // Nobody is answered any more.
+                // Stop responding to requests.
                 std::future::pending::<()>().await;
             }
             if body.is_none() {

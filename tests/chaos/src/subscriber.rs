@@ -76,7 +76,7 @@ impl Subscriber {
     pub async fn for_ever(&mut self, random: &mut Random) -> Result<(), Failure> {
         loop {
             let last = self.resume().await?;
-            // Who notes only now and then how far it has come is told some events again.
+            // A subscriber that saves its position only occasionally receives some events twice.
             let since = if random.below(3) == 0 { self.noted } else { last };
             self.noted = last;
             if random.below(2) == 0 {
@@ -170,7 +170,7 @@ async fn request(url: &str, since: u64, mut file: File, mut log: File) -> io::Re
         }
     };
     if !read.starts_with(b"HTTP/1.0 200") {
-        // Why, in the place of events.
+        // The response contains an error instead of events.
         node.read_to_end(&mut read).await?;
         read.push(b'\n');
         return log.write_all(&read);

@@ -112,7 +112,7 @@ pub fn run(options: &Options) -> Result<Outcome, Failure> {
         .map_err(|error| error.to_string())?;
     let mut outcome = Outcome::default();
     let mut began = false;
-    // Interrupted, everything must go too; so it ends as after a failure.
+    // An interruption is handled like a failure, so that all processes are stopped.
     let result = runtime.block_on(async {
         tokio::select! {
             result = attempt(options, dir.path(), &mut outcome, &mut began) => result,
@@ -142,7 +142,7 @@ async fn terminated() {
         Ok(mut terminate) => {
             terminate.recv().await;
         }
-        // Then it ends us as it ends others.
+        // Without a handler, the signal ends the process.
         Err(_) => std::future::pending().await,
     }
 }

@@ -158,7 +158,7 @@ impl User {
         let note = |change: &dyn Fn(&mut UserRequest)| {
             change(&mut shared.asked.lock().unwrap_or_else(PoisonError::into_inner)[index]);
         };
-        // Any node, a different one each time.
+        // Each request starts with another coordinator.
         let mut urls = shared.urls.clone();
         let first = self.random.below(urls.len() as u64);
         urls.rotate_left(usize::try_from(first).unwrap_or(0));
@@ -177,7 +177,7 @@ impl User {
         let ended = client.wait(&run).await.map_err(|error| failed("wait", error))?;
         note(&|asked| asked.ended = Some(ended.status.clone()));
         shared.ended.fetch_add(1, Ordering::Relaxed);
-        // Whether a run was given up rightly, its events say.
+        // The check of the events decides whether an infrastructure failure was justified.
         match ended.status == kind.expect.status || ended.status == INFRAFAILED {
             true => Ok(()),
             false => Err(format!(
@@ -201,7 +201,7 @@ impl User {
         let message = "the chaos suite wants it".to_owned();
         let request = CancelRunRequest { id: run, message, ..CancelRunRequest::default() };
         match client.cancel_run(request).await {
-            // An earlier try did it, and nobody heard so.
+            // An earlier request has cancelled the run, but its response was lost.
             Err(error) if error.code() == "conflict/run-ended" => Ok(()),
             answer => answer.map(|_| ()),
         }

@@ -124,7 +124,8 @@ impl Watcher {
                         reached.send_replace(self.last);
                     }
                     Ok(None) => break,
-                    // The node is dead, stopped or cut off; or it refuses, which is to be known.
+                    // The coordinator is down, suspended or disconnected. Any other error is
+                    // reported.
                     Err(error) if error.code().starts_with("unavailable/") => break,
                     Err(error) => {
                         let fault = format!("{} refuses: {error} [{}]", self.name, error.code());

@@ -1,4 +1,4 @@
-//! Short chaos runs, so that every change meets them: `cargo xtask chaos` does the long ones.
+//! Short chaos tests that run with all other tests. `cargo xtask chaos` runs the long ones.
 
 use std::path::{Path, PathBuf};
 

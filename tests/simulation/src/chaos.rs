@@ -124,7 +124,7 @@ impl World {
             changes,
             context: serde_json::to_vec(&members).unwrap_or_default(),
         };
-        // Whether it is taken shows when it is committed.
+        // The result of the proposal becomes visible when it is committed.
         let (reply, _) = oneshot::channel();
         self.tell_raft(leader, RaftInput::Change(change, reply));
     }
@@ -141,7 +141,8 @@ impl World {
         match started {
             Ok(()) => {
                 let life = (node, life);
-                // What it had stored when it died, before it could show it, it shows now.
+                // The node now publishes the events that it had stored, but not published, before
+                // it crashed.
                 let known = self.oracle.records.len() as u64;
                 if let Some(running) = self.machines.get_mut(&node).and_then(|m| m.running.as_mut())
                 {
@@ -228,7 +229,7 @@ impl World {
         machine.disk.set_capacity(None);
         machine.store.set_fault(None);
         machine.disk_trouble = false;
-        // What was given up is tried again by the next process only.
+        // Only a restarted process retries the work that has failed.
         if machine.running.is_some() {
             self.kill(node);
         }
@@ -309,7 +310,7 @@ impl World {
         self.queue.after(next, Event::Trouble);
         let trouble = self.settings.trouble(&mut self.random);
         let on = self.nodes();
-        // Leaders are more interesting than others.
+        // Faults of the leader are more likely to reveal bugs.
         let leader = self.leader().map(|life| life.0).filter(|_| self.random.one_in(2));
         let node = match leader {
             Some(leader) => leader,
@@ -413,7 +414,7 @@ impl World {
         let (out, back) = pick(&mut self.random, &[(true, true), (true, false), (false, true)]);
         let share = 1 + self.random.below(3);
         for other in others {
-            // Machines together, the rest some of them.
+            // Disconnect a group of coordinators together, and some of the other hosts.
             if other < 1000 && self.random.below(3) < share || self.random.one_in(2) {
                 if out {
                     self.cut.insert((node, other));
@@ -447,7 +448,7 @@ impl World {
                 vec![(ChangeKind::AddLearner, pick(&mut self.random, &others))]
             }
             (4, Some(learner)) => vec![(ChangeKind::Remove, learner)],
-            // The leader itself: it has to refuse.
+            // The leader must refuse to remove itself.
             (4, None) => leader.map(|leader| (ChangeKind::Remove, leader)).into_iter().collect(),
             _ => Vec::new(),
         };
@@ -484,7 +485,7 @@ impl World {
                 self.queue.after(10 * MS, Event::Start(node));
             }
         }
-        // What is left then runs most quietly, so that files move most often.
+        // Without further faults of this kind, workspaces move between agents most often.
         if self.random.one_in(3) {
             self.empty_in_turns(0, 30);
         }

@@ -139,7 +139,7 @@ impl World {
         let submitted = self.oracle.keys.len();
         Some(match self.random.below(10) {
             0..=5 if submitted < self.settings.runs => {
-                // Sometimes a key again, with the same body or another one.
+                // Sometimes reuse an idempotency key, with the same or another request.
                 let again = submitted > 0 && self.random.one_in(5);
                 let number = match again {
                     true => self.random.below(submitted as u64),
@@ -147,7 +147,7 @@ impl World {
                 };
                 let key = format!("run-{number}");
                 let body = if again { self.random.below(2) } else { 0 };
-                // The same key and body are the same run of this schedule.
+                // Within a schedule, the same key and request always describe the same run.
                 let of_body = hash_of((self.seed, number, body));
                 let mut random = tenon_journal::disk::sim::Random::new(of_body);
                 let shares = self.has_shared_claims();
@@ -178,7 +178,7 @@ impl World {
                 if self.random.one_in(3) {
                     return Some(ClientRequest::Forget { run: pick(&mut self.random, &known) });
                 }
-                // Each does the next step, on whatever node it comes to.
+                // Each request performs the next step of the removal, on the node that receives it.
                 let tidy = ClientRequest::Tidy { keep: self.random.below(4) as usize };
                 self.clients[client].todo.extend([tidy.clone(), tidy.clone()]);
                 tidy
@@ -211,7 +211,7 @@ impl World {
             match self.next_ask(client) {
                 Some(ask) => self.clients[client].current = Some((ask, 0, 0)),
                 None => {
-                    // Nothing to do for now; there may be when somebody else has done something.
+                    // There is nothing to do until another client has changed the state.
                     return;
                 }
             }
@@ -247,7 +247,7 @@ impl World {
         let time = self.clock(life.0);
         let request: Request = match ask {
             ClientRequest::Submit { mut submission, key, body, .. } => {
-                // The node makes the id: each try has its own.
+                // A real node generates a new ID for each attempt of a request.
                 let id = u128::from(self.random.draw()) << 16 | u128::from(attempt);
                 submission.run_id = RunId(ulid_of(time.0, id));
                 if submission.to_resolve {
@@ -306,9 +306,9 @@ impl World {
     ) -> Result<(), Violation> {
         let Some(since) = self.clients[client].waits_since(attempt) else { return Ok(()) };
         let waited = self.now() - since;
-        // The steady clock of a node may be too fast by a twentieth.
+        // The monotonic clock of a node can be up to 5 % too fast.
         let is_early = waited / MS < SHORTEST_MS.unsigned_abs() * 9 / 10;
-        // A deadline that was computed before a jump means another time.
+        // A deadline that was computed before a clock jump is no longer accurate.
         let has_jumped = self.machines[&life.0].jumped_at >= since;
         match answer {
             Err(RequestError::Deadline | RequestError::NoQuorum) if is_early && !has_jumped => {

@@ -107,7 +107,7 @@ impl World {
         let next = SECOND / 4 + self.clocks.random.below(4 * SECOND);
         self.queue.after(next, Event::Clock(ClockEvent::Jump));
         let by = self.clocks.jump();
-        // A wrong clock may also be put right.
+        // A wrong clock can also be corrected.
         let is_put_right = self.clocks.random.one_in(2);
         let mut nodes: Vec<u64> = self.machines.keys().copied().collect();
         if self.settings.jumping == Some(Jumping::OneNode) {

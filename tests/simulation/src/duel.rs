@@ -112,7 +112,7 @@ impl World {
                 }
                 false
             }
-            // The voter is not to hear of whom it has elected.
+            // The voter must not hear from the node that it has elected.
             _ => !(duel.voted && duel.first.is_some_and(|(first, _)| first == from)),
         }
     }

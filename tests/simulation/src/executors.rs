@@ -76,7 +76,7 @@ pub fn use_custom(random: &mut Random, submission: &mut Submission) {
         task.task_spec = None;
         task.workspaces.clear();
         if random.one_in(2) {
-            // Many have to be ended before their time.
+            // Short timeouts make the coordinator stop many tasks early.
             task.timeout = Some(GoDuration::from_secs(2 + random.below(4) as i64));
         }
         let (api_version, kind) = (KIND.0.to_owned(), KIND.1.to_owned());
@@ -218,7 +218,7 @@ impl World {
             Verb::Check => self.how_is(&attempt.key),
             Verb::Kill => match self.outside.works.get_mut(&attempt.key) {
                 Some(work) if work.until > now => {
-                    // Nothing ends at once.
+                    // Stopping a task takes some time.
                     work.until = work.until.min(now + self.random.below(2 * SECOND));
                     work.end = Says::Gone;
                     says(Says::Running, work.version)

@@ -249,7 +249,7 @@ impl Oracle {
 /// index.
 fn short_state(coordinator: &Coordinator) -> u64 {
     let mut meta = coordinator.replica().meta().clone();
-    // Known only at persist points.
+    // This field is only up to date at persist points.
     meta.next_record = 0;
     hash_of(format!("{meta:?}"))
 }
@@ -336,7 +336,8 @@ impl World {
             running.watched = Some(applied);
             let short = short_state(coordinator);
             differs = *self.oracle.states.entry(applied).or_insert(short) != short;
-            // Dear, so only now and then; at the same indices on every node, or there would be nothing to compare with.
+            // Hashing the state is expensive. All nodes do it at the same log indices, so that the
+            // hashes can be compared.
             if applied.is_multiple_of(16) {
                 let whole = whole_state(coordinator);
                 differs |= *self.oracle.whole_states.entry(applied).or_insert(whole) != whole;
@@ -349,7 +350,7 @@ impl World {
             ));
         }
         let visible = running.events.visible();
-        // What is not there any more was compared when it was, or nobody has ever needed it here.
+        // Deleted records were either compared earlier, or were never needed on this node.
         running.compared = running.compared.max(running.events.journal().first_index() - 1);
         while running.compared < visible {
             let records = match running.events.read(running.compared + 1, 64 << 10) {

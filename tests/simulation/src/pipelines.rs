@@ -36,7 +36,8 @@ pub fn random_run(random: &mut Random, name: &str, body: u64, shares: bool) -> (
     let count = 1 + random.below(6);
     let mut tasks: Vec<Value> = Vec::new();
     for index in 0..count {
-        // Results of a fan-out may be used as a whole only: such a reference would be refused.
+        // The results of a matrix can only be used as a whole, so a reference to a single one would
+        // be rejected.
         let mut next = random_task(random, index, index, false);
         let text = next["params"].to_string();
         let of_matrix = tasks

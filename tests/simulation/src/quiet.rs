@@ -87,7 +87,8 @@ impl World {
             }
             applied.insert(node, replica.meta().applied);
         }
-        // Nodes that were all just started show what they had written down; the rest of their logs is still to come.
+        // Nodes that have just restarted only show their saved state, until they have applied the
+        // rest of their logs.
         let newest = self.oracle.newest_applied();
         if applied.values().any(|index| *index < newest) {
             return Some(format!(
@@ -238,7 +239,7 @@ impl World {
                         && std::mem::take(&mut before.waits)
                         && !waits
                     {
-                        // What its references led to is there from now on.
+                        // The references of the run are resolved from now on.
                         continue;
                     }
                     names.entry(order.name.clone()).or_default().push(run);
@@ -293,7 +294,7 @@ impl World {
                 return Err(Violation::new("a report is applied once", what));
             }
         }
-        // What an agent says of a placement that is lost is taken, and thrown away.
+        // Reports about a lost placement are acknowledged, but discarded.
         let missing = |(line, attempt): &(&String, &AttemptId)| {
             let agent = line.split(' ').next().unwrap_or_default();
             let agent_was_lost = self.oracle.lost_agents.contains(agent);

@@ -30,7 +30,7 @@ impl World {
             return;
         }
         submission.to_resolve = false;
-        // Another answer each time: members that took different ones would differ.
+        // Each fetch returns a different result, which reveals nodes that do not use the same one.
         submission.parallel = Some(1 + self.random.below(1_000) as u32);
         let time = self.clock(life.0);
         let deadline = time.plus_millis(200 + self.random.below(3000) as i64);

@@ -101,7 +101,7 @@ impl World {
             });
             ControlFlow::Break(())
         });
-        // A disk that fails here stops the node when it next writes.
+        // If the disk has failed, the node stops at its next write.
         visited.ok()?;
         found.or_else(|| {
             let record = objects.get(&schedule_key()).ok()??;
@@ -210,7 +210,7 @@ impl World {
             };
             let is_done = match is_schedule {
                 true => serde_json::from_slice::<Schedule>(&record.content)
-                    // A clock that is behind may not have come to the first planned time.
+                    // A clock that is behind may not have reached the first scheduled time.
                     .is_ok_and(|it| it.done_ms >= EPOCH_MS - 60_000 || self.clocks.lasting_ms < 0),
                 false => serde_json::from_slice::<Delivery>(&record.content)
                     .is_ok_and(|delivery| delivery.stage == Stage::Done),

@@ -143,7 +143,8 @@ impl Settings {
     /// Chooses the settings at random, except for those in `choice`.
     pub fn draw(random: &mut Random, choice: &Choice) -> Settings {
         let nodes = choice.nodes.unwrap_or_else(|| pick(random, &[1, 3, 3, 3, 3, 3, 5]));
-        // Most schedules have a few kinds of trouble, so that each kind also comes alone and often.
+        // Most schedules use only a few kinds of faults, so that each kind also occurs often on its
+        // own.
         let weights = FaultKind::ALL
             .iter()
             .map(|trouble| match trouble {

@@ -41,7 +41,7 @@ pub fn identity(attempt: &AttemptId, used: &ClaimUse) -> RunId {
     let owner: RunId = used.owner.parse().unwrap_or(attempt.run);
     match owner == attempt.run {
         true => owner,
-        // Each home has an id of its own.
+        // Each location of a claim has its own ID.
         false => RunId(ulid::Ulid(owner.0.0 - u128::from(used.moves))),
     }
 }
@@ -127,7 +127,7 @@ impl World {
         if !self.has_shared_claims() || self.phase == Phase::Healed {
             return None;
         }
-        // All of them are there from the beginning.
+        // All shared claims exist from the start.
         if let Some(name) = NAMES.get(self.oracle.shared.made) {
             self.oracle.shared.made += 1;
             return Some(ClientRequest::Claim { name, is_needed: true });

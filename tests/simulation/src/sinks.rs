@@ -205,7 +205,7 @@ impl World {
     fn sink_hears(&mut self, life: Life, number: u64, body: &str) -> Result<(), Violation> {
         let in_chaos = self.phase == Phase::Chaos;
         if in_chaos && self.random.one_in(6) {
-            // It hangs, and nobody knows whether it has taken it.
+            // The request hangs, so the sender cannot know whether the sink has accepted it.
             return if self.random.one_in(2) { self.sink_takes(body) } else { Ok(()) };
         }
         let status = if in_chaos && self.random.one_in(6) { 500 } else { 200 };
@@ -258,7 +258,7 @@ impl World {
         let told = &self.told;
         let missing: Vec<&u64> =
             told.wanted.iter().filter(|seq| !told.heard.contains(seq)).collect();
-        // What was gone is gone; that it was told of it is all that can be.
+        // Deleted events cannot be delivered, but the sink must have been notified of the gap.
         let is_told = told.first.is_some() && missing.len() as u64 <= told.lost;
         (!is_told).then(|| format!("the sink has not heard of {} events", missing.len()))
     }

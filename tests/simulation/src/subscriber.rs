@@ -57,7 +57,7 @@ impl World {
         self.queue.after(pause, Event::Subscribe(subscriber));
         let members = self.members();
         let lost = self.random.one_in(40);
-        // A machine that is no member is told nothing.
+        // A machine that is not a member receives no events.
         let useless = |node: u64| self.phase == Phase::Healed && !members.contains(&node);
         let breaks = self.phase == Phase::Chaos && lost
             || self.subscribers[subscriber].at.is_some_and(|((node, _), _)| useless(node));
@@ -94,7 +94,7 @@ impl World {
         let Some(running) = &machine.running else { return Ok(()) };
         let visible = running.events.visible();
         if from < running.events.journal().first_index() {
-            // It was slower than what was dropped.
+            // The subscriber was so slow that its next events were already deleted.
             self.subscribers[subscriber].at = None;
             return Ok(());
         }
@@ -126,7 +126,7 @@ impl World {
             if last <= state.seq {
                 continue;
             }
-            // Whoever goes on within a chunk of lines is shown the rest of it.
+            // A subscriber that resumes within a chunk of lines receives the rest of that chunk.
             if first > state.seq + 1 && !std::mem::take(&mut state.anew) {
                 let what = format!("seq {first} is shown after {}", state.seq);
                 return Err(Violation::new("no gap for subscribers", what));

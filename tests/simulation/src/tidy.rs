@@ -19,7 +19,7 @@ impl World {
         let policy = Policy { runs: keep, age_ms: None };
         let found =
             find_removable_runs(&running.index, policy, 0, time, events.visible() + 1).ok()?;
-        // A disk that fails here stops the node when it next writes.
+        // If the disk has failed, the node stops at its next write.
         let _ = events.journal().delete_prefix(needed_from);
         self.oracle.dropped = self.oracle.dropped.max(events.journal().first_index() - 1);
         self.oracle.unwanted.extend(&found.past);

@@ -182,7 +182,7 @@ impl World {
     pub fn new(seed: u64, choice: &Choice, words: TraceDetail) -> World {
         let mut random = Random::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x7e4e);
         let mut settings = Settings::draw(&mut random, choice);
-        // Drawn apart from everything else: the other schedules are what they were.
+        // A separate random generator makes this choice, so that other schedules do not change.
         settings.forgets = Random::new(seed ^ 0x0f0e_60f0).one_in(2);
         settings.executors = Random::new(seed ^ 0xe8ec).one_in(8);
         settings.repositories = Random::new(seed ^ 0x9e90).one_in(4);
@@ -191,8 +191,9 @@ impl World {
         let mut clocks = WallClocks::new(seed);
         settings.jumping = clocks.draw();
         if settings.majority_jumps() {
-            // The replicated state cannot tell that time was skipped. So the hour in which executors have to end custom tasks may be
-            // over, and the ten minutes in which a forgotten run keeps its idempotency key.
+            // The replicated state cannot detect a jump of the clock. A jump could therefore skip
+            // the hour in which executors must stop custom tasks, and the ten minutes for which a
+            // removed run keeps its idempotency key.
             (settings.executors, settings.forgets) = (false, false);
         }
         if settings.forgets {
@@ -201,7 +202,7 @@ impl World {
         let mut trace = Trace::new(words);
         trace.say(0, || format!("{settings:?}"));
         let agents = (0..settings.agents).map(|index| Agent::new(index, &mut random)).collect();
-        // The last one is the operator.
+        // The last client acts as the operator.
         let clients = (0..=settings.clients).map(|_| Client::default()).collect();
         let subscribers = (0..settings.subscribers).map(|_| Subscriber::default()).collect();
         World {
@@ -579,7 +580,7 @@ impl World {
             false => self.way(from, to),
         };
         let Some(delay) = way.filter(|_| !lost) else {
-            // The transport may notice that nobody is there, or not.
+            // The transport does not always notice that the receiver is unavailable.
             if self.random.one_in(2) || message.is_snapshot {
                 self.queue.after(MS, Event::ToRaft(life, RaftInput::Unreachable(to)));
             }

@@ -1,11 +1,11 @@
-//! The simulator is tested, too: each deliberate bug must be caught within a thousand seeds.
+//! Tests of the simulation itself: it must find each deliberate bug within 1,000 seeds.
 
 use tenon_journal::bugs::{Bug, switch_on};
 use tenon_simulation::settings::Choice;
 use tenon_simulation::trace::TraceDetail;
 use tenon_simulation::{catch_panics, run};
 
-/// So many seeds must do.
+/// The maximum number of seeds in which a bug must be found.
 const SEEDS: u64 = 1000;
 
 fn is_caught(bug: Bug) {

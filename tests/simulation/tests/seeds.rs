@@ -1,10 +1,10 @@
-//! A few schedules, for every day; `cargo xtask simulate --seeds N` runs as many as one likes.
+//! Runs a few schedules of the simulation. `cargo xtask simulate --seeds N` runs more of them.
 
 use tenon_simulation::settings::Choice;
 use tenon_simulation::trace::TraceDetail;
 use tenon_simulation::{catch_panics, run};
 
-/// Seeds that have found something in the product. They stay.
+/// The seeds that have found a bug. They are always tested again.
 const FOUND: &str = include_str!("found.txt");
 
 fn holds(seed: u64) {
@@ -25,7 +25,8 @@ fn schedules_that_found_something_hold() {
     lines.filter_map(|line| line.split_whitespace().next()?.parse().ok()).for_each(holds);
 }
 
-/// All nodes were started with the same old state in the moment in which it was looked whether all is over.
+/// In this schedule, all nodes restart with the same old state just when the simulation checks
+/// whether it has finished.
 #[test]
 fn a_schedule_is_not_over_before_all_is_applied_again() {
     holds(11_538);

@@ -25,7 +25,7 @@ impl World {
         if state.live.contains_key(&attempt) || state.ended.contains(&attempt) || state.stopping {
             return Ok(());
         }
-        // Without a lease nothing begins.
+        // An agent starts no attempt without a lease.
         if state.leased_until <= self.queue.now() {
             self.agents[agent].to_start.push(task);
             return Ok(());

@@ -25,7 +25,7 @@ impl World {
             self.ends_soon(agent, &attempt, delay);
         }
         self.part(agent);
-        // Nobody waits for ever for coordinators that are away.
+        // Limit the time for which the agent waits for unavailable coordinators.
         self.queue.after(5 * SECOND, Event::AgentLeaves(agent, life));
     }
 

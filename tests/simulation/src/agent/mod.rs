@@ -39,7 +39,7 @@ pub struct Agent {
     /// Whether the agent's machine was removed permanently.
     pub is_gone: bool,
 
-    // On its disk.
+    // State that the agent stores on its disk.
     /// The number of the spool, which stores reports until they are acknowledged. A new disk has a
     /// new spool.
     spool: u64,
@@ -54,14 +54,14 @@ pub struct Agent {
     /// The directories of claims, by the owner and the name of the claim.
     claims: BTreeMap<(String, String), claims::Directory>,
 
-    // On its machine, besides its process.
+    // State that exists on the machine, and survives a restart of the agent.
     live: BTreeMap<AttemptId, Live>,
     /// Attempts whose containers are gone, but whose end was not reported yet.
     gone: Vec<AttemptId>,
     /// The time until which containers may run without being frozen or killed.
     guarded_until: Micros,
 
-    // In its process.
+    // State in the memory of the agent's process.
     /// The number of the current session, or of the one that the agent is trying to establish.
     session: Option<u64>,
     /// The node at the other end of the session, and the ID that the node has given to the session.
@@ -221,7 +221,7 @@ impl Agent {
         while let Some(kept) = self.reports.pop_back_if(|kept| kept.report.number > self.told) {
             self.last_number = kept.report.number - 1;
             let Ok(attempt) = from_wire(kept.report.attempt) else { continue };
-            // Its end is forgotten; its directory is still there.
+            // The agent has forgotten that the attempt ended, but its directory still exists.
             if self.ended.remove(&attempt) {
                 self.gone.push(attempt);
             }
@@ -273,7 +273,7 @@ impl World {
         state.is_on = true;
         let life = state.life;
         self.queue.after(MS, Event::AgentTurn(agent, life));
-        // It finds its containers again, and reads on what they have said.
+        // The agent finds its containers again, and continues to read their output.
         let live: Vec<AttemptId> = self.agents[agent].live.keys().cloned().collect();
         live.iter().for_each(|attempt| self.plan_next(agent, attempt));
         self.report_gone(agent, "infra/agent-restarted");
@@ -282,7 +282,8 @@ impl World {
     /// Stops or kills an agent, cuts the power of its machine, or erases its disk.
     pub fn agent_crashes(&mut self, agent: usize) {
         let kind = self.random.below(4);
-        // Which of them is a matter of the time, so that other schedules are as they were.
+        // The choice depends on the time and not on the random generator, so that other schedules
+        // do not change.
         if kind == 1 && hash_of((self.now(), agent)).is_multiple_of(2) {
             self.agent_is_told_to_stop(agent);
             return;

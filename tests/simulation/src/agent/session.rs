@@ -52,7 +52,8 @@ impl World {
         let way = self.way(agent_address(agent), node);
         let gives_up = match (self.life(node), way) {
             (Some(life), Some(delay)) => {
-                // A connection that was given up may still come about, and be taken for a new one.
+                // An abandoned connection can still reach the coordinator, which then treats it as
+                // a new one.
                 if self.phase == Phase::Chaos && self.random.one_in(10) {
                     let late = delay + self.random.below(4 * SECOND);
                     self.queue.after(late, Event::Dial(life, agent, number, hello.clone()));
@@ -62,7 +63,7 @@ impl World {
             }
             _ => 20 * MS + self.random.below(200 * MS),
         };
-        // If nobody has said welcome by then.
+        // End the session unless the coordinator has accepted it by this time.
         self.queue.after(gives_up, Event::SessionEnds { agent, session: number, reason: None });
     }
 
@@ -123,7 +124,7 @@ impl World {
             return Ok(());
         }
         if reason == Some(CloseReason::Superseded) {
-            // It would end for good.
+            // A real agent would exit after this message.
             let what = format!("{} was told that another process has its name", state.name);
             return Err(Violation::new("an agent is superseded by no hello of its own", what));
         }
@@ -240,13 +241,14 @@ impl World {
             Told::Start(task) => self.told_to_start(agent, task)?,
             Told::Stop(stop) => self.told_to_stop(agent, stop)?,
             Told::Heartbeat(heartbeat) => self.lease_renewed(agent, heartbeat.number)?,
-            // Only agents of clusters are told these, and there is none here.
+            // Only agents for Kubernetes clusters receive this message, and the simulation has
+            // none.
             Told::RunWish(_) => {}
             Told::Goodbye(_) => {
                 let life = state.life;
                 self.agent_leaves(agent, life);
             }
-            // It has said that it opens none.
+            // Simulated agents do not offer shells.
             Told::Shell(_) => {}
         }
         self.part(agent);

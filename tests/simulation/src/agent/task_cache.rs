@@ -79,7 +79,7 @@ impl World {
         for (_, act) in &mut plan {
             if let Act::StepEnds(end) = act {
                 end.image_id.clone_from(&image);
-                // No other attempt ever says the same.
+                // Each attempt writes a unique result.
                 end.task_results.values_mut().for_each(|result| *result = attempt.to_string());
             }
         }
