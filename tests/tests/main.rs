@@ -27,6 +27,7 @@ mod kubernetes;
 mod kubernetes_client;
 mod kubernetes_tools;
 mod leftovers;
+mod manual;
 mod metrics;
 mod monitoring;
 mod operators;

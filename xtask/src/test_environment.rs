@@ -46,6 +46,8 @@ impl TestEnvironment {
                 ("kubectl", "kubernetes-client"),
                 // Coordinators with clocks that jump.
                 ("faketime", "faketime"),
+                // Examples in the manual.
+                ("jq", "jq"),
             ],
         )?;
         let registries = Registries::start()?;
