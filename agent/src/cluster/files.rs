@@ -388,7 +388,7 @@ pub(super) async fn remove(api: &Api, place: &RunLocation) -> Result<(), ApiErro
         match api.send_with_retries(Method::DELETE, &claim, None).await {
             // The run that used the volume is still being deleted.
             Err(error) if error.kind == ApiErrorKind::Conflict => {
-                tokio::time::sleep(delays.next_delay()).await
+                tokio::time::sleep(delays.next_delay()).await;
             }
             Err(error) if error.kind != ApiErrorKind::NotFound => return Err(error),
             _ => return Ok(()),
