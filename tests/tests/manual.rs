@@ -54,7 +54,7 @@ fn find_tenon_commands(block: &Block) -> Vec<Vec<String>> {
         _ => None,
     });
     let command = Regex::new(r"(?:^\s*(?:\w+=\S+\s+)*|[$<]\(|^cargo )tenon (.*)").unwrap();
-    let end = Regex::new(r" (?:[|<>]|--|&&) |\)$|; ").unwrap();
+    let end = Regex::new(r" (?:[|<>]|--|&&) |\)(?:\s|$)|; ").unwrap();
     let substitution = Regex::new(r"\$\([^)]*\)").unwrap();
     let parse = |line: &str| {
         let arguments = command.captures(line)?;
@@ -70,6 +70,8 @@ fn find_tenon_commands(block: &Block) -> Vec<Vec<String>> {
 #[test]
 fn all_commands_in_the_manual_have_valid_arguments() {
     let tenon = Tenon::host();
+    // The value of `--feature-flag` must be an existing file.
+    tenon.file("flags.yaml", "{apiVersion: v1, kind: ConfigMap, metadata: {name: feature-flags}}");
     let (mut checked, mut errors) = (0, Vec::new());
     for (page, blocks) in read_pages() {
         for words in blocks.iter().flat_map(find_tenon_commands) {
