@@ -1,4 +1,4 @@
-// The page in a real browser, against real processes. Each story is somebody with a question.
+// Tests the web page in Chromium against a real cluster.
 
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
@@ -7,14 +7,15 @@ import http from 'node:http';
 import path from 'node:path';
 import { after, afterEach, before, describe } from 'node:test';
 
-import { LATE, World, pipeline, story, until } from './world.js';
+import { PAGE_MODULES } from '../../web/page/pages.js';
+import { TIMEOUT, World, browserTest, pipelineRunYaml, waitUntil } from './world.js';
 
 /** @type {World} */
 let world;
-/** Runs that several stories look at. */
+/** The IDs of the runs that several tests use. */
 const runs = {};
 
-const BROKEN = `echo '::group::Compiling'; seq -f 'crate %g' 500; echo '::endgroup::'
+const FAILING_SCRIPT = `echo '::group::Compiling'; seq -f 'crate %g' 500; echo '::endgroup::'
 seq -f 'test case_%g ... ok' 2500
 echo "thread 'basket' panicked at src/basket.rs:42:9:"
 echo 'the sum of an empty basket'
@@ -22,37 +23,37 @@ for colour in $(seq 30 37) $(seq 90 97); do printf '\\033[%dmcolour %d\\033[0m\\
 exit 101`;
 
 before(async () => {
-  world = await World.begin();
-  world.feed.lines(1, 300);
-  runs.failed = await world.run(pipeline('broken', [
+  world = await World.start();
+  world.feed.printLines(1, 300);
+  runs.failed = await world.submitRun(pipelineRunYaml('broken', [
     ['lint', [['lint', 'echo fine']]],
-    ['unit', [['prepare', 'echo ready'], ['test', BROKEN]]],
+    ['unit', [['prepare', 'echo ready'], ['test', FAILING_SCRIPT]]],
     ['deploy', [['deploy', 'echo never']], '      runAfter: [unit]\n'],
   ], '  annotations: {pipelinesascode.tekton.dev/sha-title: fix basket}\n'));
-  runs.live = await world.run(pipeline('chatty', [['serve', [['print', world.feed.script]]]]));
-  await world.ended(runs.failed);
-}, { timeout: 2 * LATE });
+  runs.live = await world.submitRun(pipelineRunYaml('chatty', [['serve', [['print', world.feed.script]]]]));
+  await world.waitForRun(runs.failed);
+}, { timeout: 2 * TIMEOUT });
 
-after(() => world?.end(), { timeout: LATE });
-afterEach(async () => assert.deepEqual(await world.told(), []), { timeout: LATE });
+after(() => world?.end(), { timeout: TIMEOUT });
+afterEach(async () => assert.deepEqual(await world.closePages(), []), { timeout: TIMEOUT });
 
-describe('a page', { concurrency: false }, () => {
-  story('shows on a phone, from its bare address, which line broke the build', async () => {
+describe('the web page', { concurrency: false }, () => {
+  browserTest('leads from the list of runs to the error line on a phone', async () => {
     const page = await world.open('/', { width: 360 });
     await page.getByRole('link', { name: /Failed.*broken/ }).click();
-    const line = page.locator('.excerpt .is-it', { hasText: 'panicked at src/basket.rs:42' });
+    const line = page.locator('.excerpt .is-error', { hasText: 'panicked at src/basket.rs:42' });
     await line.waitFor();
-    for (const seen of [line, page.getByText('ended with 101'), page.getByText('unit › test'), page.getByText('fix basket')]) {
-      const box = await seen.first().boundingBox();
-      assert.ok(box && box.y >= 0 && box.y + box.height <= 640, 'it is seen without scrolling');
+    for (const locator of [line, page.getByText('exited with code 101'), page.getByText('unit › test'), page.getByText('fix basket')]) {
+      const box = await locator.first().boundingBox();
+      assert.ok(box && box.y >= 0 && box.y + box.height <= 640, 'the element must be visible without scrolling');
     }
-    const room = await page.evaluate(() => [document.documentElement.scrollWidth, innerWidth]);
-    assert.ok(room[0] <= room[1], 'nothing scrolls sideways');
-    const small = await page.evaluate(() => [...document.querySelectorAll('main button, main .task, nav a, summary')]
-      .filter((it) => it.checkVisibility() && it.getBoundingClientRect().height < 44).map((it) => it.textContent));
-    assert.deepEqual(small, [], 'all that one touches is large enough');
+    const widths = await page.evaluate(() => [document.documentElement.scrollWidth, innerWidth]);
+    assert.ok(widths[0] <= widths[1], 'the page must not scroll horizontally');
+    const smallTargets = await page.evaluate(() => [...document.querySelectorAll('main button, main .task, nav a, summary')]
+      .filter((item) => item.checkVisibility() && item.getBoundingClientRect().height < 44).map((item) => item.textContent));
+    assert.deepEqual(smallTargets, [], 'touch targets must be at least 44 pixels high');
 
-    // The line leads to the same line of the whole log.
+    // The excerpt links to the same line in the full log.
     await line.click();
     const marked = page.locator('.row.marked');
     await marked.getByText('panicked at').waitFor();
@@ -62,20 +63,20 @@ describe('a page', { concurrency: false }, () => {
     await page.getByRole('link', { name: /Failed.*broken/ }).waitFor();
   });
 
-  story('opens a link to a line of a long log there, and never has all of it', async () => {
+  browserTest('opens a long log at the linked line and renders only part of it', async () => {
     const page = await world.open(`/runs/${runs.failed}/unit/test#L1500-L1502`);
     const line = page.locator('[data-line="1500"]');
     await line.waitFor();
-    await until(page, () => document.querySelectorAll('.row.marked').length === 3);
-    const seen = () => page.evaluate(() => {
-      const [row, box] = [document.querySelector('[data-line="1500"]'), document.querySelector('.scroller')].map((it) => it.getBoundingClientRect());
+    await waitUntil(page, () => document.querySelectorAll('.row.marked').length === 3);
+    const measure = () => page.evaluate(() => {
+      const [row, box] = [document.querySelector('[data-line="1500"]'), document.querySelector('.scroller')].map((item) => item.getBoundingClientRect());
       return { top: row.top, isInView: row.top >= box.top && row.bottom <= box.bottom, rows: document.querySelectorAll('.row').length };
     });
-    const first = await seen();
+    const first = await measure();
     assert.ok(first.isInView && first.rows <= 1000, JSON.stringify(first));
     assert.equal(await page.evaluate(() => document.activeElement.dataset.line), '1500');
 
-    // The link can be copied, also where the browser gives pages no clipboard. A second Ctrl+F is the browser's own.
+    // Copying the link works with and without the Clipboard API. A second Ctrl+F is passed to the browser.
     for (const clipboard of ['with', 'without']) {
       if (clipboard === 'without') await page.evaluate(() => Object.defineProperty(navigator, 'clipboard', { value: undefined }));
       await page.locator('.scroller').focus();
@@ -92,7 +93,7 @@ describe('a page', { concurrency: false }, () => {
       await page.keyboard.press('Escape');
     }
 
-    // To the beginning and to the end: other lines come, and those that went are gone.
+    // Jumping to the start or the end loads new rows and removes the old ones.
     await page.keyboard.press('g');
     await page.keyboard.press('g');
     await page.getByText('Compiling').waitFor();
@@ -100,10 +101,10 @@ describe('a page', { concurrency: false }, () => {
     await page.getByText('crate 2', { exact: true }).waitFor();
     await page.keyboard.press('G');
     await page.getByText('the sum of an empty basket').last().waitFor();
-    await until(page, () => !document.querySelector('[data-line="1"]') && document.querySelectorAll('.row').length <= 1000);
+    await waitUntil(page, () => !document.querySelector('[data-line="1"]') && document.querySelectorAll('.row').length <= 1000);
   });
 
-  story('finds a word anywhere in a log', async () => {
+  browserTest('finds a word anywhere in a log', async () => {
     const page = await world.open(`/runs/${runs.failed}/unit/test`);
     await page.locator('.row').first().waitFor();
     await page.keyboard.press('Control+f');
@@ -114,82 +115,111 @@ describe('a page', { concurrency: false }, () => {
     assert.match(page.url(), /#L579$/);
   });
 
-  story('follows what is printed, unless somebody reads further up', async () => {
+  browserTest('follows new output unless the user has scrolled up', async () => {
     const page = await world.open(`/runs/${runs.live}`);
     await page.locator('.row', { hasText: 'line 300' }).waitFor();
-    world.feed.lines(301, 301);
+    world.feed.printLines(301, 301);
     await page.locator('.row', { hasText: 'line 301' }).waitFor();
 
-    await page.locator('.scroller').evaluate((it) => { it.scrollTop -= 90; });
+    await page.locator('.scroller').evaluate((item) => { item.scrollTop -= 90; });
     await page.getByRole('button', { name: 'Follow' }).waitFor();
     const top = () => page.evaluate(() => {
       const box = document.querySelector('.scroller').getBoundingClientRect();
-      const row = [...document.querySelectorAll('.row')].find((it) => it.getBoundingClientRect().bottom > box.top);
+      const row = [...document.querySelectorAll('.row')].find((item) => item.getBoundingClientRect().bottom > box.top);
       return [row.dataset.line, row.getBoundingClientRect().top];
     });
     const before = await top();
-    world.feed.lines(302, 1301);
+    world.feed.printLines(302, 1301);
     await page.getByRole('button', { name: '1,000 new lines' }).waitFor();
     assert.deepEqual(await top(), before);
     await page.keyboard.press('End');
     await page.locator('.row', { hasText: 'line 1301' }).waitFor();
-    world.feed.lines(1302, 1302);
+    world.feed.printLines(1302, 1302);
     await page.locator('.row', { hasText: 'line 1302' }).waitFor();
   });
 
-  story('says that it is not live when the server is away, and goes on when it is back', async () => {
+  browserTest('shows a banner while disconnected and resumes after reconnecting', async () => {
     const page = await world.open(`/runs/${runs.live}`, { expected: [/ERR_/] });
     await page.locator('.row').first().waitFor();
-    world.relay.cut();
-    await page.getByText('Not live since').waitFor();
+    world.relay.disconnect();
+    await page.getByText('Disconnected since').waitFor();
     await page.getByRole('heading', { name: /chatty/ }).waitFor();
-    world.relay.mend();
+    world.relay.reconnect();
     await page.evaluate(() => document.querySelector('.lost button')?.click());
-    await page.getByText('Not live since').waitFor({ state: 'detached' });
+    await page.getByText('Disconnected since').waitFor({ state: 'detached' });
 
     world.feed.end();
     await page.getByRole('heading', { name: /Succeeded/ }).waitFor();
-    await until(page, () => document.title.startsWith('Succeeded') && document.querySelector('link[rel=icon]').href.endsWith('good.svg'));
+    await waitUntil(page, () => document.title.startsWith('Succeeded') && document.querySelector('link[rel=icon]').href.endsWith('good.svg'));
   });
 
-  story('calls a server lost from which nothing is heard', async () => {
+  browserTest('treats a silent connection as lost and links to other coordinators', async () => {
     const page = await world.open('/', { expected: [/ERR_/, /request to/] });
     await page.clock.install();
     await page.reload();
     await page.locator('.live.is-live').waitFor();
     world.relay.freeze();
     await page.clock.fastForward(36_000);
-    await page.getByText('nothing was heard for 35 s').waitFor();
-    world.relay.cut();
-    // The cluster may live at its other addresses.
+    await page.getByText('has not sent any data for 35 s').waitFor();
+    world.relay.disconnect();
+    // After ten seconds, the banner links to the other addresses of the cluster.
     await page.clock.fastForward(11_000);
     await page.getByRole('link', { name: new URL(world.server).host }).click();
     await page.waitForURL(`${world.server}/`);
     await page.locator('.live.is-live').waitFor();
-    world.relay.mend();
+    world.relay.reconnect();
   });
 
-  story('shows texts of others letter by letter', async () => {
-    const evil = '<img src=x onerror=alert(1)>';
+  browserTest('prefetches the other pages, so that navigation works while disconnected', async () => {
+    const page = await world.open('/', { expected: [/ERR_/] });
+    // Each module is requested twice: once to download it, and once, from the cache, to import it.
+    await waitUntil(page, (files) => files.every((file) => performance.getEntriesByType('resource')
+      .some((entry) => entry.name.endsWith(`/${file}`) && entry.initiatorType !== 'fetch')), Object.values(PAGE_MODULES).flat());
+    world.relay.disconnect();
+    try {
+      await page.getByRole('link', { name: 'Tests' }).click();
+      await waitUntil(page, () => document.title === 'Tests · Tenon');
+      await page.getByText('the server cannot be reached').waitFor();
+    } finally {
+      world.relay.reconnect();
+    }
+  });
+
+  browserTest('offers a reload if a page cannot be downloaded or imported', async () => {
+    const unreachable = (route) => route.abort();
+    const incompatible = (route) => route.fulfill({ contentType: 'text/javascript', body: "import { removed } from './base.js';" });
+    for (const respond of [unreachable, incompatible]) {
+      const page = await world.open('/', { expected: [/ERR_/] });
+      await page.route('**/page/*/queue.js', respond);
+      await page.goto(`${world.relay.url}/queue`);
+      await page.getByText('This page could not be loaded').waitFor();
+      await page.unrouteAll();
+      await page.getByRole('button', { name: 'Reload' }).click();
+      await page.getByRole('heading', { name: 'Queue' }).waitFor();
+    }
+  });
+
+  browserTest('renders untrusted text literally', async () => {
+    const markup = '<img src=x onerror=alert(1)>';
     const script = `printf '%s' 'javascript:alert(2)' > $(results.link.path); printf '\\033[31m<script>alert(3)</script>\\033[0m\\033[2K\\n'; printf 'nul \\0 here\\n'; seq 1000 | tr '\\n' '\\r'; echo; head -c 2000000 /dev/zero | tr '\\0' x; echo; exit 1`;
-    const manifest = pipeline('evil', [['say', [['say', script]]]], `  annotations: {pipelinesascode.tekton.dev/sha-title: "${evil}", pipelinesascode.tekton.dev/sha: abcdef1, pipelinesascode.tekton.dev/sha-url: "javascript:alert(4)"}\n`)
+    const manifest = pipelineRunYaml('evil', [['say', [['say', script]]]], `  annotations: {pipelinesascode.tekton.dev/sha-title: "${markup}", pipelinesascode.tekton.dev/sha: abcdef1, pipelinesascode.tekton.dev/sha-url: "javascript:alert(4)"}\n`)
       .replace('        steps:', '        results: [{name: link}]\n        steps:')
-      .replace('  pipelineSpec:', `  params: [{name: picture, value: "${evil}"}]\n  pipelineSpec:\n    params: [{name: picture}]`);
-    const id = await world.run(manifest);
-    await world.ended(id);
+      .replace('  pipelineSpec:', `  params: [{name: picture, value: "${markup}"}]\n  pipelineSpec:\n    params: [{name: picture}]`);
+    const id = await world.submitRun(manifest);
+    await world.waitForRun(id);
     const page = await world.open(`/runs/${id}`);
     await page.locator('.row', { hasText: '<script>alert(3)</script>' }).waitFor();
-    await page.locator('.title', { hasText: evil }).waitFor();
-    await page.getByText('Params, results, files and more').click();
-    await page.locator('dd', { hasText: evil }).waitFor();
+    await page.locator('.title', { hasText: markup }).waitFor();
+    await page.getByText('Params, results and files').click();
+    await page.locator('dd', { hasText: markup }).waitFor();
     assert.equal(await page.locator('main img, main script, a[href^="javascript:"]').count(), 0);
     assert.equal(await page.getByText(/[\u0000\u001b]/).count(), 0);
-    assert.deepEqual(await page.locator('.row .text').allTextContents().then((all) => all.slice(1).map((it) => it.slice(-14))), ['nul  here', '1000', '1,998,000 more']);
+    assert.deepEqual(await page.locator('.row .text').allTextContents().then((all) => all.slice(1).map((item) => item.slice(-14))), ['nul  here', '1000', '1,998,000 more']);
   });
 
-  story('says why a run waits, and lets one do something about it', async () => {
-    await world.ask('/v1/agents/a1/cordon', { method: 'POST' });
-    const id = await world.run(pipeline('patient', [['fit', [['fit', 'echo fitted']]]]));
+  browserTest('explains that a run waits for a cordoned agent and can uncordon it', async () => {
+    await world.request('/v1/agents/a1/cordon', { method: 'POST' });
+    const id = await world.submitRun(pipelineRunYaml('patient', [['fit', [['fit', 'echo fitted']]]]));
     const page = await world.open(`/runs/${id}`);
     await page.getByText('is cordoned').first().waitFor();
     await page.getByRole('link', { name: /Queue/ }).click();
@@ -198,13 +228,13 @@ describe('a page', { concurrency: false }, () => {
     await page.getByRole('link', { name: /a1/ }).click();
     await page.getByRole('button', { name: 'Uncordon' }).click();
     await page.getByRole('dialog').getByRole('button', { name: 'Uncordon' }).click();
-    await world.ended(id);
+    await world.waitForRun(id);
     await page.goto(`${world.relay.url}/runs/${id}`);
     await page.locator('.row', { hasText: 'fitted' }).waitFor();
   });
 
-  story('asks a person who has to approve, and tells at once what comes of it', async () => {
-    const id = await world.run(`apiVersion: tekton.dev/v1
+  browserTest('approves a task and shows the result without a reload', async () => {
+    const id = await world.submitRun(`apiVersion: tekton.dev/v1
 kind: PipelineRun
 metadata: {name: release, namespace: web}
 spec:
@@ -221,14 +251,14 @@ spec:
     await page.getByText('Put 1.4 into production?').waitFor();
     await page.getByRole('link', { name: /release/ }).click();
     await page.getByRole('button', { name: 'Approve' }).click();
-    await page.getByLabel(/Why/).fill('looks good');
+    await page.getByLabel(/Comment/).fill('looks good');
     await page.getByRole('dialog').getByRole('button', { name: 'Approve' }).click();
     await page.getByRole('heading', { name: /Succeeded/ }).waitFor();
-    assert.equal((await world.ended(id)).status, 'succeeded');
+    assert.equal((await world.waitForRun(id)).status, 'succeeded');
   });
 
-  story('gives away the files that a run has left', async () => {
-    const id = await world.run(`apiVersion: tekton.dev/v1
+  browserTest('downloads a file from a saved workspace', async () => {
+    const id = await world.submitRun(`apiVersion: tekton.dev/v1
 kind: PipelineRun
 metadata: {name: leaver, namespace: web}
 spec:
@@ -242,22 +272,22 @@ spec:
         workspaces: [{name: source}]
         steps: [{name: build, image: busybox, script: "mkdir $(workspaces.source.path)/out; echo hello > '$(workspaces.source.path)/out/a b.txt'"}]
 `);
-    await world.ended(id);
+    await world.waitForRun(id);
     const page = await world.open(`/runs/${id}`);
-    await page.getByText('Params, results, files and more').click();
+    await page.getByText('Params, results and files').click();
     await page.locator('.files summary').click();
-    const coming = page.waitForEvent('download');
+    const download = page.waitForEvent('download');
     await page.getByRole('link', { name: 'out/a b.txt' }).click();
-    const file = await coming;
+    const file = await download;
     assert.equal(file.suggestedFilename(), 'a b.txt');
     assert.equal(readFileSync(await file.path(), 'utf8'), 'hello\n');
   });
 
-  story('names the tests that failed, in the run and among all that do', async () => {
+  browserTest('lists failed tests on the run page and on the tests page', async () => {
     const report = "printf '1..2\\nok 1 - opens\\nnot ok 2 - adds up\\n' > $(results.report.path); exit 1";
-    const id = await world.run(pipeline('tested', [['unit', [['test', report]]]])
+    const id = await world.submitRun(pipelineRunYaml('tested', [['unit', [['test', report]]]])
       .replace('        steps:', '        metadata: {annotations: {tenon.dev/test-reports: report}}\n        results: [{name: report}]\n        steps:'));
-    await world.ended(id);
+    await world.waitForRun(id);
     const page = await world.open(`/runs/${id}`);
     await page.getByText('1 of 2 tests failed').waitFor();
     await page.getByRole('link', { name: 'Tests' }).click();
@@ -265,9 +295,9 @@ spec:
     await page.getByRole('heading', { name: /Failed.*tested/ }).waitFor();
   });
 
-  story('says when the next run starts by itself, and holds that back', async () => {
-    const schedule = { cron: '0 3 * * *', name: 'nightly', namespace: 'web', files: [{ text: pipeline('night', [['clean', [['clean', 'true']]]]) }] };
-    await world.ask('/v1/schedules', { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(schedule) });
+  browserTest('shows the next run of a schedule and pauses the schedule', async () => {
+    const schedule = { cron: '0 3 * * *', name: 'nightly', namespace: 'web', files: [{ text: pipelineRunYaml('night', [['clean', [['clean', 'true']]]]) }] };
+    await world.request('/v1/schedules', { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(schedule) });
     const page = await world.open('/triggers');
     await page.getByText(/next .*:00/).waitFor();
     await page.getByRole('button', { name: 'Pause' }).click();
@@ -276,7 +306,7 @@ spec:
     await page.getByRole('button', { name: 'Resume' }).waitFor();
   });
 
-  story('is used with keys alone: find what failed, run it again, cancel that', async () => {
+  browserTest('finds and reruns a failed run with shortcuts, which can be disabled', async () => {
     const page = await world.open('/?q=broken');
     await page.getByRole('link', { name: /broken/ }).last().waitFor();
     await page.keyboard.press('j');
@@ -284,24 +314,24 @@ spec:
     await page.getByRole('heading', { name: /Failed/ }).waitFor();
     await page.locator('.row').first().waitFor();
     await page.keyboard.press('e');
-    await until(page, () => location.hash === '#L3003');
+    await waitUntil(page, () => location.hash === '#L3003');
     await page.keyboard.press('R');
-    await page.getByRole('dialog', { name: /Run web \/ broken again/ }).waitFor();
+    await page.getByRole('dialog', { name: /Rerun web \/ broken/ }).waitFor();
     await page.keyboard.press('Enter');
-    await until(page, (before) => !location.pathname.includes(before), runs.failed);
+    await waitUntil(page, (before) => !location.pathname.includes(before), runs.failed);
     await page.getByText('an earlier run').waitFor();
 
     await page.keyboard.press('?');
-    await page.getByLabel(/Single letters are keys/).uncheck();
+    await page.getByLabel(/Enable single-key shortcuts/).uncheck();
     await page.keyboard.press('Escape');
     await page.keyboard.press('R');
     await page.keyboard.press('?');
     assert.equal(await page.locator('dialog[open]').count(), 0);
   });
 
-  story('can be used by everybody: no finding of WCAG A or AA, light and dark, narrow and wide', async () => {
+  browserTest('has no WCAG A or AA violations in a narrow light and a wide dark window', async () => {
     const axe = readFileSync(createRequire(import.meta.url).resolve('axe-core'), 'utf8');
-    const found = [];
+    const violations = [];
     await Promise.all([[360, 'light'], [1440, 'dark']].map(async ([width, scheme]) => {
       const page = await world.open('/', { width, scheme });
       const context = page.context();
@@ -309,7 +339,7 @@ spec:
         await page.goto(world.relay.url + address);
         await page.locator('main h1, main h2').first().waitFor({ state: 'attached' });
         if (address.includes('/unit/')) await page.locator('.row').first().waitFor();
-        // The page itself lets no text become a script; whoever tests it may.
+        // The Content Security Policy blocks injected scripts, so axe is loaded through the DevTools protocol.
         const session = await context.newCDPSession(page);
         await session.send('Runtime.evaluate', { expression: axe });
         const { result } = await session.send('Runtime.evaluate', {
@@ -317,34 +347,34 @@ spec:
           awaitPromise: true, returnByValue: true,
         });
         await session.detach();
-        for (const one of JSON.parse(result.value)) found.push([address, width, scheme, ...one]);
+        for (const entry of JSON.parse(result.value)) violations.push([address, width, scheme, ...entry]);
       }
     }));
-    assert.deepEqual(found, []);
+    assert.deepEqual(violations, []);
   });
 
-  story('of another site changes nothing, and has this one in no frame', async () => {
-    const names = async () => (await (await world.ask('/v1/runs?name=forged')).json()).runs.length;
+  browserTest('cannot be framed by another site, which also cannot change anything', async () => {
+    const countForgedRuns = async () => (await (await world.request('/v1/runs?name=forged')).json()).runs.length;
     const script = `fetch('${world.server}/v1/runs', { method: 'POST', mode: 'no-cors', headers: { 'content-type': 'text/plain' }, body: 'x' }).finally(() => fetch('${world.server}/v1/agents/a1/cordon', { method: 'POST', mode: 'no-cors' })).finally(() => { document.title = 'sent'; });`;
-    const other = http.createServer((_, response) => response.setHeader('content-type', 'text/html').end(`<iframe src="${world.server}/"></iframe><script>${script}</script>`));
-    await new Promise((resolve) => { other.listen(0, '127.0.0.1', resolve); });
-    const page = await world.open('/', { base: `http://127.0.0.1:${other.address().port}`, expected: [/request to/, /frame-ancestors/, /ERR_/, /403|415/] });
-    await until(page, () => document.title === 'sent');
-    other.close();
-    assert.equal(await names(), 0);
-    assert.equal((await (await world.ask('/v1/agents/a1')).json()).state, 'up');
+    const foreignSite = http.createServer((_, response) => response.setHeader('content-type', 'text/html').end(`<iframe src="${world.server}/"></iframe><script>${script}</script>`));
+    await new Promise((resolve) => { foreignSite.listen(0, '127.0.0.1', resolve); });
+    const page = await world.open('/', { base: `http://127.0.0.1:${foreignSite.address().port}`, expected: [/request to/, /frame-ancestors/, /ERR_/, /403|415/] });
+    await waitUntil(page, () => document.title === 'sent');
+    foreignSite.close();
+    assert.equal(await countForgedRuns(), 0);
+    assert.equal((await (await world.request('/v1/agents/a1')).json()).state, 'up');
     assert.equal(await page.frames()[1].evaluate(() => document.querySelectorAll('#page').length), 0);
   });
 });
 
 describe('a secured cluster', { concurrency: false }, () => {
-  story('wants a token once, shows what a viewer may not do, and lets nobody stay who was revoked', async () => {
-    const { server, dir, tenon } = await world.secured();
+  browserTest('requires a token, disables forbidden actions, and signs out revoked users', async () => {
+    const { server, dir, tenon } = await world.startSecuredCluster();
     const admin = readFileSync(path.join(dir, 'admin.token'), 'utf8').trim();
-    const made = JSON.parse(await tenon(admin, 'tokens', 'create', 'ann', '--role', 'viewer', '-o', 'json'));
+    const created = JSON.parse(await tenon(admin, 'tokens', 'create', 'ann', '--role', 'viewer', '-o', 'json'));
     await tenon(admin, 'run', '--detach', '-f', new URL('../../examples/hello.yaml', import.meta.url).pathname);
     const page = await world.open('/', { base: server, expected: [/401/, /403/] });
-    await page.getByLabel('Token').fill(made.token);
+    await page.getByLabel('Token').fill(created.token);
     await page.keyboard.press('Enter');
     await page.getByRole('link', { name: /hello/ }).first().click();
     const cancel = page.getByRole('button', { name: 'Cancel' });
@@ -352,50 +382,50 @@ describe('a secured cluster', { concurrency: false }, () => {
     assert.ok(await cancel.isDisabled());
     await page.getByText('it requires the role submitter').waitFor();
     const [, run] = /runs\/(\w+)/.exec(page.url());
-    const send = (id) => fetch(`/v1/runs/${id}/cancel`, { method: 'POST', headers: { 'content-type': 'application/json' }, body: '{}' }).then((it) => it.status);
+    const send = (id) => fetch(`/v1/runs/${id}/cancel`, { method: 'POST', headers: { 'content-type': 'application/json' }, body: '{}' }).then((item) => item.status);
     assert.equal(await page.evaluate(send, run), 403);
 
-    // Who may look into one namespace is not told what there is in another.
-    const other = JSON.parse(await tenon(admin, 'tokens', 'create', 'bob', '--namespace', 'other', '-o', 'json'));
-    const his = await world.open(`/runs/${run}`, { base: server, expected: [/401/, /404/] });
-    await his.getByLabel('Token').fill(other.token);
-    await his.keyboard.press('Enter');
-    await his.getByText('It is not here, or no longer kept').waitFor();
-    await his.getByRole('link', { name: 'Runs' }).click();
-    await his.getByText('No run yet').waitFor();
+    // A user who is restricted to one namespace cannot see runs in another namespace.
+    const bobsToken = JSON.parse(await tenon(admin, 'tokens', 'create', 'bob', '--namespace', 'other', '-o', 'json'));
+    const bobsPage = await world.open(`/runs/${run}`, { base: server, expected: [/401/, /404/] });
+    await bobsPage.getByLabel('Token').fill(bobsToken.token);
+    await bobsPage.keyboard.press('Enter');
+    await bobsPage.getByText('Not found or deleted').waitFor();
+    await bobsPage.getByRole('link', { name: 'Runs' }).click();
+    await bobsPage.getByText('No runs yet').waitFor();
 
     const [cookie] = await page.context().cookies();
     assert.ok(cookie.httpOnly && cookie.secure && cookie.sameSite === 'Strict', JSON.stringify(cookie));
     assert.equal(await page.evaluate(() => document.cookie), '');
 
-    // The browser's token goes with the one of which it was made.
-    await tenon(admin, 'tokens', 'revoke', made.info?.id ?? made.id);
+    // Revoking the API token also ends the browser session that was created with it.
+    await tenon(admin, 'tokens', 'revoke', created.info?.id ?? created.id);
     await page.getByRole('heading', { name: 'Sign in' }).waitFor();
   });
 
-  story('forgets what it was told before somebody signed in', async () => {
-    const { server, dir } = await world.secured();
+  browserTest('ignores late 401 responses to requests from before the sign-in', async () => {
+    const { server, dir } = await world.startSecuredCluster();
     const first = await world.open('/', { base: server, expected: [/401/] });
-    let [isTold, isKnown] = [false, false];
-    const late = [];
+    let [hasSentFirst401, isSigningIn] = [false, false];
+    const delayedResponses = [];
     await first.context().route('**/v1/**', async (route) => {
-      if (isKnown || route.request().frame().page() === first) return route.continue();
+      if (isSigningIn || route.request().frame().page() === first) return route.continue();
       const response = await route.fetch();
-      const tell = () => route.fulfill({ response });
-      if (response.status() !== 401) return tell();
-      if (isTold) return late.push(tell);
-      isTold = true;
-      return tell();
+      const respond = () => route.fulfill({ response });
+      if (response.status() !== 401) return respond();
+      if (hasSentFirst401) return delayedResponses.push(respond);
+      hasSentFirst401 = true;
+      return respond();
     });
     const page = await world.open('/', { beside: first, base: server, expected: [/401/] });
     await page.getByLabel('Token').fill(readFileSync(path.join(dir, 'admin.token'), 'utf8').trim());
-    await until(page, () => document.querySelector('.signin'));
-    assert.notEqual(late.length, 0);
-    isKnown = true;
+    await waitUntil(page, () => document.querySelector('.signin'));
+    assert.notEqual(delayedResponses.length, 0);
+    isSigningIn = true;
     await page.keyboard.press('Enter');
-    await page.getByText('No run yet').waitFor();
-    await Promise.all(late.map((tell) => tell()));
+    await page.getByText('No runs yet').waitFor();
+    await Promise.all(delayedResponses.map((respond) => respond()));
     await page.getByRole('link', { name: 'Agents' }).click();
-    await page.getByText('No agent yet').waitFor();
+    await page.getByText('No agents yet').waitFor();
   });
 });

@@ -1,80 +1,80 @@
-// What one can do to a run. Each asks first, and names the run.
+// Actions on a run: rerun, cancel, release, approve and reject. Each action opens a confirmation dialog.
 
 import { post } from './api.js';
-import { plain } from './format.js';
-import { question, say } from './parts.js';
-import { go, path } from './route.js';
+import { activeDialog, showToast } from './components.js';
+import { sanitize } from './format.js';
+import { buildPath, navigate } from './route.js';
 
 /** @typedef {import('./api.js').Run} Run */
 
-/** One for each click: the same request sent twice starts one run. */
-const key = () => Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, '0')).join('');
+/** Creates a random idempotency key, so that submitting the same dialog twice starts only one run. */
+const createIdempotencyKey = () => Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, '0')).join('');
 
 /** @param {Run} run */
-const named = (run) => `${plain(run.namespace)} / ${plain(run.name)}`;
+const qualifiedName = (run) => `${sanitize(run.namespace)} / ${sanitize(run.name)}`;
 
 /** @param {Run} run */
-export function again(run) {
-  const fromFailed = { value: 'failed', label: 'From what failed', about: 'What succeeded stays, with its results and workspaces' };
-  const all = { value: 'all', label: 'All of it' };
-  const once = key();
-  question.set({
-    title: `Run ${named(run)} again?`,
+export function confirmRerun(run) {
+  const fromFailed = { value: 'failed', label: 'Rerun from the failed tasks', description: 'Reuses the results and workspaces of the tasks that succeeded.' };
+  const all = { value: 'all', label: 'Rerun all tasks' };
+  const idempotencyKey = createIdempotencyKey();
+  activeDialog.set({
+    title: `Rerun ${qualifiedName(run)}?`,
     choices: run.status === 'succeeded' ? [all] : [fromFailed, all],
-    does: 'Run again',
-    act: async (choice) => {
-      const made = await post(`/v1/runs/${run.id}/rerun`, { fromFailed: choice === 'failed' }, { 'idempotency-key': once });
-      go(path('runs', made.run.id));
+    confirmLabel: 'Rerun',
+    onConfirm: async (choice) => {
+      const response = await post(`/v1/runs/${run.id}/rerun`, { fromFailed: choice === 'failed' }, { 'idempotency-key': idempotencyKey });
+      navigate(buildPath('runs', response.run.id));
     },
   });
 }
 
 /** @param {Run} run */
-export function cancel(run) {
-  const finallys = [
-    { value: 'CancelledRunFinally', label: 'Stop, then finally', about: 'Ends what runs, and then does the finally tasks' },
-    { value: 'StoppedRunFinally', label: 'Let running tasks end, then finally', about: 'Begins nothing new' },
+export function confirmCancel(run) {
+  const finallyModes = [
+    { value: 'CancelledRunFinally', label: 'Cancel running tasks', description: 'The finally tasks still run.' },
+    { value: 'StoppedRunFinally', label: 'Let running tasks finish', description: 'Only the finally tasks start afterwards.' },
   ];
-  question.set({
-    title: `Cancel ${named(run)}?`,
+  activeDialog.set({
+    title: `Cancel ${qualifiedName(run)}?`,
     choices: [
-      ...(run.kind === 'PipelineRun' ? finallys : []),
-      { value: 'Cancelled', label: run.kind === 'PipelineRun' ? 'Stop without finally' : 'Stop' },
-      { value: 'now', label: 'Kill at once', about: 'Steps get no time to end in order' },
+      ...(run.kind === 'PipelineRun' ? finallyModes : []),
+      { value: 'Cancelled', label: run.kind === 'PipelineRun' ? 'Cancel running tasks and skip the finally tasks' : 'Stop gracefully' },
+      { value: 'now', label: 'Kill immediately', description: 'Steps are killed without a grace period.' },
     ],
-    does: 'Cancel the run',
-    bad: true,
-    act: async (choice) => {
+    confirmLabel: 'Cancel the run',
+    isDestructive: true,
+    onConfirm: async (choice) => {
       const now = choice === 'now';
       await post(`/v1/runs/${run.id}/cancel`, { mode: now ? 'Cancelled' : choice, now, message: 'cancelled on the web page' });
-      say('It is being cancelled');
+      showToast('Cancellation requested');
     },
   });
 }
 
 /** @param {Run} run */
-export function release(run) {
-  question.set({
-    title: `Let ${named(run)} begin?`,
-    does: 'Release',
-    act: async () => {
+export function confirmRelease(run) {
+  activeDialog.set({
+    title: `Release ${qualifiedName(run)} so that it can start?`,
+    confirmLabel: 'Release',
+    onConfirm: async () => {
       await post(`/v1/runs/${run.id}/release`);
-      say('Released');
+      showToast('Released');
     },
   });
 }
 
-/** @param {Pick<Run, 'id' | 'name' | 'namespace'>} run @param {string} task @param {boolean} approved @param {string} [asked] */
-export function decide(run, task, approved, asked) {
-  question.set({
-    title: `${approved ? 'Approve' : 'Reject'} ${plain(task)} of ${plain(run.namespace)} / ${plain(run.name)}?`,
-    about: asked && plain(asked),
-    input: 'Why, for those who read it later',
-    does: approved ? 'Approve' : 'Reject',
-    bad: !approved,
-    act: async (_, message) => {
+/** @param {Pick<Run, 'id' | 'name' | 'namespace'>} run @param {string} task @param {boolean} approved @param {string} [prompt] */
+export function confirmDecision(run, task, approved, prompt) {
+  activeDialog.set({
+    title: `${approved ? 'Approve' : 'Reject'} ${sanitize(task)} of ${sanitize(run.namespace)} / ${sanitize(run.name)}?`,
+    description: prompt && sanitize(prompt),
+    input: 'Comment (optional)',
+    confirmLabel: approved ? 'Approve' : 'Reject',
+    isDestructive: !approved,
+    onConfirm: async (_, message) => {
       await post(`/v1/runs/${run.id}/decisions`, { task, approved, message });
-      say(approved ? 'Approved' : 'Rejected');
+      showToast(approved ? 'Approved' : 'Rejected');
     },
   });
 }

@@ -1,109 +1,112 @@
-// The fleet: machines with a problem first. One machine: what it has, and what is on it.
+// The list of agents, with unhealthy agents first, and the page of a single agent.
 
 import { html, useEffect } from './base.js';
 import { post, request } from './api.js';
-import { Ago } from './clocks.js';
-import { counted, plain, size } from './format.js';
-import { Act, Loading, Reasons, Trouble, question, say, useAnswer } from './parts.js';
-import { go, path, place } from './route.js';
-import { Shape } from './states.js';
+import { RelativeTime } from './clocks.js';
+import { ActionButton, DenialReasons, ErrorNotice, Loading, activeDialog, showToast, useApi } from './components.js';
+import { formatBytes, pluralize, sanitize } from './format.js';
+import { buildPath, currentRoute, navigate } from './route.js';
+import { StatusIcon } from './states.js';
 
 /** @typedef {import('api').components['schemas']['Agent']} Agent */
 
-/** State, its word, its shape, and its place in the list. @type {Record<string, [string, string, number]>} */
-const STATES = {
-  down: ['Out of contact', 'lost', 0],
+/**
+ * The label, the status for the icon, and the sort position of each agent state.
+ * @type {Record<string, [string, string, number]>}
+ */
+const AGENT_STATES = {
+  down: ['Unreachable', 'lost', 0],
   'not-ready': ['Not ready', 'failed', 1],
   draining: ['Draining', 'held', 2],
-  cordoned: ['No new work', 'held', 3],
-  drained: ['Empty', 'held', 4],
+  cordoned: ['Cordoned', 'held', 3],
+  drained: ['Drained', 'held', 4],
   up: ['Up', 'succeeded', 5],
   stopped: ['Stopped', 'skipped', 6],
 };
-const known = (/** @type {string} */ state) => STATES[state] ?? [state, 'skipped', 7];
+const describeState = (/** @type {string} */ state) => AGENT_STATES[state] ?? [state, 'skipped', 7];
 
-export function Agents() {
-  const { parts } = place.use();
-  return parts[0] ? html`<${One} name=${parts[0]} />` : html`<${All} />`;
+export default function AgentsPage() {
+  const { parts } = currentRoute.use();
+  return parts[0] ? html`<${AgentDetails} name=${parts[0]} />` : html`<${AgentList} />`;
 }
 
-function All() {
-  const { answer, fault, again } = useAnswer('/v1/agents', { every: 3000 });
+function AgentList() {
+  const { data, error, reload } = useApi('/v1/agents', { interval: 3000 });
   useEffect(() => { document.title = 'Agents · Tenon'; }, []);
-  if (!answer) return fault ? html`<${Trouble} fault=${fault} again=${again} />` : html`<${Loading} />`;
+  if (!data) return error ? html`<${ErrorNotice} error=${error} reload=${reload} />` : html`<${Loading} />`;
   /** @type {Agent[]} */
-  const agents = [...answer.agents].sort((one, other) => known(one.state)[2] - known(other.state)[2]);
-  const busy = agents.reduce((sum, it) => sum + it.running, 0);
-  const slots = agents.filter((it) => it.state === 'up').reduce((sum, it) => sum + it.slots, 0);
+  const agents = [...data.agents].sort((a, b) => describeState(a.state)[2] - describeState(b.state)[2]);
+  const busy = agents.reduce((sum, agent) => sum + agent.running, 0);
+  const slots = agents.filter((agent) => agent.state === 'up').reduce((sum, agent) => sum + agent.slots, 0);
   return html`<h1>Agents</h1>
     ${agents.length
-      ? html`<ul class="table">${agents.map((it) => html`<${Row} key=${it.name} it=${it} />`)}</ul>
-        <p class="soft foot">${counted(agents.length, 'agent')}, ${busy} of ${counted(slots, 'slot')} taken</p>`
-      : html`<div class="notice"><p>No agent yet. This starts one: <code>tenon agent --server ${location.origin}</code></p></div>`}`;
+      ? html`<ul class="table">${agents.map((agent) => html`<${AgentRow} key=${agent.name} agent=${agent} />`)}</ul>
+        <p class="muted foot">${pluralize(agents.length, 'agent')}, ${busy} of ${pluralize(slots, 'slot')} in use</p>`
+      : html`<div class="notice"><p>No agents yet. To start an agent, run <code>tenon agent --server ${location.origin}</code></p></div>`}`;
 }
 
-/** @param {{ it: Agent }} props */
-function Row({ it }) {
-  const [word, shape] = known(it.state);
-  const full = it.slots ? Math.min(100, (100 * it.running) / it.slots) : 0;
-  return html`<li><a href=${path('agents', it.name)}>
-    <${Shape} of=${shape} /><span class="name">${plain(it.name)}</span>
-    <span class="soft wide">${word}${it.notReadyBecause && `: ${plain(it.notReadyBecause)}`}</span>
-    <span class="load" title="${it.running} of ${it.slots} slots"><i style=${{ width: `${full}%` }} /></span>
-    <span class="when figure">${it.running} of ${it.slots}</span></a></li>`;
+/** @param {{ agent: Agent }} props */
+function AgentRow({ agent }) {
+  const [label, iconStatus] = describeState(agent.state);
+  const usedPercent = agent.slots ? Math.min(100, (100 * agent.running) / agent.slots) : 0;
+  return html`<li><a href=${buildPath('agents', agent.name)}>
+    <${StatusIcon} status=${iconStatus} /><span class="name">${sanitize(agent.name)}</span>
+    <span class="muted wide">${label}${agent.notReadyBecause && `: ${sanitize(agent.notReadyBecause)}`}</span>
+    <span class="load" title="${agent.running} of ${agent.slots} slots"><i style=${{ width: `${usedPercent}%` }} /></span>
+    <span class="when figure">${agent.running} of ${agent.slots}</span></a></li>`;
 }
 
 /** @param {{ name: string }} props */
-function One({ name }) {
-  const { answer, fault, again } = useAnswer(`/v1/agents/${encodeURIComponent(name)}`, { every: 3000 });
-  useEffect(() => { document.title = `${plain(name)} · Tenon`; }, [name]);
-  if (!answer) return fault ? html`<${Trouble} fault=${fault} again=${again} />` : html`<${Loading} />`;
+function AgentDetails({ name }) {
+  const { data, error, reload } = useApi(`/v1/agents/${encodeURIComponent(name)}`, { interval: 3000 });
+  useEffect(() => { document.title = `${sanitize(name)} · Tenon`; }, [name]);
+  if (!data) return error ? html`<${ErrorNotice} error=${error} reload=${reload} />` : html`<${Loading} />`;
   /** @type {Agent} */
-  const it = answer;
-  const [word, shape] = known(it.state);
-  const at = `/v1/agents/${encodeURIComponent(name)}`;
-  const on = it.running ? `${counted(it.running, 'task')} ${it.running === 1 ? 'is' : 'are'} on it.` : 'Nothing is on it.';
-  const change = (/** @type {string} */ what) => async () => { await post(`${at}/${what}`); again(); say('Done'); };
-  const drain = () => question.set({
-    title: `Drain ${plain(name)}?`,
-    about: `${on} It gets no new work, and what still runs at the deadline runs again elsewhere.`,
-    input: 'Deadline, such as 10m; empty for as long as it takes',
-    does: 'Drain',
-    act: async (_, deadline) => {
-      await post(`${at}/drain${deadline ? `?deadline=${encodeURIComponent(deadline)}` : ''}`);
-      again();
+  const agent = data;
+  const [label, iconStatus] = describeState(agent.state);
+  const apiPath = `/v1/agents/${encodeURIComponent(name)}`;
+  const taskSummary = agent.running ? `${pluralize(agent.running, 'task')} ${agent.running === 1 ? 'is' : 'are'} running on this agent.` : 'No tasks are running on this agent.';
+  const createHandler = (/** @type {string} */ operation) => async () => { await post(`${apiPath}/${operation}`); reload(); showToast(`Agent ${operation}ed`); };
+  const drain = () => activeDialog.set({
+    title: `Drain ${sanitize(name)}?`,
+    description: `${taskSummary} The agent will not accept new tasks. Tasks that are still running at the deadline restart on another agent.`,
+    input: 'Deadline, such as 10m (leave empty to wait until all tasks finish)',
+    confirmLabel: 'Drain',
+    onConfirm: async (_, deadline) => {
+      await post(`${apiPath}/drain${deadline ? `?deadline=${encodeURIComponent(deadline)}` : ''}`);
+      reload();
     },
   });
-  const remove = () => question.set({
-    title: `Remove ${plain(name)} from the fleet?`, does: 'Remove', bad: true,
-    act: async () => { await request(at, { method: 'DELETE' }); go('/agents'); },
+  const remove = () => activeDialog.set({
+    title: `Remove ${sanitize(name)} from the fleet?`, confirmLabel: 'Remove', isDestructive: true,
+    onConfirm: async () => { await request(apiPath, { method: 'DELETE' }); navigate('/agents'); },
   });
-  const isOpen = ['up', 'not-ready'].includes(it.state);
-  const facts = [
-    ['Slots', `${it.running} of ${it.slots} taken`],
-    it.cpuMillis && ['CPU', `${it.cpuMillisUsed / 1000} of ${it.cpuMillis / 1000} asked for`],
-    it.memoryBytes && ['Memory', `${size(it.memoryBytesUsed)} of ${size(it.memoryBytes)} asked for`],
-    ['Runs steps in', it.backends.join(', ')],
-    it.taints.length && ['Taints', it.taints.join(', ')],
-    it.drainDeadline && ['Empty by', it.drainDeadline],
-    ['Software', it.software],
-    ...Object.entries(it.labels),
+  const canCordon = ['up', 'not-ready'].includes(agent.state);
+  const details = [
+    ['Slots', `${agent.running} of ${agent.slots} in use`],
+    agent.cpuMillis && ['CPU', `${agent.cpuMillisUsed / 1000} of ${agent.cpuMillis / 1000} requested`],
+    agent.memoryBytes && ['Memory', `${formatBytes(agent.memoryBytesUsed)} of ${formatBytes(agent.memoryBytes)} requested`],
+    ['Backends', agent.backends.join(', ')],
+    agent.taints.length && ['Taints', agent.taints.join(', ')],
+    agent.drainDeadline && ['Drain deadline', agent.drainDeadline],
+    ['Version', agent.software],
+    ...Object.entries(agent.labels),
   ].filter(Boolean);
   return html`<p><a class="back" href="/agents">Agents</a></p>
-    <h1><${Shape} of=${shape} /> ${plain(it.name)} <span class="soft">${word}</span></h1>
-    ${it.notReadyBecause && html`<div class="notice is-bad"><p>${plain(it.notReadyBecause)}</p></div>`}
+    <h1><${StatusIcon} status=${iconStatus} /> ${sanitize(agent.name)} <span class="muted">${label}</span></h1>
+    ${agent.notReadyBecause && html`<div class="notice is-bad"><p>${sanitize(agent.notReadyBecause)}</p></div>`}
     <p class="buttons start">
-      ${isOpen && html`<${Act} for="cordonAgent" onClick=${() => question.set({ title: `No new work for ${plain(name)}?`, about: `${on} That goes on.`, does: 'Cordon', act: change('cordon') })}>Cordon<//>
-        <${Act} for="drainAgent" onClick=${drain}>Drain<//>`}
-      ${['cordoned', 'draining', 'drained'].includes(it.state) && html`<${Act} for="uncordonAgent" kind="strong" onClick=${() => question.set({ title: `Give ${plain(name)} work again?`, does: 'Uncordon', act: change('uncordon') })}>Uncordon<//>`}
-      ${['down', 'stopped', 'drained'].includes(it.state) && html`<${Act} for="removeAgent" onClick=${remove}>Remove<//>`}
-      <${Reasons} of=${['drainAgent']} />
+      ${canCordon && html`<${ActionButton} for="cordonAgent" onClick=${() => activeDialog.set({ title: `Cordon ${sanitize(name)}?`, description: `${taskSummary} The agent will finish running tasks, but will not accept new ones.`, confirmLabel: 'Cordon', onConfirm: createHandler('cordon') })}>Cordon<//>
+        <${ActionButton} for="drainAgent" onClick=${drain}>Drain<//>`}
+      ${['cordoned', 'draining', 'drained'].includes(agent.state) && html`<${ActionButton} for="uncordonAgent" kind="strong" onClick=${() => activeDialog.set({ title: `Uncordon ${sanitize(name)}?`, description: 'The agent will accept new tasks again.', confirmLabel: 'Uncordon', onConfirm: createHandler('uncordon') })}>Uncordon<//>`}
+      ${['down', 'stopped', 'drained'].includes(agent.state) && html`<${ActionButton} for="removeAgent" onClick=${remove}>Remove<//>`}
+      <${DenialReasons} operations=${['drainAgent']} />
     </p>
-    <h2>On it now</h2>
-    ${it.attempts.length
-      ? html`<ul class="table">${it.attempts.map((on) => html`<li><a href=${path('runs', on.runId, on.taskRun, '-')}><${Shape} of="running" /><span class="name">${plain(on.taskRun)}</span><span class="soft wide">attempt ${on.attempt}</span></a></li>`)}</ul>`
-      : html`<p class="soft">Nothing.</p>`}
-    <h2>About it</h2>
-    <dl class="values">${facts.map((fact) => html`<div><dt>${plain(/** @type {any} */ (fact)[0])}</dt><dd>${plain(/** @type {any} */ (fact)[1])}</dd></div>`)}</dl>
-    ${['down', 'stopped'].includes(it.state) && html`<p class="soft">Last heard <${Ago} time=${it.seenAt} /></p>`}`;
+    <h2>Running tasks</h2>
+    ${agent.attempts.length
+      ? html`<ul class="table">${agent.attempts.map((attempt) => html`<li><a href=${buildPath('runs', attempt.runId, attempt.taskRun, '-')}><${StatusIcon} status="running" /><span class="name">${sanitize(attempt.taskRun)}</span><span class="muted wide">attempt ${attempt.attempt}</span></a></li>`)}</ul>`
+      : html`<p class="muted">No tasks are running on this agent.</p>`}
+    <h2>Details</h2>
+    <dl class="values">${details.map((detail) => html`<div><dt>${sanitize(/** @type {any} */ (detail)[0])}</dt><dd>${sanitize(/** @type {any} */ (detail)[1])}</dd></div>`)}</dl>
+    ${['down', 'stopped'].includes(agent.state) && html`<p class="muted">Last seen <${RelativeTime} time=${agent.seenAt} /></p>`}`;
 }

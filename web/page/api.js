@@ -1,293 +1,327 @@
-// Requests and streams. Every wait has an end, and every error the words of the API.
+// Client for the coordinator's HTTP API: requests with timeouts and retries, and event streams that reconnect.
 
-import { store } from './base.js';
+import { createStore } from './base.js';
 
 /** @typedef {import('api').components['schemas']} Schemas */
 /** @typedef {Schemas['Run']} Run */
 /** @typedef {{ kind: string, time: string, seq: number, runId?: string } & Record<string, any>} RunEvent */
 
-/** How long a request may take, in milliseconds. */
-const PATIENCE = 10_000;
+/** Default timeout of a request, including all retries, in milliseconds. */
+const REQUEST_TIMEOUT = 10_000;
 /**
- * What reads is asked for again: a browser breaks all connections off when a network comes or goes on its machine, and with each
- * container one does.
+ * Maximum number of attempts for a GET request. Browsers abort all connections when a network interface changes, which
+ * happens whenever a container starts or stops on the user's machine.
  */
-const TRIES = 4;
-const AGAIN = 150;
-/** A stream says every 15 seconds that it is alive. */
-const SILENCE = 35_000;
-/** How long a tab that nobody sees keeps its stream. */
-const UNSEEN = 10_000;
-/** A tab that may keep no connection open asks what is new after so many. */
-export const BETWEEN = 2000;
-const SILENT = 'page/silent';
-const FIRST_RETRY = 500;
-const LAST_RETRY = 15_000;
+const MAX_ATTEMPTS = 4;
+/** Delay before a failed request is retried, in milliseconds. */
+const RETRY_DELAY = 150;
+/**
+ * A stream counts as lost after this many milliseconds without data. The server sends a keep-alive every 15 seconds.
+ */
+const STREAM_IDLE_TIMEOUT = 35_000;
+/** Time after which a hidden tab closes its stream, in milliseconds. */
+const HIDDEN_GRACE_PERIOD = 10_000;
+/** Polling interval for tabs that must not keep a connection open, in milliseconds. */
+export const POLL_INTERVAL = 2000;
+const IDLE_TIMEOUT_CODE = 'page/silent';
+/** Initial delay before an event stream reconnects, in milliseconds. It doubles after each failure. */
+const MIN_BACKOFF = 500;
+const MAX_BACKOFF = 15_000;
 
-/** What was not done, and why. */
-export class Fault extends Error {
-  /** @param {number} status @param {{ code?: string, message?: string, hint?: string }} said */
-  constructor(status, said) {
-    super(said.message || `the server has answered with ${status}`);
+/** A failed API request. `status` is the HTTP status, or 0 for a network error, a timeout or an error in a stream. */
+export class ApiError extends Error {
+  /** @param {number} status @param {{ code?: string, message?: string, hint?: string }} details */
+  constructor(status, details) {
+    super(details.message || `the server responded with status ${status}`);
     this.status = status;
-    this.code = said.code ?? '';
-    this.hint = said.hint ?? '';
+    this.code = details.code ?? '';
+    this.hint = details.hint ?? '';
   }
 }
 
-/** Whether the server wants to know who this is. */
-export const isSignedOut = store(false);
+/** Whether the user must sign in, because the session has ended or a request was rejected with status 401. */
+export const isSignedOut = createStore(false);
 
-/** @typedef {{ state: 'none' | 'live' | 'over' } | { state: 'lost', since: number, next: number, why: string }} Connection */
-/** How the page's stream is. @type {ReturnType<typeof store<Connection>>} */
-export const connection = store(/** @type {Connection} */ ({ state: 'none' }));
+/** @typedef {{ state: 'none' | 'live' | 'over' } | { state: 'lost', since: number, retryAt: number, reason: string }} Connection */
+/**
+ * The connection state of the page's event stream.
+ * @type {ReturnType<typeof createStore<Connection>>}
+ */
+export const connection = createStore(/** @type {Connection} */ ({ state: 'none' }));
 
-/** @param {unknown} error @returns {Fault} */
-export function faultOf(error) {
-  if (error instanceof Fault) return error;
+/**
+ * Converts any exception from a request into an `ApiError`.
+ * @param {unknown} error
+ * @returns {ApiError}
+ */
+export function toApiError(error) {
+  if (error instanceof ApiError) return error;
   const name = error instanceof Error ? error.name : '';
-  if (name === 'TimeoutError') return new Fault(0, { message: 'the server has not answered in time', code: 'page/late' });
-  return new Fault(0, { message: 'the server cannot be reached', code: 'page/unreachable' });
+  if (name === 'TimeoutError') return new ApiError(0, { message: 'the request timed out', code: 'page/late' });
+  return new ApiError(0, { message: 'the server cannot be reached', code: 'page/unreachable' });
 }
 
-/** How often somebody has signed in here. What was asked before that is answered to nobody, or to somebody else. */
-let signIns = 0;
+/**
+ * The number of sign-ins in this tab. It is used to ignore 401 responses to requests from before the latest sign-in.
+ */
+let signInCount = 0;
 
-/** @param {Response} response @param {number} askedAfter so many sign-ins */
-async function refused(response, askedAfter) {
-  if (response.status === 401 && askedAfter === signIns) isSignedOut.set(true);
-  const said = await response.json().catch(() => ({}));
-  return new Fault(response.status, said);
+/**
+ * Converts an error response into an `ApiError`. Status 401 also switches to the sign-in page.
+ * @param {Response} response
+ * @param {number} signInCountAtStart the value of `signInCount` when the request was sent
+ */
+async function readErrorResponse(response, signInCountAtStart) {
+  if (response.status === 401 && signInCountAtStart === signInCount) isSignedOut.set(true);
+  const details = await response.json().catch(() => ({}));
+  return new ApiError(response.status, details);
 }
 
 /**
  * @param {string} path
- * @param {{ method?: string, body?: object, headers?: Record<string, string>, signal?: AbortSignal, patience?: number, priority?: RequestPriority, tries?: number }} [more]
+ * @param {{ method?: string, body?: object, headers?: Record<string, string>, signal?: AbortSignal, timeout?: number, priority?: RequestPriority, attempts?: number }} [options]
  * @returns {Promise<Response>}
  */
-export async function request(path, { method = 'GET', body, headers = {}, signal, patience = PATIENCE, priority, tries = method === 'GET' ? TRIES : 1 } = {}) {
-  const askedAfter = signIns;
-  const late = AbortSignal.timeout(patience);
-  const said = body && { body: JSON.stringify(body), headers: { 'content-type': 'application/json', ...headers } };
-  const options = { method, headers, priority, ...said, signal: signal ? AbortSignal.any([signal, late]) : late };
-  for (;; tries -= 1) {
+export async function request(path, { method = 'GET', body, headers = {}, signal, timeout = REQUEST_TIMEOUT, priority, attempts = method === 'GET' ? MAX_ATTEMPTS : 1 } = {}) {
+  const signInCountAtStart = signInCount;
+  const deadline = AbortSignal.timeout(timeout);
+  const jsonOptions = body && { body: JSON.stringify(body), headers: { 'content-type': 'application/json', ...headers } };
+  const options = { method, headers, priority, ...jsonOptions, signal: signal ? AbortSignal.any([signal, deadline]) : deadline };
+  for (;; attempts -= 1) {
     try {
       const response = await fetch(path, options);
-      if (!response.ok) throw await refused(response, askedAfter);
+      if (!response.ok) throw await readErrorResponse(response, signInCountAtStart);
       return response;
     } catch (error) {
-      if (error instanceof Fault) throw error;
+      if (error instanceof ApiError) throw error;
       if (signal?.aborted) throw error;
-      if (tries <= 1 || late.aborted) throw faultOf(error);
-      await pause(AGAIN, late);
+      if (attempts <= 1 || deadline.aborted) throw toApiError(error);
+      await sleep(RETRY_DELAY, deadline);
     }
   }
 }
 
-/** @param {string} path @param {{ signal?: AbortSignal, patience?: number, priority?: RequestPriority }} [more] @returns {Promise<any>} */
-export const get = async (path, more) => (await request(path, more)).json();
+/** @param {string} path @param {{ signal?: AbortSignal, timeout?: number, priority?: RequestPriority }} [options] @returns {Promise<any>} */
+export const get = async (path, options) => (await request(path, options)).json();
 
-/** Questions that are open. @type {Map<string, Promise<any>>} */
-const asked = new Map();
 /**
- * For parts that ask the same when a page is opened: one question for all.
+ * Pending and briefly cached responses of `getShared`, by path.
+ * @type {Map<string, Promise<any>>}
+ */
+const sharedResponses = new Map();
+/**
+ * Sends a GET request, or shares the response of an identical request that is already in progress.
  * @param {string} path
- * @param {number} [stays] for how long the answer counts after it has come, in milliseconds
+ * @param {number} [cacheMs] how long the response is reused after it arrives, in milliseconds
  * @returns {Promise<any>}
  */
-export function once(path, stays = 0) {
-  const forget = () => void (stays ? setTimeout(() => asked.delete(path), stays) : asked.delete(path));
-  const answer = asked.get(path) ?? get(path).finally(forget);
-  asked.set(path, answer);
-  return answer;
+export function getShared(path, cacheMs = 0) {
+  const forget = () => void (cacheMs ? setTimeout(() => sharedResponses.delete(path), cacheMs) : sharedResponses.delete(path));
+  const response = sharedResponses.get(path) ?? get(path).finally(forget);
+  sharedResponses.set(path, response);
+  return response;
 }
 
 /** @param {string} path @param {object} [body] @param {Record<string, string>} [headers] @returns {Promise<any>} */
 export const post = async (path, body = {}, headers = {}) => (await request(path, { method: 'POST', body, headers })).json();
 
 /**
- * Who it is that has this token; the browser gets one of its own, and a second one does no harm.
+ * Exchanges an API token for a session cookie and returns the user. Retrying is safe, because it only creates another
+ * session.
  * @param {string} token
  */
 export async function signIn(token) {
-  const response = await request('/v1/session', { method: 'POST', body: {}, headers: { authorization: `Bearer ${token}` }, tries: TRIES });
-  const who = await response.json();
-  signIns += 1;
-  asked.clear();
-  return who;
+  const response = await request('/v1/session', { method: 'POST', body: {}, headers: { authorization: `Bearer ${token}` }, attempts: MAX_ATTEMPTS });
+  const user = await response.json();
+  signInCount += 1;
+  sharedResponses.clear();
+  return user;
 }
 
-/** `?a=1&b=2` of what has a value. @param {Record<string, string | number | boolean | undefined>} values */
-export function query(values) {
+/**
+ * Builds a query string such as `?a=1&b=2`. Values that are undefined, empty or false are omitted.
+ * @param {Record<string, string | number | boolean | undefined>} values
+ */
+export function buildQuery(values) {
   const pairs = Object.entries(values).filter(([, value]) => value !== undefined && value !== '' && value !== false);
   return pairs.length ? `?${new URLSearchParams(pairs.map(([name, value]) => [name, String(value)]))}` : '';
 }
 
-/** @param {number} ms @param {AbortSignal} signal @returns {Promise<void>} */
-export const pause = (ms, signal) => new Promise((done) => {
-  const over = setTimeout(done, ms);
-  signal.addEventListener('abort', () => { clearTimeout(over); done(); }, { once: true });
+/**
+ * Waits for `ms` milliseconds, or until the signal is aborted.
+ * @param {number} ms
+ * @param {AbortSignal} signal
+ * @returns {Promise<void>}
+ */
+export const sleep = (ms, signal) => new Promise((resolve) => {
+  const timer = setTimeout(resolve, ms);
+  signal.addEventListener('abort', () => { clearTimeout(timer); resolve(); }, { once: true });
 });
 
-/** Whether somebody sees the page, or did a moment ago. */
-export const isSeen = store(document.visibilityState === 'visible');
+/** Whether the tab is visible, or has been hidden for less than `HIDDEN_GRACE_PERIOD`. */
+export const isTabVisible = createStore(document.visibilityState === 'visible');
 /** @type {ReturnType<typeof setTimeout> | undefined} */
-let leaving;
+let hiddenTimer;
 document.addEventListener('visibilitychange', () => {
-  clearTimeout(leaving);
-  if (document.visibilityState === 'visible') isSeen.set(true);
-  else leaving = setTimeout(() => isSeen.set(false), UNSEEN);
+  clearTimeout(hiddenTimer);
+  if (document.visibilityState === 'visible') isTabVisible.set(true);
+  else hiddenTimer = setTimeout(() => isTabVisible.set(false), HIDDEN_GRACE_PERIOD);
 });
 
 /**
- * A browser has six connections to a server for all its tabs, unless they speak HTTP/2. So only the tab that was looked at last keeps
- * some open, and the others ask now and then.
+ * Without HTTP/2, all tabs of a browser share six connections per server. Therefore, only the most recently focused tab
+ * holds the lease to keep connections open, and the other tabs poll.
  */
-let turn = new AbortController();
-/** Ends when this tab has to close its connections. */
-export const myTurn = () => turn.signal;
-const [loaded] = /** @type {PerformanceNavigationTiming[]} */ (performance.getEntriesByType('navigation'));
-if (loaded?.nextHopProtocol !== 'h2') {
+let connectionLease = new AbortController();
+/** Returns a signal that is aborted when this tab must close its long-lived connections. */
+export const connectionLeaseSignal = () => connectionLease.signal;
+const [navigationTiming] = /** @type {PerformanceNavigationTiming[]} */ (performance.getEntriesByType('navigation'));
+if (navigationTiming?.nextHopProtocol !== 'h2') {
   const tabs = new BroadcastChannel('tenon');
-  tabs.onmessage = () => turn.abort();
-  const take = () => {
+  tabs.onmessage = () => connectionLease.abort();
+  const acquireLease = () => {
     if (document.visibilityState !== 'visible') return;
-    if (turn.signal.aborted) turn = new AbortController();
+    if (connectionLease.signal.aborted) connectionLease = new AbortController();
     tabs.postMessage('');
   };
-  for (const when of ['focus', 'visibilitychange']) addEventListener(when, take);
-  take();
+  for (const eventName of ['focus', 'visibilitychange']) addEventListener(eventName, acquireLease);
+  acquireLease();
 }
 
 /** @type {AbortController | undefined} */
-let retry;
-/** Tries at once to get a lost stream back. */
-export const retryNow = () => retry?.abort();
+let backoffController;
+/** Skips the remaining backoff and reconnects the event stream immediately. */
+export const reconnectNow = () => backoffController?.abort();
 
 /**
- * Follows events through lost connections, until the returned function is called or nothing will follow.
- * @param {string} path with its filters
+ * Subscribes to an event stream and reconnects after failures. The subscription lasts until the stream ends or the
+ * returned function is called.
+ * @param {string} path the path of the stream, including its filters
  * @param {number} since
- * @param {(events: RunEvent[]) => void} take
+ * @param {(events: RunEvent[]) => void} onEvents
  */
-export function follow(path, since, take) {
-  const stopped = new AbortController();
-  const at = { seq: since, wasLive: true, isOver: false };
+export function subscribeToEvents(path, since, onEvents) {
+  const controller = new AbortController();
+  const cursor = { seq: since, wasLive: true, isOver: false };
   const loop = async () => {
-    let wait = FIRST_RETRY;
-    while (!stopped.signal.aborted) {
-      if (!isSeen.get()) {
-        await seen(stopped.signal);
+    let backoff = MIN_BACKOFF;
+    while (!controller.signal.aborted) {
+      if (!isTabVisible.get()) {
+        await waitUntilVisible(controller.signal);
         continue;
       }
-      const end = await listen(path, at, take, stopped.signal);
-      if (stopped.signal.aborted) return;
+      const end = await readStream(path, cursor, onEvents, controller.signal);
+      if (controller.signal.aborted) return;
       if (end === 'over') return connection.set({ state: 'over' });
-      if (end === 'left') continue;
-      if (end === 'later') {
-        await pause(BETWEEN, stopped.signal);
+      if (end === 'released') continue;
+      if (end === 'poll') {
+        await sleep(POLL_INTERVAL, controller.signal);
         continue;
       }
-      if (end instanceof Fault && [401, 403, 404, 410].includes(end.status)) return connection.set({ state: 'none' });
-      if (at.wasLive) {
-        at.wasLive = false;
-        wait = FIRST_RETRY;
-        // What is mended at once is not worth telling.
-        if (end.code !== SILENT) {
-          await pause(AGAIN, stopped.signal);
+      if (end instanceof ApiError && [401, 403, 404, 410].includes(end.status)) return connection.set({ state: 'none' });
+      if (cursor.wasLive) {
+        cursor.wasLive = false;
+        backoff = MIN_BACKOFF;
+        // Reconnect once without showing the banner, because most interruptions are brief.
+        if (end.code !== IDLE_TIMEOUT_CODE) {
+          await sleep(RETRY_DELAY, controller.signal);
           continue;
         }
       }
       const last = connection.get();
       const lostSince = last.state === 'lost' ? last.since : Date.now();
-      connection.set({ state: 'lost', since: lostSince, next: Date.now() + wait, why: end.message });
-      retry = new AbortController();
-      await pause(wait, AbortSignal.any([retry.signal, stopped.signal]));
-      wait = Math.min(2 * wait, LAST_RETRY);
+      connection.set({ state: 'lost', since: lostSince, retryAt: Date.now() + backoff, reason: end.message });
+      backoffController = new AbortController();
+      await sleep(backoff, AbortSignal.any([backoffController.signal, controller.signal]));
+      backoff = Math.min(2 * backoff, MAX_BACKOFF);
     }
   };
   loop();
   return () => {
-    stopped.abort();
+    controller.abort();
     connection.set({ state: 'none' });
   };
 }
 
 /** @param {AbortSignal} signal @returns {Promise<void>} */
-const seen = (signal) => new Promise((done) => {
-  const ignore = isSeen.watch((is) => is && end());
-  const end = () => { ignore(); done(); };
+const waitUntilVisible = (signal) => new Promise((resolve) => {
+  const unwatch = isTabVisible.watch((isVisible) => isVisible && end());
+  const end = () => { unwatch(); resolve(); };
   signal.addEventListener('abort', end, { once: true });
 });
 
 /**
- * One connection, to its end.
+ * Reads events from one connection until it closes. Returns `over` if the stream is complete, `released` if the tab had
+ * to give up the connection, `poll` if the caller must poll again later, or the error.
  * @param {string} path
- * @param {{ seq: number, wasLive: boolean, isOver: boolean }} at
- * @param {(events: RunEvent[]) => void} take
- * @param {AbortSignal} stopped
- * @returns {Promise<'over' | 'left' | 'later' | Fault>} `left`: others need the connection; `later`: there may be more then
+ * @param {{ seq: number, wasLive: boolean, isOver: boolean }} cursor
+ * @param {(events: RunEvent[]) => void} onEvents
+ * @param {AbortSignal} signal
+ * @returns {Promise<'over' | 'released' | 'poll' | ApiError>}
  */
-async function listen(path, at, take, stopped) {
-  const [silent, left] = [new AbortController(), new AbortController()];
-  let alarm = setTimeout(() => silent.abort(), SILENCE);
-  const ignore = isSeen.watch((is) => is || left.abort());
-  const mine = myTurn();
-  const stays = !mine.aborted;
-  const askedAfter = signIns;
-  if (stays) mine.addEventListener('abort', () => left.abort(), { signal: left.signal });
+async function readStream(path, cursor, onEvents, signal) {
+  const [idle, released] = [new AbortController(), new AbortController()];
+  let idleTimer = setTimeout(() => idle.abort(), STREAM_IDLE_TIMEOUT);
+  const unwatch = isTabVisible.watch((isVisible) => isVisible || released.abort());
+  const lease = connectionLeaseSignal();
+  const keepsOpen = !lease.aborted;
+  const signInCountAtStart = signInCount;
+  if (keepsOpen) lease.addEventListener('abort', () => released.abort(), { signal: released.signal });
   try {
-    const address = `${path}${path.includes('?') ? '&' : '?'}since=${at.seq}&follow=${stays}`;
-    const response = await fetch(address, {
-      headers: { accept: 'text/event-stream' }, signal: AbortSignal.any([stopped, silent.signal, left.signal]),
+    const url = `${path}${path.includes('?') ? '&' : '?'}since=${cursor.seq}&follow=${keepsOpen}`;
+    const response = await fetch(url, {
+      headers: { accept: 'text/event-stream' }, signal: AbortSignal.any([signal, idle.signal, released.signal]),
     });
-    if (!response.ok || !response.body) return await refused(response, askedAfter);
+    if (!response.ok || !response.body) return await readErrorResponse(response, signInCountAtStart);
     connection.set({ state: 'live' });
-    at.wasLive = true;
+    cursor.wasLive = true;
     const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
-    let rest = '';
+    let buffer = '';
     for (;;) {
       const { done, value } = await reader.read();
-      if (done) return new Fault(0, { message: 'the connection has ended' });
-      clearTimeout(alarm);
-      alarm = setTimeout(() => silent.abort(), SILENCE);
-      const parts = (rest + value).split('\n\n');
-      rest = parts.pop() ?? '';
-      const { events, end } = read(parts);
+      if (done) return new ApiError(0, { message: 'the server closed the connection' });
+      clearTimeout(idleTimer);
+      idleTimer = setTimeout(() => idle.abort(), STREAM_IDLE_TIMEOUT);
+      const messages = (buffer + value).split('\n\n');
+      buffer = messages.pop() ?? '';
+      const { events, end } = parseMessages(messages);
       if (events.length) {
         const last = events[events.length - 1];
-        at.seq = last.seq;
-        at.isOver = last.kind === 'run-end' && path.startsWith('/v1/runs/');
-        take(events);
+        cursor.seq = last.seq;
+        cursor.isOver = last.kind === 'run-end' && path.startsWith('/v1/runs/');
+        onEvents(events);
       }
-      if (end instanceof Fault) return end;
+      if (end instanceof ApiError) return end;
       if (!end) continue;
-      // Everything up to there was looked at, for events that are wanted.
-      at.seq = Math.max(at.seq, end.seq ?? 0);
-      return stays || at.isOver ? 'over' : 'later';
+      // The server has scanned all events up to `end.seq`, including those that did not match the filter.
+      cursor.seq = Math.max(cursor.seq, end.seq ?? 0);
+      return keepsOpen || cursor.isOver ? 'over' : 'poll';
     }
   } catch {
-    if (left.signal.aborted) return 'left';
-    if (silent.signal.aborted) return new Fault(0, { message: 'nothing was heard for 35 s', code: SILENT });
-    return new Fault(0, { message: 'the server cannot be reached' });
+    if (released.signal.aborted) return 'released';
+    if (idle.signal.aborted) return new ApiError(0, { message: 'the server has not sent any data for 35 s', code: IDLE_TIMEOUT_CODE });
+    return new ApiError(0, { message: 'the server cannot be reached' });
   } finally {
-    clearTimeout(alarm);
-    ignore();
-    left.abort();
+    clearTimeout(idleTimer);
+    unwatch();
+    released.abort();
   }
 }
 
-/** What Server-Sent Events say. @param {string[]} parts */
-function read(parts) {
+/**
+ * Parses Server-Sent Events messages into run events and an optional end marker or error.
+ * @param {string[]} messages
+ */
+function parseMessages(messages) {
   /** @type {RunEvent[]} */
   const events = [];
-  /** @type {{ seq?: number } | Fault | undefined} */
+  /** @type {{ seq?: number } | ApiError | undefined} */
   let end;
-  for (const part of parts) {
-    const data = part.slice(part.indexOf('data: ') + 6);
-    if (part.startsWith('event: end')) end = JSON.parse(data);
-    else if (part.startsWith('event: error')) end = new Fault(0, JSON.parse(data));
-    else if (part.includes('data: ')) events.push(JSON.parse(data));
+  for (const message of messages) {
+    const data = message.slice(message.indexOf('data: ') + 6);
+    if (message.startsWith('event: end')) end = JSON.parse(data);
+    else if (message.startsWith('event: error')) end = new ApiError(0, JSON.parse(data));
+    else if (message.includes('data: ')) events.push(JSON.parse(data));
   }
   return { events, end };
 }

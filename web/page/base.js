@@ -1,4 +1,4 @@
-// What every part of the page is made with: elements, hooks, and values that several parts watch.
+// Re-exports Preact and htm, and provides observable stores for state that several components share.
 
 import { h } from './vendor/preact.js';
 import { useEffect, useState } from './vendor/hooks.js';
@@ -10,61 +10,61 @@ export { useCallback, useEffect, useLayoutEffect, useMemo, useRef, useState } fr
 export const html = htm.bind(h);
 
 /**
- * A value that parts of the page watch.
+ * Creates an observable value that components can subscribe to.
  * @template T
  * @param {T} value
  */
-export function store(value) {
+export function createStore(value) {
   /** @type {Set<(value: T) => void>} */
-  const watching = new Set();
+  const listeners = new Set();
   return {
     get: () => value,
     /** @param {T} next */
     set(next) {
       if (Object.is(next, value)) return;
       value = next;
-      for (const tell of [...watching]) tell(value);
+      for (const listener of [...listeners]) listener(value);
     },
-    /** @param {(value: T) => void} tell */
-    watch(tell) {
-      watching.add(tell);
-      return () => void watching.delete(tell);
+    /** @param {(value: T) => void} listener */
+    watch(listener) {
+      listeners.add(listener);
+      return () => void listeners.delete(listener);
     },
-    /** The value, in a component that is drawn again when it changes. */
+    /** A hook that returns the current value and re-renders the component when the value changes. */
     use() {
-      const [seen, see] = useState(value);
+      const [current, setCurrent] = useState(value);
       useEffect(() => {
-        see(() => value);
-        return this.watch((next) => see(() => next));
+        setCurrent(() => value);
+        return this.watch((next) => setCurrent(() => next));
       }, []);
-      return seen;
+      return current;
     },
   };
 }
 
 /**
- * A choice that the browser remembers. It is read when somebody needs it: the first look into a browser's store takes longer than
- * to draw a page.
+ * Creates a store that is persisted in localStorage. The value is read on first use, because the first access to
+ * localStorage takes longer than rendering a page.
  * @param {string} name
- * @param {string} usual
+ * @param {string} defaultValue
  */
-export function remembered(name, usual) {
-  const value = store(usual);
-  let isRead = false;
-  const read = () => {
-    if (isRead) return value;
-    isRead = true;
-    // A browser that keeps nothing says so by throwing.
-    try { value.set(localStorage.getItem(`tenon.${name}`) ?? usual); } catch {}
-    return value;
+export function createPersistentStore(name, defaultValue) {
+  const setting = createStore(defaultValue);
+  let isLoaded = false;
+  const load = () => {
+    if (isLoaded) return setting;
+    isLoaded = true;
+    // localStorage throws an exception if the user has disabled it.
+    try { setting.set(localStorage.getItem(`tenon.${name}`) ?? defaultValue); } catch {}
+    return setting;
   };
   return {
-    get: () => read().get(),
+    get: () => load().get(),
     /** @param {string} next */
     set(next) {
-      read().set(next);
+      load().set(next);
       try { localStorage.setItem(`tenon.${name}`, next); } catch {}
     },
-    use: () => read().use(),
+    use: () => load().use(),
   };
 }

@@ -1,55 +1,65 @@
-// Times that go on: one clock for the page, and texts that follow it without anything else being drawn again.
+// Components for relative times and running durations. They share one timer and update without re-rendering their
+// parents.
 
-import { html, store, useEffect, useState } from './base.js';
-import { ago, exact, left, length } from './format.js';
+import { createStore, html, useEffect, useState } from './base.js';
+import { formatDuration, formatExactTime, formatRelativeTime, formatRemainingTime } from './format.js';
 
-const now = store(Date.now());
-let watched = 0;
+const now = createStore(Date.now());
+let subscriberCount = 0;
 /** @type {ReturnType<typeof setInterval> | undefined} */
-let ticking;
+let timer;
 
-/** The time, to the second, while somebody looks. */
+/** Returns the current time and re-renders the component every second. */
 function useNow() {
-  const [seen, see] = useState(now.get());
+  const [time, setTime] = useState(now.get());
   useEffect(() => {
-    const ignore = now.watch(see);
-    watched += 1;
-    ticking ??= setInterval(() => now.set(Date.now()), 1000);
+    const unwatch = now.watch(setTime);
+    subscriberCount += 1;
+    timer ??= setInterval(() => now.set(Date.now()), 1000);
     return () => {
-      ignore();
-      watched -= 1;
-      if (watched === 0) {
-        clearInterval(ticking);
-        ticking = undefined;
+      unwatch();
+      subscriberCount -= 1;
+      if (subscriberCount === 0) {
+        clearInterval(timer);
+        timer = undefined;
       }
     };
   }, []);
-  return Math.max(seen, now.get());
+  return Math.max(time, now.get());
 }
 
-/** How long ago something was. @param {{ time: string }} props */
-export function Ago({ time }) {
-  // The exact time is worked out for whoever points at it.
-  const point = (/** @type {PointerEvent} */ event) => { /** @type {HTMLElement} */ (event.currentTarget).title = exact(time); };
-  return html`<time dateTime=${time} onPointerEnter=${point}>${ago(time, useNow())}</time>`;
+/**
+ * Shows a relative time such as "4 min ago", with the exact time as a tooltip.
+ * @param {{ time: string }} props
+ */
+export function RelativeTime({ time }) {
+  // The tooltip is computed on hover, because formatting the exact time is slow.
+  const setTooltip = (/** @type {PointerEvent} */ event) => { /** @type {HTMLElement} */ (event.currentTarget).title = formatExactTime(time); };
+  return html`<time dateTime=${time} onPointerEnter=${setTooltip}>${formatRelativeTime(time, useNow())}</time>`;
 }
 
-/** How long something takes, or took. @param {{ from?: string, to?: string, ms?: number }} props */
-export function Took({ from, to, ms }) {
-  if (ms !== undefined) return html`<span class="figure">${length(ms)}</span>`;
+/**
+ * Shows a duration. If neither `to` nor `ms` is given, the duration counts up from `from`.
+ * @param {{ from?: string, to?: string, ms?: number }} props
+ */
+export function Duration({ from, to, ms }) {
+  if (ms !== undefined) return html`<span class="figure">${formatDuration(ms)}</span>`;
   if (!from) return null;
-  if (to) return html`<span class="figure">${length(Date.parse(to) - Date.parse(from))}</span>`;
-  return html`<${Counting} from=${from} />`;
+  if (to) return html`<span class="figure">${formatDuration(Date.parse(to) - Date.parse(from))}</span>`;
+  return html`<${RunningDuration} from=${from} />`;
 }
 
 /** @param {{ from: string }} props */
-function Counting({ from }) {
-  const passed = Math.max(0, useNow() - Date.parse(from));
-  // Whole seconds: tenths that come by once a second only disturb.
-  return html`<span class="figure">${passed < 10_000 ? `${Math.floor(passed / 1000)}s` : length(passed)}</span>`;
+function RunningDuration({ from }) {
+  const elapsed = Math.max(0, useNow() - Date.parse(from));
+  // Tenths of a second are omitted, because the text only updates once per second.
+  return html`<span class="figure">${elapsed < 10_000 ? `${Math.floor(elapsed / 1000)}s` : formatDuration(elapsed)}</span>`;
 }
 
-/** How much longer something takes that usually takes so many milliseconds. @param {{ from: string, usual: number }} props */
-export function Left({ from, usual }) {
-  return html`<span class="figure">${left(usual, useNow() - Date.parse(from))}</span>`;
+/**
+ * Shows the estimated remaining time, based on the start time and the usual duration in milliseconds.
+ * @param {{ from: string, usual: number }} props
+ */
+export function RemainingTime({ from, usual }) {
+  return html`<span class="figure">${formatRemainingTime(usual, useNow() - Date.parse(from))}</span>`;
 }

@@ -1,69 +1,73 @@
-// The answer to the first question: what broke, and in which line; or what a run waits for.
+// The summary at the top of the run page: the failed step with an excerpt of its log, or the reason why the run is
+// waiting.
 
 import { html, useLayoutEffect, useState } from './base.js';
-import { text } from './ansi.js';
-import { once, query } from './api.js';
-import { plain } from './format.js';
-import { path } from './route.js';
-import { word } from './states.js';
-import { nameOf, titleOf } from './tasks.js';
+import { stripAnsi } from './ansi.js';
+import { buildQuery, getShared } from './api.js';
+import { sanitize } from './format.js';
+import { buildPath } from './route.js';
+import { statusLabel } from './states.js';
+import { matrixLabel, taskUrlName } from './tasks.js';
 
 /** @typedef {import('./tasks.js').RunTasks} RunTasks */
-/** @typedef {import('./tasks.js').Found} Found */
-/** @typedef {{ key: string, at: number, said: boolean, lines: import('./lines.js').Line[] }} Lines */
+/** @typedef {import('./tasks.js').StepContext} StepContext */
+/** @typedef {{ key: string, lineNumber: number, hasErrorLine: boolean, lines: import('./lines.js').Line[] }} LogExcerpt */
 
-/** The number of lines to show. */
-const SHOWN = 5;
+/** Number of log lines to show if no line looks like an error. */
+const TAIL_LINES = 5;
 
-/** @param {RunTasks} view @param {Found} found @returns {Promise<Lines>} */
-async function fetchLines(view, { task, run, attempt, step }) {
-  const which = { task: run.name || task.name, step: step.name, attempt: attempt.attempt };
-  const marks = await once(`/v1/runs/${view.run.id}/logs/marks${query(which)}`);
-  const error = marks.errors[0];
-  // Without an error, the excerpt is the end of the log.
-  const lines = error ? marks.excerpt : marks.excerpt.slice(-SHOWN);
-  return { key: '', at: error?.number ?? lines[lines.length - 1]?.number ?? 0, said: Boolean(error), lines };
+/** @param {RunTasks} view @param {StepContext} failedStep @returns {Promise<LogExcerpt>} */
+async function fetchExcerpt(view, { task, run, attempt, step }) {
+  const stepQuery = { task: run.name || task.name, step: step.name, attempt: attempt.attempt };
+  const marks = await getShared(`/v1/runs/${view.run.id}/logs/marks${buildQuery(stepQuery)}`);
+  const errorLine = marks.errors[0];
+  // If no line looks like an error, show the end of the log.
+  const lines = errorLine ? marks.excerpt : marks.excerpt.slice(-TAIL_LINES);
+  return { key: '', lineNumber: errorLine?.number ?? lines[lines.length - 1]?.number ?? 0, hasErrorLine: Boolean(errorLine), lines };
 }
 
-/** @param {{ view: RunTasks, found?: Found }} props */
-export function Excerpt({ view, found }) {
-  const key = found ? `${found.run.name}/${found.step.name}/${found.attempt.attempt}` : '';
-  const [lines, setLines] = useState(/** @type {Lines | undefined} */ (undefined));
+/** @param {{ view: RunTasks, failedStep?: StepContext }} props */
+export function RunSummary({ view, failedStep }) {
+  const key = failedStep ? `${failedStep.run.name}/${failedStep.step.name}/${failedStep.attempt.attempt}` : '';
+  const [fetched, setFetched] = useState(/** @type {LogExcerpt | undefined} */ (undefined));
   useLayoutEffect(() => {
-    if (!found) return;
-    // Without lines the rest is still true.
-    fetchLines(view, found).then((got) => setLines({ ...got, key }), () => setLines({ key, at: 0, said: false, lines: [] }));
+    if (!failedStep) return;
+    // If the log cannot be fetched, the summary still names the failed step.
+    fetchExcerpt(view, failedStep).then((result) => setFetched({ ...result, key }), () => setFetched({ key, lineNumber: 0, hasErrorLine: false, lines: [] }));
   }, [key]);
-  if (!found) return html`<${Reason} view=${view} />`;
-  const { task, run, attempt, step } = found;
-  const address = path('runs', view.run.id, nameOf(task, run), step.name) + (attempt.attempt > 1 ? `?attempt=${attempt.attempt}` : '');
-  const known = lines?.key === key ? lines : undefined;
-  // How a step ends that was stopped from outside says nothing.
-  const isOwn = run.status === 'failed' && typeof step.exitCode === 'number';
-  const exit = isOwn ? `ended with ${step.exitCode}` : `: ${word(run.status).toLowerCase()}`;
-  return html`<section class="error" aria-label="What failed">
-    <p><b>${plain(task.name)}${task.matrix && ` (${plain(titleOf(run))})`} › ${plain(step.name)}</b> ${exit}</p>
-    ${known?.lines.length !== 0 && html`<a class="excerpt" href=${known?.at ? `${address}#L${known.at}` : address}><span class="spoken">The log says: </span>
-      ${known ? known.lines.map((line) => html`
-        <span class=${line.number === known.at && known.said ? 'line is-it' : 'line'}><i>${line.number}</i><span>${text(line.text) || ' '}</span></span>`)
-        : Array.from({ length: SHOWN }, () => html`<span class="line"><i /><span> </span></span>`)}
+  if (!failedStep) return html`<${RunReason} view=${view} />`;
+  const { task, run, attempt, step } = failedStep;
+  const logUrl = buildPath('runs', view.run.id, taskUrlName(task, run), step.name) + (attempt.attempt > 1 ? `?attempt=${attempt.attempt}` : '');
+  const excerpt = fetched?.key === key ? fetched : undefined;
+  // The exit code is not meaningful if the step was stopped from outside, for example by a timeout.
+  const hasExitCode = run.status === 'failed' && typeof step.exitCode === 'number';
+  const outcome = hasExitCode ? `exited with code ${step.exitCode}` : `(${statusLabel(run.status).toLowerCase()})`;
+  return html`<section class="error" aria-label="Cause of the failure">
+    <p><b>${sanitize(task.name)}${task.matrix && ` (${sanitize(matrixLabel(run))})`} › ${sanitize(step.name)}</b> ${outcome}</p>
+    ${excerpt?.lines.length !== 0 && html`<a class="excerpt" href=${excerpt?.lineNumber ? `${logUrl}#L${excerpt.lineNumber}` : logUrl}><span class="visually-hidden">Log excerpt: </span>
+      ${excerpt ? excerpt.lines.map((line) => html`
+        <span class=${line.number === excerpt.lineNumber && excerpt.hasErrorLine ? 'line is-error' : 'line'}><i>${line.number}</i><span>${stripAnsi(line.text) || ' '}</span></span>`)
+        : Array.from({ length: TAIL_LINES }, () => html`<span class="line"><i /><span> </span></span>`)}
     </a>`}
-    ${known && html`<p class="soft">${known.said ? 'The first line that looks like an error.' : known.lines.length ? 'The last lines.' : 'It has printed nothing.'} <a href=${known.at ? `${address}#L${known.at}` : address}>Open the log</a></p>`}
+    ${excerpt && html`<p class="muted">${excerpt.hasErrorLine ? 'The first line that looks like an error is highlighted.' : excerpt.lines.length ? 'These are the last lines of the log.' : 'This step produced no output.'} <a href=${excerpt.lineNumber ? `${logUrl}#L${excerpt.lineNumber}` : logUrl}>Open the log</a></p>`}
   </section>`;
 }
 
-/** What is known where no step has failed. @param {{ view: RunTasks }} props */
-function Reason({ view }) {
+/**
+ * Explains why a run failed or is waiting, if there is no failed step to show.
+ * @param {{ view: RunTasks }} props
+ */
+function RunReason({ view }) {
   const { run, tasks } = view;
-  const runs = tasks.flatMap((task) => (task.runs ?? []).map((it) => ({ task, it })));
-  const bad = runs.find(({ it }) => ['failed', 'timeout', 'infrafailed'].includes(it.status));
+  const runs = tasks.flatMap((task) => (task.runs ?? []).map((taskRun) => ({ task, taskRun })));
+  const failure = runs.find(({ taskRun }) => ['failed', 'timeout', 'infrafailed'].includes(taskRun.status));
   if (['failed', 'timeout', 'infrafailed'].includes(run.status)) {
-    return html`<section class="error" aria-label="What failed">
-      <p><b>${bad ? plain(bad.task.name) : word(run.status)}</b></p><p>${plain(bad?.it.why || run.message)}</p></section>`;
+    return html`<section class="error" aria-label="Cause of the failure">
+      <p><b>${failure ? sanitize(failure.task.name) : statusLabel(run.status)}</b></p><p>${sanitize(failure?.taskRun.why || run.message)}</p></section>`;
   }
-  if (run.status === 'pending') return html`<div class="notice is-wait"><p>${plain(view.why)}</p></div>`;
-  const waits = run.status === 'running' ? runs.filter(({ it }) => it.status === 'waiting') : [];
-  if (!waits.length || runs.some(({ it }) => it.status === 'running')) return null;
-  return html`<div class="notice is-wait"><p><b>${plain(waits[0].task.name)}</b> waits: ${plain(waits[0].it.why || 'for an agent')}</p>
-    <p><a href="/agents">Agents</a></p></div>`;
+  if (run.status === 'pending') return html`<div class="notice is-wait"><p>${sanitize(view.why)}</p></div>`;
+  const waiting = run.status === 'running' ? runs.filter(({ taskRun }) => taskRun.status === 'waiting') : [];
+  if (!waiting.length || runs.some(({ taskRun }) => taskRun.status === 'running')) return null;
+  return html`<div class="notice is-wait"><p><b>${sanitize(waiting[0].task.name)}</b> is waiting${waiting[0].taskRun.why ? `: ${sanitize(waiting[0].taskRun.why)}` : ' for an agent.'}</p>
+    <p><a href="/agents">View the agents</a></p></div>`;
 }

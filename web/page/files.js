@@ -1,49 +1,49 @@
-// What a run has left in its workspaces: lists of files, each to be taken away.
+// Lists the files in the saved workspaces of a run, with download links.
 
 import { html, useState } from './base.js';
-import { query } from './api.js';
-import { plain, size } from './format.js';
-import { Loading, Trouble, useAnswer, useRefusals } from './parts.js';
+import { buildQuery } from './api.js';
+import { ErrorNotice, Loading, useApi, useDenialReason } from './components.js';
+import { formatBytes, sanitize } from './format.js';
 
 /** @typedef {import('api').components['schemas']} Schemas */
 
-/** So many are shown at first. */
-const FIRST = 200;
+/** Number of files that are listed until the user chooses to show all. */
+const INITIAL_FILE_COUNT = 200;
 
 /** @param {{ id: string }} props */
 export function Workspaces({ id }) {
-  const { answer } = useAnswer(`/v1/runs/${id}/workspaces`);
-  const refusal = useRefusals();
+  const { data } = useApi(`/v1/runs/${id}/workspaces`);
+  const getDenialReason = useDenialReason();
   /** @type {Schemas['RunWorkspace'][]} */
-  const workspaces = answer?.workspaces ?? [];
+  const workspaces = data?.workspaces ?? [];
   if (!workspaces.length) return null;
-  const why = refusal('listFiles');
+  const denialReason = getDenialReason('listFiles');
   return html`<h3>Workspaces</h3>
-    ${why && html`<p class="soft">${why}</p>`}
-    ${workspaces.map((it) => (it.snapshot && !why
-      ? html`<${Files} key=${it.name} id=${id} name=${it.name} />`
-      : html`<p>${plain(it.name)} <span class="soft">${it.snapshot ? '' : 'nothing is saved of it'}</span></p>`))}`;
+    ${denialReason && html`<p class="muted">${denialReason}</p>`}
+    ${workspaces.map((workspace) => (workspace.snapshot && !denialReason
+      ? html`<${Workspace} key=${workspace.name} id=${id} name=${workspace.name} />`
+      : html`<p>${sanitize(workspace.name)} <span class="muted">${workspace.snapshot ? '' : '(not saved)'}</span></p>`))}`;
 }
 
 /** @param {{ id: string, name: string }} props */
-function Files({ id, name }) {
+function Workspace({ id, name }) {
   const [isOpen, setOpen] = useState(false);
   return html`<details class="files" onToggle=${(/** @type {any} */ event) => setOpen(event.target.open)}>
-    <summary>${plain(name)}</summary>${isOpen && html`<${List} id=${id} name=${name} />`}</details>`;
+    <summary>${sanitize(name)}</summary>${isOpen && html`<${FileList} id=${id} name=${name} />`}</details>`;
 }
 
 /** @param {{ id: string, name: string }} props */
-function List({ id, name }) {
-  const at = `/v1/runs/${id}/files/${encodeURIComponent(name)}`;
-  const { answer, fault, again } = useAnswer(at);
-  const [isWhole, setWhole] = useState(false);
-  if (!answer) return fault ? html`<${Trouble} fault=${fault} again=${again} />` : html`<${Loading} />`;
+function FileList({ id, name }) {
+  const apiPath = `/v1/runs/${id}/files/${encodeURIComponent(name)}`;
+  const { data, error, reload } = useApi(apiPath);
+  const [showsAll, setShowsAll] = useState(false);
+  if (!data) return error ? html`<${ErrorNotice} error=${error} reload=${reload} />` : html`<${Loading} />`;
   /** @type {Schemas['FileView'][]} */
-  const files = answer.files;
-  if (!files.length) return html`<p class="soft">It is empty.</p>`;
-  return html`<ul>${files.slice(0, isWhole ? undefined : FIRST).map((file) => html`<li key=${file.path}>
-      ${file.target ? html`<span>${plain(file.path)} → ${plain(file.target)}</span>` : html`<a href="${at}/content${query({ path: file.path })}" download>${plain(file.path)}</a>`}
-      <span class="soft">${file.target ? '' : size(file.size)}</span></li>`)}</ul>
-    ${!isWhole && files.length > FIRST && html`<button onClick=${() => setWhole(true)}>All ${files.length}</button>`}
-    ${answer.more && html`<p class="soft">There are more: <code>tenon runs files ${id}</code></p>`}`;
+  const files = data.files;
+  if (!files.length) return html`<p class="muted">This workspace is empty.</p>`;
+  return html`<ul>${files.slice(0, showsAll ? undefined : INITIAL_FILE_COUNT).map((file) => html`<li key=${file.path}>
+      ${file.target ? html`<span>${sanitize(file.path)} → ${sanitize(file.target)}</span>` : html`<a href="${apiPath}/content${buildQuery({ path: file.path })}" download>${sanitize(file.path)}</a>`}
+      <span class="muted">${file.target ? '' : formatBytes(file.size)}</span></li>`)}</ul>
+    ${!showsAll && files.length > INITIAL_FILE_COUNT && html`<button onClick=${() => setShowsAll(true)}>Show all ${files.length} files</button>`}
+    ${data.more && html`<p class="muted">This list is incomplete. To list more files, run <code>tenon runs files ${id}</code></p>`}`;
 }

@@ -1,25 +1,28 @@
-// Keys: each page says what its own do, and the list of them is made of that. One switch turns all off, for those whose screen
-// reader or voice control types single letters.
+// Keyboard shortcuts. Components register their own shortcuts, and the help dialog lists them. Users can disable
+// single-key shortcuts, which interfere with screen readers and voice control.
 
-import { remembered, useEffect } from './base.js';
+import { createPersistentStore, useEffect } from './base.js';
 
-/** @typedef {{ keys: string, says: string, does: () => void }} Key */
+/** @typedef {{ keys: string, description: string, action: () => void }} Shortcut */
 
-export const keysAre = remembered('keys', 'on');
+export const shortcutsSetting = createPersistentStore('keys', 'on');
 
-/** @type {Set<Key[]>} */
-const tables = new Set();
-let before = '';
-let beforeAt = 0;
+/** @type {Set<Shortcut[]>} */
+const registrations = new Set();
+let previousKey = '';
+let previousKeyTime = 0;
 
-/** All keys that do something now. */
-export const listed = () => [...tables].flat();
+/** Returns the shortcuts that are currently registered. */
+export const activeShortcuts = () => [...registrations].flat();
 
-/** The keys of a part of the page, as long as it is there. @param {Key[]} keys */
-export function useKeys(keys) {
+/**
+ * Registers shortcuts for as long as the calling component is mounted.
+ * @param {Shortcut[]} shortcuts
+ */
+export function useShortcuts(shortcuts) {
   useEffect(() => {
-    tables.add(keys);
-    return () => void tables.delete(keys);
+    registrations.add(shortcuts);
+    return () => void registrations.delete(shortcuts);
   });
 }
 
@@ -28,15 +31,15 @@ const isTyping = (target) => target instanceof HTMLElement
   && (target.isContentEditable || ['INPUT', 'TEXTAREA', 'SELECT'].includes(target.tagName));
 
 document.addEventListener('keydown', (event) => {
-  const isPlain = !(event.ctrlKey || event.metaKey || event.altKey);
-  if (!isPlain || event.defaultPrevented || isTyping(event.target) || document.querySelector('dialog[open]')) return;
-  // Only single letters and signs get in the way of others.
-  if (keysAre.get() === 'off' && event.key.length === 1) return;
-  const both = event.timeStamp - beforeAt < 1000 ? `${before} ${event.key}` : '';
-  const all = listed().reverse();
-  const meant = all.find((key) => key.keys === both) ?? all.find((key) => key.keys === event.key);
-  [before, beforeAt] = meant ? ['', 0] : [event.key, event.timeStamp];
-  if (!meant) return;
+  const isUnmodified = !(event.ctrlKey || event.metaKey || event.altKey);
+  if (!isUnmodified || event.defaultPrevented || isTyping(event.target) || document.querySelector('dialog[open]')) return;
+  // Keys such as Escape and End stay enabled, because they do not conflict with assistive technology.
+  if (shortcutsSetting.get() === 'off' && event.key.length === 1) return;
+  const sequence = event.timeStamp - previousKeyTime < 1000 ? `${previousKey} ${event.key}` : '';
+  const candidates = activeShortcuts().reverse();
+  const match = candidates.find((shortcut) => shortcut.keys === sequence) ?? candidates.find((shortcut) => shortcut.keys === event.key);
+  [previousKey, previousKeyTime] = match ? ['', 0] : [event.key, event.timeStamp];
+  if (!match) return;
   event.preventDefault();
-  meant.does();
+  match.action();
 });

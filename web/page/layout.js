@@ -1,88 +1,89 @@
-// Where the tasks of a graph stand: in layers from left to right, each behind all that it waits for; inside a layer near to its
-// neighbours, so that few lines cross. Nothing here draws.
+// Computes a layered layout for the task graph. Each task is placed to the right of its dependencies, and each layer is
+// ordered to reduce edge crossings. This module does not use the DOM.
 
-/** @typedef {{ name: string, after: string[] }} Node */
-/** @typedef {{ layer: number, row: number }} Spot */
+/** @typedef {{ name: string, after: string[] }} GraphNode */
+/** @typedef {{ layer: number, row: number }} Position */
 
-/** @typedef {{ before: string, after: string, via: Spot[] }} Edge */
+/** @typedef {{ source: string, target: string, via: Position[] }} Edge */
 
-/** Up and down through the layers so often. */
-const SWEEPS = 8;
+/** Number of passes that reorder the layers, alternating between left to right and right to left. */
+const ORDERING_PASSES = 8;
 
-/** @param {Node[]} tasks @returns {{ spots: Map<string, Spot>, edges: Edge[] }} */
-export function layout(tasks) {
+/** @param {GraphNode[]} tasks @returns {{ positions: Map<string, Position>, edges: Edge[] }} */
+export function layoutGraph(tasks) {
   const byName = new Map(tasks.map((node) => [node.name, { ...node, after: [...node.after] }]));
   /** @type {Map<string, number>} */
   const layers = new Map();
   /** @type {(name: string) => number} */
-  const layerOf = (name) => {
-    const known = layers.get(name);
-    if (known !== undefined) return known;
-    // A Pipeline has no circles; should there be one, it ends here.
+  const computeLayer = (name) => {
+    const cached = layers.get(name);
+    if (cached !== undefined) return cached;
+    // Pipelines have no cycles, but this provisional value prevents infinite recursion if the data contains one.
     layers.set(name, 0);
-    const before = (byName.get(name)?.after ?? []).filter((it) => byName.has(it));
-    const layer = before.reduce((most, it) => Math.max(most, layerOf(it) + 1), 0);
+    const dependencies = (byName.get(name)?.after ?? []).filter((dependency) => byName.has(dependency));
+    const layer = dependencies.reduce((max, dependency) => Math.max(max, computeLayer(dependency) + 1), 0);
     layers.set(name, layer);
     return layer;
   };
   /** @type {string[][]} */
   const rows = [];
-  for (const { name } of tasks) (rows[layerOf(name)] ??= []).push(name);
+  for (const { name } of tasks) (rows[computeLayer(name)] ??= []).push(name);
 
-  // A line that passes a layer has a place of its own there, or it would seem to lead to whatever stands in its way.
-  /** @type {{ before: string, after: string, passes: string[] }[]} */
-  const lines = [];
+  // An edge that spans several layers gets a dummy node in each layer between its ends, so that it does not cross a
+  // task.
+  /** @type {{ source: string, target: string, dummyNodes: string[] }[]} */
+  const routes = [];
   for (const task of tasks) {
-    const node = /** @type {Node} */ (byName.get(task.name));
-    for (const [index, before] of task.after.entries()) {
-      if (!byName.has(before)) continue;
-      const passes = [];
-      let from = before;
-      for (let layer = layerOf(before) + 1; layer < layerOf(task.name); layer += 1) {
-        const name = `${before}\n${task.name}\n${layer}`;
+    const node = /** @type {GraphNode} */ (byName.get(task.name));
+    for (const [index, dependency] of task.after.entries()) {
+      if (!byName.has(dependency)) continue;
+      const dummyNodes = [];
+      let from = dependency;
+      for (let layer = computeLayer(dependency) + 1; layer < computeLayer(task.name); layer += 1) {
+        const name = `${dependency}\n${task.name}\n${layer}`;
         byName.set(name, { name, after: [from] });
         layers.set(name, layer);
         rows[layer].push(name);
-        passes.push(name);
+        dummyNodes.push(name);
         from = name;
       }
       node.after[index] = from;
-      lines.push({ before, after: task.name, passes });
+      routes.push({ source: dependency, target: task.name, dummyNodes });
     }
   }
   const nodes = [...byName.values()];
 
   /** @type {Map<string, string[]>} */
-  const next = new Map(nodes.map((node) => [node.name, []]));
-  for (const node of nodes) for (const before of node.after) next.get(before)?.push(node.name);
-  const spots = new Map();
-  const settle = (/** @type {string[]} */ names, /** @type {number} */ layer) => names.forEach((name, row) => spots.set(name, { layer, row }));
-  rows.forEach(settle);
-  for (let sweep = 0; sweep < SWEEPS; sweep += 1) {
-    const isDown = sweep % 2 === 0;
-    const order = isDown ? rows.keys() : [...rows.keys()].reverse();
+  const dependents = new Map(nodes.map((node) => [node.name, []]));
+  for (const node of nodes) for (const dependency of node.after) dependents.get(dependency)?.push(node.name);
+  const positions = new Map();
+  const assignRows = (/** @type {string[]} */ names, /** @type {number} */ layer) => names.forEach((name, row) => positions.set(name, { layer, row }));
+  rows.forEach(assignRows);
+  for (let pass = 0; pass < ORDERING_PASSES; pass += 1) {
+    const isForward = pass % 2 === 0;
+    const order = isForward ? rows.keys() : [...rows.keys()].reverse();
     for (const layer of order) {
-      const middle = (/** @type {string} */ name) => {
-        const near = (isDown ? byName.get(name)?.after : next.get(name))?.filter((it) => spots.has(it)) ?? [];
-        return near.length ? near.reduce((sum, it) => sum + spots.get(it).row, 0) / near.length : spots.get(name).row;
+      const averageNeighbourRow = (/** @type {string} */ name) => {
+        const neighbours = (isForward ? byName.get(name)?.after : dependents.get(name))?.filter((neighbour) => positions.has(neighbour)) ?? [];
+        return neighbours.length ? neighbours.reduce((sum, neighbour) => sum + positions.get(neighbour).row, 0) / neighbours.length : positions.get(name).row;
       };
-      const wanted = new Map(rows[layer].map((name) => [name, middle(name)]));
-      rows[layer].sort((one, other) => /** @type {number} */ (wanted.get(one)) - /** @type {number} */ (wanted.get(other)));
-      settle(rows[layer], layer);
+      const targetRows = new Map(rows[layer].map((name) => [name, averageNeighbourRow(name)]));
+      rows[layer].sort((a, b) => /** @type {number} */ (targetRows.get(a)) - /** @type {number} */ (targetRows.get(b)));
+      assignRows(rows[layer], layer);
     }
   }
-  return { spots, edges: lines.map(({ before, after, passes }) => ({ before, after, via: passes.map((name) => spots.get(name)) })) };
+  return { positions, edges: routes.map(({ source, target, dummyNodes }) => ({ source, target, via: dummyNodes.map((name) => positions.get(name)) })) };
 }
 
 /**
- * The chain of tasks that took longest, from the last to end back to the first.
- * @param {Node[]} nodes
- * @param {(name: string) => number} endOf
+ * Returns the critical path: the task that ended last, its dependency that ended last, and so on.
+ * @param {GraphNode[]} nodes
+ * @param {(name: string) => number} endTime
  */
-export function critical(nodes, endOf) {
+export function criticalPath(nodes, endTime) {
   const byName = new Map(nodes.map((node) => [node.name, node]));
-  const last = (/** @type {string[]} */ names) => names.reduce((/** @type {string | undefined} */ most, it) => (most === undefined || endOf(it) > endOf(most) ? it : most), undefined);
+  const lastToEnd = (/** @type {string[]} */ names) => names.reduce((/** @type {string | undefined} */ latest, name) => (latest === undefined || endTime(name) > endTime(latest) ? name : latest), undefined);
   const chain = new Set();
-  for (let at = last([...byName.keys()]); at && !chain.has(at); at = last(byName.get(at)?.after ?? [])) chain.add(at);
+  for (let current = lastToEnd([...byName.keys()]); current && !chain.has(current); current = lastToEnd(byName.get(current)?.after ?? [])) chain.add(current);
   return chain;
 }

@@ -1,83 +1,96 @@
-// The lines of one step: which are in memory, which are in a closed group, and where they come from. Nothing here draws.
+// Fetches and caches the log lines of one step, tracks collapsed groups, and searches logs. This module does not use
+// the DOM.
 
-import { once, query, request } from './api.js';
+import { buildQuery, getShared, request } from './api.js';
 
 /** @typedef {{ number: number, time: string, stream: string, text: string, more: number }} Line */
 /** @typedef {{ title: string, first: number, last: number }} Group */
-/** @typedef {{ run: string, task: string, step: string, attempt?: number }} Source */
-/** @typedef {{ number: number, text: string, said: boolean }} Mark */
+/** @typedef {{ run: string, task: string, step: string, attempt?: number }} LogSource */
+/** @typedef {{ number: number, text: string, said: boolean }} ErrorLine */
 
-/** So many lines are kept. */
-const KEPT = 20_000;
-/** How long a question may stay open on which new lines are the answer. */
-const OPEN = 25;
+/** Maximum number of cached lines. */
+const CACHE_CAPACITY = 20_000;
+/** Timeout of a long-polling request for new lines, in seconds. */
+const LONG_POLL_SECONDS = 25;
 
-export class Lines {
-  /** @param {Source} source */
+export class LogBuffer {
+  /** @param {LogSource} source */
   constructor({ run, task, step, attempt }) {
     this.path = `/v1/runs/${run}/logs`;
-    this.which = { task, step, attempt };
+    this.stepQuery = { task, step, attempt };
     /** @type {Map<number, Line>} */
-    this.known = new Map();
+    this.cache = new Map();
     this.total = 0;
     this.live = true;
-    /** Groups that are closed, in the order of their lines. @type {Group[]} */
-    this.closed = [];
+    /**
+     * The collapsed groups, sorted by their first line.
+     * @type {Group[]}
+     */
+    this.collapsedGroups = [];
     /** @type {Group[]} */
     this.groups = [];
-    /** Those that can be closed, by their first lines. @type {Map<number, Group>} */
-    this.opening = new Map();
-    /** @type {Mark[]} */
+    /**
+     * The groups that can be collapsed, by the number of their first line.
+     * @type {Map<number, Group>}
+     */
+    this.collapsibleGroups = new Map();
+    /** @type {ErrorLine[]} */
     this.errors = [];
   }
 
-  /** @param {Record<string, string | number | boolean | undefined>} more @param {AbortSignal} [signal] */
-  async ask(more, signal) {
-    const waits = Boolean(more.wait);
-    const address = this.path + query({ ...this.which, ...more });
+  /** @param {Record<string, string | number | boolean | undefined>} params @param {AbortSignal} [signal] */
+  async fetchLines(params, signal) {
+    const isLongPoll = Boolean(params.wait);
+    const url = this.path + buildQuery({ ...this.stepQuery, ...params });
     /** @type {Record<string, string>} */
-    const headers = waits ? { 'request-timeout': `${OPEN}s` } : {};
-    const patience = waits ? (OPEN + 5) * 1000 : undefined;
-    const answer = await (await request(address, { signal, headers, patience })).json();
-    // A later answer may have overtaken this one.
-    this.total = Math.max(this.total, answer.total);
-    this.live = answer.live;
-    for (const oldest of this.known.keys()) {
-      if (this.known.size <= KEPT) break;
-      this.known.delete(oldest);
+    const headers = isLongPoll ? { 'request-timeout': `${LONG_POLL_SECONDS}s` } : {};
+    const timeout = isLongPoll ? (LONG_POLL_SECONDS + 5) * 1000 : undefined;
+    const response = await (await request(url, { signal, headers, timeout })).json();
+    // Responses can arrive out of order, so the total must never decrease.
+    this.total = Math.max(this.total, response.total);
+    this.live = response.live;
+    for (const oldest of this.cache.keys()) {
+      if (this.cache.size <= CACHE_CAPACITY) break;
+      this.cache.delete(oldest);
     }
-    for (const line of answer.lines) this.known.set(line.number, line);
-    return /** @type {Line[]} */ (answer.lines);
+    for (const line of response.lines) this.cache.set(line.number, line);
+    return /** @type {Line[]} */ (response.lines);
   }
 
-  /** Groups and errors. */
-  async mark() {
-    const marks = await once(`${this.path}/marks${query(this.which)}`);
+  /** Fetches the groups and error lines of the log. */
+  async fetchMarks() {
+    const marks = await getShared(`${this.path}/marks${buildQuery(this.stepQuery)}`);
     this.groups = marks.groups;
-    this.opening = new Map(this.groups.filter((group) => group.last > group.first + 1).map((group) => [group.first, group]));
+    this.collapsibleGroups = new Map(this.groups.filter((group) => group.last > group.first + 1).map((group) => [group.first, group]));
     this.errors = marks.errors;
     this.total = Math.max(this.total, marks.total);
     return marks;
   }
 
-  /** Closes all groups but those that hold one of these lines. @param {number[]} open */
-  close(open) {
-    let end = 0;
-    this.closed = this.groups.filter((group) => {
-      // A group without an end hides nothing; one inside another is hidden with it.
-      const holds = open.some((line) => line >= group.first && line <= group.last);
-      const hides = group.last > group.first + 1 && group.first > end && !holds;
-      if (hides) end = group.last;
-      return hides;
+  /**
+   * Collapses all groups except those that contain one of the given lines.
+   * @param {number[]} visibleLines
+   */
+  collapseGroups(visibleLines) {
+    let collapsedUntil = 0;
+    this.collapsedGroups = this.groups.filter((group) => {
+      // Skip groups that are empty, have no end, or are nested in a collapsed group.
+      const containsVisibleLine = visibleLines.some((line) => line >= group.first && line <= group.last);
+      const collapses = group.last > group.first + 1 && group.first > collapsedUntil && !containsVisibleLine;
+      if (collapses) collapsedUntil = group.last;
+      return collapses;
     });
   }
 
-  /** The closed group that a line is in, its title included. @param {number} line */
-  groupAt(line) {
-    let [low, high] = [0, this.closed.length - 1];
+  /**
+   * Returns the collapsed group that contains a line. The title line counts as part of its group.
+   * @param {number} line
+   */
+  collapsedGroupAt(line) {
+    let [low, high] = [0, this.collapsedGroups.length - 1];
     while (low <= high) {
       const middle = (low + high) >> 1;
-      const group = this.closed[middle];
+      const group = this.collapsedGroups[middle];
       if (line < group.first) high = middle - 1;
       else if (line > group.last) low = middle + 1;
       else return group;
@@ -86,56 +99,62 @@ export class Lines {
   }
 
   /**
-   * Up to so many rows from a line on, or back from it: numbers of lines, of which a closed group has only the first.
+   * Returns the line numbers of up to `count` rows in ascending order, starting at `from` and going forward (1) or
+   * backward (-1). A collapsed group is one row, represented by its first line.
    * @param {number} from
    * @param {number} count
-   * @param {1 | -1} way
+   * @param {1 | -1} direction
    */
-  rows(from, count, way) {
-    const found = [];
-    for (let line = from; line >= 1 && line <= this.total && found.length < count; line += way) {
-      const group = this.groupAt(line);
-      found.push(group ? group.first : line);
-      if (group) line = way > 0 ? group.last : group.first;
+  rowNumbers(from, count, direction) {
+    const numbers = [];
+    for (let line = from; line >= 1 && line <= this.total && numbers.length < count; line += direction) {
+      const group = this.collapsedGroupAt(line);
+      numbers.push(group ? group.first : line);
+      if (group) line = direction > 0 ? group.last : group.first;
     }
-    return way > 0 ? found : found.reverse();
+    return direction > 0 ? numbers : numbers.reverse();
   }
 
-  /** Fetches those lines that are not known. @param {number[]} wanted ascending @param {AbortSignal} signal */
-  async need(wanted, signal) {
+  /**
+   * Fetches those of the given lines that are not cached.
+   * @param {number[]} numbers in ascending order
+   * @param {AbortSignal} signal
+   */
+  async ensureCached(numbers, signal) {
     for (;;) {
-      const missing = wanted.filter((line) => !this.known.has(line));
+      const missing = numbers.filter((line) => !this.cache.has(line));
       if (!missing.length) return;
       const from = missing[0];
-      // What lies between is fetched too, unless a closed group does.
+      // Small gaps between missing lines are fetched in the same request. Large gaps, such as collapsed groups, are
+      // skipped.
       let to = from;
       for (const line of missing) if (line - to < 200) to = line;
-      const lines = await this.ask({ from, lines: Math.min(to - from + 1, 1000) }, signal);
+      const lines = await this.fetchLines({ from, lines: Math.min(to - from + 1, 1000) }, signal);
       if (lines[0]?.number !== from) return;
     }
   }
 }
 
 /**
- * Searches on the server: each hit is told as it is found.
+ * Searches the logs of a run on the server, and calls `onMatches` for each batch of matches as it arrives.
  * @param {string} run
- * @param {Record<string, string | number | undefined>} where
+ * @param {Record<string, string | number | undefined>} params
  * @param {AbortSignal} signal
- * @param {(hits: { place: { task: string, taskRun: string, step: string, attempt: number }, line: Line }[]) => void} tell
+ * @param {(matches: { place: { task: string, taskRun: string, step: string, attempt: number }, line: Line }[]) => void} onMatches
  */
-export async function search(run, where, signal, tell) {
-  const response = await request(`/v1/runs/${run}/logs/search${query(where)}`, { signal, patience: 30_000 });
+export async function searchLogs(run, params, signal, onMatches) {
+  const response = await request(`/v1/runs/${run}/logs/search${buildQuery(params)}`, { signal, timeout: 30_000 });
   if (!response.body) return { complete: true, reason: '', hits: 0, lines: 0 };
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
-  let rest = '';
+  let buffer = '';
   for (;;) {
     const { done, value } = await reader.read();
-    const parts = (rest + (value ?? '')).split('\n');
-    rest = parts.pop() ?? '';
-    const said = parts.filter(Boolean).map((part) => JSON.parse(part));
-    const hits = said.flatMap((it) => (it.hit ? [it.hit] : []));
-    if (hits.length) tell(hits);
-    const end = said.find((it) => it.end)?.end;
-    if (end || done) return end ?? { complete: false, reason: 'broken off', hits: 0, lines: 0 };
+    const parts = (buffer + (value ?? '')).split('\n');
+    buffer = parts.pop() ?? '';
+    const messages = parts.filter(Boolean).map((part) => JSON.parse(part));
+    const matches = messages.flatMap((message) => (message.hit ? [message.hit] : []));
+    if (matches.length) onMatches(matches);
+    const end = messages.find((message) => message.end)?.end;
+    if (end || done) return end ?? { complete: false, reason: 'interrupted', hits: 0, lines: 0 };
   }
 }

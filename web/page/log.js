@@ -1,219 +1,236 @@
-// A log as one sees it: a window of real lines that moves over the whole. The browser never has all of it, and the line that one
-// reads stays where it is, whatever comes or goes around it.
+// The log viewer. It renders a sliding window of rows, so it can show logs of any length, and keeps the visible rows in
+// place when rows are added or removed.
 
-import { pieces, readable, text as textOf } from './ansi.js';
-import { BETWEEN, isSeen, myTurn, pause } from './api.js';
-import { count, length } from './format.js';
-import { Lines } from './lines.js';
+import { stripAnsi } from './ansi.js';
+import { POLL_INTERVAL, connectionLeaseSignal, isTabVisible, sleep } from './api.js';
+import { formatCount, formatDuration } from './format.js';
+import { LogBuffer } from './lines.js';
+import { createElement, createLineText, formatTimestamp, highlightMatches } from './logrow.js';
 
-/** @typedef {import('./lines.js').Line} Line */
-/** @typedef {{ total: number, live: boolean, top: number, bottom: number, unread: number, follows: boolean, atEnd: boolean, errors: import('./lines.js').Mark[], failed?: Error }} Seen */
+/** @typedef {{ total: number, live: boolean, top: number, bottom: number, unread: number, isFollowing: boolean, atEnd: boolean, errors: import('./lines.js').ErrorLine[], failure?: Error }} ViewportState */
 
-/** So many rows are in the page at most, */
-const MOST = 800;
-/** and while the end is followed: nobody sees the others, and each costs time whenever a line comes. */
-const FOLLOWED = 300;
-/** So many come at a time. */
-const SOME = 150;
-/** So near to an end the next ones are fetched, in pixels. */
-const NEAR = 1200;
-/** So near to the end it is followed, in pixels: a scrollbar that comes or goes is no wish of anybody. */
-const AT_END = 30;
-/** Longer without a line is shown, in milliseconds. */
-const GAP = 10_000;
-/** Groups are waited for so long before the first lines are shown. */
-const SOON = 400;
-/** Between two looks at what is new, */
-const CALM = 120;
-/** and so many times as long as it took to show that: the rest is for whoever uses the page. */
-const SHARE = 4;
+/** Maximum number of rendered rows. */
+const MAX_ROWS = 800;
+/** Maximum number of rendered rows while following a live log. Fewer rows make each update faster. */
+const MAX_FOLLOWED_ROWS = 300;
+/** Number of rows that are added at a time. */
+const BATCH_SIZE = 150;
+/** More rows are loaded when the viewport is this close to the first or last rendered row, in pixels. */
+const LOAD_DISTANCE = 1200;
+/** Maximum distance from the bottom that still counts as the end, in pixels. It allows for a scrollbar that appears. */
+const END_TOLERANCE = 30;
+/** A pause between two lines is labelled if it is longer than this, in milliseconds. */
+const PAUSE_THRESHOLD = 10_000;
+/** Maximum time to wait for groups and error lines before the first rows are shown, in milliseconds. */
+const MARKS_TIMEOUT = 400;
+/** Minimum delay between two requests for new lines, in milliseconds. */
+const MIN_UPDATE_DELAY = 120;
+/** The delay between updates is at least this multiple of the last render time, so that the page stays responsive. */
+const RENDER_TIME_FACTOR = 4;
 
-export const TIMES = ['off', 'elapsed', 'clock', 'utc'];
+export const TIMESTAMP_MODES = ['off', 'elapsed', 'clock', 'utc'];
 
-/** `#L12` or `#L12-L34`. @param {string} hash @returns {[number, number] | undefined} */
-export function range(hash) {
+/**
+ * Parses a URL fragment such as `#L12` or `#L12-L34` into the first and last line number.
+ * @param {string} hash
+ * @returns {[number, number] | undefined}
+ */
+export function parseLineRange(hash) {
   const match = /^#L(\d+)(?:-L?(\d+))?$/.exec(hash);
   if (!match) return undefined;
   const [from, to] = [Number(match[1]), Number(match[2] ?? match[1])];
   return from <= to ? [from, to] : [to, from];
 }
 
-/** @param {string} name @param {string} classes @param {string} [text] */
-function element(name, classes, text) {
-  const made = document.createElement(name);
-  if (classes) made.className = classes;
-  if (text !== undefined) made.textContent = text;
-  return made;
-}
-
-export class LogView {
+export class LogViewer {
   /**
    * @param {HTMLElement} scroller
-   * @param {import('./lines.js').Source & { startedAt?: string }} source
-   * @param {{ tell: (seen: Seen) => void, choose: (from: number, to: number) => void }} to
+   * @param {import('./lines.js').LogSource & { startedAt?: string }} source
+   * @param {{ onChange: (state: ViewportState) => void, onSelect: (from: number, to: number) => void }} callbacks
    */
-  constructor(scroller, source, { tell, choose }) {
+  constructor(scroller, source, { onChange, onSelect }) {
     this.scroller = scroller;
-    this.box = element('div', 'lines');
-    this.scroller.replaceChildren(this.box);
-    this.lines = new Lines(source);
-    this.begin = source.startedAt ? Date.parse(source.startedAt) : undefined;
-    this.tell = tell;
-    this.choose = choose;
-    this.stopped = new AbortController();
+    this.container = createElement('div', 'lines');
+    this.scroller.replaceChildren(this.container);
+    this.buffer = new LogBuffer(source);
+    this.stepStart = source.startedAt ? Date.parse(source.startedAt) : undefined;
+    this.onChange = onChange;
+    this.onSelect = onSelect;
+    this.controller = new AbortController();
     /** @type {[number, number] | undefined} */
-    this.marked = undefined;
+    this.selectedLines = undefined;
     this.unread = 0;
-    /** The last line of which somebody was told that it came; further ones may be known already. */
-    this.newest = 0;
-    this.times = 'off';
-    this.wanted = '';
-    this.isBusy = false;
-    /** What was told last. @type {Seen | undefined} */
-    this.told = undefined;
-    const { signal } = this.stopped;
-    this.scroller.addEventListener('scroll', () => this.moved(), { passive: true, signal });
-    this.box.addEventListener('click', (event) => this.clicked(event), { signal });
+    /** The last line that was appended or counted as unread. The buffer may already contain later lines. */
+    this.lastReportedLine = 0;
+    this.timestampMode = 'off';
+    this.searchTerm = '';
+    this.isFilling = false;
+    /**
+     * The state that was last passed to `onChange`.
+     * @type {ViewportState | undefined}
+     */
+    this.reportedState = undefined;
+    const { signal } = this.controller;
+    this.scroller.addEventListener('scroll', () => this.onScroll(), { passive: true, signal });
+    this.container.addEventListener('click', (event) => this.onClick(event), { signal });
   }
 
   stop() {
-    this.stopped.abort();
+    this.controller.abort();
     globalThis.CSS?.highlights?.delete('hit');
   }
 
-  // What is shown.
+  // Scrolling and the window of rendered rows.
 
-  /** The numbers of the first and last row. */
-  get ends() {
-    const of = (/** @type {Element | null} */ row) => Number(/** @type {HTMLElement | null} */ (row)?.dataset.line ?? 0);
-    return [of(this.box.firstElementChild), of(this.box.lastElementChild)];
+  /** The line numbers of the first and last rendered row. */
+  get renderedRange() {
+    const lineNumber = (/** @type {Element | null} */ row) => Number(/** @type {HTMLElement | null} */ (row)?.dataset.line ?? 0);
+    return [lineNumber(this.container.firstElementChild), lineNumber(this.container.lastElementChild)];
   }
 
-  /** Begins at a line, at the first error, or at the end. @param {[number, number] | undefined} marked @param {boolean} failed */
-  async open(marked, failed) {
-    const { signal } = this.stopped;
+  /**
+   * Opens the log at the selected lines, at the first error of a failed step, or otherwise at the end.
+   * @param {[number, number] | undefined} selectedLines
+   * @param {boolean} hasFailed
+   */
+  async open(selectedLines, hasFailed) {
+    const { signal } = this.controller;
     try {
-      const marks = this.lines.mark().then(() => true, () => false);
-      const first = marked ? { around: marked[0], lines: 2 * SOME } : { tail: SOME };
-      await this.lines.ask(first, signal);
-      const isMarked = await Promise.race([marks, pause(SOON, signal).then(() => false)]);
-      const error = failed ? this.lines.errors[0]?.number : undefined;
-      this.marked = marked;
-      const at = marked?.[0] ?? error;
-      if (isMarked && !this.lines.live) this.lines.close([...(marked ?? []), ...this.lines.errors.slice(0, 1).map((it) => it.number)]);
-      await (at ? this.show(at) : this.showEnd());
-      const row = marked && this.row(marked[0]);
+      const marksLoaded = this.buffer.fetchMarks().then(() => true, () => false);
+      const initialQuery = selectedLines ? { around: selectedLines[0], lines: 2 * BATCH_SIZE } : { tail: BATCH_SIZE };
+      await this.buffer.fetchLines(initialQuery, signal);
+      const hasMarks = await Promise.race([marksLoaded, sleep(MARKS_TIMEOUT, signal).then(() => false)]);
+      const errorLine = hasFailed ? this.buffer.errors[0]?.number : undefined;
+      this.selectedLines = selectedLines;
+      const target = selectedLines?.[0] ?? errorLine;
+      if (hasMarks && !this.buffer.live) this.buffer.collapseGroups([...(selectedLines ?? []), ...this.buffer.errors.slice(0, 1).map((entry) => entry.number)]);
+      await (target ? this.showLine(target) : this.showEnd());
+      const row = selectedLines && this.findRow(selectedLines[0]);
       if (row) {
         row.tabIndex = -1;
         row.focus({ preventScroll: true });
       }
-      if (!isMarked) marks.then((came) => came && !signal.aborted && this.say());
-      if (this.lines.live) this.follow();
-    } catch (error) {
-      if (!signal.aborted) this.say(/** @type {Error} */ (error));
+      if (!hasMarks) marksLoaded.then((succeeded) => succeeded && !signal.aborted && this.reportState());
+      if (this.buffer.live) this.follow();
+    } catch (errorLine) {
+      if (!signal.aborted) this.reportState(/** @type {Error} */ (errorLine));
     }
   }
 
-  /** Shows the surroundings of a line, with it in the middle. @param {number} line */
-  async show(line) {
-    const { signal } = this.stopped;
-    const at = Math.min(Math.max(1, line), Math.max(1, this.lines.total));
-    if (!this.row(at)) {
-      const group = this.lines.groupAt(at);
-      if (group && group.first !== at) this.lines.closed = this.lines.closed.filter((it) => it !== group);
-      const rows = [...this.lines.rows(at - 1, SOME, -1), ...this.lines.rows(at, SOME, 1)];
-      await this.lines.need(rows, signal);
+  /**
+   * Scrolls a line to the centre of the viewport, and loads the rows around it if necessary.
+   * @param {number} line
+   */
+  async showLine(line) {
+    const { signal } = this.controller;
+    const target = Math.min(Math.max(1, line), Math.max(1, this.buffer.total));
+    if (!this.findRow(target)) {
+      const group = this.buffer.collapsedGroupAt(target);
+      if (group && group.first !== target) this.buffer.collapsedGroups = this.buffer.collapsedGroups.filter((candidate) => candidate !== group);
+      const rows = [...this.buffer.rowNumbers(target - 1, BATCH_SIZE, -1), ...this.buffer.rowNumbers(target, BATCH_SIZE, 1)];
+      await this.buffer.ensureCached(rows, signal);
       if (signal.aborted) return;
-      this.box.replaceChildren(...rows.map((row) => this.draw(row)));
+      this.container.replaceChildren(...rows.map((row) => this.createRow(row)));
     }
-    const row = this.row(at);
+    const row = this.findRow(target);
     if (row) {
       const middle = (this.scroller.clientHeight - row.offsetHeight) / 2;
       this.scroller.scrollTop += row.getBoundingClientRect().top - this.scroller.getBoundingClientRect().top - middle;
     }
-    this.mark();
-    await this.fill();
+    this.highlightSelection();
+    await this.fillWindow();
   }
 
   async showEnd() {
-    const { signal } = this.stopped;
-    const rows = this.lines.rows(this.lines.total, SOME, -1);
-    await this.lines.need(rows, signal);
+    const { signal } = this.controller;
+    const rows = this.buffer.rowNumbers(this.buffer.total, BATCH_SIZE, -1);
+    await this.buffer.ensureCached(rows, signal);
     if (signal.aborted) return;
-    if (this.ends[1] !== rows[rows.length - 1] || !rows.length) {
-      this.box.replaceChildren(...rows.map((row) => this.draw(row)));
+    if (this.renderedRange[1] !== rows[rows.length - 1] || !rows.length) {
+      this.container.replaceChildren(...rows.map((row) => this.createRow(row)));
     }
-    this.toBottom();
-    this.mark();
-    await this.fill();
+    this.scrollToBottom();
+    this.highlightSelection();
+    await this.fillWindow();
   }
 
-  toBottom() {
+  scrollToBottom() {
     this.unread = 0;
     this.scroller.scrollTop = this.scroller.scrollHeight;
-    this.say();
+    this.reportState();
   }
 
   get isAtEnd() {
     const { scrollTop, scrollHeight, clientHeight } = this.scroller;
-    const last = this.ends[1];
-    const end = this.newest || this.lines.total;
-    return scrollHeight - scrollTop - clientHeight < AT_END && (last === 0 || this.lines.rows(end, 1, -1)[0] <= last);
+    const last = this.renderedRange[1];
+    const end = this.lastReportedLine || this.buffer.total;
+    return scrollHeight - scrollTop - clientHeight < END_TOLERANCE && (last === 0 || this.buffer.rowNumbers(end, 1, -1)[0] <= last);
   }
 
-  /** Adds rows at the ends until there are enough on both sides of what is seen. */
-  async fill() {
-    if (this.isBusy) return;
-    this.isBusy = true;
+  /** Adds rows until there are enough above and below the viewport. */
+  async fillWindow() {
+    if (this.isFilling) return;
+    this.isFilling = true;
     try {
-      while (!this.stopped.signal.aborted && await this.grow()) { /* again */ }
+      while (!this.controller.signal.aborted && await this.addBatch()) { /* Each call adds one batch. */ }
     } catch (error) {
-      if (!this.stopped.signal.aborted) this.say(/** @type {Error} */ (error));
+      if (!this.controller.signal.aborted) this.reportState(/** @type {Error} */ (error));
     }
-    this.isBusy = false;
-    if (!this.stopped.signal.aborted) this.say();
+    this.isFilling = false;
+    if (!this.controller.signal.aborted) this.reportState();
   }
 
-  async grow() {
+  /** Adds one batch of rows above or below the window. Returns false if no more rows are needed. */
+  async addBatch() {
     const { scrollTop, scrollHeight, clientHeight } = this.scroller;
-    const [first, last] = this.ends;
-    // What is not shown has no room that could be filled.
+    const [first, last] = this.renderedRange;
+    // An empty or hidden log has no space to fill.
     if (!first || !clientHeight) return false;
-    const above = scrollTop < NEAR ? this.lines.rows(first - 1, SOME, -1) : [];
-    const group = this.lines.groupAt(last);
+    const above = scrollTop < LOAD_DISTANCE ? this.buffer.rowNumbers(first - 1, BATCH_SIZE, -1) : [];
+    const group = this.buffer.collapsedGroupAt(last);
     const after = (group ? group.last : last) + 1;
-    const isShort = scrollHeight - scrollTop - clientHeight < NEAR;
-    const below = !above.length && isShort ? this.lines.rows(after, SOME, 1) : [];
+    const isShort = scrollHeight - scrollTop - clientHeight < LOAD_DISTANCE;
+    const below = !above.length && isShort ? this.buffer.rowNumbers(after, BATCH_SIZE, 1) : [];
     if (!above.length && !below.length) return false;
-    await this.lines.need([...above, ...below], this.stopped.signal);
-    // Something else may have been shown meanwhile.
-    const [firstNow, lastNow] = this.ends;
+    await this.buffer.ensureCached([...above, ...below], this.controller.signal);
+    // The window may have moved while the lines were being fetched.
+    const [firstNow, lastNow] = this.renderedRange;
     if (first !== firstNow || last !== lastNow) return true;
-    this.still(() => {
-      this.box.prepend(...above.map((row) => this.draw(row)));
-      this.box.append(...below.map((row) => this.draw(row)));
-      this.trim(above.length > 0);
+    this.preserveScrollPosition(() => {
+      this.container.prepend(...above.map((row) => this.createRow(row)));
+      this.container.append(...below.map((row) => this.createRow(row)));
+      this.trimRows(above.length > 0);
     });
     return true;
   }
 
-  /** Takes away what is too much, at the other end. @param {boolean} atEnd @param {number} [most] */
-  trim(atEnd, most = MOST) {
-    while (this.box.childElementCount > most) (atEnd ? this.box.lastElementChild : this.box.firstElementChild)?.remove();
+  /**
+   * Removes the rows that exceed the limit, from the bottom if `atEnd` is true and otherwise from the top.
+   * @param {boolean} atEnd
+   * @param {number} [limit]
+   */
+  trimRows(atEnd, limit = MAX_ROWS) {
+    while (this.container.childElementCount > limit) (atEnd ? this.container.lastElementChild : this.container.firstElementChild)?.remove();
   }
 
-  /** Changes rows, and keeps the one that is read where it is. @param {() => void} change */
-  still(change) {
+  /**
+   * Calls a function that changes the rows, and keeps the first visible row at its position on the screen.
+   * @param {() => void} change
+   */
+  preserveScrollPosition(change) {
     const top = this.scroller.getBoundingClientRect().top;
-    const read = this.firstSeen(top);
-    const before = read?.getBoundingClientRect().top ?? 0;
+    const anchor = this.rowAt(top);
+    const previousTop = anchor?.getBoundingClientRect().top ?? 0;
     change();
-    if (read?.isConnected) this.scroller.scrollTop += read.getBoundingClientRect().top - before;
+    if (anchor?.isConnected) this.scroller.scrollTop += anchor.getBoundingClientRect().top - previousTop;
   }
 
-  /** The first row that is in view: rows are in their order, so half of them is left out at each look. @param {number} top */
-  firstSeen(top) {
-    const rows = this.box.children;
+  /**
+   * Returns the first row that extends below the given y coordinate, using a binary search.
+   * @param {number} top
+   */
+  rowAt(top) {
+    const rows = this.container.children;
     let [low, high] = [0, rows.length - 1];
     while (low < high) {
       const middle = (low + high) >> 1;
@@ -223,268 +240,225 @@ export class LogView {
     return /** @type {HTMLElement | undefined} */ (rows[low]);
   }
 
-  moved() {
-    if (this.isMoving) return;
-    this.isMoving = true;
+  onScroll() {
+    if (this.isFramePending) return;
+    this.isFramePending = true;
     requestAnimationFrame(() => {
-      this.isMoving = false;
-      if (this.stopped.signal.aborted) return;
+      this.isFramePending = false;
+      if (this.controller.signal.aborted) return;
       if (this.isAtEnd) this.unread = 0;
-      this.say();
-      this.fill();
+      this.reportState();
+      this.fillWindow();
     });
   }
 
-  /** @param {Error} [failed] */
-  say(failed) {
+  /**
+   * Reports the viewport state to `onChange` if it has changed, and updates the search highlights.
+   * @param {Error} [failure]
+   */
+  reportState(failure) {
     const top = this.scroller.getBoundingClientRect().top;
-    const read = this.firstSeen(top);
-    const last = this.firstSeen(top + this.scroller.clientHeight - 4);
-    const { total, live, errors } = this.lines;
-    const of = (/** @type {HTMLElement | undefined} */ row) => Number(row?.dataset.line ?? 0);
+    const anchor = this.rowAt(top);
+    const last = this.rowAt(top + this.scroller.clientHeight - 4);
+    const { total, live, errors } = this.buffer;
+    const lineNumber = (/** @type {HTMLElement | undefined} */ row) => Number(row?.dataset.line ?? 0);
     const atEnd = this.isAtEnd;
-    /** @type {Seen} */
-    const seen = { total, live, errors, failed, top: of(read), bottom: of(last), unread: this.unread, follows: live && atEnd, atEnd };
-    const isNew = Object.entries(seen).some(([name, value]) => value !== this.told?.[/** @type {keyof Seen} */ (name)]);
-    this.told = seen;
-    if (isNew) this.tell(seen);
-    if (this.wanted) this.paint();
+    /** @type {ViewportState} */
+    const state = { total, live, errors, failure, top: lineNumber(anchor), bottom: lineNumber(last), unread: this.unread, isFollowing: live && atEnd, atEnd };
+    const hasChanged = Object.entries(state).some(([name, value]) => value !== this.reportedState?.[/** @type {keyof ViewportState} */ (name)]);
+    this.reportedState = state;
+    if (hasChanged) this.onChange(state);
+    if (this.searchTerm) highlightMatches(this.container, this.searchTerm);
   }
 
-  // What comes.
+  // Following a live log.
 
   async follow() {
-    const { signal } = this.stopped;
-    this.newest = this.isAtEnd ? this.ends[1] : this.lines.total;
-    while ((this.lines.live || this.newest < this.lines.total) && !signal.aborted) {
+    const { signal } = this.controller;
+    this.lastReportedLine = this.isAtEnd ? this.renderedRange[1] : this.buffer.total;
+    while ((this.buffer.live || this.lastReportedLine < this.buffer.total) && !signal.aborted) {
       try {
-        if (!isSeen.get()) {
-          await pause(1000, signal);
+        if (!isTabVisible.get()) {
+          await sleep(1000, signal);
           continue;
         }
-        const mine = myTurn();
-        const waits = !mine.aborted;
-        const tail = this.isAtEnd ? SOME : 1;
-        await this.lines.ask({ from: this.newest + 1, wait: waits, tail }, waits ? AbortSignal.any([signal, mine]) : signal);
-        const began = performance.now();
-        await this.arrived();
-        await pause(waits ? Math.max(CALM, SHARE * (performance.now() - began)) : BETWEEN, signal);
+        const lease = connectionLeaseSignal();
+        const isLongPoll = !lease.aborted;
+        const tail = this.isAtEnd ? BATCH_SIZE : 1;
+        await this.buffer.fetchLines({ from: this.lastReportedLine + 1, wait: isLongPoll, tail }, isLongPoll ? AbortSignal.any([signal, lease]) : signal);
+        const renderStart = performance.now();
+        await this.handleNewLines();
+        await sleep(isLongPoll ? Math.max(MIN_UPDATE_DELAY, RENDER_TIME_FACTOR * (performance.now() - renderStart)) : POLL_INTERVAL, signal);
       } catch {
-        // The bar over the page says that the server is away.
-        await pause(2000, signal);
+        // The connection banner already reports the outage, so retry silently.
+        await sleep(2000, signal);
       }
     }
     if (signal.aborted) return;
-    await this.lines.mark().catch(() => {});
-    this.say();
+    await this.buffer.fetchMarks().catch(() => {});
+    this.reportState();
   }
 
-  /** Tells of new lines: there, if the end is in view. */
-  async arrived() {
-    const [before, now] = [this.newest, this.lines.total];
+  /** Appends new lines if the viewport is at the end of the log, and otherwise counts them as unread. */
+  async handleNewLines() {
+    const [previousTotal, total] = [this.lastReportedLine, this.buffer.total];
     const isAtEnd = this.isAtEnd;
-    if (now === before) return;
-    this.newest = now;
+    if (total === previousTotal) return;
+    this.lastReportedLine = total;
     if (!isAtEnd) {
-      this.unread += now - before;
-      this.say();
+      this.unread += total - previousTotal;
+      this.reportState();
       return;
     }
-    const rows = this.lines.rows(now, Math.min(now - before, SOME), -1);
-    await this.lines.need(rows, this.stopped.signal);
-    // Some may be there by now.
-    const last = this.ends[1];
-    if (rows[0] > last + 1) this.box.replaceChildren();
-    this.box.append(...rows.filter((row) => row > last).map((row) => this.draw(row)));
-    this.trim(false, FOLLOWED);
-    this.toBottom();
+    const rows = this.buffer.rowNumbers(total, Math.min(total - previousTotal, BATCH_SIZE), -1);
+    await this.buffer.ensureCached(rows, this.controller.signal);
+    // Some of these rows may have been rendered while the lines were being fetched.
+    const last = this.renderedRange[1];
+    if (rows[0] > last + 1) this.container.replaceChildren();
+    this.container.append(...rows.filter((row) => row > last).map((row) => this.createRow(row)));
+    this.trimRows(false, MAX_FOLLOWED_ROWS);
+    this.scrollToBottom();
   }
 
-  // One row.
+  // Rendering and selecting rows.
 
   /** @param {number} line */
-  row(line) {
-    return /** @type {HTMLElement | null} */ (this.box.querySelector(`[data-line="${line}"]`));
+  findRow(line) {
+    return /** @type {HTMLElement | null} */ (this.container.querySelector(`[data-line="${line}"]`));
   }
 
   /** @param {number} number */
-  draw(number) {
-    const line = this.lines.known.get(number) ?? { number, time: '', stream: '', text: '', more: 0 };
-    const group = this.lines.groupAt(number);
-    const opened = group ?? this.lines.opening.get(number);
-    const row = element('div', 'row');
+  createRow(number) {
+    const line = this.buffer.cache.get(number) ?? { number, time: '', stream: '', text: '', more: 0 };
+    const group = this.buffer.collapsedGroupAt(number);
+    const foldableGroup = group ?? this.buffer.collapsibleGroups.get(number);
+    const row = createElement('div', 'row');
     row.dataset.line = String(number);
-    row.append(element('span', 'number', String(number)));
-    if (this.times !== 'off') row.append(element('span', 'at', this.time(line)));
-    if (opened) {
-      const inside = count(opened.last - opened.first - 1);
-      const fold = element('button', 'fold', `${group ? '▸' : '▾'} ${opened.title || 'Group'}${group ? ` (${inside} lines)` : ''}`);
+    row.append(createElement('span', 'number', String(number)));
+    if (this.timestampMode !== 'off') row.append(createElement('span', 'at', formatTimestamp(line, this.timestampMode, this.stepStart)));
+    if (foldableGroup) {
+      const lineCount = formatCount(foldableGroup.last - foldableGroup.first - 1);
+      const fold = createElement('button', 'fold', `${group ? '▸' : '▾'} ${foldableGroup.title || 'Group'}${group ? ` (${lineCount} lines)` : ''}`);
       fold.setAttribute('aria-expanded', String(!group));
       row.append(fold);
     } else {
-      const shown = element('span', 'text');
-      this.write(shown, line);
-      row.append(shown);
+      row.append(createLineText(line));
     }
-    const before = this.lines.known.get(number - 1);
-    const gap = before?.time && line.time ? Date.parse(line.time) - Date.parse(before.time) : 0;
-    if (gap > GAP) {
+    const previousLine = this.buffer.cache.get(number - 1);
+    const gap = previousLine?.time && line.time ? Date.parse(line.time) - Date.parse(previousLine.time) : 0;
+    if (gap > PAUSE_THRESHOLD) {
       row.classList.add('late');
-      row.append(element('span', 'gap', `after ${length(gap)}`));
+      row.append(createElement('span', 'gap', `after a pause of ${formatDuration(gap)}`));
     }
-    if (this.lines.errors.some((error) => error.number === number)) row.classList.add('bad');
-    if (this.marked && number >= this.marked[0] && number <= this.marked[1]) row.classList.add('marked');
+    if (this.buffer.errors.some((error) => error.number === number)) row.classList.add('bad');
+    if (this.selectedLines && number >= this.selectedLines[0] && number <= this.selectedLines[1]) row.classList.add('marked');
     return row;
   }
 
-  /** @param {HTMLElement} into @param {Line} line */
-  write(into, line) {
-    for (const piece of pieces(line.text.replace(/^::error[^:]*::/, 'Error: '))) {
-      if (!piece.classes && !piece.colour && !piece.ground) {
-        into.append(piece.text);
-        continue;
-      }
-      const span = element('span', piece.classes, piece.text);
-      const page = matchMedia('(prefers-color-scheme: dark)').matches ? [16, 21, 27] : [255, 255, 255];
-      const ground = piece.ground ?? /** @type {[number, number, number]} */ (page);
-      if (piece.ground) span.style.background = `rgb(${piece.ground})`;
-      if (piece.colour || piece.ground) span.style.color = `rgb(${readable(piece.colour ?? [128, 128, 128], ground)})`;
-      into.append(span);
-    }
-    if (line.more > 0) {
-      const more = element('button', 'more', `${count(line.more)} more`);
-      more.dataset.more = String(line.number);
-      into.append(more);
-    }
-  }
-
-  /** @param {Line} line */
-  time(line) {
-    if (!line.time) return '';
-    const time = Date.parse(line.time);
-    if (this.times === 'utc') return new Date(time).toISOString().slice(11, 23);
-    if (this.times === 'clock') return new Date(time).toTimeString().slice(0, 8);
-    const seconds = Math.max(0, time - (this.begin ?? time)) / 1000;
-    return `+${Math.floor(seconds / 60)}:${(seconds % 60).toFixed(1).padStart(4, '0')}`;
-  }
-
-  /** Draws all rows anew, where they are. */
+  /** Renders all rows again without changing the scroll position. */
   async redraw() {
-    const shown = () => [...this.box.children].map((row) => Number(/** @type {HTMLElement} */ (row).dataset.line));
-    // Of what has come since, older lines may be forgotten.
-    await this.lines.need(shown(), this.stopped.signal);
-    const rows = shown();
-    const read = this.firstSeen(this.scroller.getBoundingClientRect().top);
-    const [line, before] = [Number(read?.dataset.line), read?.getBoundingClientRect().top ?? 0];
-    this.box.replaceChildren(...rows.map((row) => this.draw(row)));
-    const now = this.row(line);
-    if (now) this.scroller.scrollTop += now.getBoundingClientRect().top - before;
-    if (this.wanted) this.paint();
+    const renderedLines = () => [...this.container.children].map((row) => Number(/** @type {HTMLElement} */ (row).dataset.line));
+    // Rendered lines may have been evicted from the cache by newer lines.
+    await this.buffer.ensureCached(renderedLines(), this.controller.signal);
+    const rows = renderedLines();
+    const anchor = this.rowAt(this.scroller.getBoundingClientRect().top);
+    const [line, previousTop] = [Number(anchor?.dataset.line), anchor?.getBoundingClientRect().top ?? 0];
+    this.container.replaceChildren(...rows.map((row) => this.createRow(row)));
+    const newRow = this.findRow(line);
+    if (newRow) this.scroller.scrollTop += newRow.getBoundingClientRect().top - previousTop;
+    if (this.searchTerm) highlightMatches(this.container, this.searchTerm);
   }
 
-  /** @param {string} times */
-  setTimes(times) {
-    this.times = times;
+  /** @param {string} mode */
+  setTimestampMode(mode) {
+    this.timestampMode = mode;
     this.redraw();
   }
 
-  /** @param {[number, number] | undefined} marked */
-  async go(marked) {
-    this.marked = marked;
-    this.mark();
-    if (marked && !this.isInView(marked[0])) await this.show(marked[0]);
+  /** @param {[number, number] | undefined} selectedLines */
+  async selectLines(selectedLines) {
+    this.selectedLines = selectedLines;
+    this.highlightSelection();
+    if (selectedLines && !this.isInView(selectedLines[0])) await this.showLine(selectedLines[0]);
   }
 
   /** @param {number} line */
   isInView(line) {
-    const row = this.row(line)?.getBoundingClientRect();
-    const box = this.scroller.getBoundingClientRect();
-    return Boolean(row && row.top >= box.top && row.bottom <= box.bottom);
+    const row = this.findRow(line)?.getBoundingClientRect();
+    const bounds = this.scroller.getBoundingClientRect();
+    return Boolean(row && row.top >= bounds.top && row.bottom <= bounds.bottom);
   }
 
-  mark() {
-    const [from, to] = this.marked ?? [0, 0];
-    for (const row of this.box.children) {
+  highlightSelection() {
+    const [from, to] = this.selectedLines ?? [0, 0];
+    for (const row of this.container.children) {
       const line = Number(/** @type {HTMLElement} */ (row).dataset.line);
       row.classList.toggle('marked', line >= from && line <= to);
     }
   }
 
-  // What one does.
+  // User actions.
 
   /** @param {MouseEvent} event */
-  clicked(event) {
+  onClick(event) {
     const target = /** @type {HTMLElement} */ (event.target);
     const line = Number(target.closest('[data-line]')?.getAttribute('data-line'));
     if (target.matches('.number')) {
       event.preventDefault();
-      const from = event.shiftKey && this.marked ? this.marked[0] : line;
-      this.choose(Math.min(from, line), Math.max(from, line));
+      const from = event.shiftKey && this.selectedLines ? this.selectedLines[0] : line;
+      this.onSelect(Math.min(from, line), Math.max(from, line));
     } else if (target.matches('.fold')) {
-      this.fold(line);
+      this.toggleGroup(line);
     } else if (target.matches('.more')) {
-      this.widen(line);
+      this.expandLine(line);
     }
   }
 
-  /** Opens or closes a group. @param {number} first */
-  async fold(first) {
-    const group = this.lines.closed.find((it) => it.first === first);
-    const { closed, groups } = this.lines;
-    this.lines.closed = group
-      ? closed.filter((it) => it !== group)
-      : [...closed, ...groups.filter((it) => it.first === first)].sort((one, other) => one.first - other.first);
-    const rows = this.lines.rows(this.ends[0], MOST / 2, 1);
-    await this.lines.need(rows, this.stopped.signal);
-    const top = this.row(first)?.getBoundingClientRect().top ?? 0;
-    this.box.replaceChildren(...rows.map((row) => this.draw(row)));
-    const now = this.row(first);
-    if (now) {
-      this.scroller.scrollTop += now.getBoundingClientRect().top - top;
-      now.querySelector('button')?.focus({ preventScroll: true });
+  /**
+   * Expands or collapses the group that starts at the given line.
+   * @param {number} first
+   */
+  async toggleGroup(first) {
+    const group = this.buffer.collapsedGroups.find((candidate) => candidate.first === first);
+    const { collapsedGroups, groups } = this.buffer;
+    this.buffer.collapsedGroups = group
+      ? collapsedGroups.filter((candidate) => candidate !== group)
+      : [...collapsedGroups, ...groups.filter((candidate) => candidate.first === first)].sort((a, b) => a.first - b.first);
+    const rows = this.buffer.rowNumbers(this.renderedRange[0], MAX_ROWS / 2, 1);
+    await this.buffer.ensureCached(rows, this.controller.signal);
+    const top = this.findRow(first)?.getBoundingClientRect().top ?? 0;
+    this.container.replaceChildren(...rows.map((row) => this.createRow(row)));
+    const newRow = this.findRow(first);
+    if (newRow) {
+      this.scroller.scrollTop += newRow.getBoundingClientRect().top - top;
+      newRow.querySelector('button')?.focus({ preventScroll: true });
     }
-    this.fill();
+    this.fillWindow();
   }
 
-  /** Shows all of a long line. @param {number} number */
-  async widen(number) {
-    await this.lines.ask({ from: number, lines: 1, width: 200_000 }, this.stopped.signal);
-    this.row(number)?.replaceWith(this.draw(number));
+  /**
+   * Fetches and shows more of a truncated line.
+   * @param {number} number
+   */
+  async expandLine(number) {
+    await this.buffer.fetchLines({ from: number, lines: 1, width: 200_000 }, this.controller.signal);
+    this.findRow(number)?.replaceWith(this.createRow(number));
   }
 
-  /** What was searched for is shown wherever it is seen. @param {string} wanted */
-  setWanted(wanted) {
-    this.wanted = wanted;
-    this.paint();
+  /**
+   * Sets the search term to highlight in the rendered rows.
+   * @param {string} term
+   */
+  setSearchTerm(term) {
+    this.searchTerm = term;
+    highlightMatches(this.container, this.searchTerm);
   }
 
-  paint() {
-    const highlights = globalThis.CSS?.highlights;
-    if (!highlights) return;
-    highlights.delete('hit');
-    if (!this.wanted) return;
-    const isLoose = this.wanted === this.wanted.toLowerCase();
-    const fold = (/** @type {string} */ text) => (isLoose ? text.toLowerCase() : text);
-    const found = [];
-    const walker = document.createTreeWalker(this.box, NodeFilter.SHOW_TEXT);
-    for (let node = walker.nextNode(); node && found.length < 2000; node = walker.nextNode()) {
-      if (!node.parentElement?.closest('.text, .fold')) continue;
-      const text = fold(node.textContent ?? '');
-      for (let at = text.indexOf(this.wanted); at >= 0; at = text.indexOf(this.wanted, at + this.wanted.length)) {
-        const hit = new Range();
-        hit.setStart(node, at);
-        hit.setEnd(node, at + this.wanted.length);
-        found.push(hit);
-      }
-    }
-    highlights.set('hit', new Highlight(...found));
-  }
-
-  /** The marked lines as text. */
-  copied() {
-    const [from, to] = this.marked ?? [0, -1];
+  /** Returns the text of the selected lines without escape sequences. */
+  selectedText() {
+    const [from, to] = this.selectedLines ?? [0, -1];
     const lines = [];
-    for (let line = from; line <= to; line += 1) lines.push(textOf(this.lines.known.get(line)?.text ?? ''));
+    for (let line = from; line <= to; line += 1) lines.push(stripAnsi(this.buffer.cache.get(line)?.text ?? ''));
     return lines.join('\n');
   }
 }

@@ -1,64 +1,64 @@
-// All that waits, and for what: first what waits for a person.
+// The queue page: waiting tasks and runs, grouped by what they are waiting for.
 
 import { html, useEffect } from './base.js';
-import { decide, release } from './actions.js';
-import { Ago } from './clocks.js';
-import { count, plain, reasonOf } from './format.js';
-import { Act, Loading, Reasons, Trouble, useAnswer } from './parts.js';
-import { path } from './route.js';
-import { Shape } from './states.js';
+import { confirmDecision, confirmRelease } from './actions.js';
+import { RelativeTime } from './clocks.js';
+import { ActionButton, DenialReasons, ErrorNotice, Loading, useApi } from './components.js';
+import { formatCount, sanitize, shortenWaitReason } from './format.js';
+import { buildPath } from './route.js';
+import { StatusIcon } from './states.js';
 
-/** @typedef {import('api').components['schemas']['WaitingView']} Waiting */
+/** @typedef {import('api').components['schemas']['WaitingView']} WaitingItem */
 
-/** More rows help nobody. */
-const MOST = 300;
-/** The priority of runs that name none. */
-const USUAL = 50;
+/** Maximum number of rows in each section. */
+const MAX_ROWS = 300;
+/** The priority of a run that does not specify one. */
+const DEFAULT_PRIORITY = 50;
 
-const PARTS = [
-  { of: ['approval', 'release'], title: 'For a person', shape: 'held' },
-  { of: ['agent'], title: 'For an agent', shape: 'waiting' },
-  { of: ['runs'], title: 'For other runs', shape: 'waiting' },
+const SECTIONS = [
+  { waitsFor: ['approval', 'release'], title: 'Waiting for approval or release', iconStatus: 'held' },
+  { waitsFor: ['agent'], title: 'Waiting for an agent', iconStatus: 'waiting' },
+  { waitsFor: ['runs'], title: 'Waiting for other runs', iconStatus: 'waiting' },
 ];
 
-export function Queue() {
-  const { answer, fault, again } = useAnswer('/v1/queue', { every: 3000 });
+export default function QueuePage() {
+  const { data, error, reload } = useApi('/v1/queue', { interval: 3000 });
   useEffect(() => { document.title = 'Queue · Tenon'; }, []);
-  if (!answer) return fault ? html`<${Trouble} fault=${fault} again=${again} />` : html`<${Loading} />`;
-  /** @type {Waiting[]} */
-  const waiting = answer.waiting;
+  if (!data) return error ? html`<${ErrorNotice} error=${error} reload=${reload} />` : html`<${Loading} />`;
+  /** @type {WaitingItem[]} */
+  const waiting = data.waiting;
   return html`<h1>Queue</h1>
-    ${!waiting.length && html`<div class="notice"><p>Nothing waits: every task that can run has an agent.</p></div>`}
-    ${PARTS.map((part) => {
-      const rows = waiting.filter((it) => part.of.includes(it.waitsFor));
-      const isRanked = part.of.includes('agent');
-      return rows.length > 0 && html`<section key=${part.title} aria-label=${part.title}>
-        <h2>${part.title} <span class="soft">${rows.length}</span></h2>
-        <ul class="table">${rows.slice(0, MOST).map((it, index) => html`
-          <${Row} key=${it.runId + it.taskRun} it=${it} shape=${part.shape} rank=${isRanked ? index + 1 : 0} />`)}</ul>
-        ${rows.length > MOST && html`<p class="soft foot">${count(rows.length - MOST)} more after these</p>`}
-        ${isRanked && rows.length > 1 && html`<p class="soft foot">In the order of their turns. What fits nowhere lets others pass.</p>`}
+    ${!waiting.length && html`<div class="notice"><p>The queue is empty. Every task that is ready to run has an agent.</p></div>`}
+    ${SECTIONS.map((section) => {
+      const rows = waiting.filter((item) => section.waitsFor.includes(item.waitsFor));
+      const isRanked = section.waitsFor.includes('agent');
+      return rows.length > 0 && html`<section key=${section.title} aria-label=${section.title}>
+        <h2>${section.title} <span class="muted">${rows.length}</span></h2>
+        <ul class="table">${rows.slice(0, MAX_ROWS).map((item, index) => html`
+          <${QueueRow} key=${item.runId + item.taskRun} item=${item} iconStatus=${section.iconStatus} rank=${isRanked ? index + 1 : 0} />`)}</ul>
+        ${rows.length > MAX_ROWS && html`<p class="muted foot">${formatCount(rows.length - MAX_ROWS)} more not shown</p>`}
+        ${isRanked && rows.length > 1 && html`<p class="muted foot">Tasks start in this order. A task that fits on no agent does not block the tasks after it.</p>`}
       </section>`;
     })}
-    ${answer.more && html`<p class="soft">More runs go on than are shown here.</p>`}
-    <${Reasons} of=${['decideRun', 'releaseRun']} />`;
+    ${data.more && html`<p class="muted">This list is incomplete, because too many runs are in progress.</p>`}
+    <${DenialReasons} operations=${['decideRun', 'releaseRun']} />`;
 }
 
-/** @param {{ it: Waiting, shape: string, rank: number }} props */
-function Row({ it, shape, rank }) {
-  const run = /** @type {any} */ ({ id: it.runId, name: it.run, namespace: it.namespace });
-  const address = it.task ? path('runs', it.runId, it.task, '-') : path('runs', it.runId);
-  const why = reasonOf(it.why);
-  const priority = it.priority ?? USUAL;
+/** @param {{ item: WaitingItem, iconStatus: string, rank: number }} props */
+function QueueRow({ item, iconStatus, rank }) {
+  const run = /** @type {any} */ ({ id: item.runId, name: item.run, namespace: item.namespace });
+  const url = item.task ? buildPath('runs', item.runId, item.task, '-') : buildPath('runs', item.runId);
+  const reason = shortenWaitReason(item.why);
+  const priority = item.priority ?? DEFAULT_PRIORITY;
   return html`<li>
-    <a href=${address}>${rank ? html`<span class="rank figure">${rank}</span>` : html`<${Shape} of=${shape} />`}
-      <span class="name"><span class="soft">${plain(it.namespace)} / </span>${plain(it.run)}${it.task && html` › ${plain(it.task)}`}</span>
-      <span class="soft wide">${why}${priority !== USUAL && ` · priority ${priority}`}</span>
-      <span class="when"><${Ago} time=${it.since} /></span></a>
+    <a href=${url}>${rank ? html`<span class="rank figure">${rank}</span>` : html`<${StatusIcon} status=${iconStatus} />`}
+      <span class="name"><span class="muted">${sanitize(item.namespace)} / </span>${sanitize(item.run)}${item.task && html` › ${sanitize(item.task)}`}</span>
+      <span class="muted wide">${reason}${priority !== DEFAULT_PRIORITY && ` · priority ${priority}`}</span>
+      <span class="when"><${RelativeTime} time=${item.since} /></span></a>
     <span class="buttons">
-      ${it.waitsFor === 'approval' && html`<${Act} for="decideRun" kind="strong" onClick=${() => decide(run, it.task ?? '', true, why)}>Approve<//>
-        <${Act} for="decideRun" onClick=${() => decide(run, it.task ?? '', false, why)}>Reject<//>`}
-      ${it.waitsFor === 'release' && html`<${Act} for="releaseRun" kind="strong" onClick=${() => release(run)}>Release<//>`}
+      ${item.waitsFor === 'approval' && html`<${ActionButton} for="decideRun" kind="strong" onClick=${() => confirmDecision(run, item.task ?? '', true, reason)}>Approve<//>
+        <${ActionButton} for="decideRun" onClick=${() => confirmDecision(run, item.task ?? '', false, reason)}>Reject<//>`}
+      ${item.waitsFor === 'release' && html`<${ActionButton} for="releaseRun" kind="strong" onClick=${() => confirmRelease(run)}>Release<//>`}
     </span>
   </li>`;
 }

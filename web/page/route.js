@@ -1,45 +1,48 @@
-// The address says all that one looks at. Links are ordinary ones; a click on one changes the page without loading it anew.
+// Client-side routing. The URL determines what the page shows, and clicks on internal links navigate without a reload.
 
-import { store } from './base.js';
+import { createStore } from './base.js';
 
-/** @typedef {{ page: string, parts: string[], query: URLSearchParams, hash: string }} Place */
+/** @typedef {{ page: string, parts: string[], query: URLSearchParams, hash: string }} Route */
 
-/** @returns {Place} */
-function read() {
+/** @returns {Route} */
+function parseLocation() {
   const [page = '', ...parts] = location.pathname.split('/').filter(Boolean).map(decodeURIComponent);
   return { page, parts, query: new URLSearchParams(location.search), hash: location.hash };
 }
 
-export const place = store(read());
+export const currentRoute = createStore(parseLocation());
 
-/** Where in a page one was: kept for when one comes back. */
-export const left = {
-  /** @param {Record<string, unknown>} what */
-  keep: (what) => history.replaceState({ ...history.state, ...what }, ''),
+/** Values that are saved with the current history entry, such as the scroll position for the Back button. */
+export const historyState = {
+  /** @param {Record<string, unknown>} values */
+  save: (values) => history.replaceState({ ...history.state, ...values }, ''),
   /** @param {string} name @returns {any} */
-  found: (name) => history.state?.[name],
+  get: (name) => history.state?.[name],
 };
 
-/** @param {string} address @param {{ replace?: boolean }} [how] */
-export function go(address, { replace = false } = {}) {
-  if (address === location.pathname + location.search + location.hash) return;
-  const before = location.pathname;
-  if (!replace) left.keep({ top: scrollY });
-  history[replace ? 'replaceState' : 'pushState'](replace ? history.state : {}, '', address);
-  place.set(read());
-  if (location.pathname !== before && !replace) scrollTo(0, 0);
+/** @param {string} url @param {{ replace?: boolean }} [options] */
+export function navigate(url, { replace = false } = {}) {
+  if (url === location.pathname + location.search + location.hash) return;
+  const previousPath = location.pathname;
+  if (!replace) historyState.save({ top: scrollY });
+  history[replace ? 'replaceState' : 'pushState'](replace ? history.state : {}, '', url);
+  currentRoute.set(parseLocation());
+  if (location.pathname !== previousPath && !replace) scrollTo(0, 0);
 }
 
-/** @param {...(string | number)} parts */
-export const path = (...parts) => `/${parts.map((part) => encodeURIComponent(part)).join('/')}`;
+/**
+ * Builds a URL path from segments, and percent-encodes each segment.
+ * @param {...(string | number)} parts
+ */
+export const buildPath = (...parts) => `/${parts.map((part) => encodeURIComponent(part)).join('/')}`;
 
-addEventListener('popstate', () => place.set(read()));
+addEventListener('popstate', () => currentRoute.set(parseLocation()));
 
 document.addEventListener('click', (event) => {
   const link = event.target instanceof Element && event.target.closest('a');
-  const isPlain = event.button === 0 && !(event.metaKey || event.ctrlKey || event.shiftKey || event.altKey);
-  if (!link || !isPlain || event.defaultPrevented || link.target || link.hasAttribute('download')) return;
+  const isUnmodifiedClick = event.button === 0 && !(event.metaKey || event.ctrlKey || event.shiftKey || event.altKey);
+  if (!link || !isUnmodifiedClick || event.defaultPrevented || link.target || link.hasAttribute('download')) return;
   if (link.origin !== location.origin || link.pathname.startsWith('/v1/')) return;
   event.preventDefault();
-  go(link.pathname + link.search + link.hash);
+  navigate(link.pathname + link.search + link.hash);
 });

@@ -1,292 +1,314 @@
-// One run: whether it worked, and if not, which line says why. Tasks are on the left, the log of the chosen step on the right; on a
-// phone the log is a page of its own.
+// The page of one run: its status, the cause of a failure, its tasks, and the log of the selected step. On narrow
+// screens, the log is shown as a separate page.
 
-import { html, store, useEffect, useLayoutEffect, useRef, useState } from './base.js';
-import { faultOf, follow, get, isSeen, once } from './api.js';
-import { again, cancel, decide, release } from './actions.js';
-import { Ago, Left, Took } from './clocks.js';
-import { Excerpt } from './excerpt.js';
+import { createStore, html, useEffect, useLayoutEffect, useRef, useState } from './base.js';
+import { confirmCancel, confirmDecision, confirmRelease, confirmRerun } from './actions.js';
+import { get, getShared, isTabVisible, subscribeToEvents, toApiError } from './api.js';
+import { Duration, RelativeTime, RemainingTime } from './clocks.js';
+import { ActionButton, DenialReasons, ErrorNotice, Loading, useApi } from './components.js';
+import { RunSummary } from './excerpt.js';
 import { Workspaces } from './files.js';
-import { count, counted, plain, reasonOf, size, valueText } from './format.js';
-import { useKeys } from './keys.js';
-import { Pane, reading } from './pane.js';
-import { Act, Loading, Reasons, Trouble, useAnswer } from './parts.js';
-import { go, path, place } from './route.js';
-import { State, isOver, word } from './states.js';
+import { formatBytes, formatCount, formatValue, pluralize, sanitize, shortenWaitReason } from './format.js';
+import { useShortcuts } from './keys.js';
+import { LogPane, logScrollState } from './pane.js';
+import { buildPath, currentRoute, navigate } from './route.js';
+import { StatusBadge, isFinished, statusLabel } from './states.js';
 import { TaskList } from './tasklist.js';
-import { KINDS, apply, attemptOf, culprit, find, first, nameOf, statusOf } from './tasks.js';
+import { EVENT_KINDS, applyEvent, defaultStep, findAttempt, findFailedStep, findTask, taskStatus, taskUrlName } from './tasks.js';
 
 /** @typedef {import('./tasks.js').RunTasks} RunTasks */
 /** @typedef {import('./api.js').Run} Run */
 
-/** Rows are drawn when something happens, and again after so many milliseconds if there is more. */
-const CALM = 250;
-/** Of a run that goes on, a step's log is shown for so long at least. */
-const STAY = 1500;
-/** A hidden tab asks for its run after so many, for its title. */
-const UNSEEN = 15_000;
+/** Minimum interval between two renders that are caused by events, in milliseconds. */
+const MIN_RENDER_INTERVAL = 250;
+/** Minimum time for which a step's log is shown before the page advances to another step, in milliseconds. */
+const MIN_STEP_DISPLAY_TIME = 1500;
+/** Interval at which a hidden tab polls the run to update its title, in milliseconds. */
+const HIDDEN_POLL_INTERVAL = 15_000;
 
-/** @param {string} id */
+/**
+ * Fetches a run with its tasks, and applies its events until the run finishes.
+ * @param {string} id
+ */
 function useRun(id) {
-  const [state, setState] = useState(/** @type {{ id: string, view?: RunTasks, fault?: import('./api.js').Fault }} */ ({ id }));
-  const [round, setRound] = useState(0);
+  const [state, setState] = useState(/** @type {{ id: string, view?: RunTasks, error?: import('./api.js').ApiError }} */ ({ id }));
+  const [reloadCount, setReloadCount] = useState(0);
   useLayoutEffect(() => {
-    const stopped = new AbortController();
-    let unfollow = () => {};
+    const controller = new AbortController();
+    let unsubscribe = () => {};
     /** @type {ReturnType<typeof setTimeout> | undefined} */
-    let due;
+    let timer;
     /** @type {RunTasks | undefined} */
     let view;
-    let drawnAt = 0;
-    const draw = () => {
-      due = undefined;
-      drawnAt = Date.now();
+    let renderedAt = 0;
+    const publish = () => {
+      timer = undefined;
+      renderedAt = Date.now();
       setState({ id, view });
     };
-    /** What only the end tells: results, tests, what it has used. */
-    const complete = async () => {
-      const whole = await get(`/v1/runs/${id}/tasks`, { signal: stopped.signal }).catch(() => undefined);
-      if (!whole) return;
-      view = whole;
-      draw();
+    /**
+     * Fetches the finished run again, because the events do not contain all results, test reports and resource usage.
+     */
+    const refetch = async () => {
+      const finalView = await get(`/v1/runs/${id}/tasks`, { signal: controller.signal }).catch(() => undefined);
+      if (!finalView) return;
+      view = finalView;
+      publish();
     };
     const load = async () => {
       try {
-        const answer = await (round ? get : once)(`/v1/runs/${id}/tasks`);
-        if (stopped.signal.aborted) return;
-        view = answer;
-        draw();
-        if (!view || isOver(view.run.status)) return;
-        unfollow = follow(`/v1/runs/${id}/events?kind=${KINDS}`, view.seq, (events) => {
-          view = events.reduce(apply, /** @type {RunTasks} */ (view));
-          due ??= setTimeout(draw, Math.max(0, drawnAt + CALM - Date.now()));
-          if (isOver(view.run.status)) complete();
+        const response = await (reloadCount ? get : getShared)(`/v1/runs/${id}/tasks`);
+        if (controller.signal.aborted) return;
+        view = response;
+        publish();
+        if (!view || isFinished(view.run.status)) return;
+        unsubscribe = subscribeToEvents(`/v1/runs/${id}/events?kind=${EVENT_KINDS}`, view.seq, (events) => {
+          view = events.reduce(applyEvent, /** @type {RunTasks} */ (view));
+          timer ??= setTimeout(publish, Math.max(0, renderedAt + MIN_RENDER_INTERVAL - Date.now()));
+          if (isFinished(view.run.status)) refetch();
         });
-      } catch (error) {
-        if (!stopped.signal.aborted) setState({ id, view, fault: faultOf(error) });
+      } catch (cause) {
+        if (!controller.signal.aborted) setState({ id, view, error: toApiError(cause) });
       }
     };
     load();
-    const unseen = setInterval(async () => {
-      if (isSeen.get() || !view || isOver(view.run.status)) return;
+    const hiddenPollTimer = setInterval(async () => {
+      if (isTabVisible.get() || !view || isFinished(view.run.status)) return;
       const run = await get(`/v1/runs/${id}`).catch(() => undefined);
-      if (run) entitle(run);
-    }, UNSEEN);
+      if (run) updateTab(run);
+    }, HIDDEN_POLL_INTERVAL);
     return () => {
-      stopped.abort();
-      unfollow();
-      clearTimeout(due);
-      clearInterval(unseen);
+      controller.abort();
+      unsubscribe();
+      clearTimeout(timer);
+      clearInterval(hiddenPollTimer);
     };
-  }, [id, round]);
-  const known = state.id === id ? state : { id };
-  return { view: known.view, fault: known.fault, reload: () => setRound(round + 1) };
+  }, [id, reloadCount]);
+  const current = state.id === id ? state : { id };
+  return { view: current.view, error: current.error, reload: () => setReloadCount(reloadCount + 1) };
 }
 
-/** Whether there is room for tasks and log beside each other. */
-const wide = matchMedia('(min-width: 901px)');
-const isWide = store(wide.matches);
-wide.addEventListener('change', () => isWide.set(wide.matches));
+/** Matches if the window is wide enough to show the tasks and the log side by side. */
+const wideScreenQuery = matchMedia('(min-width: 901px)');
+const isWideScreen = createStore(wideScreenQuery.matches);
+wideScreenQuery.addEventListener('change', () => isWideScreen.set(wideScreenQuery.matches));
 
-/** The tab says how it went. @param {Run} run */
-function entitle(run) {
+/**
+ * Shows the status of the run in the title and icon of the browser tab.
+ * @param {Run} run
+ */
+function updateTab(run) {
   const tone = run.status === 'succeeded' ? 'good' : ['failed', 'timeout', 'infrafailed'].includes(run.status) ? 'bad' : 'idle';
-  document.title = `${word(run.status)}: ${plain(run.name)} · Tenon`;
+  document.title = `${statusLabel(run.status)}: ${sanitize(run.name)} · Tenon`;
   const icon = /** @type {HTMLLinkElement | null} */ (document.querySelector('link[rel=icon]'));
-  const address = icon?.href.replace(/[a-z]+\.svg$/, `${tone}.svg`);
-  if (icon && address && icon.href !== address) icon.href = address;
+  const iconUrl = icon?.href.replace(/[a-z]+\.svg$/, `${tone}.svg`);
+  if (icon && iconUrl && icon.href !== iconUrl) icon.href = iconUrl;
 }
 
-/** `latest` is an id, as on the command line. */
-function Latest() {
-  const [fault, setFault] = useState(/** @type {any} */ (undefined));
+/** Redirects `/runs/latest` to the newest run. */
+function LatestRunRedirect() {
+  const [error, setError] = useState(/** @type {any} */ (undefined));
   useEffect(() => {
-    get('/v1/runs?pageSize=1').then(({ runs }) => go(runs.length ? path('runs', runs[0].id) : '/', { replace: true }), (error) => setFault(faultOf(error)));
+    get('/v1/runs?pageSize=1').then(({ runs }) => navigate(runs.length ? buildPath('runs', runs[0].id) : '/', { replace: true }), (error) => setError(toApiError(error)));
   }, []);
-  return fault ? html`<${Trouble} fault=${fault} />` : html`<${Loading} />`;
+  return error ? html`<${ErrorNotice} error=${error} />` : html`<${Loading} />`;
 }
 
-export function RunPage() {
-  const { parts } = place.use();
-  return parts[0] === 'latest' ? html`<${Latest} />` : html`<${OneRun} id=${parts[0]} />`;
+export default function RunPage() {
+  const { parts } = currentRoute.use();
+  return parts[0] === 'latest' ? html`<${LatestRunRedirect} />` : html`<${RunLoader} id=${parts[0]} />`;
 }
 
 /** @param {{ id: string }} props */
-function OneRun({ id }) {
-  const { view, fault, reload } = useRun(id);
-  const { parts, query } = place.use();
+function RunLoader({ id }) {
+  const { view, error, reload } = useRun(id);
+  const { parts, query } = currentRoute.use();
   useEffect(() => {
-    if (view) entitle(view.run);
+    if (view) updateTab(view.run);
     return () => {
       const icon = /** @type {HTMLLinkElement | null} */ (document.querySelector('link[rel=icon]'));
       if (icon) icon.href = icon.href.replace(/[a-z]+\.svg$/, 'idle.svg');
     };
   }, [view?.run.status]);
-  if (!view) return fault ? html`<${Trouble} fault=${fault} again=${reload} />` : html`<${Loading} />`;
-  const chosen = choose(view, parts[1], parts[2], Number(query.get('attempt')) || undefined);
-  return html`<${Whole} view=${view} chosen=${chosen} isNamed=${parts.length > 1} />`;
+  if (!view) return error ? html`<${ErrorNotice} error=${error} reload=${reload} />` : html`<${Loading} />`;
+  const selection = resolveSelection(view, parts[1], parts[2], Number(query.get('attempt')) || undefined);
+  return html`<${RunLayout} view=${view} selection=${selection} isExplicit=${parts.length > 1} />`;
 }
 
 /**
- * What is named in the address, else what one wants to read first.
+ * Returns the task, attempt and step that the URL names, or the default step if the URL names no known task.
  * @param {RunTasks} view
  * @param {string} [taskName]
  * @param {string} [stepName]
- * @param {number} [number]
+ * @param {number} [attemptNumber]
  */
-function choose(view, taskName, stepName, number) {
-  const found = taskName ? find(view, taskName) : undefined;
-  if (!found) return first(view);
-  const attempt = attemptOf(found.run, number);
-  const step = attempt?.steps?.find((it) => it.name === stepName) ?? attempt?.steps?.findLast((it) => it.startedAt && !it.sidecar);
-  return { ...found, attempt, step };
+function resolveSelection(view, taskName, stepName, attemptNumber) {
+  const match = taskName ? findTask(view, taskName) : undefined;
+  if (!match) return defaultStep(view);
+  const attempt = findAttempt(match.run, attemptNumber);
+  const step = attempt?.steps?.find((candidate) => candidate.name === stepName) ?? attempt?.steps?.findLast((candidate) => candidate.startedAt && !candidate.sidecar);
+  return { ...match, attempt, step };
 }
 
-/** @param {{ view: RunTasks, chosen: any, isNamed: boolean }} props */
-function Whole({ view, chosen, isNamed }) {
+/** @param {{ view: RunTasks, selection: any, isExplicit: boolean }} props */
+function RunLayout({ view, selection, isExplicit }) {
   const { run } = view;
-  const isLive = !isOver(run.status);
-  const hasRoom = isWide.use();
-  const now = useShown(view, chosen, isNamed);
-  useKeys([
-    { keys: 'R', says: 'Run it again', does: () => !isLive && again(run) },
-    { keys: 'X', says: 'Cancel it', does: () => isLive && cancel(run) },
-    { keys: 'v', says: 'Time or graph', does: () => go(`${location.pathname}${place.get().query.get('view') === 'graph' ? '' : '?view=graph'}`, { replace: true }) },
+  const isLive = !isFinished(run.status);
+  const isSideBySide = isWideScreen.use();
+  const displayed = useDisplayedStep(view, selection, isExplicit);
+  useShortcuts([
+    { keys: 'R', description: 'Rerun', action: () => !isLive && confirmRerun(run) },
+    { keys: 'X', description: 'Cancel the run', action: () => isLive && confirmCancel(run) },
+    { keys: 'v', description: 'Toggle timeline or graph', action: () => navigate(`${location.pathname}${currentRoute.get().query.get('view') === 'graph' ? '' : '?view=graph'}`, { replace: true }) },
   ]);
-  return html`<div class="run ${isNamed ? 'is-named' : ''}">
-    <${Head} view=${view} isLive=${isLive} />
+  return html`<div class="run ${isExplicit ? 'is-named' : ''}">
+    <${RunHeader} view=${view} isLive=${isLive} />
     <div class="about">
-      <${Asked} view=${view} />
-      <${Excerpt} view=${view} found=${culprit(view)} />
-      <${Failures} run=${run} />
+      <${PendingApprovals} view=${view} />
+      <${RunSummary} view=${view} failedStep=${findFailedStep(view)} />
+      <${FailedTests} run=${run} />
     </div>
-    <${Buttons} run=${run} isLive=${isLive} held=${view.held} />
-    <div class="left"><${TaskList} view=${view} chosen=${now} /><${More} view=${view} /></div>
-    ${(isNamed || hasRoom) && html`<${Pane} view=${view} chosen=${now} />`}
+    <${RunActions} run=${run} isLive=${isLive} held=${view.held} />
+    <div class="left"><${TaskList} view=${view} selection=${displayed} /><${RunDetails} view=${view} /></div>
+    ${(isExplicit || isSideBySide) && html`<${LogPane} view=${view} selection=${displayed} />`}
   </div>`;
 }
 
 /**
- * The step whose log is shown. When it has ended, the next one is, or the one that failed: unless somebody reads, or has chosen.
+ * Returns the step whose log is shown. When that step finishes, the page advances to the failed step or the latest
+ * step, unless the user has selected a step or scrolled up in the log.
  * @param {RunTasks} view
- * @param {any} chosen
- * @param {boolean} isNamed
+ * @param {any} selection
+ * @param {boolean} isExplicit
  */
-function useShown(view, chosen, isNamed) {
-  const [, wake] = useState(0);
-  const last = useRef({ it: chosen, at: 0 });
-  const before = refreshed(view, last.current.it);
-  const isDone = !before?.step || (isOver(before.step.status) && !reading.is);
-  // Many short steps would follow each other faster than anybody can read.
-  const stays = Boolean(before?.step) && !isOver(view.run.status) && Date.now() < last.current.at + STAY;
-  const moves = isNamed || (isDone && !stays);
+function useDisplayedStep(view, selection, isExplicit) {
+  const [, rerender] = useState(0);
+  const last = useRef({ selected: selection, shownAt: 0 });
+  const previous = refreshSelection(view, last.current.selected);
+  const isDone = !previous?.step || (isFinished(previous.step.status) && !logScrollState.isScrolledUp);
+  // Without a minimum time, short steps would replace each other too quickly to be read.
+  const isTooRecent = Boolean(previous?.step) && !isFinished(view.run.status) && Date.now() < last.current.shownAt + MIN_STEP_DISPLAY_TIME;
+  const advances = isExplicit || (isDone && !isTooRecent);
   useEffect(() => {
-    if (moves || !isDone) return undefined;
-    const due = setTimeout(() => wake((it) => it + 1), STAY);
-    return () => clearTimeout(due);
+    if (advances || !isDone) return undefined;
+    const timer = setTimeout(() => rerender((renderCount) => renderCount + 1), MIN_STEP_DISPLAY_TIME);
+    return () => clearTimeout(timer);
   });
-  if (!moves) return before;
-  const isOther = chosen?.step !== before?.step;
-  last.current = { it: chosen, at: isOther ? Date.now() : last.current.at };
-  return chosen;
+  if (!advances) return previous;
+  const isDifferentStep = selection?.step !== previous?.step;
+  last.current = { selected: selection, shownAt: isDifferentStep ? Date.now() : last.current.shownAt };
+  return selection;
 }
 
-/** The same step as it stands now. @param {RunTasks} view @param {any} before */
-function refreshed(view, before) {
-  if (!before) return undefined;
-  return choose(view, nameOf(before.task, before.run), before.step?.name);
+/**
+ * Looks up a previously selected step in the current state of the run.
+ * @param {RunTasks} view
+ * @param {any} previous
+ */
+function refreshSelection(view, previous) {
+  if (!previous) return undefined;
+  return resolveSelection(view, taskUrlName(previous.task, previous.run), previous.step?.name);
 }
 
-/** What is left, going by runs of the same Pipeline that have succeeded lately. @param {{ run: Run }} props */
-function Rest({ run }) {
-  const { answer } = useAnswer(`/v1/pipelines?run=${run.id}`);
-  const usual = answer?.pipelines[0]?.usualMs;
-  return usual && run.startedAt ? html`<span><${Left} from=${run.startedAt} usual=${usual} /></span>` : null;
+/**
+ * Shows the remaining time, estimated from recent successful runs of the same Pipeline.
+ * @param {{ run: Run }} props
+ */
+function TimeEstimate({ run }) {
+  const { data } = useApi(`/v1/pipelines?run=${run.id}`);
+  const usual = data?.pipelines[0]?.usualMs;
+  return usual && run.startedAt ? html`<span><${RemainingTime} from=${run.startedAt} usual=${usual} /></span>` : null;
 }
 
-const CODE = 'pipelinesascode.tekton.dev/';
+const PIPELINES_AS_CODE_PREFIX = 'pipelinesascode.tekton.dev/';
 
 /** @param {{ view: RunTasks, isLive: boolean }} props */
-function Head({ view, isLive }) {
+function RunHeader({ view, isLive }) {
   const { run, annotations = {} } = view;
-  const code = (/** @type {string} */ name) => annotations[CODE + name];
-  const link = code('sha-url');
-  const commit = code('sha')?.slice(0, 7);
+  const annotation = (/** @type {string} */ name) => annotations[PIPELINES_AS_CODE_PREFIX + name];
+  const commitUrl = annotation('sha-url');
+  const commit = annotation('sha')?.slice(0, 7);
   const status = run.status === 'pending' && view.held ? 'held' : run.status;
   return html`<div class="head">
     <a class="back" href="/">Runs</a>
-    <h1><${State} of=${status} /> <span class="name"><span class="soft">${plain(run.namespace)} / </span>${plain(run.name)}</span></h1>
-    ${code('sha-title') && html`<p class="title">${plain(code('sha-title'))}</p>`}
-    <p class="soft facts">
-      ${commit && html`<span>${/^https?:/.test(link ?? '') ? html`<a href=${link} rel="noopener noreferrer" target="_blank">${plain(commit)}</a>` : plain(commit)}${code('branch') && html` on ${plain(code('branch'))}`}</span>`}
-      ${code('sender') && html`<span>by ${plain(code('sender'))}</span>`}
-      ${run.startedAt && html`<span>${isLive ? 'runs for' : 'took'} <${Took} from=${run.startedAt} to=${run.endedAt} ms=${run.durationMs} /></span>`}
-      ${run.status === 'running' && html`<${Rest} run=${run} />`}
-      <span><${Ago} time=${run.createdAt} /></span>
-      ${run.rerunOf && html`<span>again of <a href=${path('runs', run.rerunOf)}>an earlier run</a></span>`}
+    <h1><${StatusBadge} status=${status} /> <span class="name"><span class="muted">${sanitize(run.namespace)} / </span>${sanitize(run.name)}</span></h1>
+    ${annotation('sha-title') && html`<p class="title">${sanitize(annotation('sha-title'))}</p>`}
+    <p class="muted facts">
+      ${commit && html`<span>${/^https?:/.test(commitUrl ?? '') ? html`<a href=${commitUrl} rel="noopener noreferrer" target="_blank">${sanitize(commit)}</a>` : sanitize(commit)}${annotation('branch') && html` on ${sanitize(annotation('branch'))}`}</span>`}
+      ${annotation('sender') && html`<span>by ${sanitize(annotation('sender'))}</span>`}
+      ${run.startedAt && html`<span>${isLive ? 'running for' : 'took'} <${Duration} from=${run.startedAt} to=${run.endedAt} ms=${run.durationMs} /></span>`}
+      ${run.status === 'running' && html`<${TimeEstimate} run=${run} />`}
+      <span><${RelativeTime} time=${run.createdAt} /></span>
+      ${run.rerunOf && html`<span>rerun of <a href=${buildPath('runs', run.rerunOf)}>an earlier run</a></span>`}
     </p>
   </div>`;
 }
 
-/** Tests that have failed, in the words of their reports. @param {{ run: Run }} props */
-function Failures({ run }) {
+/**
+ * Lists the failed tests from the run's test reports.
+ * @param {{ run: Run }} props
+ */
+function FailedTests({ run }) {
   const reports = run.tests?.tasks ?? [];
-  const failed = reports.reduce((sum, it) => sum + it.failed, 0);
+  const failed = reports.reduce((sum, report) => sum + report.failed, 0);
   if (!failed) return null;
-  const all = reports.reduce((sum, it) => sum + it.passed + it.failed, 0);
-  return html`<section class="failures" aria-label="Tests that failed">
-    <p><b>${count(failed)} of ${counted(all, 'test')} failed</b></p>
-    <ul tabindex="0">${reports.flatMap((report) => report.failures.filter((it) => !it.flaky).map((it) => html`<li>
-      <b>${plain(it.name)}</b> <span class="soft">${it.file ? plain(`${it.file}${it.line ? `:${it.line}` : ''}`) : plain(report.task)}</span>
-      ${it.message && html`<p>${plain(it.message)}</p>`}</li>`))}</ul></section>`;
+  const total = reports.reduce((sum, report) => sum + report.passed + report.failed, 0);
+  return html`<section class="failures" aria-label="Failed tests">
+    <p><b>${formatCount(failed)} of ${pluralize(total, 'test')} failed</b></p>
+    <ul tabindex="0">${reports.flatMap((report) => report.failures.filter((test) => !test.flaky).map((test) => html`<li>
+      <b>${sanitize(test.name)}</b> <span class="muted">${test.file ? sanitize(`${test.file}${test.line ? `:${test.line}` : ''}`) : sanitize(report.task)}</span>
+      ${test.message && html`<p>${sanitize(test.message)}</p>`}</li>`))}</ul></section>`;
 }
 
-/** What waits for a person. @param {{ view: RunTasks }} props */
-function Asked({ view }) {
-  const asking = view.tasks.filter((task) => statusOf(task) === 'approval');
-  return asking.map((task) => {
-    const why = task.runs?.find((run) => run.status === 'running')?.why ?? '';
-    const text = reasonOf(why);
+/**
+ * Shows a notice with Approve and Reject buttons for each task that is waiting for approval.
+ * @param {{ view: RunTasks }} props
+ */
+function PendingApprovals({ view }) {
+  const approvals = view.tasks.filter((task) => taskStatus(task) === 'approval');
+  return approvals.map((task) => {
+    const reason = task.runs?.find((run) => run.status === 'running')?.why ?? '';
+    const prompt = shortenWaitReason(reason);
     return html`<div class="notice is-wait">
-      <p><b>${plain(task.name)}</b> waits for approval${text ? `: ${text}` : '.'}</p>
+      <p><b>${sanitize(task.name)}</b> is waiting for approval${prompt ? `: ${prompt}` : '.'}</p>
       <p class="buttons start">
-        <${Act} for="decideRun" kind="strong" onClick=${() => decide(view.run, task.name, true, text)}>Approve<//>
-        <${Act} for="decideRun" onClick=${() => decide(view.run, task.name, false, text)}>Reject<//>
+        <${ActionButton} for="decideRun" kind="strong" onClick=${() => confirmDecision(view.run, task.name, true, prompt)}>Approve<//>
+        <${ActionButton} for="decideRun" onClick=${() => confirmDecision(view.run, task.name, false, prompt)}>Reject<//>
       </p></div>`;
   });
 }
 
 /** @param {{ run: Run, isLive: boolean, held?: string }} props */
-function Buttons({ run, isLive, held }) {
+function RunActions({ run, isLive, held }) {
   const isHeld = held?.endsWith('Pending');
   return html`<div class="buttons actions">
-    ${isHeld && html`<${Act} for="releaseRun" kind="strong" onClick=${() => release(run)}>Release<//>`}
-    ${isLive && html`<${Act} for="cancelRun" onClick=${() => cancel(run)}>Cancel<//>`}
-    ${!isLive && html`<${Act} for="rerunRun" onClick=${() => again(run)}>Run again<//>`}
-    <${Reasons} of=${[isHeld ? 'releaseRun' : '', isLive ? 'cancelRun' : 'rerunRun'].filter(Boolean)} />
+    ${isHeld && html`<${ActionButton} for="releaseRun" kind="strong" onClick=${() => confirmRelease(run)}>Release<//>`}
+    ${isLive && html`<${ActionButton} for="cancelRun" onClick=${() => confirmCancel(run)}>Cancel<//>`}
+    ${!isLive && html`<${ActionButton} for="rerunRun" onClick=${() => confirmRerun(run)}>Rerun<//>`}
+    <${DenialReasons} operations=${[isHeld ? 'releaseRun' : '', isLive ? 'cancelRun' : 'rerunRun'].filter(Boolean)} />
   </div>`;
 }
 
 /** @param {{ view: RunTasks }} props */
-function More({ view }) {
+function RunDetails({ view }) {
   const { run, params = {}, results = {} } = view;
-  const used = run.usage;
-  const facts = [
-    typeof used?.cpuSeconds === 'number' && ['CPU', `${used.cpuSeconds.toFixed(1)} s`],
-    typeof used?.memoryPeakBytes === 'number' && ['Memory, at most', size(used.memoryPeakBytes)],
+  const usage = run.usage;
+  const details = [
+    typeof usage?.cpuSeconds === 'number' && ['CPU', `${usage.cpuSeconds.toFixed(1)} s`],
+    typeof usage?.memoryPeakBytes === 'number' && ['Peak memory', formatBytes(usage.memoryPeakBytes)],
     run.pipeline && ['Pipeline', run.pipeline],
-    ['Id', run.id],
+    ['ID', run.id],
   ].filter(Boolean);
   const table = (/** @type {string} */ title, /** @type {any[]} */ rows) => rows.length > 0 && html`
-    <h3>${title}</h3><dl class="values">${rows.map(([name, value]) => html`<div><dt>${plain(name)}</dt><dd>${plain(valueText(value))}</dd></div>`)}</dl>`;
+    <h3>${title}</h3><dl class="values">${rows.map(([name, value]) => html`<div><dt>${sanitize(name)}</dt><dd>${sanitize(formatValue(value))}</dd></div>`)}</dl>`;
   const [isOpen, setOpen] = useState(false);
-  return html`<details class="more-about" onToggle=${(/** @type {any} */ event) => event.target === event.currentTarget && setOpen(event.target.open)}>
-    <summary>Params, results, files and more</summary>
+  return html`<details class="run-details" onToggle=${(/** @type {any} */ event) => event.target === event.currentTarget && setOpen(event.target.open)}>
+    <summary>Params, results and files</summary>
     ${isOpen && html`<${Workspaces} id=${run.id} />`}
     ${table('Params', Object.entries(params))}
     ${table('Results', Object.entries(results))}
     ${table('Labels', Object.entries(run.labels ?? {}))}
-    ${table('About', facts)}
-    <p><a href="/v1/runs/${run.id}/objects" download="${run.name}.yaml">YAML of the run and its tasks</a></p>
+    ${table('Details', details)}
+    <p><a href="/v1/runs/${run.id}/objects" download="${run.name}.yaml">Download the run and its tasks as YAML</a></p>
   </details>`;
 }

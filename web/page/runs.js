@@ -1,297 +1,310 @@
-// All runs, the newest first; above them what is broken now. Of thousands only those in view are in the page.
+// The list of runs, newest first, below a summary of the failing pipelines. Only the rows near the viewport are
+// rendered.
 
 import { html, useEffect, useLayoutEffect, useMemo, useRef, useState } from './base.js';
-import { connection, faultOf, follow, get, isSignedOut, once, query } from './api.js';
-import { Ago, Took } from './clocks.js';
-import { count, counted, plain, reasonOf } from './format.js';
-import { useKeys } from './keys.js';
-import { Loading, Trouble, copy, queue, useAnswer } from './parts.js';
-import { go, left, path, place } from './route.js';
-import { Shape, State, isOver } from './states.js';
+import { buildQuery, connection, get, getShared, isSignedOut, subscribeToEvents, toApiError } from './api.js';
+import { Duration, RelativeTime } from './clocks.js';
+import { ErrorNotice, Loading, copyToClipboard, useApi, waitingItems } from './components.js';
+import { formatCount, pluralize, sanitize, shortenWaitReason } from './format.js';
+import { useShortcuts } from './keys.js';
+import { buildPath, currentRoute, historyState, navigate } from './route.js';
+import { StatusBadge, StatusIcon, isFinished } from './states.js';
 
 /** @typedef {import('./api.js').Run} Run */
-/** @typedef {{ filters: string, runs: Run[], next: string }} List */
+/** @typedef {{ filters: string, runs: Run[], next: string }} RunList */
 
-/** Rows above and below what is seen. */
-const MARGIN = 20;
-/** What is asked first: as the server tells browsers before the page does, in `web/src/respond.rs`. */
-const FIRST = 'pageSize=100';
-/** The list is made new at once when something happens, and again after so many milliseconds if there is more. */
-const CALM = 1000;
-/** Runs that go on are looked at again after so many milliseconds, for the tasks that they have done. */
-const PROGRESS = 4000;
-
-/** What was seen last, for who comes back. @type {List | undefined} */
-let kept;
-isSignedOut.watch(() => { kept = undefined; });
-
-/** The filters in the address, as the API calls them. @param {URLSearchParams} given */
-const filtersOf = (given) => query({
-  status: given.get('status') ?? '', namespace: given.get('ns') ?? '', name: given.get('q') ?? '', labels: given.get('label') ?? '',
-});
-
-/** @param {string} filters @param {string} more */
-const address = (filters, more) => `/v1/runs${filters}${filters ? '&' : '?'}${more}`;
+/** Number of extra rows that are rendered above and below the viewport. */
+const OVERSCAN_ROWS = 20;
+/** The query for the first page. It must match the request that `web/src/respond.rs` tells the browser to preload. */
+const FIRST_PAGE_QUERY = 'pageSize=100';
+/** Minimum interval between two refreshes of the list, in milliseconds. */
+const MIN_REFRESH_INTERVAL = 1000;
+/** Interval for refreshing the task counts while runs are in progress, in milliseconds. */
+const PROGRESS_INTERVAL = 4000;
 
 /**
- * A list with its first page made new: what was there before and is not any more is gone, or no longer what one looks for. Older
- * runs stay as they are, if nothing is missing in between.
- * @param {List} list
- * @param {{ runs: Run[], nextPageToken: string }} first
- * @returns {List}
+ * The most recent list, which is shown immediately when the user returns to this page.
+ * @type {RunList | undefined}
  */
-function renewed(list, { runs: told, nextPageToken }) {
-  // Of what has not changed the same object stays, so that one sees what has to be drawn.
-  const known = new Map(list.runs.slice(0, 2 * told.length).map((run) => [run.id, run]));
-  const runs = told.map((run) => {
-    const before = known.get(run.id);
-    return before?.lastSeq === run.lastSeq && before.status === run.status ? before : run;
+let cachedList;
+isSignedOut.watch(() => { cachedList = undefined; });
+
+/**
+ * Converts the filters in the page's URL to the query string for the API.
+ * @param {URLSearchParams} params
+ */
+const buildFilterQuery = (params) => buildQuery({
+  status: params.get('status') ?? '', namespace: params.get('ns') ?? '', name: params.get('q') ?? '', labels: params.get('label') ?? '',
+});
+
+/** @param {string} filters @param {string} paging */
+const buildListUrl = (filters, paging) => `/v1/runs${filters}${filters ? '&' : '?'}${paging}`;
+
+/**
+ * Replaces the first page of a list with a newer response. Older runs are kept if they follow the new page without a
+ * gap.
+ * @param {RunList} list
+ * @param {{ runs: Run[], nextPageToken: string }} first
+ * @returns {RunList}
+ */
+function mergeFirstPage(list, { runs: fetchedRuns, nextPageToken }) {
+  // Unchanged runs keep their object identity, so that their rows are not rendered again.
+  const previousRuns = new Map(list.runs.slice(0, 2 * fetchedRuns.length).map((run) => [run.id, run]));
+  const runs = fetchedRuns.map((run) => {
+    const previous = previousRuns.get(run.id);
+    return previous?.lastSeq === run.lastSeq && previous.status === run.status ? previous : run;
   });
   if (!nextPageToken) return { ...list, runs, next: '' };
-  const last = runs[runs.length - 1]?.id ?? '';
-  const older = last <= (list.runs[0]?.id ?? '') ? list.runs.filter((run) => !last || run.id < last) : [];
+  const lastId = runs[runs.length - 1]?.id ?? '';
+  const older = lastId <= (list.runs[0]?.id ?? '') ? list.runs.filter((run) => !lastId || run.id < lastId) : [];
   return { ...list, runs: [...runs, ...older], next: older.length ? list.next : nextPageToken };
 }
 
-/** Has the newest runs there before somebody wants to see them. */
-export async function ahead() {
-  const first = kept ? undefined : await once(address('', FIRST)).catch(() => undefined);
-  if (first) kept ??= renewed({ filters: '', runs: [], next: '' }, first);
+/** Fetches the first page of runs in advance, so that the list opens without a delay. */
+export async function prefetchRuns() {
+  const firstPage = cachedList ? undefined : await getShared(buildListUrl('', FIRST_PAGE_QUERY)).catch(() => undefined);
+  if (firstPage) cachedList ??= mergeFirstPage({ filters: '', runs: [], next: '' }, firstPage);
 }
 
 /** @param {string} filters */
-function useList(filters) {
-  const [list, setList] = useState(kept?.filters === filters ? kept : undefined);
-  const [fault, setFault] = useState(/** @type {import('./api.js').Fault | undefined} */ (undefined));
-  const [round, setRound] = useState(0);
-  const newest = useRef(list);
-  newest.current = list;
-  kept = list ?? kept;
+function useRunList(filters) {
+  const [list, setList] = useState(cachedList?.filters === filters ? cachedList : undefined);
+  const [error, setError] = useState(/** @type {import('./api.js').ApiError | undefined} */ (undefined));
+  const [reloadCount, setReloadCount] = useState(0);
+  const latestList = useRef(list);
+  latestList.current = list;
+  cachedList = list ?? cachedList;
 
   useLayoutEffect(() => {
-    const stopped = new AbortController();
-    const { signal } = stopped;
-    let unfollow = () => {};
+    const controller = new AbortController();
+    const { signal } = controller;
+    let unsubscribe = () => {};
     /** @type {ReturnType<typeof setTimeout> | undefined} */
-    let due;
-    let lookedAt = Date.now();
+    let timer;
+    let refreshedAt = Date.now();
     const refresh = async () => {
-      due = undefined;
-      lookedAt = Date.now();
-      const first = await get(address(filters, FIRST), { signal }).catch(() => undefined);
-      if (first) setList((before) => (before?.filters === filters ? renewed(before, first) : before));
+      timer = undefined;
+      refreshedAt = Date.now();
+      const firstPage = await get(buildListUrl(filters, FIRST_PAGE_QUERY), { signal }).catch(() => undefined);
+      if (firstPage) setList((previous) => (previous?.filters === filters ? mergeFirstPage(previous, firstPage) : previous));
     };
-    const soon = () => { due ??= setTimeout(refresh, Math.max(0, lookedAt + CALM - Date.now())); };
+    const scheduleRefresh = () => { timer ??= setTimeout(refresh, Math.max(0, refreshedAt + MIN_REFRESH_INTERVAL - Date.now())); };
     const load = async () => {
-      setFault(undefined);
+      setError(undefined);
       try {
-        const first = await once(address(filters, FIRST));
+        const firstPage = await getShared(buildListUrl(filters, FIRST_PAGE_QUERY));
         if (signal.aborted) return;
-        setList((before) => renewed(before?.filters === filters ? before : { filters, runs: [], next: '' }, first));
-        // What happens after this is told by the stream.
-        unfollow = follow('/v1/events?kind=run-queued,run-start,run-end', first.lastSeq, soon);
+        setList((previous) => mergeFirstPage(previous?.filters === filters ? previous : { filters, runs: [], next: '' }, firstPage));
+        // The event stream reports all changes after this response.
+        unsubscribe = subscribeToEvents('/v1/events?kind=run-queued,run-start,run-end', firstPage.lastSeq, scheduleRefresh);
       } catch (error) {
-        if (!signal.aborted) setFault(faultOf(error));
+        if (!signal.aborted) setError(toApiError(error));
       }
     };
     load();
-    const progress = setInterval(() => {
-      const goesOn = newest.current?.runs.some((run) => run.status === 'running');
-      if (goesOn && document.visibilityState === 'visible') soon();
-    }, PROGRESS);
+    const progressTimer = setInterval(() => {
+      const hasRunningRuns = latestList.current?.runs.some((run) => run.status === 'running');
+      if (hasRunningRuns && document.visibilityState === 'visible') scheduleRefresh();
+    }, PROGRESS_INTERVAL);
     return () => {
-      stopped.abort();
-      unfollow();
-      clearTimeout(due);
-      clearInterval(progress);
+      controller.abort();
+      unsubscribe();
+      clearTimeout(timer);
+      clearInterval(progressTimer);
     };
-  }, [filters, round]);
+  }, [filters, reloadCount]);
 
   const isLoading = useRef(false);
-  const more = async () => {
-    const before = newest.current;
-    if (!before?.next || before.filters !== filters || isLoading.current) return;
+  const loadMore = async () => {
+    const previous = latestList.current;
+    if (!previous?.next || previous.filters !== filters || isLoading.current) return;
     isLoading.current = true;
-    const page = await get(address(filters, `pageSize=500&pageToken=${encodeURIComponent(before.next)}`)).catch(() => undefined);
+    const page = await get(buildListUrl(filters, `pageSize=500&pageToken=${encodeURIComponent(previous.next)}`)).catch(() => undefined);
     isLoading.current = false;
-    if (page) setList((now) => (now?.next === before.next ? { ...now, runs: [...now.runs, ...page.runs], next: page.nextPageToken } : now));
+    if (page) setList((current) => (current?.next === previous.next ? { ...current, runs: [...current.runs, ...page.runs], next: page.nextPageToken } : current));
   };
-  return { list, fault, more, again: () => setRound(round + 1) };
+  return { list, error, loadMore, reload: () => setReloadCount(reloadCount + 1) };
 }
 
-export function Runs() {
-  const { query: given } = place.use();
-  const filters = filtersOf(given);
-  const { list, fault, more, again } = useList(filters);
-  // What one saw before stays until the answer is there.
-  const isShown = list && (list.filters === filters || !fault);
+export function RunListPage() {
+  const { query: params } = currentRoute.use();
+  const filters = buildFilterQuery(params);
+  const { list, error, loadMore, reload } = useRunList(filters);
+  // After a filter changes, the previous list stays visible until the response arrives.
+  const isShown = list && (list.filters === filters || !error);
   useEffect(() => { document.title = 'Runs · Tenon'; }, []);
-  useKeys([
-    { keys: '/', says: 'Search', does: () => /** @type {HTMLElement | null} */ (document.querySelector('input[name=q]'))?.focus() },
-    { keys: 'j', says: 'Next', does: () => step(1) },
-    { keys: 'k', says: 'Previous', does: () => step(-1) },
+  useShortcuts([
+    { keys: '/', description: 'Search', action: () => /** @type {HTMLElement | null} */ (document.querySelector('input[name=q]'))?.focus() },
+    { keys: 'j', description: 'Next run', action: () => moveFocus(1) },
+    { keys: 'k', description: 'Previous run', action: () => moveFocus(-1) },
   ]);
   return html`
-    <h1 class="spoken">Runs</h1>
-    <${Broken} />
-    <${Filters} given=${given} />
-    ${fault && html`<${Trouble} fault=${fault} again=${again} />`}
-    ${!list && !fault && html`<${Loading} />`}
-    ${isShown && (list.runs.length ? html`<${Rows} key=${list.filters} list=${list} more=${more} />` : html`<${Nothing} isFiltered=${list.filters !== ''} />`)}`;
+    <h1 class="visually-hidden">Runs</h1>
+    <${FailingPipelines} />
+    <${Filters} params=${params} />
+    ${error && html`<${ErrorNotice} error=${error} reload=${reload} />`}
+    ${!list && !error && html`<${Loading} />`}
+    ${isShown && (list.runs.length ? html`<${RunRows} key=${list.filters} list=${list} loadMore=${loadMore} />` : html`<${EmptyList} isFiltered=${list.filters !== ''} />`)}`;
 }
 
-/** @param {number} way */
-function step(way) {
+/**
+ * Moves the focus to the next run (1) or the previous run (-1).
+ * @param {number} direction
+ */
+function moveFocus(direction) {
   const rows = /** @type {HTMLElement[]} */ ([...document.querySelectorAll('.runs a')]);
-  const at = rows.indexOf(/** @type {HTMLElement} */ (document.activeElement));
-  rows[at < 0 ? 0 : Math.min(rows.length - 1, Math.max(0, at + way))]?.focus();
+  const index = rows.indexOf(/** @type {HTMLElement} */ (document.activeElement));
+  rows[index < 0 ? 0 : Math.min(rows.length - 1, Math.max(0, index + direction))]?.focus();
 }
 
 /** @param {{ isFiltered: boolean }} props */
-function Nothing({ isFiltered }) {
-  if (isFiltered) return html`<div class="notice"><p>Nothing matches.</p><p><a href="/">Clear the filters</a></p></div>`;
+function EmptyList({ isFiltered }) {
+  if (isFiltered) return html`<div class="notice"><p>No runs match the filters.</p><p><a href="/">Clear the filters</a></p></div>`;
   const command = `tenon run --server ${location.origin} -f pipeline.yaml`;
-  return html`<div class="notice"><p>No run yet. This starts one:</p>
-    <p><code>${command}</code> <button onClick=${() => copy(command)}>Copy</button></p></div>`;
+  return html`<div class="notice"><p>No runs yet. Start a run with this command:</p>
+    <p><code>${command}</code> <button onClick=${() => copyToClipboard(command)}>Copy</button></p></div>`;
 }
 
-function Broken() {
-  const { answer } = useAnswer('/v1/pipelines?broken=true', { every: 10_000 });
+function FailingPipelines() {
+  const { data } = useApi('/v1/pipelines?broken=true', { interval: 10_000 });
   /** @type {import('api').components['schemas']['PipelineView'][]} */
-  const broken = [...answer?.pipelines ?? []];
-  if (!broken.length) return null;
-  broken.sort((one, other) => ((one.brokenSince ?? '') < (other.brokenSince ?? '') ? 1 : -1));
+  const failing = [...data?.pipelines ?? []];
+  if (!failing.length) return null;
+  failing.sort((a, b) => ((a.brokenSince ?? '') < (b.brokenSince ?? '') ? 1 : -1));
   return html`<section class="broken" aria-labelledby="broken">
-    <h2 id="broken">Broken now</h2>
-    <ul>${broken.slice(0, 6).map((it) => {
-      const failed = it.runs.find((run) => ['failed', 'timeout', 'infrafailed'].includes(run.status));
-      return html`<li><a href=${path('runs', failed?.id ?? '')}><${Shape} of="failed" />
-        <span class="name"><span class="soft">${plain(it.namespace)} / </span>${plain(it.name)}</span>
-        <small><${Ago} time=${it.brokenSince} /></small></a></li>`;
+    <h2 id="broken">Failing pipelines</h2>
+    <ul>${failing.slice(0, 6).map((pipeline) => {
+      const failed = pipeline.runs.find((run) => ['failed', 'timeout', 'infrafailed'].includes(run.status));
+      return html`<li><a href=${buildPath('runs', failed?.id ?? '')}><${StatusIcon} status="failed" />
+        <span class="name"><span class="muted">${sanitize(pipeline.namespace)} / </span>${sanitize(pipeline.name)}</span>
+        <small><${RelativeTime} time=${pipeline.brokenSince} /></small></a></li>`;
     })}</ul>
-    ${broken.length > 6 && html`<a class="rest" href="/wall">${broken.length - 6} more</a>`}
+    ${failing.length > 6 && html`<a class="rest" href="/wall">${failing.length - 6} more</a>`}
   </section>`;
 }
 
-/** @param {{ given: URLSearchParams }} props */
-function Filters({ given }) {
+/** @param {{ params: URLSearchParams }} props */
+function Filters({ params }) {
   const state = connection.use().state;
-  const change = (/** @type {any} */ event) => {
-    const next = new URLSearchParams(given);
+  const applyFilter = (/** @type {any} */ event) => {
+    const next = new URLSearchParams(params);
     next.set(event.target.name, event.target.value);
     for (const [name, value] of [...next]) if (!value) next.delete(name);
-    go(next.size ? `/?${next}` : '/', { replace: true });
+    navigate(next.size ? `/?${next}` : '/', { replace: true });
   };
   /** @type {ReturnType<typeof setTimeout> | undefined} */
-  let typing;
-  const typed = (/** @type {any} */ event) => {
-    clearTimeout(typing);
-    typing = setTimeout(() => change(event), 250);
+  let debounceTimer;
+  const applyFilterDebounced = (/** @type {any} */ event) => {
+    clearTimeout(debounceTimer);
+    debounceTimer = setTimeout(() => applyFilter(event), 250);
   };
-  const statuses = [['', 'Any state'], ['failed,timeout,infrafailed', 'Failed'], ['running', 'Running'], ['pending', 'Waiting'], ['succeeded', 'Succeeded'], ['cancelled', 'Cancelled']];
+  const statuses = [['', 'Any status'], ['failed,timeout,infrafailed', 'Failed'], ['running', 'Running'], ['pending', 'Waiting'], ['succeeded', 'Succeeded'], ['cancelled', 'Cancelled']];
   return html`<form class="filters" role="search" onSubmit=${(/** @type {Event} */ event) => event.preventDefault()}>
-    <input name="q" type="search" placeholder="Search by name" aria-label="Name" value=${given.get('q') ?? ''} onInput=${typed} />
-    <select name="status" aria-label="State" value=${given.get('status') ?? ''} onChange=${change}>
+    <input name="q" type="search" placeholder="Search by name" aria-label="Name" value=${params.get('q') ?? ''} onInput=${applyFilterDebounced} />
+    <select name="status" aria-label="Status" value=${params.get('status') ?? ''} onChange=${applyFilter}>
       ${statuses.map(([value, label]) => html`<option value=${value}>${label}</option>`)}</select>
-    <input name="ns" placeholder="Namespace" aria-label="Namespace" value=${given.get('ns') ?? ''} onChange=${change} autocapitalize="off" />
+    <input name="ns" placeholder="Namespace" aria-label="Namespace" value=${params.get('ns') ?? ''} onChange=${applyFilter} autocapitalize="off" />
     <span class="live is-${state}" role="status">${state === 'live' ? 'live' : ''}</span>
   </form>`;
 }
 
-/** @param {{ list: List, more: () => void }} props */
-function Rows({ list, more }) {
-  const box = useRef(/** @type {HTMLElement | null} */ (null));
-  const height = useRef(36);
-  // At first only what is in view: the rows around that come after it was painted.
-  const [span, setSpan] = useState(() => [0, Math.ceil(innerHeight / height.current)]);
+/** @param {{ list: RunList, loadMore: () => void }} props */
+function RunRows({ list, loadMore }) {
+  const listElement = useRef(/** @type {HTMLElement | null} */ (null));
+  const rowHeight = useRef(36);
+  // The first render contains only the visible rows. The extra rows are added after the first paint.
+  const [range, setRange] = useState(() => [0, Math.ceil(innerHeight / rowHeight.current)]);
   const total = list.runs.length;
-  /** The first run in view, and which it is in the list. */
-  const read = useRef({ id: '', index: 0 });
+  /** The ID and index of the first visible run, which keeps its position when the list changes. */
+  const anchor = useRef({ id: '', index: 0 });
 
-  const look = () => {
-    const rows = box.current;
+  const updateRange = () => {
+    const rows = listElement.current;
     if (!rows) return;
     const row = rows.querySelector('li');
-    height.current = row?.offsetHeight || height.current;
-    const above = Math.max(0, -rows.getBoundingClientRect().top);
-    const index = Math.floor(above / height.current);
-    read.current = { id: above ? list.runs[index]?.id ?? '' : '', index };
-    const from = Math.max(0, index - MARGIN);
-    const to = Math.ceil((above + innerHeight) / height.current) + MARGIN;
-    // In steps, so that not every pixel draws anew.
-    setSpan((before) => (Math.abs(before[0] - from) < MARGIN / 2 && Math.abs(before[1] - to) < MARGIN / 2 ? before : [from, to]));
-    if (to + 50 >= total) more();
+    rowHeight.current = row?.offsetHeight || rowHeight.current;
+    const scrolledPixels = Math.max(0, -rows.getBoundingClientRect().top);
+    const index = Math.floor(scrolledPixels / rowHeight.current);
+    anchor.current = { id: scrolledPixels ? list.runs[index]?.id ?? '' : '', index };
+    const from = Math.max(0, index - OVERSCAN_ROWS);
+    const to = Math.ceil((scrolledPixels + innerHeight) / rowHeight.current) + OVERSCAN_ROWS;
+    // Small movements do not change the range, which avoids rendering on every scroll event.
+    setRange((previous) => (Math.abs(previous[0] - from) < OVERSCAN_ROWS / 2 && Math.abs(previous[1] - to) < OVERSCAN_ROWS / 2 ? previous : [from, to]));
+    if (to + 50 >= total) loadMore();
   };
 
   useLayoutEffect(() => {
-    const before = left.found('top');
-    if (before) {
-      look();
-      requestAnimationFrame(() => { scrollTo(0, before); look(); });
+    const previous = historyState.get('top');
+    if (previous) {
+      updateRange();
+      requestAnimationFrame(() => { scrollTo(0, previous); updateRange(); });
     }
   }, []);
   useLayoutEffect(() => {
-    // Runs that come above take nobody's place.
-    const { id, index } = read.current;
-    const now = id ? list.runs.findIndex((run) => run.id === id) : -1;
-    if (now > index) scrollBy(0, (now - index) * height.current);
-    read.current.index = Math.max(now, index);
+    // Compensate for runs that were inserted above the viewport, so that the visible rows do not move.
+    const { id, index } = anchor.current;
+    const newIndex = id ? list.runs.findIndex((run) => run.id === id) : -1;
+    if (newIndex > index) scrollBy(0, (newIndex - index) * rowHeight.current);
+    anchor.current.index = Math.max(newIndex, index);
   }, [list.runs]);
   useEffect(() => {
-    let waits = false;
+    let isFramePending = false;
     /** @type {ReturnType<typeof setTimeout> | undefined} */
-    let keeping;
-    const moved = () => {
-      clearTimeout(keeping);
-      keeping = setTimeout(() => left.keep({ top: scrollY }), 100);
-      if (waits) return;
-      waits = true;
-      requestAnimationFrame(() => { waits = false; look(); });
+    let saveTimer;
+    const onScroll = () => {
+      clearTimeout(saveTimer);
+      saveTimer = setTimeout(() => historyState.save({ top: scrollY }), 100);
+      if (isFramePending) return;
+      isFramePending = true;
+      requestAnimationFrame(() => { isFramePending = false; updateRange(); });
     };
-    look();
-    addEventListener('scroll', moved, { passive: true });
-    addEventListener('resize', moved);
+    updateRange();
+    addEventListener('scroll', onScroll, { passive: true });
+    addEventListener('resize', onScroll);
     return () => {
-      clearTimeout(keeping);
-      removeEventListener('scroll', moved);
-      removeEventListener('resize', moved);
+      clearTimeout(saveTimer);
+      removeEventListener('scroll', onScroll);
+      removeEventListener('resize', onScroll);
     };
   }, [list]);
 
-  const waiting = new Map(queue.use().map((it) => [it.runId, it]));
-  const [from, to] = [Math.min(span[0], total), Math.min(span[1], total)];
-  const room = { paddingTop: `${from * height.current}px`, paddingBottom: `${(total - to) * height.current}px` };
+  const waiting = new Map(waitingItems.use().map((item) => [item.runId, item]));
+  const [from, to] = [Math.min(range[0], total), Math.min(range[1], total)];
+  const padding = { paddingTop: `${from * rowHeight.current}px`, paddingBottom: `${(total - to) * rowHeight.current}px` };
   return html`
-    <ol class="runs" ref=${box} style=${room} onPointerDown=${pressed} aria-label="Runs, the newest first">
-      ${list.runs.slice(from, to).map((run) => html`<${Row} key=${run.id} run=${run} waits=${waiting.get(run.id)} />`)}
+    <ol class="runs" ref=${listElement} style=${padding} onPointerDown=${prefetchRun} aria-label="Runs, newest first">
+      ${list.runs.slice(from, to).map((run) => html`<${RunRow} key=${run.id} run=${run} wait=${waiting.get(run.id)} />`)}
     </ol>
-    <p class="soft foot">${list.next ? `${count(total)} runs so far; more come as you scroll` : counted(total, 'run')}</p>`;
+    <p class="muted foot">${list.next ? `${formatCount(total)} runs loaded. Scroll down to load more.` : pluralize(total, 'run')}</p>`;
 }
 
-/** A run is asked for as the button goes down, and is there when it comes up. @param {PointerEvent} event */
-function pressed(event) {
+/**
+ * Starts fetching a run when the mouse button is pressed, so that the data is ready by the time of the click.
+ * @param {PointerEvent} event
+ */
+function prefetchRun(event) {
   const link = /** @type {HTMLElement} */ (event.target).closest('a');
-  if (link && event.pointerType === 'mouse') once(`/v1${link.pathname}/tasks`, 500).catch(() => {});
+  if (link && event.pointerType === 'mouse') getShared(`/v1${link.pathname}/tasks`, 500).catch(() => {});
 }
 
-/** What the row says of a run that waits. */
-const WAITS = { approval: 'approval', release: 'held', agent: 'waiting', runs: 'waiting' };
+/** The status to display for a waiting run, by what the run is waiting for. */
+const WAIT_STATUSES = { approval: 'approval', release: 'held', agent: 'waiting', runs: 'waiting' };
 
-/** @param {{ run: Run, waits?: import('api').components['schemas']['WaitingView'] }} props */
-function Row({ run, waits }) {
+/** @param {{ run: Run, wait?: import('api').components['schemas']['WaitingView'] }} props */
+function RunRow({ run, wait }) {
   const { succeeded = 0, failed = 0, skipped = 0, running = 0 } = run.tasks ?? {};
-  // One that gets on is no news, even if something of it waits.
-  const why = waits && !isOver(run.status) && (!running || waits.waitsFor === 'approval') ? reasonOf(waits.why) : '';
-  const status = why ? WAITS[/** @type {keyof typeof WAITS} */ (waits?.waitsFor)] : run.status;
-  const before = useRef(status);
-  const isChanged = before.current !== status;
-  const parts = [['succeeded', succeeded], ['failed', failed], ['running', running], ['skipped', skipped]];
-  return useMemo(() => html`<li><a href=${path('runs', run.id)}>
-    <span class=${isChanged ? 'flash is-changed' : 'flash'} key=${status}><${State} of=${status} /></span>
-    <span class="name"><span class="soft">${plain(run.namespace)} / </span>${plain(run.name)}</span>
-    <span class="what soft">${run.failedTask && run.failedTask !== run.name && html`<b>${plain(run.failedTask)}</b> `}${why || plain(run.title)}</span>
-    <span class="counts">${parts.filter(([, many]) => many).map(([of, many]) => html`<span><${Shape} of=${of} />${many}</span>`)}</span>
-    <span class="took"><${Took} from=${run.startedAt} to=${run.endedAt} ms=${run.durationMs} /></span>
-    <span class="when"><${Ago} time=${run.createdAt} /></span>
-  </a></li>`, [run, status, why]);
+  // While other tasks of the run are running, the reason for a wait is only shown if the run needs an approval.
+  const waitReason = wait && !isFinished(run.status) && (!running || wait.waitsFor === 'approval') ? shortenWaitReason(wait.why) : '';
+  const status = waitReason ? WAIT_STATUSES[/** @type {keyof typeof WAIT_STATUSES} */ (wait?.waitsFor)] : run.status;
+  const previous = useRef(status);
+  const isChanged = previous.current !== status;
+  const taskCounts = [['succeeded', succeeded], ['failed', failed], ['running', running], ['skipped', skipped]];
+  return useMemo(() => html`<li><a href=${buildPath('runs', run.id)}>
+    <span class=${isChanged ? 'flash is-changed' : 'flash'} key=${status}><${StatusBadge} status=${status} /></span>
+    <span class="name"><span class="muted">${sanitize(run.namespace)} / </span>${sanitize(run.name)}</span>
+    <span class="what muted">${run.failedTask && run.failedTask !== run.name && html`<b>${sanitize(run.failedTask)}</b> `}${waitReason || sanitize(run.title)}</span>
+    <span class="counts">${taskCounts.filter(([, taskCount]) => taskCount).map(([taskStatus, taskCount]) => html`<span><${StatusIcon} status=${taskStatus} />${taskCount}</span>`)}</span>
+    <span class="took"><${Duration} from=${run.startedAt} to=${run.endedAt} ms=${run.durationMs} /></span>
+    <span class="when"><${RelativeTime} time=${run.createdAt} /></span>
+  </a></li>`, [run, status, waitReason]);
 }

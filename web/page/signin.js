@@ -1,12 +1,12 @@
-// Signing in: a token is shown once, and the browser gets one of its own that no script can read.
+// The sign-in page. It exchanges an API token for a session cookie that scripts cannot read.
 
 import { html, useEffect, useState } from './base.js';
-import { faultOf, isSignedOut, signIn } from './api.js';
-import { Trouble, me } from './parts.js';
-import { go } from './route.js';
+import { isSignedOut, signIn, toApiError } from './api.js';
+import { ErrorNotice, currentUser } from './components.js';
+import { navigate } from './route.js';
 
-export function SignIn() {
-  const [fault, setFault] = useState(/** @type {import('./api.js').Fault | undefined} */ (undefined));
+export function SignInPage() {
+  const [error, setError] = useState(/** @type {import('./api.js').ApiError | undefined} */ (undefined));
   const [isBusy, setBusy] = useState(false);
   useEffect(() => { document.title = 'Sign in · Tenon'; }, []);
   const submit = async (/** @type {SubmitEvent} */ event) => {
@@ -14,21 +14,21 @@ export function SignIn() {
     const token = String(new FormData(/** @type {HTMLFormElement} */ (event.target)).get('token')).trim();
     setBusy(true);
     try {
-      me.set(await signIn(token));
+      currentUser.set(await signIn(token));
       isSignedOut.set(false);
-      if (location.pathname === '/signin') go('/', { replace: true });
+      if (location.pathname === '/signin') navigate('/', { replace: true });
     } catch (error) {
-      setFault(faultOf(error));
+      setError(toApiError(error));
     }
     setBusy(false);
   };
   return html`<form class="signin" onSubmit=${submit}>
     <h1>Sign in</h1>
-    <p>This cluster has to know who asks. Whoever runs it makes tokens: <code>tenon tokens create ann --role viewer</code></p>
-    <input class="spoken" tabindex="-1" aria-hidden="true" autocomplete="username" value="tenon" readonly />
+    <p>This cluster requires an API token. An administrator can create one with <code>tenon tokens create ann --role viewer</code></p>
+    <input class="visually-hidden" tabindex="-1" aria-hidden="true" autocomplete="username" value="tenon" readonly />
     <label class="field">Token<input name="token" type="password" autocomplete="current-password" required autofocus /></label>
-    ${fault && html`<${Trouble} fault=${fault} />`}
+    ${error && html`<${ErrorNotice} error=${error} />`}
     <p class="buttons start"><button class="strong" disabled=${isBusy}>Sign in</button></p>
-    <p class="soft">For 12 hours, in this browser only.</p>
+    <p class="muted">You stay signed in for 12 hours in this browser.</p>
   </form>`;
 }

@@ -1,4 +1,5 @@
-// What a run's tasks come to: the answer of `GET /v1/runs/{id}/tasks`, and what its events change of it. Nothing here draws.
+// The data model of the run page. Applies events to the response of `GET /v1/runs/{id}/tasks`, and derives statuses and
+// timelines from it. This module does not use the DOM.
 
 /** @typedef {import('api').components['schemas']} Schemas */
 /** @typedef {Schemas['RunTasks']} RunTasks */
@@ -8,19 +9,20 @@
 /** @typedef {Schemas['StepView']} Step */
 /** @typedef {import('./api.js').RunEvent} RunEvent */
 
-/** The kinds of events that change something here. */
-export const KINDS = [
+/** The event kinds that `applyEvent` handles, as a comma-separated filter for the event stream. */
+export const EVENT_KINDS = [
   'run-queued', 'run-start', 'run-end', 'task-queued', 'task-message', 'task-start', 'task-retry', 'task-lost', 'task-end',
   'task-skip', 'step-start', 'step-end', 'sidecar-start', 'sidecar-end',
 ].join(',');
 
 /**
- * Applies an event. What it changes is made anew, and all else stays the same object: so one sees what has to be drawn.
+ * Returns the state of the run after an event. Unchanged tasks keep their object identity, so that their rows are not
+ * rendered again.
  * @param {RunTasks} view
  * @param {RunEvent} event
  * @returns {RunTasks}
  */
-export function apply(view, event) {
+export function applyEvent(view, event) {
   const { kind, seq, time } = event;
   if (seq <= view.seq) return view;
   if (kind === 'run-queued') return { ...view, seq, held: event.reason, why: event.message };
@@ -31,171 +33,204 @@ export function apply(view, event) {
     const { status, reason = '', message = '', durationMs, results = {} } = event;
     return { ...view, seq, results, run: { ...view.run, status, reason, message, durationMs, endedAt: time } };
   }
-  const known = view.tasks.some((task) => task.name === event.task);
-  const tasks = known ? view.tasks : [...view.tasks, { name: event.task }];
-  return { ...view, seq, tasks: tasks.map((task) => (task.name === event.task ? changed(task, event) : task)) };
+  const isKnownTask = view.tasks.some((task) => task.name === event.task);
+  const tasks = isKnownTask ? view.tasks : [...view.tasks, { name: event.task }];
+  return { ...view, seq, tasks: tasks.map((task) => (task.name === event.task ? updateTask(task, event) : task)) };
 }
 
 /** @param {Task} task @param {RunEvent} event @returns {Task} */
-function changed(task, event) {
+function updateTask(task, event) {
   if (event.kind === 'task-skip' && !event.taskRun) return { ...task, status: event.status, why: event.reason };
   const runs = task.runs ?? [];
   const index = runs.findIndex((run) => run.name === event.taskRun);
-  const at = index < 0 ? runs.length : index;
+  const position = index < 0 ? runs.length : index;
   /** @type {TaskRun} */
-  const before = runs[at] ?? { name: event.taskRun, status: 'waiting' };
-  const about = {
-    ...before, displayName: event.display_name ?? before.displayName, params: event.matrix?.params ?? before.params,
+  const previous = runs[position] ?? { name: event.taskRun, status: 'waiting' };
+  const described = {
+    ...previous, displayName: event.display_name ?? previous.displayName, params: event.matrix?.params ?? previous.params,
   };
-  return { ...task, why: '', runs: [...runs.slice(0, at), changedRun(about, event), ...runs.slice(at + 1)] };
+  return { ...task, why: '', runs: [...runs.slice(0, position), updateTaskRun(described, event), ...runs.slice(position + 1)] };
 }
 
 /** @param {TaskRun} run @param {RunEvent} event @returns {TaskRun} */
-function changedRun(run, event) {
+function updateTaskRun(run, event) {
   const { kind, status, message = '', time } = event;
   switch (kind) {
     case 'task-queued':
     case 'task-message': return { ...run, why: message };
     case 'task-skip': return { ...run, status, why: event.reason };
-    case 'task-start': return { ...withAttempt(run, event, (attempt) => attempt), status: 'running', why: '' };
+    case 'task-start': return { ...updateAttempt(run, event, (attempt) => attempt), status: 'running', why: '' };
     case 'task-end':
     case 'task-retry':
     case 'task-lost': {
-      const how = kind === 'task-lost' ? 'lost' : status;
-      const end = (/** @type {Attempt} */ attempt) => ({ ...attempt, status: how, endedAt: time, message });
-      return { ...withAttempt(run, event, end), status: kind === 'task-end' ? status : 'waiting', why: message };
+      const attemptStatus = kind === 'task-lost' ? 'lost' : status;
+      const finishAttempt = (/** @type {Attempt} */ attempt) => ({ ...attempt, status: attemptStatus, endedAt: time, message });
+      return { ...updateAttempt(run, event, finishAttempt), status: kind === 'task-end' ? status : 'waiting', why: message };
     }
-    default: return { ...withAttempt(run, event, (attempt) => withStep(attempt, event)), status: 'running' };
+    default: return { ...updateAttempt(run, event, (attempt) => updateStep(attempt, event)), status: 'running' };
   }
 }
 
 /** @param {TaskRun} run @param {RunEvent} event @param {(attempt: Attempt) => Attempt} change @returns {TaskRun} */
-function withAttempt(run, event, change) {
+function updateAttempt(run, event, change) {
   const attempts = run.attempts ?? [];
   const { attempt, placement = 0, agent = '', time } = event;
-  // Sidecars' events do not say to which attempt they belong.
-  const index = attempts.findLastIndex((it) => !attempt || (it.attempt === attempt && it.placement === placement));
-  const at = index < 0 ? attempts.length : index;
-  const before = attempts[at] ?? { attempt: attempt ?? 1, placement, agent, status: 'running', startedAt: time };
-  return { ...run, attempts: [...attempts.slice(0, at), change(before), ...attempts.slice(at + 1)] };
+  // Sidecar events have no attempt number, so they apply to the latest attempt.
+  const index = attempts.findLastIndex((candidate) => !attempt || (candidate.attempt === attempt && candidate.placement === placement));
+  const position = index < 0 ? attempts.length : index;
+  const previous = attempts[position] ?? { attempt: attempt ?? 1, placement, agent, status: 'running', startedAt: time };
+  return { ...run, attempts: [...attempts.slice(0, position), change(previous), ...attempts.slice(position + 1)] };
 }
 
 /** @param {Attempt} attempt @param {RunEvent} event @returns {Attempt} */
-function withStep(attempt, event) {
+function updateStep(attempt, event) {
   const steps = attempt.steps ?? [];
   const index = steps.findIndex((step) => step.name === event.step);
-  const at = index < 0 ? steps.length : index;
+  const position = index < 0 ? steps.length : index;
   const sidecar = event.kind.startsWith('sidecar');
-  const before = steps[at] ?? { name: event.step, sidecar, status: 'running' };
+  const previous = steps[position] ?? { name: event.step, sidecar, status: 'running' };
   const step = event.kind.endsWith('-start')
-    ? { ...before, status: 'running', startedAt: event.time }
-    : { ...before, status: event.status, endedAt: event.time, exitCode: event.exitCode };
-  return { ...attempt, steps: [...steps.slice(0, at), step, ...steps.slice(at + 1)] };
+    ? { ...previous, status: 'running', startedAt: event.time }
+    : { ...previous, status: event.status, endedAt: event.time, exitCode: event.exitCode };
+  return { ...attempt, steps: [...steps.slice(0, position), step, ...steps.slice(position + 1)] };
 }
 
-const WORST = ['failed', 'timeout', 'infrafailed', 'running', 'approval', 'waiting', 'cancelled', 'succeeded', 'skipped', 'not-run'];
+const STATUS_PRECEDENCE = ['failed', 'timeout', 'infrafailed', 'running', 'approval', 'waiting', 'cancelled', 'succeeded', 'skipped', 'not-run'];
 
-/** How a task stands: as the one of its TaskRuns that matters most. @param {Task} task @returns {string} */
-export function statusOf(task) {
+/**
+ * Returns the status of a task. If it has several TaskRuns, the status that comes first in `STATUS_PRECEDENCE` is used.
+ * @param {Task} task
+ * @returns {string}
+ */
+export function taskStatus(task) {
   if (task.status) return task.status;
   const runs = task.runs ?? [];
   if (!runs.length) return 'waiting';
   if (task.kind === 'Approval' && runs.some((run) => run.status === 'running')) return 'approval';
-  return WORST.find((status) => runs.some((run) => run.status === status)) ?? runs[0].status;
+  return STATUS_PRECEDENCE.find((status) => runs.some((run) => run.status === status)) ?? runs[0].status;
 }
 
-const FIRST = ['failed', 'timeout', 'infrafailed', 'approval', 'running'];
+const SORT_ORDER = ['failed', 'timeout', 'infrafailed', 'approval', 'running'];
 
-/** What failed comes first, then what runs, then what waits for an agent; the rest as the Pipeline has it. @param {Task} task */
-export function rank(task) {
-  const status = statusOf(task);
-  const at = FIRST.indexOf(status);
-  if (at >= 0) return at;
-  return status === 'waiting' && task.runs?.length ? FIRST.length : FIRST.length + 1;
+/**
+ * Returns the sort key of a task: failed tasks first, then approvals, running tasks, queued tasks, and all others.
+ * @param {Task} task
+ */
+export function taskSortKey(task) {
+  const status = taskStatus(task);
+  const index = SORT_ORDER.indexOf(status);
+  if (index >= 0) return index;
+  return status === 'waiting' && task.runs?.length ? SORT_ORDER.length : SORT_ORDER.length + 1;
 }
 
-/** The last attempt, or a certain one. @param {TaskRun | undefined} run @param {number} [attempt] */
-export const attemptOf = (run, attempt) =>
-  run?.attempts?.findLast((it) => !attempt || it.attempt === attempt);
+/**
+ * Returns the attempt with the given number, or the latest attempt if no number is given.
+ * @param {TaskRun | undefined} run
+ * @param {number} [attempt]
+ */
+export const findAttempt = (run, attempt) =>
+  run?.attempts?.findLast((candidate) => !attempt || candidate.attempt === attempt);
 
-/** @typedef {{ task: Task, run: TaskRun, attempt: Attempt, step: Step }} Found */
+/** @typedef {{ task: Task, run: TaskRun, attempt: Attempt, step: Step }} StepContext */
 
-/** All steps that have begun, in the order of tasks. @param {RunTasks} view @returns {Found[]} */
-function begun(view) {
+/**
+ * Returns the started steps of the latest attempt of each TaskRun, in task order.
+ * @param {RunTasks} view
+ * @returns {StepContext[]}
+ */
+function startedSteps(view) {
   return view.tasks.flatMap((task) => (task.runs ?? []).flatMap((run) => {
-    const attempt = attemptOf(run);
+    const attempt = findAttempt(run);
     const steps = attempt?.steps?.filter((step) => step.startedAt) ?? [];
     return steps.map((step) => ({ task, run, attempt: /** @type {Attempt} */ (attempt), step }));
   }));
 }
 
-const BAD = ['failed', 'timeout', 'infrafailed'];
+const FAILED_STATUSES = ['failed', 'timeout', 'infrafailed'];
 
-/** The first step that broke a task; of tasks that the run survived only if there is no other. @param {RunTasks} view */
-export function culprit(view) {
-  const failed = begun(view).filter((it) => BAD.includes(it.run.status) && it.step.status !== 'succeeded' && !it.step.sidecar);
-  return failed.sort((one, other) => (one.step.endedAt ?? '~').localeCompare(other.step.endedAt ?? '~'))[0];
+/**
+ * Returns the unsuccessful step that ended first among all failed TaskRuns, ignoring sidecars.
+ * @param {RunTasks} view
+ */
+export function findFailedStep(view) {
+  const failed = startedSteps(view).filter((context) => FAILED_STATUSES.includes(context.run.status) && context.step.status !== 'succeeded' && !context.step.sidecar);
+  return failed.sort((a, b) => (a.step.endedAt ?? '~').localeCompare(b.step.endedAt ?? '~'))[0];
 }
 
-/** What one wants to read first: what failed, else what began last. @param {RunTasks} view @returns {Found | undefined} */
-export function first(view) {
-  const last = () => begun(view).filter((it) => !it.step.sidecar)
-    .sort((one, other) => (other.step.startedAt ?? '').localeCompare(one.step.startedAt ?? ''))[0];
-  return culprit(view) ?? last();
+/**
+ * Returns the step to show by default: the first failed step, or otherwise the step that started last.
+ * @param {RunTasks} view
+ * @returns {StepContext | undefined}
+ */
+export function defaultStep(view) {
+  const lastStarted = () => startedSteps(view).filter((context) => !context.step.sidecar)
+    .sort((a, b) => (b.step.startedAt ?? '').localeCompare(a.step.startedAt ?? ''))[0];
+  return findFailedStep(view) ?? lastStarted();
 }
 
-/** What is named: a task by its name or its TaskRun's, and a step. @param {RunTasks} view @param {string} name */
-export function find(view, name) {
+/**
+ * Finds a task and its TaskRun by the name of either one.
+ * @param {RunTasks} view
+ * @param {string} name
+ */
+export function findTask(view, name) {
   for (const task of view.tasks) {
-    const run = task.runs?.find((it) => it.name === name) ?? (task.name === name ? task.runs?.[0] : undefined);
+    const run = task.runs?.find((candidate) => candidate.name === name) ?? (task.name === name ? task.runs?.[0] : undefined);
     if (run || task.name === name) return { task, run };
   }
   return undefined;
 }
 
-/** How a TaskRun is called in addresses: as its task, if that has no other. @param {Task} task @param {TaskRun} [run] */
-export const nameOf = (task, run) => (run && (task.matrix || (task.runs?.length ?? 0) > 1) ? run.name : task.name);
-
-/** What tells a combination of a matrix from the others. @param {TaskRun} run */
-export const titleOf = (run) => run.displayName || Object.values(run.params ?? {}).join(' · ') || run.name;
+/**
+ * Returns the name that identifies a TaskRun in URLs: its own name for a matrix task, and otherwise the task's name.
+ * @param {Task} task
+ * @param {TaskRun} [run]
+ */
+export const taskUrlName = (task, run) => (run && (task.matrix || (task.runs?.length ?? 0) > 1) ? run.name : task.name);
 
 /**
- * When a task could begin: when the last one had ended that it waits for.
+ * Returns the label of a matrix combination: its display name, its param values, or the name of its TaskRun.
+ * @param {TaskRun} run
+ */
+export const matrixLabel = (run) => run.displayName || Object.values(run.params ?? {}).join(' · ') || run.name;
+
+/**
+ * Returns the time at which a task became ready: the end of its last dependency, or the start of the run.
  * @param {RunTasks} view
  * @param {Task} task
  * @returns {string}
  */
-export function readyAt(view, task) {
-  const begin = view.run.startedAt ?? view.run.createdAt;
-  const before = task.finally
-    ? view.tasks.filter((it) => !it.finally)
-    : view.tasks.filter((it) => task.after?.includes(it.name));
-  const ends = before.flatMap((it) => (it.runs ?? []).map((run) => attemptOf(run)?.endedAt ?? ''));
-  return [begin, ...ends].reduce((latest, time) => (time > latest ? time : latest), '');
+export function readyTime(view, task) {
+  const runStart = view.run.startedAt ?? view.run.createdAt;
+  const dependencies = task.finally
+    ? view.tasks.filter((candidate) => !candidate.finally)
+    : view.tasks.filter((candidate) => task.after?.includes(candidate.name));
+  const ends = dependencies.flatMap((candidate) => (candidate.runs ?? []).map((run) => findAttempt(run)?.endedAt ?? ''));
+  return [runStart, ...ends].reduce((latest, time) => (time > latest ? time : latest), '');
 }
 
 /**
- * Pieces of a task's time, as shares of the run's: waiting and working.
+ * Returns the waiting and running periods of a TaskRun. Positions and widths are percentages of the time span.
  * @param {RunTasks} view
  * @param {Task} task
  * @param {TaskRun | undefined} run
  * @param {{ from: number, to: number }} span
  * @returns {{ kind: string, left: number, width: number }[]}
  */
-export function pieces(view, task, run, span) {
-  const whole = Math.max(1, span.to - span.from);
-  const share = (/** @type {number} */ time) => Math.min(100, Math.max(0, (100 * (time - span.from)) / whole));
-  const piece = (/** @type {string} */ kind, /** @type {number} */ from, /** @type {number} */ to) =>
-    ({ kind, left: share(from), width: Math.max(0, share(to) - share(from)) });
+export function timelineSegments(view, task, run, span) {
+  const duration = Math.max(1, span.to - span.from);
+  const toPercent = (/** @type {number} */ time) => Math.min(100, Math.max(0, (100 * (time - span.from)) / duration));
+  const createSegment = (/** @type {string} */ kind, /** @type {number} */ from, /** @type {number} */ to) =>
+    ({ kind, left: toPercent(from), width: Math.max(0, toPercent(to) - toPercent(from)) });
   if (!run) return [];
-  const found = [];
-  let free = Date.parse(readyAt(view, task));
+  const segments = [];
+  let waitStart = Date.parse(readyTime(view, task));
   for (const attempt of run.attempts ?? []) {
     const from = Date.parse(attempt.startedAt);
     const to = attempt.endedAt ? Date.parse(attempt.endedAt) : span.to;
-    found.push(piece('waited', free, from), piece(attempt.status, from, to));
-    free = to;
+    segments.push(createSegment('waited', waitStart, from), createSegment(attempt.status, from, to));
+    waitStart = to;
   }
-  if (run.status === 'waiting') found.push(piece('waited', free, span.to));
-  return found.filter((it) => it.width > 0 || it.kind !== 'waited');
+  if (run.status === 'waiting') segments.push(createSegment('waited', waitStart, span.to));
+  return segments.filter((segment) => segment.width > 0 || segment.kind !== 'waited');
 }

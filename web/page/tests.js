@@ -1,49 +1,49 @@
-// Tests that fail, or that cannot be relied on: since when, how often, and what they said last.
+// The tests page: failing, flaky and recently fixed tests, with their history and latest failure message.
 
 import { html, useEffect } from './base.js';
-import { Ago } from './clocks.js';
-import { plain } from './format.js';
-import { Loading, Trouble, useAnswer } from './parts.js';
-import { path } from './route.js';
-import { Shape } from './states.js';
+import { RelativeTime } from './clocks.js';
+import { ErrorNotice, Loading, useApi } from './components.js';
+import { sanitize } from './format.js';
+import { buildPath } from './route.js';
+import { StatusIcon } from './states.js';
 
 /** @typedef {import('api').components['schemas']['TestView']} Test */
 
-const PARTS = [
-  { state: 'broken', title: 'Broken', shape: 'failed' },
-  { state: 'flaky', title: 'Flaky', about: 'They fail now and then.', shape: 'timeout' },
-  { state: 'mended', title: 'Mended', about: 'They failed, and pass since.', shape: 'succeeded' },
+const SECTIONS = [
+  { state: 'broken', title: 'Failing', iconStatus: 'failed' },
+  { state: 'flaky', title: 'Flaky', description: 'These tests fail intermittently.', iconStatus: 'timeout' },
+  { state: 'mended', title: 'Fixed', description: 'These tests failed recently and now pass.', iconStatus: 'succeeded' },
 ];
-/** So many of the last runs are drawn. */
-const SHOWN = 12;
+/** Number of recent outcomes that are shown for each test. */
+const MAX_OUTCOMES = 12;
 
-export function Tests() {
-  const { answer, fault, again } = useAnswer('/v1/tests', { every: 15_000 });
+export default function TestsPage() {
+  const { data, error, reload } = useApi('/v1/tests', { interval: 15_000 });
   useEffect(() => { document.title = 'Tests · Tenon'; }, []);
-  if (!answer) return fault ? html`<${Trouble} fault=${fault} again=${again} />` : html`<${Loading} />`;
+  if (!data) return error ? html`<${ErrorNotice} error=${error} reload=${reload} />` : html`<${Loading} />`;
   /** @type {Test[]} */
-  const tests = answer.tests;
+  const tests = data.tests;
   return html`<h1>Tests</h1>
-    ${!tests.length && html`<div class="notice"><p>No test has failed lately. A Task whose annotation <code>tenon.dev/test-reports</code> says
-      where its reports are has its failures named here.</p></div>`}
-    ${PARTS.map((part) => {
-      const rows = tests.filter((it) => it.state === part.state);
-      return rows.length > 0 && html`<section key=${part.state} aria-label=${part.title}>
-        <h2>${part.title} <span class="soft">${rows.length}${part.about && ` · ${part.about}`}</span></h2>
-        <ul class="table">${rows.map((it) => html`<${Row} key=${`${it.namespace}/${it.pipeline}/${it.task}/${it.name}`} it=${it} shape=${part.shape} />`)}</ul>
+    ${!tests.length && html`<div class="notice"><p>No tests have failed recently. To see the failed tests of a Task here, set its annotation${' '}
+      <code>tenon.dev/test-reports</code> to the location of its test reports.</p></div>`}
+    ${SECTIONS.map((section) => {
+      const rows = tests.filter((test) => test.state === section.state);
+      return rows.length > 0 && html`<section key=${section.state} aria-label=${section.title}>
+        <h2>${section.title} <span class="muted">${rows.length}${section.description && ` · ${section.description}`}</span></h2>
+        <ul class="table">${rows.map((test) => html`<${TestRow} key=${`${test.namespace}/${test.pipeline}/${test.task}/${test.name}`} test=${test} iconStatus=${section.iconStatus} />`)}</ul>
       </section>`;
     })}`;
 }
 
-/** @param {{ it: Test, shape: string }} props */
-function Row({ it, shape }) {
-  const last = it.outcomes.find((one) => one.status !== 'passed')?.run ?? it.sinceRun;
-  const at = it.file && `${it.file}${it.line ? `:${it.line}` : ''}`;
-  return html`<li><a href=${path('runs', last, it.task, '-')}>
-    <${Shape} of=${shape} />
-    <span class="name is-whole">${plain(it.name)}<small class="soft">${plain(it.namespace)} / ${plain(it.pipeline)} › ${plain(it.task)}</small></span>
-    <span class="soft wide">${plain(it.message)}${at && html`<small>${plain(at)}</small>`}</span>
-    <span class="fared" title="It failed in ${it.failed} of ${it.runs} runs">
-      ${it.outcomes.slice(0, SHOWN).reverse().map((one) => html`<i class="is-${one.status}" />`)}<span class="spoken">failed in ${it.failed} of ${it.runs} runs</span></span>
-    <span class="when"><${Ago} time=${it.since} /></span></a></li>`;
+/** @param {{ test: Test, iconStatus: string }} props */
+function TestRow({ test, iconStatus }) {
+  const lastFailedRun = test.outcomes.find((outcome) => outcome.status !== 'passed')?.run ?? test.sinceRun;
+  const sourceLocation = test.file && `${test.file}${test.line ? `:${test.line}` : ''}`;
+  return html`<li><a href=${buildPath('runs', lastFailedRun, test.task, '-')}>
+    <${StatusIcon} status=${iconStatus} />
+    <span class="name is-whole">${sanitize(test.name)}<small class="muted">${sanitize(test.namespace)} / ${sanitize(test.pipeline)} › ${sanitize(test.task)}</small></span>
+    <span class="muted wide">${sanitize(test.message)}${sourceLocation && html`<small>${sanitize(sourceLocation)}</small>`}</span>
+    <span class="outcomes" title="Failed in ${test.failed} of ${test.runs} runs">
+      ${test.outcomes.slice(0, MAX_OUTCOMES).reverse().map((outcome) => html`<i class="is-${outcome.status}" />`)}<span class="visually-hidden">failed in ${test.failed} of ${test.runs} runs</span></span>
+    <span class="when"><${RelativeTime} time=${test.since} /></span></a></li>`;
 }

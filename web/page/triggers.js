@@ -1,77 +1,80 @@
-// What starts runs by itself: schedules, and what comes from repositories, with the reason where nothing has begun.
+// The triggers page: webhook deliveries, schedules and repositories. It also shows why a delivery did not start a run.
 
 import { html, useEffect } from './base.js';
 import { post } from './api.js';
-import { Ago } from './clocks.js';
-import { clock, plain } from './format.js';
-import { Act, Loading, Reasons, Trouble, question, say, useAnswer } from './parts.js';
-import { path } from './route.js';
-import { Shape } from './states.js';
+import { RelativeTime } from './clocks.js';
+import { ActionButton, DenialReasons, ErrorNotice, Loading, activeDialog, showToast, useApi } from './components.js';
+import { formatClockTime, sanitize } from './format.js';
+import { buildPath } from './route.js';
+import { StatusIcon } from './states.js';
 
 /** @typedef {import('api').components['schemas']} Schemas */
 
-export function Triggers() {
-  const pushes = useAnswer('/v1/deliveries', { every: 5000 });
-  const repositories = useAnswer('/v1/repositories', { every: 15_000 });
-  const schedules = useAnswer('/v1/schedules', { every: 15_000 });
+export default function TriggersPage() {
+  const deliveriesResult = useApi('/v1/deliveries', { interval: 5000 });
+  const repositoriesResult = useApi('/v1/repositories', { interval: 15_000 });
+  const schedulesResult = useApi('/v1/schedules', { interval: 15_000 });
   useEffect(() => { document.title = 'Triggers · Tenon'; }, []);
-  const all = [schedules, repositories, pushes];
-  const again = () => all.forEach((it) => it.again());
-  const fault = all.find((it) => it.fault && !it.answer)?.fault;
-  if (fault) return html`<${Trouble} fault=${fault} again=${again} />`;
-  if (!all.every((it) => it.answer)) return html`<${Loading} />`;
-  const [planned, known, came] = [schedules.answer.schedules, repositories.answer.repositories, pushes.answer.deliveries];
+  const results = [schedulesResult, repositoriesResult, deliveriesResult];
+  const reload = () => results.forEach((result) => result.reload());
+  const error = results.find((result) => result.error && !result.data)?.error;
+  if (error) return html`<${ErrorNotice} error=${error} reload=${reload} />`;
+  if (!results.every((result) => result.data)) return html`<${Loading} />`;
+  const [schedules, repositories, deliveries] = [schedulesResult.data.schedules, repositoriesResult.data.repositories, deliveriesResult.data.deliveries];
   return html`<h1>Triggers</h1>
-    <h2>Pushes</h2>
-    ${came.length
-      ? html`<ul class="table">${came.map((/** @type {Schemas['Delivery']} */ it) => html`<${Push} key=${it.id} it=${it} again=${again} />`)}</ul>`
-      : html`<p class="soft">${known.length ? 'None has come yet.' : html`They start runs once their repository is known: <code>tenon repos add URL</code>`}</p>`}
+    <h2>Webhook deliveries</h2>
+    ${deliveries.length
+      ? html`<ul class="table">${deliveries.map((/** @type {Schemas['Delivery']} */ delivery) => html`<${DeliveryRow} key=${delivery.id} delivery=${delivery} reload=${reload} />`)}</ul>`
+      : html`<p class="muted">${repositories.length ? 'No deliveries yet.' : html`To start runs for pushes and pull requests, add a repository with <code>tenon repos add URL</code>`}</p>`}
     <h2>Schedules</h2>
-    ${planned.length
-      ? html`<ul class="table">${planned.map((/** @type {Schemas['Schedule']} */ it) => html`<${Planned} key=${`${it.namespace}/${it.name}`} it=${it} again=${again} />`)}</ul>`
-      : html`<p class="soft">None. This makes one: <code>tenon schedules add "0 3 * * *" -f nightly.yaml</code></p>`}
-    ${known.length > 0 && html`<h2>Repositories</h2>
-      <dl class="values">${known.map((/** @type {Schemas['Repository']} */ it) => html`<div><dt>${plain(it.namespace)} / ${plain(it.name)}</dt>
-        <dd>${plain(it.url)}${!it.hasToken && !it.app && html` <span class="soft">without a token: the forge hears nothing of its runs</span>`}</dd></div>`)}</dl>`}
-    <${Reasons} of=${['repeatDelivery', 'pauseSchedule']} />`;
+    ${schedules.length
+      ? html`<ul class="table">${schedules.map((/** @type {Schemas['Schedule']} */ schedule) => html`<${ScheduleRow} key=${`${schedule.namespace}/${schedule.name}`} schedule=${schedule} reload=${reload} />`)}</ul>`
+      : html`<p class="muted">No schedules yet. To add a schedule, run <code>tenon schedules add "0 3 * * *" -f nightly.yaml</code></p>`}
+    ${repositories.length > 0 && html`<h2>Repositories</h2>
+      <dl class="values">${repositories.map((/** @type {Schemas['Repository']} */ repository) => html`<div><dt>${sanitize(repository.namespace)} / ${sanitize(repository.name)}</dt>
+        <dd>${sanitize(repository.url)}${!repository.hasToken && !repository.app && html` <span class="muted">(no token, so commit statuses are not reported)</span>`}</dd></div>`)}</dl>`}
+    <${DenialReasons} operations=${['repeatDelivery', 'pauseSchedule']} />`;
 }
 
-/** A row that leads to a run, if there is one. @param {{ run?: string, children?: any }} props */
-const Line = ({ run, children }) => html`<a href=${run ? path('runs', run) : undefined}>${children}</a>`;
+/**
+ * The content of a table row, which links to a run if `run` is set.
+ * @param {{ run?: string, children?: any }} props
+ */
+const RunLink = ({ run, children }) => html`<a href=${run ? buildPath('runs', run) : undefined}>${children}</a>`;
 
-/** @param {{ it: Schemas['Delivery'], again: () => void }} props */
-function Push({ it, again }) {
-  const run = it.runs.find((one) => one.run)?.run;
-  const bad = it.runs.find((one) => one.failed);
-  const shape = bad ? 'failed' : it.state === 'waiting' ? 'waiting' : run ? 'succeeded' : 'skipped';
-  const started = it.runs.filter((one) => one.run).map((one) => one.name).join(', ');
-  const why = [started && `started ${started}`, bad && `${bad.name}: ${bad.message}`, it.message].filter(Boolean).join('; ');
-  const repeat = () => question.set({
-    title: `Take ${plain(it.what)} of ${plain(it.repository)} again?`,
-    about: 'It starts its runs anew.',
-    does: 'Take it again',
-    act: async () => { await post(`/v1/deliveries/${encodeURIComponent(it.id)}/repeat`); again(); say('Taken again'); },
+/** @param {{ delivery: Schemas['Delivery'], reload: () => void }} props */
+function DeliveryRow({ delivery, reload }) {
+  const run = delivery.runs.find((entry) => entry.run)?.run;
+  const failure = delivery.runs.find((entry) => entry.failed);
+  const iconStatus = failure ? 'failed' : delivery.state === 'waiting' ? 'waiting' : run ? 'succeeded' : 'skipped';
+  const started = delivery.runs.filter((entry) => entry.run).map((entry) => entry.name).join(', ');
+  const summary = [started && `started ${started}`, failure && `${failure.name}: ${failure.message}`, delivery.message].filter(Boolean).join('; ');
+  const confirmRedelivery = () => activeDialog.set({
+    title: `Redeliver ${sanitize(delivery.what)} in ${sanitize(delivery.repository)}?`,
+    description: 'The event is processed again and starts new runs.',
+    confirmLabel: 'Redeliver',
+    onConfirm: async () => { await post(`/v1/deliveries/${encodeURIComponent(delivery.id)}/repeat`); reload(); showToast('Redelivered'); },
   });
-  return html`<li><${Line} run=${run}><${Shape} of=${shape} />
-      <span class="name"><span class="soft">${plain(it.repository)} / </span>${plain(it.what)}</span>
-      <span class="soft wide">${plain(why || 'nothing waits for it')}</span>
-      <span class="when"><${Ago} time=${it.receivedAt} /></span><//>
-    <span class="buttons"><${Act} for="repeatDelivery" onClick=${repeat}>Again<//></span></li>`;
+  return html`<li><${RunLink} run=${run}><${StatusIcon} status=${iconStatus} />
+      <span class="name"><span class="muted">${sanitize(delivery.repository)} / </span>${sanitize(delivery.what)}</span>
+      <span class="muted wide">${sanitize(summary || 'no run was started')}</span>
+      <span class="when"><${RelativeTime} time=${delivery.receivedAt} /></span><//>
+    <span class="buttons"><${ActionButton} for="repeatDelivery" onClick=${confirmRedelivery}>Redeliver<//></span></li>`;
 }
 
-/** @param {{ it: Schemas['Schedule'], again: () => void }} props */
-function Planned({ it, again }) {
-  const what = it.paused ? 'resume' : 'pause';
-  const change = async () => {
-    await post(`/v1/schedules/${encodeURIComponent(it.namespace)}/${encodeURIComponent(it.name)}/${what}`);
-    again();
+/** @param {{ schedule: Schemas['Schedule'], reload: () => void }} props */
+function ScheduleRow({ schedule, reload }) {
+  const operation = schedule.paused ? 'resume' : 'pause';
+  const toggle = async () => {
+    await post(`/v1/schedules/${encodeURIComponent(schedule.namespace)}/${encodeURIComponent(schedule.name)}/${operation}`);
+    reload();
   };
-  const ask = () => question.set({
-    title: `${it.paused ? 'Resume' : 'Pause'} ${plain(it.namespace)} / ${plain(it.name)}?`, does: it.paused ? 'Resume' : 'Pause', act: change,
+  const confirmToggle = () => activeDialog.set({
+    title: `${schedule.paused ? 'Resume' : 'Pause'} ${sanitize(schedule.namespace)} / ${sanitize(schedule.name)}?`, confirmLabel: schedule.paused ? 'Resume' : 'Pause', onConfirm: toggle,
   });
-  return html`<li><${Line} run=${it.lastRun}><${Shape} of=${it.paused ? 'held' : it.message ? 'failed' : 'waiting'} />
-      <span class="name"><span class="soft">${plain(it.namespace)} / </span>${plain(it.name)}</span>
-      <span class="soft wide"><code>${plain(it.cron)}</code> ${plain(it.zone)}${it.message && ` · ${plain(it.message)}`}</span>
-      <span class="when">${it.paused ? 'paused' : it.nextAt ? `next ${clock(it.nextAt)}` : 'never'}</span><//>
-    <span class="buttons"><${Act} for="${what}Schedule" onClick=${ask}>${it.paused ? 'Resume' : 'Pause'}<//></span></li>`;
+  return html`<li><${RunLink} run=${schedule.lastRun}><${StatusIcon} status=${schedule.paused ? 'held' : schedule.message ? 'failed' : 'waiting'} />
+      <span class="name"><span class="muted">${sanitize(schedule.namespace)} / </span>${sanitize(schedule.name)}</span>
+      <span class="muted wide"><code>${sanitize(schedule.cron)}</code> ${sanitize(schedule.zone)}${schedule.message && ` · ${sanitize(schedule.message)}`}</span>
+      <span class="when">${schedule.paused ? 'paused' : schedule.nextAt ? `next run ${formatClockTime(schedule.nextAt)}` : 'no next run'}</span><//>
+    <span class="buttons"><${ActionButton} for="${operation}Schedule" onClick=${confirmToggle}>${schedule.paused ? 'Resume' : 'Pause'}<//></span></li>`;
 }

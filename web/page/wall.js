@@ -1,32 +1,32 @@
-// The office wall: what is broken is large and comes first, the rest is small and calm. No buttons, and nothing to be clicked away.
+// The wall dashboard for large screens. Failing pipelines come first and have larger tiles.
 
 import { html, useEffect } from './base.js';
-import { Ago } from './clocks.js';
-import { clock, plain } from './format.js';
-import { Loading, Trouble, useAnswer } from './parts.js';
-import { path, place } from './route.js';
-import { Shape } from './states.js';
+import { RelativeTime } from './clocks.js';
+import { ErrorNotice, Loading, useApi } from './components.js';
+import { formatClockTime, sanitize } from './format.js';
+import { buildPath, currentRoute } from './route.js';
+import { StatusIcon } from './states.js';
 
 /** @typedef {import('api').components['schemas']['PipelineView']} Pipeline */
 
-/** @param {Pipeline} it */
-const now = (it) => (it.brokenSince ? 'failed' : it.runs[0]?.status ?? 'skipped');
+/** @param {Pipeline} pipeline */
+const pipelineStatus = (pipeline) => (pipeline.brokenSince ? 'failed' : pipeline.runs[0]?.status ?? 'skipped');
 
-export function Wall() {
-  const namespace = place.use().query.get('ns') ?? '';
-  const { answer, fault, again } = useAnswer(`/v1/pipelines${namespace && `?namespace=${encodeURIComponent(namespace)}`}`, { every: 5000 });
+export default function WallPage() {
+  const namespace = currentRoute.use().query.get('ns') ?? '';
+  const { data, error, reload } = useApi(`/v1/pipelines${namespace && `?namespace=${encodeURIComponent(namespace)}`}`, { interval: 5000 });
   useEffect(() => { document.title = 'Wall · Tenon'; }, []);
-  if (!answer) return fault ? html`<${Trouble} fault=${fault} again=${again} />` : html`<${Loading} />`;
+  if (!data) return error ? html`<${ErrorNotice} error=${error} reload=${reload} />` : html`<${Loading} />`;
   /** @type {Pipeline[]} */
-  const all = answer.pipelines;
-  const broken = all.filter((it) => it.brokenSince).sort((one, other) => ((one.brokenSince ?? '') < (other.brokenSince ?? '') ? 1 : -1));
-  const fine = all.filter((it) => !it.brokenSince);
-  return html`<h1 class="spoken">Pipelines</h1>
-    <ul class="tiles">${[...broken, ...fine].map((it) => html`<li key=${`${it.namespace}/${it.name}`} class="is-${it.brokenSince ? 'bad' : 'fine'}">
-      <a href=${path('runs', it.runs[0]?.id ?? '')}><${Shape} of=${now(it)} />
-        <span><span class="soft">${plain(it.namespace)}</span><b>${plain(it.name)}</b>
-        ${it.brokenSince && html`<span>since ${clock(it.brokenSince)}</span>`}
-        ${!it.brokenSince && it.runs[0] && html`<small><${Ago} time=${it.runs[0].createdAt} /></small>`}</span></a></li>`)}</ul>
-    ${!all.length && html`<p>No run yet.</p>`}
-    <p class="foot">${broken.length} broken · ${fine.length} fine <span class="soft">${fault ? `not live: ${fault.message}` : `as of ${clock(new Date().toISOString())}`}</span></p>`;
+  const pipelines = data.pipelines;
+  const failing = pipelines.filter((pipeline) => pipeline.brokenSince).sort((a, b) => ((a.brokenSince ?? '') < (b.brokenSince ?? '') ? 1 : -1));
+  const healthy = pipelines.filter((pipeline) => !pipeline.brokenSince);
+  return html`<h1 class="visually-hidden">Pipelines</h1>
+    <ul class="tiles">${[...failing, ...healthy].map((pipeline) => html`<li key=${`${pipeline.namespace}/${pipeline.name}`} class="is-${pipeline.brokenSince ? 'bad' : 'fine'}">
+      <a href=${buildPath('runs', pipeline.runs[0]?.id ?? '')}><${StatusIcon} status=${pipelineStatus(pipeline)} />
+        <span><span class="muted">${sanitize(pipeline.namespace)}</span><b>${sanitize(pipeline.name)}</b>
+        ${pipeline.brokenSince && html`<span>failing since ${formatClockTime(pipeline.brokenSince)}</span>`}
+        ${!pipeline.brokenSince && pipeline.runs[0] && html`<small><${RelativeTime} time=${pipeline.runs[0].createdAt} /></small>`}</span></a></li>`)}</ul>
+    ${!pipelines.length && html`<p>No runs yet.</p>`}
+    <p class="foot">${failing.length} failing · ${healthy.length} OK <span class="muted">${error ? `Update failed: ${error.message}` : `Updated at ${formatClockTime(new Date().toISOString())}`}</span></p>`;
 }

@@ -1,8 +1,7 @@
 //! The files of the web page, which are part of the program or are read from a directory.
 //!
-//! Files from a directory are served without changes. The files in the program are combined, so
-//! that a browser needs fewer requests: the HTML document contains the style sheet, and all modules
-//! form one script.
+//! JavaScript modules are served unchanged. The embedded HTML document contains the style sheet, so
+//! that a browser can paint the page without another request.
 
 use std::borrow::Cow;
 use std::io::Write;
@@ -15,12 +14,8 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use sha2::{Digest, Sha256};
 
-use crate::join::join;
-
 /// The HTML document, which is the same for all addresses of the page.
 pub const INDEX: &str = "index.html";
-/// The main JavaScript module of the web page.
-const MAIN_MODULE: &str = "main.js";
 /// The style sheet of the page.
 const STYLE_SHEET: &str = "style.css";
 /// The element in the HTML document that refers to the style sheet.
@@ -35,7 +30,7 @@ macro_rules! files {
 }
 
 /// All files in the directory `page/`, which are part of the program.
-static EMBEDDED: [Embedded; 39] = files![
+static EMBEDDED: [Embedded; 42] = files![
     "actions.js"
     "agents.js"
     "ansi.js"
@@ -43,6 +38,7 @@ static EMBEDDED: [Embedded; 39] = files![
     "base.js"
     "clocks.js"
     "cluster.js"
+    "components.js"
     "excerpt.js"
     "files.js"
     "format.js"
@@ -54,10 +50,12 @@ static EMBEDDED: [Embedded; 39] = files![
     "keys.js"
     "layout.js"
     "lines.js"
+    "loader.js"
     "log.js"
+    "logrow.js"
     "main.js"
+    "pages.js"
     "pane.js"
-    "parts.js"
     "queue.js"
     "route.js"
     "run.js"
@@ -91,13 +89,12 @@ impl Embedded {
     }
 }
 
-/// The files that are generated from the embedded files. They are created for the first request.
+/// The HTML document and other values that are derived from the embedded files on the first request.
 struct GeneratedFiles {
     version: String,
     /// The hash of the style sheet for the Content-Security-Policy header.
     style: String,
     index: Content,
-    script: Content,
 }
 
 static GENERATED: LazyLock<GeneratedFiles> = LazyLock::new(|| {
@@ -105,14 +102,12 @@ static GENERATED: LazyLock<GeneratedFiles> = LazyLock::new(|| {
         let bytes = find_embedded(name).map(|file| file.bytes).unwrap_or_default();
         String::from_utf8_lossy(bytes).into_owned()
     };
-    let script = join(MAIN_MODULE, &text);
-    let version = compute_version(&script);
+    let version = compute_version();
     let style = text(STYLE_SHEET);
     let index = text(INDEX).replace(STYLE_LINK, &format!("<style>{style}</style>"));
     GeneratedFiles {
         style: format!("'sha256-{}'", STANDARD.encode(Sha256::digest(&style))),
         index: Content::compressed(index.replace(VERSION_PLACEHOLDER, &version)),
-        script: Content::compressed(script),
         version,
     }
 });
@@ -177,7 +172,6 @@ impl Files {
             }
             (Some(dir), _) => Some(Content { plain: read(dir, name)?.into(), gzipped: None }),
             (None, INDEX) => Some(GENERATED.index.borrow()),
-            (None, MAIN_MODULE) => Some(GENERATED.script.borrow()),
             (None, _) => {
                 let file = find_embedded(name)?;
                 let gzipped = file.gzipped.get_or_init(|| gzip(file.bytes)).as_slice();
@@ -197,9 +191,9 @@ fn read(dir: &Path, name: &str) -> Option<Vec<u8>> {
     std::fs::read(dir.join(name)).ok().filter(|_| is_inside)
 }
 
-/// Computes the version from all files and the generated script.
-fn compute_version(script: &str) -> String {
-    let mut hash = Sha256::new_with_prefix(script);
+/// Computes the version from the names and contents of all embedded files.
+fn compute_version() -> String {
+    let mut hash = Sha256::new();
     for file in &EMBEDDED {
         hash.update(file.name);
         hash.update(file.bytes.len().to_le_bytes());
@@ -209,9 +203,9 @@ fn compute_version(script: &str) -> String {
 }
 
 fn gzip(bytes: &[u8]) -> Vec<u8> {
-    let mut packer = GzEncoder::new(Vec::new(), Compression::best());
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
     // Writing to a vector cannot fail.
-    let gzipped = packer.write_all(bytes).and_then(|()| packer.finish());
+    let gzipped = encoder.write_all(bytes).and_then(|()| encoder.finish());
     gzipped.unwrap_or_default()
 }
 
@@ -236,22 +230,22 @@ mod tests {
 
     #[test]
     fn every_file_in_the_directory_page_is_embedded() {
-        let mut there = BTreeSet::new();
-        names_below(Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/page")), "", &mut there);
+        let mut on_disk = BTreeSet::new();
+        names_below(Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/page")), "", &mut on_disk);
         let listed: BTreeSet<String> = EMBEDDED.iter().map(|file| file.name.to_owned()).collect();
-        assert_eq!(listed, there);
+        assert_eq!(listed, on_disk);
     }
 
     #[test]
-    fn the_combined_script_contains_every_module() {
-        let script = String::from_utf8(GENERATED.script.plain.to_vec()).unwrap();
-        let modules = EMBEDDED.iter().filter(|file| file.name.ends_with(".js"));
-        for Embedded { name, .. } in modules {
-            assert_eq!(script.matches(&format!("// {name}\n")).count(), 1, "{name}");
+    fn modules_are_served_unchanged() {
+        let files = Files::new(None);
+        for module in EMBEDDED.iter().filter(|file| file.name.ends_with(".js")) {
+            assert!(*files.get(module.name).unwrap().plain == *module.bytes, "{}", module.name);
         }
-        for left in ["\nimport ", "\nexport ", "=> import("] {
-            assert!(!script.contains(left), "{left:?} is left");
-        }
+    }
+
+    #[test]
+    fn the_document_contains_the_style_sheet() {
         let index = String::from_utf8(GENERATED.index.plain.to_vec()).unwrap();
         assert!(index.contains("<style>") && !index.contains("style.css"), "{index}");
     }

@@ -5,7 +5,6 @@
 //! them, and only request the HTML document again.
 
 mod files;
-mod join;
 mod respond;
 
 use std::path::PathBuf;

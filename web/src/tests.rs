@@ -47,6 +47,17 @@ async fn all_addresses_return_the_document_and_its_files_exist() {
 }
 
 #[tokio::test]
+async fn the_files_for_the_list_of_runs_have_at_most_60_kb() {
+    let index = text(get("/", ("accept", "text/html")).await).await;
+    let mut total = 0;
+    for path in index.split('"').filter(|part| part.starts_with("/page/")).chain(["/"]) {
+        let response = get(path, ("accept-encoding", "gzip")).await;
+        total += response.into_body().collect().await.unwrap().to_bytes().len();
+    }
+    assert!(total <= 60_000, "the compressed files have {total} bytes");
+}
+
+#[tokio::test]
 async fn the_response_announces_the_first_request_of_the_page() {
     let run = "01KD2F7S3ZJ4G2T9Q4W8X5Y6Z7";
     let step = format!("/runs/{run}/unit/test?attempt=2");

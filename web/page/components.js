@@ -1,0 +1,201 @@
+// Components and hooks that all pages share: data fetching, loading and error states, action buttons, toasts and
+// dialogs.
+
+import { createStore, html, useEffect, useLayoutEffect, useRef, useState } from './base.js';
+import { get, getShared, isSignedOut, toApiError } from './api.js';
+
+/** @typedef {import('./api.js').ApiError} ApiError */
+/** @typedef {import('api').components['schemas']['WhoAmIResponse']} User */
+
+/** The signed-in user, including the operations that the user's role does not permit. */
+export const currentUser = createStore(/** @type {User | undefined} */ (undefined));
+
+/**
+ * Returns a function that gives the reason why the user may not perform an operation, or '' if it is permitted.
+ * @returns {(operation: string) => string}
+ */
+export function useDenialReason() {
+  const mayNot = currentUser.use()?.mayNot;
+  return (operation) => mayNot?.[operation] ?? '';
+}
+
+/**
+ * A placeholder for content that is loading. It shows grey bars after a short delay, and a message after three seconds.
+ */
+export function Loading() {
+  const [isSlow, setSlow] = useState(false);
+  useEffect(() => {
+    const timer = setTimeout(() => setSlow(true), 3000);
+    return () => clearTimeout(timer);
+  }, []);
+  return html`<div class="loading" role="status">
+    <i /><i /><i />
+    <p>${isSlow ? 'The server is taking longer than usual to respond.' : html`<span class="visually-hidden">Loading</span>`}</p>
+  </div>`;
+}
+
+/**
+ * Shows the message, hint and code of an API error, and a retry button if `reload` is given.
+ * @param {{ error: ApiError, reload?: () => void }} props
+ */
+export function ErrorNotice({ error, reload }) {
+  const isGone = error.status === 404 || error.status === 410;
+  return html`<div class="notice is-bad" role="alert">
+    <p><b>${isGone ? 'Not found or deleted' : 'Request failed'}</b>: ${error.message}.</p>
+    ${error.hint && html`<p>${error.hint}</p>`}
+    <p class="muted">${error.code} ${reload && html`<button onClick=${reload}>Try again</button>`}</p>
+  </div>`;
+}
+
+/** The waiting tasks and runs. The header fetches them, and the list of runs reuses them. */
+export const waitingItems = createStore(/** @type {import('api').components['schemas']['WaitingView'][]} */ ([]));
+
+/**
+ * The latest response for each polled path. A revisited page shows it until the new response arrives.
+ * @type {Map<string, any>}
+ */
+const responseCache = new Map();
+isSignedOut.watch(() => responseCache.clear());
+
+/**
+ * Fetches JSON from the API when the component mounts and whenever `path` changes.
+ * @template T
+ * @param {string} path
+ * @param {{ interval?: number }} [options] `interval` enables polling while the tab is visible, in milliseconds
+ * @returns {{ data?: T, error?: ApiError, reload: () => void }}
+ */
+export function useApi(path, { interval } = {}) {
+  const [state, setState] = useState(/** @type {{ path: string, data?: T, error?: ApiError }} */ ({ path }));
+  const [reloadCount, setReloadCount] = useState(0);
+  // A layout effect sends the request before the first paint, so the response arrives one frame earlier.
+  useLayoutEffect(() => {
+    const controller = new AbortController();
+    /** @type {ReturnType<typeof setTimeout> | undefined} */
+    let timer;
+    let hasLoaded = false;
+    const load = async () => {
+      try {
+        if (!hasLoaded || document.visibilityState === 'visible') {
+          // Polling and reloading need fresh data, so only the first request is shared with other components.
+          const data = await (hasLoaded || reloadCount ? get(path, { signal: controller.signal }) : getShared(path));
+          if (controller.signal.aborted) return;
+          if (interval) responseCache.set(path, data);
+          setState({ path, data });
+          hasLoaded = true;
+        }
+      } catch (cause) {
+        if (controller.signal.aborted) return;
+        // Keep showing the previous data.
+        setState((previous) => ({ ...(previous.path === path ? previous : { path }), error: toApiError(cause) }));
+      }
+      if (interval && !controller.signal.aborted) timer = setTimeout(load, interval);
+    };
+    load();
+    return () => {
+      controller.abort();
+      clearTimeout(timer);
+    };
+  }, [path, reloadCount]);
+  return { data: responseCache.get(path), ...(state.path === path ? state : {}), reload: () => setReloadCount(reloadCount + 1) };
+}
+
+/**
+ * A button for an API operation. If the user's role does not permit the operation, the button is disabled and its
+ * tooltip gives the reason.
+ * @param {{ for: string, onClick: () => void, children?: any, kind?: string, busy?: boolean }} props
+ */
+export function ActionButton({ for: operation, onClick, children, kind = '', busy = false }) {
+  const denialReason = useDenialReason()(operation);
+  return html`<button class=${kind} disabled=${Boolean(denialReason) || busy} title=${denialReason || undefined} onClick=${onClick}>${children}</button>`;
+}
+
+/**
+ * Lists the reasons why the user may not perform the given operations, without duplicates.
+ * @param {{ operations: string[] }} props
+ */
+export function DenialReasons({ operations }) {
+  const reasons = [...new Set(operations.map(useDenialReason()).filter(Boolean))];
+  return reasons.length ? html`<p class="muted reasons">${reasons.join(' · ')}</p>` : null;
+}
+
+/**
+ * Copies text to the clipboard. Falls back to `execCommand`, because the Clipboard API is unavailable without TLS.
+ * @param {string} text
+ */
+export async function copyToClipboard(text) {
+  try {
+    await navigator.clipboard.writeText(text);
+  } catch {
+    const area = document.createElement('textarea');
+    area.value = text;
+    area.className = 'visually-hidden';
+    document.body.append(area);
+    area.select();
+    document.execCommand('copy');
+    area.remove();
+  }
+  showToast('Copied');
+}
+
+/** The message that is briefly shown at the bottom of the window, or '' if there is none. */
+export const toastMessage = createStore('');
+/** @type {ReturnType<typeof setTimeout> | undefined} */
+let toastTimer;
+/** @param {string} text */
+export function showToast(text) {
+  toastMessage.set(text);
+  clearTimeout(toastTimer);
+  toastTimer = setTimeout(() => toastMessage.set(''), 2500);
+}
+
+/** @typedef {{ value: string, label: string, description?: string }} Choice */
+/**
+ * @typedef {object} Confirmation
+ * @property {string} title
+ * @property {any} [description]
+ * @property {Choice[]} [choices]
+ * @property {string} [input] the label of an optional text field
+ * @property {string} confirmLabel the label of the submit button
+ * @property {boolean} [isDestructive]
+ * @property {(choice: string, text: string) => Promise<void>} onConfirm
+ */
+
+/** The content of the open dialog, or `undefined` if no dialog is open. */
+export const activeDialog = createStore(/** @type {Confirmation | undefined} */ (undefined));
+
+/** @param {{ confirmation: Confirmation }} props */
+export function ConfirmationDialog({ confirmation }) {
+  const dialog = useRef(/** @type {HTMLDialogElement | null} */ (null));
+  const [isBusy, setBusy] = useState(false);
+  const [error, setError] = useState(/** @type {ApiError | undefined} */ (undefined));
+  useEffect(() => dialog.current?.showModal(), []);
+  const close = () => activeDialog.set(undefined);
+  const submit = async (/** @type {SubmitEvent} */ event) => {
+    event.preventDefault();
+    const form = new FormData(/** @type {HTMLFormElement} */ (event.target));
+    setBusy(true);
+    setError(undefined);
+    try {
+      await confirmation.onConfirm(String(form.get('choice') ?? ''), String(form.get('text') ?? ''));
+      close();
+    } catch (error) {
+      setError(toApiError(error));
+      setBusy(false);
+    }
+  };
+  return html`<dialog ref=${dialog} onClose=${close} aria-labelledby="question">
+    <form method="dialog" onSubmit=${submit}>
+      <h2 id="question">${confirmation.title}</h2>
+      ${confirmation.description && html`<p>${confirmation.description}</p>`}
+      ${confirmation.choices && html`<fieldset><legend class="visually-hidden">Options</legend>${confirmation.choices.map((choice, index) => html`
+        <label class="choice"><input type="radio" name="choice" value=${choice.value} defaultChecked=${index === 0} />
+          <span>${choice.label}${choice.description && html`<small>${choice.description}</small>`}</span></label>`)}</fieldset>`}
+      ${confirmation.input && html`<label class="field">${confirmation.input}<input name="text" autocomplete="off" /></label>`}
+      ${error && html`<${ErrorNotice} error=${error} />`}
+      <p class="buttons">
+        <button type="button" onClick=${close}>Close</button>
+        <button type="submit" class=${confirmation.isDestructive ? 'strong is-bad' : 'strong'} disabled=${isBusy}>${confirmation.confirmLabel}</button>
+      </p>
+    </form>
+  </dialog>`;
+}
