@@ -137,7 +137,7 @@ describe('the web page under load', { concurrency: false }, () => {
     feed.printLines(1, 20_000);
     await page.locator('.row').first().waitFor();
     feed.printLines(20_001, 60_000);
-    await page.getByRole('button', { name: 'Timestamps' }).click();
+    await page.getByRole('button', { name: 'Time' }).click();
     await page.locator('.row .at').first().waitFor();
     feed.printLines(60_001, 100_000);
     feed.end();

@@ -17,11 +17,12 @@ export const PREFETCH_DELAY = 500;
 const loadedPages = { runs: RunListPage, signin: SignInPage };
 
 /**
- * Imports the modules of a page and adds its component to `loadedPages`.
+ * Imports the modules of a page and adds its component to `loadedPages`. Does nothing if the page is already loaded.
  * @param {string} name
  * @param {RequestPriority} priority
  */
-async function loadPage(name, priority) {
+export async function loadPage(name, priority) {
+  if (loadedPages[name]) return;
   const urls = PAGE_MODULES[name].map((file) => new URL(file, import.meta.url).href);
   // Chromium does not retry a failed import until the page is reloaded. The files are therefore downloaded into the
   // HTTP cache first, with ordinary requests that can be retried.
@@ -35,9 +36,7 @@ async function loadPage(name, priority) {
  * upgraded. Failures are ignored, because a missing page is requested again when the user opens it.
  */
 function prefetchPages() {
-  for (const name of Object.keys(PAGE_MODULES)) {
-    if (!loadedPages[name]) loadPage(name, 'low').catch(() => {});
-  }
+  for (const name of Object.keys(PAGE_MODULES)) loadPage(name, 'low').catch(() => {});
 }
 
 /**

@@ -6,7 +6,7 @@ import { connection, get, isSignedOut, reconnectNow, request } from './api.js';
 import { ConfirmationDialog, activeDialog, currentUser, toastMessage, useApi, waitingItems } from './components.js';
 import { formatClockTime, sanitize } from './format.js';
 import { activeShortcuts, shortcutsSetting, useShortcuts } from './keys.js';
-import { PREFETCH_DELAY, Page } from './loader.js';
+import { PREFETCH_DELAY, Page, loadPage } from './loader.js';
 import { buildPath, currentRoute, navigate } from './route.js';
 import { prefetchRuns } from './runs.js';
 
@@ -102,8 +102,12 @@ function ShortcutsDialog() {
   </dialog>`;
 }
 
+/** @param {import('./route.js').Route} route */
+const pageName = ({ page, parts }) => (page === 'runs' && parts.length ? 'run' : page || 'runs');
+
 function App() {
-  const { page, parts } = currentRoute.use();
+  const route = currentRoute.use();
+  const { page, parts } = route;
   const signedOut = isSignedOut.use();
   const dialogContent = activeDialog.use();
   const message = toastMessage.use();
@@ -118,7 +122,7 @@ function App() {
     { keys: '?', description: 'Show shortcuts', action: showShortcuts },
     { keys: 'Escape', description: 'Go back or close', action: () => parts.length && navigate(page === 'runs' && parts.length > 1 ? buildPath('runs', parts[0]) : `/${page === 'runs' ? '' : page}`) },
   ]);
-  const name = signedOut ? 'signin' : page === 'runs' && parts.length ? 'run' : page || 'runs';
+  const name = signedOut ? 'signin' : pageName(route);
   const dialog = dialogContent && ('keys' in dialogContent ? html`<${ShortcutsDialog} />` : html`<${ConfirmationDialog} confirmation=${dialogContent} />`);
   if (name === 'wall') return html`<${ConnectionBanner} /><main class="is-wall"><${Page} name="wall" /></main>${dialog}`;
   return html`
@@ -130,4 +134,9 @@ function App() {
     <p class="toast ${message ? 'is-visible' : ''}" role="status">${message}</p>`;
 }
 
-render(html`<${App} />`, /** @type {HTMLElement} */ (document.getElementById('page')));
+// The first render waits for the first page, so that this page uses the API response that the browser has preloaded.
+// Otherwise, a preloaded 401 response could remain unused until after the sign-in, and sign the user out again.
+// If the page cannot be loaded, `Page` tries again and shows the error.
+loadPage(pageName(currentRoute.get()), 'high').catch(() => {}).then(() => {
+  render(html`<${App} />`, /** @type {HTMLElement} */ (document.getElementById('page')));
+});

@@ -125,7 +125,7 @@ function StepLog({ view, task, run, step, attempt }) {
     <div class="tools">
       <button onClick=${() => setSearching(!isSearching)} aria-expanded=${String(isSearching)}>Search</button>
       ${errorCount > 0 && html`<button onClick=${() => goToError(1)}>${pluralize(errorCount, 'error')}</button>`}
-      <button onClick=${cycleTimestamps} aria-pressed=${String(timestampMode !== 'off')}>${{ off: 'Timestamps', elapsed: 'Elapsed time', clock: 'Local time', utc: 'UTC' }[timestampMode] ?? 'Timestamps'}</button>
+      <button onClick=${cycleTimestamps} title="Change timestamps" aria-pressed=${String(timestampMode !== 'off')}>${{ off: 'Time', elapsed: 'Elapsed', clock: 'Local', utc: 'UTC' }[timestampMode] ?? 'Time'}</button>
       <button onClick=${() => wrapSetting.set(wrap === 'on' ? 'off' : 'on')} aria-pressed=${String(wrap === 'on')}>Wrap</button>
       <details class="menu"><summary>More</summary><div>
         <button onClick=${() => copyToClipboard(location.href)}>Copy the link</button>
