@@ -4,6 +4,8 @@
 //! implements these parts of the registry API. The crate `oci-client` supports more features, but
 //! would add 21 dependencies.
 
+mod session;
+
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
@@ -11,27 +13,17 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 use serde_json::Value;
-use tenon_webclient::{Client, HttpResponse, is_internal, is_localhost};
+use tenon_webclient::{Client, HttpResponse};
 use tokio::time::Instant;
-use url::{Url, form_urlencoded};
+use url::Url;
 
-use super::http::basic;
 use super::web::{create_request, response_error, send_request};
 use super::{MAX_OBJECT_SIZE, layer, sha256, text, too_large};
 use crate::error::{Error, ErrorKind, Result};
 use crate::plan::{BundleObject, Image};
 use crate::{RefSource, ResolvedObject};
 
-/// The credentials for a registry.
-#[derive(Clone, PartialEq, Eq)]
-pub enum RegistryCredentials {
-    /// A user name and a password.
-    Password(String, String),
-    /// An identity token, which the registry's authentication server exchanges for an access token.
-    Identity(String),
-    /// An access token for the registry.
-    Registry(String),
-}
+pub use session::{MANIFEST_MEDIA_TYPES, RegistryCredentials, RegistrySession};
 
 /// Finds the credentials for an image. The arguments are the name of the image, and Docker
 /// configurations that take precedence over the user's own one.
@@ -44,7 +36,6 @@ pub type FindCredentials = Arc<
         + Sync,
 >;
 
-const MANIFEST_MEDIA_TYPES: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.docker.distribution.manifest.v2+json";
 const MAX_MANIFEST_SIZE: usize = 4 << 20;
 /// Maximum number of objects in a Tekton bundle. It is the same as in Tekton.
 const MAX_OBJECTS: usize = 20;
@@ -70,11 +61,8 @@ struct Descriptor {
 /// The connection to a registry for a single fetch.
 struct Registry<'a> {
     web: &'a Client,
-    base: Url,
     image: &'a Image,
-    login: Option<RegistryCredentials>,
-    /// The value of the header `authorization` after a successful authentication.
-    authorization: Option<String>,
+    session: RegistrySession,
     deadline: Instant,
 }
 
@@ -85,7 +73,8 @@ pub(crate) async fn fetch(
     deadline: Instant,
 ) -> Result<ResolvedObject> {
     let image = &object.image;
-    let mut registry = Registry::find(web, image, login, deadline).await?;
+    let session = RegistrySession::connect(web, image, login, deadline).await?;
+    let registry = Registry { web, image, session, deadline };
     let (mut manifest, mut digest) = registry.manifest(image.version()).await?;
     if !manifest.manifests.is_empty() {
         // Bundles are not executed. For every platform, select the same image as Tekton.
@@ -144,57 +133,14 @@ fn find_layer<'a>(object: &BundleObject, manifest: &'a Manifest) -> Result<&'a D
     })
 }
 
-impl<'a> Registry<'a> {
-    /// Determines the URL of the registry. Only registries on this machine or in a private network
-    /// can be used without TLS.
-    async fn find(
-        web: &'a Client,
-        image: &'a Image,
-        login: Option<RegistryCredentials>,
-        deadline: Instant,
-    ) -> Result<Registry<'a>> {
-        let address = |scheme: &str| {
-            Url::parse(&format!("{scheme}://{}/v2/", image.registry)).map_err(|error| {
-                Error::invalid(format!("invalid bundle reference: {image}: {error}"))
-            })
-        };
-        let base = address("https")?;
-        let mut registry = Registry { web, base, image, login, authorization: None, deadline };
-        if !is_internal(&registry.base) {
-            return Ok(registry);
-        }
-        let ping = create_request(registry.base.clone(), "*/*", MAX_OBJECT_SIZE, deadline);
-        if send_request(web, ping).await.is_err() {
-            registry.base = address("http")?;
-            // Never send a password to another machine without encryption.
-            let is_here = registry.base.host_str().is_some_and(|host| {
-                is_localhost(host) || host.starts_with("127.") || host == "[::1]"
-            });
-            if !is_here {
-                registry.login = None;
-            }
-        }
-        Ok(registry)
-    }
-
-    fn url(&self, kind: &str, reference: &str) -> Result<Url> {
-        self.base.join(&format!("{}/{kind}/{reference}", self.image.repository)).map_err(|error| {
-            Error::invalid(format!("invalid bundle reference: {}: {error}", self.image))
-        })
-    }
-
-    async fn manifest(&mut self, version: &str) -> Result<(Manifest, String)> {
-        let url = self.url("manifests", version)?;
+impl Registry<'_> {
+    async fn manifest(&self, version: &str) -> Result<(Manifest, String)> {
+        let url = self.session.url("manifests", version)?;
         let response = self.send(url.clone(), MANIFEST_MEDIA_TYPES, MAX_MANIFEST_SIZE).await?;
         if response.status != 200 {
             let error =
                 response_error(&response, &format!("could not find image {}", self.image), &url);
-            return Err(match error.kind {
-                ErrorKind::Denied => error.help(
-                    "set the param secret to the name of an image pull secret, or run docker login",
-                ),
-                _ => error,
-            });
+            return Err(suggest_credentials(error));
         }
         let digest = sha256(&response.body);
         if let Some(expected) = sha256_of(version) {
@@ -209,7 +155,7 @@ impl<'a> Registry<'a> {
         Ok((manifest, digest))
     }
 
-    async fn blob(&mut self, layer: &Descriptor, name: &str) -> Result<Vec<u8>> {
+    async fn blob(&self, layer: &Descriptor, name: &str) -> Result<Vec<u8>> {
         // A compressed layer is rarely larger than its content.
         let max_size = MAX_OBJECT_SIZE + MAX_OBJECT_SIZE / 8;
         if layer.size > max_size {
@@ -219,7 +165,7 @@ impl<'a> Registry<'a> {
             let message = format!("the layer of {name} has no sha256 digest: \"{}\"", layer.digest);
             Error::new(ErrorKind::Unusable, message)
         })?;
-        let url = self.url("blobs", &layer.digest)?;
+        let url = self.session.url("blobs", &layer.digest)?;
         let response = self.send(url.clone(), "*/*", max_size).await?;
         if response.status != 200 {
             return Err(response_error(
@@ -234,96 +180,26 @@ impl<'a> Registry<'a> {
 
     /// Sends a request. If the registry requires authentication, authenticates and repeats the
     /// request.
-    async fn send(&mut self, url: Url, accept: &str, largest: usize) -> Result<HttpResponse> {
+    async fn send(&self, url: Url, accept: &str, largest: usize) -> Result<HttpResponse> {
         let request = create_request(url, accept, largest, self.deadline);
-        let with = |authorization: &Option<String>| match authorization {
-            Some(authorization) => request.clone().header("authorization", authorization),
-            None => request.clone(),
-        };
-        let response = send_request(self.web, with(&self.authorization)).await?;
+        let response = send_request(self.web, self.session.authorize(request.clone())).await?;
         if response.status != 401 {
             return Ok(response);
         }
-        let challenges = response.headers.get_all("www-authenticate").iter();
-        let challenges: Vec<&str> = challenges.filter_map(|text| text.to_str().ok()).collect();
-        let Some(authorization) = self.authenticate(&challenges).await? else {
-            return Ok(response);
-        };
-        self.authorization = Some(authorization);
-        send_request(self.web, with(&self.authorization)).await
+        let signed_in = self.session.sign_in(&response.headers, self.deadline).await;
+        match signed_in.map_err(suggest_credentials)? {
+            true => send_request(self.web, self.session.authorize(request)).await,
+            false => Ok(response),
+        }
     }
+}
 
-    async fn authenticate(&self, challenges: &[&str]) -> Result<Option<String>> {
-        if let Some(RegistryCredentials::Registry(token)) = &self.login {
-            return Ok(Some(format!("Bearer {token}")));
-        }
-        let scheme = |name: &str| {
-            challenges.iter().find_map(|text| {
-                let (scheme, rest) = text.split_once(' ').unwrap_or((text, ""));
-                scheme.eq_ignore_ascii_case(name).then_some(rest)
-            })
-        };
-        if let Some(rest) = scheme("Bearer") {
-            return self.request_token(&parse_challenge(rest)).await.map(Some);
-        }
-        Ok(match (&self.login, scheme("Basic")) {
-            (Some(RegistryCredentials::Password(user, password)), Some(_)) => {
-                Some(basic(user, password))
-            }
-            _ => None,
-        })
-    }
-
-    /// Requests an access token from the authentication server of the registry.
-    async fn request_token(&self, challenge: &BTreeMap<String, String>) -> Result<String> {
-        let realm = challenge.get("realm").and_then(|realm| Url::parse(realm).ok());
-        let unusable = |why: &str| {
-            Error::new(
-                ErrorKind::Unusable,
-                format!("invalid authentication request of {}: {why}", self.image.registry),
-            )
-        };
-        let Some(mut realm) = realm else {
-            return Err(unusable("the URL of the authentication server is missing"));
-        };
-        if realm.scheme() != "https" && self.base.scheme() == "https"
-            || is_internal(&realm) && !is_internal(&self.base)
-        {
-            return Err(unusable("the URL of the authentication server is not secure"));
-        }
-        let scope = format!("repository:{}:pull", self.image.repository);
-        let mut query = vec![("scope", scope.as_str())];
-        query.extend(challenge.get("service").map(|service| ("service", service.as_str())));
-        let mut request = create_request(realm.clone(), "*/*", MAX_OBJECT_SIZE, self.deadline);
-        if let Some(RegistryCredentials::Identity(token)) = &self.login {
-            let mut form = form_urlencoded::Serializer::new(String::new());
-            form.extend_pairs(&query).extend_pairs([
-                ("grant_type", "refresh_token"),
-                ("client_id", "tenon"),
-                ("refresh_token", token),
-            ]);
-            request.method = "POST".to_owned();
-            request.body = form.finish().into_bytes();
-            request = request.header("content-type", "application/x-www-form-urlencoded");
-        } else {
-            realm.query_pairs_mut().extend_pairs(&query);
-            request.url = realm.clone();
-            if let Some(RegistryCredentials::Password(user, password)) = &self.login {
-                request = request.header("authorization", basic(user, password));
-            }
-        }
-        let response = send_request(self.web, request).await?;
-        if response.status != 200 {
-            let missing = format!("could not find image {}: signing in failed", self.image);
-            return Err(response_error(&response, &missing, &realm).help(
-                "set the param secret to the name of an image pull secret, or run docker login",
-            ));
-        }
-        let found: Value = serde_json::from_slice(&response.body).unwrap_or_default();
-        let token = ["token", "access_token"].iter().find_map(|key| found[*key].as_str());
-        token
-            .map(|token| format!("Bearer {token}"))
-            .ok_or_else(|| unusable("the authentication server returned no token"))
+/// Adds a hint about credentials to an error that says that access was denied.
+fn suggest_credentials(error: Error) -> Error {
+    match error.kind {
+        ErrorKind::Denied => error
+            .help("set the param secret to the name of an image pull secret, or run docker login"),
+        _ => error,
     }
 }
 
@@ -342,37 +218,4 @@ fn check_digest(expected: &str, actual: &str) -> Result<()> {
         format!("error validating digest: SHA mismatch, expected {expected}, got {actual}");
     Err(Error::new(ErrorKind::Unusable, message)
         .help("the content from the registry does not match its digest"))
-}
-
-/// Parses parameters such as `realm="…",service="…"`. Values in quotation marks can contain commas.
-fn parse_challenge(text: &str) -> BTreeMap<String, String> {
-    let mut found = BTreeMap::new();
-    let mut rest = text;
-    while let Some((name, after)) = rest.split_once('=') {
-        let (value, next) = match after.strip_prefix('"') {
-            Some(quoted) => quoted.split_once('"').unwrap_or((quoted, "")),
-            None => after.split_once(',').unwrap_or((after, "")),
-        };
-        let name = name.trim_matches([',', ' ']).to_ascii_lowercase();
-        found.insert(name, value.to_owned());
-        rest = next;
-    }
-    found
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn authentication_challenges_are_parsed() {
-        let found = parse_challenge(
-            r#"realm="https://auth.example/token",service="r.example", scope="a:b:pull,push",x=1"#,
-        );
-        assert_eq!(found["realm"], "https://auth.example/token");
-        assert_eq!(found["service"], "r.example");
-        assert_eq!(found["scope"], "a:b:pull,push");
-        assert_eq!(found["x"], "1");
-        assert!(parse_challenge("nonsense").is_empty());
-    }
 }
