@@ -1,0 +1,79 @@
+//! Loads images from the output of `docker save` and from OCI layouts.
+
+mod contents;
+mod formats;
+
+use std::path::Path;
+
+use crate::blocking::run_blocking;
+use crate::name::ImageName;
+use crate::progress::ProgressTracker;
+use crate::store::LayerSource;
+use crate::{Error, ErrorKind, Image, ImageStore, Phase, Progress, Result};
+use contents::Contents;
+
+impl ImageStore {
+    /// Adds all images in an archive or in the directory of an OCI layout. The archive can be
+    /// compressed with gzip or zstd. The path `-` stands for stdin.
+    ///
+    /// `name` replaces the names in the archive, which must then contain only one image. The result
+    /// has one element for each name, and one for each image without a name.
+    pub async fn load(
+        &self,
+        path: &Path,
+        name: Option<&str>,
+        progress: &(dyn Fn(Progress) + Send + Sync),
+    ) -> Result<Vec<Image>> {
+        let names = name.map(ImageName::parse).transpose()?.map(|name| vec![name]);
+        let tracker = ProgressTracker::default();
+        let images = tracker.report(progress, self.load_archive(path, names, &tracker)).await;
+        let source = if path == Path::new("-") { Path::new("stdin") } else { path };
+        images
+            .map_err(|error| error.context(format!("cannot load images from {}", source.display())))
+    }
+
+    /// Adds the images in an archive. If `names` is set, it replaces the names in the archive.
+    pub(crate) async fn load_archive(
+        &self,
+        path: &Path,
+        names: Option<Vec<ImageName>>,
+        tracker: &ProgressTracker,
+    ) -> Result<Vec<Image>> {
+        let (store, path) = (self.clone(), path.to_owned());
+        let copied = tracker.start(Phase::Exporting, 0);
+        let (scratch, mut archived) = run_blocking(move |cancellation| {
+            let (scratch, options) = (store.create_scratch_directory()?, store.options());
+            let spool = scratch.path.join("archive.tar");
+            let contents = Contents::open(&path, &spool, options.limits, copied, cancellation)?;
+            Ok((scratch, formats::find_images(&contents, &options.platform)?))
+        })
+        .await?;
+        if let Some(names) = names {
+            let [image] = &mut archived[..] else {
+                let message = format!(
+                    "the archive contains {} images, so they cannot get one name",
+                    archived.len()
+                );
+                return Err(Error::new(ErrorKind::InvalidName, message));
+            };
+            image.names = names;
+        }
+        // Names only change after all images were unpacked without an error.
+        let mut installed = Vec::new();
+        for image in archived {
+            let sources = image.layers.into_iter().map(LayerSource::File).collect();
+            installed
+                .push((self.install(image.configuration, sources, tracker).await?, image.names));
+        }
+        drop(scratch);
+        let mut images = Vec::new();
+        for (image, names) in installed {
+            for name in &names {
+                images.push(self.assign_name(image.clone(), name, None).await?);
+            }
+            images.extend(names.is_empty().then_some(image));
+        }
+        self.enforce_size_limit().await;
+        Ok(images)
+    }
+}

@@ -1,0 +1,129 @@
+//! Applies the owner, permissions, time and extended attributes from a layer to an unpacked file.
+
+use std::ffi::OsStr;
+use std::fs::Metadata;
+use std::io::{self, Read};
+use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt as _;
+
+use rustix::fs::{self, AtFlags, Gid, Mode, Timespec, Timestamps, Uid, XattrFlags};
+use rustix::io::Errno;
+
+use super::stream::read_error;
+use crate::{Error, Result};
+
+const SET_ID_BITS: u32 = 0o6000;
+
+/// The owner, permissions and modification time of an entry.
+#[derive(Clone, Copy)]
+pub(super) struct Attributes {
+    uid: u64,
+    gid: u64,
+    mode: u32,
+    modified: i64,
+}
+
+/// The names and values of extended attributes.
+pub(super) type ExtendedAttributes = Vec<(String, Vec<u8>)>;
+
+impl Attributes {
+    /// The attributes of a directory for which no layer has an entry.
+    pub(super) const DEFAULT_DIRECTORY: Attributes =
+        Attributes { uid: 0, gid: 0, mode: 0o755, modified: 0 };
+
+    pub(super) fn from_header(header: &tar::Header) -> Attributes {
+        // Some programs leave numeric fields empty instead of writing 0.
+        Attributes {
+            uid: header.uid().unwrap_or(0),
+            gid: header.gid().unwrap_or(0),
+            mode: header.mode().unwrap_or(0) & 0o7777,
+            modified: header.mtime().ok().and_then(|time| time.try_into().ok()).unwrap_or(0),
+        }
+    }
+
+    pub(super) fn from_metadata(metadata: &Metadata) -> Attributes {
+        Attributes {
+            uid: metadata.uid().into(),
+            gid: metadata.gid().into(),
+            mode: metadata.mode() & 0o7777,
+            modified: metadata.mtime(),
+        }
+    }
+
+    /// Applies the attributes to the entry `name` in `parent`. Without `keep_owners`, the entry
+    /// continues to belong to the current user, who can always read it.
+    pub(super) fn apply(
+        self,
+        parent: impl AsFd,
+        name: &OsStr,
+        file_type: fs::FileType,
+        keep_owners: bool,
+    ) -> io::Result<()> {
+        let mut mode = self.mode;
+        // Changing the owner clears the set-ID bits, so the owner must be set first.
+        let has_intended_owner = match keep_owners {
+            true => self.set_owner(&parent, name)?,
+            false => {
+                mode |= if file_type.is_dir() { 0o500 } else { 0o400 };
+                (self.uid, self.gid) == (0, 0)
+            }
+        };
+        if !has_intended_owner && !file_type.is_dir() {
+            mode &= !SET_ID_BITS;
+        }
+        if !file_type.is_symlink() {
+            fs::chmodat(&parent, name, Mode::from_raw_mode(mode), AtFlags::empty())?;
+        }
+        let time = Timespec { tv_sec: self.modified, tv_nsec: 0 };
+        let times = Timestamps { last_access: time, last_modification: time };
+        Ok(fs::utimensat(&parent, name, &times, AtFlags::SYMLINK_NOFOLLOW)?)
+    }
+
+    /// Returns `false` if the owner does not exist in the current user namespace. The entry then
+    /// belongs to root.
+    fn set_owner(self, parent: impl AsFd, name: &OsStr) -> io::Result<bool> {
+        let valid = |id: u64| u32::try_from(id).ok().filter(|id| *id != u32::MAX);
+        let Some((uid, gid)) = valid(self.uid).zip(valid(self.gid)) else { return Ok(false) };
+        let (uid, gid) = (Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)));
+        match fs::chownat(parent, name, uid, gid, AtFlags::SYMLINK_NOFOLLOW) {
+            Ok(()) => Ok(true),
+            Err(Errno::INVAL) => Ok(false),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+/// Returns the extended attributes of a tar entry that are safe to set.
+pub(super) fn read_extended(entry: &mut tar::Entry<'_, impl Read>) -> Result<ExtendedAttributes> {
+    let mut attributes = Vec::new();
+    for record in entry.pax_extensions().map_err(read_error)?.into_iter().flatten().flatten() {
+        let key = record.key().unwrap_or_default();
+        if key.starts_with("GNU.sparse.") {
+            return Err(Error::invalid("sparse files in the PAX format are not supported"));
+        }
+        if let Some(name) = key.strip_prefix("SCHILY.xattr.").filter(|name| is_allowed(name)) {
+            attributes.push((name.to_owned(), record.value_bytes().to_vec()));
+        }
+    }
+    Ok(attributes)
+}
+
+/// Returns whether a layer may set an extended attribute. It must not set the attributes that
+/// control overlayfs or the security modules of the machine.
+fn is_allowed(name: &str) -> bool {
+    let reserved = ["user.overlay.", "user.fuseoverlayfs.", "user.containers."];
+    name == "security.capability"
+        || name.starts_with("user.") && !reserved.iter().any(|prefix| name.starts_with(prefix))
+}
+
+/// Sets extended attributes on an open file. Like Docker, it omits attributes that the file system
+/// or the current user cannot set.
+pub(super) fn set_extended(file: impl AsFd, attributes: &ExtendedAttributes) -> io::Result<()> {
+    for (name, value) in attributes {
+        match fs::fsetxattr(&file, name.as_str(), value, XattrFlags::empty()) {
+            Ok(()) | Err(Errno::NOTSUP | Errno::PERM | Errno::ACCESS | Errno::INVAL) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
+}

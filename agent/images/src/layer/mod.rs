@@ -1,0 +1,235 @@
+//! Unpacks the tar archive of a layer into a directory that overlayfs can mount.
+//!
+//! The archive is untrusted. The crate `tar` only parses it, and this module creates every file
+//! itself, relative to an open directory inside of the layer.
+
+mod attributes;
+pub(crate) mod merged;
+mod remove;
+pub(crate) mod stream;
+mod tree;
+
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io::{self, BufReader, Read, Write as _};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Component, Path, PathBuf};
+
+use rustix::fs::{self, AtFlags, FileType, Mode, OFlags};
+use serde::{Deserialize, Serialize};
+use tar::EntryType;
+
+use crate::blocking::Cancellation;
+use crate::digest::Digest;
+use crate::progress::ByteCounter;
+use crate::{Error, Limits, Result};
+use attributes::{Attributes, ExtendedAttributes};
+use stream::{BUFFER_SIZE, FileSection, HashingReader, HeaderBudget, MeteredReader, read_error};
+use tree::{Directory, LayerTree};
+
+pub(crate) use remove::remove_tree;
+
+/// The prefix of an entry that deletes a file of the lower layers.
+const WHITEOUT_PREFIX: &[u8] = b".wh.";
+/// The name of an entry that deletes the content of its directory in the lower layers.
+const OPAQUE_MARKER: &str = ".wh..wh..opq";
+
+/// The input for unpacking one layer.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct UnpackRequest {
+    /// The tar archive, which can be compressed.
+    pub(crate) archive: FileSection,
+    /// The expected digest of the uncompressed archive.
+    pub(crate) diff_id: Digest,
+    /// The directory to create.
+    pub(crate) target: PathBuf,
+    /// The directories of the layers below this one, starting with the highest.
+    pub(crate) lower_layers: Vec<PathBuf>,
+    /// Whether files get the owners in the archive. Otherwise, they belong to the current user.
+    pub(crate) keep_owners: bool,
+    pub(crate) limits: Limits,
+}
+
+/// Unpacks a layer and returns its disk usage in bytes. After an error, the caller must remove the
+/// target directory.
+pub(crate) fn unpack(
+    request: &UnpackRequest,
+    progress: &ByteCounter,
+    cancellation: &Cancellation,
+) -> Result<u64> {
+    let limits = request.limits;
+    let input = MeteredReader::new(request.archive.open()?, limits, progress.clone(), cancellation);
+    let input = stream::decompress(input)?;
+    let input = MeteredReader::new(input, limits, ByteCounter::default(), cancellation);
+    let mut input = HashingReader::new(BufReader::with_capacity(BUFFER_SIZE, input));
+    let mut writer =
+        EntryWriter { tree: LayerTree::create(request)?, buffer: vec![0; BUFFER_SIZE] };
+    let budget = HeaderBudget::new();
+    let mut archive = tar::Archive::new(budget.apply(&mut input));
+    for entry in archive.entries().map_err(read_error)? {
+        let mut entry = entry.map_err(read_error)?;
+        budget.renew(entry.size());
+        if entry.header().entry_type() != EntryType::XGlobalHeader {
+            writer.write_entry(&mut entry).map_err(|error| {
+                let path = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
+                error.context(format!("entry {:?}", path.chars().take(200).collect::<String>()))
+            })?;
+        }
+        io::copy(&mut entry, &mut io::sink()).map_err(read_error)?;
+        budget.renew(0);
+    }
+    request.diff_id.verify(&input.finish()?, "the uncompressed layer")?;
+    writer.tree.finish()
+}
+
+/// Converts a path in an archive to a relative path. Returns `None` if the path leads outside of
+/// the archive or contains a null byte.
+pub(crate) fn normalize_path(bytes: &[u8]) -> Option<PathBuf> {
+    let mut path = PathBuf::new();
+    for part in Path::new(OsStr::from_bytes(bytes)).components() {
+        match part {
+            Component::Normal(name) => path.push(name),
+            Component::ParentDir if !path.pop() => return None,
+            _ => {}
+        }
+    }
+    (!bytes.contains(&0)).then_some(path)
+}
+
+/// Returns whether a path is in a directory where images commonly contain device files. Such
+/// devices are omitted, because each container gets its own `/dev`.
+fn is_in_device_directory(path: &Path) -> bool {
+    path.parent().is_some_and(|parent| parent.iter().any(|name| name == "dev"))
+}
+
+/// Creates the files for the entries of a layer's archive.
+struct EntryWriter {
+    tree: LayerTree,
+    buffer: Vec<u8>,
+}
+
+impl EntryWriter {
+    fn write_entry(&mut self, entry: &mut tar::Entry<'_, impl Read>) -> Result<()> {
+        let path = normalize_path(&entry.path_bytes())
+            .ok_or_else(|| Error::invalid("the path leads outside of the image"))?;
+        // The root directory has no name, and keeps its default attributes.
+        let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return Ok(()) };
+        let parent = self.tree.open_directory(parent)?;
+        if name == OPAQUE_MARKER {
+            return self.tree.make_opaque(&parent);
+        }
+        match name.as_bytes().strip_prefix(WHITEOUT_PREFIX) {
+            Some(b"" | b"." | b"..") => return Err(Error::invalid("the whiteout names no file")),
+            Some(hidden) => return self.tree.create_whiteout(&parent, OsStr::from_bytes(hidden)),
+            None => {}
+        }
+        let attributes = Attributes::from_header(entry.header());
+        let extended = attributes::read_extended(entry)?;
+        let link_target = entry.link_name_bytes().unwrap_or_default().into_owned();
+        let mut entry_type = entry.header().entry_type();
+        // Old versions of tar mark directories only with a final slash.
+        if entry_type == EntryType::Regular && entry.path_bytes().ends_with(b"/") {
+            entry_type = EntryType::Directory;
+        }
+        if entry_type == EntryType::Directory {
+            let directory = self.tree.create_directory(&parent, name, attributes)?;
+            return attributes::set_extended(&directory.fd, &extended)
+                .map_err(Error::io("set the attributes of", &path));
+        }
+        self.tree.count_entry(entry.size())?;
+        self.tree.remove(&parent.path.join(name))?;
+        let file_type = match entry_type {
+            EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
+                let size = entry.size();
+                return self.write_file(&parent, name, entry, size, attributes, &extended);
+            }
+            EntryType::Link => return self.write_hard_link(&parent, name, &link_target),
+            EntryType::Symlink if link_target.is_empty() || link_target.contains(&0) => {
+                return Err(Error::invalid("the symbolic link has no valid target"));
+            }
+            EntryType::Symlink => {
+                fs::symlinkat(&link_target[..], &parent.fd, name)
+                    .map_err(Error::io("create", &path))?;
+                FileType::Symlink
+            }
+            EntryType::Fifo => {
+                fs::mknodat(&parent.fd, name, FileType::Fifo, Mode::RUSR, 0)
+                    .map_err(Error::io("create", &path))?;
+                FileType::Fifo
+            }
+            EntryType::Char | EntryType::Block if is_in_device_directory(&path) => return Ok(()),
+            EntryType::Char | EntryType::Block => {
+                return Err(Error::invalid("device files are not allowed outside of /dev")
+                    .with_help("build the image without this device file"));
+            }
+            other => {
+                let flag = char::from(other.as_byte());
+                return Err(Error::invalid(format!("the tar entry has the unknown type {flag:?}")));
+            }
+        };
+        attributes
+            .apply(&parent.fd, name, file_type, self.tree.keep_owners)
+            .map_err(Error::io("set the attributes of", &path))
+    }
+
+    fn write_file(
+        &mut self,
+        parent: &Directory,
+        name: &OsStr,
+        content: &mut impl Read,
+        size: u64,
+        attributes: Attributes,
+        extended: &ExtendedAttributes,
+    ) -> Result<()> {
+        let path = parent.path.join(name);
+        // With `EXCL`, the call fails instead of following a symbolic link.
+        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+        let file = fs::openat(&parent.fd, name, flags, Mode::RUSR | Mode::WUSR);
+        let mut file = File::from(file.map_err(Error::io("create", &path))?);
+        let mut remaining = size;
+        while remaining > 0 {
+            let count = content.read(&mut self.buffer).map_err(read_error)?;
+            if count == 0 {
+                return Err(Error::invalid("the layer is truncated in the middle of this file"));
+            }
+            file.write_all(&self.buffer[..count]).map_err(Error::io("write", &path))?;
+            remaining = remaining.saturating_sub(count as u64);
+        }
+        // Changing the owner clears file capabilities, so they must be set afterwards.
+        attributes
+            .apply(&parent.fd, name, FileType::RegularFile, self.tree.keep_owners)
+            .and_then(|()| attributes::set_extended(&file, extended))
+            .map_err(Error::io("set the attributes of", &path))
+    }
+
+    /// Creates a hard link. If its target is in a lower layer, the file is copied instead, because
+    /// layers must not share files.
+    fn write_hard_link(&mut self, parent: &Directory, name: &OsStr, target: &[u8]) -> Result<()> {
+        let path = parent.path.join(name);
+        let invalid_target = || {
+            let target = String::from_utf8_lossy(target);
+            Error::invalid(format!(
+                "the hard link leads to {target:?}, which is not a file of the image"
+            ))
+        };
+        let target = normalize_path(target).ok_or_else(invalid_target)?;
+        let source = merged::resolve(&self.tree.layers, &target, false);
+        match source.map_err(Error::io("read", &target))? {
+            Some(source)
+                if source.path.starts_with(&self.tree.layers[0]) && !source.metadata.is_dir() =>
+            {
+                fs::linkat(fs::CWD, &source.path, &parent.fd, name, AtFlags::empty())
+                    .map_err(Error::io("create", &path))
+            }
+            Some(source) if source.metadata.is_file() => {
+                let (size, attributes) =
+                    (source.metadata.len(), Attributes::from_metadata(&source.metadata));
+                self.tree.count_entry(size)?;
+                let mut content = File::open(&source.path).map_err(Error::io("open", &target))?;
+                self.write_file(parent, name, &mut content, size, attributes, &Vec::new())
+            }
+            None if is_in_device_directory(&target) && is_in_device_directory(&path) => Ok(()),
+            _ => Err(invalid_target()),
+        }
+    }
+}

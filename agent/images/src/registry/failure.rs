@@ -1,0 +1,82 @@
+//! Classifies failed requests to a registry, and decides whether a retry can help.
+
+use std::time::Duration;
+
+use serde_json::Value;
+use tenon_webclient::HttpResponse;
+
+use crate::{Error, ErrorKind};
+
+const CREDENTIALS_HELP: &str = "check the name of the image; if it is private, run `docker login` or add an image pull secret to the run";
+const NETWORK_HELP: &str = "check the network and the variable HTTPS_PROXY; without a network, add the image with `tenon images load`";
+
+/// A failed request to a registry.
+pub(super) struct RequestFailure {
+    pub(super) error: Error,
+    /// The minimum delay before a retry, or `None` if a retry cannot help.
+    pub(super) retry_after: Option<Duration>,
+}
+
+impl RequestFailure {
+    /// Creates a failure after which the request should be repeated.
+    pub(super) fn temporary(message: impl std::fmt::Display) -> RequestFailure {
+        let error = Error::new(ErrorKind::Unavailable, message).with_help("try again later");
+        RequestFailure { error, retry_after: Some(Duration::ZERO) }
+    }
+
+    /// Creates the failure for a response of `server` that has an unexpected status.
+    pub(super) fn from_response(server: &str, response: &HttpResponse) -> RequestFailure {
+        let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+        let reason = body["errors"][0]["message"].as_str().map(|text| format!(" ({text})"));
+        let message = format!(
+            "{server} responded with the status {}{}",
+            response.status,
+            reason.unwrap_or_default()
+        );
+        match response.status {
+            401 | 403 => Error::new(ErrorKind::Denied, format!("access denied: {message}"))
+                .with_help(CREDENTIALS_HELP)
+                .into(),
+            408 | 429 | 500.. => {
+                let seconds =
+                    response.header("retry-after").and_then(|text| text.trim().parse().ok());
+                let retry_after = Some(Duration::from_secs(seconds.unwrap_or(0)));
+                RequestFailure { retry_after, ..RequestFailure::temporary(message) }
+            }
+            _ => Error::new(ErrorKind::NotFound, format!("not found: {message}"))
+                .with_help("check the name and the tag of the image")
+                .into(),
+        }
+    }
+}
+
+impl From<Error> for RequestFailure {
+    fn from(error: Error) -> RequestFailure {
+        RequestFailure { error, retry_after: None }
+    }
+}
+
+impl From<tenon_resolve::Error> for RequestFailure {
+    fn from(cause: tenon_resolve::Error) -> RequestFailure {
+        use tenon_resolve::ErrorKind as Cause;
+        let error = match cause.kind {
+            Cause::Unreachable => {
+                Error::new(ErrorKind::Unavailable, &cause).with_help(NETWORK_HELP)
+            }
+            Cause::Unusable => Error::invalid(&cause),
+            _ => Error::new(ErrorKind::Denied, &cause).with_help(CREDENTIALS_HELP),
+        };
+        RequestFailure { error, retry_after: cause.again }
+    }
+}
+
+impl From<tenon_webclient::Error> for RequestFailure {
+    fn from(cause: tenon_webclient::Error) -> RequestFailure {
+        match cause {
+            tenon_webclient::Error::Unreachable { .. } => {
+                tenon_resolve::Error::unreachable(cause.to_string()).into()
+            }
+            _ => Error::invalid(cause).into(),
+        }
+    }
+}

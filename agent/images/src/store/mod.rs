@@ -1,0 +1,221 @@
+//! The image store, and the lookup of images in it.
+
+mod collect;
+mod files;
+mod install;
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+use std::time::SystemTime;
+
+use tenon_webclient::Client;
+
+use crate::blocking::Cancellation;
+use crate::digest::Digest;
+use crate::helper::Job;
+use crate::name::ImageName;
+use crate::progress::{ByteCounter, ProgressTracker};
+use crate::{
+    Error, ErrorKind, Image, Ownership, Progress, Result, StoreOptions, UserNamespace, short_name,
+};
+use files::{NameRecord, StoreFiles, read_record};
+
+pub use collect::{ImageSummary, PruneFilter, PruneResult};
+pub(crate) use install::LayerSource;
+
+/// Determines when an image is pulled from its registry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PullPolicy {
+    /// Asks the registry for the current image, even if the store has an image with this name.
+    Always,
+    /// Pulls the image only if it is not on this machine.
+    IfNotPresent,
+    /// Never pulls the image.
+    Never,
+}
+
+/// A directory with unpacked images. Clones are cheap and refer to the same directory.
+#[derive(Clone)]
+pub struct ImageStore(Arc<StoreState>);
+
+struct StoreState {
+    files: StoreFiles,
+    ownership: Ownership,
+    options: StoreOptions,
+    web: Client,
+    /// The user namespace for helper processes. It is created for the first helper.
+    namespace: OnceLock<UserNamespace>,
+}
+
+impl ImageStore {
+    /// Opens the store in a directory, and creates the directory if necessary.
+    pub fn open(
+        directory: &Path,
+        ownership: Ownership,
+        options: StoreOptions,
+    ) -> Result<ImageStore> {
+        let files = StoreFiles::create(&directory.join(ownership.directory_name()))?;
+        let web = Client::new(&tenon_webclient::Options::default())
+            .map_err(|error| Error::new(ErrorKind::Settings, error))?;
+        let state = StoreState { files, ownership, options, web, namespace: OnceLock::new() };
+        Ok(ImageStore(Arc::new(state)))
+    }
+
+    /// Returns an image. If the store does not have it, the image is copied from a container engine
+    /// on this machine or pulled from its registry.
+    ///
+    /// `pull_configs` contains the Docker configurations of the image pull secrets. `progress` is
+    /// not called if the image in the store can be used. Dropping the future cancels the pull, and
+    /// a later call resumes the downloads.
+    pub async fn ensure(
+        &self,
+        reference: &str,
+        policy: PullPolicy,
+        pull_configs: &[Vec<u8>],
+        progress: &(dyn Fn(Progress) + Send + Sync),
+    ) -> Result<Image> {
+        let is_id = Digest::parse(reference).is_some();
+        if (policy != PullPolicy::Always || is_id)
+            && let Some(image) = self.find(reference)?
+        {
+            return Ok(image);
+        }
+        let name = ImageName::parse(reference)?;
+        let tracker = ProgressTracker::default();
+        let get_image = async {
+            if policy != PullPolicy::Always
+                && let Some(image) = self.import_from_any_engine(reference, &tracker).await?
+            {
+                return Ok(Some(image));
+            }
+            match policy {
+                PullPolicy::Never => Ok(None),
+                _ if is_id => Err(not_in_store(reference)),
+                _ => self.pull(&name, pull_configs, &tracker).await.map(Some),
+            }
+        };
+        let image = tracker.report(progress, get_image).await;
+        let image =
+            image.map_err(|error| error.context(format!("failed to pull image {reference:?}")))?;
+        image.ok_or_else(|| {
+            let message =
+                format!("Container image {reference:?} is not present with pull policy of Never");
+            Error::new(ErrorKind::NotPresent, message)
+                .with_help("add the image with `tenon images pull` or `tenon images load`")
+        })
+    }
+
+    /// Returns the image with this name or ID if the store has it, and records that it was used.
+    pub fn find(&self, reference: &str) -> Result<Option<Image>> {
+        if let Some(id) = Digest::parse(reference) {
+            return self.find_by_id(&id);
+        }
+        let name = ImageName::parse(reference)?;
+        let record: Option<NameRecord> = read_record(&self.0.files.name_path(&name.full()))?;
+        let Some(record) = record else { return Ok(None) };
+        let image = self.find_by_id(&record.id)?;
+        Ok(image.map(|image| with_name(image, &name, record.manifest.as_ref())))
+    }
+
+    pub(crate) fn find_by_id(&self, id: &Digest) -> Result<Option<Image>> {
+        let files = &self.0.files;
+        let found = files.lock_image(id)?.filter(|(_, record)| files.is_complete(record));
+        Ok(found.map(|(lock, record)| self.use_image(id, lock, record)))
+    }
+
+    /// Records that a locked image is used now, and returns it without a name.
+    fn use_image(&self, id: &Digest, lock: File, record: files::ImageRecord) -> Image {
+        // The time only determines the order of eviction, so the image is usable without it.
+        let _ = lock.set_modified(SystemTime::now());
+        Image {
+            name: id.to_string(),
+            id: id.to_string(),
+            digest: id.to_string(),
+            config: record.config,
+            layers_dir: self.0.files.layers.clone(),
+            layers: record.layers,
+            lock_files: vec![self.0.files.image_path(id)],
+            _lock: Arc::new(lock),
+        }
+    }
+
+    /// Removes a directory with its content, even if its files are read-only or belong to
+    /// subordinate IDs. This call blocks until the directory is removed.
+    pub fn remove_tree(&self, path: &Path) -> Result<()> {
+        let job = Job::Remove(path.to_owned());
+        let (progress, cancellation) = (ByteCounter::default(), Cancellation::default());
+        // Most directories can be removed without the cost of a helper process.
+        let result = job.run(&progress, &cancellation);
+        result.or_else(|_| self.run_job(&job, &progress, &cancellation)).map(drop)
+    }
+
+    /// Executes a job with the rights that the ownership mode of the store requires.
+    fn run_job(
+        &self,
+        job: &Job,
+        progress: &ByteCounter,
+        cancellation: &Cancellation,
+    ) -> Result<u64> {
+        let Ownership::Subordinate(ids) = &self.0.ownership else {
+            return job.run(progress, cancellation);
+        };
+        let namespace = match self.0.namespace.get() {
+            Some(namespace) => namespace,
+            None => {
+                let created = ids.create_namespace()?;
+                self.0.namespace.get_or_init(|| created)
+            }
+        };
+        job.run_in(namespace, &self.0.options.helper, progress, cancellation)
+    }
+
+    /// Creates a directory for unfinished work.
+    pub(crate) fn create_scratch_directory(&self) -> Result<ScratchDirectory> {
+        let tmp = &self.0.files.tmp;
+        // Garbage collection must not see the directory before it is locked.
+        let _store_lock = self.0.files.lock()?;
+        let path = tempfile::tempdir_in(tmp).map_err(Error::io("write to", tmp))?.keep();
+        let lock = File::open(&path).map_err(Error::io("open", &path))?;
+        lock.lock().map_err(Error::io("lock", &path))?;
+        Ok(ScratchDirectory { store: self.clone(), path, _lock: lock })
+    }
+
+    pub(crate) fn options(&self) -> &StoreOptions {
+        &self.0.options
+    }
+
+    pub(crate) fn web(&self) -> &Client {
+        &self.0.web
+    }
+}
+
+/// A temporary directory in the store that is removed when this value is dropped. If the process
+/// dies, the next garbage collection removes it.
+pub(crate) struct ScratchDirectory {
+    store: ImageStore,
+    pub(crate) path: PathBuf,
+    _lock: File,
+}
+
+impl Drop for ScratchDirectory {
+    fn drop(&mut self) {
+        if let Err(error) = self.store.remove_tree(&self.path) {
+            tracing::warn!(%error, "cannot remove a temporary directory of the image store");
+        }
+    }
+}
+
+/// Sets the name and the digest by which the caller knows an image.
+fn with_name(mut image: Image, name: &ImageName, manifest: Option<&Digest>) -> Image {
+    image.name = name.full();
+    if let Some(manifest) = manifest {
+        image.digest = short_name(&name.with_digest(manifest)).to_owned();
+    }
+    image
+}
+
+fn not_in_store(reference: &str) -> Error {
+    Error::new(ErrorKind::NotFound, format!("the image store has no image {reference:?}"))
+        .with_help("`tenon images list` shows all images")
+}
