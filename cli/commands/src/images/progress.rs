@@ -1,0 +1,71 @@
+//! Shows the progress of `tenon images pull` and `tenon images load` on stderr.
+
+use std::io::{self, IsTerminal as _, Write as _};
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use tenon_images::{Phase, Progress};
+use tenon_reporter::pretty::{format_size, truncate, width};
+
+use crate::terminal;
+
+/// The minimum time between two lines about the same phase if stderr is not a terminal.
+const LOG_INTERVAL: Duration = Duration::from_secs(5);
+/// The escape sequence that erases the current line of a terminal.
+const ERASE_LINE: &str = "\r\x1b[K";
+
+/// The progress of one image. On a terminal, it is a single line that is erased at the end.
+pub struct ProgressLine {
+    subject: String,
+    is_live: bool,
+    /// The phase and the time of the latest line, if stderr is not a terminal.
+    logged: Mutex<Option<(Phase, Instant)>>,
+}
+
+impl ProgressLine {
+    /// Creates the display for the image or archive with the name `subject`.
+    pub fn new(subject: &str) -> ProgressLine {
+        let is_live = io::stderr().is_terminal()
+            && std::env::var_os("TERM").is_none_or(|term| term != "dumb");
+        ProgressLine { subject: subject.to_owned(), is_live, logged: Mutex::new(None) }
+    }
+
+    /// Shows the current progress.
+    pub fn update(&self, progress: Progress) {
+        let status = format_status(progress);
+        if self.is_live {
+            let columns = terminal::stderr_columns().saturating_sub(1);
+            let subject = truncate(&self.subject, columns.saturating_sub(width(&status) + 2));
+            let line = format!("{subject}: {status}");
+            // There is no other way to report that printing failed.
+            let _ = write!(io::stderr(), "{ERASE_LINE}{}", truncate(&line, columns));
+            return;
+        }
+        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_due = logged
+            .is_none_or(|(phase, at)| phase != progress.phase || at.elapsed() >= LOG_INTERVAL);
+        if is_due && progress.phase != Phase::Resolving {
+            *logged = Some((progress.phase, Instant::now()));
+            terminal::remark(&format!("{}: {status}", self.subject));
+        }
+    }
+}
+
+impl Drop for ProgressLine {
+    fn drop(&mut self) {
+        if self.is_live {
+            let _ = write!(io::stderr(), "{ERASE_LINE}");
+        }
+    }
+}
+
+fn format_status(Progress { phase, done, total }: Progress) -> String {
+    match (done, total) {
+        (0, 0) => phase.to_string(),
+        (_, 0) => format!("{phase} {}", format_size(done)),
+        _ => {
+            let percent = done.saturating_mul(100) / total;
+            format!("{phase} {} of {} ({percent}%)", format_size(done), format_size(total))
+        }
+    }
+}
