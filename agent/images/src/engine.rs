@@ -147,6 +147,8 @@ impl ImageStore {
         let full_name = name.as_ref().map_or(reference.to_owned(), ImageName::full);
         // Podman finds locally built images only by their short name.
         let id = engine.find_id(short_name(&full_name)).await?;
+        // Parallel tasks often need the same image, and one export is enough for all of them.
+        let _export_lock = self.lock_export(&id).await?;
         let image = match self.find_by_id(&id)? {
             Some(image) => image,
             None => {

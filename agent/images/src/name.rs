@@ -11,14 +11,15 @@ pub(crate) struct ImageName(pub(crate) tenon_resolve::Image);
 
 impl ImageName {
     pub(crate) fn parse(text: &str) -> Result<ImageName> {
-        let mut name =
-            tenon_resolve::Image::parse_name(text).map(ImageName).map_err(|problem| {
-                Error::new(
-                    ErrorKind::InvalidName,
-                    format!("invalid image name {text:?}: {problem}"),
-                )
+        let invalid = |problem: &str| {
+            Error::new(ErrorKind::InvalidName, format!("invalid image name {text:?}: {problem}"))
                 .with_help("use the form [REGISTRY/]NAME[:TAG][@DIGEST], such as alpine:3")
-            })?;
+        };
+        if text.starts_with(['.', '/']) {
+            return Err(invalid("it is the path of a file")
+                .with_help("`tenon images load PATH` adds the images in an archive"));
+        }
+        let mut name = ImageName(tenon_resolve::Image::parse_name(text).map_err(invalid)?);
         if name.is_on_docker_hub() && !name.0.repository.contains('/') {
             name.0.repository.insert_str(0, "library/");
         }
@@ -65,7 +66,7 @@ mod tests {
             assert_eq!(full, "docker.io/library/busybox:latest");
             assert_eq!(short_name(&full), "busybox:latest");
         }
-        for text in ["", "Upper", "a/../b", "a:b c", "a@sha256:00"] {
+        for text in ["", "Upper", "a/../b", "./a.tar", "a:b c", "a@sha256:00"] {
             assert_eq!(ImageName::parse(text).unwrap_err().kind, ErrorKind::InvalidName, "{text}");
         }
     }

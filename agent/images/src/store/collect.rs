@@ -212,7 +212,7 @@ impl ImageStore {
         synced.map_err(Error::io("write", &files.layers))
     }
 
-    /// Removes the directories in `tmp` that no process has locked.
+    /// Removes the entries of `tmp` that no process has locked.
     fn remove_abandoned_directories(&self) -> Result<()> {
         let files = &self.0.files;
         // While the store is locked, no process is between creating and locking a directory.

@@ -7,7 +7,7 @@
 //! | `layers/LAYER/` | An unpacked layer. It only appears here when it is complete and on the disk. |
 //! | `sizes/LAYER` | The disk usage of a layer. The process that gets the layer locks this file. |
 //! | `downloads/LAYER.DIGEST` | The part of a layer that has been downloaded so far. |
-//! | `tmp/` | Directories for unfinished work, and layers that wait for their removal. |
+//! | `tmp/` | Unfinished work, and layers that wait for their removal. Unlocked entries are garbage. |
 //!
 //! Each user of an image holds a shared lock on `images/ID`. That includes the process that pulls
 //! the image, so garbage collection never removes its layers or downloads. A process holds an
@@ -17,13 +17,17 @@ use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::digest::Digest;
 use crate::error::if_exists;
-use crate::{Error, ImageConfig, Result};
+use crate::{Error, ErrorKind, ImageConfig, Result};
+
+/// The interval between attempts to take a lock that another process holds.
+const LOCK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The content of a file in `names`.
 #[derive(Serialize, Deserialize)]
@@ -68,14 +72,10 @@ impl StoreFiles {
         if let Some(parent) = root.parent() {
             fs::create_dir_all(parent).map_err(Error::io("create", parent))?;
         }
-        // Other users must not reach the layers, because they can contain set-user-ID programs.
-        for path in [&root].into_iter().chain(&directories) {
-            let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
-            created.map_err(Error::io("create", path))?;
+        create_private_directory(&root)?;
+        for path in &directories {
+            fs::create_dir_all(path).map_err(Error::io("create", path))?;
         }
-        // This call also fails if the directory belongs to another user.
-        fs::set_permissions(&root, fs::Permissions::from_mode(0o700))
-            .map_err(Error::io("set the permissions of", &root))?;
         let [names, images, layers, sizes, downloads, tmp] = directories;
         Ok(StoreFiles { root, names, images, layers, sizes, downloads, tmp })
     }
@@ -140,6 +140,21 @@ impl StoreFiles {
     }
 }
 
+/// Ensures that a directory exists and that only the current user can enter it. Layers can contain
+/// set-user-ID programs, so other users must neither read nor replace them.
+fn create_private_directory(path: &Path) -> Result<()> {
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
+    let metadata =
+        created.and_then(|()| fs::symlink_metadata(path)).map_err(Error::io("create", path))?;
+    if metadata.uid() != rustix::process::geteuid().as_raw() {
+        let message = format!("the image store {} belongs to another user", path.display());
+        return Err(Error::new(ErrorKind::Store, message)
+            .with_help("set TENON_IMAGES_DIR to a directory of your own"));
+    }
+    fs::set_permissions(path, fs::Permissions::from_mode(0o700))
+        .map_err(Error::io("set the permissions of", path))
+}
+
 impl Drop for StoreLock {
     fn drop(&mut self) {
         // Closing the file is not enough while a forked child process has a copy of it.
@@ -167,4 +182,16 @@ pub(crate) fn try_lock(file: &File, path: &Path) -> Result<bool> {
         Err(TryLockError::WouldBlock) => Ok(false),
         Err(TryLockError::Error(error)) => Err(Error::io("lock", path)(error)),
     }
+}
+
+/// Creates a file if necessary, and waits for the exclusive lock on it. Calls `on_wait` regularly
+/// while someone else holds the lock.
+pub(crate) async fn wait_for_lock(path: &Path, on_wait: impl Fn()) -> Result<File> {
+    let file = File::options().write(true).create(true).truncate(false).open(path);
+    let file = file.map_err(Error::io("create", path))?;
+    while !try_lock(&file, path)? {
+        on_wait();
+        tokio::time::sleep(LOCK_INTERVAL).await;
+    }
+    Ok(file)
 }

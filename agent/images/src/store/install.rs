@@ -3,12 +3,11 @@
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use tokio::sync::{Semaphore, watch};
 
-use super::files::{ImageRecord, NameRecord, try_lock};
+use super::files::{ImageRecord, NameRecord, wait_for_lock};
 use super::{ImageStore, with_name};
 use crate::blocking::run_blocking;
 use crate::digest::Digest;
@@ -23,8 +22,6 @@ use crate::{Error, Image, Ownership, Phase, Result};
 
 /// Maximum number of parallel downloads for one image. Docker uses the same number.
 const PARALLEL_DOWNLOADS: usize = 3;
-/// The interval between attempts to lock a layer that another process is downloading.
-const LOCK_INTERVAL: Duration = Duration::from_millis(50);
 /// The length of a layer's name in hexadecimal digits. The names of 128 layers must fit into the
 /// 4096 bytes of mount options.
 const LAYER_NAME_LENGTH: usize = 24;
@@ -181,14 +178,10 @@ impl Installation<'_> {
         let (size, archive_path) = (archive.size, archive.path.clone());
         self.store.options().limits.check_size(size, "the layer")?;
         let unpacked = self.tracker.start(Phase::Unpacking, size);
-        let lock_path = files.sizes.join(name);
-        let lock = File::options().write(true).create(true).truncate(false).open(&lock_path);
-        let lock = lock.map_err(Error::io("create", &lock_path))?;
-        while !try_lock(&lock, &lock_path)? {
-            // Another process is getting this layer. Its download is shown as the progress.
-            downloaded.set(fs::metadata(&archive_path).map_or(size, |file| file.len()));
-            tokio::time::sleep(LOCK_INTERVAL).await;
-        }
+        // While another process gets this layer, its download is shown as the progress.
+        let on_wait =
+            || downloaded.set(fs::metadata(&archive_path).map_or(size, |file| file.len()));
+        let lock = wait_for_lock(&files.sizes.join(name), on_wait).await?;
         if !files.has_layer(name) {
             if let LayerSource::Registry(repository, blob) = source {
                 let _permit = self.downloads.acquire().await;

@@ -181,6 +181,12 @@ impl ImageStore {
         Ok(ScratchDirectory { store: self.clone(), path, _lock: lock })
     }
 
+    /// Waits until no other process copies the image with this ID from a container engine. Other
+    /// processes then wait until the returned file is closed.
+    pub(crate) async fn lock_export(&self, id: &Digest) -> Result<File> {
+        files::wait_for_lock(&self.0.files.tmp.join(format!("{}.lock", id.hex())), || {}).await
+    }
+
     pub(crate) fn options(&self) -> &StoreOptions {
         &self.0.options
     }
