@@ -19,6 +19,7 @@ mod events;
 mod executors;
 mod fleet;
 mod full_disk;
+mod images;
 mod joining;
 mod k3d;
 mod kubeconfig;

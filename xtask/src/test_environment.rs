@@ -46,6 +46,8 @@ impl TestEnvironment {
                 ("kubectl", "kubernetes-client"),
                 // Coordinators with clocks that jump.
                 ("faketime", "faketime"),
+                // Users with subordinate IDs.
+                ("newuidmap", "uidmap"),
             ],
         )?;
         let registries = Registries::start()?;

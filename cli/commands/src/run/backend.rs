@@ -80,7 +80,8 @@ fn backend_failure(error: BackendError) -> Failure {
     }
 }
 
-fn read_image_map(path: Option<&Path>) -> Result<ImageMap, Failure> {
+/// Reads the file of the option `--image-map`. Without a file, no image is replaced.
+pub fn read_image_map(path: Option<&Path>) -> Result<ImageMap, Failure> {
     let Some(path) = path else {
         return Ok(ImageMap::default());
     };
