@@ -48,6 +48,8 @@ impl TestEnvironment {
                 ("faketime", "faketime"),
                 // Examples in the manual.
                 ("jq", "jq"),
+                // Users with subordinate IDs.
+                ("newuidmap", "uidmap"),
             ],
         )?;
         let registries = Registries::start()?;

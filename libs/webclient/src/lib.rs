@@ -29,6 +29,7 @@ mod network;
 mod prepared;
 mod request;
 mod setup;
+mod streamed;
 #[cfg(test)]
 mod tests;
 
@@ -39,6 +40,7 @@ pub use network::{is_internal, is_localhost, is_private, look_up};
 pub use request::{HttpResponse, RedirectPolicy, Request};
 pub use reqwest::header::HeaderMap;
 pub use setup::{client_builder, install_tls_provider};
+pub use streamed::StreamedResponse;
 pub use url::Url;
 
 /// The host of a URL for messages to users, with the port if it is not the default port.
