@@ -338,7 +338,8 @@ impl Containers for DockerContainers<'_> {
     fn sidecar_access(&self, index: usize) -> BoxFuture<'_, Box<dyn SidecarAccess + '_>> {
         Box::pin(async move {
             let id = self.containers[index].id.clone();
-            let reach = DockerSidecar::new(&self.backend.docker, id, self.pause.as_deref()).await;
+            let network = self.pause.as_deref().filter(|_| self.backend.may_share_network());
+            let reach = DockerSidecar::new(&self.backend.docker, id, network).await;
             Box::new(reach) as Box<dyn SidecarAccess>
         })
     }

@@ -25,12 +25,15 @@ const CAPABILITIES: [&str; 5] = ["CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "K
 
 /// A task of the agent that runs in a short-lived container, such as deleting files that belong to
 /// root.
+#[derive(Default)]
 pub struct HelperTask<'a> {
     /// The image for the helper container. Any image that the Docker daemon has is suitable,
     /// because its files are not used.
     pub image: String,
     /// The arguments of the entrypoint program, which executes the task.
     pub args: &'a [&'a str],
+    /// The environment variables of the entrypoint program, in the form `NAME=VALUE`.
+    pub env: Vec<String>,
     /// The mounts of the helper container, in addition to the entrypoint program.
     pub mounts: Vec<Mount>,
     /// The container whose processes the helper container can see, or `None` if it only sees its
@@ -53,6 +56,7 @@ pub async fn run(
         user: Some("0".to_owned()),
         entrypoint: Some(vec![ENTRYPOINT.to_owned()]),
         cmd: Some(helper_task.args.iter().map(|&arg| arg.to_owned()).collect()),
+        env: Some(helper_task.env),
         labels: Some(HashMap::from([
             (labels::OWNER.to_owned(), owner.name()),
             (labels::CONTAINER.to_owned(), HELPER_NAME.to_owned()),

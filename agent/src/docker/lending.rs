@@ -14,13 +14,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use bollard::models::{ContainerCreateBody, MountBindOptions};
-use tenon_entrypoint::lent::{GROUP, LentDirectory};
+use tenon_entrypoint::lent::{GROUP, GROUP_VARIABLE, LentDirectory};
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
 use super::helper::{self, HelperTask};
 use super::images::Image;
 use super::remote::image;
+use super::user_mapping::UserMapping;
 use super::{DockerBackend, error};
 use crate::backend::{BackendError, Sink};
 use crate::owner::is_dead;
@@ -77,10 +78,14 @@ impl DockerBackend {
     ) {
         let mut lent = self.lending.0.lock().await;
         let mut wanted = HashSet::new();
+        let uses_host_users = self.must_use_host_users(plan);
+        let is_remapped = self.user_mapping.is_remapped() && !uses_host_users;
+        let has_same_ids = self.user_mapping == UserMapping::Identical || uses_host_users;
+        let group = if is_remapped { GROUP } else { self.user_mapping.daemon_group(GROUP) };
         for ((plan, image), body) in plan.containers().zip(images).zip(bodies) {
             let who = container_user(plan, image);
-            if who == Some(0) && can_write_anywhere(plan)
-                || who == Some(user()) && !self.maps_user_ids()
+            if who == Some(0) && can_write_anywhere(plan) && !is_remapped
+                || who == Some(user()) && has_same_ids
             {
                 continue;
             }
@@ -91,7 +96,7 @@ impl DockerBackend {
             let theirs: Vec<usize> = theirs.collect();
             if !theirs.is_empty() {
                 let host = body.host_config.get_or_insert_default();
-                host.group_add.get_or_insert_default().push(GROUP.to_string());
+                host.group_add.get_or_insert_default().push(group.to_string());
             }
             wanted.extend(theirs);
         }
@@ -158,15 +163,6 @@ impl DockerBackend {
         first_error.map_or(Ok(()), Err)
     }
 
-    /// Returns whether the Docker daemon maps user IDs, so that a user has a different ID in
-    /// containers.
-    fn maps_user_ids(&self) -> bool {
-        let options = self.machine.security_options.iter().flatten();
-        options
-            .into_iter()
-            .any(|it| ["name=rootless", "name=userns"].iter().any(|one| it.starts_with(one)))
-    }
-
     fn notes(&self) -> PathBuf {
         self.options.data_dir.join("lent")
     }
@@ -188,7 +184,8 @@ impl DockerBackend {
             Some(MountBindOptions { non_recursive: Some(true), ..MountBindOptions::default() });
         let record = helper::bind(&self.file_access.map(record_path), RECORD_MOUNT, true);
         let (args, mounts) = ([what, DIRECTORY_MOUNT, RECORD_MOUNT], vec![directory, record]);
-        let helper_task = HelperTask { image, args: &args, mounts, inside: None };
+        let env = vec![format!("{GROUP_VARIABLE}={}", self.user_mapping.daemon_group(GROUP))];
+        let helper_task = HelperTask { image, args: &args, env, mounts, inside: None };
         let entrypoint_dir = self.file_access.map(&self.entrypoint_dir);
         let done =
             helper::run(&self.docker, &entrypoint_dir, &self.options.owner, helper_task).await;

@@ -50,6 +50,7 @@ impl MemoryVolumes {
     pub async fn create(
         &self,
         docker: &Docker,
+        is_podman: bool,
         plan: &PodPlan,
         labels: &HashMap<String, String>,
     ) -> Result<(), Failure> {
@@ -58,8 +59,8 @@ impl MemoryVolumes {
             let size = binds.find(|bind| bind.source == *source).and_then(|bind| bind.size_limit);
             let found = std::fs::metadata(source)?;
             let options = format!(
-                "size={},mode={:o},uid={},gid={}",
-                size.unwrap_or_default(),
+                "{},mode={:o},uid={},gid={}",
+                size_option(size.unwrap_or_default(), is_podman),
                 found.permissions().mode() & 0o7777,
                 found.uid(),
                 found.gid()
@@ -98,4 +99,15 @@ impl MemoryVolumes {
             remove_volume(docker, name).await;
         }
     }
+}
+
+/// Returns the mount option that limits a tmpfs to a number of bytes.
+fn size_option(bytes: u64, is_podman: bool) -> String {
+    if !is_podman {
+        return format!("size={bytes}");
+    }
+    // Podman interprets the option `size` as a disk quota, which most file systems do not support.
+    // SAFETY: `sysconf` has no preconditions.
+    let page_size = u64::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(4096);
+    format!("nr_blocks={}", bytes.div_ceil(page_size))
 }

@@ -14,6 +14,7 @@ pub mod file_access;
 mod freeze;
 mod helper;
 mod housekeeping;
+mod ignored_limits;
 mod images;
 mod labels;
 mod lending;
@@ -27,6 +28,7 @@ mod remote;
 mod sidecar;
 mod ssh;
 mod tree;
+mod user_mapping;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -61,6 +63,7 @@ use helper::HelperTask;
 use images::Images;
 use monitor::DaemonMonitor;
 use remote::RemoteFiles;
+use user_mapping::UserMapping;
 
 /// The backend that runs attempts in Docker containers.
 pub struct DockerBackend {
@@ -85,6 +88,7 @@ pub struct DockerBackend {
     /// Whether the Docker API is implemented by Podman. With Podman, the container that owns a
     /// network must be created first and removed last.
     is_podman: bool,
+    user_mapping: UserMapping,
     orphans: Mutex<Orphans>,
 }
 
@@ -103,6 +107,7 @@ impl DockerBackend {
                 options.data_dir.display()
             ),
         })?;
+        crate::host::check_mount_options(&data_dir)?;
         options.data_dir = data_dir;
         let (file_access, is_podman, machine) = tokio::join!(
             file_access::detect(&docker, &options.data_dir),
@@ -110,6 +115,8 @@ impl DockerBackend {
             docker.info()
         );
         let file_access = file_access?;
+        // If the request has failed, default values are used.
+        let machine = machine.unwrap_or_default();
         let remote_files = (file_access == FileAccess::Apart).then(|| {
             let remote_files =
                 RemoteFiles::new(docker.clone(), &options.data_dir, &options.owner, options.keep);
@@ -131,8 +138,8 @@ impl DockerBackend {
             file_access,
             user_directories: UserDirectories::default(),
             proxies: proxies::proxy_variables(&endpoint.url()),
-            // If the request has failed, default values are used.
-            machine: machine.unwrap_or_default(),
+            user_mapping: UserMapping::detect(&machine, is_podman),
+            machine,
             remote_files,
             is_podman,
         })
@@ -151,9 +158,14 @@ impl DockerBackend {
     /// Docker daemon can map user IDs, but not for privileged containers and for those in the
     /// network of the machine. As in Kubernetes, all containers of a Pod have the same user IDs.
     fn must_use_host_users(&self, plan: &PodPlan) -> bool {
-        let mut options = self.machine.security_options.iter().flatten();
-        let maps_users = options.any(|option| option.starts_with("name=userns"));
-        maps_users && (plan.host_network || plan.containers().any(|it| it.rights.privileged))
+        self.user_mapping.is_remapped()
+            && (plan.host_network || plan.containers().any(|it| it.rights.privileged))
+    }
+
+    /// Returns whether the networks of containers can be on the agent's machine. If not, the address
+    /// of a container can belong to an unrelated container of another daemon.
+    fn may_share_network(&self) -> bool {
+        self.remote_files.is_none() && self.user_mapping != UserMapping::Rootless
     }
 
     fn runs_dir(&self) -> PathBuf {
@@ -260,7 +272,7 @@ impl DockerBackend {
         let is_frozen = found.state.and_then(|state| state.paused) == Some(true);
         let Some(image) = found.image.filter(|_| is_frozen) else { return };
         let helper_task =
-            HelperTask { image, args: &["kill-all"], mounts: Vec::new(), inside: Some(id) };
+            HelperTask { image, args: &["kill-all"], inside: Some(id), ..HelperTask::default() };
         let owner = &self.options.owner;
         let entrypoint_dir = match &self.remote_files {
             None => self.file_access.map(&self.entrypoint_dir),

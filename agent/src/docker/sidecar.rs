@@ -38,7 +38,7 @@ pub struct DockerSidecar<'a> {
 
 impl<'a> DockerSidecar<'a> {
     /// Determines how the agent can connect to a sidecar. `network` is the container that owns the
-    /// attempt's network, or `None` if the attempt uses the network of the machine.
+    /// attempt's network. If it is `None`, all connections are made from inside of the sidecar.
     pub async fn new(
         docker: &'a Docker,
         container: String,
@@ -46,7 +46,6 @@ impl<'a> DockerSidecar<'a> {
     ) -> DockerSidecar<'a> {
         let reachable = match network {
             Some(network) => reachable_address(docker, network).await,
-            // The network can be that of another machine or of a user namespace.
             None => None,
         };
         DockerSidecar {

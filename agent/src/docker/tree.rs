@@ -57,7 +57,7 @@ impl TreeRemover {
             image,
             args: &["purge", "/tekton/purge"],
             mounts: vec![helper::bind(path, "/tekton/purge", false)],
-            inside: None,
+            ..HelperTask::default()
         };
         // The caller notices if some files could not be removed.
         let _ = helper::run(&self.docker, &self.entrypoint_dir, &self.owner, helper_task).await;

@@ -14,8 +14,8 @@ use super::{DockerContainer, DockerContainers, MEMORY_VOLUMES, PAUSE_CONTAINER};
 use crate::containers::{Attempt, Containers as _};
 use crate::docker::create::{self, Network};
 use crate::docker::images::{Image, PullError};
-use crate::docker::labels;
 use crate::docker::remote::{self, Helper, RelayConnection};
+use crate::docker::{ignored_limits, labels};
 use crate::failure::Failure;
 use crate::pod::{self, ContainerPlan, PodPlan};
 
@@ -193,7 +193,9 @@ impl DockerContainers<'_> {
             self.backend.tree_remover.use_image(&first_image.reference);
         }
         let labels = self.labels(MEMORY_VOLUMES);
-        self.memory_volumes.create(&self.backend.docker, plan, &labels).await?;
+        self.memory_volumes
+            .create(&self.backend.docker, self.backend.is_podman, plan, &labels)
+            .await?;
         let uses_host_users = self.backend.must_use_host_users(plan);
         if let Some(pause) = &self.pause {
             let entrypoint_dir = self.daemon_path(helper, &self.backend.entrypoint_dir);
@@ -260,12 +262,14 @@ impl DockerContainers<'_> {
 
     async fn create_one(&self, name: &str, body: ContainerCreateBody) -> Result<String, Failure> {
         let image = body.image.clone().unwrap_or_default();
+        let requested = body.host_config.clone().unwrap_or_default();
+        let container = body.labels.as_ref().and_then(|all| all.get(labels::CONTAINER).cloned());
         let options = CreateContainerOptionsBuilder::default().name(name).build();
         let docker = &self.backend.docker;
         match docker.create_container(Some(options), body).await {
             Ok(created) => {
-                for warning in created.warnings.iter().filter(|warning| warning.contains("CPU")) {
-                    let note = format!("warning: a CPU limit has no effect: {warning}");
+                let container = container.as_deref().unwrap_or(name);
+                for note in ignored_limits::describe(container, &requested, &created.warnings) {
                     self.attempt.sink.note(&note).await;
                 }
                 Ok(created.id)
