@@ -201,7 +201,7 @@ fn prepare_documents(
     if let Some(note) = mask::short_values_warning(secrets.into_values()) {
         remark(RequestNotice::Note(note));
     }
-    let hints = prepared.iter().flat_map(|run| workspace_hints::find(request, run));
+    let hints = prepared.iter().flat_map(|run| workspace_hints::find(request, run, is_new_run));
     hints.for_each(|hint| remark(RequestNotice::Note(hint)));
     match request.front {
         RequestOrigin::Api => {

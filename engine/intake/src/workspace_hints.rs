@@ -8,8 +8,9 @@ use super::single_task::uses_workspace;
 use super::unused::pipeline_of;
 use super::{PreparedRun, RequestOrigin, RunRequest};
 
-/// Returns the hints for users about the workspaces of a PipelineRun.
-pub(super) fn find(request: &RunRequest, prepared: &PreparedRun) -> Vec<String> {
+/// Returns the hints for users about the workspaces of a PipelineRun. `is_new_run` is true if the
+/// user wrote no run object. An error then names the unbound workspaces instead of a hint.
+pub(super) fn find(request: &RunRequest, prepared: &PreparedRun, is_new_run: bool) -> Vec<String> {
     let RunObject::PipelineRun(run) = &prepared.submission.run else { return Vec::new() };
     let Some(pipeline) = pipeline_of(&prepared.submission) else { return Vec::new() };
     let tasks = || pipeline.tasks.iter().chain(&pipeline.finally);
@@ -29,7 +30,7 @@ pub(super) fn find(request: &RunRequest, prepared: &PreparedRun) -> Vec<String> 
     let declared = pipeline.workspaces.iter().filter(|declared| !declared.optional);
     let is_bound = |name: &str| run.spec.workspaces.iter().any(|binding| binding.name == name);
     for declared in declared.filter(|declared| !is_bound(&declared.name)) {
-        if request.front == RequestOrigin::CommandLine {
+        if request.front == RequestOrigin::CommandLine && !is_new_run {
             hints.push(format!(
                 "the run binds nothing to the workspace {}: {}",
                 declared.name,

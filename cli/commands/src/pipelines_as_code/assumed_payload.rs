@@ -1,14 +1,18 @@
 //! Creates the webhook request that GitHub would probably send for a simulated push or pull
-//! request. Conditions that use `body` then also work without `--payload`.
+//! request. Conditions that use `body` then also work without `--payload`, and so do placeholders
+//! for the fields that Git knows.
 
 use serde_json::{Value, json};
 use tenon_intake::as_code::{PlaceholderValues, TriggerEvent, TriggerKind, WebhookPayload};
 
 /// The latest commit of a simulated push or pull request.
+#[derive(Default)]
 pub struct Commit {
     pub id: String,
     /// The ID of the commit before this one.
     pub parent: String,
+    /// The ID of the latest commit of the target branch.
+    pub base: String,
     pub message: String,
 }
 
@@ -16,13 +20,42 @@ pub struct Commit {
 /// begin with 1.
 pub const UNKNOWN_NUMBER: u32 = 0;
 
+/// The fields of a webhook request whose values come from Git. The other fields of a simulated
+/// request are guesses, which must not become part of a run.
+const KNOWN_FIELDS: [&str; 20] = [
+    "repository.full_name",
+    "repository.name",
+    "repository.html_url",
+    "repository.clone_url",
+    "repository.owner.login",
+    "sender.login",
+    "ref",
+    "after",
+    "head_commit.id",
+    "head_commit.message",
+    "pull_request.title",
+    "pull_request.user.login",
+    "pull_request.head.ref",
+    "pull_request.head.sha",
+    "pull_request.head.repo.full_name",
+    "pull_request.head.repo.clone_url",
+    "pull_request.base.ref",
+    "pull_request.base.sha",
+    "pull_request.base.repo.full_name",
+    "pull_request.base.repo.clone_url",
+];
+
 /// Creates the webhook request for a simulated event. `sender` is the login name of the current
 /// user.
 pub fn create_payload(event: &TriggerEvent, commit: &Commit, sender: &str) -> WebhookPayload {
+    WebhookPayload::from_github(event.kind.as_str(), create_body(event, commit, sender))
+}
+
+fn create_body(event: &TriggerEvent, commit: &Commit, sender: &str) -> Value {
     let repository = describe_repository(&event.target_url);
     let user = json!({"login": sender, "type": "User"});
-    let Commit { id, parent, message } = commit;
-    let body = match event.kind {
+    let Commit { id, parent, base: base_id, message } = commit;
+    match event.kind {
         TriggerKind::Push => {
             let head = json!({"id": id, "message": message, "author": {"username": sender}});
             let name = &event.target_branch;
@@ -38,6 +71,8 @@ pub fn create_payload(event: &TriggerEvent, commit: &Commit, sender: &str) -> We
                 |branch: &str, url: &str| json!({"ref": branch, "repo": describe_repository(url)});
             let mut head = side(&event.source_branch, &event.source_url);
             head["sha"] = id.as_str().into();
+            let mut base = side(&event.target_branch, &event.target_url);
+            base["sha"] = base_id.as_str().into();
             let labels: Vec<Value> =
                 event.labels.iter().map(|name| json!({"name": name})).collect();
             json!({
@@ -45,25 +80,28 @@ pub fn create_payload(event: &TriggerEvent, commit: &Commit, sender: &str) -> We
                 "pull_request": {
                     "number": UNKNOWN_NUMBER, "state": "open", "draft": false, "merged": false,
                     "title": event.title, "labels": labels, "user": user,
-                    "head": head, "base": side(&event.target_branch, &event.target_url),
+                    "head": head, "base": base,
                 },
                 "sender": user, "repository": repository,
             })
         }
-    };
-    WebhookPayload::from_github(event.kind.as_str(), body)
+    }
 }
 
-/// Returns the values of placeholders that depend only on the URL of the repository, such as its
-/// name.
-pub fn repository_values(url: &str) -> PlaceholderValues {
-    let repository = describe_repository(url);
-    let value = |key: &str| {
-        let value = repository.pointer(&format!("/{}", key.replace('.', "/")))?.as_str()?;
-        Some((format!("body.repository.{key}"), value.to_owned()))
+/// Returns the values of the placeholders for `body` and `headers` that are known without a real
+/// webhook request.
+pub fn known_values(event: &TriggerEvent, commit: &Commit, sender: &str) -> PlaceholderValues {
+    let body = create_body(event, commit, sender);
+    let field = |path: &str| {
+        let value = body.pointer(&format!("/{}", path.replace('.', "/")))?.as_str()?;
+        Some((format!("body.{path}"), value.to_owned()))
     };
-    let keys = ["full_name", "name", "html_url", "clone_url", "owner.login"];
-    keys.into_iter().filter_map(value).filter(|(_, value)| !value.is_empty()).collect()
+    let header = |name: &str| (name.to_owned(), event.kind.as_str().to_owned());
+    let headers = ["headers['X-Github-Event']", "headers[\"X-Github-Event\"]"].map(header);
+    let fields = KNOWN_FIELDS.into_iter().filter_map(field);
+    // Without a branch, the field `ref` only contains its prefix.
+    let is_known = |(_, value): &(String, String)| !value.is_empty() && value != "refs/heads/";
+    fields.filter(is_known).chain(headers).collect()
 }
 
 fn describe_repository(url: &str) -> Value {
@@ -95,8 +133,7 @@ mod tests {
     #[test]
     fn conditions_about_the_webhook_can_be_evaluated() {
         let url = "https://github.com/Org/App".to_owned();
-        let commit =
-            Commit { id: "c1".to_owned(), parent: "b1".to_owned(), message: "x".to_owned() };
+        let commit = Commit { id: "c1".to_owned(), message: "x".to_owned(), ..Commit::default() };
         for (kind, condition, starts) in [
             (
                 TriggerKind::Push,
@@ -120,8 +157,19 @@ mod tests {
             let answer = answer(&BTreeMap::from([annotation]), &event);
             assert_eq!(answer == Ok(TriggerDecision::Starts), starts, "{condition}: {answer:?}");
         }
-        let values = repository_values("/srv/git/team/app.git");
+    }
+
+    #[test]
+    fn placeholders_only_get_values_that_git_knows() {
+        let mut event = TriggerEvent::new(TriggerKind::PullRequest, "main");
+        let values = known_values(&event, &Commit::default(), "");
+        assert_eq!(values["headers['X-Github-Event']"], "pull_request");
+        assert_eq!(values["body.pull_request.base.ref"], "main");
+        for unknown in ["body.repository.full_name", "body.pull_request.base.sha", "body.number"] {
+            assert_eq!(values.get(unknown), None, "{unknown}");
+        }
+        event.target_url = "/srv/git/team/app.git".to_owned();
+        let values = known_values(&event, &Commit::default(), "");
         assert_eq!(values["body.repository.full_name"], "team/app");
-        assert!(repository_values("").is_empty());
     }
 }

@@ -12,7 +12,7 @@ use tenon_intake::as_code::{
 use tenon_resolve::redact;
 use tenon_tekton::load::Source;
 
-use super::assumed_payload::{Commit, UNKNOWN_NUMBER, create_payload, repository_values};
+use super::assumed_payload::{Commit, UNKNOWN_NUMBER, create_payload, known_values};
 use super::ci_environment::{CiJob, find_job};
 use crate::{machine, terminal};
 
@@ -167,13 +167,17 @@ impl Checkout {
 
     /// Creates the webhook request that a Git server would probably send for an event.
     pub fn assume_payload(&self, event: &TriggerEvent) -> WebhookPayload {
+        create_payload(event, &self.latest_commit(event), &self.sender().unwrap_or_default())
+    }
+
+    fn latest_commit(&self, event: &TriggerEvent) -> Commit {
         let read = |args: &[&str]| self.git(args).unwrap_or_default();
-        let commit = Commit {
+        Commit {
             id: read(&["rev-parse", "--verify", "-q", "HEAD"]),
             parent: read(&["rev-parse", "--verify", "-q", "HEAD^"]),
+            base: self.find_branch_commit(&event.target_branch).unwrap_or_default(),
             message: read(&["log", "-1", "--format=%B"]),
-        };
-        create_payload(event, &commit, &self.sender().unwrap_or_default())
+        }
     }
 
     /// Returns the default branch of the repository to which pull requests are sent.
@@ -240,8 +244,9 @@ impl Checkout {
     /// provides them.
     pub fn placeholder_values(&self, event: &TriggerEvent) -> PlaceholderValues {
         let mut values = event.values();
+        let (commit, sender) = (self.latest_commit(event), self.sender());
         if event.payload.is_none() {
-            values.extend(repository_values(&event.target_url));
+            values.extend(known_values(event, &commit, sender.as_deref().unwrap_or_default()));
         }
         if event.kind == TriggerKind::PullRequest {
             let number = compute("body.number", event, &values);
@@ -251,14 +256,14 @@ impl Checkout {
         let mut add = |name: &str, value: Option<String>| {
             values.extend(value.filter(|it| !it.is_empty()).map(|it| (name.to_owned(), it)));
         };
-        add("revision", self.git(&["rev-parse", "--verify", "-q", "HEAD"]));
+        add("revision", Some(commit.id));
         add("repo_url", Some(event.target_url.clone()));
         add("source_url", Some(event.source_url.clone()));
         if let Some((owner, name)) = split_owner_and_name(&event.target_url) {
             add("repo_owner", Some(owner));
             add("repo_name", Some(name));
         }
-        add("sender", self.sender());
+        add("sender", sender);
         values
     }
 

@@ -197,6 +197,12 @@ impl Preparation<'_> {
                  {UNKNOWN_NUMBER}; set it with -p {PULL_REQUEST_NUMBER}=N"
             ));
         }
+        for name in filler.emptied.take() {
+            notes.print(format!(
+                "{{{{ {name} }}}} is empty, because a {} event has no such value; set it with -p {name}=VALUE",
+                event.kind.as_str()
+            ));
+        }
         // Annotations can also match the labels of a pull request.
         let is_given = |name: &String| used.contains(name) || name == "pull_request_labels";
         let given = filler.given.into_iter().map(|(name, _)| name).filter(is_given);
@@ -249,7 +255,7 @@ pub fn check_files(
     let input = check(&sources, flags);
     let has_annotations =
         sources.iter().any(|source| source.text.contains(PIPELINES_AS_CODE_PREFIX));
-    if input.has_errors() || !has_annotations && !resolvers.fetch_tasks {
+    if !has_annotations && !resolvers.fetch_tasks {
         return Ok(input);
     }
     let checkout = Checkout::containing(&sources);
@@ -273,9 +279,11 @@ pub fn check_files(
 }
 
 /// Returns the object that replaces placeholders in files which are only displayed or validated.
+/// The files can be for any event, so it has the values of both a push and a pull request.
 fn display_filler(checkout: &Checkout) -> PlaceholderFiller {
     let event = checkout.event(TriggerKind::Push, None);
-    let mut values = checkout.placeholder_values(&event);
+    let mut values = checkout.placeholder_values(&checkout.event(TriggerKind::PullRequest, None));
+    values.extend(checkout.placeholder_values(&event));
     values.insert("target_namespace".to_owned(), "default".to_owned());
     values.insert("git_auth_secret".to_owned(), NO_CREDENTIALS_SECRET.to_owned());
     PlaceholderFiller::new(values, event, Vec::new())

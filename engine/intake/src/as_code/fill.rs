@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde_json::json;
 use tenon_tekton::load::{Diagnostic, Placeholder, Severity, Source, fill_placeholders};
 
-use super::event::TriggerEvent;
+use super::event::{TriggerEvent, TriggerKind};
 use super::payload::compute;
 use super::values::{PlaceholderValues, check_value};
 
@@ -21,6 +21,9 @@ pub struct PlaceholderFiller {
     pub given: Vec<(String, String)>,
     /// The names of the placeholders that were replaced.
     pub used: RefCell<BTreeSet<String>>,
+    /// The names of the placeholders that became empty, because only another kind of event has a
+    /// value for them.
+    pub emptied: RefCell<BTreeSet<String>>,
     /// Errors about values that cannot be inserted safely at the position of their placeholder.
     pub faults: RefCell<Vec<Diagnostic>>,
 }
@@ -37,6 +40,7 @@ impl PlaceholderFiller {
             event,
             given,
             used: RefCell::default(),
+            emptied: RefCell::default(),
             faults: RefCell::default(),
         }
     }
@@ -72,7 +76,24 @@ impl PlaceholderFiller {
         let is_placeholder = placeholder.is_known() || placeholder.is_bare || placeholder.is_all;
         let given = self.given.iter().rfind(|(given, _)| given == name && is_placeholder);
         let known = given.map(|(_, value)| value).or_else(|| self.values.get(name));
-        known.cloned().or_else(|| compute(name, &self.event, &self.values))
+        let value = known.cloned().or_else(|| compute(name, &self.event, &self.values));
+        if value.is_none() && belongs_to_other_event(name, self.event.kind) {
+            self.emptied.borrow_mut().insert(name.to_owned());
+            return Some(String::new());
+        }
+        value
+    }
+}
+
+/// Returns whether only events of another kind have a value for a placeholder. A run that both
+/// pushes and pull requests start can contain such placeholders.
+fn belongs_to_other_event(name: &str, kind: TriggerKind) -> bool {
+    let field = name.strip_prefix("body.").and_then(|path| path.split(['.', '[']).next());
+    match kind {
+        TriggerKind::Push => name == "pull_request_number" || field == Some("pull_request"),
+        TriggerKind::PullRequest => {
+            matches!(field, Some("ref" | "before" | "after" | "commits" | "head_commit"))
+        }
     }
 }
 

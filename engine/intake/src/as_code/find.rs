@@ -248,14 +248,18 @@ fn guess_name(text: &str) -> &str {
     name.split([':', '.', '?']).next().unwrap_or(name)
 }
 
-/// Whether the warning about a missing Task is redundant, because there is already an error about
-/// the annotation that refers to this Task.
+/// Whether the warning about a missing Task or Pipeline is redundant, because there is already an
+/// error about the annotation that refers to this object.
 pub fn is_explained(lacking: &Diagnostic, missing: &[Diagnostic]) -> bool {
     lacking.code == "reference/missing"
         && missing.iter().any(|found| {
             let written = found.span.start as usize..found.span.end as usize;
             let name = guess_name(found.source.text.get(written).unwrap_or_default());
-            lacking.message.contains(&format!("{name:?}"))
+            // A run has only one Pipeline, so the name of its file does not matter.
+            let is_same_pipeline = found.path == key("pipeline")
+                && found.source == lacking.source
+                && lacking.path.ends_with("pipelineRef.name");
+            is_same_pipeline || lacking.message.contains(&format!("{name:?}"))
         })
 }
 

@@ -20,8 +20,7 @@ impl TriggerEvent {
             ("event".to_owned(), self.kind.as_str().to_owned()),
             ("event_type".to_owned(), self.event_type.clone()),
             ("git_tag".to_owned(), tag.to_owned()),
-            // Pipelines-as-Code also writes a line break as the two characters `
-            // `.
+            // Pipelines-as-Code also writes a line break as the two characters `\n`.
             (
                 "trigger_comment".to_owned(),
                 self.comment
