@@ -17,8 +17,9 @@ use crate::backend::BackendError;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
 /// The timeout for the first response of a Docker daemon on this machine.
 const LOCAL_PING_TIMEOUT: Duration = Duration::from_secs(5);
-/// The timeout for the first response of a Docker daemon on another machine.
-const REMOTE_PING_TIMEOUT: Duration = Duration::from_secs(30);
+/// The timeout for the response with the daemon's version, which is the first response of a daemon
+/// on another machine.
+const VERSION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The error code for a Docker daemon that the user has no permission to use.
 pub const ACCESS_DENIED: &str = "docker/denied";
@@ -254,12 +255,15 @@ pub async fn connect(endpoint: &Endpoint) -> Result<Docker, BackendError> {
         }
     };
     let docker = connected.map_err(|error| unreachable(endpoint, &error))?;
-    let patience = if matches!(endpoint, Endpoint::Unix(_)) {
-        LOCAL_PING_TIMEOUT
-    } else {
-        REMOTE_PING_TIMEOUT
+    let negotiation = async {
+        // Podman can need several seconds to report its version, but responds to a ping at once.
+        // If the ping fails, the next request reports the reason.
+        if matches!(endpoint, Endpoint::Unix(_)) {
+            let _ = tokio::time::timeout(LOCAL_PING_TIMEOUT, docker.ping()).await?;
+        }
+        tokio::time::timeout(VERSION_TIMEOUT, docker.negotiate_version()).await
     };
-    let asked = tokio::time::timeout(patience, docker.negotiate_version()).await;
+    let asked = negotiation.await;
     let answer = match asked {
         Ok(Ok(docker)) => return Ok(docker.with_request_modifier(registry::use_url_safe_base64)),
         // For local sockets, the last cause contains all relevant information.

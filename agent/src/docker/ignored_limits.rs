@@ -1,21 +1,26 @@
 //! Explains to the user which resource limits of a container the Docker daemon ignores.
 //!
 //! A daemon that cannot use cgroups, such as many rootless daemons, creates the container without
-//! the limits and returns warnings.
+//! the limits. Some versions of Docker return no warning about this.
 
-use bollard::models::HostConfig;
+use bollard::models::SystemInfo;
 
-/// Returns a warning for each limit in `requested` that the daemon's `warnings` say it has dropped.
-/// `container` is the name of the step or sidecar.
-pub fn describe(container: &str, requested: &HostConfig, warnings: &[String]) -> Vec<String> {
+use crate::pod::ContainerPlan;
+
+/// Returns a warning for each limit of a container that the daemon's machine does not support.
+pub fn find(plan: &ContainerPlan, machine: &SystemInfo) -> Vec<String> {
     let limits = [
-        ("CPU", requested.cpu_quota.is_some(), "cpu cfs"),
-        ("memory", requested.memory.is_some(), "memory limit"),
+        ("CPU", plan.resources.nano_cpus.is_some(), machine.cpu_cfs_quota),
+        ("memory", plan.resources.memory.is_some(), machine.memory_limit),
     ];
-    let describe_limit = |(resource, is_set, keyword): (&str, bool, &str)| {
-        let mut warnings = warnings.iter().filter(|_| is_set);
-        let reason = warnings.find(|warning| warning.to_lowercase().contains(keyword))?;
-        Some(format!("warning: the {resource} limit of {container} has no effect: {reason}"))
+    let ignored =
+        limits.into_iter().filter(|&(_, is_set, support)| is_set && support == Some(false));
+    let describe = |(resource, _, _): (&str, bool, Option<bool>)| {
+        format!(
+            "warning: the {resource} limit of {} has no effect, because the Docker daemon cannot \
+             enforce such limits; `docker info` shows the details",
+            plan.container
+        )
     };
-    limits.into_iter().filter_map(describe_limit).collect()
+    ignored.map(describe).collect()
 }

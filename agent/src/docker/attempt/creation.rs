@@ -236,6 +236,9 @@ impl DockerContainers<'_> {
             if let Some(talk) = &self.interactive {
                 create::make_interactive(&mut body, talk.terminal);
             }
+            for warning in ignored_limits::find(one, &self.backend.machine) {
+                self.attempt.sink.note(&warning).await;
+            }
             bodies.push((self.name(&one.container), body));
         }
         let to_make = bodies.iter_mut().map(|(_, body)| body);
@@ -262,18 +265,10 @@ impl DockerContainers<'_> {
 
     async fn create_one(&self, name: &str, body: ContainerCreateBody) -> Result<String, Failure> {
         let image = body.image.clone().unwrap_or_default();
-        let requested = body.host_config.clone().unwrap_or_default();
-        let container = body.labels.as_ref().and_then(|all| all.get(labels::CONTAINER).cloned());
         let options = CreateContainerOptionsBuilder::default().name(name).build();
         let docker = &self.backend.docker;
         match docker.create_container(Some(options), body).await {
-            Ok(created) => {
-                let container = container.as_deref().unwrap_or(name);
-                for note in ignored_limits::describe(container, &requested, &created.warnings) {
-                    self.attempt.sink.note(&note).await;
-                }
-                Ok(created.id)
-            }
+            Ok(created) => Ok(created.id),
             Err(error) => {
                 // The cached information about the image may be outdated.
                 self.backend.images.forget(&image);
