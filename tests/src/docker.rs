@@ -1,5 +1,7 @@
 //! Starts a separate Docker daemon, which a test can kill. Requires root and `dockerd`.
 
+pub mod user_namespaces;
+
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};

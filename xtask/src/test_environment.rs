@@ -42,6 +42,10 @@ impl TestEnvironment {
                 ("ssh", "openssh-client"),
                 ("openssl", "openssl"),
                 ("podman", "podman"),
+                // Rootless Docker and Podman.
+                ("rootlesskit", "rootlesskit"),
+                ("slirp4netns", "slirp4netns"),
+                ("newuidmap", "uidmap"),
                 ("promtool", "prometheus"),
                 ("kubectl", "kubernetes-client"),
                 // Coordinators with clocks that jump.

@@ -13,7 +13,7 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use tenon_entrypoint::lent::{GROUP, LentDirectory, is_owned_by, walk};
+use tenon_entrypoint::lent::{GROUP, GROUP_VARIABLE, LentDirectory, is_owned_by, walk};
 
 use crate::sys;
 
@@ -35,6 +35,11 @@ pub fn take_back(directory: &Path, note: &Path) -> ExitCode {
 fn read(note: &Path) -> io::Result<(LentDirectory, Metadata)> {
     let lent = LentDirectory::decode(&fs::read(note)?).map_err(io::Error::other)?;
     Ok((lent, fs::metadata(note)?))
+}
+
+/// Returns the ID that the group of the steps has in this container.
+fn steps_group() -> u32 {
+    std::env::var(GROUP_VARIABLE).ok().and_then(|id| id.parse().ok()).unwrap_or(GROUP)
 }
 
 fn report_result(directory: &Path, result: io::Result<()>) -> ExitCode {
@@ -206,7 +211,7 @@ impl AccessList {
         Self(vec![
             (TYPE_OWNER, owner, NO_ID),
             (TYPE_OWNING_GROUP, group, NO_ID),
-            (TYPE_GROUP, owner, GROUP),
+            (TYPE_GROUP, owner, steps_group()),
             (TYPE_MASK, owner | group, NO_ID),
             (TYPE_OTHERS, others, NO_ID),
         ])
@@ -217,7 +222,7 @@ impl AccessList {
     }
 
     fn has_group(&self) -> bool {
-        self.0.iter().any(|entry| entry.0 == TYPE_GROUP && entry.2 == GROUP)
+        self.0.iter().any(|entry| entry.0 == TYPE_GROUP && entry.2 == steps_group())
     }
 
     /// Returns the permissions that the file had before [`AccessList::lent`], or `None` if this

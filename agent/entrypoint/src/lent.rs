@@ -22,6 +22,8 @@ const MAX_DEPTH: usize = 500;
 /// directory. Debian and systemd do not assign this ID, and it exists in the user namespaces of
 /// users.
 pub const GROUP: u32 = 65_530;
+/// The environment variable with the ID that [`GROUP`] has outside of the steps' user namespace.
+pub const GROUP_VARIABLE: &str = "TENON_LENT_GROUP";
 
 /// A directory of the user in which steps can work although they run as other users.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -95,7 +95,7 @@ impl HostBackend {
 
 /// Fails if programs in the agent's directory cannot be started, because its file system was
 /// mounted with `noexec`.
-fn check_mount_options(directory: &Path) -> Result<(), BackendError> {
+pub(crate) fn check_mount_options(directory: &Path) -> Result<(), BackendError> {
     match is_executable(directory) {
         Ok(false) => Err(BackendError {
             code: "agent/noexec",

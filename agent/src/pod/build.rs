@@ -106,7 +106,7 @@ pub fn build(
         std::fs::write(dir.ready_file(), b"")?;
     }
     let volumes = volumes::make(dir, machine, pod, &materials)?;
-    let mut warnings = Vec::new();
+    let mut warnings = super::volume_warnings::find(&pod.volumes, &volumes);
     if !dir.private_in_memory() {
         warnings.push(
             "no memory file system found (/dev/shm, $XDG_RUNTIME_DIR): while this task runs, the \

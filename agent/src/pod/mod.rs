@@ -19,6 +19,7 @@ mod paths;
 mod plan;
 mod quantity;
 mod scripts;
+mod volume_warnings;
 mod volumes;
 
 pub use build::{BuildError, DefaultEnv, MachineContext, VisibleFiles, build};

@@ -1,7 +1,7 @@
 //! Creates the volumes of a Pod as directories or files of this machine.
 //!
 //! Volumes with Secrets are in the private directory of the attempt. Claims exist as long as their
-//! run. Volumes that only a Kubernetes cluster can provide, such as CSI drivers, tokens and network
+//! run. Volumes that only a Kubernetes cluster can provide, such as CSI drivers and network
 //! storage, cause an error.
 
 use std::collections::BTreeMap;
@@ -333,11 +333,14 @@ fn projected(
     if let Some(source) = &projection.downward_api {
         return downward(pod, &source.items, mode);
     }
+    // Many Tasks mount a token that only an optional feature reads, such as keyless signing.
+    if let Some(token) = &projection.service_account_token {
+        return project(&[(token.path.clone(), Vec::new())].into(), &[], mode, None, String::new);
+    }
     Err(BuildError::Refused(PodRefusal {
         reason: "CreateContainerConfigError",
         message: format!(
-            "volume \"{}\" projects a service account token or a certificate, which only a \
-             Kubernetes cluster can provide",
+            "volume \"{}\" projects a certificate, which only a Kubernetes cluster can provide",
             volume.name
         ),
     }))

@@ -1,6 +1,8 @@
 //! Pipelines as public repositories contain them: invalid files next to valid ones, long names, unknown fields, conditions about
 //! webhooks, and Tasks that only the cluster has.
 
+mod event_values;
+
 use std::path::PathBuf;
 
 use serde_json::json;

@@ -56,6 +56,9 @@ pub struct TaskState {
     /// The name of the step that has made the latest attempt of the task fail.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failed_step: Option<String>,
+    /// Details about the end of the failed step, such as the signal that has killed it.
+    #[serde(skip)]
+    pub step_message: Option<String>,
     /// The lines of the failed step's log that most likely show why it has failed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub excerpt: Vec<LogLine>,
@@ -166,8 +169,9 @@ impl TaskHistory {
         match event.kind {
             Kind::StepEnd if is_fatal(event) && task.failed_step.is_none() => {
                 task.failed_step.clone_from(&event.step);
+                task.step_message.clone_from(&event.message);
             }
-            Kind::TaskStart => task.failed_step = None,
+            Kind::TaskStart => (task.failed_step, task.step_message) = (None, None),
             _ => {}
         }
         let explained = &mut task.explanation;
@@ -195,7 +199,10 @@ impl TaskHistory {
                 let uncached = event.cache.as_ref().and_then(|cache| cache.message.as_ref());
                 let uncached = uncached.map(|why| format!("; not cached: {why}"));
                 let pulls = slow_pulls(event).map(|pulls| format!("; {pulls}"));
-                let more = [uncached, pulls].into_iter().flatten();
+                let step = task.step_message.as_ref().filter(|message| !said.contains(*message));
+                let more = [step.map(|message| format!("; {message}")), uncached, pulls]
+                    .into_iter()
+                    .flatten();
                 ("ended", said + &more.collect::<String>())
             }
             Kind::TaskSkip => ("skipped", said),
