@@ -14,8 +14,8 @@ use super::{DockerContainer, DockerContainers, MEMORY_VOLUMES, PAUSE_CONTAINER};
 use crate::containers::{Attempt, Containers as _};
 use crate::docker::create::{self, Network};
 use crate::docker::images::{Image, PullError};
-use crate::docker::labels;
 use crate::docker::remote::{self, Helper, RelayConnection};
+use crate::docker::{ignored_limits, labels};
 use crate::failure::Failure;
 use crate::pod::{self, ContainerPlan, PodPlan};
 
@@ -193,7 +193,9 @@ impl DockerContainers<'_> {
             self.backend.tree_remover.use_image(&first_image.reference);
         }
         let labels = self.labels(MEMORY_VOLUMES);
-        self.memory_volumes.create(&self.backend.docker, plan, &labels).await?;
+        self.memory_volumes
+            .create(&self.backend.docker, self.backend.is_podman, plan, &labels)
+            .await?;
         let uses_host_users = self.backend.must_use_host_users(plan);
         if let Some(pause) = &self.pause {
             let entrypoint_dir = self.daemon_path(helper, &self.backend.entrypoint_dir);
@@ -234,6 +236,9 @@ impl DockerContainers<'_> {
             if let Some(talk) = &self.interactive {
                 create::make_interactive(&mut body, talk.terminal);
             }
+            for warning in ignored_limits::find(one, &self.backend.machine) {
+                self.attempt.sink.note(&warning).await;
+            }
             bodies.push((self.name(&one.container), body));
         }
         let to_make = bodies.iter_mut().map(|(_, body)| body);
@@ -263,13 +268,7 @@ impl DockerContainers<'_> {
         let options = CreateContainerOptionsBuilder::default().name(name).build();
         let docker = &self.backend.docker;
         match docker.create_container(Some(options), body).await {
-            Ok(created) => {
-                for warning in created.warnings.iter().filter(|warning| warning.contains("CPU")) {
-                    let note = format!("warning: a CPU limit has no effect: {warning}");
-                    self.attempt.sink.note(&note).await;
-                }
-                Ok(created.id)
-            }
+            Ok(created) => Ok(created.id),
             Err(error) => {
                 // The cached information about the image may be outdated.
                 self.backend.images.forget(&image);
