@@ -6,13 +6,27 @@ use super::Output;
 
 /// Create a pipeline for the project in the current directory
 ///
-/// The command detects Rust, Python, Node.js, Go, C, Java and Dockerfiles. It writes
-/// .tekton/pipeline.yaml with a task for each of them, and tenon.toml, which binds the project
-/// directory to the workspace `source`. Then you can start the pipeline with `tenon run`. Existing
-/// files do not change.
+/// If the project has GitHub Actions workflows or a .gitlab-ci.yml, the command translates their
+/// jobs, and lists everything that it could not translate. Otherwise, it detects Rust, Python,
+/// Node.js, Go, Java, PHP, Ruby, C and Dockerfiles, and creates a task for each of them.
+///
+/// The command writes .tekton/pipeline.yaml, and tenon.toml with the workspaces for the project
+/// directory and a package cache. Then you can start the pipeline with `tenon run`. Existing files
+/// do not change.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  tenon init && tenon run\n  tenon init --dry-run")]
+#[command(after_help = "Examples:\n  \
+    tenon init && tenon run\n  \
+    tenon init --dry-run\n  \
+    tenon init --from .github/workflows/test.yml")]
 pub struct InitProjectArgs {
+    /// Translate only this GitHub Actions workflow or GitLab CI file; can be repeated
+    #[arg(long, value_name = "FILE", conflicts_with = "detect")]
+    pub from: Vec<String>,
+
+    /// Ignore the files of other CI systems, and create the tasks from the project's build files
+    #[arg(long)]
+    pub detect: bool,
+
     /// Print the pipeline, and write no files
     #[arg(long)]
     pub dry_run: bool,

@@ -1,0 +1,118 @@
+//! Detects projects in Rust, Go, Java, C and C++.
+
+use super::task_runner::MAKEFILES;
+use super::{Recipe, capture, lines};
+use crate::pipeline::CACHE;
+use crate::project::Project;
+use crate::toolchain::{Language, gradle_image};
+use crate::{Note, versions};
+
+pub(super) fn detect_rust(project: &Project<'_>, _: &mut Vec<Note>) -> Option<Recipe> {
+    let file = project.first(&["Cargo.toml"])?;
+    let manifest = project.text(file);
+    // For a channel such as `nightly`, rustup reads the toolchain file and installs the channel.
+    let version = Language::Rust.pinned_version(project);
+    let mut recipe = Recipe::new(file, Language::Rust, version.as_deref());
+    // A shared `target` directory would make the user's own Cargo rebuild everything.
+    recipe.env.push(("CARGO_TARGET_DIR", format!("{CACHE}/target")));
+    let scope = if manifest.contains("[workspace]") { " --workspace" } else { "" };
+    recipe.build.push(format!("cargo build{scope}"));
+    recipe.test.push(format!("cargo test{scope}"));
+    if project.first(&["rustfmt.toml", ".rustfmt.toml"]).is_some() {
+        recipe.lint.push(add_rust_component("cargo fmt", "rustfmt"));
+        recipe.lint.push("cargo fmt --all --check".to_owned());
+    }
+    if project.first(&["clippy.toml", ".clippy.toml"]).is_some()
+        || manifest.contains("lints.clippy")
+    {
+        recipe.lint.push(add_rust_component("cargo clippy", "clippy"));
+        recipe.lint.push(format!("cargo clippy{scope} --all-targets"));
+    }
+    Some(recipe)
+}
+
+/// Returns a command that installs a component which the official Rust image lacks.
+pub(super) fn add_rust_component(command: &str, component: &str) -> String {
+    format!("{command} --version >/dev/null 2>&1 || rustup component add {component}")
+}
+
+pub(super) fn detect_go(project: &Project<'_>, _: &mut Vec<Note>) -> Option<Recipe> {
+    let file = project.first(&["go.mod"])?;
+    let text = project.text(file);
+    let required =
+        capture(r"(?m)^toolchain\s+go(\S+)", &text).or(capture(r"(?m)^go\s+(\S+)", &text));
+    // Before Go 1.21, the line `go` only selected language features, and not a toolchain.
+    let required = required.filter(|version| versions::numbers(version) >= vec![1, 21]);
+    let version =
+        Language::Go.pinned_version(project).or_else(|| versions::truncate(&required?, 2));
+    Some(Recipe {
+        build: lines(&["go build -buildvcs=false -o /dev/null ./..."]),
+        test: lines(&["go test ./..."]),
+        lint: lines(&["go vet ./..."]),
+        ..Recipe::new(file, Language::Go, version.as_deref())
+    })
+}
+
+pub(super) fn detect_java(project: &Project<'_>, _: &mut Vec<Note>) -> Option<Recipe> {
+    const VERSION_PATTERNS: [&str; 4] = [
+        r"<(?:maven\.compiler\.release|release|java\.version)>\s*([\d.]+)",
+        r"<(?:maven\.compiler\.(?:source|target)|source)>\s*([\d.]+)",
+        r"(?:JavaLanguageVersion\.of|jvmToolchain)\(\s*(\d+)",
+        r#"sourceCompatibility\s*=?\s*(?:JavaVersion\.VERSION_|['"])?([\d._]+)"#,
+    ];
+    let file = project.first(&["pom.xml", "build.gradle", "build.gradle.kts"]);
+    let file = file.or(project.first(&["settings.gradle", "settings.gradle.kts"]))?;
+    let text = project.text(file);
+    let declared = VERSION_PATTERNS.iter().find_map(|pattern| capture(pattern, &text));
+    let version =
+        Language::Java.pinned_version(project).or(declared.map(|it| it.replace('_', ".")));
+    let mut recipe = Recipe::new(file, Language::Java, version.as_deref());
+    let (tool, build, linters) = if file == "pom.xml" {
+        let maven = if project.has("mvnw") { "sh ./mvnw" } else { "mvn" };
+        let linters = [("spotless", "spotless:check"), ("checkstyle", "checkstyle:check")];
+        (format!("{maven} --batch-mode"), "test-compile", linters)
+    } else {
+        recipe.image = gradle_image(version.as_deref());
+        let gradle = if project.has("gradlew") { "bash ./gradlew" } else { "gradle" };
+        let linters = [("spotless", "spotlessCheck"), ("checkstyle", "checkstyleMain")];
+        (format!("{gradle} --no-daemon"), "assemble", linters)
+    };
+    recipe.build.push(format!("{tool} {build}"));
+    recipe.test.push(format!("{tool} test"));
+    let linters = linters.iter().filter(|(plugin, _)| text.contains(plugin));
+    recipe.lint.extend(linters.map(|(_, goal)| format!("{tool} {goal}")));
+    Some(recipe)
+}
+
+pub(super) fn detect_c(project: &Project<'_>, _: &mut Vec<Note>) -> Option<Recipe> {
+    let is_source = |path: &str| [".c", ".cc", ".cpp", ".cxx"].iter().any(|it| path.ends_with(it));
+    let (file, build, test): (_, &[&str], &[&str]) = if project.has("CMakeLists.txt") {
+        let build = &["cmake -S . -B /workspace/build", "cmake --build /workspace/build"];
+        ("CMakeLists.txt", build, &["ctest --test-dir /workspace/build --output-on-failure"])
+    } else if !project.paths().any(is_source) {
+        return None;
+    } else if project.has("meson.build") {
+        let build = &["meson setup /workspace/build", "meson compile -C /workspace/build"];
+        ("meson.build", build, &["meson test -C /workspace/build --print-errorlogs"])
+    } else if project.has("configure.ac") {
+        let build = &["[ -x configure ] || autoreconf --install", "./configure", "make"];
+        ("configure.ac", build, &["make check"])
+    } else if let Some(file) = project.first(&MAKEFILES) {
+        (file, &["make"], &[])
+    } else if project.has("main.c") {
+        ("main.c", &["gcc -Wall -fsyntax-only main.c"], &[])
+    } else if project.has("main.cc") {
+        ("main.cc", &["g++ -Wall -fsyntax-only main.cc"], &[])
+    } else {
+        (project.first(&["main.cpp"])?, &["g++ -Wall -fsyntax-only main.cpp"], &[])
+    };
+    Some(Recipe {
+        file,
+        image: "gcc:15".to_owned(),
+        program: "cc",
+        build: lines(build),
+        test: lines(test),
+        declared: if test.is_empty() { Vec::new() } else { vec!["test"] },
+        ..Recipe::default()
+    })
+}

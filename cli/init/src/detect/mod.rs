@@ -1,0 +1,200 @@
+//! Detects the languages of a project from its build files, and creates a task for each of them.
+//!
+//! A task has the steps `install`, `build`, `test` and `lint`, as far as the project needs them.
+//! Steps are separate containers: only the project directory, `/workspace` and the cache keep their
+//! files from one step to the next.
+
+mod compiled;
+mod dockerfile;
+mod node;
+mod php;
+mod python;
+mod ruby;
+mod task_runner;
+
+use std::collections::BTreeSet;
+
+use crate::pipeline::{EnvValue, Pipeline, SOURCE, Step, Task, reserve_name, to_name};
+use crate::project::{Project, is_generated_directory};
+use crate::toolchain::{Language, install_missing_programs};
+use crate::{Note, TaskOrigin, versions};
+use task_runner::TaskRunner;
+
+/// The image and the commands that build and test the code of one language.
+#[derive(Default)]
+struct Recipe {
+    /// The file by which the language was detected.
+    file: &'static str,
+    language: Option<Language>,
+    image: String,
+    /// The program that must be installed if the task runs without containers.
+    program: &'static str,
+    env: Vec<(&'static str, String)>,
+    /// A step that fetches a tool from another image.
+    first_step: Option<Step>,
+    /// Commands at the start of the steps `build`, `test` and `lint`.
+    activate: Vec<String>,
+    install: Vec<String>,
+    build: Vec<String>,
+    test: Vec<String>,
+    lint: Vec<String>,
+    /// The steps whose commands the project defines itself, for example in `package.json`. A
+    /// Makefile does not replace them.
+    declared: Vec<&'static str>,
+}
+
+impl Recipe {
+    fn new(file: &'static str, language: Language, version: Option<&str>) -> Recipe {
+        let (image, program) = (language.image(version), language.programs()[0]);
+        Recipe { file, language: Some(language), image, program, ..Recipe::default() }
+    }
+}
+
+type Detector = fn(&Project<'_>, &mut Vec<Note>) -> Option<Recipe>;
+
+/// The name of the task, the name for users, and the detector of each kind of project.
+const DETECTORS: [(&str, &str, Detector); 9] = [
+    ("rust", "Rust", compiled::detect_rust),
+    ("python", "Python", python::detect),
+    ("node", "Node.js", node::detect),
+    ("go", "Go", compiled::detect_go),
+    ("java", "Java", compiled::detect_java),
+    ("php", "PHP", php::detect),
+    ("ruby", "Ruby", ruby::detect),
+    ("c", "C or C++", compiled::detect_c),
+    ("dockerfile", "a container image", dockerfile::detect),
+];
+
+/// Creates a pipeline from the build files of a project. Subdirectories are searched only if the
+/// top directory has no build file of a language.
+pub fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Pipeline {
+    let mut pipeline = Pipeline::default();
+    add_tasks(project, "", &mut pipeline, notes);
+    if pipeline.tasks.iter().all(|task| task.name == "dockerfile") {
+        let directories: BTreeSet<&str> =
+            project.paths().filter_map(|path| Some(path.split_once('/')?.0)).collect();
+        for name in directories.into_iter().filter(|name| !is_generated_directory(name)) {
+            add_tasks(&project.subdirectory(name), name, &mut pipeline, notes);
+        }
+    }
+    if pipeline.tasks.is_empty() {
+        pipeline.tasks.push(example_task());
+    }
+    pipeline
+}
+
+fn add_tasks(
+    project: &Project<'_>,
+    directory: &str,
+    pipeline: &mut Pipeline,
+    notes: &mut Vec<Note>,
+) {
+    let mut recipes: Vec<_> = DETECTORS
+        .iter()
+        .filter_map(|(name, what, detect)| Some((*name, *what, detect(project, notes)?)))
+        .collect();
+    let languages = recipes.iter().filter(|(.., recipe)| recipe.language.is_some()).count();
+    // Next to another language, a Makefile and C files usually belong to a native extension.
+    if languages > 0 {
+        recipes.retain(|(name, _, recipe)| *name != "c" || recipe.file == "CMakeLists.txt");
+    }
+    let mut used = pipeline.tasks.iter().map(|task| task.name.clone()).collect();
+    for (name, what, mut recipe) in recipes {
+        // With several languages, `make test` needs tools that no single image has.
+        if languages == 1 && recipe.language.is_some() || languages == 0 && name == "c" {
+            TaskRunner::find(project).inspect(|runner| runner.apply(&mut recipe, notes));
+        }
+        let name = reserve_name(&to_name(&format!("{name} {directory}"), name), &mut used);
+        let file = project.full_path(recipe.file);
+        let origin = TaskOrigin { what: what.to_owned(), file, task: name.clone(), enabled: true };
+        pipeline.found.push(origin);
+        pipeline.programs.push(recipe.program);
+        pipeline.tasks.push(create_task(name, directory, recipe));
+    }
+}
+
+fn create_task(name: String, directory: &str, recipe: Recipe) -> Task {
+    let working_dir = format!("{SOURCE}/{directory}").trim_end_matches('/').to_owned();
+    let mut task = Task { name, image: recipe.image, working_dir, ..Task::default() };
+    recipe.language.inspect(|language| language.configure_cache(&mut task));
+    for (name, value) in recipe.env {
+        task.set_default_env(name, EnvValue::Text(value));
+    }
+    task.steps.extend(recipe.first_step);
+    let steps = [
+        ("install", recipe.install),
+        ("build", recipe.build),
+        ("test", recipe.test),
+        ("lint", recipe.lint),
+    ];
+    for (name, commands) in steps.into_iter().filter(|(_, commands)| !commands.is_empty()) {
+        let mut lines = if name == "install" { Vec::new() } else { recipe.activate.clone() };
+        lines.extend(install_missing_programs(&commands.join("\n"), &task.image));
+        lines.extend(commands);
+        task.steps.push(Step::new(name, &lines));
+    }
+    task
+}
+
+/// Returns the task for a project without known build files.
+fn example_task() -> Task {
+    Task {
+        name: "hello".to_owned(),
+        image: dockerfile::IMAGE.to_owned(),
+        working_dir: SOURCE.to_owned(),
+        steps: vec![Step::new("test", &["echo 'The steps see these files of the project:'", "ls"])],
+        ..Task::default()
+    }
+}
+
+fn lines(lines: &[&str]) -> Vec<String> {
+    lines.iter().map(|line| (*line).to_owned()).collect()
+}
+
+/// Returns the first group of the first match of a regular expression.
+fn capture(pattern: &str, text: &str) -> Option<String> {
+    let captures = regex_lite::Regex::new(pattern).ok()?.captures(text)?;
+    Some(captures.get(1)?.as_str().to_owned())
+}
+
+/// Creates a note about the first line of a file that contains `part`.
+fn note_at(
+    project: &Project<'_>,
+    file: &str,
+    part: &str,
+    code: &'static str,
+    message: String,
+) -> Note {
+    let line = project.text(file).lines().position(|line| line.contains(part)).unwrap_or(0) + 1;
+    Note { file: project.full_path(file), line, code, message }
+}
+
+/// Returns the version that the project pins, or else a release that satisfies the constraint from
+/// `file`. Returns `None` if the default version applies.
+fn select_version(
+    project: &Project<'_>,
+    language: Language,
+    (file, constraint): (&str, Option<&str>),
+    notes: &mut Vec<Note>,
+) -> Option<String> {
+    language.pinned_version(project).or_else(|| {
+        let constraint = constraint.filter(|it| !it.trim().is_empty())?;
+        let selected = versions::select(constraint, language.releases());
+        if selected.is_none() {
+            let image = language.image(None);
+            let message = format!("no known image satisfies `{constraint}`; the task uses {image}");
+            notes.push(note_at(project, file, constraint, "init/version", message));
+        }
+        selected.map(str::to_owned)
+    })
+}
+
+/// Parses a JSON file. If the file is invalid, adds a note and returns null.
+fn read_json(project: &Project<'_>, file: &str, notes: &mut Vec<Note>) -> serde_json::Value {
+    serde_json::from_str(&project.text(file)).unwrap_or_else(|error| {
+        let message = format!("the file is not valid JSON, so its settings are ignored: {error}");
+        let (file, line) = (project.full_path(file), error.line().max(1));
+        notes.push(Note { file, line, code: "init/invalid-file", message });
+        serde_json::Value::Null
+    })
+}

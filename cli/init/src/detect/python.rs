@@ -1,0 +1,222 @@
+//! Detects Python projects, their development dependencies, their test runner and their linters.
+
+use toml::Value;
+
+use super::task_runner::TaskRunner;
+use super::{Recipe, capture, lines, select_version};
+use crate::project::Project;
+use crate::toolchain::Language;
+use crate::{Note, shell};
+
+const VIRTUAL_ENV: &str = "/workspace/venv";
+/// The usual names of extras, dependency groups and requirements files for development.
+const DEVELOPMENT_NAMES: [&str; 8] =
+    ["dev", "develop", "development", "test", "tests", "testing", "lint", "typing"];
+/// Tools that are installed from PyPI if a command starts them.
+const TOOLS: [&str; 12] = [
+    "pytest", "tox", "nox", "ruff", "flake8", "black", "isort", "mypy", "pylint", "coverage", "uv",
+    "poetry",
+];
+
+pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Recipe> {
+    let files = ["pyproject.toml", "requirements.txt", "setup.py", "setup.cfg", "Pipfile"];
+    let file = project.first(&files).or(project.first(&["main.py", "app.py", "manage.py"]))?;
+    let settings = read_pyproject(project, notes);
+    let setup = project.text("setup.cfg") + &project.text("setup.py") + &project.text("Pipfile");
+    let declared = lookup(&settings, "project.requires-python")
+        .or(lookup(&settings, "tool.poetry.dependencies.python"))
+        .and_then(|value| value.as_str().map(str::to_owned));
+    let pattern = r#"(?m)(?:python_requires|^python_version)\s*=\s*['"]?([<>=!~\d][^'"\n]*)"#;
+    let constraint = declared.or(capture(pattern, &setup));
+    let version = select_version(project, Language::Python, (file, constraint.as_deref()), notes);
+    let mut recipe = Recipe::new(file, Language::Python, version.as_deref());
+    // The bytecode cache must not be written into the project.
+    recipe.env.push(("PYTHONPYCACHEPREFIX", "/workspace/pycache".to_owned()));
+    recipe.test.push(test_command(project, &settings));
+    recipe.lint = lint_commands(project, &settings);
+
+    let mut install = install_commands(project, &settings);
+    let mut commands = [recipe.test.join("\n"), recipe.lint.join("\n")].join("\n");
+    let runner = TaskRunner::find(project);
+    commands.extend(
+        runner.iter().map(|it| format!("\n{}", it.commands(&["test", "tests", "check", "lint"]))),
+    );
+    let mut tools: Vec<&str> = TOOLS
+        .into_iter()
+        .filter(|tool| commands.split_whitespace().any(|it| it == *tool))
+        .collect();
+    tools.extend(runner.filter(|it| it.program == "just").map(|_| "rust-just"));
+    if !tools.is_empty() {
+        // pip keeps the versions that the project's own dependencies have installed.
+        install.push(format!("pip install --quiet {}", tools.join(" ")));
+    }
+    if !install.is_empty() {
+        recipe.activate.push(format!(". {VIRTUAL_ENV}/bin/activate"));
+        recipe.install = vec![format!("python3 -m venv {VIRTUAL_ENV}"), recipe.activate[0].clone()];
+        recipe.install.extend(install);
+    }
+    if project.has("uv.lock") {
+        recipe.env.push(("UV_PROJECT_ENVIRONMENT", VIRTUAL_ENV.to_owned()));
+        recipe.env.push(("UV_LINK_MODE", "copy".to_owned()));
+    }
+    Some(recipe)
+}
+
+fn read_pyproject(project: &Project<'_>, notes: &mut Vec<Note>) -> Value {
+    let text = project.text("pyproject.toml");
+    Value::Table(text.parse().unwrap_or_else(|error: toml::de::Error| {
+        let before = text.get(..error.span().unwrap_or_default().start).unwrap_or_default();
+        notes.push(Note {
+            file: project.full_path("pyproject.toml"),
+            line: before.matches('\n').count() + 1,
+            code: "init/invalid-file",
+            message: format!(
+                "the file is not valid TOML, so its settings are ignored: {}",
+                error.message()
+            ),
+        });
+        toml::Table::new()
+    }))
+}
+
+/// Returns the value at a path of keys that are separated by dots.
+fn lookup<'a>(settings: &'a Value, path: &str) -> Option<&'a Value> {
+    path.split('.').try_fold(settings, |value, key| value.get(key))
+}
+
+/// Returns the keys of a table that are usual names for development dependencies.
+fn development_keys(settings: &Value, table: &str) -> Vec<&'static str> {
+    let is_present = |name: &&str| lookup(settings, &format!("{table}.{name}")).is_some();
+    DEVELOPMENT_NAMES.into_iter().filter(is_present).collect()
+}
+
+fn options(option: &str, values: &[&str]) -> String {
+    values.iter().flat_map(|value| [" ", option, " ", value]).collect()
+}
+
+fn install_commands(project: &Project<'_>, settings: &Value) -> Vec<String> {
+    let extras = development_keys(settings, "project.optional-dependencies");
+    let groups = options("--group", &development_keys(settings, "dependency-groups"));
+    if project.has("uv.lock") {
+        let sync = format!("uv sync --frozen --inexact{}{groups}", options("--extra", &extras));
+        return lines(&["pip install --quiet uv", &sync]);
+    }
+    if project.has("poetry.lock") || lookup(settings, "tool.poetry").is_some() {
+        // Poetry installs into the active environment, and must not change its own dependencies.
+        let root = if is_package(project, settings) && has_src_layout(project) {
+            ""
+        } else {
+            " --no-root"
+        };
+        return lines(&[
+            "python3 -m venv /workspace/poetry",
+            "/workspace/poetry/bin/pip install --quiet poetry",
+            &format!("/workspace/poetry/bin/poetry install --all-extras{root}"),
+        ]);
+    }
+    if project.has("Pipfile") {
+        return lines(&["pip install --quiet pipenv", "pipenv install --dev"]);
+    }
+    let files = project.paths().filter(|path| is_requirements_file(path));
+    let mut arguments: String = files.map(|path| format!(" -r {}", shell::quote(path))).collect();
+    arguments
+        .extend(project_arguments(project, settings, extras).iter().map(|it| format!(" {it}")));
+    let mut commands = Vec::new();
+    if !groups.is_empty() {
+        commands.push("pip install --quiet 'pip>=25.1'".to_owned());
+    }
+    if !arguments.is_empty() || !groups.is_empty() {
+        commands.push(format!("pip install --quiet{arguments}{groups}"));
+    }
+    commands
+}
+
+fn is_requirements_file(path: &str) -> bool {
+    let Some(stem) = path.strip_suffix(".txt") else { return false };
+    let name = stem.strip_prefix("requirements").or(stem.strip_suffix("requirements"));
+    name.map(|name| name.trim_matches(['-', '_', '/', '.']))
+        .is_some_and(|name| ["", "base"].contains(&name) || DEVELOPMENT_NAMES.contains(&name))
+}
+
+fn has_src_layout(project: &Project<'_>) -> bool {
+    project.paths().any(|path| path.starts_with("src/") && path.ends_with(".py"))
+}
+
+/// Returns whether pip can install the project itself. Many applications only list dependencies.
+fn is_package(project: &Project<'_>, settings: &Value) -> bool {
+    project.has("setup.py")
+        || settings.get("build-system").is_some()
+        || settings.get("project").is_some() && has_src_layout(project)
+}
+
+/// Returns the arguments with which pip installs the project and its extras for development.
+fn project_arguments(
+    project: &Project<'_>,
+    settings: &Value,
+    mut extras: Vec<&str>,
+) -> Vec<String> {
+    if !is_package(project, settings) {
+        let tables = extras.iter().map(|name| format!("project.optional-dependencies.{name}"));
+        let tables = ["project.dependencies".to_owned()].into_iter().chain(tables);
+        let lists = tables.filter_map(|path| lookup(settings, &path)?.as_array());
+        return lists.flatten().filter_map(Value::as_str).map(shell::quote).collect();
+    }
+    let setup = project.text("setup.cfg") + &project.text("setup.py");
+    if let Some((_, declared)) = setup.split_once("extras_require") {
+        let pattern = |name: &str| format!(r#"(?m)(['"]{name}['"]\s*:|^{name}\s*=)"#);
+        extras.extend(
+            DEVELOPMENT_NAMES.iter().filter(|it| capture(&pattern(it), declared).is_some()),
+        );
+    }
+    let target =
+        if extras.is_empty() { ".".to_owned() } else { format!(".[{}]", extras.join(",")) };
+    vec![format!("-e {}", shell::quote(&target))]
+}
+
+fn test_command(project: &Project<'_>, settings: &Value) -> String {
+    let is_test = |path: &&str| {
+        let name = path.rsplit('/').next().unwrap_or_default();
+        name.ends_with(".py") && (name.starts_with("test_") || name.ends_with("_test.py"))
+    };
+    let tests: Vec<&str> = project.paths().filter(is_test).collect();
+    let has_pytest_settings =
+        project.first(&["pytest.ini", "conftest.py", "tests/conftest.py"]).is_some()
+            || lookup(settings, "tool.pytest").is_some()
+            || project.text("setup.cfg").contains("[tool:pytest]");
+    let has_tox = project.text("tox.ini").contains("[testenv]")
+        || project.has("tox.toml")
+        || lookup(settings, "tool.tox").is_some();
+    if has_tox {
+        "tox run -e py --workdir /workspace/tox".to_owned()
+    } else if project.has("manage.py") && !has_pytest_settings {
+        "python3 manage.py test --noinput".to_owned()
+    } else if has_pytest_settings || tests.iter().any(|it| !project.text(it).contains("unittest")) {
+        "python3 -m pytest -p no:cacheprovider".to_owned()
+    } else {
+        match tests.first().map(|path| path.rsplit_once('/')) {
+            Some(Some((tests, _))) => {
+                format!("python3 -m unittest discover -s {}", shell::quote(tests))
+            }
+            Some(None) => "python3 -m unittest discover".to_owned(),
+            None => "python3 -m compileall -q -x '/(\\.|venv|node_modules)' .".to_owned(),
+        }
+    }
+}
+
+/// Returns the commands of the linters for which the project has settings.
+fn lint_commands(project: &Project<'_>, settings: &Value) -> Vec<String> {
+    let ini = project.text("setup.cfg") + &project.text("tox.ini");
+    let has_ruff = project.first(&["ruff.toml", ".ruff.toml"]).is_some();
+    let linters = [
+        (ini.contains("[testenv:lint]"), "tox run -e lint --workdir /workspace/tox"),
+        (has_ruff || lookup(settings, "tool.ruff").is_some(), "ruff check --no-cache ."),
+        (project.has(".flake8") || ini.contains("[flake8]"), "flake8 --extend-exclude .venv,venv"),
+    ];
+    let mut commands: Vec<String> =
+        linters.iter().filter(|(is_used, _)| *is_used).take(1).map(|it| it.1.to_owned()).collect();
+    // Without `files`, the project's own command line decides what mypy checks.
+    if lookup(settings, "tool.mypy.files").is_some() {
+        commands.push("mypy --cache-dir /workspace/mypy".to_owned());
+    }
+    commands
+}

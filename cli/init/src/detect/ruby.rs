@@ -1,0 +1,53 @@
+//! Detects Ruby projects and their test framework.
+
+use super::{Recipe, capture, select_version};
+use crate::pipeline::CACHE;
+use crate::project::Project;
+use crate::toolchain::Language;
+use crate::{Note, versions};
+
+pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Recipe> {
+    let has_code = project.paths().any(|path| path.ends_with(".rb"));
+    let file = project.first(&["Gemfile"]).or(project.first(&["Rakefile"]).filter(|_| has_code))?;
+    let gemspec = project.paths().find(|path| path.ends_with(".gemspec") && !path.contains('/'));
+    let gems = project.text("Gemfile") + &gemspec.map(|it| project.text(it)).unwrap_or_default();
+    let pattern = r#"(?m)(?:^\s*ruby[ (]+|required_ruby_version\s*=[^'"\n]*)(['"].*['"])"#;
+    let constraint = capture(pattern, &gems).map(|it| it.replace(['"', '\''], ""));
+    let exact = constraint.as_deref().and_then(|it| versions::truncate(it, 3));
+    let source = (gemspec.unwrap_or(file), constraint.as_deref());
+    let version = exact.or_else(|| select_version(project, Language::Ruby, source, notes));
+    let mut recipe = Recipe::new(file, Language::Ruby, version.as_deref());
+    let has_gem =
+        |name: &str| gems.contains(&format!("\"{name}")) || gems.contains(&format!("'{name}"));
+    let mut prefix = "";
+    if file == "Gemfile" {
+        // The default directory for gems is not shared between steps. Unlike BUNDLE_PATH, this
+        // variable keeps the gems of the image visible.
+        recipe.env.push(("GEM_HOME", format!("{CACHE}/gems/{}", recipe.image.replace(':', "-"))));
+        recipe.install.push("bundle check || bundle install".to_owned());
+        prefix = "bundle exec ";
+    }
+    let rakefile = project.text("Rakefile");
+    let has_rake_test =
+        ["TestTask", "task :test", "task test:"].iter().any(|it| rakefile.contains(it));
+    let has_tests = project.paths().any(|path| path.starts_with("test/") && path.ends_with(".rb"));
+    recipe.test.push(if has_gem("rspec") || project.has(".rspec") {
+        format!("{prefix}rspec")
+    } else if project.has("bin/rails") {
+        format!("{prefix}rails test")
+    } else if has_rake_test {
+        // Bundler only starts programs of gems that the Gemfile lists.
+        format!("{}rake test", if has_gem("rake") { prefix } else { "" })
+    } else if has_tests {
+        let load = r#"Dir["test/**/{test_*,*_test}.rb"].each { |file| require "./#{file}" }"#;
+        format!("{prefix}ruby -Ilib -Itest -e '{load}'")
+    } else {
+        "find . -name '*.rb' -not -path './vendor/*' -print0 | xargs -0 -r -n 1 ruby -c".to_owned()
+    });
+    if has_gem("rubocop") && project.has(".rubocop.yml") {
+        recipe.lint.push(format!("{prefix}rubocop"));
+    } else if has_gem("standard") {
+        recipe.lint.push(format!("{prefix}standardrb"));
+    }
+    Some(recipe)
+}

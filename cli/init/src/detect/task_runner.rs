@@ -1,0 +1,105 @@
+//! Finds the build, test and lint commands that a project defines in a Makefile or a justfile.
+
+use std::collections::BTreeSet;
+
+use super::Recipe;
+use crate::deployment::find_deployment_command;
+use crate::project::Project;
+use crate::toolchain::{Language, install_missing_programs};
+use crate::{Note, shell};
+
+pub const MAKEFILES: [&str; 3] = ["GNUmakefile", "Makefile", "makefile"];
+const JUSTFILES: [&str; 3] = ["justfile", "Justfile", ".justfile"];
+/// Programs that the images lack and that Debian's packages cannot provide to a step.
+const UNAVAILABLE_PROGRAMS: [&str; 7] =
+    ["docker", "docker-compose", "podman", "golangci-lint", "staticcheck", "hadolint", "nix"];
+
+/// A Makefile or a justfile.
+pub struct TaskRunner {
+    pub program: &'static str,
+    path: String,
+    text: String,
+}
+
+impl TaskRunner {
+    pub fn find(project: &Project<'_>) -> Option<TaskRunner> {
+        let runners = [("make", MAKEFILES), ("just", JUSTFILES)];
+        let mut runners = runners.into_iter().filter_map(|(program, files)| {
+            let file = project.first(&files)?;
+            Some(TaskRunner { program, path: project.full_path(file), text: project.text(file) })
+        });
+        let targets = ["build", "test", "tests", "check", "lint"];
+        runners.find(|runner| targets.iter().any(|name| runner.find_target(name).is_some()))
+    }
+
+    /// Returns the line index and the prerequisites of a target.
+    fn find_target(&self, name: &str) -> Option<(usize, &str)> {
+        self.text.lines().enumerate().find_map(|(index, line)| {
+            let (names, rest) =
+                line.split_once(':').filter(|_| !line.starts_with([' ', '\t', '#']))?;
+            let mut names = names.trim_start_matches('@').split_whitespace();
+            let is_match = match self.program {
+                "make" => !line.contains('=') && names.any(|it| it == name),
+                // The other words are parameters, which must be optional.
+                _ => names.next() == Some(name) && names.all(|it| it.contains(['=', '*'])),
+            };
+            (is_match && !rest.starts_with('=')).then_some((index, rest))
+        })
+    }
+
+    /// Returns the commands of these targets and of all their prerequisites.
+    pub fn commands(&self, targets: &[&str]) -> String {
+        let (mut pending, mut seen) = (targets.to_vec(), BTreeSet::new());
+        let mut commands = String::new();
+        while let Some(name) = pending.pop() {
+            let Some((index, rest)) = self.find_target(name).filter(|_| seen.insert(name)) else {
+                continue;
+            };
+            pending.extend(rest.split('#').next().unwrap_or_default().split_whitespace());
+            let body = self.text.lines().skip(index + 1);
+            for line in body.take_while(|line| line.is_empty() || line.starts_with([' ', '\t'])) {
+                commands.extend([line.trim_start_matches([' ', '\t', '@', '-']), "\n"]);
+            }
+        }
+        commands
+    }
+
+    /// Replaces the default commands of a recipe with the targets of this file.
+    pub(super) fn apply(&self, recipe: &mut Recipe, notes: &mut Vec<Note>) {
+        let steps: [(&str, &[&str], &mut Vec<String>); 3] = [
+            ("build", &["build"], &mut recipe.build),
+            ("test", &["test", "tests", "check"], &mut recipe.test),
+            ("lint", &["lint"], &mut recipe.lint),
+        ];
+        for (step, targets, commands) in steps {
+            // In Python and C projects, `build` usually creates a package or a directory.
+            let is_other_build =
+                step == "build" && matches!(recipe.language, None | Some(Language::Python));
+            let target = targets.iter().find_map(|name| Some((name, self.find_target(name)?.0)));
+            let Some((target, index)) = target else { continue };
+            if is_other_build || recipe.declared.contains(&step) {
+                continue;
+            }
+            let (script, command) =
+                (self.commands(&[target]), format!("{} {target}", self.program));
+            let missing = UNAVAILABLE_PROGRAMS.into_iter().find(|it| shell::runs(&script, &[it]));
+            if let Some(reason) = missing.map(str::to_owned).or(find_deployment_command(&script)) {
+                let message = format!("`{command}` is not used, because it runs `{reason}`");
+                let file = self.path.clone();
+                notes.push(Note { file, line: index + 1, code: "init/command", message });
+                continue;
+            }
+            *commands = install_missing_programs(&script, &recipe.image);
+            // The Node.js images are based on a Debian release that has no package for `just`.
+            let is_from_npm = self.program == "just" && recipe.language == Some(Language::Node);
+            commands.push(if is_from_npm { format!("npx --yes rust-{command}") } else { command });
+            if recipe.language == Some(Language::Rust) {
+                let components = [("cargo clippy", "clippy"), ("cargo fmt", "rustfmt")];
+                for (usage, component) in components.into_iter().filter(|it| script.contains(it.0))
+                {
+                    commands.insert(0, super::compiled::add_rust_component(usage, component));
+                }
+            }
+        }
+    }
+}

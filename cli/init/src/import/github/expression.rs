@@ -1,0 +1,375 @@
+//! Evaluates the expressions of GitHub Actions as far as possible before the pipeline runs.
+
+use std::cmp::Ordering;
+
+use serde_json::Value as Json;
+
+use crate::shell;
+
+/// Maximum number of tokens in an expression. The limit also bounds the depth of the recursion.
+const MAX_TOKENS: usize = 400;
+/// Maximum length in bytes of the result of `format`, whose nested calls can grow exponentially.
+const MAX_TEXT_LENGTH: usize = 1 << 16;
+
+/// The result of an expression.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Value {
+    Known(Json),
+    /// The value of this shell variable when the script runs.
+    Variable(String),
+    /// True if this shell command succeeds.
+    Condition(String),
+    /// The value exists only on GitHub, or the expression is invalid.
+    Unknown,
+}
+
+impl Value {
+    pub fn text(text: &str) -> Value {
+        Value::Known(text.into())
+    }
+
+    /// Returns whether the value counts as true, or `None` if this is not known yet.
+    pub fn truth(&self) -> Option<bool> {
+        let Value::Known(value) = self else { return None };
+        Some(match value {
+            Json::Null => false,
+            Json::Bool(value) => *value,
+            Json::Number(_) => to_number(value) != 0.0,
+            Json::String(text) => !text.is_empty(),
+            _ => true,
+        })
+    }
+
+    /// Returns a shell command that succeeds if the value counts as true.
+    pub fn to_condition(&self) -> Option<String> {
+        match self {
+            Value::Known(_) => self.truth().map(|truth| truth.to_string()),
+            Value::Variable(name) => Some(format!("[ -n \"${name}\" ]")),
+            Value::Condition(command) => Some(command.clone()),
+            Value::Unknown => None,
+        }
+    }
+
+    fn to_shell_word(&self) -> Option<String> {
+        match self {
+            Value::Known(value) => Some(shell::quote(&to_text(value))),
+            Value::Variable(name) => Some(format!("\"${name}\"")),
+            _ => None,
+        }
+    }
+}
+
+/// Provides the values of properties such as `matrix.os`. A function without arguments, such as
+/// `success()`, is requested as the single name `success()`.
+pub type Lookup<'a> = &'a mut dyn FnMut(&[String]) -> Value;
+
+pub fn evaluate(expression: &str, lookup: Lookup<'_>) -> Value {
+    let Some(tokens) = tokenize(expression) else { return Value::Unknown };
+    let mut parser = Parser { tokens: &tokens, lookup };
+    parser.parse_logic("||").filter(|_| parser.tokens.is_empty()).unwrap_or(Value::Unknown)
+}
+
+/// Converts a value to the text that GitHub inserts for it.
+pub fn to_text(value: &Json) -> String {
+    match value {
+        Json::Null => String::new(),
+        Json::String(text) => text.clone(),
+        other => other.to_string(),
+    }
+}
+
+/// Returns the value at a path of keys, or null. As on GitHub, the case of keys is ignored.
+pub fn select(value: &Json, path: &[String]) -> Value {
+    if path.iter().any(|key| key == "*") {
+        return Value::Unknown;
+    }
+    let found = path.iter().try_fold(value, |value, key| match value {
+        Json::Array(items) => items.get(key.parse::<usize>().ok()?),
+        _ => Some(value.as_object()?.iter().find(|(name, _)| name.eq_ignore_ascii_case(key))?.1),
+    });
+    Value::Known(found.cloned().unwrap_or_default())
+}
+
+/// Splits a text at its first `${{ … }}` into the text before, the expression, and the text after.
+pub fn split_template(text: &str) -> Option<(&str, &str, &str)> {
+    let (before, rest) = text.split_once("${{")?;
+    let mut is_quoted = false;
+    let (end, _) = rest.char_indices().find(|(at, c)| {
+        is_quoted ^= *c == '\'';
+        !is_quoted && rest[*at..].starts_with("}}")
+    })?;
+    Some((before, rest[..end].trim(), &rest[end + 2..]))
+}
+
+fn tokenize(expression: &str) -> Option<Vec<&str>> {
+    let mut tokens = Vec::new();
+    let mut rest = expression.trim_start();
+    while let Some(first) = rest.chars().next() {
+        let is_number = first.is_ascii_digit();
+        let is_word = |c: char| shell::is_name_character(c) || c == '-' || is_number && c == '.';
+        let length = if first == '\'' {
+            let mut end = 0;
+            // Two quotes in a row stand for one quote in the string.
+            while rest[end..].starts_with('\'') {
+                end += rest[end + 1..].find('\'')? + 2;
+            }
+            end
+        } else if is_word(first) {
+            rest.find(|c| !is_word(c)).unwrap_or(rest.len())
+        } else if ["==", "!=", "<=", ">=", "&&", "||"].iter().any(|it| rest.starts_with(it)) {
+            2
+        } else {
+            first.len_utf8()
+        };
+        tokens.push(&rest[..length]);
+        rest = rest[length..].trim_start();
+    }
+    (tokens.len() <= MAX_TOKENS).then_some(tokens)
+}
+
+/// A recursive descent parser that evaluates while it parses. Methods return `None` for invalid
+/// syntax.
+struct Parser<'a, 'l> {
+    tokens: &'a [&'a str],
+    lookup: Lookup<'l>,
+}
+
+impl<'a> Parser<'a, '_> {
+    fn next(&mut self) -> Option<&'a str> {
+        self.tokens.split_off_first().copied()
+    }
+
+    /// Consumes the next token if it is one of these.
+    fn accept(&mut self, tokens: &[&str]) -> Option<&'a str> {
+        self.tokens.first().filter(|token| tokens.contains(token))?;
+        self.next()
+    }
+
+    fn parse_logic(&mut self, operator: &str) -> Option<Value> {
+        let operand = |parser: &mut Self| match operator {
+            "||" => parser.parse_logic("&&"),
+            _ => parser.parse_comparison(),
+        };
+        let mut left = operand(self)?;
+        while self.accept(&[operator]).is_some() {
+            left = combine(left, operator, operand(self)?);
+        }
+        Some(left)
+    }
+
+    fn parse_comparison(&mut self) -> Option<Value> {
+        let mut left = self.parse_operand()?;
+        while let Some(operator) = self.accept(&["==", "!=", "<", "<=", ">", ">="]) {
+            left = compare(&left, operator, &self.parse_operand()?).unwrap_or(Value::Unknown);
+        }
+        Some(left)
+    }
+
+    fn parse_operand(&mut self) -> Option<Value> {
+        let token = self.next()?;
+        let value = match token {
+            "!" => return Some(negate(&self.parse_operand()?)),
+            "(" => {
+                let value = self.parse_logic("||")?;
+                self.accept(&[")"])?;
+                value
+            }
+            _ if token.starts_with('\'') => {
+                Value::text(&token[1..token.len() - 1].replace("''", "'"))
+            }
+            _ if self.accept(&["("]).is_some() => self.parse_call(&token.to_ascii_lowercase())?,
+            _ => match serde_json::from_str(token) {
+                Ok(literal) => Value::Known(literal),
+                Err(_) => {
+                    let path = self.parse_path(vec![token.to_ascii_lowercase()])?;
+                    return Some((self.lookup)(&path));
+                }
+            },
+        };
+        Some(match (self.parse_path(Vec::new())?, value) {
+            (path, value) if path.is_empty() => value,
+            (path, Value::Known(value)) => select(&value, &path),
+            _ => Value::Unknown,
+        })
+    }
+
+    /// Appends the keys in `.key` and `['key']` to a path.
+    fn parse_path(&mut self, mut path: Vec<String>) -> Option<Vec<String>> {
+        while let Some(token) = self.accept(&[".", "["]) {
+            if token == "." {
+                path.push(self.next()?.to_owned());
+                continue;
+            }
+            let Value::Known(key) = self.parse_logic("||")? else { return None };
+            self.accept(&["]"])?;
+            path.push(to_text(&key));
+        }
+        Some(path)
+    }
+
+    fn parse_call(&mut self, name: &str) -> Option<Value> {
+        let mut arguments = Vec::new();
+        while self.accept(&[")"]).is_none() {
+            arguments.push(self.parse_logic("||")?);
+            self.accept(&[","]);
+        }
+        if arguments.is_empty() || name == "hashfiles" {
+            return Some((self.lookup)(&[format!("{name}()")]));
+        }
+        let known =
+            arguments.into_iter().map(|it| if let Value::Known(it) = it { Some(it) } else { None });
+        let result = known.collect::<Option<Vec<_>>>().and_then(|arguments| call(name, &arguments));
+        Some(result.map_or(Value::Unknown, Value::Known))
+    }
+}
+
+fn negate(value: &Value) -> Value {
+    match (value.truth(), value.to_condition()) {
+        (Some(truth), _) => Value::Known((!truth).into()),
+        (None, Some(command)) => Value::Condition(format!("! {{ {command}; }}")),
+        (None, None) => Value::Unknown,
+    }
+}
+
+/// Evaluates `&&` or `||`, which return one of their operands.
+fn combine(left: Value, operator: &str, right: Value) -> Value {
+    let deciding = operator == "||";
+    match (left.truth(), right.truth()) {
+        (Some(truth), _) => {
+            if truth == deciding {
+                left
+            } else {
+                right
+            }
+        }
+        (None, Some(false)) if !deciding => right,
+        _ => match (left.to_condition(), right.to_condition()) {
+            (Some(left), Some(right)) => {
+                Value::Condition(format!("{{ {left} {operator} {right}; }}"))
+            }
+            _ if deciding && right == Value::Known(true.into()) => right,
+            _ => Value::Unknown,
+        },
+    }
+}
+
+fn compare(left: &Value, operator: &str, right: &Value) -> Option<Value> {
+    if let (Value::Known(left), Value::Known(right)) = (left, right) {
+        let order = order(left, right);
+        return Some(Value::Known(Json::Bool(match operator {
+            "==" => order.is_some_and(Ordering::is_eq),
+            "!=" => order.is_none_or(Ordering::is_ne),
+            "<" => order.is_some_and(Ordering::is_lt),
+            "<=" => order.is_some_and(Ordering::is_le),
+            ">" => order.is_some_and(Ordering::is_gt),
+            _ => order.is_some_and(Ordering::is_ge),
+        })));
+    }
+    let operator = [("==", "="), ("!=", "!=")].iter().find(|it| it.0 == operator)?.1;
+    Some(Value::Condition(format!(
+        "[ {} {operator} {} ]",
+        left.to_shell_word()?,
+        right.to_shell_word()?
+    )))
+}
+
+/// Compares two strings regardless of case, and all other values as numbers.
+fn order(left: &Json, right: &Json) -> Option<Ordering> {
+    match (left, right) {
+        (Json::String(left), Json::String(right)) => {
+            Some(left.to_lowercase().cmp(&right.to_lowercase()))
+        }
+        _ => to_number(left).partial_cmp(&to_number(right)),
+    }
+}
+
+fn to_number(value: &Json) -> f64 {
+    match value {
+        Json::Bool(value) => f64::from(*value),
+        _ if to_text(value).is_empty() => 0.0,
+        _ => to_text(value).trim().parse().unwrap_or(f64::NAN),
+    }
+}
+
+fn call(name: &str, arguments: &[Json]) -> Option<Json> {
+    let lower = |value: &Json| to_text(value).to_lowercase();
+    Some(match (name, arguments) {
+        ("contains", [Json::Array(items), item]) => {
+            items.iter().any(|it| order(it, item) == Some(Ordering::Equal)).into()
+        }
+        ("contains", [text, part]) => lower(text).contains(&lower(part)).into(),
+        ("startswith", [text, part]) => lower(text).starts_with(&lower(part)).into(),
+        ("endswith", [text, part]) => lower(text).ends_with(&lower(part)).into(),
+        ("fromjson", [text]) if !to_text(text).contains("\\u0000") => {
+            serde_json::from_str(&to_text(text)).ok()?
+        }
+        ("tojson", [value]) => {
+            Some(value.to_string()).filter(|it| it.len() <= MAX_TEXT_LENGTH)?.into()
+        }
+        ("join", [Json::Array(items), rest @ ..]) => {
+            let separator = rest.first().map_or(",".to_owned(), to_text);
+            let text = items.iter().map(to_text).collect::<Vec<_>>().join(&separator);
+            Some(text).filter(|it| it.len() <= MAX_TEXT_LENGTH)?.into()
+        }
+        ("format", [pattern, values @ ..]) => format(&to_text(pattern), values)?.into(),
+        _ => return None,
+    })
+}
+
+fn format(pattern: &str, values: &[Json]) -> Option<String> {
+    let (mut text, mut rest) = (String::new(), pattern);
+    while let Some(at) = rest.find(['{', '}']).filter(|_| text.len() <= MAX_TEXT_LENGTH) {
+        text.push_str(&rest[..at]);
+        rest = &rest[at..];
+        if rest.starts_with("{{") || rest.starts_with("}}") {
+            text.push_str(&rest[..1]);
+            rest = &rest[2..];
+        } else {
+            let (index, after) = rest[1..].split_once('}')?;
+            text.push_str(&to_text(values.get(index.parse::<usize>().ok()?)?));
+            rest = after;
+        }
+    }
+    (text.len() <= MAX_TEXT_LENGTH).then(|| text + rest)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn evaluate_example(expression: &str) -> Value {
+        evaluate(expression, &mut |path| match path[0].as_str() {
+            "matrix" => select(&json!({"os": "Ubuntu", "node": 20}), &path[1..]),
+            "env" => Value::Variable(path[1].clone()),
+            _ => Value::Unknown,
+        })
+    }
+
+    #[test]
+    fn known_values_are_computed() {
+        for (expression, expected) in [
+            ("matrix.os == 'ubuntu' && matrix['node'] >= '18'", json!(true)),
+            ("matrix.tox || format('py{0}-{{x}}', matrix.node)", json!("py20-{x}")),
+            ("!startsWith(matrix.os, 'win') && 'it''s' || 'no'", json!("it's")),
+            ("contains(fromJSON('[18, 20]'), matrix.node)", json!(true)),
+            ("github.actor == 'bot' && matrix.missing", json!(null)),
+        ] {
+            assert_eq!(evaluate_example(expression), Value::Known(expected), "{expression}");
+        }
+    }
+
+    #[test]
+    fn variables_become_shell_conditions() {
+        let condition = Value::Condition("[ \"$MODE\" != 'a b' ]".to_owned());
+        assert_eq!(evaluate_example("matrix.node && env.MODE != 'a b'"), condition);
+    }
+
+    #[test]
+    fn invalid_expressions_are_unknown() {
+        for expression in ["", "'open", "a ==", "f(", "(1", "1 1", "é", &"(".repeat(100_000)] {
+            assert_eq!(evaluate_example(expression), Value::Unknown, "{expression}");
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! Resolves `include`, `extends`, `!reference` and `default` in a GitLab CI file.
+
+use crate::Note;
+use crate::import::jobs::check_job_count;
+use crate::import::yaml::{self, INVALID_FILE, MAX_COPIED_SIZE, MAX_DEPTH, Node, Value};
+use crate::project::{Project, is_inside};
+
+/// The keys at the top of the file that are not jobs.
+const GLOBAL_KEYS: [&str; 6] = ["default", "include", "stages", "variables", "workflow", "spec"];
+/// The keys that jobs inherit from `default`. Older files have them at the top of the file.
+const DEFAULT_KEYS: [&str; 9] = [
+    "image",
+    "services",
+    "cache",
+    "before_script",
+    "after_script",
+    "artifacts",
+    "retry",
+    "timeout",
+    "tags",
+];
+/// Maximum number of included files, as on GitLab.
+const MAX_INCLUDES: usize = 150;
+/// Maximum length of a chain of `extends`, as on GitLab.
+const MAX_INHERITANCE: usize = 11;
+
+/// A configuration with all included files.
+pub struct Config {
+    pub root: Node,
+    /// The total size of the values that were copied for `extends` and `!reference`.
+    copied_size: usize,
+}
+
+impl Config {
+    pub fn load(project: &Project<'_>, root: Node, notes: &mut Vec<Note>) -> Result<Config, Note> {
+        let mut included = vec![root.location.file.to_string()];
+        Ok(Config { root: add_includes(project, root, &mut included, notes)?, copied_size: 0 })
+    }
+
+    /// Returns all jobs with their inherited values.
+    pub fn jobs(&mut self, notes: &mut Vec<Note>) -> Result<Vec<(String, Node)>, Note> {
+        let is_job = |name: &&String| {
+            !name.starts_with('.')
+                && !GLOBAL_KEYS.contains(&name.as_str())
+                && !DEFAULT_KEYS.contains(&name.as_str())
+        };
+        let names: Vec<String> =
+            self.root.entries().iter().map(|(name, _)| name).filter(is_job).cloned().collect();
+        check_job_count(names.len(), &self.root.location)?;
+        let mut jobs = Vec::new();
+        for name in names {
+            let Some(mut job) = self.inherit(&name, 0, notes)? else { continue };
+            self.add_defaults(&mut job);
+            self.count_copy(&job)?;
+            self.replace_references(&mut job, 0, notes)?;
+            jobs.push((name, job));
+        }
+        Ok(jobs)
+    }
+
+    fn count_copy(&mut self, node: &Node) -> Result<(), Note> {
+        self.copied_size += node.size();
+        let message = "`extends` and `!reference` create too many values";
+        if self.copied_size > MAX_COPIED_SIZE {
+            Err(node.location.note(INVALID_FILE, message))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Returns a job or template, merged with the templates that it extends.
+    fn inherit(
+        &mut self,
+        name: &str,
+        depth: usize,
+        notes: &mut Vec<Note>,
+    ) -> Result<Option<Node>, Note> {
+        let Some(job) = self.root.get(name).cloned() else { return Ok(None) };
+        self.count_copy(&job)?;
+        if depth > MAX_INHERITANCE {
+            let message = format!(
+                "the `extends` of {name} form a cycle or have more than {MAX_INHERITANCE} levels"
+            );
+            return Err(job.location.note(INVALID_FILE, message));
+        }
+        let mut merged = Node::default();
+        for parent in job.items_of("extends") {
+            let name = parent.text().unwrap_or_default();
+            match self.inherit(name, depth + 1, notes)? {
+                Some(template) => merge(&mut merged, template),
+                None => notes.push(parent.location.note(
+                    "init/include",
+                    format!("the template {name} is ignored, because no imported file defines it"),
+                )),
+            }
+        }
+        merge(&mut merged, job);
+        Ok(Some(merged))
+    }
+
+    fn add_defaults(&self, job: &mut Node) {
+        for key in DEFAULT_KEYS {
+            let default =
+                self.root.get("default").and_then(|it| it.get(key)).or(self.root.get(key));
+            let default = default.filter(|_| !job.has(key) && inherits(job, "default", key));
+            if let (Some(default), Value::Map(entries)) = (default, &mut job.value) {
+                entries.push((key.to_owned(), default.clone()));
+            }
+        }
+    }
+
+    fn replace_references(
+        &mut self,
+        node: &mut Node,
+        depth: usize,
+        notes: &mut Vec<Note>,
+    ) -> Result<(), Note> {
+        if depth > MAX_DEPTH {
+            return Err(node.location.note(
+                INVALID_FILE,
+                "the `!reference` tags form a cycle or are nested too deeply",
+            ));
+        }
+        match &mut node.value {
+            Value::Reference(path) => {
+                let keys: Vec<&str> = path.iter().filter_map(Node::text).collect();
+                let start = self.inherit(keys.first().unwrap_or(&""), 0, notes)?;
+                let target = start
+                    .as_ref()
+                    .and_then(|it| keys.iter().skip(1).try_fold(it, |it, key| it.get(key)));
+                if target.is_none() {
+                    let message = format!(
+                        "the reference to {} is ignored, because no imported file defines it",
+                        keys.join(".")
+                    );
+                    notes.push(node.location.note("init/include", message));
+                }
+                node.value = target.map(|it| it.value.clone()).unwrap_or_default();
+                self.replace_references(node, depth + 1, notes)
+            }
+            Value::List(items) => {
+                items.iter_mut().try_for_each(|it| self.replace_references(it, depth + 1, notes))
+            }
+            Value::Map(entries) => entries
+                .iter_mut()
+                .try_for_each(|it| self.replace_references(&mut it.1, depth + 1, notes)),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Returns whether a job inherits a key from the section `default` or `variables`.
+pub fn inherits(job: &Node, section: &str, key: &str) -> bool {
+    let Some(inherit) = job.get("inherit").filter(|it| it.has(section)) else { return true };
+    inherit.text_of(section) == Some("true") || inherit.texts_of(section).contains(&key)
+}
+
+/// Merges mappings recursively. All other values of `update` replace those of `base`.
+fn merge(base: &mut Node, update: Node) {
+    base.location = update.location;
+    match (&mut base.value, update.value) {
+        (Value::Map(entries), Value::Map(updates)) => {
+            for (key, node) in updates {
+                match entries.iter_mut().find(|(other, _)| *other == key) {
+                    Some((_, existing)) => merge(existing, node),
+                    None => entries.push((key, node)),
+                }
+            }
+        }
+        (value, update) => *value = update,
+    }
+}
+
+/// Merges a file into the local files that it includes. Each file is included only once.
+fn add_includes(
+    project: &Project<'_>,
+    root: Node,
+    included: &mut Vec<String>,
+    notes: &mut Vec<Note>,
+) -> Result<Node, Note> {
+    let mut merged = Node::default();
+    for entry in root.items_of("include") {
+        let path = entry.text().or(entry.text_of("local")).filter(|it| !it.contains("://"));
+        let path = path.map(|it| it.trim_start_matches("./").trim_start_matches('/'));
+        let path = path.filter(|it| {
+            is_inside(it) && !it.contains(['*', '$']) && !entry.has("inputs") && !entry.has("rules")
+        });
+        let Some(path) = path else {
+            let message = "the include is ignored; only local files without wildcards, inputs and rules are imported";
+            notes.push(entry.location.note("init/include", message));
+            continue;
+        };
+        if included.iter().any(|other| other == path) {
+            continue;
+        }
+        if included.len() > MAX_INCLUDES {
+            return Err(entry
+                .location
+                .note(INVALID_FILE, format!("more than {MAX_INCLUDES} files are included")));
+        }
+        included.push(path.to_owned());
+        merge(&mut merged, add_includes(project, yaml::read(project, path)?, included, notes)?);
+    }
+    merge(&mut merged, root);
+    Ok(merged)
+}

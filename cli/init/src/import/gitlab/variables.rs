@@ -1,0 +1,155 @@
+//! Translates the variables of a GitLab job, including those of `parallel`.
+
+use std::collections::BTreeMap;
+
+use crate::import::MAX_COMBINATIONS;
+use crate::import::script::JobScript;
+use crate::import::yaml::Node;
+use crate::pipeline::EnvValue;
+use crate::shell;
+
+/// Maximum number of variables through which a value can refer to another one.
+const MAX_INDIRECTION: usize = 8;
+/// Maximum length in bytes of a value with its variables expanded.
+const MAX_VALUE_LENGTH: usize = 1 << 16;
+
+/// The variables of a job in the order of their definition.
+#[derive(Clone, Default)]
+pub struct Variables(Vec<Variable>);
+
+#[derive(Clone)]
+struct Variable {
+    name: String,
+    value: String,
+    /// True if `$NAME` in the value refers to another variable.
+    is_expanded: bool,
+}
+
+impl Variables {
+    pub fn set(&mut self, name: &str, value: &str) {
+        self.0.retain(|other| other.name != name);
+        self.0.push(Variable { name: name.to_owned(), value: value.to_owned(), is_expanded: true });
+    }
+
+    /// Adds an entry of the mapping `variables`.
+    pub fn add(&mut self, (name, node): &(String, Node)) {
+        self.set(name, node.text().or(node.text_of("value")).unwrap_or_default());
+        if let Some(last) = self.0.last_mut() {
+            last.is_expanded = node.text_of("expand") != Some("false");
+        }
+    }
+
+    pub fn to_map(&self) -> BTreeMap<&str, &str> {
+        self.0.iter().map(|it| (it.name.as_str(), it.value.as_str())).collect()
+    }
+
+    /// Replaces the references to these variables in a text. Other references stay unchanged.
+    pub fn expand(&self, text: &str) -> String {
+        let values = self.to_map();
+        let mut text = text.to_owned();
+        for _ in 0..MAX_INDIRECTION {
+            let replace =
+                |name: &str| values.get(name).map_or(format!("${{{name}}}"), |it| (*it).to_owned());
+            let expanded = replace_references(&text, str::to_owned, replace);
+            if expanded.len() > MAX_VALUE_LENGTH {
+                break;
+            }
+            text = expanded;
+        }
+        text
+    }
+
+    /// Returns the variables whose values are complete without a shell, for sidecars.
+    pub fn to_env(&self) -> Vec<(String, EnvValue)> {
+        let value =
+            |it: &Variable| if it.is_expanded { self.expand(&it.value) } else { it.value.clone() };
+        let variables = self.0.iter().filter(|it| shell::is_variable_name(&it.name));
+        variables.map(|it| (it.name.clone(), EnvValue::Text(value(it)))).collect()
+    }
+
+    /// Adds the variables to a task. Those that refer to others are exported by the script, each
+    /// after the variables that it refers to.
+    pub fn apply(&self, script: &mut JobScript) {
+        let valid = self.0.iter().filter(|it| shell::is_variable_name(&it.name));
+        let (mut pending, simple): (Vec<_>, Vec<_>) = valid.partition(|it| it.value.contains('$'));
+        script
+            .task
+            .env
+            .extend(simple.iter().map(|it| (it.name.clone(), EnvValue::Text(it.value.clone()))));
+        while !pending.is_empty() {
+            let is_ready = |it: &&Variable| {
+                shell::variables(&it.value)
+                    .all(|name| name == it.name || pending.iter().all(|other| other.name != name))
+            };
+            let Variable { name, value, is_expanded } =
+                pending.remove(pending.iter().position(is_ready).unwrap_or(0));
+            let word = if *is_expanded { to_shell_word(value) } else { shell::quote(value) };
+            script.push(format!("export {name}={word}"));
+        }
+    }
+}
+
+/// Returns a shell word in which only the references to variables are expanded, as on GitLab.
+pub fn to_shell_word(text: &str) -> String {
+    format!("\"{}\"", replace_references(text, shell::escape, |name| format!("${{{name}}}")))
+}
+
+/// Converts the references `$NAME` and `${NAME}` in a text, and the literal parts between them.
+/// `$$` stands for a literal dollar sign.
+pub fn replace_references(
+    text: &str,
+    literal: impl Fn(&str) -> String,
+    reference: impl Fn(&str) -> String,
+) -> String {
+    let (mut result, mut pending, mut rest) = (String::new(), String::new(), text);
+    while let Some((before, after)) = rest.split_once('$') {
+        pending.push_str(before);
+        let end = after.find(|c| !shell::is_name_character(c)).unwrap_or(after.len());
+        let braced = after.strip_prefix('{').and_then(|it| it.split_once('}'));
+        let (name, remainder) = braced.unwrap_or(after.split_at(end));
+        if shell::is_variable_name(name) {
+            result.extend([literal(&std::mem::take(&mut pending)), reference(name)]);
+            rest = remainder;
+        } else {
+            pending.push('$');
+            rest = after.strip_prefix('$').unwrap_or(after);
+        }
+    }
+    result + &literal(&(pending + rest))
+}
+
+/// The variables that differ between the instances of a job.
+pub type Combination = Vec<(String, String)>;
+
+/// Returns the variables of each instance of a job, or `None` if there are too many instances.
+pub fn combinations(job: &Node) -> Option<Vec<Combination>> {
+    let Some(parallel) = job.get("parallel") else { return Some(vec![Vec::new()]) };
+    let mut all: Vec<Combination> = Vec::new();
+    if let Some(count) = parallel.text() {
+        let count = count.parse().ok().filter(|count| *count <= MAX_COMBINATIONS)?;
+        all.extend((1..=count).map(|index: usize| {
+            vec![
+                ("CI_NODE_INDEX".to_owned(), index.to_string()),
+                ("CI_NODE_TOTAL".to_owned(), count.to_string()),
+            ]
+        }));
+    }
+    for entry in parallel.items_of("matrix") {
+        let mut product = vec![Combination::new()];
+        for (name, _) in entry.entries() {
+            let values = entry.texts_of(name);
+            if all.len() + product.len() * values.len() > MAX_COMBINATIONS {
+                return None;
+            }
+            let extend = |base: &Combination, value: &str| {
+                [base.clone(), vec![(name.clone(), value.to_owned())]].concat()
+            };
+            product = product
+                .iter()
+                .flat_map(|base| values.iter().map(|value| extend(base, value)))
+                .collect();
+        }
+        all.extend(product);
+    }
+    (1..=MAX_COMBINATIONS).contains(&all.len()).then_some(all)
+}

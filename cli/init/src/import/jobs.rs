@@ -1,0 +1,230 @@
+//! Combines translated jobs into a pipeline: orders them, names their tasks, and merges the
+//! combinations of a matrix that run the same script.
+
+use std::collections::BTreeSet;
+
+use super::Location;
+use super::yaml::INVALID_FILE;
+use crate::pipeline::{Params, Pipeline, Task, param_reference, reserve_name, to_name};
+use crate::{Note, TaskOrigin};
+
+/// Maximum number of jobs in a file.
+pub const MAX_JOBS: usize = 500;
+/// The name of the param for the image, if the combinations of a matrix use different images.
+pub const IMAGE_PARAM: &str = "image";
+
+#[derive(Debug, Default)]
+pub struct Job {
+    pub id: String,
+    pub location: Location,
+    /// The jobs that must succeed first. If one of them is disabled, this job is disabled too.
+    pub needs: Vec<String>,
+    /// The jobs that must end first if they run at all.
+    pub after: Vec<String>,
+    /// The reason why the job must not run by default, as a clause that can follow "because".
+    pub disabled: Option<String>,
+    /// One entry for each combination of the matrix. Empty if the job cannot be translated.
+    pub variants: Vec<Variant>,
+}
+
+/// The translation of a job for one combination of its matrix.
+#[derive(Debug)]
+pub struct Variant {
+    /// The values of the combination, from which the name of a separate task is derived.
+    pub values: Vec<String>,
+    /// The values of the params to which `task` refers.
+    pub params: Params,
+    pub task: Task,
+}
+
+impl Variant {
+    /// Returns the image and the params to which the task refers.
+    fn used_params(&self) -> Params {
+        let mut params = self.params.clone();
+        params.retain(|name, _| {
+            let mut inlined = self.task.clone();
+            inlined.inline_param(name, "");
+            inlined != self.task
+        });
+        params.insert(IMAGE_PARAM.to_owned(), self.task.image.clone());
+        params
+    }
+}
+
+/// Returns a reference to a param for a value from a matrix, and adds the param to `params`. A
+/// value that needs quotes in a script is returned unchanged, and thus results in a separate task.
+pub fn to_param(name: &str, value: &str, params: &mut Params) -> String {
+    let is_plain = value.chars().all(|c| c.is_ascii_alphanumeric() || " ._-+=:,/@".contains(c));
+    let mut name = to_name(name, "value");
+    if name == IMAGE_PARAM || name.starts_with(|c: char| c.is_ascii_digit()) || name == "enable" {
+        name.insert_str(0, "matrix-");
+    }
+    if is_plain && params.entry(name.clone()).or_insert_with(|| value.to_owned()) == value {
+        param_reference(&name)
+    } else {
+        value.to_owned()
+    }
+}
+
+/// Fails if a file has more jobs than the limit.
+pub fn check_job_count(count: usize, location: &Location) -> Result<(), Note> {
+    let message = format!("the file has {count} jobs, but the limit is {MAX_JOBS}");
+    if count > MAX_JOBS { Err(location.note(INVALID_FILE, message)) } else { Ok(()) }
+}
+
+/// Sorts jobs so that each follows its dependencies. Fails if the dependencies form a cycle.
+pub fn sort_by_dependencies(mut jobs: Vec<Job>, notes: &mut Vec<Note>) -> Result<Vec<Job>, Note> {
+    let mut pending: BTreeSet<String> = jobs.iter().map(|job| job.id.clone()).collect();
+    for job in &jobs {
+        for id in job.needs.iter().filter(|id| !pending.contains(*id)) {
+            let message =
+                format!("job {} needs the unknown job {id}; the dependency is ignored", job.id);
+            notes.push(job.location.note("init/needs", message));
+        }
+    }
+    let mut sorted = Vec::new();
+    while let Some(first) = jobs.first() {
+        let is_ready =
+            |job: &Job| job.needs.iter().chain(&job.after).all(|id| !pending.contains(id));
+        let Some(index) = jobs.iter().position(is_ready) else {
+            let message = format!(
+                "job {} can never start, because the `needs` of the jobs form a cycle",
+                first.id
+            );
+            return Err(first.location.note(INVALID_FILE, message));
+        };
+        pending.remove(&jobs[index].id);
+        sorted.push(jobs.remove(index));
+    }
+    Ok(sorted)
+}
+
+/// The result of adding a job to the pipeline.
+struct AddedJob<'a> {
+    id: &'a str,
+    tasks: Vec<String>,
+    /// All tasks that end before the job starts.
+    ancestors: BTreeSet<String>,
+    is_disabled: bool,
+}
+
+/// Creates a pipeline from the sorted jobs of several files.
+pub fn create_pipeline(files: &[Vec<Job>], notes: &mut Vec<Note>) -> Pipeline {
+    let mut pipeline = Pipeline::default();
+    let mut names = BTreeSet::new();
+    for jobs in files {
+        let mut added: Vec<AddedJob<'_>> = Vec::new();
+        for job in jobs {
+            let is_needed = |other: &AddedJob<'_>| job.needs.iter().any(|id| id == other.id);
+            let earlier =
+                added.iter().filter(|it| is_needed(it) || job.after.iter().any(|id| id == it.id));
+            let ancestors: BTreeSet<String> =
+                earlier.flat_map(|it| it.ancestors.iter().chain(&it.tasks)).cloned().collect();
+            let run_after = direct_ancestors(&ancestors, &added);
+            let disabled = job.disabled.clone().or_else(|| {
+                let other = added.iter().find(|it| it.is_disabled && is_needed(it))?;
+                Some(format!("it needs the job {}, which does not run by default", other.id))
+            });
+            let mut tasks = merge_variants(&base_name(job, files), &job.variants);
+            for task in &mut tasks {
+                task.name = reserve_name(&task.name, &mut names);
+                task.run_after.clone_from(&run_after);
+                describe_task(task, job, disabled.as_deref(), &mut pipeline, notes);
+            }
+            let names = tasks.iter().map(|task| task.name.clone()).collect();
+            added.push(AddedJob {
+                id: &job.id,
+                tasks: names,
+                ancestors,
+                is_disabled: disabled.is_some(),
+            });
+            pipeline.tasks.extend(tasks);
+        }
+    }
+    pipeline
+}
+
+/// Returns the ancestors of a job that no other of its ancestors waits for.
+fn direct_ancestors(ancestors: &BTreeSet<String>, added: &[AddedJob<'_>]) -> Vec<String> {
+    let jobs = added.iter().filter(|job| job.tasks.iter().any(|task| ancestors.contains(task)));
+    let indirect: BTreeSet<&String> = jobs.flat_map(|job| &job.ancestors).collect();
+    ancestors.iter().filter(|task| !indirect.contains(task)).cloned().collect()
+}
+
+/// Records the origin of a task, and disables the task if there is a reason.
+fn describe_task(
+    task: &mut Task,
+    job: &Job,
+    disabled: Option<&str>,
+    pipeline: &mut Pipeline,
+    notes: &mut Vec<Note>,
+) {
+    let Location { file, line } = &job.location;
+    task.comments.push(format!("The job {} in {file}:{line}", job.id));
+    if let Some(reason) = disabled {
+        task.is_disabled = true;
+        task.comments.push(format!("This task is disabled, because {reason}."));
+        let message =
+            format!("task {0} runs only with `-p enable={0}`, because {reason}", task.name);
+        notes.push(job.location.note("init/disabled", message));
+    }
+    pipeline.found.push(TaskOrigin {
+        what: format!("job {}", job.id.replace(char::is_control, " ")),
+        file: file.to_string(),
+        task: task.name.clone(),
+        enabled: disabled.is_none(),
+    });
+}
+
+/// Returns the name of a job's task. It starts with the name of the file if another file has a job
+/// with the same ID.
+fn base_name(job: &Job, files: &[Vec<Job>]) -> String {
+    let namesakes = files.iter().flatten().filter(|it| it.id == job.id && !it.variants.is_empty());
+    let file = job.location.file.rsplit('/').next().unwrap_or_default();
+    let stem = file.rsplit_once('.').map_or(file, |(stem, _)| stem);
+    let is_ambiguous = namesakes.count() > 1 && stem != job.id;
+    to_name(&if is_ambiguous { format!("{stem} {}", job.id) } else { job.id.clone() }, "job")
+}
+
+/// Creates one task for each group of variants that differ only in their params and their image.
+fn merge_variants(name: &str, variants: &[Variant]) -> Vec<Task> {
+    let mut groups: Vec<(Task, Vec<&Variant>)> = Vec::new();
+    for variant in variants {
+        let task = Task { image: param_reference(IMAGE_PARAM), ..variant.task.clone() };
+        match groups.iter_mut().find(|(other, _)| *other == task) {
+            Some((_, members)) => members.push(variant),
+            None => groups.push((task, vec![variant])),
+        }
+    }
+    let is_split = groups.len() > 1;
+    let tasks = groups.into_iter().map(|(mut task, members)| {
+        for params in members.iter().map(|variant| variant.used_params()) {
+            if !task.matrix.contains(&params) {
+                task.matrix.push(params);
+            }
+        }
+        inline_constant_params(&mut task);
+        let is_shared_by =
+            |value: &String, others: &[&Variant]| others.iter().all(|it| it.values.contains(value));
+        let all: Vec<&Variant> = variants.iter().collect();
+        let typical = members[0]
+            .values
+            .iter()
+            .filter(|it| is_split && is_shared_by(it, &members) && !is_shared_by(it, &all));
+        let words: Vec<&str> =
+            [name].into_iter().chain(typical.map(String::as_str).take(2)).collect();
+        Task { name: to_name(&words.join(" "), "job"), ..task }
+    });
+    tasks.collect()
+}
+
+/// Replaces the params that have the same value in all combinations with that value.
+fn inline_constant_params(task: &mut Task) {
+    for (name, value) in task.matrix.first().cloned().unwrap_or_default() {
+        if task.matrix.iter().all(|params| params.get(&name) == Some(&value)) {
+            task.inline_param(&name, &value);
+            task.matrix.iter_mut().for_each(|params| drop(params.remove(&name)));
+        }
+    }
+    task.matrix.retain(|params| !params.is_empty());
+}

@@ -1,0 +1,118 @@
+//! Translates the files of other CI systems into a pipeline.
+//!
+//! Each job becomes a task that runs all its commands in one container, because only the workspaces
+//! of a Tekton task outlive a step, and jobs rely on the programs that their earlier commands have
+//! installed. The task works on its own copy of the project, as jobs do.
+
+mod github;
+mod gitlab;
+mod jobs;
+mod script;
+mod services;
+mod yaml;
+
+use crate::Note;
+use crate::pipeline::{Pipeline, VARIABLE_MARK};
+use crate::project::Project;
+use jobs::Job;
+
+/// The directory with the workflows of GitHub Actions.
+pub const GITHUB_DIRECTORY: &str = ".github/workflows";
+/// The configuration file of GitLab CI.
+pub const GITLAB_FILE: &str = ".gitlab-ci.yml";
+/// Maximum number of combinations in a matrix. GitHub and Tekton have the same limit.
+const MAX_COMBINATIONS: usize = 256;
+
+/// A line in a CI file.
+#[derive(Clone, Debug, Default, PartialEq)]
+struct Location {
+    file: std::rc::Rc<str>,
+    line: usize,
+}
+
+impl Location {
+    fn start_of(file: &str) -> Location {
+        Location { file: file.into(), line: 1 }
+    }
+
+    /// Creates a note about this line. The message can contain any text from the file.
+    fn note(&self, code: &'static str, message: impl AsRef<str>) -> Note {
+        let message = message.as_ref().replace(VARIABLE_MARK, "$").replace(char::is_control, " ");
+        Note { file: self.file.to_string(), line: self.line, code, message }
+    }
+}
+
+/// Translates the CI files of a project. Returns `None` if they have no job that runs by default.
+/// GitLab's file is only used if the workflows of GitHub Actions have no such job.
+pub fn import_project(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Pipeline> {
+    let is_workflow = |path: &&str| {
+        let is_yaml = path.ends_with(".yml") || path.ends_with(".yaml");
+        is_yaml && path.rsplit_once('/').is_some_and(|(parent, _)| parent == GITHUB_DIRECTORY)
+    };
+    let workflows: Vec<&str> = project.paths().filter(is_workflow).collect();
+    let gitlab: Vec<&str> = project.first(&[GITLAB_FILE]).into_iter().collect();
+    for files in [&workflows, &gitlab] {
+        let mut translated = Vec::new();
+        for file in files {
+            match translate_file(project, file, false, notes) {
+                Ok(jobs) => translated.push(jobs),
+                Err(error) => notes.push(error),
+            }
+        }
+        let mut task_notes = Vec::new();
+        let pipeline = jobs::create_pipeline(&translated, &mut task_notes);
+        if pipeline.tasks.iter().any(|task| !task.is_disabled) {
+            notes.extend(task_notes);
+            if files == &workflows && !gitlab.is_empty() {
+                let message = "the file is not imported, because the project also uses GitHub Actions; select it with --from";
+                notes.push(Location::start_of(GITLAB_FILE).note("init/file", message));
+            }
+            return Some(pipeline);
+        }
+        for job in translated.iter().flatten().filter(|job| !job.variants.is_empty()) {
+            let message = format!(
+                "job {} is omitted, because no imported job would run by default; import the file with --from",
+                job.id
+            );
+            notes.push(job.location.note("init/job", message));
+        }
+    }
+    None
+}
+
+/// Translates the CI files that the user has selected.
+pub fn import_files(
+    project: &Project<'_>,
+    files: &[String],
+    notes: &mut Vec<Note>,
+) -> Result<Pipeline, Vec<Note>> {
+    let translated = files.iter().map(|file| translate_file(project, file, true, notes));
+    let translated: Vec<_> = translated.collect::<Result<_, _>>().map_err(|error| vec![error])?;
+    let pipeline = jobs::create_pipeline(&translated, notes);
+    if pipeline.tasks.is_empty() {
+        let message = "the file contains no job that can be translated";
+        notes.extend(
+            files.iter().map(|file| Location::start_of(file).note("init/no-jobs", message)),
+        );
+        notes.dedup();
+        return Err(std::mem::take(notes));
+    }
+    Ok(pipeline)
+}
+
+/// Returns the jobs of a file, each after the jobs that it depends on. `is_selected` is true if the
+/// user has named the file.
+fn translate_file(
+    project: &Project<'_>,
+    file: &str,
+    is_selected: bool,
+    notes: &mut Vec<Note>,
+) -> Result<Vec<Job>, Note> {
+    let root = yaml::read(project, file)?;
+    let is_github = file.contains(GITHUB_DIRECTORY) || root.has("on") && root.has("jobs");
+    let jobs = match is_github {
+        true => github::translate(project, &root, is_selected, notes)?,
+        false => gitlab::translate(project, root, notes)?,
+    };
+    jobs::sort_by_dependencies(jobs, notes)
+}

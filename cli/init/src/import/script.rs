@@ -1,0 +1,251 @@
+//! Completes the task of a translated job: selects its image, and adds the variables, functions and
+//! programs that the job expects from its CI system.
+
+use super::Location;
+use crate::Note;
+use crate::pipeline::{EnvValue, Params, SOURCE, Step, Task, param_reference};
+use crate::render::has_tekton_variable;
+use crate::shell;
+use crate::toolchain::{
+    COMPOSER_DIRECTORY, GENERAL_IMAGE, Language, composer_step, gradle_image, install_if_missing,
+    install_missing_programs,
+};
+
+/// The directory in which a job runs. It is not shared with other tasks.
+pub const PROJECT_DIRECTORY: &str = "/workspace/project";
+/// The directory in the project through which tasks pass artifacts to each other.
+const ARTIFACTS_DIRECTORY: &str = ".tenon-artifacts";
+/// The official images that contain Bash, except for their Alpine variants.
+const IMAGES_WITH_BASH: &str =
+    "buildpack-deps debian fedora gcc golang gradle maven node php pypy python ruby rust ubuntu";
+/// The prefixes of the variables that CI systems define.
+const PREDEFINED_PREFIXES: [&str; 4] = ["GITHUB_", "RUNNER_", "CI_", "GITLAB_"];
+
+/// Shell words for the variables that CI systems define, if they have a meaning on any machine.
+const PREDEFINED_VARIABLES: [(&[&str], &str); 8] = [
+    (&["GITHUB_WORKSPACE", "CI_PROJECT_DIR"], PROJECT_DIRECTORY),
+    (&["GITHUB_SHA", "CI_COMMIT_SHA"], "$(git rev-parse HEAD 2>/dev/null || echo unknown)"),
+    (&["CI_COMMIT_SHORT_SHA"], "$(git rev-parse --short=8 HEAD 2>/dev/null || echo unknown)"),
+    (&["GITHUB_REF"], "refs/heads/local"),
+    (&["GITHUB_REF_NAME", "CI_COMMIT_BRANCH", "CI_COMMIT_REF_NAME", "CI_COMMIT_REF_SLUG"], "local"),
+    (&["GITHUB_STEP_SUMMARY"], "/tmp/summary.md"),
+    (&["RUNNER_TEMP"], "/tmp"),
+    (&["RUNNER_OS"], "Linux"),
+];
+
+/// Shell functions, each with its name. A script contains those that it calls.
+const FUNCTIONS: [(&str, &str); 6] = [
+    (
+        "sudo",
+        "# The step already runs as root.\nsudo() { while [ \"${1#-}\" != \"$1\" ]; do shift; done; env \"$@\"; }",
+    ),
+    ("load_variables", include_str!("functions/load_variables.sh")),
+    ("restore_cache", include_str!("functions/restore_cache.sh")),
+    ("save_cache", include_str!("functions/save_cache.sh")),
+    ("upload_artifact", include_str!("functions/upload_artifact.sh")),
+    ("download_artifact", include_str!("functions/download_artifact.sh")),
+];
+
+/// The translated parts of a job, from which [`JobScript::into_task`] creates the task.
+#[derive(Default)]
+pub struct JobScript {
+    pub task: Task,
+    pub params: Params,
+    /// The image that the job names itself. Nothing is installed in such an image.
+    pub own_image: Option<String>,
+    /// The languages that the job sets up, each with its image. The first one selects the image.
+    pub toolchains: Vec<(Language, String)>,
+    /// The directory for the copy of the project, or `None` if the job needs no copy.
+    pub checkout: Option<String>,
+    pub lines: Vec<String>,
+}
+
+impl JobScript {
+    pub fn push(&mut self, line: impl Into<String>) {
+        self.lines.push(line.into());
+    }
+
+    /// Returns a text with the values of the params in place of their references.
+    pub fn resolve(&self, text: &str) -> String {
+        let replace = |text: String, (name, value): (&String, &String)| {
+            text.replace(&param_reference(name), value)
+        };
+        self.params.iter().fold(text.to_owned(), replace)
+    }
+
+    /// Creates the task. Problems are reported at `location`.
+    pub fn into_task(mut self, location: &Location, notes: &mut Vec<Note>) -> (Task, Params) {
+        let body = self.lines.join("\n");
+        let resolved = self.resolve(&body);
+        let mut languages: Vec<Language> = self.toolchains.iter().map(|(it, _)| *it).collect();
+        let programs: Vec<String> =
+            shell::commands(&resolved).into_iter().map(|mut it| it.swap_remove(0)).collect();
+        for program in &programs {
+            let used =
+                Language::ALL.into_iter().find(|it| it.programs().contains(&program.as_str()));
+            languages.extend(used.filter(|it| !languages.contains(it)));
+        }
+        let image = self.select_image(&languages, &resolved);
+        let mut head = shebang(&image);
+        head.extend(self.predefined_variables(&resolved, location, notes));
+        if shell::runs(&resolved, &["upload_artifact", "download_artifact"]) {
+            head.push(format!("ARTIFACTS=\"{SOURCE}/{ARTIFACTS_DIRECTORY}\""));
+        }
+        let is_called =
+            |name: &str| resolved.split(|c| !shell::is_name_character(c)).any(|it| it == name);
+        let functions = FUNCTIONS.iter().filter(|(name, _)| is_called(name));
+        head.extend(functions.map(|(_, code)| code.trim_end().to_owned()));
+        if let Some(directory) = &self.checkout {
+            self.task.steps.push(checkout_step(directory));
+        }
+        if self.own_image.is_none() {
+            head.extend(self.prepare_image(&image, &languages, &resolved));
+            for language in languages
+                .iter()
+                .skip(1)
+                .filter(|it| **it != Language::Node && **it != Language::Python)
+            {
+                let message = format!(
+                    "the job also needs `{}`, which the image {image} lacks",
+                    language.programs()[0]
+                );
+                notes.push(location.note("init/image", message));
+            }
+        }
+        languages.iter().for_each(|language| language.configure_cache(&mut self.task));
+        if languages.contains(&Language::Rust) {
+            head.push("export PATH=\"$CARGO_HOME/bin:$PATH\"".to_owned());
+        }
+        if shell::runs(&resolved, &["docker", "docker-compose"]) {
+            let message = "the job runs `docker`, but steps have no Docker daemon";
+            notes.push(location.note("init/docker", message));
+        }
+        if has_tekton_variable(&resolved) {
+            let message = "the script contains text that Tekton would replace, such as `$(params.x)`; a space is inserted after `$(`";
+            notes.push(location.note("init/text", message));
+        }
+        head.push(body);
+        self.task.steps.push(Step::new("run", &head));
+        self.task.set_default_env("CI", EnvValue::Text("true".to_owned()));
+        let is_source_read_only = !is_called("upload_artifact");
+        let working_dir = PROJECT_DIRECTORY.to_owned();
+        (Task { image, working_dir, is_source_read_only, ..self.task }, self.params)
+    }
+
+    fn select_image(&self, languages: &[Language], script: &str) -> String {
+        let image = self.toolchains.first().map(|(_, image)| image.clone());
+        let image = image.or(languages.first().map(|language| language.image(None)));
+        match (self.own_image.clone(), image) {
+            (Some(own), _) => own,
+            (None, Some(image))
+                if image.starts_with("maven:") && shell::runs(script, &["gradle"]) =>
+            {
+                gradle_image(image.rsplit('-').next())
+            }
+            (None, image) => image.unwrap_or_else(|| GENERAL_IMAGE.to_owned()),
+        }
+    }
+
+    /// Returns commands that set the predefined variables which the script reads.
+    fn predefined_variables(
+        &self,
+        script: &str,
+        location: &Location,
+        notes: &mut Vec<Note>,
+    ) -> Vec<String> {
+        let mut names: Vec<&str> = shell::variables(script).collect();
+        names.retain(|name| PREDEFINED_PREFIXES.iter().any(|prefix| name.starts_with(prefix)));
+        names.retain(|name| {
+            !script.contains(&format!("{name}=")) && self.task.env.iter().all(|it| it.0 != *name)
+        });
+        names.sort_unstable();
+        names.dedup();
+        let mut commands = Vec::new();
+        for name in names {
+            match PREDEFINED_VARIABLES.iter().find(|(names, _)| names.contains(&name)) {
+                Some((_, value)) => commands.push(format!("export {name}=\"{value}\"")),
+                None => notes.push(
+                    location
+                        .note("init/variable", format!("the job reads ${name}, which is not set")),
+                ),
+            }
+        }
+        commands
+    }
+
+    /// Returns commands that install what a hosted runner has, and what an official image lacks.
+    fn prepare_image(&mut self, image: &str, languages: &[Language], script: &str) -> Vec<String> {
+        let mut commands = Vec::new();
+        if shell::runs(script, &["apt", "apt-get"]) {
+            commands.push(
+                "echo 'APT::Get::Assume-Yes \"true\";' > /etc/apt/apt.conf.d/90assume-yes"
+                    .to_owned(),
+            );
+            commands.push("apt-get update -qq".to_owned());
+        }
+        commands.extend(install_missing_programs(script, image));
+        if languages.contains(&Language::Python) {
+            let create = "python3 -m venv /workspace/venv; . /workspace/venv/bin/activate";
+            if languages[0] == Language::Python {
+                commands
+                    .push("# Without containers, the Python installation is read-only.".to_owned());
+                commands.push(format!("[ -w /usr ] || {{ {create}; }}"));
+            } else {
+                commands.extend([
+                    install_if_missing("pip3", "python3-pip python3-venv"),
+                    create.to_owned(),
+                ]);
+            }
+            if shell::runs(script, &["pipx"]) {
+                commands.push(
+                    "pip install --quiet pipx; export PATH=\"$HOME/.local/bin:$PATH\"".to_owned(),
+                );
+            }
+        }
+        if languages.first() == Some(&Language::Php) {
+            self.task.steps.push(composer_step());
+            commands.push(format!("export PATH=\"{COMPOSER_DIRECTORY}:$PATH\""));
+            commands.push(install_if_missing("unzip", "git unzip"));
+        }
+        commands
+    }
+}
+
+/// Returns the first lines of a script. CI systems use Bash if the image has it, and `sh` otherwise.
+fn shebang(image: &str) -> Vec<String> {
+    let repository = image.split(':').next().unwrap_or_default();
+    let has_bash =
+        IMAGES_WITH_BASH.split(' ').any(|it| it == repository) && !image.contains("alpine");
+    let lines: &[&str] = match has_bash {
+        true => &["#!/usr/bin/env bash", "set -e"],
+        false => &[
+            "#!/bin/sh",
+            "[ -n \"$BASH\" ] || ! command -v bash >/dev/null || exec bash \"$0\"",
+            "set -e",
+        ],
+    };
+    lines.iter().map(|line| (*line).to_owned()).collect()
+}
+
+/// Returns a step that copies the project, so that tasks do not change each other's files.
+fn checkout_step(directory: &str) -> Step {
+    let mut lines =
+        vec!["# Copies the project without build output and files that Git ignores.".to_owned()];
+    if directory != "." {
+        lines.push(format!("mkdir -p {0}; cd {0}", shell::quote(directory)));
+    }
+    lines.extend([
+        format!("tar -cf - -C \"{SOURCE}\" --exclude ./{ARTIFACTS_DIRECTORY} \\"),
+        "  --exclude ./node_modules --exclude ./target --exclude ./.venv . | tar -xof -".to_owned(),
+        "if [ -d .git ] && command -v git >/dev/null; then git clean -fdqX; fi".to_owned(),
+    ]);
+    Step::new("checkout", &lines)
+}
+
+/// Converts a path from a CI file to a shell word in which only wildcards and `~` are expanded.
+pub fn path_pattern(path: &str) -> String {
+    let (home, rest) = path.strip_prefix("~/").map_or(("", path), |rest| ("~/", rest));
+    let parts =
+        rest.split('*').map(|it| if it.is_empty() { String::new() } else { shell::quote(it) });
+    format!("{home}{}", parts.collect::<Vec<_>>().join("*"))
+}

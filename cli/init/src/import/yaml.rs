@@ -1,0 +1,257 @@
+//! Parses a CI file into a tree with line numbers.
+//!
+//! Unlike the parser for Tekton files, this one keeps every scalar as it is written, so that `on`
+//! and `3.10` stay unchanged, and it supports GitLab's tag `!reference`.
+
+use std::collections::HashMap;
+
+use granit_parser::{Event, Parser, ScalarStyle};
+
+use super::Location;
+use crate::Note;
+use crate::pipeline::VARIABLE_MARK;
+use crate::project::Project;
+
+/// Maximum size of a file in bytes.
+const MAX_FILE_SIZE: usize = 1 << 20;
+/// Maximum nesting depth of a tree.
+pub const MAX_DEPTH: usize = 64;
+/// Maximum total [`Node::size`] of the copies that aliases or references create.
+pub const MAX_COPIED_SIZE: usize = 32 << 20;
+/// The code of all errors that prevent the translation of a whole file.
+pub const INVALID_FILE: &str = "init/invalid-file";
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Node {
+    /// The position of the value, or of its key if the value is in a mapping.
+    pub location: Location,
+    pub value: Value,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub enum Value {
+    #[default]
+    Null,
+    Scalar {
+        text: String,
+        is_quoted: bool,
+    },
+    List(Vec<Node>),
+    Map(Vec<(String, Node)>),
+    /// A list of keys with the tag `!reference`.
+    Reference(Vec<Node>),
+}
+
+impl Node {
+    /// Returns the value of a key, unless it is missing or null.
+    pub fn get(&self, key: &str) -> Option<&Node> {
+        let (_, node) = self.entries().iter().find(|(name, _)| name == key)?;
+        (node.value != Value::Null).then_some(node)
+    }
+
+    /// Returns whether this is a mapping that has the key, even with the value null.
+    pub fn has(&self, key: &str) -> bool {
+        self.entries().iter().any(|(name, _)| name == key)
+    }
+
+    pub fn text(&self) -> Option<&str> {
+        match &self.value {
+            Value::Scalar { text, .. } => Some(text),
+            _ => None,
+        }
+    }
+
+    /// Returns the value of a key if it is a scalar.
+    pub fn text_of(&self, key: &str) -> Option<&str> {
+        self.get(key)?.text()
+    }
+
+    pub fn entries(&self) -> &[(String, Node)] {
+        match &self.value {
+            Value::Map(entries) => entries,
+            _ => &[],
+        }
+    }
+
+    /// Returns the entries of the mapping at a key.
+    pub fn entries_of(&self, key: &str) -> &[(String, Node)] {
+        self.get(key).map_or(&[], Node::entries)
+    }
+
+    /// Returns the items of a list. Any other value counts as a list with one item.
+    pub fn items(&self) -> &[Node] {
+        match &self.value {
+            Value::List(items) => items,
+            Value::Null => &[],
+            _ => std::slice::from_ref(self),
+        }
+    }
+
+    /// Returns the items of the list at a key, with the items of nested lists in their place.
+    pub fn items_of(&self, key: &str) -> Vec<&Node> {
+        let mut items = Vec::new();
+        let mut pending: Vec<&Node> = self.get(key).into_iter().collect();
+        while let Some(node) = pending.pop() {
+            match &node.value {
+                Value::List(nested) => pending.extend(nested.iter().rev()),
+                Value::Null => {}
+                _ => items.push(node),
+            }
+        }
+        items
+    }
+
+    /// Returns the scalars in the list at a key.
+    pub fn texts_of(&self, key: &str) -> Vec<&str> {
+        self.items_of(key).into_iter().filter_map(Node::text).collect()
+    }
+
+    fn children(&self) -> Vec<&Node> {
+        match &self.value {
+            Value::List(items) | Value::Reference(items) => items.iter().collect(),
+            _ => self.entries().iter().map(|(_, node)| node).collect(),
+        }
+    }
+
+    /// Returns the approximate number of bytes that a copy of this tree needs.
+    pub fn size(&self) -> usize {
+        let keys: usize = self.entries().iter().map(|(key, _)| key.len()).sum();
+        let children: usize = self.children().into_iter().map(Node::size).sum();
+        size_of::<Node>() + self.text().map_or(0, str::len) + keys + children
+    }
+
+    fn depth(&self) -> usize {
+        1 + self.children().into_iter().map(Node::depth).max().unwrap_or(0)
+    }
+}
+
+/// Reads a CI file, and returns the mapping in its last document. GitLab permits a header document.
+pub fn read(project: &Project<'_>, file: &str) -> Result<Node, Note> {
+    let start = Location::start_of(file);
+    let invalid = |message: String| start.note(INVALID_FILE, message);
+    let text =
+        project.read(file).map_err(|error| invalid(format!("cannot read the file: {error}")))?;
+    if text.len() > MAX_FILE_SIZE {
+        return Err(invalid(format!("the file is larger than the limit of {MAX_FILE_SIZE} bytes")));
+    }
+    let mut builder = TreeBuilder::default();
+    let mut parser = Parser::new_from_str(&text);
+    while let Some(result) = parser.next_event() {
+        let at = |line| Location { line, ..start.clone() };
+        let (event, span) = result.map_err(|error| {
+            let message = format!("the file is not valid YAML: {}", error.info());
+            at(error.marker().line()).note(INVALID_FILE, message)
+        })?;
+        if matches!(event, Event::StreamEnd) {
+            break;
+        }
+        let location = at(span.start.line());
+        builder.add_event(event, location.clone()).map_err(|it| location.note(INVALID_FILE, it))?;
+    }
+    let root = builder.root.filter(|root| !root.entries().is_empty());
+    root.ok_or_else(|| invalid("the file does not contain a YAML mapping with jobs".to_owned()))
+}
+
+#[derive(Default)]
+struct TreeBuilder {
+    open: Vec<OpenCollection>,
+    anchors: HashMap<usize, Node>,
+    copied_size: usize,
+    root: Option<Node>,
+}
+
+/// A list or mapping whose end the parser has not reached yet.
+struct OpenCollection {
+    location: Location,
+    anchor: usize,
+    /// The items of a list, or the alternating keys and values of a mapping.
+    children: Vec<Node>,
+    finish: fn(Vec<Node>) -> Value,
+}
+
+impl TreeBuilder {
+    fn add_event(&mut self, event: Event<'_>, location: Location) -> Result<(), &'static str> {
+        let (anchor, finish): (_, fn(Vec<Node>) -> Value) = match event {
+            Event::MappingStart(_, anchor, _) => (anchor, create_map),
+            Event::SequenceStart(_, anchor, Some(tag))
+                if tag.to_string().ends_with("reference") =>
+            {
+                (anchor, Value::Reference)
+            }
+            Event::SequenceStart(_, anchor, _) => (anchor, Value::List),
+            Event::Scalar(text, style, anchor, _) => {
+                let is_quoted = style != ScalarStyle::Plain;
+                let value = match &*text {
+                    "" | "~" | "null" if !is_quoted => Value::Null,
+                    _ => Value::Scalar { text: text.replace(VARIABLE_MARK, ""), is_quoted },
+                };
+                return self.add_node(Node { location, value }, anchor);
+            }
+            Event::SequenceEnd | Event::MappingEnd => {
+                let Some(open) = self.open.pop() else { return Ok(()) };
+                let value = (open.finish)(open.children);
+                return self.add_node(Node { location: open.location, value }, open.anchor);
+            }
+            Event::Alias(id) => {
+                let node = self
+                    .anchors
+                    .get(&id)
+                    .ok_or("an alias refers to the value that contains it")?
+                    .clone();
+                self.count_copy(&node)?;
+                return self.add_node(node, 0);
+            }
+            _ => return Ok(()),
+        };
+        if self.open.len() >= MAX_DEPTH {
+            return Err("the values are nested too deeply");
+        }
+        self.open.push(OpenCollection { location, anchor, children: Vec::new(), finish });
+        Ok(())
+    }
+
+    fn count_copy(&mut self, node: &Node) -> Result<(), &'static str> {
+        self.copied_size += node.size();
+        if self.copied_size > MAX_COPIED_SIZE || self.open.len() + node.depth() > MAX_DEPTH {
+            return Err("the aliases of the file create too many values");
+        }
+        Ok(())
+    }
+
+    fn add_node(&mut self, node: Node, anchor: usize) -> Result<(), &'static str> {
+        if anchor != 0 {
+            self.count_copy(&node)?;
+            self.anchors.insert(anchor, node.clone());
+        }
+        match self.open.last_mut() {
+            Some(parent) => parent.children.push(node),
+            None if node.value == Value::Null => {}
+            None => self.root = Some(node),
+        }
+        Ok(())
+    }
+}
+
+/// Creates a mapping from alternating keys and values. A repeated key replaces the earlier one, and
+/// the merge key `<<` adds the entries that the mapping does not have itself.
+fn create_map(children: Vec<Node>) -> Value {
+    let (mut entries, mut merged) = (Vec::<(String, Node)>::new(), Vec::new());
+    let mut indexes = HashMap::new();
+    let mut children = children.into_iter();
+    while let (Some(key), Some(node)) = (children.next(), children.next()) {
+        let name = key.text().unwrap_or_default().to_owned();
+        if name == "<<" {
+            merged.splice(0..0, node.items().iter().flat_map(Node::entries).cloned());
+            continue;
+        }
+        let node = Node { location: key.location, value: node.value };
+        let index = *indexes.entry(name.clone()).or_insert(entries.len());
+        match entries.get_mut(index) {
+            Some(entry) => entry.1 = node,
+            None => entries.push((name, node)),
+        }
+    }
+    merged.retain(|(name, _)| indexes.insert(name.clone(), 0).is_none());
+    merged.extend(entries);
+    Value::Map(merged)
+}

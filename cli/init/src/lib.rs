@@ -1,0 +1,106 @@
+//! Creates the first pipeline of a project, for the command `tenon init`.
+//!
+//! The pipeline is either translated from the project's GitHub Actions workflows or GitLab CI file,
+//! or derived from its build files. This crate does no I/O: the caller provides the files as a
+//! [`Project`], and writes the resulting [`Plan`].
+
+mod deployment;
+mod detect;
+mod import;
+mod pipeline;
+mod project;
+mod render;
+mod shell;
+mod toolchain;
+mod versions;
+
+use std::fmt;
+
+use serde::Serialize;
+
+pub use import::{GITHUB_DIRECTORY, GITLAB_FILE};
+use pipeline::Pipeline;
+pub use project::{Project, is_generated_directory};
+
+/// Selects the files from which the pipeline is created.
+#[derive(Clone, Copy, Debug)]
+pub enum Origin<'a> {
+    /// The CI files of the project if they contain a job that can run, or else its build files.
+    Automatic,
+    /// The build files of the project, such as `Cargo.toml`.
+    BuildFiles,
+    /// These CI files, regardless of the events that start them.
+    CiFiles(&'a [String]),
+}
+
+/// A new pipeline, and a description of how it was created.
+#[derive(Debug)]
+pub struct Plan {
+    /// The Pipeline as YAML.
+    pub pipeline: String,
+    pub found: Vec<TaskOrigin>,
+    /// The parts of the project's files that the pipeline omits or handles differently.
+    pub notes: Vec<Note>,
+    /// The keys of the Secret `ci` that the tasks read.
+    pub secrets: Vec<String>,
+    /// The programs that must be installed if the tasks run without containers.
+    pub programs: Vec<&'static str>,
+    /// True if the pipeline has the workspace `cache`.
+    pub uses_cache: bool,
+}
+
+/// The build file or CI job from which a task was created.
+#[derive(Debug, Serialize)]
+pub struct TaskOrigin {
+    /// The language or the CI job, as shown to users.
+    pub what: String,
+    pub file: String,
+    pub task: String,
+    /// False if the task runs only with `-p enable=TASK`.
+    pub enabled: bool,
+}
+
+/// A message about a line in a file of the project.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub struct Note {
+    pub file: String,
+    /// The line number, counted from 1.
+    pub line: usize,
+    /// A stable identifier for the kind of message, such as `init/action`.
+    pub code: &'static str,
+    pub message: String,
+}
+
+impl fmt::Display for Note {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{}:{}: {}", self.file, self.line, self.message)
+    }
+}
+
+/// Creates a pipeline for a project.
+///
+/// # Errors
+/// Only for [`Origin::CiFiles`]: returns the reasons if a file is invalid, or if the files contain
+/// no job that can be translated.
+pub fn plan(project: &Project<'_>, origin: Origin<'_>) -> Result<Plan, Vec<Note>> {
+    let mut notes = Vec::new();
+    let pipeline = match origin {
+        Origin::CiFiles(files) => Some(import::import_files(project, files, &mut notes)?),
+        Origin::Automatic => import::import_project(project, &mut notes),
+        Origin::BuildFiles => None,
+    };
+    let pipeline = pipeline.unwrap_or_else(|| detect::detect(project, &mut notes));
+    notes.sort();
+    notes.dedup();
+    let (text, secrets) = (render::render(&pipeline, &notes), pipeline.secrets());
+    let uses_cache = pipeline.uses_cache();
+    let Pipeline { found, mut programs, .. } = pipeline;
+    programs.sort_unstable();
+    programs.dedup();
+    Ok(Plan { pipeline: text, found, notes, secrets, programs, uses_cache })
+}
+
+/// Returns the name of the claim that caches the packages of the project in this directory.
+pub fn cache_claim_name(directory_name: &str) -> String {
+    format!("{}-cache", pipeline::to_name(directory_name, "project"))
+}

@@ -1,0 +1,176 @@
+//! The subset of a Tekton Pipeline that `tenon init` generates.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::TaskOrigin;
+
+/// Replaces the `$` of Tekton variables until the pipeline is rendered. Text from users never
+/// contains this character, so the renderer can escape all other text that looks like a variable.
+pub const VARIABLE_MARK: char = '\0';
+/// The path of the workspace with the project directory.
+pub const SOURCE: &str = "\0(workspaces.source.path)";
+/// The mount path of the workspace `cache`. If a run does not bind the workspace, this path is an
+/// ordinary directory of the container.
+pub const CACHE: &str = "/cache";
+/// Maximum length of a generated name. Tekton permits 63 characters, and suffixes need the rest.
+const MAX_NAME_LENGTH: usize = 50;
+
+#[derive(Debug, Default)]
+pub struct Pipeline {
+    pub tasks: Vec<Task>,
+    pub found: Vec<TaskOrigin>,
+    pub programs: Vec<&'static str>,
+}
+
+/// The values of the params in one combination of a matrix.
+pub type Params = BTreeMap<String, String>;
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Task {
+    pub name: String,
+    pub comments: Vec<String>,
+    pub run_after: Vec<String>,
+    /// The combinations of the matrix, which all have the same param names.
+    pub matrix: Vec<Params>,
+    /// True if the task runs only with `-p enable=NAME`.
+    pub is_disabled: bool,
+    /// True if the run continues after a failure of the task.
+    pub may_fail: bool,
+    pub retries: u32,
+    pub timeout_minutes: Option<u32>,
+    pub is_source_read_only: bool,
+    pub image: String,
+    pub working_dir: String,
+    pub env: Vec<(String, EnvValue)>,
+    pub steps: Vec<Step>,
+    pub sidecars: Vec<Sidecar>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum EnvValue {
+    Text(String),
+    /// The value of this key in the Secret `ci`.
+    Secret(String),
+    /// The value of the Pipeline's param with this name.
+    Param(String),
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Step {
+    pub name: &'static str,
+    /// The image, if it differs from that of the task.
+    pub image: Option<&'static str>,
+    pub script: String,
+}
+
+impl Step {
+    pub fn new(name: &'static str, lines: &[impl AsRef<str>]) -> Step {
+        let script = lines.iter().flat_map(|line| [line.as_ref(), "\n"]).collect();
+        Step { name, image: None, script }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Sidecar {
+    pub name: String,
+    pub image: String,
+    pub command: Vec<String>,
+    pub args: Vec<String>,
+    pub env: Vec<(String, EnvValue)>,
+    pub probe: Option<Probe>,
+}
+
+/// The readiness probe of a sidecar.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Probe {
+    Command(String),
+    Port(u16),
+}
+
+impl Pipeline {
+    fn env_values(&self) -> impl Iterator<Item = &EnvValue> {
+        let sidecars = self.tasks.iter().flat_map(|task| &task.sidecars).flat_map(|it| &it.env);
+        self.tasks.iter().flat_map(|task| &task.env).chain(sidecars).map(|(_, value)| value)
+    }
+
+    /// Returns the keys of the Secret `ci` that tasks read, sorted.
+    pub fn secrets(&self) -> Vec<String> {
+        let keys = self.env_values().filter_map(|value| match value {
+            EnvValue::Secret(key) => Some(key.clone()),
+            _ => None,
+        });
+        keys.collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    /// Returns the names of the Pipeline's params that tasks read as environment variables.
+    pub fn params(&self) -> BTreeSet<&str> {
+        let names = self.env_values().filter_map(|value| match value {
+            EnvValue::Param(name) => Some(name.as_str()),
+            _ => None,
+        });
+        names.collect()
+    }
+
+    pub fn uses_cache(&self) -> bool {
+        self.tasks.iter().any(Task::uses_cache)
+    }
+}
+
+impl Task {
+    pub fn uses_cache(&self) -> bool {
+        let path = format!("{CACHE}/");
+        let in_env = |value: &EnvValue| matches!(value, EnvValue::Text(it) if it.contains(&path));
+        self.env.iter().any(|(_, value)| in_env(value))
+            || self.steps.iter().any(|step| step.script.contains(&path))
+    }
+
+    /// Sets an environment variable, unless the task already has one with this name.
+    pub fn set_default_env(&mut self, name: &str, value: EnvValue) {
+        if self.env.iter().all(|(other, _)| other != name) {
+            self.env.push((name.to_owned(), value));
+        }
+    }
+
+    /// Replaces all references to a param with its value.
+    pub fn inline_param(&mut self, name: &str, value: &str) {
+        let reference = param_reference(name);
+        let mut texts = vec![&mut self.image];
+        texts.extend(self.steps.iter_mut().map(|step| &mut step.script));
+        let mut env: Vec<_> = self.env.iter_mut().collect();
+        for sidecar in &mut self.sidecars {
+            texts.push(&mut sidecar.image);
+            env.extend(&mut sidecar.env);
+        }
+        for (_, value) in env {
+            if let EnvValue::Text(text) = value {
+                texts.push(text);
+            }
+        }
+        texts.into_iter().for_each(|text| *text = text.replace(&reference, value));
+    }
+}
+
+/// Returns the Tekton variable for a param.
+pub fn param_reference(name: &str) -> String {
+    format!("{VARIABLE_MARK}(params.{name})")
+}
+
+/// Converts a text to a name that Tekton accepts for tasks and sidecars. Returns `fallback` if the
+/// text has no ASCII letters or digits.
+pub fn to_name(text: &str, fallback: &str) -> String {
+    let words = text.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+    let mut name = words.collect::<Vec<_>>().join("-").to_ascii_lowercase();
+    name.truncate(MAX_NAME_LENGTH);
+    if name.is_empty() { fallback.to_owned() } else { name.trim_end_matches('-').to_owned() }
+}
+
+/// Adds a name to `used` and returns it. If the name is already in use, a number is appended.
+pub fn reserve_name(name: &str, used: &mut BTreeSet<String>) -> String {
+    let mut candidate = name.to_owned();
+    let mut number = 1;
+    while !used.insert(candidate.clone()) {
+        number += 1;
+        candidate = format!("{name}-{number}");
+    }
+    candidate
+}

@@ -1,0 +1,66 @@
+//! Read-only access to the files of a project.
+
+/// The files in a directory of a project and in its subdirectories.
+pub struct Project<'a> {
+    /// The path of this directory in the project, with a slash at the end. Empty for the top.
+    prefix: String,
+    paths: Vec<String>,
+    read: &'a dyn Fn(&str) -> Result<String, String>,
+}
+
+impl<'a> Project<'a> {
+    /// Creates a project from the relative paths of its files. `read` returns the text of a file,
+    /// or the reason why it is unreadable. It is also called for files that are not in `paths`.
+    pub fn new(mut paths: Vec<String>, read: &'a dyn Fn(&str) -> Result<String, String>) -> Self {
+        paths.sort();
+        Project { prefix: String::new(), paths, read }
+    }
+
+    pub(crate) fn subdirectory(&self, name: &str) -> Project<'a> {
+        let prefix = format!("{name}/");
+        let paths = self.paths().filter_map(|path| path.strip_prefix(&prefix));
+        let paths = paths.map(str::to_owned).collect();
+        Project { prefix: format!("{}{prefix}", self.prefix), paths, read: self.read }
+    }
+
+    pub(crate) fn paths(&self) -> impl Iterator<Item = &str> {
+        self.paths.iter().map(String::as_str)
+    }
+
+    /// Returns the path of a file of this directory, relative to the top of the project.
+    pub(crate) fn full_path(&self, name: &str) -> String {
+        format!("{}{name}", self.prefix)
+    }
+
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.paths().any(|path| path == name)
+    }
+
+    /// Returns the first of these files that exists.
+    pub(crate) fn first(&self, names: &[&'static str]) -> Option<&'static str> {
+        names.iter().copied().find(|name| self.has(name))
+    }
+
+    /// Returns the text of a file with Unix line endings and without a byte order mark.
+    pub(crate) fn read(&self, name: &str) -> Result<String, String> {
+        let text = (self.read)(&self.full_path(name))?;
+        Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n"))
+    }
+
+    /// Returns the text of a file, or an empty string if the file is missing or unreadable.
+    pub(crate) fn text(&self, name: &str) -> String {
+        if is_inside(name) { self.read(name).unwrap_or_default() } else { String::new() }
+    }
+}
+
+/// Returns whether a path is relative and cannot lead to a parent directory.
+pub(crate) fn is_inside(path: &str) -> bool {
+    !path.starts_with(['/', '~']) && path.split('/').all(|part| part != "..")
+}
+
+/// Returns whether a directory with this name is hidden, or contains build output or downloaded
+/// packages. The files of such a directory do not need to be listed in a [`Project`].
+pub fn is_generated_directory(name: &str) -> bool {
+    let generated = ["node_modules", "target", "vendor", "venv", "build", "dist", "__pycache__"];
+    name.starts_with('.') || generated.contains(&name)
+}

@@ -1,0 +1,89 @@
+//! Quotes text for a POSIX shell, and finds commands and variables in scripts.
+
+use crate::render::has_tekton_variable;
+
+/// Returns a shell word whose value is exactly this text.
+pub fn quote(text: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-=:,+@".contains(c);
+    if !text.is_empty() && text.chars().all(is_plain) {
+        return text.to_owned();
+    }
+    let quoted = format!("'{}'", text.replace('\'', "'\\''"));
+    // An empty pair of quotes hides the text from Tekton without changing it for the shell.
+    if has_tekton_variable(text) { quoted.replace("$(", "$''(") } else { quoted }
+}
+
+/// Escapes a text for use between double quotes.
+pub fn escape(text: &str) -> String {
+    let escaped = text.replace('\\', "\\\\").replace('"', "\\\"");
+    let escaped = escaped.replace('`', "\\`").replace('$', "\\$");
+    if has_tekton_variable(text) { escaped.replace("$(", "$\"\"(") } else { escaped }
+}
+
+/// Turns each line of a text into a shell comment.
+pub fn comment(text: &str) -> String {
+    let lines: Vec<String> =
+        text.lines().map(|it| format!("# {it}").trim_end().to_owned()).collect();
+    lines.join("\n")
+}
+
+pub fn is_name_character(c: char) -> bool {
+    c.is_ascii_alphanumeric() || c == '_'
+}
+
+/// Returns whether a shell accepts this name for a variable.
+pub fn is_variable_name(name: &str) -> bool {
+    name.starts_with(|c: char| !c.is_ascii_digit()) && name.chars().all(is_name_character)
+}
+
+/// Replaces the characters that a shell does not accept in the name of a variable.
+pub fn to_variable_name(text: &str) -> String {
+    text.replace(|c| !is_name_character(c), "_")
+}
+
+/// Returns the names of the variables that a script reads as `$NAME` or `${NAME}`.
+pub fn variables(script: &str) -> impl Iterator<Item = &str> {
+    let names = script.split('$').skip(1).filter_map(|rest| {
+        rest.strip_prefix('{').unwrap_or(rest).split(|c| !is_name_character(c)).next()
+    });
+    names.filter(|name| is_variable_name(name))
+}
+
+/// Splits a script into commands, each as a list of words that starts with the program. The result
+/// is approximate, because quotes and here-documents are not parsed.
+pub fn commands(script: &str) -> Vec<Vec<String>> {
+    const PREFIXES: [&str; 12] =
+        ["sudo", "env", "time", "exec", "if", "then", "else", "do", "while", "until", "!", "{"];
+    let script = script.replace("\\\n", " ");
+    let lines = script.lines().filter(|line| !line.trim_start().starts_with('#'));
+    let commands =
+        lines.flat_map(|line| line.split([';', '|', '&', '(', ')', '`'])).map(|command| {
+            let words = command.split_whitespace().map(|word| word.trim_matches(['"', '\'']));
+            let is_prefix =
+                |it: &&str| PREFIXES.contains(it) || it.contains('=') || it.starts_with('-');
+            words.skip_while(is_prefix).map(str::to_owned).collect::<Vec<_>>()
+        });
+    commands.filter(|words| !words.is_empty()).collect()
+}
+
+/// Returns whether a script starts one of these programs.
+pub fn runs(script: &str, programs: &[&str]) -> bool {
+    commands(script).iter().any(|words| programs.contains(&words[0].as_str()))
+}
+
+/// Returns whether the end of a script is inside single quotes.
+pub fn ends_in_single_quotes(script: &str) -> bool {
+    let (mut open, mut previous) = (None, '\n');
+    let mut characters = script.chars();
+    while let Some(c) = characters.next() {
+        match (open, c) {
+            (None | Some('"'), '\\') => drop(characters.next()),
+            (None, '#') if previous.is_whitespace() => open = Some('\n'),
+            (None, '\'' | '"') => open = Some(c),
+            (Some(end), _) if c == end => open = None,
+            _ => {}
+        }
+        previous = c;
+    }
+    open == Some('\'')
+}

@@ -1,0 +1,124 @@
+//! Pipelines that are created from the build files of a project.
+
+use crate::create;
+
+#[test]
+fn the_image_satisfies_the_version_constraints_of_the_project() {
+    for (files, task, image) in [
+        (
+            &[("pyproject.toml", "[project]\nrequires-python = '>=3.9,<3.12'")][..],
+            "python",
+            "python:3.11",
+        ),
+        (&[("setup.py", "setup(python_requires='>=3.14')")], "python", "python:3.14"),
+        (&[("setup.py", ""), (".python-version", "\u{feff}3.10.2\r\n")], "python", "python:3.10"),
+        (&[("package.json", r#"{"engines": {"node": "^18 || ^20"}}"#)], "node", "node:20"),
+        (&[("package.json", "{}"), (".tool-versions", "nodejs 22.1.0")], "node", "node:22"),
+        (
+            &[("Cargo.toml", ""), ("rust-toolchain.toml", "[toolchain]\nchannel = \"1.80.1\"")],
+            "rust",
+            "rust:1.80.1",
+        ),
+        (&[("go.mod", "module a\ngo 1.22.0\ntoolchain go1.23.4\n")], "go", "golang:1.23"),
+        (&[("go.mod", "module a\ngo 1.12\n")], "go", "golang:1"),
+        (
+            &[("pom.xml", "<maven.compiler.source>1.8</maven.compiler.source>")],
+            "java",
+            "maven:3.9-eclipse-temurin-8",
+        ),
+        (
+            &[("build.gradle", "languageVersion = JavaLanguageVersion.of(17)")],
+            "java",
+            "gradle:8-jdk17",
+        ),
+        (&[("composer.json", r#"{"require": {"php": "~8.1.0 || ~8.2.0"}}"#)], "php", "php:8.2-cli"),
+        (&[("Gemfile", "ruby \"3.2.2\"")], "ruby", "ruby:3.2.2"),
+        (
+            &[("Gemfile", "gemspec"), ("a.gemspec", "s.required_ruby_version = '>= 2.7', '< 3.3'")],
+            "ruby",
+            "ruby:3.2",
+        ),
+    ] {
+        assert_eq!(create(files).image(task), image, "{files:?}");
+    }
+}
+
+#[test]
+fn development_dependencies_are_installed() {
+    let package = "[build-system]\n[project.optional-dependencies]\ntest = ['a']\ngpu = ['b']";
+    for (files, expected) in [
+        (&[("pyproject.toml", package)][..], "-e '.[test]'"),
+        (&[("pyproject.toml", "[project]\ndependencies = ['a>=1']")], "pip install --quiet 'a>=1'"),
+        (&[("pyproject.toml", "[dependency-groups]\ndev = ['a']")], "--group dev"),
+        (&[("pyproject.toml", ""), ("uv.lock", "")], "uv sync --frozen"),
+        (&[("pyproject.toml", "[tool.poetry]")], "poetry install"),
+        (
+            &[("requirements.txt", ""), ("requirements-dev.txt", "")],
+            "-r requirements-dev.txt -r requirements.txt",
+        ),
+    ] {
+        let created = create(files);
+        assert!(
+            created.script("python", "install").contains(expected),
+            "{}",
+            created.plan.pipeline
+        );
+        assert!(created.plan.uses_cache);
+    }
+}
+
+#[test]
+fn existing_commands_become_separate_steps() {
+    let scripts = r#"{"scripts": {"build": "tsc", "test": "jest", "lint": "eslint ."}}"#;
+    let node = create(&[("package.json", scripts), ("pnpm-lock.yaml", "")]);
+    for step in ["build", "test", "lint"] {
+        assert!(node.script("node", step).ends_with(&format!("pnpm run {step}\n")));
+    }
+    let make = create(&[
+        ("setup.py", ""),
+        ("Makefile", "test: unit\nunit:\n\tpytest\nlint:\n\t@ruff check\n"),
+    ]);
+    assert!(make.script("python", "test").ends_with("make test\n"));
+    assert!(make.script("python", "lint").ends_with("make lint\n"));
+    assert!(make.script("python", "install").ends_with("pytest ruff\n"));
+    for (files, task, expected) in [
+        (&[("setup.py", ""), ("tox.ini", "[testenv]")][..], "python", "tox run -e py"),
+        (&[("requirements.txt", ""), ("manage.py", "")], "python", "manage.py test"),
+        (&[("Cargo.toml", ""), ("justfile", "test *args:\n  cargo test")], "rust", "just test"),
+        (&[("a.c", ""), ("Makefile", "all:\ncheck: all\n")], "c", "make check"),
+        (&[("Gemfile", "gem 'rspec'")], "ruby", "bundle exec rspec"),
+        (
+            &[("composer.json", r#"{"scripts": {"test": ["phpunit"]}}"#)],
+            "php",
+            "composer run-script test",
+        ),
+    ] {
+        assert!(create(files).script(task, "test").contains(expected), "{files:?}");
+    }
+}
+
+#[test]
+fn a_make_target_that_needs_docker_or_publishes_is_not_used() {
+    let makefile = "build: push\npush:\n\tscp app web:\ntest:\n\tdocker compose run tests\n";
+    let created = create(&[("go.mod", ""), ("Makefile", makefile)]);
+    assert!(!created.script("go", "build").contains("make"));
+    assert_eq!(created.script("go", "test"), "go test ./...\n");
+    created.assert_note("Makefile:4:", "runs `docker`");
+}
+
+#[test]
+fn subdirectories_are_searched_if_the_top_has_no_language() {
+    let top = create(&[("Cargo.toml", ""), ("Dockerfile", ""), ("web/package.json", "{}")]);
+    assert_eq!(top.names(), ["rust", "dockerfile"]);
+    let below =
+        create(&[("Back: end #1/go.mod", ""), ("back-end-1/go.mod", ""), ("日本/go.mod", "")]);
+    assert_eq!(below.names(), ["go-back-end-1", "go-back-end-1-2", "go"]);
+    assert_eq!(create(&[("Makefile", ""), ("notes.txt", "")]).names(), ["hello"]);
+}
+
+#[test]
+fn invalid_build_files_are_reported_with_their_line() {
+    let created = create(&[("package.json", "{\n,"), ("pyproject.toml", "a = 1\nb =")]);
+    created.assert_note("package.json:2:", "not valid JSON");
+    created.assert_note("pyproject.toml:2:", "not valid TOML");
+}

@@ -1,0 +1,112 @@
+//! Pipelines that are translated from GitLab CI files.
+
+use serde_json::json;
+
+use crate::{Created, create, import_error};
+
+const FILE: &str = ".gitlab-ci.yml";
+
+fn import(text: &str) -> Created {
+    create(&[(FILE, text)])
+}
+
+#[test]
+fn jobs_inherit_from_defaults_templates_anchors_and_included_files() {
+    let main = "
+include: [{local: /ci/base.yml}, {template: Security/SAST.gitlab-ci.yml}]
+default: {image: 'debian:13', before_script: [echo before]}
+variables: {TEXT: '$GREETING, $$USER `id` $(id)', GREETING: '${WORD}!', WORD: hi}
+.shared: &shared {variables: {WORD: hello}}
+unit tests:
+  <<: *shared
+  extends: .base
+  script: [!reference [.base, script], 'echo \"$TEXT $LEVEL\"']";
+    let base = "include: .gitlab-ci.yml\n.base: {variables: {LEVEL: 3.10}, script: [echo base]}";
+    let created = create(&[(FILE, main), ("ci/base.yml", base)]);
+    assert_eq!(created.image("unit-tests"), "debian:13");
+    assert_eq!(
+        created.execute("unit-tests", &[]).1,
+        ["before", "base", "hello!, $USER `id` $(id) 3.10"]
+    );
+    created.assert_note(".gitlab-ci.yml:2:", "include is ignored");
+}
+
+#[test]
+fn stages_and_needs_order_the_tasks() {
+    let created = import(
+        "
+stages: [build, test, report]
+summary: {stage: report, script: [ls]}
+compile: {stage: build, script: [make], artifacts: {paths: [out/]}}
+unit: {script: [make test]}
+lint: {needs: [], script: [make lint]}",
+    );
+    assert_eq!(created.task("unit")["runAfter"], json!(["compile"]));
+    assert_eq!(created.task("lint")["runAfter"], json!(null));
+    assert_eq!(created.task("summary")["runAfter"], json!(["lint", "unit"]));
+    assert!(created.script("unit", "run").contains("download_artifact 'compile.*' ."));
+    assert!(!created.script("lint", "run").contains("download_artifact"));
+}
+
+#[test]
+fn a_parallel_matrix_selects_images_and_services_get_the_variables() {
+    let created = import(
+        "
+test:
+  image: node:$NODE
+  services: [{name: 'postgres:17', alias: db}]
+  variables: {POSTGRES_PASSWORD: test}
+  parallel: {matrix: [{NODE: [20, 22]}, {NODE: 24}]}
+  timeout: 1h 30m
+  script: [npm test -- $API_TOKEN]",
+    );
+    let task = created.task("test");
+    assert_eq!(
+        task["matrix"]["include"][2]["params"][0],
+        json!({"name": "image", "value": "node:24"})
+    );
+    assert_eq!(task["taskSpec"]["sidecars"][0]["env"][0]["name"], "POSTGRES_PASSWORD");
+    assert_eq!(task["timeout"], "90m");
+    assert!(created.script("test", "run").contains("127.0.0.1 db postgres"));
+    assert_eq!(created.plan.secrets, ["API_TOKEN"]);
+}
+
+#[test]
+fn after_script_runs_after_a_failure_and_keeps_the_exit_code() {
+    let created =
+        import("test: {script: [sh -c 'exit 4', echo never], after_script: [echo end, 'false']}");
+    assert_eq!(created.execute("test", &[]), (4, vec!["end".to_owned()]));
+}
+
+#[test]
+fn only_jobs_for_branches_and_merge_requests_run_by_default() {
+    let created = import(
+        r#"
+branch: {script: [ls], except: [tags]}
+review: {script: [ls], rules: [{if: '$CI_COMMIT_TAG || ($CI_PIPELINE_SOURCE =~ /^merge|x/ && $A == null)'}]}
+tagged: {script: [ls], only: [tags]}
+main: {script: [ls], rules: [{if: $CI_COMMIT_BRANCH == $CI_DEFAULT_BRANCH}]}
+manual: {script: [ls], when: manual}
+live: {script: [ls], stage: deploy}
+image: busybox
+upload: {variables: {TOOL: kubectl}, script: [$TOOL apply -f .]}
+pages: {script: [ls]}"#,
+    );
+    assert_eq!((created.enabled(), created.names().len()), (vec!["branch", "review"], 8));
+}
+
+#[test]
+fn invalid_files_are_rejected_with_the_cause() {
+    for (text, expected) in [
+        ("a: {extends: b}\nb: {extends: a}", "form a cycle"),
+        ("a: {script: [!reference [a, script]]}", "form a cycle"),
+        ("a: {script: [ls], needs: [a]}", "form a cycle"),
+        ("a: {script: [ls], parallel: 99999999999}", "1 to 256 jobs"),
+        ("a:\n  script:\n  - echo a: b", "needs quotes"),
+        ("include: missing.yml", "missing.yml:1: cannot read"),
+        ("include: ../outside.yml", "include is ignored"),
+    ] {
+        let error = import_error(FILE, text);
+        assert!(error.contains(expected), "{error}");
+    }
+}

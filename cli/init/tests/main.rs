@@ -1,0 +1,106 @@
+//! The tests of the pipelines that `tenon init` creates, and the helpers that they share.
+
+#![allow(clippy::unwrap_used)]
+
+mod detection;
+mod github;
+mod gitlab;
+
+use std::process::Command;
+
+use serde_json::Value;
+use tenon_init::{Note, Origin, Plan, Project};
+use tenon_tekton::flags::FeatureFlags;
+use tenon_tekton::load::{Severity, Source, load, parse_tree};
+use tenon_tekton::{references, validate};
+
+/// A plan whose pipeline has passed Tekton's validation.
+struct Created {
+    plan: Plan,
+    tasks: Vec<Value>,
+}
+
+fn try_create(files: &[(&str, &str)], origin: Origin<'_>) -> Result<Created, Vec<Note>> {
+    let read = |path: &str| {
+        let file = files.iter().find(|(name, _)| *name == path);
+        file.map(|(_, text)| (*text).to_owned()).ok_or_else(|| "not found".to_owned())
+    };
+    let project = Project::new(files.iter().map(|(name, _)| (*name).to_owned()).collect(), &read);
+    let plan = tenon_init::plan(&project, origin)?;
+    let flags = FeatureFlags::default();
+    let source =
+        Source { name: ".tekton/pipeline.yaml".into(), text: plan.pipeline.as_str().into() };
+    let mut loaded = load(&[source], &flags);
+    loaded.diagnostics.extend(validate::check(&loaded.bundle.documents, &flags));
+    loaded.diagnostics.extend(references::check(&loaded.bundle));
+    let error = loaded.diagnostics.iter().find(|it| it.severity == Severity::Error);
+    assert!(error.is_none(), "{}\n{}", error.unwrap().render(false), plan.pipeline);
+    let tasks = parse_tree(&plan.pipeline).unwrap()["spec"]["tasks"].as_array().unwrap().clone();
+    Ok(Created { plan, tasks })
+}
+
+fn create(files: &[(&str, &str)]) -> Created {
+    try_create(files, Origin::Automatic).unwrap()
+}
+
+/// Returns the message with which the import of a single CI file fails.
+fn import_error(name: &str, text: &str) -> String {
+    let errors = try_create(&[(name, text)], Origin::CiFiles(&[name.to_owned()])).err().unwrap();
+    errors.iter().map(|note| format!("{note}\n")).collect()
+}
+
+impl Created {
+    fn names(&self) -> Vec<&str> {
+        self.tasks.iter().map(|task| task["name"].as_str().unwrap()).collect()
+    }
+
+    /// Returns the names of the tasks that `tenon run` starts without options.
+    fn enabled(&self) -> Vec<&str> {
+        self.names().into_iter().filter(|name| self.task(name)["when"].is_null()).collect()
+    }
+
+    #[track_caller]
+    fn task(&self, name: &str) -> &Value {
+        let task = self.tasks.iter().find(|task| task["name"] == name);
+        task.unwrap_or_else(|| panic!("no task {name} in\n{}", self.plan.pipeline))
+    }
+
+    fn image(&self, task: &str) -> &str {
+        self.task(task)["taskSpec"]["stepTemplate"]["image"].as_str().unwrap()
+    }
+
+    /// Returns the script of a step, or an empty string if the task has no such step.
+    fn script(&self, task: &str, step: &str) -> &str {
+        let mut steps = self.task(task)["taskSpec"]["steps"].as_array().unwrap().iter();
+        steps.find(|it| it["name"] == step).map_or("", |it| it["script"].as_str().unwrap())
+    }
+
+    #[track_caller]
+    fn assert_note(&self, start: &str, part: &str) {
+        let mut notes = self.plan.notes.iter().map(Note::to_string);
+        assert!(
+            notes.any(|it| it.starts_with(start) && it.contains(part)),
+            "{:#?}",
+            self.plan.notes
+        );
+    }
+
+    /// Executes the script of an imported job in an empty directory. Returns its exit code and the
+    /// lines that it has printed, without the titles of steps.
+    fn execute(&self, task: &str, env: &[(&str, &str)]) -> (i32, Vec<String>) {
+        let directory = tempfile::tempdir().unwrap();
+        let mut command = Command::new("bash");
+        command.args(["-c", self.script(task, "run")]).current_dir(&directory);
+        for variable in self.task(task)["taskSpec"]["stepTemplate"]["env"].as_array().unwrap() {
+            command.env(
+                variable["name"].as_str().unwrap(),
+                variable["value"].as_str().unwrap_or_default(),
+            );
+        }
+        let output =
+            command.env("TMPDIR", directory.path()).envs(env.iter().copied()).output().unwrap();
+        let text = String::from_utf8(output.stdout).unwrap();
+        let lines = text.lines().filter(|line| !line.starts_with("--- "));
+        (output.status.code().unwrap(), lines.map(str::to_owned).collect())
+    }
+}
