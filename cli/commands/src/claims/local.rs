@@ -98,10 +98,14 @@ pub fn claim_directories(
     Ok((claims.into_iter().filter_map(path).collect(), Some(lock)))
 }
 
-/// Fails if a claim does not exist on this machine. A run would otherwise get a new empty directory
-/// for it, which the user does not expect.
-pub fn check_exists(state_dir: &Path, namespace: &str, name: &str) -> Result<(), Failure> {
-    find_existing(&state_dir.join("claims"), Some(namespace), name).map(|_| ())
+/// Creates a claim on this machine, unless it exists.
+pub fn create_if_missing(state_dir: &Path, namespace: &str, name: &str) -> Result<(), Failure> {
+    let LocalClaim { path, .. } = claim_path(&state_dir.join("claims"), Some(namespace), name)?;
+    if !path.is_dir() {
+        create_directory(&path).map_err(|error| io_failure("create", &path, &error))?;
+        super::report_creation(name);
+    }
+    Ok(())
 }
 
 fn open_lock(root: &Path) -> io::Result<File> {

@@ -20,7 +20,7 @@ use crate::inspect::{format_table, print_output};
 use crate::remote::{self, Remote};
 use crate::terminal;
 
-pub use local::{check_exists, claim_directories};
+pub use local::{claim_directories, create_if_missing};
 
 /// Executes a subcommand of `tenon claims`.
 pub fn claims(
@@ -47,16 +47,28 @@ pub fn bound_claims<'r>(
     namespaces.flat_map(|namespace| names().map(move |name| (namespace, name))).collect()
 }
 
-/// Fails if a PersistentVolumeClaim does not exist in the cluster. If `namespace` is empty, the
-/// cluster uses the namespace of the user's API token.
-pub async fn check_exists_in_cluster(
+/// Creates a claim in the cluster, unless it exists. If `namespace` is empty, the cluster uses the
+/// namespace of the user's API token.
+pub async fn create_in_cluster_if_missing(
     remote: &Remote,
     namespace: &str,
     name: &str,
 ) -> Result<(), Failure> {
     let request = GetClaimRequest { namespace: namespace.to_owned(), name: name.to_owned() };
-    remote.client.get_claim(request).await?;
+    match remote.client.get_claim(request).await {
+        Err(error) if error.code().starts_with("not-found/") => {
+            let (namespace, name) = (namespace.to_owned(), name.to_owned());
+            let request = CreateClaimRequest { namespace, name, ..CreateClaimRequest::default() };
+            report_creation(&remote.client.create_claim(request).await?.name);
+        }
+        result => drop(result?),
+    }
     Ok(())
+}
+
+/// Tells the user that a run has created a claim, so that a misspelled name does not go unnoticed.
+fn report_creation(name: &str) {
+    terminal::note(&format!("created the claim {name}, which keeps its files for later runs"));
 }
 
 async fn execute(remote: &Remote, command: &ClaimsCommand) -> Result<Exit, Failure> {
