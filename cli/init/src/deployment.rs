@@ -85,7 +85,7 @@ fn is_deployment(words: &[String]) -> bool {
         words.iter().any(|word| wanted.contains(&word.split('=').next().unwrap_or_default()))
     };
     let is_local = words.iter().any(|it| it.contains("localhost") || it.contains("127.0.0.1"));
-    if has(&["--dry-run", "--version"]) && words.len() == 2
+    if has(&["--version"]) && words.len() == 2
         || words.iter().any(|word| word == "--dry-run")
         || program == "curl" && is_local
     {

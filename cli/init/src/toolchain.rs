@@ -159,6 +159,16 @@ pub fn composer_step() -> Step {
     Step { image: Some("composer:2"), ..Step::new("get-composer", &[copy]) }
 }
 
+/// A command that makes the programs from [`install_npm_tool`] available.
+pub const USE_NPM_TOOLS: &str = "export PATH=\"/workspace/tools/node_modules/.bin:$PATH\"";
+
+/// Returns a command that installs a program from npm outside of the project. With the option
+/// `--prefix`, npm would ignore its global configuration file.
+pub fn install_npm_tool(package: &str) -> String {
+    let package = shell::quote(package);
+    format!("(mkdir -p /workspace/tools && cd /workspace/tools && npm install {package})")
+}
+
 /// Returns a command that installs Debian packages if a program is missing.
 pub fn install_if_missing(program: &str, packages: &str) -> String {
     format!(

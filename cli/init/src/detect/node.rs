@@ -4,11 +4,7 @@ use super::{Recipe, read_json, select_version};
 use crate::Note;
 use crate::pipeline::CACHE;
 use crate::project::Project;
-use crate::toolchain::Language;
-
-/// Makes `yarn` and `pnpm` available in the version that `package.json` selects. The images contain
-/// only Yarn 1, and those since Node.js 25 have no Corepack.
-const INSTALL_COREPACK: &str = "npm install --global --prefix /workspace/tools corepack";
+use crate::toolchain::{Language, USE_NPM_TOOLS, install_npm_tool};
 
 pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Recipe> {
     let file = project.first(&["package.json"])?;
@@ -53,8 +49,8 @@ fn add_installation(
 ) -> &'static str {
     let declared = package["packageManager"].as_str().unwrap_or_default();
     let (manager, install) = if project.has("pnpm-lock.yaml") || declared.starts_with("pnpm@") {
-        recipe.env.push(("npm_config_store_dir", format!("{CACHE}/pnpm")));
-        ("pnpm", "pnpm install")
+        // Without this option, pnpm creates its store in the project, which is another mount.
+        ("pnpm", "pnpm install --store-dir /cache/pnpm")
     } else if project.has(".yarnrc.yml") || project.text("yarn.lock").contains("__metadata:") {
         recipe.env.push(("YARN_GLOBAL_FOLDER", format!("{CACHE}/yarn")));
         ("yarn", "yarn install --immutable")
@@ -67,8 +63,9 @@ fn add_installation(
     };
     if manager != "npm" {
         recipe.env.push(("COREPACK_ENABLE_AUTO_PIN", "0".to_owned()));
-        recipe.activate.push("export PATH=\"/workspace/tools/bin:$PATH\"".to_owned());
-        recipe.install.extend([INSTALL_COREPACK.to_owned(), recipe.activate[0].clone()]);
+        recipe.activate.push(USE_NPM_TOOLS.to_owned());
+        // Corepack provides the version of Yarn or pnpm that `package.json` selects.
+        recipe.install.extend([install_npm_tool("corepack"), USE_NPM_TOOLS.to_owned()]);
     }
     let has_entries = |key: &&str| package[*key].as_object().is_some_and(|it| !it.is_empty());
     let has_dependencies = ["dependencies", "devDependencies"].iter().any(has_entries);

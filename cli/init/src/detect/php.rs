@@ -30,7 +30,7 @@ pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Rec
     let requirements: Vec<&str> =
         requirements.flat_map(|it| it.keys().map(String::as_str)).collect();
     recipe.first_step = Some(composer_step());
-    recipe.activate.push(format!("export PATH=\"{COMPOSER_DIRECTORY}:$PATH\""));
+    recipe.activate.push(format!("export PATH=\"$PATH:{COMPOSER_DIRECTORY}\""));
     recipe.install.clone_from(&recipe.activate);
     if requirements.iter().any(|name| name.contains('/')) {
         recipe.install.push(install_if_missing("unzip", "git unzip"));

@@ -187,7 +187,7 @@ fn test_command(project: &Project<'_>, settings: &Value) -> String {
         || project.has("tox.toml")
         || lookup(settings, "tool.tox").is_some();
     if has_tox {
-        "tox run -e py --workdir /workspace/tox".to_owned()
+        "tox run -e py --workdir /tmp/tox".to_owned()
     } else if project.has("manage.py") && !has_pytest_settings {
         "python3 manage.py test --noinput".to_owned()
     } else if has_pytest_settings || tests.iter().any(|it| !project.text(it).contains("unittest")) {
@@ -208,7 +208,7 @@ fn lint_commands(project: &Project<'_>, settings: &Value) -> Vec<String> {
     let ini = project.text("setup.cfg") + &project.text("tox.ini");
     let has_ruff = project.first(&["ruff.toml", ".ruff.toml"]).is_some();
     let linters = [
-        (ini.contains("[testenv:lint]"), "tox run -e lint --workdir /workspace/tox"),
+        (ini.contains("[testenv:lint]"), "tox run -e lint --workdir /tmp/tox"),
         (has_ruff || lookup(settings, "tool.ruff").is_some(), "ruff check --no-cache ."),
         (project.has(".flake8") || ini.contains("[flake8]"), "flake8 --extend-exclude .venv,venv"),
     ];

@@ -211,8 +211,9 @@ fn merge_variants(name: &str, variants: &[Variant]) -> Vec<Task> {
             .values
             .iter()
             .filter(|it| is_split && is_shared_by(it, &members) && !is_shared_by(it, &all));
-        let words: Vec<&str> =
+        let mut words: Vec<&str> =
             [name].into_iter().chain(typical.map(String::as_str).take(2)).collect();
+        words.dedup();
         Task { name: to_name(&words.join(" "), "job"), ..task }
     });
     tasks.collect()

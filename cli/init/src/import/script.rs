@@ -22,13 +22,14 @@ const IMAGES_WITH_BASH: &str =
 const PREDEFINED_PREFIXES: [&str; 4] = ["GITHUB_", "RUNNER_", "CI_", "GITLAB_"];
 
 /// Shell words for the variables that CI systems define, if they have a meaning on any machine.
-const PREDEFINED_VARIABLES: [(&[&str], &str); 8] = [
+const PREDEFINED_VARIABLES: [(&[&str], &str); 9] = [
     (&["GITHUB_WORKSPACE", "CI_PROJECT_DIR"], PROJECT_DIRECTORY),
     (&["GITHUB_SHA", "CI_COMMIT_SHA"], "$(git rev-parse HEAD 2>/dev/null || echo unknown)"),
     (&["CI_COMMIT_SHORT_SHA"], "$(git rev-parse --short=8 HEAD 2>/dev/null || echo unknown)"),
     (&["GITHUB_REF"], "refs/heads/local"),
     (&["GITHUB_REF_NAME", "CI_COMMIT_BRANCH", "CI_COMMIT_REF_NAME", "CI_COMMIT_REF_SLUG"], "local"),
     (&["GITHUB_STEP_SUMMARY"], "/tmp/summary.md"),
+    (&["GITHUB_RUN_ID", "GITHUB_RUN_NUMBER", "CI_JOB_ID", "CI_PIPELINE_ID"], "1"),
     (&["RUNNER_TEMP"], "/tmp"),
     (&["RUNNER_OS"], "Linux"),
 ];
@@ -112,6 +113,13 @@ impl JobScript {
                 notes.push(location.note("init/image", message));
             }
         }
+        // rustup cannot update itself if CARGO_HOME differs from its installation directory.
+        let updates_rustup = resolved.lines().any(|line| {
+            line.contains("rustup")
+                && (line.contains(" update") || line.contains(" install"))
+                && !line.contains("--no-self-update")
+        });
+        languages.retain(|language| *language != Language::Rust || !updates_rustup);
         languages.iter().for_each(|language| language.configure_cache(&mut self.task));
         if languages.contains(&Language::Rust) {
             head.push("export PATH=\"$CARGO_HOME/bin:$PATH\"".to_owned());
@@ -204,7 +212,7 @@ impl JobScript {
         }
         if languages.first() == Some(&Language::Php) {
             self.task.steps.push(composer_step());
-            commands.push(format!("export PATH=\"{COMPOSER_DIRECTORY}:$PATH\""));
+            commands.push(format!("export PATH=\"$PATH:{COMPOSER_DIRECTORY}\""));
             commands.push(install_if_missing("unzip", "git unzip"));
         }
         commands
@@ -235,8 +243,10 @@ fn checkout_step(directory: &str) -> Step {
         lines.push(format!("mkdir -p {0}; cd {0}", shell::quote(directory)));
     }
     lines.extend([
-        format!("tar -cf - -C \"{SOURCE}\" --exclude ./{ARTIFACTS_DIRECTORY} \\"),
-        "  --exclude ./node_modules --exclude ./target --exclude ./.venv . | tar -xof -".to_owned(),
+        format!("for path in \"{SOURCE}\"/* \"{SOURCE}\"/.[!.]*; do"),
+        format!("  case ${{path##*/}} in node_modules | target | .venv | {ARTIFACTS_DIRECTORY}) continue ;; esac"),
+        "  [ ! -e \"$path\" ] || cp -RP \"$path\" .".to_owned(),
+        "done".to_owned(),
         "if [ -d .git ] && command -v git >/dev/null; then git clean -fdqX; fi".to_owned(),
     ]);
     Step::new("checkout", &lines)

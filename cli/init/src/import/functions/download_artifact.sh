@@ -2,7 +2,8 @@
 download_artifact() (
   IFS=
   for artifact in "$ARTIFACTS"/$1; do
-    [ -d "$artifact" ] || { echo "no artifact matches $1" >&2; continue; }
+    [ -e "$artifact" ] || echo "no artifact matches $1" >&2
+    [ -d "$artifact" ] || continue
     target=$2${3:+/${artifact##*/}}
     mkdir -p "$target" && cp -R "$artifact/." "$target"
   done

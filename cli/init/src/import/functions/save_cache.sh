@@ -2,7 +2,7 @@
 save_cache() (
   file=/cache/files/$(echo "$1" | md5sum | cut -c 1-32).tar
   shift
+  for path; do shift; [ ! -e "$path" ] || set -- "$@" "$(realpath "$path")"; done
   mkdir -p /cache/files && new=$(mktemp "$file.XXXXXX") || exit 0
-  for path; do [ ! -e "$path" ] || realpath "$path"; done |
-    tar -cf "$new" -T - 2>/dev/null && chmod a+r "$new" && mv "$new" "$file" || rm -f "$new"
+  tar -cf "$new" "$@" 2>/dev/null && chmod a+r "$new" && mv "$new" "$file" || rm -f "$new"
 )

@@ -32,8 +32,9 @@ pub struct UnknownExpression(pub String);
 impl UnknownExpression {
     /// Returns the problem as a clause that can follow "because".
     pub fn reason(&self) -> String {
-        let words: Vec<&str> = self.0.split_whitespace().collect();
-        format!("the value of `{}` is not available outside of GitHub", words.join(" "))
+        let expression = self.0.trim().trim_start_matches("${{").trim_end_matches("}}");
+        let words: Vec<&str> = expression.split_whitespace().collect();
+        format!("`{}` cannot be evaluated outside of GitHub", words.join(" "))
     }
 }
 

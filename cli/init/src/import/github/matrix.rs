@@ -15,7 +15,7 @@ const MAX_PRODUCT: usize = 16 * MAX_COMBINATIONS;
 pub fn combinations(matrix: &Node) -> Result<Vec<Combination>, String> {
     let too_large = || format!("its matrix has more than {MAX_COMBINATIONS} combinations");
     let Some(Json::Object(mut dimensions)) = to_json(matrix) else {
-        return Err("its matrix is not a mapping of constant values".to_owned());
+        return Err("its matrix is computed at run time, or is not a mapping".to_owned());
     };
     let [include, exclude] = ["include", "exclude"].map(|key| {
         let list = dimensions.remove(key).unwrap_or_default();

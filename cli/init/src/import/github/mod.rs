@@ -29,6 +29,17 @@ struct Workflow<'a> {
     event: &'a str,
 }
 
+impl Workflow<'_> {
+    /// Returns the reason why a job or step with a false condition does not run.
+    fn false_condition_reason(&self) -> String {
+        match self.event {
+            "pull_request" => "its condition is false for a pull request".to_owned(),
+            "push" => "its condition is false for a push to a feature branch".to_owned(),
+            other => format!("its condition is false for the event {other}"),
+        }
+    }
+}
+
 /// Translates a workflow. Unless the user has selected it, a workflow that does not check pushes to
 /// branches or pull requests results in no jobs.
 pub fn translate(
@@ -79,7 +90,11 @@ fn translate_job(workflow: &Workflow<'_>, id: &str, node: &Node, notes: &mut Vec
         node.location.note("init/job", format!("job {id} is omitted, because {reason}"))
     };
     let matrix = node.get("strategy").and_then(|strategy| strategy.get("matrix"));
+    let is_codeql = |step: &&Node| {
+        step.text_of("uses").is_some_and(|it| it.starts_with("github/codeql-action/init"))
+    };
     let combinations = match (node.text_of("uses"), matrix) {
+        _ if node.items_of("steps").iter().any(is_codeql) => Err("it runs CodeQL".to_owned()),
         (Some(other), _) => Err(format!("it calls the workflow {other}")),
         (None, Some(matrix)) => matrix::combinations(matrix),
         (None, None) => Ok(vec![matrix::Combination::new()]),
@@ -167,7 +182,7 @@ fn check_condition(context: &mut JobContext<'_>) -> Option<String> {
     let condition = node.text()?;
     let value = context.condition(condition, false);
     if value.truth() == Some(false) {
-        return Some("its condition is false for a change on a branch".to_owned());
+        return Some(context.workflow.false_condition_reason());
     }
     if !matches!(value, Value::Known(_)) {
         context.note(
@@ -252,7 +267,7 @@ fn translate_service(
         });
         match (secret, context.expand(text, Target::Text)) {
             (Some(key), _) => {
-                sidecar.env.push((name.clone(), EnvValue::Secret(key.to_ascii_uppercase())))
+                sidecar.env.push((name.clone(), EnvValue::Secret(key.to_ascii_uppercase())));
             }
             (None, Ok(value)) => sidecar.env.push((name.clone(), EnvValue::Text(value))),
             (None, Err(error)) => context.note(

@@ -4,7 +4,7 @@
 use super::actions::Action;
 use super::context::{JobContext, Target, UnknownExpression};
 use crate::import::yaml::Node;
-use crate::toolchain::Language;
+use crate::toolchain::{Language, USE_NPM_TOOLS, install_npm_tool};
 use crate::{shell, versions};
 
 /// The actions that install a language, each with the input that selects the version.
@@ -71,7 +71,13 @@ pub fn translate(
         Language::Rust => commands = rustup_commands(context, &version, inputs)?,
         Language::Go => commands.push("export PATH=\"$(go env GOPATH)/bin:$PATH\"".to_owned()),
         Language::Python if name == "astral-sh/setup-uv" => {
-            commands.push("pip install --quiet uv".to_owned())
+            commands.push("pip install --quiet uv".to_owned());
+            // Version 5 of the action activates an environment whenever it selects a Python version.
+            if inputs.text_of("activate-environment") == Some("true")
+                || reference.starts_with("v5") && inputs.has(key)
+            {
+                commands.push("uv venv --quiet; . .venv/bin/activate".to_owned());
+            }
         }
         Language::Ruby
             if context.constant(inputs, "bundler-cache").is_some_and(|it| it == "true") =>
@@ -112,9 +118,10 @@ fn package_manager(context: &mut JobContext<'_>, name: &str, inputs: &Node) -> O
         "oven-sh/setup-bun" => "bun".to_owned(),
         _ => return None,
     };
-    let install =
-        format!("npm install --global --prefix /workspace/tools {}", shell::quote(&package));
-    Some(format!("export PATH=\"/workspace/tools/bin:$PATH\"; {install}"))
+    let install = install_npm_tool(&package);
+    let installs_packages = inputs.get("run_install").is_some_and(|it| it.text() != Some("false"));
+    let then = if installs_packages { "; pnpm install" } else { "" };
+    Some(format!("{USE_NPM_TOOLS}; {install}{then}"))
 }
 
 /// Returns the version that the project's files select, or an empty string.

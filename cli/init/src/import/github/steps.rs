@@ -2,7 +2,7 @@
 
 use super::actions::{self, Action};
 use super::context::{JobContext, Target, UnknownExpression, output_prefix};
-use super::expression::Value;
+use super::expression::{Value, split_template};
 use crate::deployment::{find_deployment_command, is_deployment_name};
 use crate::import::yaml::Node;
 use crate::shell;
@@ -43,7 +43,12 @@ pub fn translate(context: &mut JobContext<'_>, is_deployment: bool) -> Result<()
         let conditions = [false, true].map(|has_failed| context.condition(condition, has_failed));
         if conditions.iter().all(|value| value.truth() == Some(false)) {
             if !condition.contains("matrix") && !condition.contains("runner.") {
-                context.note(step, "init/condition", format!("step \"{title}\" is omitted, because its condition is false for a change on a branch"));
+                let reason = context.workflow.false_condition_reason();
+                context.note(
+                    step,
+                    "init/condition",
+                    format!("step \"{title}\" is omitted, because {reason}"),
+                );
             }
             continue;
         }
@@ -95,7 +100,12 @@ fn title(step: &Node) -> String {
     let action = step.text_of("uses").and_then(|it| it.split('@').next());
     let text = step.text_of("name").or(action).or(step.text_of("run")).unwrap_or("unnamed");
     // A title with the values of a matrix would prevent the combinations from sharing a script.
-    let line = text.trim().lines().next().unwrap_or_default().replace("${{", "").replace("}}", "");
+    let (mut line, mut rest) = (String::new(), text.trim().lines().next().unwrap_or_default());
+    while let Some((before, _, after)) = split_template(rest) {
+        line.extend([before, "..."]);
+        rest = after;
+    }
+    line.push_str(rest);
     line.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(MAX_TITLE_LENGTH).collect()
 }
 

@@ -46,13 +46,20 @@ pub fn translate(
         }
         let mut sources = job.after.clone();
         for need in node.items_of("needs") {
-            let name = need.text().or(need.text_of("job")).unwrap_or_default().to_owned();
+            let name = need.text().or(need.text_of("job")).unwrap_or_default();
+            // A job that needs one instance, such as `build: [arm]`, waits for all instances.
+            let name = name.split(": [").next().unwrap_or_default().to_owned();
             sources.extend((need.text_of("artifacts") != Some("false")).then(|| name.clone()));
             if need.text_of("optional") == Some("true") { &mut job.after } else { &mut job.needs }
                 .push(name);
         }
         if node.has("dependencies") {
-            sources = node.texts_of("dependencies").into_iter().map(str::to_owned).collect();
+            sources = node
+                .texts_of("dependencies")
+                .into_iter()
+                .filter_map(|it| it.split(": [").next())
+                .map(str::to_owned)
+                .collect();
         }
         sources.retain(|name| {
             nodes.iter().any(|(id, other)| id == name && !artifact_paths(other).is_empty())
@@ -97,7 +104,7 @@ fn add_variants(
     check_supported(node)?;
     let combinations = variables::combinations(node)
         .ok_or_else(|| format!("`parallel` must result in 1 to {MAX_COMBINATIONS} jobs"))?;
-    for (index, combination) in combinations.iter().enumerate() {
+    for combination in &combinations {
         let mut script = JobScript::default();
         let own = create_variables(job, node, &variables, combination, &mut script);
         job.disabled =
@@ -105,7 +112,7 @@ fn add_variants(
         set_image(node, &own.constants, &mut script)?;
         own.with_params.apply(&mut script);
         add_services(node, &own.with_params, &mut script, notes);
-        let instance = to_param("instance", &(index + 1).to_string(), &mut script.params);
+        let instance = instance_id(combination);
         add_commands(node, &artifact_name(&job.id, &instance), sources, &mut script, notes);
         add_secrets(&mut script);
         let task = &mut script.task;
@@ -247,6 +254,17 @@ fn add_services(job: &Node, variables: &Variables, script: &mut JobScript, notes
     }
     if !hosts.is_empty() {
         script.push(host_aliases(&hosts));
+    }
+}
+
+/// Returns shell code that identifies an instance of a job by the variables of its combination.
+fn instance_id(combination: &Combination) -> String {
+    let names =
+        combination.iter().map(|(name, _)| name).filter(|name| shell::is_variable_name(name));
+    let values: Vec<String> = names.map(|name| format!("${name}")).collect();
+    match values.is_empty() {
+        true => "all".to_owned(),
+        false => format!("$(echo \"{}\" | md5sum | cut -c 1-8)", values.join(" ")),
     }
 }
 
