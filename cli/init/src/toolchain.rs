@@ -169,6 +169,29 @@ pub fn install_npm_tool(package: &str) -> String {
     format!("(mkdir -p /workspace/tools && cd /workspace/tools && npm install {package})")
 }
 
+/// Returns the npm package with the version of `yarn` or `pnpm` that a project needs. Corepack is
+/// not used, because newer images lack it, and because it fails with many registry mirrors.
+pub fn package_manager_package(project: &Project<'_>, manager: &str) -> String {
+    let package: serde_json::Value =
+        serde_json::from_str(&project.text("package.json")).unwrap_or_default();
+    let declared = package["packageManager"].as_str().and_then(|it| it.strip_prefix(manager));
+    let version = declared.and_then(|it| versions::truncate(it.trim_start_matches('@'), 3));
+    let lock_file = project.text("pnpm-lock.yaml").replace('\'', "");
+    match (manager, version) {
+        ("yarn", Some(version)) if !version.starts_with("1.") => {
+            format!("@yarnpkg/cli-dist@{version}")
+        }
+        ("yarn", None) if project.text("yarn.lock").contains("__metadata:") => {
+            "@yarnpkg/cli-dist@4".to_owned()
+        }
+        ("yarn", None) => "yarn@1".to_owned(),
+        (_, Some(version)) => format!("{manager}@{version}"),
+        _ if lock_file.starts_with("lockfileVersion: 5") => "pnpm@7".to_owned(),
+        _ if lock_file.starts_with("lockfileVersion: 6") => "pnpm@8".to_owned(),
+        _ => "pnpm@10".to_owned(),
+    }
+}
+
 /// Returns a command that installs Debian packages if a program is missing.
 pub fn install_if_missing(program: &str, packages: &str) -> String {
     format!(

@@ -71,6 +71,7 @@ fn development_dependencies_are_installed() {
 fn existing_commands_become_separate_steps() {
     let scripts = r#"{"scripts": {"build": "tsc", "test": "jest", "lint": "eslint ."}}"#;
     let node = create(&[("package.json", scripts), ("pnpm-lock.yaml", "")]);
+    assert!(node.script("node", "install").contains("npm install pnpm@10"));
     for step in ["build", "test", "lint"] {
         assert!(node.script("node", step).ends_with(&format!("pnpm run {step}\n")));
     }

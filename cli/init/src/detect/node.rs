@@ -4,7 +4,7 @@ use super::{Recipe, read_json, select_version};
 use crate::Note;
 use crate::pipeline::CACHE;
 use crate::project::Project;
-use crate::toolchain::{Language, USE_NPM_TOOLS, install_npm_tool};
+use crate::toolchain::{Language, USE_NPM_TOOLS, install_npm_tool, package_manager_package};
 
 pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Recipe> {
     let file = project.first(&["package.json"])?;
@@ -62,10 +62,9 @@ fn add_installation(
         ("npm", "npm install --no-package-lock")
     };
     if manager != "npm" {
-        recipe.env.push(("COREPACK_ENABLE_AUTO_PIN", "0".to_owned()));
         recipe.activate.push(USE_NPM_TOOLS.to_owned());
-        // Corepack provides the version of Yarn or pnpm that `package.json` selects.
-        recipe.install.extend([install_npm_tool("corepack"), USE_NPM_TOOLS.to_owned()]);
+        let tool = install_npm_tool(&package_manager_package(project, manager));
+        recipe.install.extend([tool, USE_NPM_TOOLS.to_owned()]);
     }
     let has_entries = |key: &&str| package[*key].as_object().is_some_and(|it| !it.is_empty());
     let has_dependencies = ["dependencies", "devDependencies"].iter().any(has_entries);

@@ -4,7 +4,7 @@
 use super::actions::Action;
 use super::context::{JobContext, Target, UnknownExpression};
 use crate::import::yaml::Node;
-use crate::toolchain::{Language, USE_NPM_TOOLS, install_npm_tool};
+use crate::toolchain::{Language, USE_NPM_TOOLS, install_npm_tool, package_manager_package};
 use crate::{shell, versions};
 
 /// The actions that install a language, each with the input that selects the version.
@@ -113,8 +113,11 @@ fn package_manager(context: &mut JobContext<'_>, name: &str, inputs: &Node) -> O
             return Some("pipx install poetry".to_owned());
         }
         "pdm-project/setup-pdm" => return Some("pipx install pdm".to_owned()),
-        // Corepack starts the version of pnpm that `package.json` selects.
-        "pnpm/action-setup" => version.map_or("corepack".to_owned(), |it| format!("pnpm@{it}")),
+
+        "pnpm/action-setup" => match version {
+            Some(version) => format!("pnpm@{version}"),
+            None => package_manager_package(context.workflow.project, "pnpm"),
+        },
         "oven-sh/setup-bun" => "bun".to_owned(),
         _ => return None,
     };
