@@ -123,19 +123,18 @@ fn runs_of_this_machine_share_a_claim_that_was_made() {
 }
 
 #[test]
-fn a_flag_binds_a_claim_that_was_made_and_no_other() {
+fn a_flag_creates_its_claim_on_first_use() {
     let fleet = Fleet::start_on(Tenon::host(), 1, &SHORT);
     let task = "apiVersion: tekton.dev/v1\nkind: Task\nmetadata: {name: t}\nspec:\n  workspaces: [{name: w}]\n  \
                 steps: [{name: s, image: x, script: 'cd $(workspaces.w.path); echo x >> n; wc -l < n'}]\n";
     let args = ["-w", "w=claim:cache", "-o", "json"];
     let here = || fleet.tenon.run(task, &args);
     let there = || fleet.run(task, &args);
-    for (is_here, run) in [(true, &here as &dyn Fn() -> CommandOutput), (false, &there)] {
-        let missing = run().expect(2);
-        assert!(missing.stderr.contains("there is no claim \"cache\""), "{}", missing.stderr);
-        let create = ["claims", "create", "cache"];
-        if is_here { fleet.tenon.tenon(&create) } else { fleet.ask(&create) }.expect(0);
-        assert_eq!(lines(&run().expect(0)), ["1"]);
-        assert_eq!(lines(&run().expect(0)), ["2"]);
+    for run in [&here as &dyn Fn() -> CommandOutput, &there] {
+        let (first, second) = (run().expect(0), run().expect(0));
+        assert!(first.stderr.contains("created the claim cache"), "{}", first.stderr);
+        assert!(!second.stderr.contains("created the claim"), "{}", second.stderr);
+        assert_eq!(lines(&first), ["1"]);
+        assert_eq!(lines(&second), ["2"]);
     }
 }

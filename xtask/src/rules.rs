@@ -6,7 +6,7 @@ use crate::command::{Result, command, read_output, repository};
 use crate::workspace::{Crate, Workspace};
 
 /// The names of the crates that must not use I/O, clocks or threads (see docs/architecture.md).
-const PURE_CRATES: [&str; 2] = ["tenon-tekton", "tenon-engine"];
+const PURE_CRATES: [&str; 3] = ["tenon-tekton", "tenon-engine", "tenon-init"];
 
 /// Code that uses I/O, clocks or threads. The crates in `PURE_CRATES` can only contain it in their
 /// tests.

@@ -107,6 +107,62 @@ fn from_a_first_pipeline_to_a_failure_and_on_from_there() {
     assert_eq!(starts.count(), 1);
 }
 
+/// A workflow with a matrix, a cache, an artifact that a second job reads, and a deployment.
+const WORKFLOW: &str = "\
+on: pull_request
+jobs:
+  build:
+    runs-on: ubuntu-latest
+    strategy: {matrix: {part: [one, two]}}
+    steps:
+    - uses: actions/checkout@v4
+    - uses: actions/cache@v4
+      with: {path: runs, key: '${{ matrix.part }}'}
+    - run: |
+        echo x >> runs; mkdir out
+        echo ${{ matrix.part }} $(cat input.txt) $(wc -l < runs) > out/result; rm input.txt
+    - uses: actions/upload-artifact@v4
+      with: {name: '${{ matrix.part }}', path: out}
+  report:
+    needs: build
+    steps:
+    - uses: actions/download-artifact@v4
+    - run: echo seen $(cat one/result two/result)
+    - uses: codecov/codecov-action@v5
+  deploy:
+    needs: report
+    steps: [{run: echo shipping now}]
+";
+
+#[test]
+fn an_imported_workflow_runs_here_and_on_a_cluster_and_deploys_only_on_request() {
+    let files = [(".github/workflows/ci.yml", WORKFLOW), ("input.txt", "in")];
+    let project = Project::new(Tenon::host(), &files);
+    let said = project.tenon(&["init"]).expect(0).stdout;
+    assert!(said.contains(".github/workflows/ci.yml:20: step \"codecov/"), "{said}");
+    let first = project.tenon(&["run"]).expect(0).stdout;
+    assert!(first.contains("seen one in 1 two in 1") && !first.contains("shipping"), "{first}");
+    let second = project.tenon(&["run", "-p", "enable=deploy"]).expect(0).stdout;
+    assert!(second.contains("seen one in 2 two in 2") && second.contains("shipping"), "{second}");
+    assert_eq!(project.read("input.txt"), "in", "each task works on its own copy");
+
+    let fleet = Fleet::start_on(Tenon::host(), 1, &[]);
+    for expected in ["seen one in 1 two in 1", "seen one in 2 two in 2"] {
+        let run = project.tenon(&["run", "--server", &fleet.servers()]).expect(0).stdout;
+        assert!(run.contains(expected), "{run}");
+    }
+}
+
+#[test]
+fn an_invalid_file_that_the_user_has_selected_changes_nothing() {
+    let project = Project::new(Tenon::host(), &[C, (".gitlab-ci.yml", "test:\n  script: [\n")]);
+    let refused = project.tenon(&["init", "--from", ".gitlab-ci.yml"]).expect(4);
+    assert!(refused.stderr.contains("[init/invalid-file]"), "{}", refused.stderr);
+    assert!(!project.0.dir().join("project/.tekton").exists());
+    let said = project.tenon(&["init"]).expect(0).stdout;
+    assert!(said.contains("task c\n") && said.contains("not valid YAML"), "{said}");
+}
+
 #[test]
 fn what_is_there_stays() {
     let project = Project::new(Tenon::host(), &[C, ("tenon.toml", "[run]\nquiet = true\n")]);

@@ -147,7 +147,7 @@ fn execute_requests(
             for (namespace, claim) in &claims {
                 // Without a namespace, the cluster selects the default one.
                 let is_named = settings.args.namespace.is_some() || *namespace != "default";
-                claims::check_exists_in_cluster(
+                claims::create_in_cluster_if_missing(
                     &remote,
                     if is_named { namespace } else { "" },
                     claim,
@@ -166,7 +166,7 @@ fn execute_requests(
                 ));
             }
             for (namespace, claim) in claims {
-                claims::check_exists(&settings.state_dir, namespace, claim)?;
+                claims::create_if_missing(&settings.state_dir, namespace, claim)?;
             }
             if prepared.iter().any(|run| !run.materials.secrets.is_empty()) {
                 let secrets = requests.iter().map(|it| prepare::find_secrets(&it.request));
