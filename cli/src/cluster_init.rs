@@ -8,7 +8,7 @@ use tenon_client::connect::urls;
 use tenon_commands::args::InitArgs;
 use tenon_commands::exit::{Exit, Failure};
 use tenon_commands::{machine, secrets_key, terminal};
-use tenon_coordinator::server::{Change, ControlPlane};
+use tenon_coordinator::node::ClusterChange;
 use tenon_coordinator::{Handle, Node, NodeOptions};
 use tokio::time::Instant;
 
@@ -74,7 +74,7 @@ pub fn init(args: &InitArgs) -> Result<Exit, Failure> {
 /// the first admin token.
 async fn create_secured_cluster(handle: &Handle) -> Result<String, Failure> {
     let deadline = Instant::now() + CREATION_TIMEOUT;
-    handle.change(Change::Init { peers: Vec::new() }, deadline).await?;
+    handle.change_cluster(ClusterChange::Init { peers: Vec::new() }, deadline).await?;
     let token = handle.create_authority(deadline).await?;
     handle.ensure_identity()?;
     Ok(token.reveal())

@@ -11,16 +11,15 @@ use tenon_commands::exit::{Exit, Failure};
 use tenon_commands::references::resolver_options::{CredentialSources, login, settings};
 use tenon_commands::remote::needs_cluster;
 use tenon_commands::{joining, log, machine, notify, secrets_key, signals, terminal};
-use tenon_coordinator::node::TLS_DIR;
 use tenon_coordinator::node::references::ReferenceSettings;
-use tenon_coordinator::server::{
-    Change, ControlPlane, Limits, Readiness, ServerOptions, certificate_hosts, check_address, serve,
-};
-use tenon_coordinator::{AllowedHosts, Handle, Node};
+use tenon_coordinator::node::{ClusterChange, Readiness, TLS_DIR, certificate_hosts};
+use tenon_coordinator::{Handle, Node};
 use tenon_reporter::otlp::{
     Destination, ExportError, LineExporter, MetricsExporter, Signal, SpanExporter,
 };
+use tenon_server::{Limits, ServerOptions, check_address, serve};
 use tenon_trust::{PublicCertificate, SharedIdentity};
+use tenon_webclient::AllowedHosts;
 use tokio::net::TcpListener;
 use tokio::signal::unix::SignalKind;
 use tokio::task::JoinSet;
@@ -159,8 +158,8 @@ async fn serve_until_stopped(
         cluster_init::create_cluster_with_token_file(&handle, data_dir).await?;
     } else if args.bootstrap && handle.member().is_none() {
         let deadline = tokio::time::Instant::now() + STARTUP_TIMEOUT;
-        let change = Change::Init { peers: Vec::new() };
-        handle.change(change, deadline).await?;
+        let change = ClusterChange::Init { peers: Vec::new() };
+        handle.change_cluster(change, deadline).await?;
     }
     check_secrets_key(startup, &handle)?;
     let identity = match startup.is_secured {
@@ -222,8 +221,7 @@ async fn serve_until_stopped(
         true => options,
         false => ServerOptions { pages: tenon_web::router(args.web_dir.clone()), ..options },
     };
-    let metrics = Arc::clone(handle.metrics());
-    let serving = serve(Arc::new(handle.clone()), metrics, listener, options, shutdown.clone());
+    let serving = serve(handle.clone(), listener, options, shutdown.clone());
     tokio::pin!(serving);
     let background = join_and_renew_certificates(startup, &handle, identity, web_certificate, url);
     tokio::pin!(background);
@@ -243,9 +241,9 @@ async fn serve_until_stopped(
     // The coordinator still serves requests during the transfer, so that clients get no errors.
     if handle.status().await.role == "leader" {
         let deadline = tokio::time::Instant::now() + TRANSFER_TIMEOUT;
-        let change = Change::Transfer { to: String::new() };
+        let change = ClusterChange::Transfer { to: String::new() };
         // The transfer fails if there is no other coordinator. The shutdown continues.
-        let _ = handle.change(change, deadline).await;
+        let _ = handle.change_cluster(change, deadline).await;
     }
     shutdown.cancel();
     serving.await.map(|()| Exit::Success).map_err(Failure::from)

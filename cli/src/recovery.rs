@@ -31,7 +31,7 @@ pub fn restore(args: &RestoreArgs) -> Result<Exit, Failure> {
         Failure::new(Exit::Usage, format!("cannot read {}: {error}", args.file.display()))
     })?;
     let mut backup = BufReader::with_capacity(1 << 20, file);
-    let key = node::backup::key_of(&mut backup);
+    let key = tenon_member::seal::key_of(&mut backup);
     secrets_key::check_backup_key(args, key.as_deref())?;
     let dir = &args.data_dir;
     let present = find_unexpected_files(dir)?;

@@ -1,15 +1,11 @@
 //! Conversion of a node's data to the types that the API returns.
 
-use std::sync::Arc;
-
 use tenon_consensus::{PeerState, Role, Status};
 use tenon_engine::explain::Explanation;
-use tenon_engine::{RunId, plan};
+use tenon_engine::plan;
 use tenon_local::shown::summary;
 use tenon_member::replica::{Member, RunRecord};
 use tenon_proto::control::v1::{ExplainRunResponse, Member as WireMember, Run, TaskExplanation};
-use tenon_server::{EventSource, Result};
-use tokio::sync::watch;
 
 /// Converts the record of a run to the summary that the API returns.
 pub(crate) fn to_api_run(record: &RunRecord) -> Run {
@@ -108,37 +104,5 @@ pub(crate) fn to_api_member(id: u64, known: Member, status: &Status) -> WireMemb
         matched: peer.map_or(0, |peer| peer.matched),
         active: peer.is_some_and(|peer| peer.recent_active || peer.id == status.id),
         progress: progress.to_owned(),
-    }
-}
-
-/// The empty event log of a node that belongs to no cluster.
-#[derive(Default)]
-pub(crate) struct EmptyEventLog {
-    visible: watch::Sender<u64>,
-}
-
-impl EventSource for EmptyEventLog {
-    fn visible(&self) -> watch::Receiver<u64> {
-        self.visible.subscribe()
-    }
-
-    fn first_index(&self) -> u64 {
-        1
-    }
-
-    fn read_memory(&self, _: u64, _: usize) -> Option<Vec<(u64, Arc<[u8]>)>> {
-        Some(Vec::new())
-    }
-
-    fn read(&self, _: u64, _: usize) -> Result<Vec<(u64, Arc<[u8]>)>> {
-        Ok(Vec::new())
-    }
-
-    fn after(&self, _: u64) -> Result<u64> {
-        Ok(1)
-    }
-
-    fn ranges_of(&self, _: RunId, _: u64) -> Result<Vec<(u64, u64)>> {
-        Ok(Vec::new())
     }
 }

@@ -1,13 +1,21 @@
-//! The coordinator process: a member of a cluster with its network connections and its API.
+//! The coordinator process: a member of a cluster with its connections to the other coordinators.
 //!
-//! The crate `tenon-member` contains the member without the network. [`node`] runs it, connects it
-//! to the other coordinators, and provides the data for the API in `tenon-server`.
+//! The crate `tenon-member` contains the member without the network. [`node`] runs the member and
+//! connects it to the other coordinators. The crate `tenon-server` serves the API, and executes the
+//! requests with the methods of [`Handle`].
 
 mod api_types;
+pub mod audit;
+mod blocking;
+pub mod chunks;
 pub mod node;
+pub mod object_keys;
+pub mod policies;
+pub mod run_records;
+pub mod settings;
+pub mod stored;
+mod stored_object_reader;
 
+pub use blocking::blocking;
 pub use node::{Handle, Node, NodeOptions};
-// The program `tenon` uses these items of other crates under the names below.
-pub use tenon_member::{PersistPoints, coordinator, retention};
-pub use tenon_server as server;
-pub use tenon_webclient::AllowedHosts;
+pub use stored_object_reader::StoredObjectReader;

@@ -6,15 +6,16 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use crate::support::agent::{TestAgent, hello};
-use crate::support::{TestNode, cluster, cluster_with, find_leader, stop, text, wait_until};
 use serde_json::json;
 use tempfile::TempDir;
 use tenon_blobs::{ChunkId, ChunkStore, EncodedChunk, Error, Options, SnapshotId, restore, save};
 use tenon_coordinator::{Handle, NodeOptions};
+use tenon_member::fault::Fault;
 use tenon_proto::agent::v1::coordinator_message::Message;
 use tenon_proto::agent::v1::{ClaimUse, Hello, TaskInvocation, Transfer, WorkspaceUse, claim_use};
-use tenon_server::{ControlPlane, Fault};
+
+use crate::support::agent::{TestAgent, hello};
+use crate::support::{TestNode, cluster, cluster_with, find_leader, stop, text, wait_until};
 
 const TWO_TASKS: &str = r"
 apiVersion: tekton.dev/v1

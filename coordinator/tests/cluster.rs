@@ -2,24 +2,24 @@
 //! simulated agent. The cluster executes runs through every node, survives the loss of its leader,
 //! and sends a Raft snapshot to a node that is too far behind.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use tempfile::TempDir;
+use tenon_coordinator::node::{ClusterChange, StartedRun};
 use tenon_coordinator::{Handle, Node, NodeOptions};
 use tenon_engine::{RunId, Time};
-use tenon_intake::{RequestOrigin, RunSeed};
 use tenon_proto::agent::v1::coordinator_message::Message;
 use tenon_proto::agent::v1::report::What;
 use tenon_proto::agent::v1::{
     AgentMessage, Ended, Hello, Ran, Report, StepEnded, StepStarted, agent_message, ended,
 };
-use tenon_server::{Change, ControlPlane, ServerOptions, StartedRun, serve};
-use tenon_tekton::load::Source;
+use tenon_server::{ServerOptions, serve};
 use tokio::net::TcpListener;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+
+use crate::support::prepare_run;
 
 const TASK_RUN: &str = "
 apiVersion: tekton.dev/v1
@@ -66,16 +66,9 @@ impl TestNode {
             }
         };
         let handle = node.handle();
-        let metrics = handle.metrics().clone();
         self.serving = CancellationToken::new();
         #[expect(clippy::disallowed_methods, reason = "ends with the token")]
-        tokio::spawn(serve(
-            Arc::new(handle),
-            metrics,
-            listener,
-            ServerOptions::default(),
-            self.serving.clone(),
-        ));
+        tokio::spawn(serve(handle, listener, ServerOptions::default(), self.serving.clone()));
         self.node = Some(node);
     }
 
@@ -131,32 +124,7 @@ async fn find_leader(nodes: &[TestNode]) -> usize {
 }
 
 async fn submit(handle: &Handle) -> StartedRun {
-    let request = tenon_intake::RunRequest {
-        sources: vec![Source { name: "test".to_owned(), text: TASK_RUN.into() }],
-        pipeline: None,
-        task: None,
-        run: None,
-        params: Vec::new(),
-        workspaces: Vec::new(),
-        namespace: "default".to_owned(),
-        timeout: None,
-        parallel: None,
-        cache: None,
-        for_cluster: None,
-        traceparent: None,
-        flags: Default::default(),
-        front: RequestOrigin::Api,
-    };
-    let millis = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
-    let now = Time(millis.as_millis() as i64);
-    let mut last = millis.as_nanos() as u64;
-    let mut random = || {
-        last = last.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        last
-    };
-    let mut chance = RunSeed { now, random: &mut random };
-    let prepared = tenon_intake::prepare(&request, &mut chance, &mut |_| {}).unwrap().remove(0);
-    handle.submit(Box::new(prepared), None, false, deadline()).await.unwrap()
+    handle.submit_run(prepare_run(TASK_RUN, "default"), None, false, deadline()).await.unwrap()
 }
 
 /// Simulates an agent that immediately reports success for each task, until its session ends.
@@ -168,7 +136,7 @@ async fn agent(handle: Handle, incarnation: String) {
         incarnation,
         ..Hello::default()
     };
-    let Ok(mut session) = handle.session(hello).await else { return };
+    let Ok(mut session) = handle.begin_session(hello).await else { return };
     let mut number = 0;
     while let Some(Ok(message)) = session.from_node.next().await {
         let Some(Message::Start(start)) = message.message else { continue };
@@ -193,7 +161,7 @@ async fn agent(handle: Handle, incarnation: String) {
 async fn succeeded(handle: &Handle, run: &str) {
     let run: RunId = run.parse().unwrap();
     wait_until("the run to succeed", async || {
-        let run = handle.get(run).unwrap()?;
+        let run = handle.get_run(run).unwrap()?;
         (run.status == "succeeded").then_some(())
     })
     .await;
@@ -206,7 +174,7 @@ async fn a_cluster_continues_after_the_loss_of_its_leader() {
         nodes.push(TestNode::start(name).await);
     }
     let peers = vec![nodes[1].url.clone(), nodes[2].url.clone()];
-    nodes[0].handle().change(Change::Init { peers }, deadline()).await.unwrap();
+    nodes[0].handle().change_cluster(ClusterChange::Init { peers }, deadline()).await.unwrap();
 
     for (at, incarnation) in ["x", "y", "z"].into_iter().enumerate() {
         let leader = find_leader(&nodes).await;

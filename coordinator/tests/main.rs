@@ -12,6 +12,7 @@ mod repositories;
 mod results;
 mod retention;
 mod schedules;
+mod server;
 mod shapes;
 mod stored;
 mod strangers;

@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use tenon_coordinator::NodeOptions;
+use tenon_coordinator::node::ObjectChange;
+use tenon_coordinator::object_keys::{branches_key, schedule_key};
 use tenon_member::seal::SealKey;
-use tenon_server::repositories::branches_key;
-use tenon_server::schedules::schedule_key;
-use tenon_server::{ControlPlane, ObjectChange};
 use tokio::task::{JoinSet, block_in_place};
 use tokio::time::Instant;
 
@@ -310,7 +309,7 @@ async fn a_push_without_a_webhook_delivery_starts_its_run_once() {
     let compared = async |commit: &str| {
         let key = branches_key("app");
         wait_until("a comparison that sees this commit", async || {
-            let stored = block_in_place(|| handle.object(&key)).unwrap()?;
+            let stored = block_in_place(|| handle.stored_object(&key)).unwrap()?;
             (stored.content["branches"]["main"] == *commit).then_some(())
         })
         .await;
@@ -354,7 +353,7 @@ async fn a_push_without_a_webhook_delivery_starts_its_run_once() {
     // runs when they are turned on again.
     let off = json!({"url": url, "name": "app", "poll": "0"});
     assert_eq!(node.post("/v1/repositories", off).await.status, 200);
-    assert!(block_in_place(|| handle.object(&branches_key("app"))).unwrap().is_none());
+    assert!(block_in_place(|| handle.stored_object(&branches_key("app"))).unwrap().is_none());
     stop(&mut nodes).await;
 }
 
@@ -370,7 +369,7 @@ async fn a_missed_schedule_starts_one_run() {
     // Changes the schedule as if it had been created an hour ago.
     let handle = nodes[0].handle();
     let key = schedule_key("default", "nightly");
-    let stored = block_in_place(|| handle.object(&key)).unwrap().unwrap();
+    let stored = block_in_place(|| handle.stored_object(&key)).unwrap().unwrap();
     let mut schedule = (*stored.content).clone();
     for field in ["createdMs", "doneMs"] {
         schedule[field] = json!(schedule[field].as_i64().unwrap() - 3_600_000);
@@ -382,14 +381,14 @@ async fn a_missed_schedule_starts_one_run() {
     let _duties: JoinSet<()> =
         nodes.iter().map(|node| node.handle().start_scheduled_runs()).collect();
     let first = wait_until("a run", async || {
-        let stored = block_in_place(|| handle.object(&key)).unwrap().unwrap();
+        let stored = block_in_place(|| handle.stored_object(&key)).unwrap().unwrap();
         stored.content["run"].as_str().map(str::to_owned)
     });
     let first = first.await;
     let change = ObjectChange { key: key.clone(), content: Some(schedule), expected: None };
     handle.change_object(change, Instant::now() + TEST_TIMEOUT).await.unwrap();
     let again = wait_until("the same run, or that of the next minute", async || {
-        let stored = block_in_place(|| handle.object(&key)).unwrap().unwrap();
+        let stored = block_in_place(|| handle.stored_object(&key)).unwrap().unwrap();
         stored.content["run"].as_str().map(str::to_owned)
     });
     let again = again.await;

@@ -3,9 +3,9 @@
 use std::time::UNIX_EPOCH;
 
 use serde_json::json;
+use tenon_coordinator::node::ObjectChange;
+use tenon_coordinator::object_keys::schedule_key;
 use tenon_schedule::{Overlap, Schedule};
-use tenon_server::schedules::schedule_key;
-use tenon_server::{ControlPlane, ObjectChange};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 

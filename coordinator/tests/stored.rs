@@ -2,11 +2,12 @@
 
 use serde_json::{Value, json};
 use tenon_coordinator::NodeOptions;
+use tenon_coordinator::node::ObjectChange;
 use tenon_engine::RunId;
+use tenon_member::fault::Result;
 use tenon_member::replica::{ChangedSubject, ObjectKey, StoredObject};
 use tenon_member::seal::SealKey;
 use tenon_proto::agent::v1::coordinator_message::Message;
-use tenon_server::{ControlPlane, ObjectChange, Result};
 use tokio::task::block_in_place;
 use tokio::time::Instant;
 
@@ -100,7 +101,7 @@ async fn a_run_uses_the_objects_stored_at_its_submission() {
     }
     let other = block_in_place(|| handle.find_run_of_object(&key("TaskRun", "all-second")));
     assert_eq!(other.unwrap(), None);
-    let objects = block_in_place(|| handle.objects(run)).unwrap().unwrap();
+    let objects = block_in_place(|| handle.run_objects(run)).unwrap().unwrap();
     let changed = handle.changes().since(objects.version - 1).unwrap();
     assert!(changed.contains(&(objects.version, ChangedSubject::Run(run))), "{changed:?}");
 
@@ -126,12 +127,12 @@ async fn objects_are_only_changed_if_their_version_is_current() {
     let made = change(node, &key, None, Some(content)).await.unwrap();
     let changed = change(node, &key, Some(made.version), Some(json!({"a": 1}))).await.unwrap();
     assert_eq!((&changed.uid, changed.created), (&made.uid, made.created));
-    assert_eq!(node.handle().object(&key).unwrap(), Some(changed.clone()));
+    assert_eq!(node.handle().stored_object(&key).unwrap(), Some(changed.clone()));
     let old = change(node, &key, Some(made.version), Some(json!({"a": 2}))).await;
     assert_eq!(code(old), "conflict/object-changed");
     assert_eq!(code(change(node, &key, Some(made.version), None).await), "conflict/object-changed");
     assert_eq!(change(node, &key, Some(changed.version), None).await.unwrap(), changed);
-    assert_eq!(node.handle().object(&key).unwrap(), None);
+    assert_eq!(node.handle().stored_object(&key).unwrap(), None);
 
     let large = json!("x".repeat(3 << 20));
     assert_eq!(code(change(node, &key, None, Some(large)).await), "too-large/object");
@@ -155,13 +156,14 @@ async fn a_discarded_run_is_deleted_when_it_has_ended() {
             break start.attempt.unwrap();
         }
     };
-    handle.discard(run, late()).await.unwrap();
+    handle.discard_run(run, late()).await.unwrap();
     // The run is in progress until the agent has reported that the task was stopped.
-    let objects = block_in_place(|| handle.objects(run)).unwrap().unwrap();
+    let objects = block_in_place(|| handle.run_objects(run)).unwrap().unwrap();
     assert!(objects.deletion_requested_at.is_some());
     agent.end(&attempt, 1).await;
-    wait_until("the run to go", async || handle.get(run).unwrap().is_none().then_some(())).await;
-    assert_eq!(handle.discard(run, late()).await.unwrap_err().code(), "not-found/run");
+    wait_until("the run to go", async || handle.get_run(run).unwrap().is_none().then_some(()))
+        .await;
+    assert_eq!(handle.discard_run(run, late()).await.unwrap_err().code(), "not-found/run");
     let over: RunId = nodes[0].submit().await.parse().unwrap();
     let start = async || match agent.hear().await.unwrap() {
         Message::Start(start) => start.attempt,
@@ -170,7 +172,7 @@ async fn a_discarded_run_is_deleted_when_it_has_ended() {
     let attempt = wait_until("a start", start).await;
     agent.succeed(&attempt).await;
     nodes[0].wait_for_run_status(&over.to_string(), "succeeded").await;
-    handle.discard(over, late()).await.unwrap();
-    assert_eq!(handle.get(over).unwrap(), None);
+    handle.discard_run(over, late()).await.unwrap();
+    assert_eq!(handle.get_run(over).unwrap(), None);
     stop(&mut nodes).await;
 }

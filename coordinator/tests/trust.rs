@@ -3,11 +3,9 @@
 
 use std::sync::Arc;
 
-use crate::support::agent::hello;
-use crate::support::{TASK_RUN, TEST_TIMEOUT, wait_until};
 use tempfile::TempDir;
 use tenon_client::{Access, Client, Options};
-use tenon_coordinator::node::TLS_DIR;
+use tenon_coordinator::node::{ClusterChange, TLS_DIR};
 use tenon_coordinator::{Node, NodeOptions};
 use tenon_member::seal::SealKey;
 use tenon_proto::agent::v1::agents_client::AgentsClient;
@@ -18,7 +16,7 @@ use tenon_proto::control::v1::{
     RevokeCertificateRequest, RevokeTokenRequest, SubmitRequest,
 };
 use tenon_proto::status::from_status;
-use tenon_server::{Change, ControlPlane, ServerOptions, serve};
+use tenon_server::{ServerOptions, serve};
 use tenon_trust::tls::ExpectedCoordinator;
 use tenon_trust::{Identity, SharedIdentity, SigningRequest, Token, TokenKind, files};
 use tokio::net::TcpListener;
@@ -28,6 +26,9 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
+
+use crate::support::agent::hello;
+use crate::support::{TASK_RUN, TEST_TIMEOUT, wait_until};
 
 /// A node that uses TLS.
 struct SecureNode {
@@ -46,7 +47,7 @@ impl SecureNode {
         let node = start(dir.path(), &url, SealKey::new([7; 32])).await;
         let handle = node.handle();
         let deadline = Instant::now() + TEST_TIMEOUT;
-        handle.change(Change::Init { peers: Vec::new() }, deadline).await.unwrap();
+        handle.change_cluster(ClusterChange::Init { peers: Vec::new() }, deadline).await.unwrap();
         let token = handle.create_authority(deadline).await.unwrap().reveal();
         (SecureNode::serve(node, dir, listener, url), token)
     }
@@ -69,12 +70,11 @@ impl SecureNode {
         assert!(identity.is_some());
         let audit = Some(handle.audit().unwrap());
         let options = ServerOptions { identity, audit, ..ServerOptions::default() };
-        let metrics = handle.metrics().clone();
         let shutdown = CancellationToken::new();
         let stop = shutdown.clone();
         let mut serving = JoinSet::new();
         serving.spawn(async move {
-            serve(Arc::new(handle), metrics, listener, options, stop).await.unwrap();
+            serve(handle, listener, options, stop).await.unwrap();
         });
         SecureNode { node: Some(node), dir, url, shutdown, serving }
     }

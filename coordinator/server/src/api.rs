@@ -7,9 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message;
+use tenon_coordinator::audit::Audit;
+use tenon_coordinator::node::RerunOptions;
+use tenon_coordinator::{Handle, StoredObjectReader, blocking};
 use tenon_engine::{RunId, Time};
 use tenon_intake::PreparedRun;
 use tenon_member::command::{Cancel, Command, Decide, Release};
+use tenon_member::fault::{Fault, Result};
+use tenon_member::metrics::{Metrics, OpenStreamGuard};
 use tenon_proto::control::v1::{
     CancelRunRequest, DecideRunRequest, Detail, ExplainRunRequest, ExplainRunResponse,
     GetRunObjectsRequest, GetRunRequest, ListRunWorkspacesRequest, ListRunWorkspacesResponse,
@@ -25,19 +30,13 @@ use tokio_util::sync::CancellationToken;
 use super::Limits;
 use super::access::{Caller, now};
 use super::active_requests::ActiveRequest;
-use super::audit::Audit;
-use super::control_plane::{ControlPlane, RerunOptions};
 use super::event_filter::EventFilter;
-use super::fault::{Fault, Result};
 use super::logs::LogIndexCache;
-use super::metrics::{Metrics, OpenStreamGuard};
 use super::recent_runs::RecentRuns;
 use super::results::SearchIndex;
 use super::shells::Shells;
-use super::stored_object_reader::StoredObjectReader;
 use super::submission::{create_idempotency_key, prepare_run};
 use super::subscription::{StreamTimeouts, Subscription, newest_seq};
-use crate::blocking;
 
 /// Maximum size, in bytes, of manifests that are processed on the current thread. Larger ones are
 /// processed on a separate thread, so that they do not delay other requests.
@@ -60,7 +59,7 @@ pub struct RequestContext {
 #[derive(Clone)]
 pub struct Api {
     /// The coordinator that executes the operations.
-    pub node: Arc<dyn ControlPlane>,
+    pub node: Handle,
     pub metrics: Arc<Metrics>,
     /// When this token is cancelled, all streams end and new requests are rejected.
     pub shutdown: CancellationToken,
@@ -124,7 +123,7 @@ impl Api {
             let (node, caller, request) =
                 (self.node.clone(), context.caller.clone(), request.clone());
             move || {
-                let mut shelf = StoredObjectReader::new(&*node, &caller);
+                let mut shelf = StoredObjectReader::new(&node, caller.namespaces());
                 let prepared = prepare_run(&request, largest, &mut shelf);
                 let read = shelf.check();
                 Ok((shelf.was_used, read.and(prepared)))
@@ -162,7 +161,7 @@ impl Api {
         let started = self
             .before_deadline(
                 &context,
-                self.node.submit(Box::new(prepared), once, only, context.deadline),
+                self.node.submit_run(Box::new(prepared), once, only, context.deadline),
             )
             .await?;
         context.caller.add_audit_detail(format!("run {}", started.run.id));
@@ -177,7 +176,7 @@ impl Api {
 
     pub async fn get_run(&self, request: GetRunRequest, context: RequestContext) -> Result<Run> {
         let run = fields::run_id(&request.id)?;
-        self.read(&context, run, move |node| node.get(run)).await
+        self.read(&context, run, move |node| node.get_run(run)).await
     }
 
     /// Returns one page of the list of runs.
@@ -202,8 +201,8 @@ impl Api {
         let read = move || -> Result<ListRunsResponse> {
             // The position in the event stream is read before the runs. A client that continues
             // from there may see a change twice, but never misses one.
-            let last_seq = newest_seq(&*node.events())?;
-            Ok(ListRunsResponse { last_seq, ..read_page(&*node, &query, &caller, until)? })
+            let last_seq = newest_seq(&node.events())?;
+            Ok(ListRunsResponse { last_seq, ..read_page(&node, &query, &caller, until)? })
         };
         self.before_deadline(&context, blocking(read)).await
     }
@@ -246,7 +245,7 @@ impl Api {
         })?;
         let workspaces = request.workspaces.into_iter().map(|it| (it.name, it.source)).collect();
         let again = RerunOptions { from_failed: request.from_failed, workspaces };
-        let rerun = self.node.rerun(run, again, once, context.deadline);
+        let rerun = self.node.rerun_run(run, again, once, context.deadline);
         let started = self.before_deadline(&context, rerun).await?;
         Ok(RerunRunResponse { run: Some(started.run), replayed: started.replayed })
     }
@@ -289,7 +288,7 @@ impl Api {
         self.check_run_access(&context, run).await?;
         self.before_deadline(&context, self.node.read_barrier(context.deadline)).await?;
         let removed = self.find_run(run).await?;
-        self.before_deadline(&context, self.node.remove(run, request.force, context.deadline))
+        self.before_deadline(&context, self.node.remove_run(run, request.force, context.deadline))
             .await?;
         Ok(removed)
     }
@@ -310,7 +309,7 @@ impl Api {
         context: RequestContext,
     ) -> Result<ExplainRunResponse> {
         let run = fields::run_id(&request.id)?;
-        self.read(&context, run, move |node| node.explain(run)).await
+        self.read(&context, run, move |node| node.explain_run(run)).await
     }
 
     /// Returns the objects of a run as YAML: the PipelineRun or TaskRun, and the objects that it
@@ -321,7 +320,7 @@ impl Api {
         context: RequestContext,
     ) -> Result<RunObjects> {
         let run = fields::run_id(&request.id)?;
-        let found = self.read(&context, run, move |node| node.objects(run)).await?;
+        let found = self.read(&context, run, move |node| node.run_objects(run)).await?;
         Ok(RunObjects { yaml: tenon_member::history::objects_to_yaml(&found.objects) })
     }
 
@@ -407,7 +406,7 @@ impl Api {
     async fn check_since(&self, since: u64, context: &RequestContext) -> Result<()> {
         let newest = || {
             let source = self.node.events();
-            blocking(move || newest_seq(&*source))
+            blocking(move || newest_seq(&source))
         };
         if since == 0 || since <= newest().await? {
             return Ok(());
@@ -446,7 +445,7 @@ impl Api {
     /// run yet. The client may have learnt of the run from another coordinator.
     async fn catch_up_with_run(&self, run: RunId, context: &RequestContext) -> Result<()> {
         let node = self.node.clone();
-        if blocking(move || node.get(run)).await?.is_some() {
+        if blocking(move || node.get_run(run)).await?.is_some() {
             return Ok(());
         }
         self.barrier(context).await
@@ -480,19 +479,19 @@ impl Api {
     /// Reads a run without waiting for a quorum, so that the result may be slightly outdated.
     async fn find_run(&self, run: RunId) -> Result<Run> {
         let node = self.node.clone();
-        blocking(move || node.get(run)?.ok_or_else(|| Fault::no_such_run(run))).await
+        blocking(move || node.get_run(run)?.ok_or_else(|| Fault::no_such_run(run))).await
     }
 
     pub(super) async fn read<T: Send + 'static>(
         &self,
         context: &RequestContext,
         run: RunId,
-        read: impl FnOnce(&dyn ControlPlane) -> Result<Option<T>> + Send + 'static,
+        read: impl FnOnce(&Handle) -> Result<Option<T>> + Send + 'static,
     ) -> Result<T> {
         self.barrier(context).await?;
         self.check_run_visible(&context.caller, run).await?;
         let node = self.node.clone();
-        let found = self.before_deadline(context, blocking(move || read(&*node))).await?;
+        let found = self.before_deadline(context, blocking(move || read(&node))).await?;
         found.ok_or_else(|| Fault::no_such_run(run))
     }
 
@@ -525,7 +524,7 @@ pub fn stopping_error() -> Fault {
 }
 
 fn read_page(
-    node: &dyn ControlPlane,
+    node: &Handle,
     query: &RunQuery,
     caller: &Caller,
     until: Instant,

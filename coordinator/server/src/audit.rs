@@ -1,320 +1,58 @@
-//! The audit log. It contains every call that could change something, every rejected call, and
-//! reads of sensitive data by users.
-//!
-//! The file `audit/audit.ndjson` in the data directory contains one JSON object per line. A full
-//! file is renamed to `audit-TIME.ndjson`, and the oldest files are deleted.
-//!
-//! Each entry is written before the response is sent. Entries about trust and membership are also
-//! synced to the disk by then, and entries about runs within a second. The audit log never contains
-//! secrets.
+//! Decides which API calls the audit log records, and creates their entries.
 
 mod query;
-mod recorded_reads;
-mod token_uses;
-
-use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Write};
-use std::net::SocketAddr;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::time::{Duration, Instant};
 
 use axum::response::Response;
-use serde::Serialize;
+use tenon_coordinator::audit::{AuditLogEntry, AuditedCall, current_time};
 use tenon_proto::status::CODE_KEY;
-use tokio::sync::oneshot;
 
-use super::access::{AuditOutcome, Caller, CallerIdentity, is_mutating, now, sensitive_data};
-use recorded_reads::RecordedReads;
-use tenon_member::{Error, Result};
-pub use token_uses::TokenUses;
+use super::access::{AuditOutcome, Caller, CallerIdentity, is_mutating, sensitive_data};
 
-/// Size, in bytes, after which the audit log begins a new file.
-const MAX_FILE_BYTES: u64 = 16 << 20;
-/// Number of full audit log files that are kept. Older ones are deleted.
-const MAX_FULL_FILES: usize = 16;
-/// Maximum time between writing an audit log entry and syncing it to the disk.
-const SYNC_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum number of rejected requests that are logged per second. Further ones are missing in the
-/// audit log.
-const MAX_REFUSALS_PER_SECOND: u32 = 50;
-
-/// Access to the audit log of a coordinator. All clones of this value use the same log.
-#[derive(Clone, Debug)]
-pub struct Audit {
-    entries: Sender<PendingEntry>,
-    /// The directory with the audit log files.
-    dir: Arc<Path>,
-    reads: RecordedReads,
-    uses: TokenUses,
-}
-
-#[derive(Debug)]
-struct PendingEntry {
-    line: AuditLogEntry,
-    /// Whether the entry must be synced to the disk before the response is sent.
-    must_sync: bool,
-    refused: bool,
-    written: oneshot::Sender<()>,
-}
-
-#[derive(Debug, Serialize)]
-struct AuditLogEntry {
-    time: String,
-    who: String,
-    from: String,
-    what: String,
-    #[serde(skip_serializing_if = "String::is_empty")]
-    about: String,
-    outcome: String,
-}
-
-impl Audit {
-    /// Opens the audit log in the data directory of a coordinator. The log is closed when the last
-    /// clone of the handle is dropped.
-    pub fn open(data_dir: &Path) -> Result<Audit> {
-        let dir = data_dir.join("audit");
-        DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(&dir)
-            .map_err(Error::io("create", &dir))?;
-        let path = dir.join("audit.ndjson");
-        let files = AuditLogFiles::open(&dir).map_err(Error::io("open", &path))?;
-        let (sender, entries) = channel();
-        std::thread::Builder::new()
-            .name("audit".to_owned())
-            .spawn(move || write_entries(files, &entries))
-            .map_err(Error::io("start the thread of", &path))?;
-        let (reads, uses) = (RecordedReads::default(), TokenUses::open(data_dir));
-        Ok(Audit { entries: sender, dir: dir.into(), reads, uses })
-    }
-
-    /// Returns the times at which each API token was last used on this coordinator.
-    pub fn uses(&self) -> &TokenUses {
-        &self.uses
-    }
-
-    /// Adds an audit log entry for an API call. If a user reads the same sensitive data repeatedly,
-    /// only one read per hour is logged.
-    pub(super) async fn log_call(&self, call: AuditedCall) {
-        let AuditedCall { line, must_sync, refused, reveals } = call;
-        if reveals.is_none_or(|what| self.reads.is_due(&line.who, what, &line.about)) {
-            self.write(line, must_sync, refused).await;
+/// Creates the audit log entry for an API call. Returns `None` if calls of this kind are not
+/// logged.
+///
+/// `name` is the name of the gRPC method. For HTTP routes, it is `None`, and the response
+/// contains the method as the extension [`CalledMethod`]. `path` is the path of the request.
+pub fn describe_call(
+    caller: &Caller,
+    name: Option<&str>,
+    path: Option<&str>,
+    answer: &Response,
+) -> Option<AuditedCall> {
+    let outcome = answer.extensions().get::<AuditOutcome>().map(|outcome| outcome.0.clone());
+    let called = answer.extensions().get::<CalledMethod>().map(|called| called.0);
+    let is_grpc = name.is_some();
+    let name = name.or(called)?;
+    let code = || answer.headers().get(CODE_KEY)?.to_str().ok().map(str::to_owned);
+    let failed = || answer.headers().contains_key("grpc-status").then(|| "failed".to_owned());
+    let outcome = outcome.or_else(code).or_else(failed).unwrap_or_else(|| "ok".to_owned());
+    let family = outcome.split('/').next().unwrap_or_default();
+    let refused = matches!(family, "denied" | "unauthenticated" | "peer");
+    let mut about = caller.audit_details();
+    let mut revealed = None;
+    if !is_mutating(name) && !refused {
+        // Agents and coordinators read sensitive data all the time as part of their work, so
+        // only reads by users are logged.
+        let is_read = outcome == "ok" && matches!(caller.identity, CallerIdentity::User { .. });
+        revealed = Some(sensitive_data(name).filter(|_| is_read)?);
+        if about.is_empty() && !is_grpc {
+            about = path.unwrap_or_default().to_owned();
         }
     }
-
-    /// Adds an audit log entry for a connection that was rejected before its first request.
-    pub(super) async fn log_refused_connection(&self, from: SocketAddr, why: &str) {
-        let line = AuditLogEntry {
-            time: current_time(),
-            who: "anybody".to_owned(),
-            from: from.to_string(),
-            what: "connection".to_owned(),
-            about: why.to_owned(),
-            outcome: "denied/connection".to_owned(),
-        };
-        self.write(line, false, true).await;
-    }
-
-    /// Adds an audit log entry for a change that was made with a command on the coordinator's
-    /// machine, and not through the API.
-    pub async fn local_change(&self, who: &str, what: &str, about: String) {
-        let line = AuditLogEntry {
-            time: current_time(),
-            who: who.to_owned(),
-            from: "this machine".to_owned(),
-            what: what.to_owned(),
-            about,
-            outcome: "ok".to_owned(),
-        };
-        self.write(line, true, false).await;
-    }
-
-    /// Adds an audit log entry for an agent that has reported about a task attempt that does not
-    /// belong to it.
-    pub fn forged_report(&self, agent: &str, about: String) {
-        let line = AuditLogEntry {
-            time: current_time(),
-            who: format!("agent {agent}"),
-            from: String::new(),
-            what: "report".to_owned(),
-            about,
-            outcome: "denied/forged".to_owned(),
-        };
-        let (written, _) = oneshot::channel();
-        // Sending fails only while the coordinator is stopping.
-        let _ = self.entries.send(PendingEntry { line, must_sync: false, refused: true, written });
-    }
-
-    async fn write(&self, line: AuditLogEntry, must_sync: bool, refused: bool) {
-        let (written, done) = oneshot::channel();
-        if self.entries.send(PendingEntry { line, must_sync, refused, written }).is_ok() {
-            let _ = done.await;
-        }
-    }
-}
-
-/// An API call with the entry that it gets in the audit log.
-pub(super) struct AuditedCall {
-    line: AuditLogEntry,
-    must_sync: bool,
-    refused: bool,
-    /// The kind of sensitive data that the call has read, or `None` if it has read none.
-    reveals: Option<&'static str>,
-}
-
-impl AuditedCall {
-    /// Creates the audit log entry for an API call. Returns `None` if calls of this kind are not
-    /// logged.
-    ///
-    /// `name` is the name of the gRPC method. For HTTP routes, it is `None`, and the response
-    /// contains the method as the extension [`CalledMethod`]. `path` is the path of the request.
-    pub fn from_response(
-        caller: &Caller,
-        name: Option<&str>,
-        path: Option<&str>,
-        answer: &Response,
-    ) -> Option<AuditedCall> {
-        let outcome = answer.extensions().get::<AuditOutcome>().map(|outcome| outcome.0.clone());
-        let called = answer.extensions().get::<CalledMethod>().map(|called| called.0);
-        let is_grpc = name.is_some();
-        let name = name.or(called)?;
-        let code = || answer.headers().get(CODE_KEY)?.to_str().ok().map(str::to_owned);
-        let failed = || answer.headers().contains_key("grpc-status").then(|| "failed".to_owned());
-        let outcome = outcome.or_else(code).or_else(failed).unwrap_or_else(|| "ok".to_owned());
-        let family = outcome.split('/').next().unwrap_or_default();
-        let refused = matches!(family, "denied" | "unauthenticated" | "peer");
-        let mut about = caller.audit_details();
-        let mut revealed = None;
-        if !is_mutating(name) && !refused {
-            // Agents and coordinators read sensitive data all the time as part of their work, so
-            // only reads by users are logged.
-            let is_read = outcome == "ok" && matches!(caller.identity, CallerIdentity::User { .. });
-            revealed = Some(sensitive_data(name).filter(|_| is_read)?);
-            if about.is_empty() && !is_grpc {
-                about = path.unwrap_or_default().to_owned();
-            }
-        }
-        let of_runs = name.starts_with("tenon.control.v1.Control/");
-        let line = AuditLogEntry {
-            time: current_time(),
-            who: caller.display_name(),
-            from: caller.from.map(|from| from.to_string()).unwrap_or_default(),
-            what: name.to_owned(),
-            about,
-            outcome,
-        };
-        let must_sync = !of_runs && !refused && revealed.is_none();
-        Some(AuditedCall { line, must_sync, refused, reveals: revealed })
-    }
+    let of_runs = name.starts_with("tenon.control.v1.Control/");
+    let line = AuditLogEntry {
+        time: current_time(),
+        who: caller.display_name(),
+        from: caller.from.map(|from| from.to_string()).unwrap_or_default(),
+        what: name.to_owned(),
+        about,
+        outcome,
+    };
+    let must_sync = !of_runs && !refused && revealed.is_none();
+    Some(AuditedCall { line, must_sync, refused, reveals: revealed })
 }
 
 /// The gRPC method that corresponds to an HTTP route. The server adds it to the response, so that
 /// the audit log uses the same names for gRPC and HTTP.
 #[derive(Clone)]
 pub struct CalledMethod(pub &'static str);
-
-fn current_time() -> String {
-    tenon_engine::Time(now()).to_string()
-}
-
-struct AuditLogFiles {
-    dir: PathBuf,
-    file: File,
-    bytes: u64,
-}
-
-impl AuditLogFiles {
-    fn open(dir: &Path) -> io::Result<AuditLogFiles> {
-        let mut options = OpenOptions::new();
-        let file = options.append(true).create(true).mode(0o600).open(dir.join("audit.ndjson"))?;
-        let bytes = file.metadata()?.len();
-        File::open(dir)?.sync_all()?;
-        Ok(AuditLogFiles { dir: dir.to_owned(), file, bytes })
-    }
-
-    fn write(&mut self, line: &AuditLogEntry) -> io::Result<()> {
-        let mut text = serde_json::to_vec(line)?;
-        text.push(b'\n');
-        if self.bytes + text.len() as u64 > MAX_FILE_BYTES {
-            self.rotate()?;
-        }
-        self.bytes += text.len() as u64;
-        self.file.write_all(&text)
-    }
-
-    fn rotate(&mut self) -> io::Result<()> {
-        self.file.sync_data()?;
-        let full = format!("audit-{}.ndjson", current_time().replace(':', "-"));
-        fs::rename(self.dir.join("audit.ndjson"), self.dir.join(full))?;
-        *self = AuditLogFiles::open(&self.dir)?;
-        let mut old: Vec<PathBuf> = fs::read_dir(&self.dir)?
-            .filter_map(|entry| Some(entry.ok()?.path()))
-            .filter(|path| {
-                let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-                name.starts_with("audit-") && name.ends_with(".ndjson")
-            })
-            .collect();
-        // The file names contain the time, so this sorts the oldest files first.
-        old.sort();
-        for path in &old[..old.len().saturating_sub(MAX_FULL_FILES)] {
-            fs::remove_file(path)?;
-        }
-        Ok(())
-    }
-}
-
-/// Writes entries to the audit log until the log is closed. Entries that arrive together are
-/// written and synced to the disk together.
-fn write_entries(mut files: AuditLogFiles, entries: &Receiver<PendingEntry>) {
-    let mut unsynced: Option<Instant> = None;
-    let mut second = Instant::now();
-    let (mut refusals, mut omitted) = (0, 0u64);
-    loop {
-        let wait = unsynced
-            .map_or(Duration::from_secs(3600), |at| SYNC_INTERVAL.saturating_sub(at.elapsed()));
-        let first = match entries.recv_timeout(wait) {
-            Ok(entry) => Some(entry),
-            Err(RecvTimeoutError::Timeout) => None,
-            Err(RecvTimeoutError::Disconnected) => {
-                let _ = files.file.sync_data();
-                return;
-            }
-        };
-        let mut must_sync = false;
-        let mut pending = Vec::new();
-        for entry in first.into_iter().chain(entries.try_iter().take(1000)) {
-            if second.elapsed() >= SYNC_INTERVAL {
-                second = Instant::now();
-                refusals = 0;
-                if std::mem::take(&mut omitted) > 0 {
-                    tracing::warn!(
-                        "too many requests were rejected; some of them are missing in the audit log"
-                    );
-                }
-            }
-            refusals += u32::from(entry.refused);
-            if entry.refused && refusals > MAX_REFUSALS_PER_SECOND {
-                omitted += 1;
-            } else if let Err(error) = files.write(&entry.line) {
-                tracing::error!(%error, "cannot write the audit log");
-            }
-            must_sync |= entry.must_sync;
-            pending.push(entry.written);
-        }
-        let began = *unsynced.get_or_insert_with(Instant::now);
-        if must_sync || began.elapsed() >= SYNC_INTERVAL {
-            if let Err(error) = files.file.sync_data() {
-                tracing::error!(%error, "cannot sync the audit log");
-            }
-            unsynced = None;
-        }
-        for written in pending {
-            // Sending fails if the client has disconnected.
-            let _ = written.send(());
-        }
-    }
-}

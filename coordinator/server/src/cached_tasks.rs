@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use tenon_coordinator::blocking;
 use tenon_engine::Time;
 use tenon_member::command::ClearCache;
+use tenon_member::fault::Result;
 use tenon_proto::control::v1::{
     CachedTask, ClearCachedTasksRequest, ClearCachedTasksResponse, ListCachedTasksRequest,
     ListCachedTasksResponse,
@@ -12,8 +14,6 @@ use tenon_query::fields;
 
 use super::access::now;
 use super::api::{Api, RequestContext};
-use super::fault::Result;
-use crate::blocking;
 
 impl Api {
     /// Lists the task results in the cache that the caller may see. The most recently used ones

@@ -1,7 +1,9 @@
 //! API operations for claims: PersistentVolumeClaims that outlive a run.
 
+use tenon_coordinator::blocking;
 use tenon_engine::{RunId, Time};
 use tenon_member::command::{ChangeClaim, ClaimChange};
+use tenon_member::fault::{Fault, Result};
 use tenon_proto::control::v1::{
     Claim, CreateClaimRequest, GetClaimRequest, ListClaimsRequest, ListClaimsResponse,
     RemoveClaimRequest, RemoveClaimResponse,
@@ -10,8 +12,6 @@ use tenon_query::fields;
 
 use super::access::now;
 use super::api::{Api, RequestContext};
-use super::fault::{Fault, Result};
-use crate::blocking;
 
 impl Api {
     /// Lists the claims that the caller may see.

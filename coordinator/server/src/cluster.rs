@@ -1,14 +1,14 @@
 //! API operations for the members of the cluster, and for the status of this coordinator.
 
 use bytes::Bytes;
+use tenon_coordinator::node::{ClusterChange, Readiness, ResultStream};
+use tenon_member::fault::{Fault, Result};
 use tenon_proto::control::v1::{
     AddMemberRequest, ClusterStatus, InitRequest, ProbeResponse, RemoveMemberRequest,
     TransferRequest,
 };
 
 use super::api::{Api, RequestContext};
-use super::control_plane::{ClusterChange, Readiness, ResultStream};
-use super::fault::{Fault, Result};
 
 impl Api {
     /// Returns whether this coordinator can serve requests. A coordinator that is stopping is not
@@ -96,7 +96,7 @@ impl Api {
         change: ClusterChange,
         context: &RequestContext,
     ) -> Result<ClusterStatus> {
-        self.before_deadline(context, self.node.change(change, context.deadline)).await?;
+        self.before_deadline(context, self.node.change_cluster(change, context.deadline)).await?;
         Ok(self.node.status().await)
     }
 }

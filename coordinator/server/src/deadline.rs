@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use axum::http::HeaderMap;
+use tenon_member::fault::{Fault, Result};
 use tokio::time::Instant;
-
-use super::fault::{Fault, Result};
 
 /// The timeout of requests for which the client has not set one.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);

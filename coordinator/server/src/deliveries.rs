@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use tenon_coordinator::object_keys::{DELIVERY, REPOSITORY, delivery_key, repository_key};
 use tenon_engine::Time;
 use tenon_forge::{
     CommitState, Delivery as StoredDelivery, Repository as StoredRepository, Stage, WebhookContent,
     WebhookRequest, to_web_url,
 };
+use tenon_member::fault::{Fault, Result};
 use tenon_proto::control::v1::{
     Delivery, DeliveryRun, DeliveryStatus, ListDeliveriesRequest, ListDeliveriesResponse,
     RepeatDeliveryRequest,
@@ -14,8 +16,6 @@ use tenon_proto::control::v1::{
 
 use super::access::now;
 use super::api::{Api, RequestContext};
-use super::fault::{Fault, Result};
-use super::repositories::{DELIVERY, REPOSITORY, delivery_key, repository_key};
 
 impl Api {
     /// Lists the recent webhook deliveries of one Git repository, or of all repositories that the

@@ -1,8 +1,7 @@
 //! Converts API errors to gRPC and HTTP status codes.
 
 use axum::http::StatusCode;
-
-pub use tenon_member::fault::{Fault, Result, detail};
+use tenon_member::fault::Fault;
 
 /// Converts an API error to a gRPC status.
 #[expect(clippy::needless_pass_by_value, reason = "this is what map_err hands over")]

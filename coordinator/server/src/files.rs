@@ -12,14 +12,12 @@ use serde::Serialize;
 use tenon_blobs::{
     ChunkId, ChunkStore, EncodedChunk, Entry, Error, Options, SnapshotId, list, restore,
 };
+use tenon_coordinator::{Handle, blocking, chunks};
 use tenon_engine::{RunId, Time};
+use tenon_member::fault::{Fault, Result};
 use tenon_query::fields;
-use tokio::runtime::Handle;
 
 use crate::api::{Api, RequestContext};
-use crate::control_plane::ControlPlane;
-use crate::fault::{Fault, Result};
-use crate::{blocking, chunks};
 
 /// Maximum number of files that the list of a workspace contains.
 const MAX_LISTED_FILES: usize = 10_000;
@@ -60,8 +58,8 @@ pub struct FileView {
 /// Reads the chunks of workspace snapshots from the cluster. The methods block the thread, and must
 /// not be called on an async worker thread.
 struct ClusterChunks {
-    node: Arc<dyn ControlPlane>,
-    runtime: Handle,
+    node: Handle,
+    runtime: tokio::runtime::Handle,
 }
 
 impl ChunkStore for ClusterChunks {
@@ -152,7 +150,10 @@ impl Api {
         let Ok(snapshot) = workspace.snapshot.parse::<SnapshotId>() else {
             return none(format!("the files of workspace {name} were not saved yet"));
         };
-        Ok((snapshot, ClusterChunks { node: self.node.clone(), runtime: Handle::current() }))
+        Ok((
+            snapshot,
+            ClusterChunks { node: self.node.clone(), runtime: tokio::runtime::Handle::current() },
+        ))
     }
 }
 

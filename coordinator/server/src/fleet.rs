@@ -1,7 +1,9 @@
 //! API operations for agents and executors.
 
+use tenon_coordinator::blocking;
 use tenon_engine::Time;
 use tenon_member::command::{AgentChange, ChangeAgent};
+use tenon_member::fault::{Fault, Result};
 use tenon_proto::control::v1::{
     Agent, CordonAgentRequest, DrainAgentRequest, GetAgentRequest, ListAgentsRequest,
     ListAgentsResponse, ListExecutorsRequest, ListExecutorsResponse, RemoveAgentRequest,
@@ -11,8 +13,6 @@ use tenon_tekton::duration::GoDuration;
 
 use super::access::now;
 use super::api::{Api, RequestContext};
-use super::fault::{Fault, Result};
-use crate::blocking;
 
 impl Api {
     pub async fn list_agents(

@@ -2,47 +2,40 @@
 //! and clients), an HTTP API with JSON, and a part of the Kubernetes API for Tekton's own tools.
 //!
 //! The server parses requests, checks permissions and limits, and formats responses. The
-//! coordinator executes the requests through the interface [`ControlPlane`].
+//! coordinator executes the requests through its [`Handle`].
 
 pub mod access;
 mod active_requests;
 mod api;
-pub mod audit;
+mod audit;
 mod background_tasks;
 mod batch;
-mod blocking;
 mod cached_tasks;
-pub mod chunks;
 mod claims;
 mod cluster;
-mod control_plane;
 mod deadline;
 mod deliveries;
-mod event_filter;
+pub mod event_filter;
 mod fault;
 mod files;
 mod fleet;
 mod grpc;
 mod http;
 mod kubernetes;
-pub mod logs;
+mod logs;
 mod overview;
 mod pipelines;
-pub mod policies;
 mod queue;
 mod recent_runs;
-mod record_selector;
-pub mod repositories;
+pub mod record_selector;
+mod repositories;
 mod resolved;
 mod results;
 mod retention;
-pub mod schedules;
+mod schedules;
 mod session;
-mod settings;
 mod shells;
 mod sinks;
-pub mod stored;
-mod stored_object_reader;
 mod submission;
 mod subscription;
 mod trust;
@@ -53,7 +46,9 @@ use std::time::Duration;
 
 use axum::Router;
 use futures_util::{FutureExt, TryFutureExt};
-use tenon_member::metrics;
+use tenon_coordinator::Handle;
+use tenon_coordinator::audit::Audit;
+use tenon_member::fault::{Fault, Result};
 use tenon_trust::{PublicCertificate, SharedIdentity};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
@@ -63,23 +58,9 @@ use tonic::transport::server::TcpIncoming;
 
 use access::{Authorization, http1, listen};
 use api::Api;
-use audit::Audit;
 use background_tasks::BackgroundTasks;
 
-pub use blocking::blocking;
-/// The name under which other crates use the type [`ClusterChange`].
-pub use control_plane::ClusterChange as Change;
-pub use control_plane::{
-    ClusterChange, ControlPlane, EventSource, MessageReceiver, ObjectChange, Readiness,
-    RerunOptions, ResultStream, RunObjects, SessionChannels, StartedRun,
-};
-pub use fault::{Fault, Result};
 pub use http::routes;
-pub use stored_object_reader::StoredObjectReader;
-pub use tenon_member::metrics::{Gauges, Metrics};
-pub use tenon_query::runs::RunQuery;
-pub use tenon_query::test_reports;
-pub use trust::{NODE_CERTIFICATE, add_seconds, certificate_hosts};
 
 /// Limits and timeouts of the server.
 #[derive(Clone, Copy, Debug)]
@@ -187,8 +168,7 @@ pub fn check_address(address: SocketAddr, insecure: bool) -> Result<()> {
 /// Then the server ends all streams with an error message, and rejects new requests. Requests in
 /// progress can still finish. For them, the connections to the other coordinators stay open.
 pub async fn serve(
-    node: Arc<dyn ControlPlane>,
-    metrics: Arc<Metrics>,
+    node: Handle,
     listener: TcpListener,
     options: ServerOptions,
     shutdown: CancellationToken,
@@ -204,8 +184,8 @@ pub async fn serve(
     let closing = CancellationToken::new();
     let (active_requests, mut requests) = watch::channel(0);
     let api = Api {
+        metrics: node.metrics().clone(),
         node,
-        metrics,
         shutdown: shutdown.clone(),
         closing: closing.clone(),
         active_requests,

@@ -5,13 +5,13 @@ use std::ops::ControlFlow;
 
 use schemars::JsonSchema;
 use serde::Serialize;
+use tenon_coordinator::Handle;
+use tenon_member::fault::Result;
 use tenon_proto::control::v1::Run;
 use tenon_query::fields;
 use tenon_query::test_reports::pipeline_of;
 
 use crate::api::{Api, RequestContext};
-use crate::control_plane::ControlPlane;
-use crate::fault::Result;
 
 /// Maximum number of recent runs that the response contains for each Pipeline.
 const MAX_RUNS_PER_PIPELINE: usize = 10;
@@ -68,7 +68,7 @@ impl Api {
         let mut found = PipelineCollector::default();
         if !wanted.run.is_empty() {
             let id = fields::run_id(&wanted.run)?;
-            let run = self.read(&context, id, move |node: &dyn ControlPlane| node.get(id)).await?;
+            let run = self.read(&context, id, move |node: &Handle| node.get_run(id)).await?;
             found.only = Some(pipeline_key(&run));
         }
         let mut told = self

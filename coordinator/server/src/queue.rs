@@ -6,16 +6,15 @@ use serde::de::IntoDeserializer;
 use serde::de::value::StrDeserializer;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use tenon_coordinator::{Handle, blocking};
 use tenon_engine::plan::{Claimant, in_turns, turn};
 use tenon_engine::{RunId, Time};
+use tenon_member::fault::Result;
 use tenon_proto::control::v1::{ExplainRunResponse, Run, TaskExplanation};
 use tokio::time::Instant;
 
 use crate::access::Caller;
 use crate::api::{Api, RequestContext};
-use crate::blocking;
-use crate::control_plane::ControlPlane;
-use crate::fault::Result;
 
 /// Maximum number of active runs that are searched for waiting tasks, beginning with the oldest
 /// run.
@@ -69,12 +68,12 @@ impl Api {
         self.barrier(&context).await?;
         let (node, caller) = (self.node.clone(), context.caller.clone());
         let until = context.deadline - context.deadline.duration_since(Instant::now()) / 4;
-        self.before_deadline(&context, blocking(move || collect_waiting(&*node, &caller, until)))
+        self.before_deadline(&context, blocking(move || collect_waiting(&node, &caller, until)))
             .await
     }
 }
 
-fn collect_waiting(node: &dyn ControlPlane, caller: &Caller, until: Instant) -> Result<QueueView> {
+fn collect_waiting(node: &Handle, caller: &Caller, until: Instant) -> Result<QueueView> {
     let mut runs = node.live_runs()?;
     runs.sort_unstable();
     let mut queue = QueueView { more: runs.len() > MAX_RUNS, ..QueueView::default() };
@@ -86,7 +85,7 @@ fn collect_waiting(node: &dyn ControlPlane, caller: &Caller, until: Instant) -> 
             break;
         }
         // The run may have been deleted since the list was read.
-        let Some(ExplainRunResponse { run: Some(run), why, tasks }) = node.explain(id)? else {
+        let Some(ExplainRunResponse { run: Some(run), why, tasks }) = node.explain_run(id)? else {
             continue;
         };
         if !caller.can_access(&run.namespace) {
@@ -96,7 +95,7 @@ fn collect_waiting(node: &dyn ControlPlane, caller: &Caller, until: Instant) -> 
             let is_pending = |object: &Value| {
                 object["spec"]["status"].as_str().is_some_and(|status| status.ends_with("Pending"))
             };
-            let held = node.objects_as_json(id, Some(&run.kind))?;
+            let held = node.run_objects_as_json(id, Some(&run.kind))?;
             let held = held.is_some_and(|found| found.objects.iter().any(is_pending));
             let waits_for = if held { "release" } else { "runs" };
             let since = run.created_at.clone();
@@ -164,8 +163,8 @@ fn is_custom(task: &TaskExplanation) -> bool {
 }
 
 /// Returns the names of the CustomRuns of a run that wait for the approval of a person.
-fn find_approvals(node: &dyn ControlPlane, run: RunId) -> Result<Vec<String>> {
-    let found = node.objects_as_json(run, Some("CustomRun"))?;
+fn find_approvals(node: &Handle, run: RunId) -> Result<Vec<String>> {
+    let found = node.run_objects_as_json(run, Some("CustomRun"))?;
     let objects = found.map(|found| found.objects).unwrap_or_default();
     let asks = |object: &Value| {
         ["customRef", "customSpec"].iter().any(|key| object["spec"][key]["kind"] == "Approval")

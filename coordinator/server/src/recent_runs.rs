@@ -6,16 +6,15 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::{Mutex, PoisonError};
 
+use tenon_coordinator::{Handle, blocking};
 use tenon_engine::RunId;
+use tenon_member::fault::Result;
 use tenon_member::replica::ChangedSubject;
 use tenon_proto::control::v1::Run;
 use tenon_query::test_reports::{TestHistory, TestsView};
 use tokio::time::Instant;
 
 use crate::api::{Api, RequestContext};
-use crate::blocking;
-use crate::control_plane::ControlPlane;
-use crate::fault::Result;
 
 /// Maximum number of runs in the cache.
 const MAX_RUNS: usize = 10_000;
@@ -35,7 +34,7 @@ struct RunCache {
 impl RunCache {
     /// Updates the cache with the runs that have changed. The first update reads the newest runs,
     /// and stops at the time `until` even if some are missing.
-    fn catch_up(&mut self, node: &dyn ControlPlane, until: Instant) -> Result<()> {
+    fn catch_up(&mut self, node: &Handle, until: Instant) -> Result<()> {
         let changes = node.changes();
         // The version is read first. Changes during the update are then read again by the next one.
         let version = changes.version();
@@ -45,7 +44,7 @@ impl RunCache {
                 else {
                     continue;
                 };
-                match node.get(run)? {
+                match node.get_run(run)? {
                     Some(found) => self.runs.insert(run, found),
                     None => self.runs.remove(&run),
                 };
@@ -96,7 +95,7 @@ impl Api {
         let until = context.deadline - context.deadline.duration_since(Instant::now()) / 4;
         let work = blocking(move || {
             let mut cache = cache.0.lock().unwrap_or_else(PoisonError::into_inner);
-            cache.catch_up(&*node, until)?;
+            cache.catch_up(&node, until)?;
             for run in cache.runs.values().rev() {
                 let is_wanted = namespace.is_empty() || run.namespace == namespace;
                 if is_wanted && caller.can_access(&run.namespace) && add(&mut found, run).is_break()

@@ -7,11 +7,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use tenon_coordinator::node::EventSource;
 use tenon_engine::RunId;
+use tenon_member::fault::{Fault, Result};
 
-use super::control_plane::EventSource;
 use super::event_filter::{EventFilter, EventHeader};
-use super::fault::{Fault, Result};
 use super::subscription::event_header;
 
 /// Approximate number of bytes that are read from the event log at once.
@@ -38,7 +38,7 @@ impl RecordSelector {
     /// thread while it reads files.
     pub fn ranges(
         &mut self,
-        source: &dyn EventSource,
+        source: &EventSource,
         run: RunId,
         filter: &EventFilter,
         next: u64,
@@ -64,7 +64,7 @@ impl TaskRange {
     /// Finds the first and the last event log record of the selected tasks. To save time, this does
     /// not read the output of the tasks.
     fn find(
-        source: &dyn EventSource,
+        source: &EventSource,
         run: RunId,
         filter: &EventFilter,
         from: u64,
@@ -124,10 +124,7 @@ pub fn read_size(first: u64, last: u64) -> usize {
 
 /// Reads event log records from the beginning of the given index ranges, about [`BATCH_BYTES`] in
 /// total. Stops at a record that was deleted.
-pub fn read_records(
-    source: &dyn EventSource,
-    ranges: &[(u64, u64)],
-) -> Result<Vec<(u64, Arc<[u8]>)>> {
+pub fn read_records(source: &EventSource, ranges: &[(u64, u64)]) -> Result<Vec<(u64, Arc<[u8]>)>> {
     let mut records = Vec::new();
     let mut bytes = 0;
     for (first, last) in ranges {

@@ -2,8 +2,12 @@
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tenon_coordinator::node::ObjectChange;
+use tenon_coordinator::object_keys::{REPOSITORY, repository_key};
+use tenon_coordinator::stored;
 use tenon_engine::Time;
 use tenon_forge::{Forge, Repository as StoredRepository};
+use tenon_member::fault::{Fault, Result};
 use tenon_member::replica::ObjectKey;
 use tenon_proto::control::v1::{
     AddRepositoryRequest, AddRepositoryResponse, GetRepositoryRequest, ListRepositoriesRequest,
@@ -16,44 +20,10 @@ use tenon_tekton::names::is_subdomain;
 
 use super::access::now;
 use super::api::{Api, RequestContext};
-use super::control_plane::ObjectChange;
-use super::fault::{Fault, Result};
-use super::stored;
 
-/// The kind under which the cluster stores the settings of Git repositories.
-pub const REPOSITORY: &str = "Repository";
-/// The kind under which the cluster stores webhook deliveries from Git servers.
-pub const DELIVERY: &str = "Delivery";
-/// The kind under which the cluster stores the branches of each Git repository.
-const BRANCHES_KIND: &str = "Branches";
-/// Prefix of the namespaces in which the cluster stores the webhook deliveries and branches of a
-/// Git repository. Kubernetes namespaces cannot contain a slash, so the names never collide.
-const NAMESPACE_PREFIX: &str = "repository/";
 /// Minimum interval, in milliseconds, at which the cluster can check a Git repository for new
 /// commits.
 const MIN_POLL_INTERVAL_MS: i64 = 1_000;
-
-/// Returns the key under which the settings of a Git repository are stored. The key has no
-/// namespace, because the name of a repository is unique in the cluster.
-pub fn repository_key(name: &str) -> ObjectKey {
-    ObjectKey::new(REPOSITORY, "", name)
-}
-
-/// Returns the key under which a webhook delivery is stored.
-pub fn delivery_key(repository: &str, id: &str) -> ObjectKey {
-    ObjectKey::new(DELIVERY, &format!("{NAMESPACE_PREFIX}{repository}"), id)
-}
-
-/// Returns the name of the repository to which a stored webhook delivery belongs, or `None` if the
-/// key belongs to another object.
-pub fn deliveries_in(key: &ObjectKey) -> Option<&str> {
-    key.namespace.strip_prefix(NAMESPACE_PREFIX)
-}
-
-/// Returns the key under which the list of a repository's branches is stored.
-pub fn branches_key(repository: &str) -> ObjectKey {
-    ObjectKey::new(BRANCHES_KIND, &format!("{NAMESPACE_PREFIX}{repository}"), "branches")
-}
 
 fn no_such_repository(name: &str) -> Fault {
     Fault::new("not-found/repository", format!("repository {name:?} does not exist"))

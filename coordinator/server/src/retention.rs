@@ -2,8 +2,11 @@
 
 use std::ops::ControlFlow;
 
+use tenon_coordinator::node::ObjectChange;
+use tenon_coordinator::{blocking, stored};
 use tenon_engine::{RunId, Time};
 use tenon_member::command::{Retain, RetentionChange};
+use tenon_member::fault::{Fault, Result};
 use tenon_member::retention::rules::{Pin, Rule, check};
 use tenon_member::retention::skipped::{SKIPPED_TIME, SkippedTime};
 use tenon_proto::control::v1::{
@@ -15,10 +18,6 @@ use tenon_query::fields;
 
 use super::access::now;
 use super::api::{Api, RequestContext};
-use super::control_plane::ObjectChange;
-use super::fault::{Fault, Result};
-use super::stored;
-use crate::blocking;
 
 /// Maximum number of runs that a response about retention contains.
 const MAX_LISTED_RUNS: usize = 1000;
@@ -75,7 +74,7 @@ impl Api {
         let node = self.node.clone();
         let find = move || {
             let mut keys = Vec::new();
-            node.visit_objects(SKIPPED_TIME, None, &mut |object| {
+            node.visit_stored_objects(SKIPPED_TIME, None, &mut |object| {
                 keys.push(object.key);
                 ControlFlow::Continue(())
             })?;

@@ -1,6 +1,9 @@
 //! API operations for schedules, which start runs at certain times.
 
+use tenon_coordinator::node::ObjectChange;
+use tenon_coordinator::object_keys::{SCHEDULE, schedule_key};
 use tenon_engine::Time;
+use tenon_member::fault::{Fault, Result};
 use tenon_member::replica::ObjectKey;
 use tenon_proto::control::v1::{
     AddScheduleRequest, GetScheduleRequest, ListSchedulesRequest, ListSchedulesResponse,
@@ -12,16 +15,6 @@ use tenon_tekton::names::is_subdomain;
 
 use super::access::now;
 use super::api::{Api, RequestContext};
-use super::control_plane::ObjectChange;
-use super::fault::{Fault, Result};
-
-/// The kind under which the cluster stores schedules.
-pub const SCHEDULE: &str = "Schedule";
-
-/// Returns the key under which a schedule is stored.
-pub fn schedule_key(namespace: &str, name: &str) -> ObjectKey {
-    ObjectKey::new(SCHEDULE, namespace, name)
-}
 
 impl Api {
     /// Adds a schedule, or replaces the schedule with the same name. If the request contains no

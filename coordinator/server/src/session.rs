@@ -3,12 +3,12 @@
 //! later than the original one.
 
 use axum::http::{HeaderMap, header};
+use tenon_coordinator::node::add_seconds;
+use tenon_member::fault::{Fault, Result};
 use tenon_trust::{ApiToken, Change, SecretHash, Token, TokenKind};
 
 use crate::access::{CallerIdentity, now};
 use crate::api::{Api, RequestContext};
-use crate::fault::{Fault, Result};
-use crate::trust::add_seconds;
 
 /// The name of the cookie that contains the browser's token. Because of the prefix `__Host-`,
 /// browsers only accept it over TLS, and send it only to the same host.

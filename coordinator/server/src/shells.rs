@@ -6,7 +6,9 @@ use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use tenon_coordinator::blocking;
 use tenon_engine::{Event, RunId};
+use tenon_member::fault::{Fault, Result};
 use tenon_proto::agent::v1::shell_input::What;
 use tenon_proto::agent::v1::{
     AttemptId, ShellCall, ShellInput, ShellOrder, ShellOutput, ShellRequest,
@@ -19,9 +21,7 @@ use tonic::Streaming;
 
 use super::access::Caller;
 use super::api::{Api, RequestContext};
-use super::fault::{Fault, Result};
 use super::subscription::StreamItem;
-use crate::blocking;
 
 /// Time that an agent has to connect after a user has requested a shell.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);

@@ -8,9 +8,12 @@ use serde::de::IntoDeserializer;
 use serde::de::value::{Error as ValueError, StrDeserializer};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use tenon_coordinator::blocking;
+use tenon_coordinator::node::ObjectChange;
 use tenon_engine::Time;
 use tenon_engine::event::Status;
 use tenon_member::command::SINK;
+use tenon_member::fault::{Fault, Result};
 use tenon_member::replica::{ObjectKey, StoredObject};
 use tenon_proto::control::v1::{
     AddSinkRequest, AddSinkResponse, GetSinkRequest, ListSinksRequest, ListSinksResponse,
@@ -20,9 +23,6 @@ use tenon_query::fields;
 use tenon_sinks::{Format, Health, Progress, Sink, SinkResponse, SinkState, new_signing_key};
 
 use super::api::{Api, RequestContext};
-use super::control_plane::ObjectChange;
-use super::fault::{Fault, Result};
-use crate::blocking;
 
 /// The delivery progress of each sink. The keys are the UIDs of the sinks.
 type SinkStates = BTreeMap<String, SinkState>;
@@ -38,7 +38,7 @@ impl Api {
         let read = blocking(move || {
             let (states, newest) = (node.sink_states()?, *node.events().visible().borrow());
             let mut sinks = Vec::new();
-            node.visit_objects(SINK, None, &mut |stored| {
+            node.visit_stored_objects(SINK, None, &mut |stored| {
                 sinks.push(sink_info(&stored, &states, newest));
                 ControlFlow::Continue(())
             })?;
@@ -133,7 +133,7 @@ impl Api {
         context: &RequestContext,
     ) -> Result<Option<StoredObject>> {
         let node = self.node.clone();
-        self.before_deadline(context, blocking(move || node.object(&key))).await
+        self.before_deadline(context, blocking(move || node.stored_object(&key))).await
     }
 
     async fn get_sink_info(&self, key: ObjectKey, context: &RequestContext) -> Result<SinkInfo> {

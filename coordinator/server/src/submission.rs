@@ -1,20 +1,21 @@
 //! Converts a request to a run, and creates the idempotency key that makes retries safe.
 
 use sha2::{Digest, Sha256};
+use tenon_coordinator::StoredObjectReader;
 use tenon_engine::task_cache::recipe::{OFF, REFRESH};
 use tenon_engine::{Time, cluster_run};
 use tenon_intake::{
     self as intake, PreparedRun, RequestDraft, RequestNotice, RequestOrigin, flags,
 };
 use tenon_member::command::IdempotencyKey;
+use tenon_member::fault::{Fault, Result};
 use tenon_proto::control::v1::{Detail, SubmitRequest};
 use tenon_query::fields;
 use tenon_tekton::load::Source;
 
 use super::access::now;
-use super::fault::{self, Fault, Result};
+use super::fault::{self};
 use super::resolved;
-use super::stored_object_reader::StoredObjectReader;
 
 /// Combines the idempotency key of the client with a hash of the request. The hash shows whether a
 /// later request with the same key is really a retry. Returns `None` if the client has sent no key.

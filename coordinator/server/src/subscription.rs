@@ -8,19 +8,19 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenon_coordinator::node::{EventSource, Readiness};
+use tenon_coordinator::{Handle, blocking};
 use tenon_history::{self as history, StoredEvent};
+use tenon_member::fault::{Fault, Result};
+use tenon_member::metrics::OpenStreamGuard;
 use tenon_reporter::json::JsonLineWriter;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::batch::LineBatch;
-use super::control_plane::{ControlPlane, EventSource, Readiness};
 use super::event_filter::{EventFilter, EventHeader};
-use super::fault::{Fault, Result};
-use super::metrics::OpenStreamGuard;
 use super::record_selector::{BATCH_BYTES, RecordSelector, read_records, read_size};
-use crate::blocking;
 
 /// Maximum number of ranges of the event log that are read at once.
 const MAX_RANGES_PER_READ: usize = 256;
@@ -55,8 +55,8 @@ const READINESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A client's position in the event stream, with the filter for the events.
 pub struct Subscription {
-    node: Arc<dyn ControlPlane>,
-    source: Arc<dyn EventSource>,
+    node: Handle,
+    source: EventSource,
     visible: watch::Receiver<u64>,
     shutdown: CancellationToken,
     timeouts: StreamTimeouts,
@@ -87,7 +87,7 @@ impl Subscription {
     /// `not-found/run` if the selected run does not exist, or with `gone/events` if some of the
     /// requested events were deleted.
     pub async fn open(
-        node: Arc<dyn ControlPlane>,
+        node: Handle,
         filter: EventFilter,
         timeouts: StreamTimeouts,
         shutdown: CancellationToken,
@@ -100,9 +100,9 @@ impl Subscription {
                 (node.clone(), source.clone(), filter.since, filter.run);
             blocking(move || {
                 if let Some(run) = run {
-                    node.get(run)?.ok_or_else(|| Fault::no_such_run(run))?;
+                    node.get_run(run)?.ok_or_else(|| Fault::no_such_run(run))?;
                 }
-                find_start(&*source, since)
+                find_start(&source, since)
             })
             .await?
         };
@@ -243,7 +243,7 @@ impl Subscription {
             let (source, filter, next) = (self.source.clone(), self.filter.clone(), self.next);
             let mut selector = self.selector;
             let found = blocking(move || {
-                let ranges = selector.ranges(&*source, run, &filter, next)?;
+                let ranges = selector.ranges(&source, run, &filter, next)?;
                 Ok((ranges, selector))
             });
             let (ranges, selector) = found.await?;
@@ -271,7 +271,7 @@ impl Subscription {
             }
             None => {
                 let source = self.source.clone();
-                blocking(move || read_records(&*source, &ranges)).await?
+                blocking(move || read_records(&source, &ranges)).await?
             }
         };
         match records.first() {
@@ -309,7 +309,7 @@ impl Subscription {
         let Some(run) = self.filter.run else { return Ok(false) };
         let (node, source) = (self.node.clone(), self.source.clone());
         blocking(move || {
-            let found = node.get(run)?.ok_or_else(|| Fault::no_such_run(run))?;
+            let found = node.get_run(run)?.ok_or_else(|| Fault::no_such_run(run))?;
             Ok(found.ended_at.is_some() && source.ranges_of(run, visible + 1)?.is_empty())
         })
         .await
@@ -346,7 +346,7 @@ fn events_deleted_error(since: u64) -> Fault {
 }
 
 /// Returns the `seq` of the newest event, or 0 if there are no events. Blocks the thread.
-pub fn newest_seq(source: &dyn EventSource) -> Result<u64> {
+pub fn newest_seq(source: &EventSource) -> Result<u64> {
     let mut at = *source.visible().borrow();
     while at >= source.first_index().max(1) {
         let records = source.read(at, 1)?;
@@ -365,7 +365,7 @@ pub fn newest_seq(source: &dyn EventSource) -> Result<u64> {
 
 /// Returns the index of the record at which a client must start to read all events after `since`.
 /// Fails if some of these events were deleted.
-fn find_start(source: &dyn EventSource, since: u64) -> Result<u64> {
+fn find_start(source: &EventSource, since: u64) -> Result<u64> {
     let first = source.first_index();
     if since == 0 {
         return Ok(first);

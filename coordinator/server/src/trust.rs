@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use sha2::{Digest, Sha256};
+use tenon_coordinator::node::{NODE_CERTIFICATE, add_seconds, certificate_hosts};
 use tenon_engine::Time;
+use tenon_member::fault::{Fault, Result};
 use tenon_proto::control::v1::{
     AgentCertificates, AuditRequest, CreateJoinTokenRequest, CreateJoinTokenResponse,
     CreateTokenRequest, CreateTokenResponse, JoinRequest, JoinResponse, ListCertificatesResponse,
@@ -23,15 +25,12 @@ use tokio::time::Instant;
 
 use super::access::{Caller, CallerIdentity, now};
 use super::api::{Api, RequestContext};
-use super::fault::{Fault, Result};
 use super::http::denied_operations;
 
 /// Time for which a join token is valid, if the request does not specify it.
 const DEFAULT_JOIN_TOKEN_VALIDITY: Duration = Duration::from_secs(3600);
 /// Maximum time for which a join token can be valid.
 const MAX_JOIN_TOKEN_VALIDITY: Duration = Duration::from_secs(30 * 24 * 3600);
-/// Time for which the certificate of a coordinator is valid.
-pub const NODE_CERTIFICATE: Duration = Duration::from_secs(90 * 24 * 3600);
 
 impl Api {
     /// Issues the first certificate to an agent or a coordinator that wants to join the cluster.
@@ -240,7 +239,7 @@ impl Api {
         let request =
             AuditRequest { token_uses: true, local: true, limit: 1, ..AuditRequest::default() };
         let (mut all, mut missing) = (own, Vec::new());
-        for (member, answer) in self.node.audit_elsewhere(request, deadline).await {
+        for (member, answer) in self.node.query_other_audit_logs(request, deadline).await {
             match answer {
                 Ok(answer) => all.extend(answer.token_uses),
                 Err(_) => missing.push(member),
@@ -315,24 +314,6 @@ impl Api {
         let certificate = Certificate::of_pem(&issued)?;
         Ok((issued, certificate))
     }
-}
-
-/// Returns the host names and addresses for which the certificate of a coordinator must be valid:
-/// the host in its URL, and those of the local machine.
-pub fn certificate_hosts(url: &str) -> Result<Vec<String>> {
-    let uri = url.parse::<axum::http::Uri>().ok();
-    let host = uri.as_ref().and_then(|uri| uri.host()).filter(|host| !host.is_empty());
-    let host = host.ok_or_else(|| {
-        Fault::new("invalid/url", format!("{url:?} is not a valid URL of a coordinator"))
-            .field("url")
-    })?;
-    let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-    Ok(vec![host, "localhost".to_owned(), "127.0.0.1".to_owned(), "::1".to_owned()])
-}
-
-/// Returns the time that is `seconds` after `time`.
-pub fn add_seconds(time: Millis, seconds: u64) -> Millis {
-    time.saturating_add(Millis::try_from(seconds.saturating_mul(1000)).unwrap_or(Millis::MAX))
 }
 
 fn format_time(time: Millis) -> String {

@@ -6,21 +6,24 @@ use tenon_engine::Time;
 use tenon_engine::explain::{Explanation, TaskState};
 use tenon_engine::work::Usage;
 use tenon_member::coordinator::Coordinator;
+use tenon_member::fault::Result;
 use tenon_member::replica::AgentRecord;
 use tenon_proto::control::v1::{Agent, AgentAttempt};
-use tenon_server::Result;
 
 use super::Handle;
 use super::membership::stopping_error;
 
 impl Handle {
-    pub(super) fn show_agents(&self) -> Result<Vec<Agent>> {
+    /// Returns all agents, sorted by name. Blocks the thread briefly.
+    pub fn agents(&self) -> Result<Vec<Agent>> {
         self.require_member()?;
         let look = |it: &Coordinator| list_agents(it, |record| !record.removed);
         self.query_blocking(look).ok_or_else(stopping_error)
     }
 
-    pub(super) fn show_agent(&self, name: &str) -> Result<Option<Agent>> {
+    /// Returns an agent with the attempts that it is executing, or `None` if the agent does not
+    /// exist. Blocks the thread briefly.
+    pub fn agent(&self, name: &str) -> Result<Option<Agent>> {
         self.require_member()?;
         let wanted = name.to_owned();
         self.query_blocking(move |it| find_agent(it, &wanted)).ok_or_else(stopping_error)

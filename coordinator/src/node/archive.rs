@@ -14,11 +14,12 @@ use tenon_consensus::Role;
 use tenon_member::archive::{Archive, ArchiveFolder, ArchivePart, RECORDS, name};
 use tenon_member::command::{Command, Retain, RetentionChange};
 use tenon_member::event_log::EventLogReader;
+use tenon_member::fault::{Fault, Result};
 use tenon_member::threads::apply_thread::now;
-use tenon_server::{Fault, Result, blocking};
 
 use super::membership::stopping_error;
 use super::{Handle, MemberNode};
+use crate::blocking;
 
 /// The number of archived parts of the event log that are cached in memory. Readers of old events
 /// usually need the same part several times.

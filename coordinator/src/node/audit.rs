@@ -12,9 +12,9 @@ use super::{Handle, transport};
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Handle {
-    /// Queries the audit logs of all other members. Returns the name of each member with its
-    /// response or an error message.
-    pub(super) async fn query_other_audit_logs(
+    /// Requests entries of the audit log from all other coordinators. Returns the response or the
+    /// error of each one with its name, at the latest when the deadline has passed.
+    pub async fn query_other_audit_logs(
         &self,
         request: AuditRequest,
         deadline: Instant,

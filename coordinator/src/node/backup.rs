@@ -13,21 +13,21 @@ use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use tenon_journal::disk;
 use tenon_member::event_log::EventLog;
+use tenon_member::fault::Fault;
 use tenon_member::recorder::Recorder;
 use tenon_member::replica::snapshot::{SnapshotDescriptor, SnapshotFetch};
 use tenon_member::replica::{Member, Replica};
-pub use tenon_member::seal::key_of;
 use tenon_member::threads::apply_thread::{self, ApplyInput};
 use tenon_member::{Error, Result};
-use tenon_proto::raft::v1::{Chunk, FetchRequest, History, StateDump, fetch_request::What};
-use tenon_server::{Fault, ResultStream};
+use tenon_proto::raft::v1::fetch_request::What;
+use tenon_proto::raft::v1::{Chunk, FetchRequest, History, StateDump};
 use tenon_store::SledStore;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::identity::Identity;
 use super::membership::stopping_error;
-use super::{Handle, TLS_DIR, single_member_configuration};
+use super::{Handle, ResultStream, TLS_DIR, single_member_configuration};
 
 /// The first line of a backup.
 #[derive(Serialize, Deserialize)]
@@ -44,8 +44,19 @@ const FORMAT: &str = "tenon-backup-1";
 /// The maximum length of a backup's first line, in bytes.
 const MAX_HEADER_BYTES: usize = 1 << 20;
 
+impl Handle {
+    /// Streams a consistent backup of the whole cluster.
+    pub async fn backup(
+        &self,
+        deadline: tokio::time::Instant,
+    ) -> tenon_member::fault::Result<ResultStream<Bytes>> {
+        self.read_barrier(deadline).await?;
+        stream(self).await
+    }
+}
+
 /// Returns a backup of the state that this node has applied, as a stream.
-pub(super) async fn stream(handle: &Handle) -> tenon_server::Result<ResultStream<Bytes>> {
+async fn stream(handle: &Handle) -> tenon_member::fault::Result<ResultStream<Bytes>> {
     let member = handle.member().ok_or_else(stopping_error)?;
     let copying = member.copying.clone().read_owned().await;
     let (reply, made) = tokio::sync::oneshot::channel();

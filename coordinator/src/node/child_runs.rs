@@ -13,13 +13,14 @@ use tenon_intake::{PreparedRun, RequestOrigin};
 use tenon_local::children;
 use tenon_local::executor_link::{ExecutorLink, converse};
 use tenon_member::command::{Cancel, IdempotencyKey};
+use tenon_member::fault::Fault;
 use tenon_member::replica::ObjectKey;
 use tenon_member::threads::apply_thread::now;
-use tenon_server::{ControlPlane, Fault, blocking};
 use tenon_webclient::AllowedHosts;
 use tokio::time::Instant;
 
 use super::Handle;
+use crate::blocking;
 
 /// The timeout for finding or cancelling a run that a task has started.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -51,10 +52,11 @@ impl NodeRuns {
     async fn read_child(&self, id: RunId) -> Result<Option<ChildRun>, Trouble> {
         let handle = self.0.clone();
         let read_child = move || -> Result<Option<ChildRun>, Fault> {
-            let Some(run) = handle.get(id)? else { return Ok(None) };
+            let Some(run) = handle.get_run(id)? else { return Ok(None) };
             let mut child = ChildRun { id: run.id, end: None };
             if run.ended_at.is_some() {
-                let objects = handle.objects(id)?.map(|found| found.objects).unwrap_or_default();
+                let objects =
+                    handle.run_objects(id)?.map(|found| found.objects).unwrap_or_default();
                 let end = children::end_of(&objects);
                 // If a run could not start, its summary contains more information than its objects.
                 let has_reason = !end.reason.is_empty();

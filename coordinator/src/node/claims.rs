@@ -2,15 +2,17 @@
 
 use tenon_engine::{SharedClaim, Time};
 use tenon_member::coordinator::Coordinator;
+use tenon_member::fault::Result;
 use tenon_member::replica::AgentRecord;
 use tenon_proto::control::v1::Claim;
-use tenon_server::Result;
 
 use super::Handle;
 use super::membership::stopping_error;
 
 impl Handle {
-    pub(super) fn show_claims(&self) -> Result<Vec<Claim>> {
+    /// Returns the claims that are kept after the end of a run, sorted by namespace and name.
+    /// Blocks the thread briefly.
+    pub fn claims(&self) -> Result<Vec<Claim>> {
         self.require_member()?;
         let all = |it: &Coordinator| {
             let claims = it.replica().engine().shared_claims();

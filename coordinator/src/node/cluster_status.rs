@@ -4,10 +4,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tenon_consensus::Role;
+use tenon_engine::Time;
 use tenon_member::command::GENERATION;
 use tenon_member::entry;
+use tenon_member::metrics::Gauges;
 use tenon_proto::control::v1::{ClusterStatus, Member};
-use tenon_server::{Gauges, Readiness};
 
 use super::Handle;
 use super::agents::connected_agents;
@@ -18,11 +19,22 @@ const MAX_READY_LAG: u64 = 1000;
 /// The timeout for reading the list of agents for the cluster status.
 const AGENTS_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Whether a coordinator can serve requests.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Readiness {
+    /// The coordinator knows the leader of the cluster and has applied all recent log entries.
+    Ready,
+    /// The coordinator cannot serve requests, for the given reason.
+    NotReady(String),
+}
+
 impl Handle {
-    pub(super) async fn describe_cluster(&self) -> ClusterStatus {
+    /// Returns the status of the cluster from the perspective of this coordinator. May wait briefly
+    /// for data about the agents.
+    pub async fn status(&self) -> ClusterStatus {
         let software = env!("CARGO_PKG_VERSION").to_owned();
         let protocol = u32::from(entry::VERSION);
-        let (ready, not_ready_because) = match self.check_readiness() {
+        let (ready, not_ready_because) = match self.readiness() {
             Readiness::Ready => (true, String::new()),
             Readiness::NotReady(why) => (false, why),
         };
@@ -74,7 +86,8 @@ impl Handle {
         }
     }
 
-    pub(super) fn check_readiness(&self) -> Readiness {
+    /// Returns whether this coordinator can serve requests. Does not block the thread.
+    pub fn readiness(&self) -> Readiness {
         let not_ready = |why: &str| Readiness::NotReady(why.to_owned());
         let Some(member) = self.member() else {
             return not_ready("the node does not belong to a cluster yet");
@@ -95,7 +108,8 @@ impl Handle {
         Readiness::Ready
     }
 
-    pub(super) fn read_gauges(&self) -> Gauges {
+    /// Returns the current values of the metrics that can rise and fall. Does not block the thread.
+    pub fn gauges(&self) -> Gauges {
         let Some(member) = self.member() else { return Gauges::default() };
         let (raft, state) = (member.standing.raft(), member.standing.state());
         let fleet = member.standing.fleet();
@@ -127,5 +141,12 @@ impl Handle {
             blob_chunks,
             blob_bytes,
         }
+    }
+
+    /// Returns the time at which the cluster was created, or `None` if it is unknown. Does not
+    /// block the thread.
+    pub fn cluster_creation_time(&self) -> Option<Time> {
+        let cluster = self.member()?.identity.cluster.parse::<ulid::Ulid>().ok()?;
+        Some(Time(i64::try_from(cluster.timestamp_ms()).ok()?))
     }
 }

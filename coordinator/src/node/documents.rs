@@ -1,14 +1,11 @@
-//! Documents of runs in the event log: submissions, final objects and events.
-
-use std::sync::Arc;
+//! Documents of runs in the event log: submissions and final objects.
 
 use tenon_engine::{RunId, Submission};
 use tenon_intake::RunMaterials;
 use tenon_member::coordinator::RequestError;
 use tenon_member::event_log::{DocumentKind, EventLogReader, Record};
-use tenon_member::replica::{RunIndex, RunRecord};
-use tenon_server::{EventSource, Fault, Result};
-use tokio::sync::watch;
+use tenon_member::fault::{Fault, Result};
+use tenon_member::replica::RunRecord;
 
 use super::Handle;
 
@@ -53,45 +50,5 @@ pub(super) fn document(events: &EventLogReader, at: u64, kind: DocumentKind) -> 
         _ => Err(Fault::internal(
             "the event log contains another record at the position of a document",
         )),
-    }
-}
-
-fn inclusive(ranges: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
-    ranges.into_iter().map(|(first, end)| (first, end - 1)).collect()
-}
-
-/// Gives the API server access to the event log.
-pub(super) struct Events {
-    pub(super) reader: EventLogReader,
-    pub(super) index: RunIndex,
-}
-
-impl EventSource for Events {
-    fn visible(&self) -> watch::Receiver<u64> {
-        self.reader.watch()
-    }
-
-    fn first_index(&self) -> u64 {
-        self.reader.first_index()
-    }
-
-    fn read_memory(&self, from: u64, max_bytes: usize) -> Option<Vec<(u64, Arc<[u8]>)>> {
-        self.reader.read_tail(from, self.reader.visible(), max_bytes)
-    }
-
-    fn read(&self, from: u64, max_bytes: usize) -> Result<Vec<(u64, Arc<[u8]>)>> {
-        Ok(self.reader.read(from, max_bytes)?)
-    }
-
-    fn after(&self, seq: u64) -> Result<u64> {
-        Ok(self.reader.after(seq)?)
-    }
-
-    fn ranges_of(&self, run: RunId, from: u64) -> Result<Vec<(u64, u64)>> {
-        Ok(inclusive(self.index.events(run, from)?))
-    }
-
-    fn milestones_of(&self, run: RunId, from: u64) -> Result<Vec<(u64, u64)>> {
-        Ok(inclusive(self.index.milestones(run, from)?))
     }
 }

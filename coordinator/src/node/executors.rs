@@ -7,11 +7,11 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use tenon_consensus::Role;
 use tenon_local::executor_link::{ExecutorLink, ExtractAnswer, first_hello};
+use tenon_member::fault::{Fault, Result};
 use tenon_proto::control::v1::{Executor, StatusRequest};
-use tenon_server::{Fault, Result, SessionChannels};
 use tokio::time::timeout;
 
-use super::{Handle, transport};
+use super::{Handle, SessionChannels, transport};
 
 /// The timeout for requesting the list of executors from the leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -19,7 +19,8 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(300);
 
 impl Handle {
-    pub(super) async fn show_executors(&self) -> Result<Vec<Executor>> {
+    /// Returns the executors that are connected to the leader.
+    pub async fn executors(&self) -> Result<Vec<Executor>> {
         let member = self.require_member()?;
         let raft = member.standing.raft();
         if raft.role == Role::Leader {
@@ -75,7 +76,7 @@ type ExecutorSession = SessionChannels<
 /// Forwards messages between an executor and the node until the session ends. Returns `false` if
 /// the executor has stopped.
 async fn forward_messages(link: &mut ExecutorLink, session: ExecutorSession) -> bool {
-    let SessionChannels { mut to_node, mut from_node } = session;
+    let SessionChannels { to_node, mut from_node } = session;
     loop {
         tokio::select! {
             message = from_node.next() => match message {
@@ -89,7 +90,7 @@ async fn forward_messages(link: &mut ExecutorLink, session: ExecutorSession) -> 
             answer = link.from_executor.recv() => match answer {
                 Some(message) => {
                     if let Some(answer) = message.answer()
-                        && !to_node.receive(answer).await
+                        && !to_node.send(answer).await
                     {
                         return true;
                     }

@@ -11,15 +11,16 @@ use std::time::Duration;
 use tenon_consensus::{Role, Status};
 use tenon_member::command::{Command, ReportDisk};
 use tenon_member::coordinator::RequestError;
+use tenon_member::fault::{Fault, Result};
 use tenon_member::replica::Configuration;
 use tenon_member::threads::apply_thread::{ApplyInput, now};
 use tenon_member::threads::raft_thread::RaftInput;
 use tenon_member::threads::storage::DiskFigures;
-use tenon_server::{Fault, Result, blocking};
 use tokio::time::Instant;
 
 use super::membership::stopping_error;
 use super::{Handle, MemberNode, Shared};
+use crate::blocking;
 
 /// The interval between checks of all members' disks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);

@@ -7,13 +7,16 @@ use tenon_consensus::Status;
 use tenon_engine::Time;
 use tenon_member::SessionId;
 use tenon_member::coordinator::{Coordinator, Request, RequestError, RequestResult};
+use tenon_member::fault::{Fault, Result};
+use tenon_member::metrics::Metrics;
+use tenon_member::replica::Changes;
 use tenon_member::threads::apply_thread::{self, ApplyInput, SessionMessage};
 use tenon_member::threads::raft_thread::RaftInput;
 use tenon_proto::agent::v1::{AgentMessage, Hello};
 use tenon_proto::raft::v1::Header;
-use tenon_server::Metrics;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::membership::not_a_member_error;
 use super::{Handle, MemberNode, NodeOptions};
 
 impl Handle {
@@ -183,5 +186,46 @@ impl Handle {
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
+    }
+
+    pub(super) fn require_member(&self) -> Result<Arc<MemberNode>> {
+        self.member().ok_or_else(not_a_member_error)
+    }
+
+    /// Returns the error for a request that only the leader can handle.
+    pub(super) fn not_leader(&self) -> Fault {
+        let fault = Fault::new("unavailable/not-leader", "this node is not the leader");
+        match self.leader_url() {
+            Some(url) => fault.leader(url),
+            None => fault.hint("there is no leader at the moment; try again"),
+        }
+    }
+
+    pub(super) fn leader_url(&self) -> Option<String> {
+        let member = self.member()?;
+        let leader = member.standing.raft().leader?;
+        let members = member.members.borrow();
+        members.get(&leader).map(|leader| leader.url.clone())
+    }
+
+    /// Returns the URL under which users and Git servers reach the cluster, without a slash at the
+    /// end. Returns an empty string if no URL is known.
+    pub fn public_url(&self) -> String {
+        let options = self.options();
+        let url = options.public_url.as_deref().unwrap_or(&options.url);
+        url.trim_end_matches('/').to_owned()
+    }
+
+    /// Returns whether somebody has configured the URL that [`Handle::public_url`] returns.
+    /// Otherwise, the URL is derived from the address of this coordinator.
+    pub fn has_public_url(&self) -> bool {
+        self.options().public_url.is_some()
+    }
+
+    /// Returns a list of the recent changes of runs and stored objects, with the log index of the
+    /// latest change. Does not block the thread.
+    pub fn changes(&self) -> Changes {
+        // Without a cluster, there are no changes.
+        self.member().map_or_else(|| Changes::after(0), |member| member.changes.clone())
     }
 }

@@ -7,14 +7,15 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tenon_consensus::Role;
 use tenon_member::archive::RECORDS;
+use tenon_member::fault::Result;
 use tenon_member::metrics::MachineMeasurement;
 use tenon_member::replica::ObjectKey;
 use tenon_reporter::otlp::{MetricsExporter, interval};
-use tenon_server::{ControlPlane, Result, stored};
 use tenon_trust::CertificateExpiries;
 use tokio::time::Instant;
 
 use super::Handle;
+use crate::stored;
 
 /// The interval between measurements of the machine's resources.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(15);
@@ -73,7 +74,7 @@ impl Handle {
             return Ok(0);
         }
         let key = ObjectKey::new("Backup", "", "last");
-        let kept = stored::read::<LastBackup>(Arc::new(self.clone()), key.clone()).await?;
+        let kept = stored::read::<LastBackup>(self.clone(), key.clone()).await?;
         let version = kept.as_ref().map_or(0, |kept| kept.version);
         let known = kept.and_then(|kept| kept.value).unwrap_or_default().time;
         let own = self.metrics().last_backup();
@@ -90,7 +91,7 @@ impl Handle {
         let mut fails = false;
         loop {
             tokio::time::sleep(interval()).await;
-            let figures = self.metrics().read(&self.read_gauges());
+            let figures = self.metrics().read(&self.gauges());
             let sent = exporter.export(&figures).await;
             self.metrics().push(if sent.is_ok() { "taken" } else { "failed" });
             if let Err(error) = &sent

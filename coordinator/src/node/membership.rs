@@ -17,17 +17,18 @@ use tenon_consensus::{
 };
 use tenon_member::command::Command;
 use tenon_member::entry;
+use tenon_member::fault::{Fault, Result};
 use tenon_member::replica::{Member, Reply};
 use tenon_member::threads::apply_thread::now;
 use tenon_member::threads::raft_thread::RaftInput;
 use tenon_proto::control::v1::StatusRequest;
 use tenon_proto::raft::v1::{AdoptReply, AdoptRequest, Header, Peer};
-use tenon_server::{Fault, Result, blocking};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::identity::Identity;
 use super::{Handle, MemberNode, transport};
+use crate::blocking;
 
 /// The interval at which the Raft status is read while waiting for a change.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -132,7 +133,7 @@ impl Handle {
 
     /// Adds the new node at `url` to the cluster. If `only` is set, any node with a different Raft
     /// ID is rejected.
-    pub async fn add(
+    pub async fn add_member(
         &self,
         url: &str,
         name: &str,
@@ -256,7 +257,7 @@ impl Handle {
     }
 
     /// Removes a member, which is identified by its ID, name or URL.
-    pub async fn remove(&self, which: &str, force: bool, deadline: Instant) -> Result<()> {
+    pub async fn remove_member(&self, which: &str, force: bool, deadline: Instant) -> Result<()> {
         let _changing = self.shared.changing.lock().await;
         let member = self.leading_member()?;
         let id = find_member(&member, which)?;

@@ -22,12 +22,13 @@ pub(crate) mod blobs;
 mod cached_tasks;
 pub(crate) mod child_runs;
 mod claims;
+mod cluster_change;
 mod cluster_status;
 mod command_support;
-mod control_plane;
 mod disk;
 mod documents;
 mod event_delivery;
+mod event_source;
 mod executors;
 mod full_disks;
 mod handle;
@@ -41,7 +42,9 @@ mod options;
 mod peers;
 pub mod references;
 mod repositories;
+mod requests;
 mod retention;
+mod run_index;
 mod run_objects;
 mod runs;
 mod schedules;
@@ -55,14 +58,16 @@ mod verification_policies;
 mod workspaces;
 
 use std::collections::BTreeMap;
+use std::pin::Pin;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, Once, OnceLock, PoisonError, RwLock};
 
 use tenon_consensus::{ConfState, Core, LogOptions, LogWriter};
 use tenon_journal::disk::Disk;
 use tenon_member::coordinator::{Coordinator, Input, KEEP_CLAIMS_MS, Options};
-use tenon_member::entry;
 use tenon_member::event_log::{EventLog, EventLogReader};
+use tenon_member::fault::Fault;
+use tenon_member::metrics::Metrics;
 use tenon_member::recorder::Recorder;
 use tenon_member::replica::snapshot::SnapshotSource;
 use tenon_member::replica::{
@@ -73,16 +78,24 @@ use tenon_member::threads::apply_thread::{self, ApplyInput};
 use tenon_member::threads::raft_thread::RaftInput;
 use tenon_member::threads::status::CoordinatorStatus;
 use tenon_member::threads::{Inboxes, RunningThreads, ThreadConnections};
-use tenon_member::{Error, Result};
+use tenon_member::{Error, Result, entry};
 use tenon_proto::raft::v1::Header;
-use tenon_server::Metrics;
-use tenon_server::audit::Audit;
 use tenon_store::SledStore;
 use tenon_trust::SharedIdentity;
-use tokio::sync::{RwLock as RwLockOfTasks, mpsc, watch};
+use tokio::sync::{mpsc, watch};
+use tokio_stream::Stream;
 
+use crate::audit::Audit;
+
+pub use self::cluster_change::ClusterChange;
+pub use self::cluster_status::Readiness;
+pub use self::event_source::EventSource;
+pub use self::objects::ObjectChange;
 pub use self::options::NodeOptions;
-pub use self::trust::TLS_DIR;
+pub use self::run_objects::RunObjects;
+pub use self::runs::{RerunOptions, StartedRun};
+pub use self::session::{SendingEnd, SessionChannels};
+pub use self::trust::{NODE_CERTIFICATE, TLS_DIR, add_seconds, certificate_hosts};
 
 use archive::EventArchive;
 use blobs::Blobs;
@@ -96,12 +109,18 @@ const MAX_PROPOSAL_BYTES: usize = 4 << 20;
 /// The number of bytes by which the file of the Raft log is extended with zeros in advance.
 const LOG_PREALLOCATION_BYTES: u64 = 1 << 20;
 
+/// A stream of results, which ends after the first error.
+pub type ResultStream<T> = Pin<Box<dyn Stream<Item = Result<T, Fault>> + Send>>;
+
 /// A running node, which is the coordinator process of a cluster.
 pub struct Node {
     shared: Arc<Shared>,
 }
 
 /// Access to a running node, which is the coordinator process of a cluster. Cheap to clone.
+///
+/// Every method that can take long has a deadline, and returns by then. Without a quorum, it fails
+/// with `unavailable/no-quorum`, and for other delays with `deadline/exceeded`.
 #[derive(Clone)]
 pub struct Handle {
     shared: Arc<Shared>,
@@ -166,7 +185,7 @@ pub struct MemberNode {
     /// last response.
     generations: Mutex<BTreeMap<u64, u32>>,
     /// A lock that prevents records of the event log from being deleted while a backup copies them.
-    copying: Arc<RwLockOfTasks<()>>,
+    copying: Arc<tokio::sync::RwLock<()>>,
     blobs: Blobs,
     archive: Option<Arc<EventArchive>>,
     raft: std::sync::mpsc::Sender<RaftInput>,

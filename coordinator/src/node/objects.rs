@@ -7,16 +7,15 @@ use serde_json::Value;
 use tenon_intake::RunSeed;
 use tenon_member::command::{ChangeObject, Command, LARGEST_OBJECT, ObjectChange as Change, SINK};
 use tenon_member::coordinator::RequestError;
-use tenon_member::replica::{ObjectKey, Reply, StoredObject};
-use tenon_member::replica::{ObjectRecord, seal_content};
+use tenon_member::fault::{Fault, Result};
+use tenon_member::replica::{ObjectKey, ObjectRecord, Reply, StoredObject, seal_content};
 use tenon_member::threads::apply_thread::now;
-use tenon_server::repositories::{DELIVERY, REPOSITORY};
-use tenon_server::schedules::SCHEDULE;
-use tenon_server::{ControlPlane, Fault, ObjectChange, Result, blocking};
 use tokio::time::Instant;
 
 use super::Handle;
 use super::membership::to_wall_clock;
+use crate::blocking;
+use crate::object_keys::{DELIVERY, REPOSITORY, SCHEDULE};
 
 /// The kinds of objects that are encrypted before they are stored.
 const ENCRYPTED_KINDS: [&str; 6] = ["ConfigMap", "Secret", SINK, REPOSITORY, DELIVERY, SCHEDULE];
@@ -28,13 +27,31 @@ struct NewContent {
     sealed: bool,
 }
 
+/// A request to store, replace or delete an object.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ObjectChange {
+    /// The kind, namespace and name of the object.
+    pub key: ObjectKey,
+    /// The new content of the object, or `None` to delete the object.
+    pub content: Option<Value>,
+    /// The version ([`StoredObject::version`]) that the object must have before the change.
+    /// Otherwise, the change fails. 0 means that the object must not exist, and `None` allows any
+    /// version.
+    pub expected: Option<u64>,
+}
+
 impl Handle {
-    pub(super) fn stored_object(&self, key: &ObjectKey) -> Result<Option<StoredObject>> {
+    /// Returns a stored object, or `None` if it does not exist. The result includes the values of
+    /// Secrets, which must not be shown to users. Blocks the thread.
+    pub fn stored_object(&self, key: &ObjectKey) -> Result<Option<StoredObject>> {
         let found = self.require_member()?.objects.get(key)?;
         found.map(|record| self.open_object(key.clone(), record)).transpose()
     }
 
-    pub(super) fn visit_stored_objects(
+    /// Calls `visit` for each stored object of a kind, sorted by namespace and name, until `visit`
+    /// returns `Break`. If `namespace` is `None`, visits the objects in all namespaces. Blocks the
+    /// thread.
+    pub fn visit_stored_objects(
         &self,
         kind: &str,
         namespace: Option<&str>,
@@ -57,13 +74,16 @@ impl Handle {
         Ok(record.open(key, self.options().key.as_ref())?)
     }
 
-    /// Creates, changes or deletes an object. If someone else changes the object at the same time,
-    /// tries again with its latest version.
-    pub(super) async fn change_stored_object(
+    /// Stores, replaces or deletes an object. Returns the new object, or the deleted one, when a
+    /// majority of the coordinators has stored the change. Fails with `not-found/object`,
+    /// `too-large/object`, `conflict/object-exists` if the object must not exist, or
+    /// `conflict/object-changed` if it does not have the expected version.
+    pub async fn change_object(
         &self,
         ObjectChange { key, content, expected }: ObjectChange,
         deadline: Instant,
     ) -> Result<StoredObject> {
+        self.require_member()?;
         if !key.is_sound() {
             return Err(Fault::new("invalid/object", "the object has no valid kind and name"));
         }
@@ -143,12 +163,9 @@ impl Handle {
         })
     }
 
-    /// Deletes all objects in a namespace.
-    pub(super) async fn clear_stored_namespace(
-        &self,
-        namespace: &str,
-        deadline: Instant,
-    ) -> Result<()> {
+    /// Deletes all stored objects in a namespace, such as Tasks and Secrets. The runs in the
+    /// namespace are kept.
+    pub async fn clear_namespace(&self, namespace: &str, deadline: Instant) -> Result<()> {
         let key = ObjectKey::new("", namespace, "");
         let (change, content) = (Change::Clear, Vec::new());
         let clear = ChangeObject { time: now(), key, expected: 0, change, content };

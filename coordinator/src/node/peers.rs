@@ -2,19 +2,20 @@
 
 pub(super) mod clocks;
 
+use bytes::Bytes;
 use tenon_consensus::Role;
 use tenon_member::command::Command;
 use tenon_member::entry;
+use tenon_member::fault::{Fault, Result};
 use tenon_member::replica::Member;
 use tenon_member::threads::apply_thread::now;
 use tenon_member::threads::raft_thread::RaftInput;
 use tenon_proto::raft::v1::{Chunk, FetchRequest, Header};
-use tenon_server::{Fault, Result, ResultStream};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::membership::{lost_data_message, not_a_member_error, stopping_error};
-use super::{Handle, MemberNode};
+use super::{Handle, MemberNode, ResultStream};
 
 /// The timeout for telling all members about the new URL of a member, in milliseconds.
 const MOVE_TIMEOUT_MS: i64 = 5_000;
@@ -54,7 +55,8 @@ impl Handle {
         self.header(header.from).ok_or_else(not_a_member_error)
     }
 
-    pub(super) fn send_snapshot_part(&self, request: FetchRequest) -> Result<ResultStream<Chunk>> {
+    /// Sends a part of a Raft snapshot to another coordinator as a stream.
+    pub fn send_snapshot_part(&self, request: FetchRequest) -> Result<ResultStream<Chunk>> {
         let header = request.header.clone().unwrap_or_default();
         self.check_header(&header)?;
         let member = self.require_member()?;
@@ -105,5 +107,20 @@ impl Handle {
                     handle.request(Command::Move { time: now(), node, url }.into(), deadline).await;
             });
         }
+    }
+
+    /// Checks the header that another coordinator sends before its Raft messages. Returns the
+    /// header of this coordinator for the response. The codes of its errors begin with `peer/`.
+    pub fn check_peer(&self, header: &Header) -> Result<Header> {
+        let own = self.check_header(header)?;
+        self.update_address(header);
+        Ok(own)
+    }
+
+    /// Accepts Raft messages from another coordinator. Its header must have passed
+    /// [`Handle::check_peer`] before. Waits while the queue for incoming messages is full.
+    pub async fn receive_raft_messages(&self, from: u64, messages: Vec<Bytes>) -> Result<()> {
+        let member = self.require_member()?;
+        member.raft.send(RaftInput::Messages(from, messages)).map_err(|_| stopping_error())
     }
 }

@@ -15,12 +15,11 @@ use tenon_engine::{RunId, Submission};
 use tenon_intake::{FetchedReference, FetchedReferencesByKey, PreparedRun, RequestDraft};
 use tenon_local::references::{question, secrets};
 use tenon_member::command::{Command, Resolve};
+use tenon_member::fault::{Fault, Result};
 use tenon_member::history::namespace_of;
 use tenon_member::replica::ObjectKey;
 use tenon_member::threads::apply_thread::now;
 use tenon_resolve::{self as resolve, FindCredentials, ReferenceCache, Resolver, ResolverSettings};
-use tenon_server::access::Caller;
-use tenon_server::{ControlPlane, Fault, Result, StoredObjectReader, blocking};
 use tenon_tekton::k8s::Secret;
 use tenon_tekton::secrets;
 use tenon_webclient::AllowedHosts;
@@ -29,6 +28,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Handle;
 use super::membership::to_wall_clock;
+use crate::{StoredObjectReader, blocking};
 
 /// The timeout for fetching all remote references of a run.
 const TOTAL_TIMEOUT: Duration = Duration::from_secs(240);
@@ -120,8 +120,7 @@ impl Handle {
     ) -> Result<(RequestDraft, Vec<PreparedRun>)> {
         let handle = self.clone();
         let prepare = move || {
-            let caller = Caller::in_namespace(&namespace);
-            let mut shelf = StoredObjectReader::new(&handle, &caller);
+            let mut shelf = StoredObjectReader::new(&handle, [namespace].into());
             let disk = handle.shared.disk.clone();
             let runs = draft.prepare(Some(&mut shelf), &mut || disk.entropy(), &mut |_| {});
             shelf.check()?;
@@ -268,7 +267,7 @@ impl Handle {
         namespace: &str,
         name: &str,
     ) -> Result<Option<BTreeMap<String, Vec<u8>>>> {
-        let stored = self.object(&ObjectKey::new("Secret", namespace, name))?;
+        let stored = self.stored_object(&ObjectKey::new("Secret", namespace, name))?;
         let secret =
             stored.and_then(|it| serde_json::from_value::<Secret>((*it.content).clone()).ok());
         Ok(secret.map(|secret| secrets::values(&secret).unwrap_or_default()))

@@ -12,16 +12,16 @@ use tenon_consensus::Role;
 use tenon_engine::RunId;
 use tenon_member::command::{Command, Forget};
 use tenon_member::coordinator::KEEP_CLAIMS_MS;
+use tenon_member::fault::{Fault, Result};
 use tenon_member::retention::rules::{RetentionSettings, Rule};
 use tenon_member::retention::skipped::AgeClock;
-use tenon_member::retention::{RemovableRuns, find_removable_runs_by_rules};
+use tenon_member::retention::{Policy, RemovableRuns, find_removable_runs_by_rules};
 use tenon_member::threads::apply_thread::now;
 use tenon_proto::control::v1::Run;
-use tenon_server::{Fault, Result, blocking};
 
 use super::membership::stopping_error;
 use super::{Handle, MemberNode, Shared};
-use crate::api_types;
+use crate::{api_types, blocking};
 
 /// The maximum number of runs that one command deletes. Other commands have to wait for it.
 const MAX_RUNS_PER_COMMAND: usize = 200;
@@ -140,8 +140,9 @@ impl Handle {
         self.query(|it| it.replica().owners_of_used_claims()).await.ok_or_else(stopping_error)
     }
 
-    /// Returns the runs that the given retention rules would delete, each with the reason.
-    pub(super) async fn find_past_runs_by(&self, rules: Vec<Rule>) -> Result<Vec<(Run, String)>> {
+    /// Returns the runs that the given retention rules would delete, newest first. Each run comes
+    /// with the reason for its deletion. No run is deleted.
+    pub async fn expired_runs(&self, rules: Vec<Rule>) -> Result<Vec<(Run, String)>> {
         let member = self.require_member()?;
         let agreed = RetentionSettings { rules, ..self.agreed_retention().await? };
         let (policy, in_use) = (self.shared.options.keep, self.runs_in_use().await?);
@@ -165,5 +166,12 @@ impl Handle {
             Ok(past)
         })
         .await
+    }
+
+    /// Returns the retention rules of the cluster, and this coordinator's default policy for runs
+    /// that match none of the rules.
+    pub async fn retention(&self) -> Result<(RetentionSettings, Policy)> {
+        self.require_member()?;
+        Ok((self.agreed_retention().await?, self.shared.options.keep))
     }
 }

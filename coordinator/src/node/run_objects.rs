@@ -7,10 +7,10 @@ use tenon_engine::command::CancelMode;
 use tenon_member::command::Cancel;
 use tenon_member::coordinator::Coordinator;
 use tenon_member::event_log::DocumentKind;
+use tenon_member::fault::Result;
 use tenon_member::history;
 use tenon_member::replica::{ObjectKey, RunRecord};
 use tenon_member::threads::apply_thread::now;
-use tenon_server::{ControlPlane, Result, RunObjects};
 use tenon_tekton::Object;
 use tenon_tekton::names::{pod_name, possible_parents};
 use tokio::time::Instant;
@@ -25,6 +25,19 @@ enum RunObjectsSource {
     Live(Vec<Object>),
     /// The final objects of an ended run, as stored in the event log.
     Stored(Vec<u8>),
+}
+
+/// The Kubernetes objects of a run. Secret values are replaced by `***`.
+#[derive(Clone, Debug, PartialEq)]
+pub struct RunObjects<T = Object> {
+    /// The index of the Raft log entry that has changed the run most recently.
+    pub version: u64,
+    /// The time when somebody asked to delete the run ([`Handle::discard_run`]). The run is
+    /// deleted when it has ended.
+    pub deletion_requested_at: Option<Time>,
+    /// The PipelineRun or TaskRun of the run, followed by the TaskRuns and CustomRuns that it has
+    /// created, the oldest first.
+    pub objects: Vec<T>,
 }
 
 impl Handle {
@@ -54,7 +67,9 @@ impl Handle {
         Ok(Some((record, RunObjectsSource::Stored(content))))
     }
 
-    pub(super) fn show_objects(&self, run: RunId) -> Result<Option<RunObjects>> {
+    /// Returns the Kubernetes objects of a run, or `None` if the run does not exist. Blocks the
+    /// thread.
+    pub fn run_objects(&self, run: RunId) -> Result<Option<RunObjects>> {
         let Some((record, objects)) = self.read_objects(run)? else { return Ok(None) };
         let mut objects = match objects {
             RunObjectsSource::Live(objects) => objects,
@@ -67,7 +82,9 @@ impl Handle {
         Ok(Some(to_run_objects(&record, history::shown(objects))))
     }
 
-    pub(super) fn show_objects_as_json(
+    /// Returns the Kubernetes objects of a run as JSON, or `None` if the run does not exist. If
+    /// `only` is set, returns only objects of this kind, which is faster. Blocks the thread.
+    pub fn run_objects_as_json(
         &self,
         run: RunId,
         only: Option<&str>,
@@ -85,7 +102,9 @@ impl Handle {
         Ok(Some(to_run_objects(&record, objects)))
     }
 
-    pub(super) fn find_run(&self, key: &ObjectKey) -> Result<Option<RunId>> {
+    /// Finds the run to which a PipelineRun, TaskRun, CustomRun or Pod belongs. If several runs
+    /// have an object with this name, returns the newest one. Blocks the thread.
+    pub fn find_run_of_object(&self, key: &ObjectKey) -> Result<Option<RunId>> {
         let member = self.require_member()?;
         for run in member.names.of(key)? {
             if member.index.get(run)?.is_some() {
@@ -111,7 +130,7 @@ impl Handle {
         runs.sort_unstable_by(|one, other| other.cmp(one));
         runs.dedup();
         for run in runs {
-            let found = self.show_objects(run)?;
+            let found = self.run_objects(run)?;
             if found
                 .is_some_and(|found| found.objects.iter().any(|object| matches_key(object, key)))
             {
@@ -121,8 +140,10 @@ impl Handle {
         Ok(None)
     }
 
-    /// Deletes a run. A run in progress is cancelled, and deleted when it has ended.
-    pub(super) async fn discard_run(&self, run: RunId, deadline: Instant) -> Result<()> {
+    /// Deletes a run, even if other runs could continue with its workspaces. An active run is
+    /// cancelled first, and deleted when it has ended. Fails with `not-found/run`, and with
+    /// `conflict/run-in-use` if another active run uses the workspaces.
+    pub async fn discard_run(&self, run: RunId, deadline: Instant) -> Result<()> {
         let removed = self.remove_run(run, true, deadline).await;
         if !removed.as_ref().is_err_and(|fault| fault.code() == "conflict/run-active") {
             return removed;

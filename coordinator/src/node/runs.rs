@@ -6,21 +6,52 @@ use tenon_intake::{PreparedRun, RequestOrigin, RunSeed};
 use tenon_member::command::{Command, Forget, IdempotencyKey, Submit};
 use tenon_member::coordinator::KEEP_CLAIMS_MS;
 use tenon_member::event_log::DocumentKind;
+use tenon_member::fault::{Fault, Result};
 use tenon_member::history;
 use tenon_member::replica::Reply;
 use tenon_member::threads::apply_thread::now;
-use tenon_proto::control::v1::ExplainRunResponse;
-use tenon_server::{ControlPlane, Fault, RerunOptions, Result, StartedRun, blocking};
+use tenon_proto::control::v1::{ExplainRunResponse, Run};
 use tokio::time::Instant;
 
 use super::Handle;
 use super::agents::explain_agents;
 use super::documents::document;
 use super::membership::{stopping_error, to_wall_clock};
-use crate::api_types;
+use crate::{api_types, blocking};
+
+/// The options for rerunning a run.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RerunOptions {
+    /// Reuse the results of the tasks that succeeded in the earlier run, instead of running them
+    /// again.
+    pub from_failed: bool,
+    /// The workspaces that get a new source instead of the files of the earlier run. Each item
+    /// contains the name of the workspace and the new source.
+    pub workspaces: Vec<(String, String)>,
+}
+
+impl RerunOptions {
+    /// Returns whether the new run uses a new source for a workspace, instead of the files of the
+    /// earlier run.
+    pub fn rebinds(&self, workspace: &str) -> bool {
+        self.workspaces.iter().any(|(name, _)| name == workspace)
+    }
+}
+
+/// The response to a request that starts a run. If a client repeats a request with the same
+/// idempotency key, it gets the run that the first request has started.
+#[derive(Clone, Debug, PartialEq)]
+pub struct StartedRun {
+    pub run: Run,
+    /// Whether the run was started by an earlier request with the same idempotency key.
+    pub replayed: bool,
+}
 
 impl Handle {
-    pub(super) async fn submit_run(
+    /// Starts a run. Returns when a majority of the coordinators has stored it. If `only` is set,
+    /// fails with `conflict/run-exists` if there already is a run with the same kind, namespace and
+    /// name.
+    pub async fn submit_run(
         &self,
         prepared: Box<PreparedRun>,
         key: Option<IdempotencyKey>,
@@ -58,7 +89,9 @@ impl Handle {
         Ok(StartedRun { run: api_types::to_api_run(&record), replayed: existing })
     }
 
-    pub(super) async fn rerun_run(
+    /// Starts a new run with the specification of an earlier one. Fails with `conflict/run-active`
+    /// if the earlier run has not ended.
+    pub async fn rerun_run(
         &self,
         run: RunId,
         again: RerunOptions,
@@ -115,12 +148,11 @@ impl Handle {
         self.start(prepared, key, false, deadline).await
     }
 
-    pub(super) async fn remove_run(
-        &self,
-        run: RunId,
-        force: bool,
-        deadline: Instant,
-    ) -> Result<()> {
+    /// Deletes a run from the history. Fails with `not-found/run`, with `conflict/run-active` if
+    /// the run has not ended, and with `conflict/run-in-use` if an active run uses its workspaces.
+    /// Unless `force` is set, also fails with `conflict/run-resumable` if another run could
+    /// continue with its workspaces.
+    pub async fn remove_run(&self, run: RunId, force: bool, deadline: Instant) -> Result<()> {
         let record =
             self.require_member()?.index.get(run)?.ok_or_else(|| Fault::no_such_run(run))?;
         if !force && record.keeps_claims(KEEP_CLAIMS_MS, now()) {
@@ -130,12 +162,9 @@ impl Handle {
         self.perform(forget.into(), deadline).await
     }
 
-    /// Returns those of the given runs that can only be deleted with force, each with the error
-    /// code for the reason.
-    pub(super) async fn find_undeletable_runs(
-        &self,
-        runs: Vec<RunId>,
-    ) -> Result<Vec<(RunId, String)>> {
+    /// Returns those of the given runs that [`Handle::remove_run`] would refuse to delete without
+    /// `force`. Each run comes with the error code, such as `conflict/run-active`.
+    pub async fn undeletable_runs(&self, runs: Vec<RunId>) -> Result<Vec<(RunId, String)>> {
         let index = self.require_member()?.index.clone();
         let look = move |it: &tenon_member::Coordinator| {
             let used = it.replica().owners_of_used_claims();
@@ -159,7 +188,9 @@ impl Handle {
         .await
     }
 
-    pub(super) fn explain_run(&self, run: RunId) -> Result<Option<ExplainRunResponse>> {
+    /// Explains for each task of a run what it is doing or waiting for. Returns `None` if the run
+    /// does not exist. Blocks.
+    pub fn explain_run(&self, run: RunId) -> Result<Option<ExplainRunResponse>> {
         let Some(record) = self.require_member()?.index.get(run)? else { return Ok(None) };
         let look = self.query_blocking(move |it| {
             let mut explanation = it.replica().engine().explain(run)?;

@@ -13,15 +13,16 @@ use tenon_engine::command::CancelMode;
 use tenon_intake::RunRequest;
 use tenon_member::Coordinator;
 use tenon_member::command::{Cancel, IdempotencyKey};
+use tenon_member::fault::{Fault, Result};
 use tenon_member::threads::apply_thread::now;
 use tenon_schedule::{Overlap, Schedule, ScheduleAction};
-use tenon_server::schedules::{SCHEDULE, schedule_key};
-use tenon_server::{ControlPlane, Fault, ObjectChange, Result, blocking};
 use tenon_tekton::load::Source;
 use tokio::time::Instant;
 
-use super::Handle;
 use super::membership::stopping_error;
+use super::{Handle, ObjectChange};
+use crate::blocking;
+use crate::object_keys::{SCHEDULE, schedule_key};
 
 /// The interval between checks for due schedules.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -100,7 +101,7 @@ impl Handle {
         let handle = self.clone();
         let visit = move || {
             let mut all = Vec::new();
-            handle.visit_objects(SCHEDULE, None, &mut |object| {
+            handle.visit_stored_objects(SCHEDULE, None, &mut |object| {
                 // A schedule that cannot be parsed was written by a newer release.
                 if let Ok(schedule) = Schedule::deserialize(&*object.content) {
                     all.push((object.version, schedule));

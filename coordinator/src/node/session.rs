@@ -8,24 +8,38 @@ use tenon_consensus::Role;
 use tenon_member::SessionId;
 use tenon_member::command::EXECUTORS;
 use tenon_member::coordinator::CloseReason;
+use tenon_member::fault::{Fault, Result};
 use tenon_member::threads::apply_thread::{ApplyInput, SessionMessage};
-use tenon_proto::agent::v1::Hello;
+use tenon_proto::agent::v1::{AgentMessage, CoordinatorMessage, Hello};
 use tenon_proto::executor::v1 as executor;
-use tenon_server::{Fault, MessageReceiver, Result, SessionChannels};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::Handle;
 use super::membership::stopping_error;
 
+/// The two directions of a connection between this coordinator and an agent or executor.
+pub struct SessionChannels<Incoming = AgentMessage, Outgoing = CoordinatorMessage> {
+    /// Accepts the messages from the agent or executor, except the first one (`Hello`). The server
+    /// drops this field when the connection is lost.
+    pub to_node: SendingEnd<Incoming>,
+    /// The messages to the agent or executor. An error ends the session.
+    pub from_node: ResultStream<Outgoing>,
+}
+
 impl Handle {
-    pub(super) async fn begin_session(&self, hello: Hello) -> Result<SessionChannels> {
+    /// Starts a session with an agent. Fails with `unavailable/not-leader` and the URL of the
+    /// leader if this coordinator is not the leader.
+    pub async fn begin_session(&self, hello: Hello) -> Result<SessionChannels> {
         self.require_member()?;
         let (id, messages) = self.attach(hello).await.ok_or_else(stopping_error)?;
         self.create_session_ends(id, messages, ApplyInput::Said).await
     }
 
-    pub(super) async fn begin_executor_session(
+    /// Starts a session with an executor of custom tasks. The executor only gets tasks from the
+    /// given namespaces, or from all namespaces if the set is empty. Fails with
+    /// `unavailable/not-leader` and the URL of the leader if this coordinator is not the leader.
+    pub async fn begin_executor_session(
         &self,
         hello: executor::Hello,
         namespaces: BTreeSet<String>,
@@ -77,7 +91,7 @@ impl Handle {
                 None => (Err(stopping_error()), None),
             })
         });
-        Ok(SessionChannels { to_node: Box::new(sending_end), from_node: Box::pin(from_node) })
+        Ok(SessionChannels { to_node: sending_end, from_node: Box::pin(from_node) })
     }
 
     fn close_error(&self, reason: CloseReason) -> Fault {
@@ -115,20 +129,22 @@ struct ReceivingEnd<ToPeer> {
 
 /// The sending end of a session, with the messages from the agent or executor. Dropping it ends the
 /// session.
-struct SendingEnd<FromPeer> {
+pub struct SendingEnd<FromPeer> {
     handle: Handle,
     id: SessionId,
     over: CancellationToken,
     wrap: fn(SessionId, FromPeer) -> ApplyInput,
 }
 
-#[tonic::async_trait]
-impl<FromPeer: Send + 'static> MessageReceiver<FromPeer> for SendingEnd<FromPeer> {
-    async fn receive(&mut self, message: FromPeer) -> bool {
+impl<FromPeer> SendingEnd<FromPeer> {
+    /// Passes a message from the agent or executor to the coordinator. Waits while the coordinator
+    /// is overloaded. Returns `false` if the coordinator has stopped.
+    pub async fn send(&self, message: FromPeer) -> bool {
         self.handle.forward((self.wrap)(self.id, message)).await
     }
 
-    fn session_ended(&self) -> &CancellationToken {
+    /// Returns a token that is cancelled when the coordinator ends the session.
+    pub fn session_ended(&self) -> &CancellationToken {
         &self.over
     }
 }

@@ -7,8 +7,8 @@ use tenon_intake::PreparedRun;
 use tenon_local::ended_run::{EndedRun, task_runs};
 use tenon_local::rerun::StoredRunInput;
 use tenon_member::event_log::DocumentKind;
+use tenon_member::fault::{Fault, Result};
 use tenon_proto::agent::v1::{AttemptId, ShellFile, ShellOrder, TaskInvocation};
-use tenon_server::{Fault, Result};
 use tenon_tekton::pod::Pod;
 
 use super::Handle;
@@ -16,7 +16,11 @@ use super::documents::document;
 use super::membership::stopping_error;
 
 impl Handle {
-    pub(super) fn create_shell_order(&self, run: RunId, attempt: &AttemptId) -> Result<ShellOrder> {
+    /// Returns the data that an agent needs to open a shell in the same environment as an earlier
+    /// attempt. The caller must add the agent and the placement. Fails with
+    /// `unavailable/not-leader` unless this coordinator is the leader, and with
+    /// `conflict/run-active` if the run has not ended. Blocks the thread.
+    pub fn shell_environment(&self, run: RunId, attempt: &AttemptId) -> Result<ShellOrder> {
         let member = self.require_member()?;
         if member.standing.raft().role != Role::Leader {
             return Err(self.not_leader());

@@ -12,10 +12,9 @@ use tenon_engine::RunId;
 use tenon_excerpt::FailureCause;
 use tenon_member::command::{Command, Deliver, SINK};
 use tenon_member::event_log::events_of;
+use tenon_member::fault::{Fault, Result};
 use tenon_member::replica::{RunIndex, StoredObject};
 use tenon_member::threads::apply_thread::now;
-use tenon_server::logs::find_failure_cause;
-use tenon_server::{ControlPlane, Fault, Result, blocking};
 use tenon_sinks::{Delivery, Health, Request, RunLookup, Sink, SinkResponse, SinkState, Step};
 use tenon_webclient::{AllowedHosts, Client, Options, Request as WebRequest};
 use tokio::task::{AbortHandle, JoinSet};
@@ -24,6 +23,8 @@ use tokio::time::Instant;
 use super::event_delivery::{EventReceiver, LEADER_CHECK_INTERVAL, send_events};
 use super::membership::stopping_error;
 use super::{Handle, MemberNode};
+use crate::blocking;
+use crate::run_records::find_failure_cause;
 
 /// The timeout for a sink's response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -127,11 +128,7 @@ impl Handle {
     }
 
     /// Sends a test message to a sink, and returns the response.
-    pub(super) async fn send_test_message(
-        &self,
-        sink: &Sink,
-        deadline: Instant,
-    ) -> Result<SinkResponse> {
+    pub async fn test_sink(&self, sink: &Sink, deadline: Instant) -> Result<SinkResponse> {
         let client = self.shared.web_client.get().ok_or_else(|| {
             Fault::new("unsupported/sinks", "this node does not send events to sinks")
         })?;
@@ -140,6 +137,13 @@ impl Handle {
         let request = request.ok_or_else(|| Fault::internal("the URL of the sink is invalid"))?;
         let within = RESPONSE_TIMEOUT.min(deadline.duration_since(Instant::now()));
         Ok(send_request(client, request, within).await)
+    }
+
+    /// Returns the delivery progress of each sink, which shows the events that it has received. The
+    /// keys are the UIDs of the sinks. Blocks the thread briefly.
+    pub fn sink_states(&self) -> Result<BTreeMap<String, SinkState>> {
+        self.require_member()?;
+        self.query_blocking(|it| it.replica().meta().sinks.clone()).ok_or_else(stopping_error)
     }
 }
 
@@ -232,7 +236,7 @@ impl RunLookup for NodeRunLookup {
 
     fn object(&mut self, run: RunId, name: &str) -> Option<Value> {
         if self.last.as_ref().is_none_or(|(known, _)| *known != run) {
-            let found = self.handle.show_objects_as_json(run, None).ok().flatten();
+            let found = self.handle.run_objects_as_json(run, None).ok().flatten();
             self.last = Some((run, found.map(|found| found.objects).unwrap_or_default()));
         }
         let (_, objects) = self.last.as_ref()?;

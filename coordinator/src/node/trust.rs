@@ -8,27 +8,30 @@ mod reset;
 
 use std::path::Path;
 use std::sync::{Arc, PoisonError};
+use std::time::Duration;
 
 use tenon_engine::AttemptId;
 use tenon_member::command::Command;
+use tenon_member::fault::{Fault, Result};
 use tenon_member::replica::Reply;
 use tenon_member::threads::apply_thread::now;
-use tenon_server::audit::Audit;
-use tenon_server::{Fault, NODE_CERTIFICATE, Result, add_seconds, certificate_hosts};
 use tenon_trust::{
     ApiToken, Authority, AuthorityRecord, CertificateExpiries, Change, ChangeResult, Grant,
-    Identity, Role, SecretHash, SharedIdentity, Subject, Token, TokenKind, Trust, files,
+    Identity, Millis, Role, SecretHash, SharedIdentity, Subject, Token, TokenKind, Trust, files,
 };
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::membership::to_wall_clock;
 use super::{Handle, Shared};
+use crate::audit::Audit;
 
 /// The name of the subdirectory with the node's certificate in the data directory. If the node was
 /// restored from a backup of a cluster with an authority, this subdirectory exists before the first
 /// start, but is empty.
 pub const TLS_DIR: &str = "tls";
+/// Time for which the certificate of a coordinator is valid.
+pub const NODE_CERTIFICATE: Duration = Duration::from_secs(90 * 24 * 3600);
 /// The first generation of commands that supports the roles metrics, backup and join. See
 /// [`GENERATION`](tenon_member::command::GENERATION).
 const SPECIAL_ROLES_GENERATION: u32 = 8;
@@ -83,7 +86,7 @@ impl Handle {
         let certificate = authority.certificate().to_owned();
         let sealed_key = key.seal_text(AUTHORITY_KEY_PURPOSE, &private)?;
         let record = AuthorityRecord { certificate, sealed_key };
-        self.propose_trust_change(Change::Found(record), deadline).await?;
+        self.change_trust(Change::Found(record), deadline).await?;
         let token = Token::random(TokenKind::Api, authority.fingerprint()?)?;
         let record = ApiToken {
             name: "first admin".to_owned(),
@@ -94,7 +97,7 @@ impl Handle {
             created_by: format!("node {}", self.options().name),
             parent: None,
         };
-        self.propose_trust_change(Change::AddToken(token.id.clone(), record), deadline).await?;
+        self.change_trust(Change::AddToken(token.id.clone(), record), deadline).await?;
         Ok(token)
     }
 
@@ -130,7 +133,7 @@ impl Handle {
                 return Ok(Some(known.clone()));
             }
         }
-        let authority = self.open_authority()?;
+        let authority = self.authority()?;
         let now = now().0;
         let until = add_seconds(now, NODE_CERTIFICATE.as_secs());
         let request = tenon_trust::SigningRequest::new()?;
@@ -157,34 +160,32 @@ impl Handle {
     /// Returns an error if this node's secrets key cannot decrypt the private key of the cluster's
     /// authority. Without an authority, every key is accepted here.
     pub fn check_secrets_key(&self) -> Result<()> {
-        if self.trust_view().borrow().authority.is_none() {
+        if self.trust().borrow().authority.is_none() {
             return Ok(());
         }
-        self.open_authority().map(drop)
+        self.authority().map(drop)
     }
 
     /// Returns the expiry times of the certificates of this node, of the authority and of the
     /// agents.
     pub fn certificate_expiries(&self) -> CertificateExpiries {
-        let trust = self.trust_view().borrow().clone();
+        let trust = self.trust().borrow().clone();
         CertificateExpiries::new(&trust, self.identity().as_ref(), now().0)
     }
 
-    pub(super) fn trust_view(&self) -> watch::Receiver<Arc<Trust>> {
+    /// Returns a channel with the valid tokens and certificates. This coordinator may not know the
+    /// latest changes yet. Does not block the thread.
+    pub fn trust(&self) -> watch::Receiver<Arc<Trust>> {
         match self.member() {
             Some(member) => member.trust.watch(),
             None => self.shared.empty_trust.watch(),
         }
     }
 
-    pub(super) async fn propose_trust_change(
-        &self,
-        change: Change,
-        deadline: Instant,
-    ) -> Result<ChangeResult> {
-        if change.is_about_narrow_roles()
-            && let Some(member) = self.member()
-        {
+    /// Changes the tokens and certificates that are valid in the cluster.
+    pub async fn change_trust(&self, change: Change, deadline: Instant) -> Result<ChangeResult> {
+        let member = self.require_member()?;
+        if change.is_about_narrow_roles() {
             self.check_generation(&member, SPECIAL_ROLES_GENERATION).await?;
         }
         match self
@@ -198,8 +199,11 @@ impl Handle {
         }
     }
 
-    pub(super) fn open_authority(&self) -> Result<Authority> {
-        let trust = self.trust_view().borrow().clone();
+    /// Returns the certificate authority of the cluster, which signs new certificates. Fails with
+    /// `conflict/no-authority` if the cluster has none.
+    pub fn authority(&self) -> Result<Authority> {
+        self.require_member()?;
+        let trust = self.trust().borrow().clone();
         let Some(record) = &trust.authority else {
             return Err(Fault::new(
                 "conflict/no-authority",
@@ -214,7 +218,9 @@ impl Handle {
         Ok(Authority::open(&record.certificate, &private)?)
     }
 
-    pub(super) fn secrets_key_text(&self) -> Result<String> {
+    /// Returns the key that encrypts the stored Secrets, in text form. A coordinator that joins the
+    /// cluster needs this key.
+    pub fn secrets_key(&self) -> Result<String> {
         Ok(self.shared.options.key.as_ref().ok_or_else(missing_key_error)?.to_text())
     }
 }
@@ -235,4 +241,22 @@ fn missing_key_error() -> Fault {
         "this node has no secrets key, which is required to issue certificates",
     )
     .hint("start every coordinator with --secrets-key FILE")
+}
+
+/// Returns the host names and addresses for which the certificate of a coordinator must be valid:
+/// the host in its URL, and those of the local machine.
+pub fn certificate_hosts(url: &str) -> Result<Vec<String>> {
+    let uri = url.parse::<tonic::transport::Uri>().ok();
+    let host = uri.as_ref().and_then(|uri| uri.host()).filter(|host| !host.is_empty());
+    let host = host.ok_or_else(|| {
+        Fault::new("invalid/url", format!("{url:?} is not a valid URL of a coordinator"))
+            .field("url")
+    })?;
+    let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
+    Ok(vec![host, "localhost".to_owned(), "127.0.0.1".to_owned(), "::1".to_owned()])
+}
+
+/// Returns the time that is `seconds` after `time`.
+pub fn add_seconds(time: Millis, seconds: u64) -> Millis {
+    time.saturating_add(Millis::try_from(seconds.saturating_mul(1000)).unwrap_or(Millis::MAX))
 }

@@ -2,10 +2,11 @@
 //! apply to every run, regardless of who fetched the references.
 
 use tenon_engine::Submission;
-use tenon_server::{ControlPlane, Result, blocking, policies};
+use tenon_member::fault::Result;
 use tokio::time::Instant;
 
 use super::Handle;
+use crate::{blocking, policies};
 
 impl Handle {
     /// Adds the currently stored verification policies to a submission.
@@ -23,7 +24,7 @@ impl Handle {
         self.read_barrier(deadline).await?;
         let (handle, mut flags) = (self.clone(), submission.flags.clone());
         let hold = move || {
-            policies::hold(&handle, &mut flags)?;
+            policies::add_cluster_policies(&handle, &mut flags)?;
             Ok(flags)
         };
         submission.flags = blocking(hold).await?;

@@ -3,15 +3,17 @@
 use tenon_engine::{Claim, RunId, Time};
 use tenon_history::RunStatus;
 use tenon_member::coordinator::{KEEP_CLAIMS_MS, KEEP_FILES_MS};
+use tenon_member::fault::Result;
 use tenon_member::replica::RunRecord;
 use tenon_proto::control::v1::RunWorkspace;
-use tenon_server::Result;
 
 use super::Handle;
 use super::membership::stopping_error;
 
 impl Handle {
-    pub(super) fn list_workspaces(&self, run: RunId) -> Result<Option<Vec<RunWorkspace>>> {
+    /// Returns the workspaces of a run whose files are stored in claims, or `None` if the run does
+    /// not exist. Blocks the thread.
+    pub fn workspaces(&self, run: RunId) -> Result<Option<Vec<RunWorkspace>>> {
         if self.require_member()?.index.get(run)?.is_none() {
             return Ok(None);
         }

@@ -77,10 +77,26 @@ impl TestAgent {
         self.report(attempt, What::StepStarted(StepStarted { step: "say".to_owned() })).await;
     }
 
+    /// Waits until the agent must start an attempt, and returns the ID of the attempt.
+    pub async fn next_attempt(&mut self) -> AttemptId {
+        loop {
+            if let Message::Start(start) = self.hear().await.unwrap() {
+                return start.attempt.unwrap();
+            }
+        }
+    }
+
     /// Reports a line of output.
     pub async fn print(&mut self, attempt: &AttemptId, line: &str) {
+        self.print_lines(attempt, &[line]).await;
+    }
+
+    /// Reports several lines of output in one chunk.
+    pub async fn print_lines(&mut self, attempt: &AttemptId, lines: &[impl AsRef<str>]) {
         let mut chunk = ChunkBuilder::new();
-        chunk.push(1_000, Stream::Stdout, false, line).unwrap();
+        for line in lines {
+            chunk.push(1_000, Stream::Stdout, false, line.as_ref()).unwrap();
+        }
         let (lines, chunk) = chunk.finish();
         let output = Output { container: "say".to_owned(), sidecar: false, lines, chunk };
         self.report(attempt, What::Output(output)).await;
@@ -102,19 +118,21 @@ impl TestAgent {
         exit_code: i32,
         workspaces: Vec<WorkspaceUse>,
     ) {
-        let mut chunk = ChunkBuilder::new();
-        for line in ["one", "two", "three"] {
-            chunk.push(1_000, Stream::Stdout, false, line).unwrap();
-        }
-        let (lines, chunk) = chunk.finish();
-        let step = || "say".to_owned();
-        self.report(attempt, What::Started(tenon_proto::agent::v1::Started {})).await;
-        self.report(attempt, What::StepStarted(StepStarted { step: step() })).await;
-        let output = Output { container: step(), sidecar: false, lines, chunk };
-        self.report(attempt, What::Output(output)).await;
+        self.begin(attempt).await;
+        self.print_lines(attempt, &["one", "two", "three"]).await;
+        self.finish(attempt, exit_code, workspaces).await;
+    }
+
+    /// Reports that the running step and its attempt have ended.
+    pub async fn finish(
+        &mut self,
+        attempt: &AttemptId,
+        exit_code: i32,
+        workspaces: Vec<WorkspaceUse>,
+    ) {
         let ending = if exit_code == 0 { Ending::default() } else { Ending::Error };
         let end = StepEnded {
-            step: step(),
+            step: "say".to_owned(),
             started_at_ms: Some(1_000),
             exit_code,
             ending: ending as i32,

@@ -54,7 +54,8 @@ pub async fn ask(url: &str, method: &str, path: &str, headers: &str, body: &str)
     parse(&answer)
 }
 
-fn parse(bytes: &[u8]) -> Response {
+/// Parses a complete HTTP/1.1 response.
+pub fn parse(bytes: &[u8]) -> Response {
     let end = bytes.windows(4).position(|it| it == b"\r\n\r\n");
     let end = end.unwrap_or_else(|| panic!("{:?}", String::from_utf8_lossy(bytes)));
     let head = String::from_utf8_lossy(&bytes[..end]).to_ascii_lowercase();

@@ -6,16 +6,18 @@ pub mod agent;
 pub mod forge;
 pub mod http;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tenon_coordinator::{Handle, Node, NodeOptions};
+use tenon_engine::Time;
+use tenon_intake::{PreparedRun, RequestOrigin, RunSeed};
 use tenon_server::{ServerOptions, serve};
+use tenon_tekton::load::Source;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use http::Response;
@@ -35,7 +37,8 @@ pub struct TestNode {
     pub name: String,
     pub url: String,
     change: fn(&mut NodeOptions),
-    shutdown: CancellationToken,
+    /// Cancel this token to start the shutdown of the API server.
+    pub shutdown: CancellationToken,
     serving: JoinSet<()>,
 }
 
@@ -52,8 +55,21 @@ impl TestNode {
 
     /// Starts a node with changed options.
     pub async fn start_with(dir: TempDir, name: &str, change: fn(&mut NodeOptions)) -> TestNode {
+        let (mut node, listener) = TestNode::start_without_api(dir, name, "http", change).await;
+        node.serve(listener, ServerOptions::default());
+        node
+    }
+
+    /// Starts a node whose URL begins with `scheme`. Also returns the listener for
+    /// [`TestNode::serve`].
+    pub async fn start_without_api(
+        dir: TempDir,
+        name: &str,
+        scheme: &str,
+        change: fn(&mut NodeOptions),
+    ) -> (TestNode, TcpListener) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let url = format!("http://{}", listener.local_addr().unwrap());
+        let url = format!("{scheme}://{}", listener.local_addr().unwrap());
         let mut node = TestNode {
             node: None,
             dir,
@@ -63,11 +79,11 @@ impl TestNode {
             shutdown: CancellationToken::new(),
             serving: JoinSet::new(),
         };
-        node.run(listener).await;
-        node
+        node.start_node().await;
+        (node, listener)
     }
 
-    async fn run(&mut self, listener: TcpListener) {
+    async fn start_node(&mut self) {
         let mut options = NodeOptions::new(self.dir.path().to_owned(), &self.name, &self.url);
         (self.change)(&mut options);
         let runtime = tokio::runtime::Handle::current();
@@ -85,16 +101,14 @@ impl TestNode {
                 }
             }
         };
-        let node = tokio::task::spawn_blocking(start).await.unwrap();
-        let handle = node.handle();
-        let metrics = handle.metrics().clone();
+        self.node = Some(tokio::task::spawn_blocking(start).await.unwrap());
+    }
+
+    /// Starts the API server of the node.
+    pub fn serve(&mut self, listener: TcpListener, options: ServerOptions) {
         self.shutdown = CancellationToken::new();
-        let shutdown = self.shutdown.clone();
-        let options = ServerOptions::default();
-        self.serving.spawn(async move {
-            serve(Arc::new(handle), metrics, listener, options, shutdown).await.unwrap();
-        });
-        self.node = Some(node);
+        let serving = serve(self.handle(), listener, options, self.shutdown.clone());
+        self.serving.spawn(async move { serving.await.unwrap() });
     }
 
     /// Restarts a stopped node with the same data and address.
@@ -103,7 +117,8 @@ impl TestNode {
         let listener =
             wait_until("the port to be free", async || TcpListener::bind(address).await.ok());
         let listener = listener.await;
-        self.run(listener).await;
+        self.start_node().await;
+        self.serve(listener, ServerOptions::default());
     }
 
     /// Returns a handle for direct access to the node.
@@ -114,7 +129,9 @@ impl TestNode {
     /// Stops the API server, then the node.
     pub async fn stop(&mut self) {
         self.shutdown.cancel();
-        while self.serving.join_next().await.is_some() {}
+        while let Some(served) = timeout(TEST_TIMEOUT, self.serving.join_next()).await.unwrap() {
+            served.unwrap();
+        }
         if let Some(node) = self.node.take() {
             tokio::task::spawn_blocking(move || node.stop()).await.unwrap().unwrap();
         }
@@ -153,6 +170,35 @@ impl TestNode {
         })
         .await
     }
+}
+
+/// Converts a manifest to a run that a test can submit without the API.
+pub fn prepare_run(manifest: &str, namespace: &str) -> Box<PreparedRun> {
+    let request = tenon_intake::RunRequest {
+        sources: vec![Source { name: "test".to_owned(), text: manifest.to_owned().into() }],
+        pipeline: None,
+        task: None,
+        run: None,
+        params: Vec::new(),
+        workspaces: Vec::new(),
+        namespace: namespace.to_owned(),
+        timeout: None,
+        parallel: None,
+        cache: None,
+        for_cluster: None,
+        traceparent: None,
+        flags: Default::default(),
+        front: RequestOrigin::Api,
+    };
+    let millis = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
+    let now = Time(millis.as_millis() as i64);
+    let mut last = millis.as_nanos() as u64;
+    let mut random = || {
+        last = last.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        last
+    };
+    let mut chance = RunSeed { now, random: &mut random };
+    Box::new(tenon_intake::prepare(&request, &mut chance, &mut |_| {}).unwrap().remove(0))
 }
 
 /// Starts a cluster with the default options.

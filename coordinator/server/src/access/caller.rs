@@ -4,11 +4,10 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use tenon_member::fault::{Fault, Result};
 use tenon_trust::{
     Certificate, Grant, MethodAccess, Millis, NamespaceAccess, Role, Subject, Trust, method,
 };
-
-use crate::fault::{Fault, Result};
 
 /// The authenticated identity of a client.
 #[derive(Clone, Debug)]
@@ -69,13 +68,6 @@ impl Caller {
             (Some(only), None) if text.is_empty() => only,
             _ => text.to_owned(),
         }
-    }
-
-    /// Creates a caller that has access to only one namespace.
-    pub fn in_namespace(namespace: &str) -> Caller {
-        let grant =
-            Grant { role: Role::Submitter, namespaces: BTreeSet::from([namespace.to_owned()]) };
-        Caller::new(CallerIdentity::User { id: String::new(), name: String::new(), grant }, None)
     }
 
     /// Adds a detail about the request, such as "run ID", to the audit log entry of the request.

@@ -12,6 +12,8 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+use tenon_coordinator::audit::Audit;
+use tenon_member::fault::{Fault, Result};
 use tenon_trust::{Certificate, PublicCertificate, SharedIdentity, tls};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -26,8 +28,6 @@ use tonic::transport::server::{Connected, TcpIncoming};
 
 use super::write_turn::WriteTurn;
 use crate::Limits;
-use crate::audit::Audit;
-use crate::fault::{Fault, Result};
 
 /// The first bytes that a client sends on every HTTP/2 connection. They distinguish it from
 /// HTTP/1.1.

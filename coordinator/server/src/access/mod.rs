@@ -30,7 +30,7 @@ use tenon_trust::{Millis, Token, TokenKind, Trust, method};
 pub use caller::{Caller, CallerIdentity};
 pub use listen::ConnectionInfo;
 
-use super::audit::{Audit, AuditedCall};
+use super::audit::{Audit, describe_call};
 use super::control_plane::ControlPlane;
 use super::fault::{Fault, to_status};
 use super::http::fault_response;
@@ -53,7 +53,7 @@ pub struct AuditOutcome(pub String);
 #[derive(Clone)]
 pub struct Authorization {
     /// The coordinator that knows the valid tokens and certificates.
-    pub node: Arc<dyn ControlPlane>,
+    pub node: Handle,
     /// Whether clients must authenticate. This is the case if the server uses TLS.
     pub secured: bool,
     /// The audit log, or `None` if the server has none.
@@ -104,8 +104,7 @@ pub async fn authorize(
         Ok(()) => next.run(request).await,
     };
     if let Some(audit) = &authorization.audit
-        && let Some(call) =
-            AuditedCall::from_response(&caller, name.as_deref(), path.as_deref(), &response)
+        && let Some(call) = describe_call(&caller, name.as_deref(), path.as_deref(), &response)
     {
         audit.log_call(call).await;
     }

@@ -10,11 +10,12 @@ use axum::body::{Body, HttpBody};
 use axum::http::HeaderMap;
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
+use tenon_member::fault::Fault;
 use tenon_trust::Trust;
 use tokio::sync::watch;
 
 use super::{Caller, now};
-use crate::fault::{Fault, to_status};
+use crate::fault::to_status;
 
 /// Maximum interval at which the server checks whether a client's token or certificate has expired.
 /// It limits the effect of inaccurate clocks.

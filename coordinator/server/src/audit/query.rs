@@ -1,33 +1,20 @@
 //! Reads entries of the audit log for the API.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use serde::Deserialize;
+use tenon_coordinator::audit::AuditLogEntry;
+use tenon_coordinator::blocking;
 use tenon_engine::Time;
+use tenon_member::fault::{Fault, Result};
 use tenon_proto::control::v1::{AuditEntry, AuditRequest, AuditResponse};
 
 use super::super::access::sensitive_data;
 use super::super::api::{Api, RequestContext};
-use super::super::fault::{Fault, Result};
-use crate::blocking;
 
 /// Maximum number of audit log entries in a response, if the request does not specify a limit.
 const DEFAULT_LIMIT: usize = 1000;
 const MAX_LIMIT: usize = 10_000;
-
-/// An audit log entry as it is stored in the file.
-#[derive(Deserialize)]
-struct StoredEntry {
-    time: String,
-    who: String,
-    from: String,
-    what: String,
-    #[serde(default)]
-    about: String,
-    outcome: String,
-}
 
 /// The conditions that audit log entries must meet to be returned.
 #[derive(Clone, Debug, Default)]
@@ -64,7 +51,7 @@ impl AuditFilter {
         })
     }
 
-    fn matches(&self, entry: &StoredEntry, time: Time) -> bool {
+    fn matches(&self, entry: &AuditLogEntry, time: Time) -> bool {
         let holds = |text: &str, part: &str| part.is_empty() || text.to_lowercase().contains(part);
         self.since.is_none_or(|since| time >= since)
             && self.until.is_none_or(|until| time < until)
@@ -93,7 +80,7 @@ pub fn read_entries(dir: &Path, filter: &AuditFilter, node: &str) -> io::Result<
             Err(error) => return Err(error),
         };
         for line in text.lines().rev() {
-            let Ok(entry) = serde_json::from_str::<StoredEntry>(line) else { continue };
+            let Ok(entry) = serde_json::from_str::<AuditLogEntry>(line) else { continue };
             let Ok(time) = serde_json::from_value::<Time>(entry.time.clone().into()) else {
                 continue;
             };
@@ -141,14 +128,14 @@ impl Api {
         let status = self.node.status().await;
         let own = status.members.iter().find(|member| member.id == status.node);
         let name = own.map(|member| member.name.clone()).unwrap_or_default();
-        let (dir, of_file) = (audit.dir.clone(), filter.clone());
+        let (dir, of_file) = (audit.dir(), filter.clone());
         let reading =
             blocking(move || read_entries(&dir, &of_file, &name).map_err(Fault::internal));
         let mut answer = AuditResponse::default();
         let others = async {
             match request.local {
                 true => Vec::new(),
-                false => self.node.audit_elsewhere(request.clone(), context.deadline).await,
+                false => self.node.query_other_audit_logs(request.clone(), context.deadline).await,
             }
         };
         let (entries, others) = tokio::join!(reading, others);

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use prost::Message as _;
+use tenon_coordinator::node::{SendingEnd, SessionChannels};
+use tenon_member::fault::{Fault, Result};
 use tenon_proto::agent::v1::agents_server::Agents;
 use tenon_proto::agent::v1::{
     AgentMessage, CoordinatorMessage, Hello, agent_message, coordinator_message,
@@ -14,8 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{ResponseStream, Service, caller};
-use crate::control_plane::{MessageReceiver, SessionChannels};
-use crate::fault::{Fault, Result, to_status};
+use crate::fault::to_status;
 
 /// Maximum size, in bytes, of the first message of an agent. It is limited because every
 /// coordinator keeps its content in memory.
@@ -39,7 +40,7 @@ impl Agents for Service {
             caller.add_audit_detail(format!("as agent {}", hello.name));
             caller.check_agent_name(&hello.name)?;
             let (agent, shells) = (hello.name.clone(), hello.shells);
-            let session = self.api.node.session(hello).await?;
+            let session = self.api.node.begin_session(hello).await?;
             Ok((session, self.api.shells.register_agent(agent, shells)))
         };
         let (session, calls) = self.with_metrics("agent_session", open).await?;
@@ -128,7 +129,7 @@ fn check_hello(hello: Hello) -> Result<Hello> {
 pub(super) async fn forward_messages<Incoming, Relevant>(
     mut inbound: Streaming<Incoming>,
     take: fn(Incoming) -> Option<Relevant>,
-    mut to_node: Box<dyn MessageReceiver<Relevant>>,
+    to_node: SendingEnd<Relevant>,
     shutdown: CancellationToken,
 ) {
     loop {
@@ -139,7 +140,7 @@ pub(super) async fn forward_messages<Incoming, Relevant>(
         };
         let Ok(Some(message)) = message else { break };
         let Some(message) = take(message) else { continue };
-        if !to_node.receive(message).await {
+        if !to_node.send(message).await {
             break;
         }
     }

@@ -1,15 +1,15 @@
 //! The gRPC services `tenon.agent.v1.Blobs` and `tenon.control.v1.Files`: upload and download of
 //! chunks for agents and for users.
 
+use tenon_coordinator::blocking;
+use tenon_coordinator::chunks::{from_wire, ids_from_wire, to_wire, verify_chunks};
+use tenon_member::fault::{Fault, Result};
 use tenon_proto::agent::v1::blobs_server::Blobs;
 use tenon_proto::agent::v1::{ChunkIds, Chunks, Kept};
 use tenon_proto::control::v1::files_server::Files;
 use tonic::{Request, Response, Status};
 
 use super::Service;
-use crate::blocking;
-use crate::chunks::{from_wire, ids_from_wire, to_wire, verify_chunks};
-use crate::fault::{Fault, Result};
 
 /// Maximum number of chunk IDs in a request that asks which chunks the cluster does not have yet.
 const MAX_IDS_PER_REQUEST: usize = 4096;

@@ -4,16 +4,16 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
+use tenon_coordinator::node::SessionChannels;
+use tenon_member::fault::{Fault, Result};
+use tenon_proto::executor::v1::executor_message::Message;
 use tenon_proto::executor::v1::executors_server::Executors;
-use tenon_proto::executor::v1::{
-    CoordinatorMessage, ExecutorMessage, Hello, Kind, executor_message::Message,
-};
+use tenon_proto::executor::v1::{CoordinatorMessage, ExecutorMessage, Hello, Kind};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::agents::{forward_messages, session_ended_error};
 use super::{ResponseStream, Service, caller};
-use crate::control_plane::SessionChannels;
-use crate::fault::{Fault, Result, to_status};
+use crate::fault::to_status;
 
 /// Maximum number of custom task kinds that one executor can handle.
 const MAX_KINDS: usize = 256;
@@ -33,7 +33,7 @@ impl Executors for Service {
         let open = async {
             let hello = receive_hello(&mut inbound, self.api.limits.hello_timeout).await?;
             caller.add_audit_detail(format!("as executor {}", hello.name));
-            self.api.node.executor_session(hello, caller.namespaces()).await
+            self.api.node.begin_executor_session(hello, caller.namespaces()).await
         };
         let SessionChannels { to_node, from_node } =
             self.with_metrics("executor_session", open).await?;

@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use futures_util::stream;
+use tenon_coordinator::node::Readiness;
 use tonic::{Request, Response, Status};
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_server::Health;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
 use super::{ResponseStream, Service};
-use crate::control_plane::Readiness;
 
 /// Interval at which the server checks its status for clients that watch it.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);

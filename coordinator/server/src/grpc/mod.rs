@@ -49,6 +49,7 @@ use std::sync::Arc;
 use axum::http::HeaderMap;
 use axum::middleware::from_fn_with_state;
 use futures_util::Stream;
+use tenon_member::fault::{Fault, Result};
 use tenon_proto::DESCRIPTORS;
 use tenon_proto::agent::v1::agents_server::AgentsServer;
 use tenon_proto::agent::v1::blobs_server::BlobsServer;
@@ -79,7 +80,7 @@ use super::access::{Authorization, Caller, authorize};
 use super::api::{Api, RequestContext};
 use super::background_tasks::BackgroundTasks;
 use super::deadline;
-use super::fault::{Fault, Result, to_status};
+use super::fault::to_status;
 
 /// The response type of gRPC methods that return a stream.
 type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;

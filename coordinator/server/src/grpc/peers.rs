@@ -2,6 +2,7 @@
 //! coordinators.
 
 use futures_util::{StreamExt, stream};
+use tenon_member::fault::{Fault, Result};
 use tenon_proto::raft::v1::peers_server::Peers;
 use tenon_proto::raft::v1::{
     AdoptReply, AdoptRequest, Chunk, ChunksReply, ChunksRequest, FetchRequest, Header, PeerMessage,
@@ -11,7 +12,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{ResponseStream, Service, caller};
 use crate::api::stopping_error;
-use crate::fault::{Fault, Result, to_status};
+use crate::fault::to_status;
 
 /// A stream of Raft messages from another coordinator. The header of that coordinator was already
 /// accepted.
@@ -47,7 +48,9 @@ impl RaftStream {
                 Ok(None) => return None,
                 Err(status) => return Some(Err(status)),
             };
-            if let Err(fault) = self.service.api.node.receive(self.from, batch.messages).await {
+            if let Err(fault) =
+                self.service.api.node.receive_raft_messages(self.from, batch.messages).await
+            {
                 return Some(Err(to_status(fault)));
             }
         }
@@ -96,7 +99,7 @@ impl Peers for Service {
             let header = request.header.as_ref().ok_or_else(malformed_stream_error)?;
             caller.check_coordinator_id(header.from)?;
             self.api.node.check_peer(header)?;
-            self.api.node.fetch(request).await
+            self.api.node.send_snapshot_part(request).await
         };
         let chunks = self.with_metrics("peer_fetch", fetch).await?;
         Ok(Response::new(Box::pin(chunks.map(|chunk| chunk.map_err(to_status)))))
@@ -111,7 +114,7 @@ impl Peers for Service {
         let chunks = async {
             let header = request.header.as_ref().ok_or_else(malformed_stream_error)?;
             caller.check_coordinator_id(header.from)?;
-            self.api.node.own_chunks(request).await
+            self.api.node.answer_chunk_request(request).await
         };
         Ok(Response::new(self.with_metrics("peer_chunks", chunks).await?))
     }

@@ -1,6 +1,7 @@
 //! The gRPC services of Tekton Results, in the package `tekton.results.v1alpha2`.
 
 use futures_util::stream;
+use tenon_member::fault::Result;
 use tenon_proto::google::api::HttpBody;
 use tenon_proto::tekton::results::v1alpha2::logs_server::Logs;
 use tenon_proto::tekton::results::v1alpha2::results_server::Results;
@@ -15,7 +16,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{ResponseStream, Service, request_context};
 use crate::api::RequestContext;
-use crate::fault::{Result, to_status};
+use crate::fault::to_status;
 use crate::results::{Mask, PartialResponse, read_only};
 
 /// The metadata key with which a client selects the fields of the response that it needs.

@@ -2,6 +2,7 @@
 //! call from the user and one from the agent. The server forwards the messages between them.
 
 use futures_util::{StreamExt, stream};
+use tenon_member::fault::Fault;
 use tenon_proto::agent::v1::shell_output::What as OutputKind;
 use tenon_proto::agent::v1::shells_server::Shells as AgentShells;
 use tenon_proto::agent::v1::{ShellInput, ShellOutput, shell_input};
@@ -10,7 +11,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{ResponseStream, Service, caller, request_context};
 use crate::api::stopping_error;
-use crate::fault::{Fault, to_status};
+use crate::fault::to_status;
 
 #[tonic::async_trait]
 impl UserShells for Service {

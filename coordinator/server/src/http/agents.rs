@@ -1,13 +1,13 @@
 //! The HTTP routes below `/v1/agents`, and `/v1/executors`.
 
 use axum::response::Response;
+use tenon_member::fault::Result;
 use tenon_proto::control::v1::{
     CordonAgentRequest, DrainAgentRequest, GetAgentRequest, ListAgentsRequest,
     ListExecutorsRequest, RemoveAgentRequest, UncordonAgentRequest,
 };
 
 use super::{ApiCall, json};
-use crate::fault::Result;
 
 fn name(call: &mut ApiCall) -> String {
     call.path.remove("name").unwrap_or_default()

@@ -6,11 +6,11 @@ use axum::http::{HeaderMap, header};
 use bytes::Bytes;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use serde::de::DeserializeOwned;
+use tenon_member::fault::{Fault, Result};
 use tenon_proto::control::v1::Detail;
 use tokio::time::Instant;
 
 use super::ApiCall;
-use crate::fault::{Fault, Result};
 
 /// Maximum size, in bytes, of a request body that contains no manifest.
 const MAX_SMALL_BODY_BYTES: usize = 64 << 10;

@@ -1,10 +1,10 @@
 //! The HTTP routes of `/v1/cached-tasks`.
 
 use axum::response::Response;
+use tenon_member::fault::Result;
 use tenon_proto::control::v1::{ClearCachedTasksRequest, ListCachedTasksRequest};
 
 use super::{ApiCall, json};
-use crate::fault::Result;
 
 pub async fn list(mut call: ApiCall) -> Result<Response> {
     let request = ListCachedTasksRequest { namespace: call.query.text("namespace")? };

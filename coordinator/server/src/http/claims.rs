@@ -1,12 +1,12 @@
 //! The HTTP routes below `/v1/claims`.
 
 use axum::response::Response;
+use tenon_member::fault::Result;
 use tenon_proto::control::v1::{
     CreateClaimRequest, GetClaimRequest, ListClaimsRequest, RemoveClaimRequest,
 };
 
 use super::{ApiCall, json};
-use crate::fault::Result;
 
 fn named(call: &mut ApiCall) -> (String, String) {
     let mut part = |name: &str| call.path.remove(name).unwrap_or_default();

@@ -3,12 +3,12 @@
 use axum::body::Body;
 use axum::response::Response;
 use futures_util::StreamExt;
+use tenon_member::fault::Result;
 use tenon_proto::control::v1::{
     AddMemberRequest, AuditRequest, InitRequest, RemoveMemberRequest, TransferRequest,
 };
 
 use super::{ApiCall, content, json};
-use crate::fault::Result;
 
 pub async fn status(call: ApiCall) -> Result<Response> {
     Ok(json(&call.api.status().await))

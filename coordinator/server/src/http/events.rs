@@ -6,12 +6,12 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::stream;
+use tenon_member::fault::{Fault, Result};
 use tenon_proto::control::v1::SubscribeRequest;
 
 use super::{ApiCall, content};
 use crate::access::StreamErrorFormat;
 use crate::batch::parse_seq;
-use crate::fault::{Fault, Result};
 use crate::subscription::{StreamItem, Subscription};
 
 /// The format in which a client gets an event stream.

@@ -6,13 +6,13 @@ use axum::http::{HeaderValue, header};
 use axum::response::Response;
 use bytes::Bytes;
 use futures_util::stream;
+use tenon_member::fault::{Fault, Result};
 use tenon_proto::control::v1::{LogMarksRequest, ReadLogRequest, SearchLogsRequest};
 use tenon_reporter::logs::{StepOutputId, StepSelector};
 
 use super::events::error_line;
 use super::{ApiCall, content, json};
 use crate::access::StreamErrorFormat;
-use crate::fault::{Fault, Result};
 
 fn run(call: &mut ApiCall) -> String {
     call.path.remove("id").unwrap_or_default()

@@ -33,13 +33,13 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, on};
 use axum::{Json, Router};
 use futures_util::future::BoxFuture;
+use tenon_member::fault::{Fault, Result};
 
 use super::access::{AuditOutcome, Caller, sensitive_data};
 use super::api::{Api, RequestContext};
 use super::audit::CalledMethod;
-use super::deadline;
-use super::fault::{Fault, Result, http_status};
-use super::{kubernetes, results as history};
+use super::fault::http_status;
+use super::{deadline, kubernetes, results as history};
 use parameters::Parameters;
 
 /// A request to the HTTP API, with everything that the function for its route needs.

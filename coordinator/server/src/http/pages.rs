@@ -4,9 +4,9 @@
 use axum::body::Body;
 use axum::http::header::{self, HeaderValue};
 use axum::response::Response;
+use tenon_member::fault::{Fault, Result};
 
 use super::{ApiCall, content, json};
-use crate::fault::{Fault, Result};
 use crate::pipelines::PipelineFilter;
 use crate::session;
 

@@ -3,10 +3,10 @@
 
 use axum::extract::Query;
 use axum::http::Uri;
+use tenon_intake::did_you_mean;
+use tenon_member::fault::{Fault, Result};
 
 use super::query_parameters::Parameter;
-use crate::fault::{Fault, Result};
-use tenon_intake::did_you_mean;
 
 /// Query parameters that every HTTP route accepts.
 const COMMON_PARAMETERS: [&str; 1] = ["stale"];

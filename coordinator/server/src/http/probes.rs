@@ -1,10 +1,10 @@
 //! HTTP routes for monitoring (`/healthz`, `/readyz` and `/metrics`), and the OpenAPI document.
 
 use axum::response::Response;
+use tenon_coordinator::node::Readiness;
+use tenon_member::fault::{Fault, Result};
 
 use super::{ApiCall, content, json, openapi};
-use crate::control_plane::Readiness;
-use crate::fault::{Fault, Result};
 
 pub async fn healthz(_: ApiCall) -> Result<Response> {
     Ok(content("text/plain; charset=utf-8", "ok\n"))

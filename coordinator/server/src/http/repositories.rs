@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use tenon_member::fault::Result;
 use tenon_proto::control::v1::{
     AddRepositoryRequest, GetRepositoryRequest, ListDeliveriesRequest, ListRepositoriesRequest,
     RemoveRepositoryRequest, RepeatDeliveryRequest, TestRepositoryRequest,
 };
 
 use super::{ApiCall, body, json};
-use crate::fault::Result;
 
 /// Maximum size, in bytes, of the body of a webhook request. Git servers do not send larger ones.
 const MAX_WEBHOOK_BYTES: usize = 26 << 20;

@@ -1,12 +1,12 @@
 //! The HTTP routes below `/v1/retention`, and the routes to pin and unpin a run.
 
 use axum::response::Response;
+use tenon_member::fault::Result;
 use tenon_proto::control::v1::{
     GetRetentionRequest, PinRunRequest, SetRetentionRequest, TestRetentionRequest, UnpinRunRequest,
 };
 
 use super::{ApiCall, json};
-use crate::fault::Result;
 
 pub async fn get(call: ApiCall) -> Result<Response> {
     Ok(json(&call.api.get_retention(GetRetentionRequest {}, call.context).await?))

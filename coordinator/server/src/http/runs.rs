@@ -2,6 +2,7 @@
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use tenon_member::fault::{Fault, Result};
 use tenon_proto::control::v1::{
     CancelRunRequest, DecideRunRequest, ExplainRunRequest, GetRunObjectsRequest, GetRunRequest,
     ListRunWorkspacesRequest, ListRunsRequest, ParamValue, ReleaseRunRequest, RemoveRunRequest,
@@ -10,7 +11,6 @@ use tenon_proto::control::v1::{
 
 use super::body::{self, ContentType};
 use super::{ApiCall, content, json};
-use crate::fault::{Fault, Result};
 
 /// The factor by which a manifest can grow when it is sent as a JSON string, in which quotes and
 /// newlines are escaped.

@@ -1,13 +1,13 @@
 //! The HTTP routes below `/v1/schedules`.
 
 use axum::response::Response;
+use tenon_member::fault::Result;
 use tenon_proto::control::v1::{
     AddScheduleRequest, GetScheduleRequest, ListSchedulesRequest, PauseScheduleRequest,
     RemoveScheduleRequest,
 };
 
 use super::{ApiCall, body, json};
-use crate::fault::Result;
 
 /// The factor by which files can grow when they are sent as JSON strings, in which quotes and
 /// newlines are escaped.

@@ -1,12 +1,12 @@
 //! The HTTP routes below `/v1/sinks`.
 
 use axum::response::Response;
+use tenon_member::fault::Result;
 use tenon_proto::control::v1::{
     AddSinkRequest, GetSinkRequest, ListSinksRequest, RemoveSinkRequest, TestSinkRequest,
 };
 
 use super::{ApiCall, json};
-use crate::fault::Result;
 
 fn name(call: &mut ApiCall) -> String {
     call.path.remove("name").unwrap_or_default()

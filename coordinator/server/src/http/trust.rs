@@ -2,12 +2,12 @@
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use tenon_member::fault::Result;
 use tenon_proto::control::v1::{
     CreateJoinTokenRequest, CreateTokenRequest, RevokeCertificateRequest, RevokeTokenRequest,
 };
 
 use super::{ApiCall, json};
-use crate::fault::Result;
 
 pub async fn who_am_i(call: ApiCall) -> Result<Response> {
     Ok(json(&call.api.who_am_i(&call.context.caller)))

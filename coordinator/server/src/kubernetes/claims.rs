@@ -7,22 +7,21 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use serde_json::{Value, json};
+use tenon_coordinator::Handle;
 use tenon_engine::RunId;
+use tenon_member::fault::Result;
 use tenon_member::replica::ObjectKey;
 use tenon_proto::control::v1::Claim;
-
-use crate::control_plane::ControlPlane;
-use crate::fault::Result;
 
 /// The kind that claims have in the Kubernetes API.
 pub const KIND: &str = "PersistentVolumeClaim";
 
 /// Returns all claims as Kubernetes objects of the kind PersistentVolumeClaim. Blocks the thread.
-pub fn read_all(node: &dyn ControlPlane) -> Result<Vec<Value>> {
+pub fn read_all(node: &Handle) -> Result<Vec<Value>> {
     let claims = node.claims()?;
     let mut written = BTreeMap::new();
     if !claims.is_empty() {
-        node.visit_objects(KIND, None, &mut |object| {
+        node.visit_stored_objects(KIND, None, &mut |object| {
             written.insert(object.key, object.content);
             ControlFlow::Continue(())
         })?;

@@ -5,9 +5,10 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use tenon_kubernetes::Status;
 use tenon_kubernetes::path::ObjectPath;
+use tenon_member::fault::Fault;
 
 use crate::access::{AuditOutcome, Caller, CallerIdentity};
-use crate::fault::{Fault, http_status};
+use crate::fault::http_status;
 
 /// The error of a request to the Kubernetes API.
 #[derive(Debug)]

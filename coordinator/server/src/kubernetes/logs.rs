@@ -10,6 +10,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use futures_util::stream;
 use serde::Deserialize;
+use tenon_coordinator::blocking;
 use tenon_engine::Time;
 use tenon_kubernetes::options::LogOptions;
 use tenon_kubernetes::path::ObjectPath;
@@ -22,7 +23,6 @@ use super::cache::load_run;
 use super::errors::Result;
 use super::responses::content;
 use crate::access::now;
-use crate::blocking;
 use crate::subscription::{StreamItem, Subscription};
 
 /// The step or sidecar whose output a client has requested with `kubectl logs`.
@@ -93,7 +93,7 @@ async fn find_container(
         let key = ObjectKey::new("Pod", &at.namespace, &at.name);
         let missing = || Err(Status::not_found(at.kind, &at.name));
         let Some(run) = node.find_run_of_object(&key)? else { return Ok(missing()) };
-        let task_runs = load_run(&*node, run, Some("TaskRun"))?.objects;
+        let task_runs = load_run(&node, run, Some("TaskRun"))?.objects;
         let found = task_runs.iter().find_map(|it| Some((it, pods::attempt(it, &at.name)?)));
         let Some((task_run, attempt)) = found else { return Ok(missing()) };
         let pods = pods::of(task_run);

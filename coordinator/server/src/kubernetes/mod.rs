@@ -28,19 +28,19 @@ use axum::http::{Method, StatusCode, header};
 use axum::response::Response;
 use axum::routing::any;
 use serde_json::Value;
+use tenon_coordinator::blocking;
 use tenon_kubernetes::options::ListOptions;
 use tenon_kubernetes::path::{self, ApiResource, ObjectPath};
 use tenon_kubernetes::table::IncludedObject;
 use tenon_kubernetes::{Status, accept, body, discovery, openapi};
+use tenon_member::fault::Fault;
 use tokio::time::{Duration, Instant};
 
 use super::access::{Caller, is_web_socket};
 use super::api::{Api, RequestContext};
 use super::audit::CalledMethod;
 use super::background_tasks::BackgroundTasks;
-use super::fault::Fault;
 use super::http::body::read as read_body;
-use crate::blocking;
 use cache::WatchCache;
 use errors::{KubernetesError, Result};
 use read::ObjectSelection;
@@ -256,7 +256,7 @@ impl KubernetesCall {
         let (node, cache, kind) =
             (self.state.api.node.clone(), self.state.cache.clone(), wanted.kind);
         let listed = blocking(move || {
-            let page = read::read_page(&*node, &cache, &wanted, limit, &after);
+            let page = read::read_page(&node, &cache, &wanted, limit, &after);
             Ok(page.and_then(|page| {
                 let requested = wanted.options.resource_version;
                 if let Some(requested) = requested.filter(|requested| {
@@ -275,7 +275,7 @@ impl KubernetesCall {
     /// the watch cache with [`KubernetesCall::refresh`] before.
     async fn get(&self, at: &ObjectPath) -> Result<Arc<cache::CachedObject>> {
         let (node, cache, at) = (self.state.api.node.clone(), self.state.cache.clone(), at.clone());
-        let read = blocking(move || Ok(read::read_object(&*node, &cache, &at)));
+        let read = blocking(move || Ok(read::read_object(&node, &cache, &at)));
         self.state.api.before_deadline(&self.context, read).await?
     }
 

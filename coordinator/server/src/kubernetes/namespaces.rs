@@ -2,9 +2,8 @@
 //! namespaces that contain something, and those that were created explicitly.
 
 use serde_json::{Value, json};
+use tenon_coordinator::Handle;
 use tenon_engine::RunId;
-
-use crate::control_plane::ControlPlane;
 
 /// The kind under which the cluster stores namespaces that clients have created explicitly.
 pub const KIND: &str = "Namespace";
@@ -18,7 +17,7 @@ pub fn implicit_namespace(name: &str) -> Value {
 
 /// Sets the creation time of an object that no client has created. Such objects exist as long as
 /// the cluster, so they get the creation time of the cluster.
-pub fn add_creation_time(node: &dyn ControlPlane, object: &mut Value) {
+pub fn add_creation_time(node: &Handle, object: &mut Value) {
     if let Some(time) = node.cluster_creation_time() {
         object["metadata"]["creationTimestamp"] = time.to_seconds_string().into();
     }

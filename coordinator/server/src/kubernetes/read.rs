@@ -8,6 +8,7 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::Value;
+use tenon_coordinator::Handle;
 use tenon_engine::{RunId, Time};
 use tenon_kubernetes::kinds::ObjectOrigin;
 use tenon_kubernetes::options::ListOptions;
@@ -19,7 +20,6 @@ use super::cache::{CachedObject, ObjectSource, WatchCache, load_run};
 use super::errors::Result;
 use super::{namespaces, settings};
 use crate::access::{Caller, now};
-use crate::control_plane::ControlPlane;
 
 /// Number of runs that are read from the history at once.
 const RUNS_PER_BATCH: usize = 256;
@@ -122,7 +122,7 @@ fn parse_page_token(token: &str) -> Result<(u64, RunId)> {
 /// because all objects of a run are on the same page. Blocks the thread. The caller must update the
 /// watch cache before.
 pub fn read_page(
-    node: &dyn ControlPlane,
+    node: &Handle,
     cache: &WatchCache,
     wanted: &ObjectSelection,
     limit: Option<usize>,
@@ -212,14 +212,14 @@ pub fn read_page(
 
 /// Adds the standard metadata to an object that exists in every cluster, although no client has
 /// created it. Its `resourceVersion` never changes.
-fn implicit_object(node: &dyn ControlPlane, mut object: Value) -> Arc<CachedObject> {
+fn implicit_object(node: &Handle, mut object: Value) -> Arc<CachedObject> {
     namespaces::add_creation_time(node, &mut object);
     CachedObject::new(object, ResourceVersion::complete(1))
 }
 
 /// The data for a list of objects that were created by runs.
 struct RunObjectList<'a> {
-    node: &'a dyn ControlPlane,
+    node: &'a Handle,
     wanted: &'a ObjectSelection,
     /// Runs whose objects are all in the watch cache.
     cached: BTreeSet<RunId>,
@@ -264,7 +264,7 @@ impl RunObjectList<'_> {
 /// Returns a Kubernetes object in the API version in which it is stored. Blocks the thread. The
 /// caller must update the watch cache before.
 pub fn read_object(
-    node: &dyn ControlPlane,
+    node: &Handle,
     cache: &WatchCache,
     at: &ObjectPath,
 ) -> Result<Arc<CachedObject>> {

@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::http::StatusCode;
 use serde_json::Value;
+use tenon_coordinator::blocking;
 use tenon_engine::Time;
 use tenon_kubernetes::path::ObjectPath;
 use tenon_kubernetes::{Status, write};
 use tenon_member::command::{CancelTask, ChangeMetadata, MetadataChange};
+use tenon_member::fault::Fault;
 use tenon_member::replica::ObjectKey;
 use tenon_proto::control::v1::{CancelRunRequest, ReleaseRunRequest, Run, SubmitRequest};
 use tenon_query::fields;
@@ -17,8 +19,7 @@ use tenon_tekton::references::MISSING;
 use super::errors::{KubernetesError, Result};
 use super::{KubernetesCall, settings};
 use crate::access::now;
-use crate::blocking;
-use crate::fault::{Fault, http_status};
+use crate::fault::http_status;
 
 /// Starts a run, and returns the created PipelineRun or TaskRun. With `dry_run`, only checks
 /// whether the run is valid.
@@ -68,7 +69,7 @@ async fn missing_accounts(
     let missing = blocking(move || {
         let mut missing = Vec::new();
         for name in names {
-            if node.object(&ObjectKey::new("ServiceAccount", &namespace, &name))?.is_none() {
+            if node.stored_object(&ObjectKey::new("ServiceAccount", &namespace, &name))?.is_none() {
                 missing.push(format!(
                     "serviceaccount {name:?} not found: the tasks run without its credentials"
                 ));
@@ -104,7 +105,7 @@ async fn find_run(call: &KubernetesCall, at: &ObjectPath) -> Result<Run> {
     let node = call.state.api.node.clone();
     let key = ObjectKey::new(at.kind.kind, &at.namespace, &at.name);
     let found = blocking(move || match node.find_run_of_object(&key)? {
-        Some(run) => node.get(run),
+        Some(run) => node.get_run(run),
         None => Ok(None),
     });
     Ok(found.await?.ok_or_else(|| Status::not_found(at.kind, &at.name))?)
@@ -292,7 +293,8 @@ pub async fn delete(call: &KubernetesCall, at: &ObjectPath, object: &Value) -> R
     if is_own_object(&run, at) {
         let run = fields::run_id(&run.id)?;
         let api = &call.state.api;
-        api.before_deadline(&call.context, api.node.discard(run, call.context.deadline)).await?;
+        api.before_deadline(&call.context, api.node.discard_run(run, call.context.deadline))
+            .await?;
     } else {
         let is_active =
             object.pointer("/status/completionTime").is_none() && run.ended_at.is_none();

@@ -5,6 +5,10 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
+use tenon_coordinator::settings::{
+    DEFAULTS_CONFIG_MAP, FLAGS_CONFIG_MAP, TEKTON_NAMESPACE, parse_settings, stored_settings,
+};
+use tenon_coordinator::{blocking, policies};
 use tenon_engine::RunId;
 use tenon_intake::{RequestOrigin, flags};
 use tenon_kubernetes::Status;
@@ -14,11 +18,6 @@ use tenon_tekton::settings::Defaults;
 
 use super::KubernetesCall;
 use super::errors::Result;
-use crate::blocking;
-use crate::policies;
-use crate::settings::{
-    DEFAULTS_CONFIG_MAP, FLAGS_CONFIG_MAP, TEKTON_NAMESPACE, parse_settings, stored_settings,
-};
 
 /// The Tekton release with which Tenon is compatible.
 const TEKTON_RELEASE: &str = "v1.15.1";
@@ -64,7 +63,7 @@ pub fn default_config_maps(namespace: &str) -> Vec<Value> {
 /// Returns the values of those Tekton settings that users have changed, by the name of the setting.
 pub(super) async fn changed_settings(call: &KubernetesCall) -> Result<BTreeMap<String, String>> {
     let node = call.state.api.node.clone();
-    Ok(blocking(move || stored_settings(&*node)).await?)
+    Ok(blocking(move || stored_settings(&node)).await?)
 }
 
 /// Returns Tekton's feature flags, with the values that users have changed.
@@ -80,7 +79,12 @@ pub(super) async fn feature_flags(call: &KubernetesCall) -> Result<FeatureFlags>
 /// Tekton's admission webhook. Accepts all other objects.
 pub fn check(at: &ObjectPath, new: &Value) -> Result<(), Status> {
     if at.kind.kind == policies::POLICY_KIND {
-        return policies::check(new);
+        return policies::check(new).map_err(|why| {
+            Status::bad_request(format!(
+                "admission webhook \"validation.webhook.pipeline.tekton.dev\" denied the request: \
+                 validation failed: {why}"
+            ))
+        });
     }
     let is_one =
         at.kind.kind == "ConfigMap" && [DEFAULTS_CONFIG_MAP, FLAGS_CONFIG_MAP].contains(&&*at.name);

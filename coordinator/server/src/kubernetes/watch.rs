@@ -11,9 +11,11 @@ use axum::extract::ws::{Message, Utf8Bytes, WebSocket, WebSocketUpgrade};
 use axum::http::{StatusCode, header};
 use axum::response::Response;
 use bytes::Bytes;
+use tenon_coordinator::blocking;
 use tenon_kubernetes::accept::ResponseFormat;
 use tenon_kubernetes::watch::{WatchEventType, WatchEventWriter};
 use tenon_kubernetes::{ResourceVersion, Status};
+use tenon_member::metrics::OpenStreamGuard;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_stream::StreamExt;
@@ -26,8 +28,6 @@ use super::errors::{KubernetesError, Result};
 use super::read::{ListPage, ObjectSelection, read_page, to_api_version};
 use super::responses::{content, current_time};
 use crate::access::{StreamErrorFormat, TOKEN_PROTOCOL_PREFIX, wait_until_invalid};
-use crate::blocking;
-use crate::metrics::OpenStreamGuard;
 
 /// Interval between two bookmark events. They tell a client up to which version it knows all
 /// changes.
@@ -109,7 +109,7 @@ impl Watcher {
     async fn read_current(&self, call: &KubernetesCall, limit: Option<usize>) -> Result<ListPage> {
         let (node, cache) = (call.state.api.node.clone(), self.cache.clone());
         let wanted = self.wanted.clone();
-        blocking(move || Ok(read_page(&*node, &cache, &wanted, limit, ""))).await?
+        blocking(move || Ok(read_page(&node, &cache, &wanted, limit, ""))).await?
     }
 
     /// Starts a watch that only sends the changes after a `resourceVersion` that the client already

@@ -6,6 +6,8 @@ use std::ops::ControlFlow;
 use axum::http::{StatusCode, header};
 use axum::response::Response;
 use serde_json::Value;
+use tenon_coordinator::blocking;
+use tenon_coordinator::node::ObjectChange;
 use tenon_engine::RunId;
 use tenon_kubernetes::accept::{self, ResponseFormat};
 use tenon_kubernetes::kinds::ObjectOrigin;
@@ -15,6 +17,7 @@ use tenon_kubernetes::path::ObjectPath;
 use tenon_kubernetes::table::IncludedObject;
 use tenon_kubernetes::write::{self, NewObjectValues, ValidatedObject};
 use tenon_kubernetes::{ResourceVersion, Status};
+use tenon_member::fault::Fault;
 use tenon_member::replica::{ObjectKey, StoredObject};
 use tenon_proto::control::v1::{Claim, CreateClaimRequest, RemoveClaimRequest};
 
@@ -23,9 +26,6 @@ use super::errors::{KubernetesError, Result};
 use super::read::to_api_version;
 use super::responses::{add_warnings, current_time, json, object_response};
 use super::{KubernetesCall, claims, namespaces, permissions, runs, secrets, settings};
-use crate::blocking;
-use crate::control_plane::ObjectChange;
-use crate::fault::Fault;
 
 /// Maximum number of attempts if a generated name is already used, or if other clients change an
 /// object while a patch is applied to it.
@@ -235,7 +235,7 @@ async fn change(
     let (node, own) = (call.state.api.node.clone(), key(at));
     let stored = match at.kind.home {
         ObjectOrigin::Run => None,
-        _ => blocking(move || node.object(&own)).await?,
+        _ => blocking(move || node.stored_object(&own)).await?,
     };
     let version = stored.as_ref().map(|stored| stored.version);
     // The stored object of a claim is only a part of the claim.
@@ -340,7 +340,7 @@ async fn delete_namespace_content(call: &KubernetesCall, at: &ObjectPath) -> Res
         Ok(runs)
     });
     for run in runs.await? {
-        api.before_deadline(context, api.node.discard(run, context.deadline)).await?;
+        api.before_deadline(context, api.node.discard_run(run, context.deadline)).await?;
     }
     delete_claims(call, &at.name).await?;
     api.before_deadline(context, api.node.clear_namespace(&at.name, context.deadline)).await?;

@@ -3,22 +3,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenon_coordinator::run_records::RunRecords;
+use tenon_coordinator::{Handle, blocking};
 use tenon_engine::RunId;
+use tenon_member::fault::{Fault, Result};
 use tenon_proto::control::v1::{
     LogMarks, LogMarksRequest, LogPage, ReadLogRequest, SearchLogsRequest,
 };
 use tenon_query::fields;
+use tenon_query::lines::{LinePage, StepMarkers, missing, search};
 use tenon_reporter::logs::{Index, StepSelector};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::cache::lock;
-use super::records::RunRecords;
 use super::stream::{LogFile, LogSearch};
-use super::{LinePage, StepMarkers, missing, search};
 use crate::api::{Api, RequestContext, stopping_error};
-use crate::blocking;
-use crate::control_plane::ControlPlane;
-use crate::fault::{Fault, Result};
 
 /// Minimum interval at which a waiting request checks whether the log has new lines.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -114,7 +113,7 @@ impl Api {
     /// caller has no access to it.
     async fn find_log_run(&self, id: &str, context: &RequestContext) -> Result<RunId> {
         let run = fields::run_id(id)?;
-        self.read(context, run, move |node: &dyn ControlPlane| node.get(run)).await?;
+        self.read(context, run, move |node: &Handle| node.get_run(run)).await?;
         Ok(run)
     }
 

@@ -4,19 +4,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenon_coordinator::blocking;
+use tenon_coordinator::run_records::RunRecords;
 use tenon_engine::RunId;
+use tenon_member::fault::{Fault, Result};
+use tenon_member::metrics::OpenStreamGuard;
 use tenon_proto::control::v1::SearchLogsResponse;
+use tenon_query::lines::{LineSearch, missing};
 use tenon_reporter::logs::{Index, RawOutput, StepOutputId, StepSelector};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::records::RunRecords;
-use super::{LineSearch, missing};
 use crate::api::{Api, stopping_error};
-use crate::blocking;
-use crate::fault::{Fault, Result};
-use crate::metrics::OpenStreamGuard;
 
 /// Time after which a search in logs sends the lines that it has found so far, and gives other
 /// searches a turn.

@@ -8,14 +8,14 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;
+use tenon_coordinator::blocking;
 use tenon_engine::RunId;
+use tenon_member::fault::{Fault, Result};
 use tenon_proto::control::v1::{ExplainRunRequest, Run, SubscribeRequest};
 use tenon_tekton::graph::dependencies;
 use tenon_tekton::v1::{PipelineRun, PipelineTask};
 
 use crate::api::{Api, RequestContext};
-use crate::blocking;
-use crate::fault::{Fault, Result};
 use crate::subscription::StreamItem;
 use task_states::TaskStates;
 
@@ -186,7 +186,7 @@ impl Api {
     async fn describe(&self, run: &Run, view: &mut RunTasks) -> Result<()> {
         let Ok(id) = run.id.parse::<RunId>() else { return Ok(()) };
         let (node, kind) = (self.node.clone(), run.kind.clone());
-        let found = blocking(move || node.objects_as_json(id, Some(&kind))).await?;
+        let found = blocking(move || node.run_objects_as_json(id, Some(&kind))).await?;
         let Some(object) = found.and_then(|found| found.objects.into_iter().next()) else {
             return Ok(());
         };

@@ -3,8 +3,9 @@
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
+use tenon_member::fault::Fault;
 
-use crate::fault::{Fault, http_status};
+use crate::fault::http_status;
 
 /// The URL path with which all HTTP routes of the Tekton Results API begin.
 pub const ROOT: &str = "/apis/results.tekton.dev/";

@@ -1,8 +1,7 @@
 //! Parses the names of results, records and logs.
 
+use tenon_member::fault::{Fault, Result};
 use tenon_query::is_name;
-
-use crate::fault::{Fault, Result};
 
 /// The placeholder for all namespaces or all results in the name of a requested resource.
 const WILDCARD: &str = "-";

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use prost_types::value::Kind;
 use prost_types::{ListValue, Struct, Timestamp, Value as WireValue};
 use serde_json::Value as Json;
+use tenon_coordinator::{Handle, blocking};
 use tenon_engine::RunId;
+use tenon_member::fault::{Fault, Result};
 use tenon_proto::control::v1::{ListRunsResponse, RemoveRunRequest, Run};
 use tenon_proto::tekton::results::v1alpha2::{
     ListRecordsRequest, ListRecordsResponse, ListResultsRequest, ListResultsResponse, Record,
@@ -27,9 +29,6 @@ use super::stored_run::StoredRun;
 use super::token;
 use crate::access::Caller;
 use crate::api::{Api, RequestContext};
-use crate::blocking;
-use crate::control_plane::ControlPlane;
-use crate::fault::{Fault, Result};
 use crate::subscription::newest_seq;
 
 /// Number of items on a page if the request does not specify a page size.
@@ -162,7 +161,7 @@ impl Api {
     async fn read_history<T: Send + 'static>(
         &self,
         context: &RequestContext,
-        read: impl FnOnce(&dyn ControlPlane, &SearchIndex) -> Result<T> + Send + 'static,
+        read: impl FnOnce(&Handle, &SearchIndex) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         self.barrier(context).await?;
         let caught_up = self.before_deadline(context, self.search_index.catch_up(&self.node)).await;
@@ -171,7 +170,7 @@ impl Api {
             _ => fault,
         })?;
         let (node, search_index) = (self.node.clone(), Arc::clone(&self.search_index));
-        self.before_deadline(context, blocking(move || read(&*node, &search_index))).await
+        self.before_deadline(context, blocking(move || read(&node, &search_index))).await
     }
 
     /// Returns a page of runs that match a CEL filter.
@@ -182,7 +181,7 @@ impl Api {
     ) -> Result<ListRunsResponse> {
         let (caller, until) = (context.caller.clone(), search_deadline(&context));
         let source = self.node.events();
-        let last_seq = blocking(move || newest_seq(&*source)).await?;
+        let last_seq = blocking(move || newest_seq(&source)).await?;
         let answer = self.read_history(&context, move |node, search_index| {
             let among = caller.namespaces();
             let order = SortOrder { by: SortField::Created, descending: true };
@@ -204,7 +203,7 @@ impl Api {
                 {
                     return Ok(Vec::new());
                 }
-                let run = node.get(run)?.filter(|run| query.admits(run));
+                let run = node.get_run(run)?.filter(|run| query.admits(run));
                 Ok(run.map(|run| (0, run)).into_iter().collect())
             };
             let page = search.page(after, query.page, &mut read)?;

@@ -6,17 +6,17 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use serde::Deserialize;
+use tenon_coordinator::Handle;
+use tenon_coordinator::run_records::RunRecords;
 use tenon_engine::RunId;
 use tenon_history::decode;
 use tenon_journal::output::unpack;
+use tenon_member::fault::Result;
 use tenon_proto::control::v1::SubscribeRequest;
 use tenon_reporter::logs::Records as _;
 use tokio::time::Instant;
 
 use crate::api::{Api, RequestContext};
-use crate::control_plane::ControlPlane;
-use crate::fault::Result;
-use crate::logs::RunRecords;
 use crate::subscription::{StreamItem, Subscription};
 
 /// Approximate maximum size, in bytes, of the pieces in which the output of a run is sent.
@@ -79,7 +79,7 @@ impl OutputFormatter {
 /// each TaskRun, and the total size under an empty name. Returns `None` if this takes longer than
 /// `until`.
 pub(super) fn measure_output(
-    node: &dyn ControlPlane,
+    node: &Handle,
     run: RunId,
     until: Instant,
 ) -> Result<Option<BTreeMap<String, u64>>> {

@@ -2,6 +2,7 @@
 //! index cannot decide, the stored documents of the run are read.
 
 use prost::Message;
+use tenon_member::fault::{Fault, Result};
 use tenon_query::{
     CandidateRun, Filter, FilterResult, ListPosition, RecordRole, SearchScope, SearchTimeout,
     SortOrder,
@@ -9,7 +10,6 @@ use tenon_query::{
 use tokio::time::Instant;
 
 use super::search_index::SearchIndex;
-use crate::fault::{Fault, Result};
 
 /// The item number in the page token if the current page ends with the last item of a run. The next
 /// page then begins with the next run.

@@ -4,15 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
+use tenon_coordinator::{Handle, blocking};
 use tenon_engine::RunId;
+use tenon_member::fault::Result;
 use tenon_member::replica::{ChangedSubject, Children};
 use tenon_proto::control::v1::Run;
 use tenon_query::{Index, RunFacts};
 use tokio_util::sync::CancellationToken;
-
-use crate::blocking;
-use crate::control_plane::ControlPlane;
-use crate::fault::Result;
 
 /// Interval at which the search index is updated if there are no requests. The coordinator only
 /// remembers a limited number of changes. After a longer pause, the whole index would have to be
@@ -36,11 +34,7 @@ struct IndexState {
 impl SearchIndex {
     /// Updates the search index at regular intervals, after the first request has created it.
     /// Returns when `shutdown` is cancelled.
-    pub async fn follow(
-        self: Arc<SearchIndex>,
-        node: Arc<dyn ControlPlane>,
-        shutdown: CancellationToken,
-    ) {
+    pub async fn follow(self: Arc<SearchIndex>, node: Handle, shutdown: CancellationToken) {
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => return,
@@ -56,14 +50,14 @@ impl SearchIndex {
 
     /// Updates the search index, so that it includes all changes that the coordinator has applied
     /// before the call.
-    pub async fn catch_up(self: &Arc<SearchIndex>, node: &Arc<dyn ControlPlane>) -> Result<()> {
+    pub async fn catch_up(self: &Arc<SearchIndex>, node: &Handle) -> Result<()> {
         if self.version() >= Some(node.changes().version()) {
             return Ok(());
         }
         let (index, node) = (self.clone(), node.clone());
         // If the request is cancelled, the update still continues, and the next request benefits
         // from it.
-        blocking(move || index.update(&*node)).await
+        blocking(move || index.update(&node)).await
     }
 
     /// Calls `read` with the search index. The caller must update it with [`SearchIndex::catch_up`]
@@ -86,7 +80,7 @@ impl SearchIndex {
         known.as_ref().map(|known| known.version)
     }
 
-    fn update(&self, node: &dyn ControlPlane) -> Result<()> {
+    fn update(&self, node: &Handle) -> Result<()> {
         let _turn = self.update_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let changes = node.changes();
         // The version is read first. Changes during the update are then read again by the next one.
@@ -96,7 +90,7 @@ impl SearchIndex {
         }
         let Some(changed) = before.and_then(|before| changes.since(before)) else {
             let mut index = Index::default();
-            node.visit_with_children(&mut |run, children| {
+            node.visit_runs_with_children(&mut |run, children| {
                 facts_with_children(&run, children).iter().for_each(|facts| index.load(facts));
             })?;
             index.sort();
@@ -113,7 +107,7 @@ impl SearchIndex {
             .collect();
         let mut found = Vec::with_capacity(runs.len());
         for run in runs {
-            let read = node.get_with_children(run)?;
+            let read = node.get_run_with_children(run)?;
             found.push((run, read.and_then(|(run, children)| facts_with_children(&run, children))));
         }
         let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);

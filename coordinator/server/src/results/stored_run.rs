@@ -1,15 +1,15 @@
 //! Converts stored runs to results and records of the Tekton Results API.
 
 use serde_json::Value as Json;
+use tenon_coordinator::Handle;
 use tenon_engine::RunId;
+use tenon_member::fault::Result;
 use tenon_proto::tekton::results::v1alpha2::{Any, Record, RecordSummary, Result as RunResult};
 use tenon_query::{ResultsRecord, RunDocuments, RunFacts, created, type_of};
 use tokio::time::Instant;
 
 use super::operations::timestamp;
 use super::output::measure_output;
-use crate::control_plane::ControlPlane;
-use crate::fault::Result;
 
 /// A run with its objects, from which the results and records of the Tekton Results API are
 /// created.
@@ -23,18 +23,18 @@ impl StoredRun {
     /// `result` is the name of the Tekton result that the client has requested, if any. Returns
     /// `None` if the run does not exist.
     pub fn read(
-        node: &dyn ControlPlane,
+        node: &Handle,
         run: RunId,
         alone: bool,
         result: Option<&str>,
     ) -> Result<Option<StoredRun>> {
-        let Some(mut facts) = node.get(run)?.as_ref().and_then(RunFacts::of) else {
+        let Some(mut facts) = node.get_run(run)?.as_ref().and_then(RunFacts::of) else {
             return Ok(None);
         };
         if let Some(result) = result {
             result.clone_into(&mut facts.result);
         }
-        let read = node.objects_as_json(run, alone.then_some(facts.kind.as_str()));
+        let read = node.run_objects_as_json(run, alone.then_some(facts.kind.as_str()));
         let (version, mut objects) = match read {
             Ok(read) => read.map_or((0, Vec::new()), |read| (read.version, read.objects)),
             Err(fault) if fault.code() == "gone/history" => (0, Vec::new()),
@@ -48,7 +48,7 @@ impl StoredRun {
 
     /// Computes the size of the run's output and stores it in this value, unless this takes longer
     /// than `until`.
-    pub fn measure(&mut self, node: &dyn ControlPlane, run: RunId, until: Instant) -> Result<()> {
+    pub fn measure(&mut self, node: &Handle, run: RunId, until: Instant) -> Result<()> {
         match measure_output(node, run, until) {
             Ok(printed) => self.past.printed = printed.unwrap_or_default(),
             Err(fault) if fault.code() == "gone/history" => {}

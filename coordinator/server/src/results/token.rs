@@ -5,10 +5,10 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use prost::Message;
 use prost_types::Timestamp;
 use tenon_engine::RunId;
+use tenon_member::fault::{Fault, Result};
 use tenon_query::ListPosition;
 
 use super::operations::timestamp;
-use crate::fault::{Fault, Result};
 
 #[derive(Clone, PartialEq, Message)]
 struct PageToken {

@@ -15,13 +15,14 @@ use tenon_blobs::{ChunkId, ChunkStore, EncodedChunk, Error, SnapshotId, chunks_o
 use tenon_consensus::Role;
 use tenon_engine::Time;
 use tenon_member::coordinator::{KEEP_CLAIMS_MS, Request};
+use tenon_member::fault::Result;
 use tenon_member::replica::RunRecord;
 use tenon_member::threads::apply_thread::now;
-use tenon_server::chunks::to_fault;
-use tenon_server::{Result, blocking};
 
 use super::cluster::ClusterChunks;
 use super::{Blobs, Handle};
+use crate::blocking;
+use crate::chunks::to_fault;
 use crate::node::Shared;
 use crate::node::workspaces::kept_until;
 

@@ -1,10 +1,11 @@
 //! Access to the chunks of all nodes as a single store, for code that may block.
 
 use tenon_blobs::{ChunkId, ChunkStore, EncodedChunk, Error, Result, SnapshotId, chunks_of};
-use tenon_server::chunks::to_fault;
-use tenon_server::{Fault, blocking};
+use tenon_member::fault::Fault;
 
 use super::Blobs;
+use crate::blocking;
+use crate::chunks::to_fault;
 use crate::node::Handle;
 
 /// The maximum number of chunks in one request.
@@ -21,7 +22,7 @@ impl ClusterChunks {
         &self,
         action: &str,
         id: Option<ChunkId>,
-        work: impl Future<Output = tenon_server::Result<T>>,
+        work: impl Future<Output = tenon_member::fault::Result<T>>,
     ) -> Result<T> {
         self.0.shared.runtime.block_on(work).map_err(|fault: Fault| match (fault.code(), id) {
             ("not-found/chunk", Some(id)) => Error::Missing { id },
@@ -39,7 +40,7 @@ impl Handle {
     pub(in crate::node) async fn check_snapshots(
         &self,
         snapshots: Vec<String>,
-    ) -> tenon_server::Result<()> {
+    ) -> tenon_member::fault::Result<()> {
         if snapshots.is_empty() {
             return Ok(());
         }
@@ -76,18 +77,18 @@ impl Handle {
 
 impl ChunkStore for ClusterChunks {
     fn missing(&self, ids: &[ChunkId]) -> Result<Vec<ChunkId>> {
-        self.wait("ask for chunks", None, self.0.find_missing_chunks(ids.to_vec()))
+        self.wait("ask for chunks", None, self.0.missing_chunks(ids.to_vec()))
     }
 
     fn put(&self, chunks: &[EncodedChunk]) -> Result<()> {
-        self.wait("keep chunks", None, self.0.store_chunks(chunks.to_vec()))
+        self.wait("keep chunks", None, self.0.put_chunks(chunks.to_vec()))
     }
 
     fn get(&self, ids: &[ChunkId]) -> Result<Vec<EncodedChunk>> {
         let mut chunks = Vec::with_capacity(ids.len());
         for ids in ids.chunks(MAX_CHUNKS_PER_REQUEST) {
             let first = ids.first().copied();
-            chunks.extend(self.wait("get chunks", first, self.0.read_chunks(ids.to_vec()))?);
+            chunks.extend(self.wait("get chunks", first, self.0.get_chunks(ids.to_vec()))?);
         }
         Ok(chunks)
     }

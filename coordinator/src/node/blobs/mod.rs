@@ -16,16 +16,17 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tenon_blobs::{ChunkId, ChunkStore, EncodedChunk, Error, LocalStore, ObjectStore};
+use tenon_member::fault::{Fault, Result};
 use tenon_proto::agent::v1::{ChunkIds, Chunks};
 use tenon_proto::raft::v1::chunks_request::Ask;
 use tenon_proto::raft::v1::peers_client::PeersClient;
 use tenon_proto::raft::v1::{ChunksReply, ChunksRequest};
-use tenon_server::chunks::{from_wire, ids_from_wire, to_fault, to_wire, verify_chunks};
-use tenon_server::{Fault, Result, blocking};
 use tokio::sync::{Mutex, Semaphore};
 use tonic::transport::Channel;
 
 use super::{Handle, NodeOptions, transport};
+use crate::blocking;
+use crate::chunks::{from_wire, ids_from_wire, to_fault, to_wire, verify_chunks};
 
 pub(super) use chunk_cleanup::maintain_chunks;
 
@@ -101,8 +102,9 @@ impl Blobs {
 }
 
 impl Handle {
-    /// Returns those of the given chunks that are not stored on a majority of the voters.
-    pub(super) async fn find_missing_chunks(&self, ids: Vec<ChunkId>) -> Result<Vec<ChunkId>> {
+    /// Returns those of the given chunks that an agent must upload, because they are not yet stored
+    /// on a majority of the coordinators.
+    pub async fn missing_chunks(&self, ids: Vec<ChunkId>) -> Result<Vec<ChunkId>> {
         let blobs = self.require_member()?.blobs.clone();
         if let Blobs::Shared(_) = blobs {
             return self.with_store(&blobs, move |store| store.missing(&ids)).await;
@@ -149,8 +151,9 @@ impl Handle {
         Ok(ids.iter().filter(|id| !is_kept(id)).copied().collect())
     }
 
-    /// Stores chunks on a majority of the voters. The caller has verified the chunk IDs.
-    pub(super) async fn store_chunks(&self, chunks: Vec<EncodedChunk>) -> Result<()> {
+    /// Stores chunks on a majority of the coordinators. The caller must have checked that the
+    /// chunks match their IDs.
+    pub async fn put_chunks(&self, chunks: Vec<EncodedChunk>) -> Result<()> {
         let blobs = self.require_member()?.blobs.clone();
         if let Blobs::Shared(_) = blobs {
             return self.with_store(&blobs, move |store| store.put(&chunks)).await;
@@ -194,8 +197,9 @@ impl Handle {
         Err(failure.unwrap_or_else(no_majority))
     }
 
-    /// Returns chunks from any node that has them, in the order of `ids`.
-    pub(super) async fn read_chunks(&self, ids: Vec<ChunkId>) -> Result<Vec<EncodedChunk>> {
+    /// Returns the chunks with the given IDs, in the same order. Fails with `not-found/chunk` if
+    /// one of them is not stored on any coordinator.
+    pub async fn get_chunks(&self, ids: Vec<ChunkId>) -> Result<Vec<EncodedChunk>> {
         let member = self.require_member()?;
         let mut found: BTreeMap<ChunkId, EncodedChunk> = BTreeMap::new();
         let wanted = ids.clone();
@@ -232,8 +236,9 @@ impl Handle {
         ids.iter().map(chunk).collect()
     }
 
-    /// Processes another node's request for chunks in the store of this node.
-    pub(super) async fn answer_chunk_request(&self, request: ChunksRequest) -> Result<ChunksReply> {
+    /// Handles a request of another coordinator for the chunks that are stored on this coordinator.
+    /// Clients outside the cluster get an error whose code begins with `peer/`.
+    pub async fn answer_chunk_request(&self, request: ChunksRequest) -> Result<ChunksReply> {
         self.check_header(&request.header.unwrap_or_default())?;
         let blobs = self.require_member()?.blobs.clone();
         let mut reply = ChunksReply::default();

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use tenon_journal::disk;
 use tenon_member::command::Command;
+use tenon_member::fault::{Fault, Result};
 use tenon_member::threads::apply_thread::now;
 use tenon_proto::control::v1::StatusRequest;
 use tenon_proto::raft::v1::Header;
-use tenon_server::{Fault, Result};
 use tenon_trust::{SharedIdentity, files};
 
 use crate::node::identity::Identity;

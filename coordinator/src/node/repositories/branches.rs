@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use tenon_forge::{BranchSnapshot, Repository, has_webhook_delivery, parse_ref_name};
-use tenon_server::repositories::{branches_key, delivery_key};
-use tenon_server::{Fault, Result};
+use tenon_member::fault::{Fault, Result};
 use tokio::time::{Duration, Instant};
 
 use super::checkout::{configure_git, git_error, run_with_credentials};
 use super::{MAX_DELIVERY_AGE_MS, MAX_STORED_DELIVERIES, RepositoryWorker, StepError, lock, now};
+use crate::object_keys::{branches_key, delivery_key};
 
 /// The maximum number of repositories whose branches are read at the same time.
 pub const PARALLEL_COMPARISONS: usize = 4;

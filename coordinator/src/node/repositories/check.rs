@@ -6,8 +6,8 @@ use tenon_forge::{
     find_missing_token_rights,
 };
 use tenon_intake::as_code;
+use tenon_member::fault::{Fault, Result};
 use tenon_proto::control::v1::RepositoryCheck;
-use tenon_server::{Fault, Result};
 use tenon_tekton::flags::FeatureFlags;
 use tenon_webclient::{Client, Options};
 
@@ -21,10 +21,9 @@ fn check(what: &str, good: bool, message: impl Into<String>) -> RepositoryCheck 
 }
 
 impl Handle {
-    pub(in crate::node) async fn check_repository(
-        &self,
-        repository: &Repository,
-    ) -> Result<Vec<RepositoryCheck>> {
+    /// Checks whether the cluster has all the access to a Git repository that it needs. Returns the
+    /// result of each check.
+    pub async fn test_repository(&self, repository: &Repository) -> Result<Vec<RepositoryCheck>> {
         let checkout_dir = self.shared.options.data_dir.join("checkouts");
         let mut checks = Vec::new();
         let client = Client::new(&Options::default()).map_err(Fault::internal)?;

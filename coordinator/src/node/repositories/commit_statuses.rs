@@ -8,13 +8,14 @@ use tenon_forge::{
     CallOutcome, CommitState, CommitStatus, Delivery, Repository, RepositoryApi, Stage,
     StatusReport, build_status_calls, parse_check_run_id,
 };
-use tenon_server::logs::find_failure_cause;
-use tenon_server::repositories::delivery_key;
-use tenon_server::{ControlPlane, Result, blocking};
+use tenon_member::fault::Result;
 use tokio::time::{Duration, Instant};
 
 use super::forge_requests::{read_outcome, send};
 use super::{MAX_TOKEN_AGE, RepositoryWorker, StepError, lock};
+use crate::blocking;
+use crate::object_keys::delivery_key;
+use crate::run_records::find_failure_cause;
 
 /// The time to wait after the first error of a forge before commit statuses are sent again.
 const INITIAL_PAUSE: Duration = Duration::from_secs(2);
@@ -207,7 +208,7 @@ impl RepositoryWorker {
         let (handle, id) = (self.handle.clone(), run.parse().unwrap_or_default());
         let was_reported = report.told == Some(CommitState::Failed);
         let found = blocking(move || {
-            let Some(mut run) = handle.get(id)? else { return Ok(None) };
+            let Some(mut run) = handle.get_run(id)? else { return Ok(None) };
             if matches!(&*run.status, "failed" | "infrafailed" | "timeout") && !was_reported {
                 // If the log is unreadable, the message of the run is shown.
                 if let Ok(Some(cause)) = find_failure_cause(handle.events(), id) {

@@ -7,13 +7,14 @@ use tenon_engine::RunId;
 use tenon_engine::command::CancelMode;
 use tenon_forge::{Event, EventKind, Repository};
 use tenon_member::command::Cancel;
+use tenon_member::fault::Result;
 use tenon_member::threads::apply_thread::now;
 use tenon_proto::control::v1::Run;
-use tenon_server::{ControlPlane, Result, blocking};
 use tenon_tekton::load::PIPELINES_AS_CODE_PREFIX;
 
 use super::submit::{run_name_label, to_label_value};
 use super::{RepositoryWorker, StepError, change_deadline};
+use crate::blocking;
 use crate::node::Handle;
 
 /// The maximum number of runs that are searched, beginning with the latest.
@@ -71,7 +72,7 @@ impl RepositoryWorker {
             for id in handle.live_runs()? {
                 let is_older = newest.is_none_or(|newest| id < newest);
                 if is_older
-                    && handle.get(id)?.is_some_and(|run| related_runs.matches(&run))
+                    && handle.get_run(id)?.is_some_and(|run| related_runs.matches(&run))
                     && handle.matches_annotations(id, &related_runs.branch, only_annotated)?
                 {
                     found.push(id);
@@ -126,7 +127,7 @@ impl RepositoryWorker {
         let all = self.handle.find_related_runs(related_runs).await?;
         let over = all.iter().filter(|run| run.ended_at.is_some()).skip(keep as usize);
         for run in over.filter_map(|run| run.id.parse::<RunId>().ok()) {
-            match ControlPlane::remove(&self.handle, run, true, change_deadline()).await {
+            match self.handle.remove_run(run, true, change_deadline()).await {
                 // The run is still needed, or was already deleted.
                 Err(fault)
                     if !["conflict", "not-found"].iter().any(|it| fault.code().starts_with(it)) =>
@@ -165,7 +166,7 @@ impl Handle {
     /// Returns whether a run is for the source branch `branch`. With `only_annotated`, also checks
     /// that it has the annotation `cancel-in-progress`.
     fn matches_annotations(&self, run: RunId, branch: &str, only_annotated: bool) -> Result<bool> {
-        let Some(found) = self.objects(run)? else { return Ok(false) };
+        let Some(found) = self.run_objects(run)? else { return Ok(false) };
         let metadata = found.objects.first().and_then(tenon_tekton::Object::metadata);
         let read = |key: &str| {
             metadata?.annotations.get(&format!("{PIPELINES_AS_CODE_PREFIX}{key}")).cloned()

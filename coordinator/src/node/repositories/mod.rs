@@ -32,10 +32,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tenon_consensus::Role;
 use tenon_forge::{CommitState, Delivery, Repository, Stage, StatusReport, TriggerResult};
+use tenon_member::fault::{Fault, Result};
 use tenon_member::replica::{ChangedSubject, ObjectKey};
 use tenon_member::threads::apply_thread::now;
-use tenon_server::repositories::{DELIVERY, REPOSITORY, deliveries_in, delivery_key};
-use tenon_server::{ControlPlane, Fault, ObjectChange, Result, stored};
 use tenon_webclient::{Client, Options};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -43,6 +42,9 @@ use tokio::time::Instant;
 use self::branches::{ComparisonSchedule, PARALLEL_COMPARISONS};
 use self::reruns::KnownRuns;
 use super::Handle;
+use crate::node::ObjectChange;
+use crate::object_keys::{DELIVERY, REPOSITORY, deliveries_in, delivery_key};
+use crate::stored;
 
 /// The interval at which a node checks whether it is the leader and whether any work is due.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -403,13 +405,13 @@ impl RepositoryWorker {
         kind: &'static str,
         namespace: Option<String>,
     ) -> Result<Vec<T>> {
-        stored::all(Arc::new(self.handle.clone()), kind, namespace).await
+        stored::all(self.handle.clone(), kind, namespace).await
     }
 
     /// Returns a stored object and its version. `None` if it does not exist, or if this release
     /// cannot read it.
     async fn read<T: DeserializeOwned>(&self, key: ObjectKey) -> Result<Option<(T, u64)>> {
-        let found = stored::read(Arc::new(self.handle.clone()), key).await?;
+        let found = stored::read(self.handle.clone(), key).await?;
         Ok(found.and_then(|found| Some((found.value?, found.version))))
     }
 

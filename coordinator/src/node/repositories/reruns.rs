@@ -5,12 +5,13 @@ use std::ops::ControlFlow;
 
 use tenon_engine::RunId;
 use tenon_forge::Delivery;
+use tenon_member::fault::Result;
 use tenon_proto::control::v1::Run;
-use tenon_server::repositories::delivery_key;
-use tenon_server::{ControlPlane, Result, blocking};
 use tenon_tekton::load::PIPELINES_AS_CODE_PREFIX;
 
 use super::RepositoryWorker;
+use crate::blocking;
+use crate::object_keys::delivery_key;
 
 /// The number of recent runs that a new leader searches for reruns that the previous leader did not
 /// report.
@@ -44,7 +45,7 @@ impl RepositoryWorker {
             match runs {
                 Some(runs) => {
                     for run in runs {
-                        found.extend(handle.get(run)?);
+                        found.extend(handle.get_run(run)?);
                     }
                 }
                 None => handle.visit_runs(None, &mut |run| {

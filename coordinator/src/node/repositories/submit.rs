@@ -12,9 +12,9 @@ use tenon_intake::as_code::{
 };
 use tenon_intake::{PreparedRun, RequestDraft, RequestOrigin, RunRequest};
 use tenon_member::command::IdempotencyKey;
+use tenon_member::fault::Fault;
 use tenon_member::replica::ObjectKey;
 use tenon_member::threads::apply_thread::now;
-use tenon_server::{ControlPlane, Fault, StartedRun};
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::k8s::ObjectMeta;
 use tenon_tekton::load::{Bundle, Diagnostic, PIPELINES_AS_CODE_PREFIX, Source, load};
@@ -26,7 +26,7 @@ use super::StepError;
 use super::annotation_files::AnnotationFiles;
 use super::checkout::Checkout;
 use super::selection::{SelectedRun, create_failed_result};
-use crate::node::Handle;
+use crate::node::{Handle, StartedRun};
 
 /// The text that replaces the hash of the request in the idempotency key of each run that a
 /// repository starts. It must not change, because a key cannot be used for a different request.
@@ -155,7 +155,7 @@ impl Handle {
         let is_stored = |found: &Diagnostic| {
             let kind = found.message.split(' ').next().unwrap_or_default();
             let name = found.message.split('"').nth(1).unwrap_or_default();
-            self.object(&ObjectKey::new(kind, namespace, name)).is_ok_and(|it| it.is_some())
+            self.stored_object(&ObjectKey::new(kind, namespace, name)).is_ok_and(|it| it.is_some())
         };
         let is_lacking = |it: &Diagnostic| it.code == references::MISSING && !is_stored(it);
         all.into_iter().filter(is_lacking).collect()

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use tenon_server::Result;
+use tenon_member::fault::Result;
 use tenon_trust::{AdminReset, ApiToken, Change, Grant, Role};
 use tokio::time::Instant;
 
@@ -46,7 +46,7 @@ impl Handle {
         };
         let about = format!("token {} for {} as {}", reset.id, record.name, Role::Admin);
         let change = Change::AddToken(reset.id.clone(), record);
-        self.propose_trust_change(change, Instant::now() + CHANGE_TIMEOUT).await?;
+        self.change_trust(change, Instant::now() + CHANGE_TIMEOUT).await?;
         if let Some(audit) = self.shared.audit.get() {
             audit.local_change(&reset.by, "tenon cluster reset-admin", about).await;
         }

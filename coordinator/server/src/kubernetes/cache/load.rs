@@ -6,15 +6,15 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
+use tenon_coordinator::Handle;
 use tenon_engine::RunId;
 use tenon_kubernetes::kinds::{self, ObjectOrigin};
 use tenon_kubernetes::{events, pods};
+use tenon_member::fault::Result;
 use tenon_member::replica::{ChangedSubject, ObjectKey, StoredObject};
 
 use super::object::{key_of, set_kind};
 use super::state::{ObjectSource, SourceObjects};
-use crate::control_plane::ControlPlane;
-use crate::fault::Result;
 use crate::kubernetes::{claims, namespaces, secrets};
 
 /// Kubernetes objects that were read from the coordinator for an update of the watch cache.
@@ -26,7 +26,7 @@ pub struct LoadedObjects {
 }
 
 /// Reads all Kubernetes objects, except those of runs that have ended.
-pub fn load_all(node: &dyn ControlPlane) -> Result<LoadedObjects> {
+pub fn load_all(node: &Handle) -> Result<LoadedObjects> {
     let index = node.changes().version();
     let mut found = Vec::new();
     let mut names = node.namespaces_of_runs()?;
@@ -37,7 +37,7 @@ pub fn load_all(node: &dyn ControlPlane) -> Result<LoadedObjects> {
     let stored = kinds::ALL.iter().filter(|it| it.home == ObjectOrigin::Stored);
     let stored = stored.map(|it| it.kind).chain([namespaces::KIND]);
     for kind in stored.collect::<BTreeSet<_>>() {
-        node.visit_objects(kind, None, &mut |object| {
+        node.visit_stored_objects(kind, None, &mut |object| {
             names.insert(object.key.namespace.clone());
             found.push(convert_stored(object));
             ControlFlow::Continue(())
@@ -50,7 +50,7 @@ pub fn load_all(node: &dyn ControlPlane) -> Result<LoadedObjects> {
 /// Adds the objects for all claims to `found`. Also adds a Namespace object for each name in
 /// `names`, and for each namespace that contains claims.
 fn add_claims_and_namespaces(
-    node: &dyn ControlPlane,
+    node: &Handle,
     index: u64,
     mut names: BTreeSet<String>,
     found: &mut Vec<SourceObjects>,
@@ -66,11 +66,7 @@ fn add_claims_and_namespaces(
 /// Reads the Kubernetes objects that have changed after the log index `since`. Returns `None` if
 /// there are more than `most` changes, or if the coordinator no longer knows all changes since
 /// then.
-pub fn load_changes(
-    node: &dyn ControlPlane,
-    since: u64,
-    most: usize,
-) -> Result<Option<LoadedObjects>> {
+pub fn load_changes(node: &Handle, since: u64, most: usize) -> Result<Option<LoadedObjects>> {
     let changes = node.changes();
     let index = changes.version();
     let changed = changes.since(since).filter(|changed| changed.len() <= most);
@@ -101,7 +97,7 @@ pub fn load_changes(
             }
             // All claims are read below.
             ChangedSubject::Object(key) if key.kind == claims::KIND => {}
-            ChangedSubject::Object(key) => match node.object(&key)? {
+            ChangedSubject::Object(key) => match node.stored_object(&key)? {
                 Some(object) => {
                     names.insert(key.namespace.clone());
                     found.push(convert_stored(object));
@@ -131,14 +127,14 @@ fn is_deleted(object: &Value) -> bool {
 
 /// Reads the Kubernetes objects of a run. If `only` is set, reads only objects of this kind.
 /// Returns no objects if the run was deleted, or if a newer run has the same name.
-pub fn load_run(node: &dyn ControlPlane, run: RunId, only: Option<&str>) -> Result<SourceObjects> {
+pub fn load_run(node: &Handle, run: RunId, only: Option<&str>) -> Result<SourceObjects> {
     let nothing = SourceObjects {
         source: ObjectSource::Run(run),
         newest_index: 0,
         objects: Vec::new(),
         is_over: false,
     };
-    let Some(record) = node.get(run)? else { return Ok(nothing) };
+    let Some(record) = node.get_run(run)? else { return Ok(nothing) };
     let key = ObjectKey::new(&record.kind, &record.namespace, &record.name);
     if node.find_run_of_object(&key)?.is_some_and(|newest| newest != run) {
         return Ok(nothing);
@@ -148,7 +144,7 @@ pub fn load_run(node: &dyn ControlPlane, run: RunId, only: Option<&str>) -> Resu
         Some("Event") => None,
         only => only,
     };
-    let Some(made) = node.objects_as_json(run, kind)? else { return Ok(nothing) };
+    let Some(made) = node.run_objects_as_json(run, kind)? else { return Ok(nothing) };
     // A client has deleted these objects, but not their PipelineRun.
     let existing = made.objects.into_iter().filter(|it| !is_deleted(it));
     let objects = existing.filter_map(|it| convert_run_object(it, only)).flatten();
@@ -229,14 +225,14 @@ pub fn to_complete_object(object: &StoredObject) -> Value {
 }
 
 /// Creates the Namespace object for a namespace that contains runs or objects.
-fn namespace_objects(node: &dyn ControlPlane, name: String, newest_index: u64) -> SourceObjects {
+fn namespace_objects(node: &Handle, name: String, newest_index: u64) -> SourceObjects {
     let mut namespace = namespaces::implicit_namespace(&name);
     namespaces::add_creation_time(node, &mut namespace);
     let objects = vec![namespace];
     SourceObjects { source: ObjectSource::Namespace(name), newest_index, objects, is_over: false }
 }
 
-fn load_claims(node: &dyn ControlPlane, newest_index: u64) -> Result<SourceObjects> {
+fn load_claims(node: &Handle, newest_index: u64) -> Result<SourceObjects> {
     let objects = claims::read_all(node)?;
     Ok(SourceObjects { source: ObjectSource::Claims, newest_index, objects, is_over: false })
 }

@@ -38,7 +38,7 @@ const MAX_UNWATCHED_CHANGES: usize = 500;
 
 /// The watch cache: the current Kubernetes objects and their recent changes, shared by all clients.
 pub struct WatchCache {
-    node: Arc<dyn ControlPlane>,
+    node: Handle,
     state: RwLock<Option<CacheState>>,
     /// A lock that prevents two updates at the same time.
     update_lock: Mutex<()>,
@@ -61,7 +61,7 @@ impl Drop for WatchGuard {
 
 impl WatchCache {
     /// Creates an empty watch cache. The first request fills it.
-    pub fn new(node: Arc<dyn ControlPlane>) -> Arc<WatchCache> {
+    pub fn new(node: Handle) -> Arc<WatchCache> {
         Arc::new(WatchCache {
             node,
             state: RwLock::default(),
@@ -133,11 +133,11 @@ impl WatchCache {
         };
         let (loaded, is_all) = blocking(move || {
             if let Some(since) = since
-                && let Some(loaded) = load::load_changes(&*node, since, most)?
+                && let Some(loaded) = load::load_changes(&node, since, most)?
             {
                 return Ok((loaded, false));
             }
-            Ok((load::load_all(&*node)?, true))
+            Ok((load::load_all(&node)?, true))
         })
         .await?;
         let end = {

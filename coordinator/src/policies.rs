@@ -5,15 +5,13 @@ use std::ops::ControlFlow;
 
 use serde_json::{Value, json};
 use tenon_intake::{RequestOrigin, flags};
-use tenon_kubernetes::Status;
+use tenon_member::fault::Result;
 use tenon_member::replica::ObjectKey;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::Source;
 use tenon_tekton::trusted::{self, VerificationPolicy};
 
-use crate::control_plane::ControlPlane;
-use crate::fault::Result;
-use crate::settings;
+use crate::{Handle, settings};
 
 /// The kind under which the cluster stores policies that decide which signed Tasks and Pipelines
 /// are trusted.
@@ -35,20 +33,16 @@ fn relevant_fields(object: &Value) -> Value {
     json!({"apiVersion": "tekton.dev/v1alpha1", "kind": POLICY_KIND, "metadata": metadata, "spec": object["spec"]})
 }
 
-/// Returns an error if a VerificationPolicy is invalid, like Tekton's admission webhook.
-pub fn check(object: &Value) -> std::result::Result<(), Status> {
-    trusted::policies(&[to_source(&relevant_fields(object))]).map(drop).map_err(|why| {
-        Status::bad_request(format!(
-            "admission webhook \"validation.webhook.pipeline.tekton.dev\" denied the request: \
-             validation failed: {why}"
-        ))
-    })
+/// Validates a VerificationPolicy. Returns the reason if it is invalid.
+pub fn check(object: &Value) -> Result<(), String> {
+    let sources = [to_source(&relevant_fields(object))];
+    trusted::policies(&sources).map(drop).map_err(|why| why.to_string())
 }
 
 /// Adds the cluster's current VerificationPolicies and settings to the feature flags of a run. They
 /// replace those that the run has got from the cluster before. Policies that the run itself
 /// contains can only make the verification stricter. Blocks the thread while it reads files.
-pub fn hold(node: &dyn ControlPlane, flags: &mut FeatureFlags) -> Result<()> {
+pub fn add_cluster_policies(node: &Handle, flags: &mut FeatureFlags) -> Result<()> {
     // Settings are validated before they are stored, but another version of Tenon may have stored
     // settings that this one does not know.
     let set = settings::stored_settings(node)?;
@@ -75,9 +69,9 @@ pub fn hold(node: &dyn ControlPlane, flags: &mut FeatureFlags) -> Result<()> {
 }
 
 /// Returns all VerificationPolicies that are stored in the cluster, with their public keys.
-fn stored_policies(node: &dyn ControlPlane) -> Result<Vec<VerificationPolicy>> {
+fn stored_policies(node: &Handle) -> Result<Vec<VerificationPolicy>> {
     let mut stored = Vec::new();
-    node.visit_objects(POLICY_KIND, None, &mut |object| {
+    node.visit_stored_objects(POLICY_KIND, None, &mut |object| {
         stored.push(relevant_fields(&object.content));
         ControlFlow::Continue(())
     })?;
@@ -88,7 +82,7 @@ fn stored_policies(node: &dyn ControlPlane) -> Result<Vec<VerificationPolicy>> {
             let name = authority["key"]["secretRef"]["name"].as_str().unwrap_or_default();
             let namespace = policy["metadata"]["namespace"].as_str().unwrap_or_default();
             let key = ObjectKey::new("Secret", namespace, name);
-            let secret = if key.is_sound() { node.object(&key)? } else { None };
+            let secret = if key.is_sound() { node.stored_object(&key)? } else { None };
             sources.extend(secret.map(|secret| to_source(&secret.content)));
         }
         // An invalid policy, which an older release may have stored, has no effect.

@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::mpsc;
 
-use tenon_engine::RunId;
-use tenon_proto::control::v1::Run;
 use tenon_proto::tekton::results::v1alpha2::results_client::ResultsClient;
 use tenon_proto::tekton::results::v1alpha2::{
     DeleteResultRequest, GetResultRequest, ListRecordsRequest, ListResultsRequest,
@@ -13,21 +11,26 @@ use tenon_proto::tekton::results::v1alpha2::{
 use tonic::{Code, Request};
 
 use super::permissions::Secured;
-use super::{Limits, Server};
+use super::{Limits, Server, pending_run};
 
-/// Creates a run in a namespace. Returns the name of its result.
-fn run_in(server: &Server, number: u64, namespace: &str) -> String {
-    let id: RunId = server.node.run(number, "succeeded");
-    let mut runs = server.node.runs.lock().unwrap();
-    let run: &mut Run = runs.get_mut(&id).unwrap();
-    run.namespace = namespace.to_owned();
-    format!("{namespace}/results/{}", id.object_uid(&run.kind, &run.name))
+/// Creates a run that has ended. `event` is the ID of the event of Tekton Triggers that has started
+/// the run. Returns the name of the result that the run has without such an event.
+async fn add_run(server: &Server, namespace: &str, name: &str, event: Option<&str>) -> String {
+    let mut run = pending_run(name);
+    if let Some(event) = event {
+        run["metadata"]["labels"]["triggers.tekton.dev/triggers-eventid"] = event.into();
+    }
+    let id = server.add_cancelled_run(namespace, &run).await;
+    format!("{namespace}/results/{}", id.object_uid("PipelineRun", name))
 }
 
 #[tokio::test]
 async fn objects_in_other_namespaces_are_invisible() {
     let secured = Secured::start(Limits::default()).await;
-    let names = [(1, "team"), (2, "other")].map(|(number, it)| run_in(&secured.server, number, it));
+    let names = [
+        add_run(&secured.server, "team", "run-1", None).await,
+        add_run(&secured.server, "other", "run-2", None).await,
+    ];
     let mut seen = BTreeMap::new();
     for who in ['V', 's', 'd'] {
         let access = &secured.callers[&who];
@@ -73,17 +76,18 @@ async fn objects_in_other_namespaces_are_invisible() {
     }
     let expected = [('V', vec![2, 1, 1, 0]), ('d', vec![1, 1, 0, 0]), ('s', vec![1, 1, 0, 0])];
     assert_eq!(seen, BTreeMap::from(expected));
-    assert_eq!(secured.server.node.runs.lock().unwrap().len(), 1);
+    assert_eq!(secured.server.count_runs(), 1);
     secured.server.stop().await;
 }
 
 #[tokio::test]
 async fn runs_that_were_started_by_the_same_event_form_one_result() {
     let server = Server::start(Limits::default()).await;
-    let names = [1, 2, 3].map(|number| run_in(&server, number, "team"));
-    for run in server.node.runs.lock().unwrap().values_mut().filter(|run| run.name != "run-3") {
-        run.labels.insert("triggers.tekton.dev/triggers-eventid".to_owned(), "push-7".to_owned());
-    }
+    let names = [
+        add_run(&server, "team", "run-1", Some("push-7")).await,
+        add_run(&server, "team", "run-2", Some("push-7")).await,
+        add_run(&server, "team", "run-3", None).await,
+    ];
     let ask = async |name: &str, list: &str| {
         let path = format!("/apis/results.tekton.dev/v1alpha2/parents/{name}");
         let found = server.get(&path).await.json()[list].clone();
@@ -103,9 +107,7 @@ async fn runs_that_were_started_by_the_same_event_form_one_result() {
 #[tokio::test]
 async fn the_error_for_an_expensive_filter_suggests_a_cheaper_one() {
     let server = Server::start(Limits::default()).await;
-    for number in 0..2100 {
-        server.node.run(number, "succeeded");
-    }
+    server.submit_many("default", 2100).await;
     let ask = async |filter: &str| server.get(&format!("/v1/runs?filter={filter}")).await;
     let refused = ask("data.spec.secret%20==%20'x'").await;
     assert_eq!(refused.fault(), (400, "invalid/filter-cost".to_owned()));
@@ -121,25 +123,22 @@ async fn the_error_for_an_expensive_filter_suggests_a_cheaper_one() {
     server.stop().await;
 }
 
-#[tokio::test]
-async fn requests_fail_while_the_index_is_created() {
-    let server = Server::start(Limits::default()).await;
-    run_in(&server, 1, "team");
-    let (node, (has_begun, begun), (end, ended)) =
-        (server.node.clone(), mpsc::channel(), mpsc::channel::<()>());
-    // The index cannot be created while this thread holds the lock.
-    let holder = std::thread::spawn(move || {
-        let _runs = node.runs.lock().unwrap();
-        has_begun.send(()).unwrap();
-        ended.recv().unwrap();
+#[test]
+fn requests_fail_while_the_index_is_created() {
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    runtime.enable_all().max_blocking_threads(1).build().unwrap().block_on(async {
+        let server = Server::start(Limits::default()).await;
+        add_run(&server, "team", "run-1", None).await;
+        // The index cannot be created while the only thread for blocking work is occupied.
+        let (release, released) = mpsc::channel::<()>();
+        let occupied = tokio::task::spawn_blocking(move || released.recv().unwrap());
+        let path = "/apis/results.tekton.dev/v1alpha2/parents/team/results";
+        let answer = server.ask("GET", path, "request-timeout: 1s\r\n", "").await;
+        assert_eq!(answer.status, 503, "{}", answer.text());
+        assert!(answer.text().contains("index of its runs"), "{}", answer.text());
+        release.send(()).unwrap();
+        occupied.await.unwrap();
+        assert_eq!(server.get(path).await.json()["results"].as_array().unwrap().len(), 1);
+        server.stop().await;
     });
-    begun.recv().unwrap();
-    let path = "/apis/results.tekton.dev/v1alpha2/parents/team/results";
-    let answer = server.ask("GET", path, "request-timeout: 100ms\r\n", "").await;
-    assert_eq!(answer.status, 503, "{answer:?}");
-    assert!(format!("{answer:?}").contains("index of its runs"), "{answer:?}");
-    end.send(()).unwrap();
-    holder.join().unwrap();
-    assert_eq!(server.get(path).await.json()["results"].as_array().unwrap().len(), 1);
-    server.stop().await;
 }

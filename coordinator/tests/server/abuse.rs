@@ -35,9 +35,9 @@ async fn sessions_without_a_valid_hello_are_rejected() {
 
     let server = Server::start(Limits::default()).await;
     let good = Hello { name: "a1".into(), incarnation: "x".into(), ..Hello::default() };
+    TestAgent::dial(&server.node.url, good.clone()).await.unwrap();
     let label = |key: &str, value: String| [(key.to_owned(), value)].into();
     for (hello, refused) in [
-        (good.clone(), "unavailable/not-leader"),
         (Hello { name: String::new(), ..good.clone() }, "invalid/agent-name"),
         (Hello { name: "../a1".into(), ..good.clone() }, "invalid/agent-name"),
         (Hello { name: "a1\nFAKE LINE".into(), ..good.clone() }, "invalid/agent-name"),
@@ -119,19 +119,19 @@ async fn incomplete_and_endless_bodies_are_rejected() {
     let head = "POST /v1/runs HTTP/1.1\r\nhost: x\r\nconnection: close\r\nrequest-timeout: 200ms\r\n\
         content-type: application/json\r\n";
     let promised = format!("{head}content-length: 100\r\n\r\n{{");
-    let answer = HttpResponse::parse(&server.raw(promised.as_bytes()).await);
+    let answer = parse(server.raw(promised.as_bytes()).await.as_bytes());
     assert_eq!(answer.fault(), (504, "deadline/body".to_owned()));
     let chunked = format!("{head}transfer-encoding: chunked\r\n\r\n1\r\n{{\r\n");
-    let answer = HttpResponse::parse(&server.raw(chunked.as_bytes()).await);
+    let answer = parse(server.raw(chunked.as_bytes()).await.as_bytes());
     assert_eq!(answer.fault(), (504, "deadline/body".to_owned()));
     // A body without an end is rejected as soon as it exceeds the size limit.
     let endless = format!(
         "{head}transfer-encoding: chunked\r\n\r\n{}",
         "10\r\n0123456789abcdef\r\n".repeat(600)
     );
-    let answer = HttpResponse::parse(&server.raw(endless.as_bytes()).await);
+    let answer = parse(server.raw(endless.as_bytes()).await.as_bytes());
     assert_eq!(answer.fault(), (413, "too-large/body".to_owned()));
-    assert!(server.node.runs.lock().unwrap().is_empty());
+    assert_eq!(server.count_runs(), 0);
     server.stop().await;
 }
 
@@ -161,7 +161,7 @@ async fn deeply_nested_and_expanding_documents_are_rejected() {
         let answer = server.ask("POST", "/v1/runs", yaml, &manifest).await;
         assert_eq!(answer.fault(), (400, "invalid/manifest".to_owned()), "{manifest:.40}");
     }
-    assert!(server.node.runs.lock().unwrap().is_empty());
+    assert_eq!(server.count_runs(), 0);
     server.stop().await;
 }
 

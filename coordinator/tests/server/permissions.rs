@@ -159,11 +159,8 @@ pub struct Secured {
 
 impl Secured {
     pub async fn start(limits: Limits) -> Secured {
-        let node = super::mock_coordinator::MockCoordinator::new();
-        let (certificate, key) = &node.authority;
-        let authority = Authority::open(certificate, key).unwrap();
-        let own = identity(&authority, &Subject::Node(1));
-        let server = Server::start_as(node, limits, Some(SharedIdentity::new(own))).await;
+        let server = Server::start_with(limits, true).await;
+        let authority = server.handle().authority().unwrap();
         let mut secured = Secured { server, authority, callers: BTreeMap::new() };
         let pem = secured.authority.certificate().to_owned();
         secured.callers.insert('0', Access::of_user(None, Some(&pem)).unwrap());
@@ -193,25 +190,25 @@ impl Secured {
                 created_by: "the test".to_owned(),
                 parent: None,
             };
-            secured.change(Change::AddToken(token.id.clone(), record));
+            secured.change(Change::AddToken(token.id.clone(), record)).await;
             if name == '1' {
-                secured.change(Change::RemoveToken(token.id.clone()));
+                secured.change(Change::RemoveToken(token.id.clone())).await;
             }
             let access = Access::of_user(Some(&token.reveal()), None).unwrap();
             secured.callers.insert(name, access);
         }
         for (name, agent) in [('a', "a1"), ('2', "a2")] {
-            let own = secured.join(agent);
+            let own = secured.join(agent).await;
             secured.callers.insert(name, Access::of_machine(SharedIdentity::new(own)));
         }
-        secured.change(Change::Revoke { agent: "a2".to_owned() });
+        secured.change(Change::Revoke { agent: "a2".to_owned() }).await;
         let own = identity(&secured.authority, &Subject::Node(2));
         secured.callers.insert('n', Access::of_machine(SharedIdentity::new(own)));
         secured
     }
 
     /// Lets an agent join the cluster, and returns its certificate and key.
-    pub fn join(&self, agent: &str) -> Identity {
+    pub async fn join(&self, agent: &str) -> Identity {
         let own = identity(&self.authority, &Subject::Agent(agent.to_owned()));
         let token = Token::random(TokenKind::Join, self.authority.fingerprint().unwrap()).unwrap();
         let hash = SecretHash::of(&token.secret);
@@ -219,21 +216,20 @@ impl Secured {
         let expires = created + HOUR;
         let record =
             JoinToken { node: false, agent: None, hash, created, expires, created_by, used: None };
-        self.change(Change::AddJoinToken(token.id.clone(), record));
+        self.change(Change::AddJoinToken(token.id.clone(), record)).await;
         self.change(Change::JoinAgent {
             token: token.id.clone(),
             hash: token.secret.hash(),
             agent: agent.to_owned(),
             serial: own.certificate().serial.clone(),
             until: own.certificate().until,
-        });
+        })
+        .await;
         own
     }
 
-    pub fn change(&self, change: Change) {
-        self.server.node.trust.send_modify(|trust| {
-            std::sync::Arc::make_mut(trust).apply(change, now(), &mut 7).unwrap();
-        });
+    pub async fn change(&self, change: Change) {
+        self.server.handle().change_trust(change, super::deadline()).await.unwrap();
     }
 
     pub async fn dial(&self, access: &Access) -> tenon_client::Result<Channel> {
@@ -346,7 +342,11 @@ async fn revoking_a_token_ends_open_streams() {
     let secured = Secured::start(Limits::default()).await;
     let viewer = &secured.callers[&'V'];
     let channel = secured.dial(viewer).await.unwrap();
-    let request = SubscribeRequest { follow: true, ..SubscribeRequest::default() };
+    let request = SubscribeRequest {
+        follow: true,
+        kinds: vec!["run-end".to_owned()],
+        ..SubscribeRequest::default()
+    };
     let mut request = tonic::Request::new(request);
     request.metadata_mut().insert("authorization", viewer.header().unwrap().clone());
     let mut stream =
@@ -354,17 +354,17 @@ async fn revoking_a_token_ends_open_streams() {
     let mut over_http = Vec::new();
     for format in ["ndjson", "sse"] {
         let request = Request::builder()
-            .uri(format!("/v1/events?follow=true&format={format}"))
+            .uri(format!("/v1/events?follow=true&kind=run-end&format={format}"))
             .header("authorization", viewer.header().unwrap().to_str().unwrap())
             .body(Body::empty())
             .unwrap();
         over_http.push(channel.clone().oneshot(request).await.unwrap().into_body());
     }
     let id = {
-        let trust = secured.server.node.trust.borrow();
+        let trust = secured.server.handle().trust().borrow().clone();
         trust.tokens.iter().find(|(_, token)| token.name == "V").unwrap().0.clone()
     };
-    secured.change(Change::RemoveToken(id));
+    secured.change(Change::RemoveToken(id)).await;
     let ended =
         tokio::time::timeout(super::TEST_TIMEOUT, stream.message()).await.unwrap().unwrap_err();
     assert_eq!(tenon_proto::status::from_status(&ended).code, "unavailable/distrusted");

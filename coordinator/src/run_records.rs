@@ -1,14 +1,14 @@
 //! Reads the records of one run from the event log, which contains the records of all runs.
 
 use std::ops::ControlFlow;
-use std::sync::Arc;
 
 use tenon_engine::RunId;
+use tenon_excerpt::FailureCause;
 use tenon_member::event_log::is_event;
-use tenon_reporter::logs::Records;
+use tenon_member::fault::{Fault, Result};
+use tenon_reporter::logs::{Index, Records};
 
-use crate::control_plane::EventSource;
-use crate::fault::{Fault, Result};
+use crate::node::EventSource;
 
 /// Approximate number of bytes that are read from the event log at once.
 const BATCH_BYTES: usize = 256 << 10;
@@ -18,7 +18,7 @@ const MAX_GAP: u64 = 16;
 
 /// Reads the records of one run from the event log. The methods block the thread.
 pub struct RunRecords {
-    pub source: Arc<dyn EventSource>,
+    pub source: EventSource,
     pub run: RunId,
 }
 
@@ -81,4 +81,13 @@ impl Records for RunRecords {
     fn damaged(&self, index: u64, what: String) -> Fault {
         Fault::internal(format!("record {index} of the event log cannot be read: {what}"))
     }
+}
+
+/// Returns a description of why a run has failed, or `None` if none of its tasks has failed. Blocks
+/// the thread.
+pub fn find_failure_cause(source: EventSource, run: RunId) -> Result<Option<FailureCause>> {
+    let mut records = RunRecords { source, run };
+    let mut index = Index::new(&run.to_string(), 1);
+    index.update(&mut records, &mut || true)?;
+    tenon_query::lines::find_failure_cause(&index, &mut records)
 }

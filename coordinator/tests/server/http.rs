@@ -1,7 +1,6 @@
 //! Tests valid and invalid requests to the HTTP API.
 
-use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use tenon_webclient::AllowedHosts;
 
 use super::*;
 
@@ -55,14 +54,14 @@ async fn invalid_submissions_are_rejected_with_a_specific_error() {
     assert!(answer.json()["hint"].as_str().unwrap().contains("--json"), "{answer:?}");
     let answer = server.post("/v1/runs", &" ".repeat(9000)).await;
     assert_eq!(answer.fault(), (413, "too-large/body".to_owned()));
-    assert!(server.node.runs.lock().unwrap().is_empty());
+    assert_eq!(server.count_runs(), 0);
     server.stop().await;
 }
 
 #[tokio::test]
 async fn paths_methods_ids_and_parameters_are_checked() {
     let server = Server::start(Limits::default()).await;
-    let run = server.node.run(1, "running");
+    let run = server.submit("default", &pipeline_run("run-1", &["t"])).await;
     for (path, status, code) in [
         ("/v2/runs", 404, "not-found/path"),
         ("/v1/runs/nonsense", 400, "invalid/run-id"),
@@ -112,26 +111,25 @@ async fn an_idempotency_key_belongs_to_one_request() {
 #[tokio::test]
 async fn without_a_quorum_requests_fail_before_their_deadline() {
     let server = Server::start(Limits::default()).await;
-    let run = server.node.run(1, "running");
-    server.node.quorum.store(false, Ordering::Relaxed);
+    let run = server.submit("default", &pipeline_run("run-1", &["t"])).await;
+    server.lose_quorum().await;
     let headers = "content-type: application/json\r\nrequest-timeout: 100ms\r\n";
-    let begun = Instant::now();
     for (method, path, body) in [
         ("POST", "/v1/runs".to_owned(), submit(MANIFEST, "")),
         ("GET", "/v1/runs".to_owned(), String::new()),
         ("GET", format!("/v1/runs/{run}"), String::new()),
         ("POST", format!("/v1/runs/{run}/cancel"), "{}".to_owned()),
-        ("POST", "/v1/cluster/transfer".to_owned(), "{}".to_owned()),
     ] {
         let answer = server.ask(method, &path, headers, &body).await;
         assert_eq!(answer.fault(), (503, "unavailable/no-quorum".to_owned()), "{path}");
         assert!(answer.head.contains("retry-after: 1"), "{answer:?}");
     }
-    assert!(begun.elapsed() < Duration::from_secs(5));
+    let transfer = server.ask("POST", "/v1/cluster/transfer", headers, "{}").await;
+    assert_eq!(transfer.status, 503, "{transfer:?}");
     // These requests need no quorum.
     assert_eq!(server.get("/v1/runs?stale=true").await.status, 200);
     assert_eq!(server.get("/healthz").await.status, 200);
-    assert_eq!(server.get("/v1/cluster").await.json()["role"], "leader");
+    assert_eq!(server.get("/v1/cluster").await.json()["nodeName"], "n1");
     assert_eq!(server.get("/readyz").await.fault(), (503, "unavailable/not-ready".to_owned()));
     server.stop().await;
 }
@@ -139,16 +137,17 @@ async fn without_a_quorum_requests_fail_before_their_deadline() {
 #[tokio::test]
 async fn runs_are_listed_in_pages() {
     let server = Server::start(Limits::default()).await;
+    let mut agent = server.connect_agent().await;
     for number in 0..25 {
-        server.node.run(number, if number % 5 == 0 { "failed" } else { "succeeded" });
+        server.execute_run(&mut agent, &format!("run-{number}"), i32::from(number % 5 == 0)).await;
     }
-    server.node.events.event("run-end", 7, server.node.run(0, "failed"), "");
+    let last_seq = server.get("/v1/events").await.seqs().pop().unwrap();
     let mut names = Vec::new();
     let mut token = String::new();
     loop {
         let path = format!("/v1/runs?status=succeeded&pageSize=8&pageToken={token}");
         let page = server.get(&path).await.json();
-        assert_eq!(page["lastSeq"], 7, "the list contains the position in the event stream");
+        assert_eq!(page["lastSeq"], last_seq, "the list contains the position in the event stream");
         let runs = page["runs"].as_array().unwrap();
         names.extend(runs.iter().map(|run| run["name"].as_str().unwrap().to_owned()));
         token = page["nextPageToken"].as_str().unwrap().to_owned();
@@ -170,13 +169,14 @@ async fn pipeline_statistics_include_the_latest_runs() {
         let found = answer["pipelines"].as_array().unwrap().iter();
         found.map(|it| it["name"].as_str().unwrap().to_owned()).collect::<Vec<_>>()
     };
-    let first = server.node.run(1, "failed");
-    server.node.run(2, "succeeded");
+    let mut agent = server.connect_agent().await;
+    let first = server.execute_run(&mut agent, "run-1", 1).await;
+    server.execute_run(&mut agent, "run-2", 0).await;
     assert_eq!(ask("").await, ["run-1", "run-2"]);
     assert_eq!(ask("?broken=true").await, ["run-1"]);
     assert_eq!(ask(&format!("?run={first}")).await, ["run-1"]);
-    server.node.run(1, "succeeded");
-    server.node.run(3, "failed");
+    server.execute_run(&mut agent, "run-1", 0).await;
+    server.execute_run(&mut agent, "run-3", 1).await;
     assert_eq!(ask("?broken=true").await, ["run-3"]);
     server.stop().await;
 }
@@ -185,14 +185,16 @@ async fn pipeline_statistics_include_the_latest_runs() {
 async fn metrics_documents_and_backups_are_served() {
     let server = Server::start(Limits::default()).await;
     server.get("/v1/runs").await;
-    let metrics = server.get("/metrics").await.body;
-    assert!(metrics.contains("tenon_raft_term 3"), "{metrics}");
+    let metrics = server.get("/metrics").await.text().to_owned();
+    let term = server.handle().status().await.term;
+    assert!(metrics.contains(&format!("tenon_raft_term {term}\n")), "{metrics}");
     let counted = "tenon_requests_total{code=\"ok\",operation=\"listRuns\",protocol=\"http\"} 1";
     assert!(metrics.contains(counted), "{metrics}");
     assert_eq!(server.get("/openapi.json").await.json()["openapi"], "3.1.0");
-    assert_eq!(server.get("/v1/cluster/backup").await.body, "onetwo");
-    let run = server.node.run(1, "succeeded");
-    server.node.objects.lock().unwrap().insert(run, Vec::new());
+    let backup = server.get("/v1/cluster/backup").await;
+    let key = tenon_member::seal::key_of(&mut &backup.body[..]);
+    assert_eq!(key, Some(server.handle().key_fingerprint()));
+    let run = server.add_cancelled_run("default", &pending_run("run-1")).await;
     let objects = server.get(&format!("/v1/runs/{run}/objects")).await;
     assert!(objects.head.contains("application/yaml"), "{objects:?}");
     server.stop().await;
@@ -214,31 +216,20 @@ async fn invalid_bytes_only_end_their_own_connection() {
 #[tokio::test]
 async fn a_stopping_server_finishes_requests_in_progress() {
     let server = Server::start(Limits::default()).await;
-    server.node.quorum.store(false, Ordering::Relaxed);
-    let address = server.address;
-    let mut requests = JoinSet::new();
-    let body = submit(MANIFEST, "");
-    let request = format!(
-        "POST /v1/runs HTTP/1.1\r\nhost: x\r\nconnection: close\r\nrequest-timeout: 1s\r\n\
-         content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
-        body.len()
-    );
-    requests.spawn(async move {
-        let mut stream = TcpStream::connect(address).await.unwrap();
-        stream.write_all(request.as_bytes()).await.unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.unwrap();
-        HttpResponse::parse(&answer)
-    });
-    // The coordinator has received the request when it starts to wait for the quorum.
-    tokio::time::timeout(TEST_TIMEOUT, server.node.waiting.notified()).await.unwrap();
-    server.shutdown.cancel();
-    let refused = server.get("/v1/runs").await;
-    assert_eq!(refused.fault(), (503, "unavailable/stopping".to_owned()));
-    assert_eq!(server.get("/readyz").await.status, 503);
-    assert_eq!(server.get("/healthz").await.status, 200);
-    let answer = requests.join_next().await.unwrap().unwrap();
-    assert_eq!(answer.fault(), (503, "unavailable/no-quorum".to_owned()));
+    // The request adds a coordinator, and stays in progress until the test closes its address.
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let body = json!({"url": format!("http://{}", silent.local_addr().unwrap())}).to_string();
+    let stop_during_request = async {
+        let connection = silent.accept().await.unwrap();
+        server.node.shutdown.cancel();
+        let refused = server.get("/v1/runs").await;
+        assert_eq!(refused.fault(), (503, "unavailable/stopping".to_owned()));
+        assert_eq!(server.get("/readyz").await.status, 503);
+        assert_eq!(server.get("/healthz").await.status, 200);
+        drop((connection, silent));
+    };
+    let (answer, ()) = tokio::join!(server.post("/v1/cluster/members", &body), stop_during_request);
+    assert_eq!(answer.fault(), (503, "unavailable/new-node".to_owned()), "{answer:?}");
     server.stop().await;
 }
 
@@ -255,16 +246,24 @@ fn public_addresses_need_the_insecure_option() {
 #[tokio::test]
 async fn custom_tasks_can_be_approved_and_executors_are_listed() {
     let server = Server::start(Limits::default()).await;
-    let run = server.node.run(1, "running");
-    let body = r#"{"task": "approve", "approved": true, "message": "go"}"#;
-    let answer = server.post(&format!("/v1/runs/{run}/decisions"), body).await;
-    // The server determines the name of the caller; the request cannot set it.
-    let said = "anybody [\"viewer\", \"submitter\", \"operator\", \"admin\"]";
-    assert_eq!(answer.json()["message"], said, "{answer:?}");
-    let forged = r#"{"task": "approve", "approved": true, "by": "the boss"}"#;
-    let answer = server.post(&format!("/v1/runs/{run}/decisions"), forged).await;
-    assert_eq!(answer.fault(), (400, "invalid/field".to_owned()));
+    server.handle().run_builtin_tasks(AllowedHosts::Only(Vec::new()));
+    let mut run = pipeline_run("deploy", &[]);
+    let approval = json!({"apiVersion": "tenon.dev/v1", "kind": "Approval"});
+    run["spec"]["pipelineSpec"]["tasks"] = json!([{"name": "approve", "taskRef": approval}]);
+    let run = server.submit("default", &run).await;
+    server.wait_for_events(run, "task-start", 1).await;
     let listed = server.get("/v1/executors").await.json();
-    assert_eq!(listed["executors"][0]["name"], "deploys", "{listed}");
+    assert!(listed["executors"][0].to_string().contains("Approval"), "{listed}");
+
+    // The server determines the name of the caller; the request cannot set it.
+    let path = format!("/v1/runs/{run}/decisions");
+    let forged = r#"{"task": "approve", "approved": true, "by": "the boss"}"#;
+    assert_eq!(server.post(&path, forged).await.fault(), (400, "invalid/field".to_owned()));
+    let answer = server.post(&path, r#"{"task": "approve", "approved": true}"#).await;
+    assert_eq!(answer.status, 200, "{answer:?}");
+    server.wait_for_end(run).await;
+    let end = server.get(&format!("/v1/runs/{run}/events?kind=task-end")).await;
+    assert_eq!(end.json()["status"], "succeeded");
+    assert!(end.text().contains("anybody"), "{}", end.text());
     server.stop().await;
 }

@@ -1,21 +1,22 @@
 //! Gives the preparation of a run access to the stored objects to which the run refers by name.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use serde_json::Value;
 use tenon_intake as intake;
+use tenon_member::fault::{Fault, Result};
 use tenon_member::replica::{ObjectKey, StoredObject};
 use tenon_tekton::load::Source;
 
-use super::access::Caller;
-use super::control_plane::ControlPlane;
-use super::fault::{Fault, Result};
+use crate::Handle;
 
 /// Reads the stored objects, such as Tasks, to which a new run refers by name. Blocks the thread if
 /// the objects are not in memory.
 pub struct StoredObjectReader<'a> {
-    node: &'a dyn ControlPlane,
-    caller: &'a Caller,
+    node: &'a Handle,
+    /// The namespaces whose objects the run may use. An empty set allows all namespaces.
+    namespaces: BTreeSet<String>,
     fault: Option<Fault>,
     /// Whether the new run depends on stored objects. The ServiceAccount `default` does not count,
     /// because every run needs it.
@@ -23,13 +24,19 @@ pub struct StoredObjectReader<'a> {
 }
 
 impl<'a> StoredObjectReader<'a> {
-    pub fn new(node: &'a dyn ControlPlane, caller: &'a Caller) -> StoredObjectReader<'a> {
-        StoredObjectReader { node, caller, fault: None, was_used: false }
+    /// Creates a reader that only finds objects in `namespaces`, or in all namespaces if the set is
+    /// empty.
+    pub fn new(node: &'a Handle, namespaces: BTreeSet<String>) -> StoredObjectReader<'a> {
+        StoredObjectReader { node, namespaces, fault: None, was_used: false }
     }
 
     /// Returns an error if stored objects could not be read.
     pub fn check(&mut self) -> Result<()> {
         self.fault.take().map_or(Ok(()), Err)
+    }
+
+    fn can_access(&self, namespace: &str) -> bool {
+        self.namespaces.is_empty() || self.namespaces.contains(namespace)
     }
 
     /// Returns the value of a result. If the result is an error, returns an empty value instead,
@@ -44,10 +51,10 @@ impl<'a> StoredObjectReader<'a> {
 
 impl intake::StoredObjects for StoredObjectReader<'_> {
     fn get(&mut self, namespace: &str, kind: &str, name: &str) -> Option<Source> {
-        if !self.caller.can_access(namespace) {
+        if !self.can_access(namespace) {
             return None;
         }
-        let found = self.node.object(&ObjectKey::new(kind, namespace, name));
+        let found = self.node.stored_object(&ObjectKey::new(kind, namespace, name));
         let found: Option<StoredObject> = self.found(found);
         self.was_used |= found.is_some() || (kind, name) != ("ServiceAccount", "default");
         let StoredObject { uid, content, .. } = found?;
@@ -60,12 +67,12 @@ impl intake::StoredObjects for StoredObjectReader<'_> {
     }
 
     fn names(&mut self, namespace: &str, kind: &str) -> Vec<String> {
-        if !self.caller.can_access(namespace) {
+        if !self.can_access(namespace) {
             return Vec::new();
         }
         self.was_used = true;
         let mut names = Vec::new();
-        let visited = self.node.visit_objects(kind, Some(namespace), &mut |object| {
+        let visited = self.node.visit_stored_objects(kind, Some(namespace), &mut |object| {
             names.push(object.key.name);
             ControlFlow::Continue(())
         });

@@ -1,15 +1,14 @@
 //! Reads and writes stored objects of Tenon's own kinds, such as schedules, as Rust types.
 
 use std::ops::ControlFlow;
-use std::sync::Arc;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tenon_member::fault::{Fault, Result};
 use tenon_member::replica::ObjectKey;
 
-use super::control_plane::{ControlPlane, ObjectChange};
-use super::fault::{Fault, Result};
-use crate::blocking;
+use crate::node::ObjectChange;
+use crate::{Handle, blocking};
 
 /// A stored object as a Rust value, with its version.
 pub struct StoredValue<T> {
@@ -23,13 +22,13 @@ pub struct StoredValue<T> {
 /// Returns all stored objects of a kind as Rust values. Skips objects that this release cannot
 /// parse. If the namespace is `None`, returns the objects in all namespaces.
 pub async fn all<T: DeserializeOwned + Send + 'static>(
-    node: Arc<dyn ControlPlane>,
+    node: Handle,
     kind: &'static str,
     namespace: Option<String>,
 ) -> Result<Vec<T>> {
     let visit = move || {
         let mut all = Vec::new();
-        node.visit_objects(kind, namespace.as_deref(), &mut |object| {
+        node.visit_stored_objects(kind, namespace.as_deref(), &mut |object| {
             all.extend(T::deserialize(&*object.content).ok());
             ControlFlow::Continue(())
         })?;
@@ -40,10 +39,10 @@ pub async fn all<T: DeserializeOwned + Send + 'static>(
 
 /// Returns a stored object as a Rust value, or `None` if it does not exist.
 pub async fn read<T: DeserializeOwned>(
-    node: Arc<dyn ControlPlane>,
+    node: Handle,
     key: ObjectKey,
 ) -> Result<Option<StoredValue<T>>> {
-    let found = blocking(move || node.object(&key)).await?;
+    let found = blocking(move || node.stored_object(&key)).await?;
     let kept = |found: tenon_member::replica::StoredObject| StoredValue {
         value: T::deserialize(&*found.content).ok(),
         version: found.version,

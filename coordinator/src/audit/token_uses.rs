@@ -2,12 +2,11 @@
 //! data is kept in memory and saved in a file. It is not replicated to other coordinators.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
 use tenon_proto::control::v1::TokenUse;

@@ -1,7 +1,5 @@
 //! Tests the HTTP routes for log lines, searches and log files.
 
-use serde_json::{Value, json};
-
 use super::*;
 
 fn numbers(page: &Value) -> Vec<u64> {
@@ -12,25 +10,25 @@ fn numbers(page: &Value) -> Vec<u64> {
 #[tokio::test]
 async fn lines_are_found_by_number_and_text() {
     let server = Server::start(Limits::default()).await;
-    let run = server.node.run(1, "running");
-    let other = server.node.run(2, "running");
-    let events = &server.node.events;
+    let mut agent = server.connect_agent().await;
+    let (run, attempt) = server.begin_run(&mut agent, "one", "t").await;
+    let (other, other_attempt) = server.begin_run(&mut agent, "other", "t").await;
     for at in 0..30u64 {
         let lines: Vec<String> = (0..100).map(|line| format!("line {}", at * 100 + line)).collect();
-        events.output(1 + at * 101, run, &lines.iter().map(String::as_str).collect::<Vec<_>>());
-        events.output(101 + at * 101, other, &["line 7 of another run"]);
+        agent.print_lines(&attempt, &lines).await;
+        agent.print(&other_attempt, "line 7 of another run").await;
     }
-    events.document();
+    server.wait_for_events(other, "step-log", 30).await;
     let path = format!("/v1/runs/{run}/logs");
     let get = async |query: &str| server.get(&format!("{path}{query}")).await;
 
     let page = get("?tail=2").await.json();
     assert_eq!((&page["total"], &page["live"]), (&3000.into(), &true.into()), "{page}");
-    assert_eq!(page["place"]["step"], "s");
-    let last = json!({"number": 3000, "time": "1970-01-01T00:00:00.000Z", "stream": "stdout",
+    assert_eq!(page["place"]["step"], "say");
+    let last = json!({"number": 3000, "time": "1970-01-01T00:00:01.000Z", "stream": "stdout",
         "text": "line 2999", "more": 0});
     assert_eq!(page["lines"][1], last);
-    assert_eq!(numbers(&get("?around=1500&lines=3&step=s").await.json()), [1499, 1500, 1501]);
+    assert_eq!(numbers(&get("?around=1500&lines=3&step=say").await.json()), [1499, 1500, 1501]);
     assert_eq!(numbers(&get("?around=3000&lines=3").await.json()), [2998, 2999, 3000]);
     assert_eq!(numbers(&get("?from=2999&task=t").await.json()), [2999, 3000]);
     assert_eq!(numbers(&get("?from=2000&tail=2").await.json()), [2999, 3000]);
@@ -40,13 +38,13 @@ async fn lines_are_found_by_number_and_text() {
     assert_eq!((&line["text"], &line["more"]), (&"line".into(), &2.into()));
 
     let found = get("/search?q=LINE%207&limit=2").await;
-    assert_eq!(found.body.lines().count(), 1, "upper-case letters must match exactly: {found:?}");
-    let found = get("/search?q=line%207&limit=2").await.body;
+    assert_eq!(found.text().lines().count(), 1, "upper-case letters must match exactly: {found:?}");
+    let found = get("/search?q=line%207&limit=2").await.text().to_owned();
     let found: Vec<Value> = found.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(found[0]["hit"]["line"]["number"], 8);
     assert_eq!(found[1]["hit"]["line"]["number"], 71);
     assert_eq!(found[2]["end"]["reason"], "limit");
-    let found = get("/search?q=%5Eline%2029.9%24&regex=true").await.body;
+    let found = get("/search?q=%5Eline%2029.9%24&regex=true").await.text().to_owned();
     assert_eq!(found.lines().count(), 11);
     assert!(found.ends_with("\"hits\":10,\"lines\":3000}}\n"), "{found}");
 
@@ -54,15 +52,15 @@ async fn lines_are_found_by_number_and_text() {
     // exists.
     let (file, next) = tokio::join!(get("?format=text"), async {
         let (next, ()) = tokio::join!(get("?from=3001&tail=5&wait=true"), async {
-            events.output(4000, run, &["the end"]);
+            agent.print(&attempt, "the end").await;
         });
-        events.event("run-end", 4001, run, "");
+        agent.finish(&attempt, 0, Vec::new()).await;
         next.json()
     });
     assert_eq!(next["lines"][0]["text"], "the end", "{next}");
     assert!(file.head.contains("content-disposition: attachment; filename="), "{file:?}");
-    assert_eq!(file.body.lines().count(), 3001);
-    assert!(file.body.ends_with("line 2999\nthe end\n"));
+    assert_eq!(file.text().lines().count(), 3001);
+    assert!(file.text().ends_with("line 2999\nthe end\n"));
     assert_eq!(get("/marks").await.json()["live"], false);
 
     for (query, status, code) in [

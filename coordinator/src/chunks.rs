@@ -1,9 +1,8 @@
 //! Converts chunks of workspace snapshots from and to protobuf messages.
 
 use tenon_blobs::{ChunkId, EncodedChunk, Error};
+use tenon_member::fault::{Fault, Result};
 use tenon_proto::agent::v1::{ChunkIds, Chunks, PackedChunk};
-
-use crate::fault::{Fault, Result};
 
 /// Returns the chunks if each one matches its ID, which is a hash of its content. Otherwise,
 /// returns an error.

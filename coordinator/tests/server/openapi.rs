@@ -1,7 +1,5 @@
 //! Tests the OpenAPI document that the server returns.
 
-use serde_json::Value;
-
 use super::*;
 
 /// If this environment variable is set, the test writes the document instead of comparing it.
@@ -16,7 +14,7 @@ async fn document() -> Value {
 
 #[tokio::test]
 async fn the_committed_document_is_up_to_date() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/openapi.json");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/openapi.json");
     let now = serde_json::to_string_pretty(&document().await).unwrap() + "\n";
     if std::env::var_os(REWRITE_VARIABLE).is_some() {
         std::fs::write(path, &now).unwrap();
@@ -25,7 +23,7 @@ async fn the_committed_document_is_up_to_date() {
     assert!(
         committed == now,
         "docs/openapi.json is out of date: `just fix` updates it, or \
-         {REWRITE_VARIABLE}=1 cargo test -p tenon-server --test whole openapi"
+         {REWRITE_VARIABLE}=1 cargo test -p tenon-coordinator --test whole openapi"
     );
 }
 

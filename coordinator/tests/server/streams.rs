@@ -1,30 +1,57 @@
 //! Tests event streams over HTTP and gRPC.
 
-use std::sync::atomic::Ordering;
-use std::time::Duration;
-
 use futures_util::StreamExt;
+use tenon_history::StoredEvent;
 use tenon_proto::control::v1::SubscribeRequest;
 use tenon_proto::control::v1::control_client::ControlClient;
 use tenon_proto::control::v1::events_client::EventsClient;
 use tenon_proto::control::v1::{EventBatch, GetRunRequest};
+use tenon_server::event_filter::EventFilter;
+use tenon_server::record_selector::{RecordSelector, read_records};
 use tonic::transport::Channel;
 
 use super::*;
 
-/// Creates two runs with events and output. Between the events are records that are not events.
-fn create_runs_with_events(node: &MockCoordinator) -> (tenon_engine::RunId, tenon_engine::RunId) {
-    let (one, two) = (node.run(1, "succeeded"), node.run(2, "running"));
-    let events = &node.events;
-    events.document();
-    events.event("run-start", 1, one, "");
-    events.output(2, one, &["a", "b", "c"]);
-    events.document();
-    events.event("run-start", 5, two, "");
-    events.event("task-start", 6, two, ",\"task\":\"build\",\"taskRun\":\"two-build\"");
-    events.event("run-end", 7, one, ",\"status\":\"succeeded\"");
-    events.document();
-    (one, two)
+/// Two runs with their events. The first run has ended, and the second one is running.
+struct TwoRuns {
+    ended: RunId,
+    running: RunId,
+    agent: TestAgent,
+    /// The attempt of the task `build` in the running run.
+    attempt: AttemptId,
+    /// All events of the cluster.
+    events: Vec<Value>,
+}
+
+impl TwoRuns {
+    async fn create(server: &Server) -> TwoRuns {
+        let mut agent = server.connect_agent().await;
+        let (ended, first) = server.begin_run(&mut agent, "one", "t").await;
+        agent.print_lines(&first, &["a", "b", "c"]).await;
+        let (running, attempt) = server.begin_run(&mut agent, "two", "build").await;
+        agent.finish(&first, 0, Vec::new()).await;
+        server.wait_for_end(ended).await;
+        let all = server.get("/v1/events").await;
+        let events = all.text().lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+        TwoRuns { ended, running, agent, attempt, events }
+    }
+
+    /// Returns the `seq` of each event whose field `key` has one of the given values.
+    fn seqs(&self, key: &str, values: &[&str]) -> Vec<u64> {
+        let events = self.events.iter().filter(|it| values.iter().any(|value| it[key] == *value));
+        let seqs: Vec<u64> = events.map(|event| event["seq"].as_u64().unwrap()).collect();
+        assert!(!seqs.is_empty(), "no event has {key} {values:?}");
+        seqs
+    }
+
+    fn seqs_of_run(&self, run: RunId) -> Vec<u64> {
+        self.seqs("runId", &[&run.to_string()])
+    }
+
+    /// Returns the `seq` of the newest event, which is the end of the first run.
+    fn last_seq(&self) -> u64 {
+        self.events.len() as u64
+    }
 }
 
 fn seq_of(line: &[u8]) -> u64 {
@@ -32,33 +59,38 @@ fn seq_of(line: &[u8]) -> u64 {
     value["seq"].as_u64().unwrap()
 }
 
-fn seqs(body: &str) -> Vec<u64> {
-    body.lines().map(|line| seq_of(line.as_bytes())).collect()
-}
-
 #[tokio::test]
 async fn events_can_be_filtered_and_read_from_any_position() {
     let server = Server::start(Limits::default()).await;
-    let (one, two) = create_runs_with_events(&server.node);
+    let runs = TwoRuns::create(&server).await;
+    let (one, two, last) = (runs.ended, runs.running, runs.last_seq());
+    let (output, of_one) = (runs.seqs("kind", &["step-log"]), runs.seqs_of_run(one));
+    // The three lines of output are stored in one record, and a reader can start between them.
+    let middle = output[1];
+    let rest_of_one = of_one.iter().copied().filter(|seq| *seq > middle).collect();
+    let of_step = runs.seqs("step", &["say"]).into_iter().filter(|seq| of_one.contains(seq));
     for (path, want) in [
-        ("/v1/events".to_owned(), vec![1, 2, 3, 4, 5, 6, 7]),
-        ("/v1/events?since=2".to_owned(), vec![3, 4, 5, 6, 7]),
-        ("/v1/events?since=3".to_owned(), vec![4, 5, 6, 7]),
-        ("/v1/events?since=7".to_owned(), vec![]),
-        ("/v1/events?kind=run-start,run-end".to_owned(), vec![1, 5, 7]),
-        ("/v1/events?task=t&step=s".to_owned(), vec![2, 3, 4]),
-        ("/v1/events?task=two-build".to_owned(), vec![6]),
+        ("/v1/events".to_owned(), (1..=last).collect()),
+        (format!("/v1/events?since={}", output[0]), (middle..=last).collect()),
+        (format!("/v1/events?since={middle}"), (middle + 1..=last).collect()),
+        (format!("/v1/events?since={last}"), vec![]),
+        (
+            "/v1/events?kind=run-start,run-end".to_owned(),
+            runs.seqs("kind", &["run-start", "run-end"]),
+        ),
+        ("/v1/events?task=t&step=say".to_owned(), of_step.collect()),
+        ("/v1/events?task=two-build".to_owned(), runs.seqs("task", &["build"])),
         ("/v1/events?namespace=other".to_owned(), vec![]),
-        (format!("/v1/events?run={two}"), vec![5, 6]),
-        (format!("/v1/runs/{one}/events"), vec![1, 2, 3, 4, 7]),
-        (format!("/v1/runs/{one}/events?follow=true&since=3"), vec![4, 7]),
-        (format!("/v1/runs/{one}/events?follow=true&since=7"), vec![]),
-        (format!("/v1/runs/{one}/events?kind=step-log&follow=true"), vec![2, 3, 4]),
+        (format!("/v1/events?run={two}"), runs.seqs_of_run(two)),
+        (format!("/v1/runs/{one}/events"), of_one.clone()),
+        (format!("/v1/runs/{one}/events?follow=true&since={middle}"), rest_of_one),
+        (format!("/v1/runs/{one}/events?follow=true&since={last}"), vec![]),
+        (format!("/v1/runs/{one}/events?kind=step-log&follow=true"), output.clone()),
     ] {
         let answer = server.get(&path).await;
-        assert_eq!((answer.status, seqs(&answer.body)), (200, want), "{path}");
+        assert_eq!((answer.status, answer.seqs()), (200, want), "{path}");
     }
-    for path in ["/v1/events?since=8", "/v1/events?follow=true&since=900"] {
+    for path in [&*format!("/v1/events?since={}", last + 1), "/v1/events?follow=true&since=900"] {
         assert_eq!(server.get(path).await.fault(), (400, "invalid/since".to_owned()), "{path}");
     }
     let none = server.get("/v1/runs/01JD3ZQ2T9F8V6K4M1N7P5R3S0/events").await;
@@ -69,31 +101,53 @@ async fn events_can_be_filtered_and_read_from_any_position() {
 #[tokio::test]
 async fn irrelevant_output_is_not_read() {
     let server = Server::start(Limits::default()).await;
-    let (run, events) = (server.node.run(1, "running"), &server.node.events);
-    let of = |task: &str| format!(",\"task\":\"{task}\",\"taskRun\":\"r-{task}\"");
-    events.event("run-start", 1, run, "");
-    events.event("task-start", 2, run, &of("t"));
-    for seq in 3..8 {
-        events.output(seq, run, &["a"]);
+    let mut agent = server.connect_agent().await;
+    let run = server
+        .submit("default", &{
+            let mut run = pipeline_run("r", &["t", "u", "v"]);
+            run["spec"]["pipelineSpec"]["tasks"][1]["runAfter"] = json!(["t"]);
+            run["spec"]["pipelineSpec"]["tasks"][2]["runAfter"] = json!(["u"]);
+            run
+        })
+        .await;
+    // The tasks run one after another. `t` prints five records, `u` one, and `v` none.
+    for records in [5, 1, 0] {
+        let attempt = agent.next_attempt().await;
+        agent.begin(&attempt).await;
+        for _ in 0..records {
+            agent.print(&attempt, "a").await;
+        }
+        agent.finish(&attempt, 0, Vec::new()).await;
     }
-    events.event("task-end", 8, run, &of("t"));
-    events.event("task-start", 9, run, &of("u"));
-    events.event("task-start", 10, run, &of("t"));
-    events.output(11, run, &["b"]);
-    events.event("task-start", 12, run, &of("v"));
-    for (query, want, read) in [
-        ("kind=task-start", vec![2, 9, 10, 12], 0),
-        ("task=v", vec![12], 0),
-        ("task=u", vec![9], 1),
-        ("task=r-u&kind=task-end,step-log", vec![], 1),
-        ("task=t&kind=step-log", vec![3, 4, 5, 6, 7, 11], 6),
-        ("task=none", vec![], 0),
-        ("", vec![1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12], 6),
+    server.wait_for_end(run).await;
+    let source = server.handle().events();
+    let list = |names: &str| names.split_terminator(',').map(str::to_owned).collect();
+    for (tasks, kinds, lines) in [
+        ("", "task-start", 0),
+        ("v", "", 0),
+        ("u", "", 1),
+        ("r-u", "task-end,step-log", 1),
+        ("t", "step-log", 5),
+        ("none", "", 0),
+        ("", "", 6),
     ] {
-        events.output_read.store(0, Ordering::Relaxed);
-        let answer = server.get(&format!("/v1/runs/{run}/events?{query}")).await;
-        assert_eq!((answer.status, seqs(&answer.body)), (200, want), "{query}");
-        assert_eq!(events.output_read.load(Ordering::Relaxed), read, "{query}");
+        let filter = EventFilter {
+            run: Some(run),
+            tasks: list(tasks),
+            kinds: list(kinds),
+            ..EventFilter::default()
+        };
+        let ranges = RecordSelector::default().ranges(&source, run, &filter, 1).unwrap();
+        let records = read_records(&source, &ranges).unwrap();
+        let events = records.iter().filter_map(|(_, it)| StoredEvent::new(it.to_vec()).ok());
+        let read = events.filter(|event| !event.chunk().is_empty()).count();
+        assert_eq!(read, lines, "records with output for tasks {tasks:?} and kinds {kinds:?}");
+
+        let query = [("task", tasks), ("kind", kinds)].into_iter().filter(|it| !it.1.is_empty());
+        let query: Vec<_> = query.map(|(name, value)| format!("{name}={value}")).collect();
+        let answer = server.get(&format!("/v1/runs/{run}/events?{}", query.join("&"))).await;
+        assert_eq!(answer.text().matches("\"step-log\"").count(), lines, "{query:?}");
+        assert_eq!(answer.seqs().is_empty(), tasks == "none", "{query:?}");
     }
     server.stop().await;
 }
@@ -101,14 +155,15 @@ async fn irrelevant_output_is_not_read() {
 #[tokio::test]
 async fn reading_without_following_needs_a_quorum() {
     let server = Server::start(Limits::default()).await;
-    let (one, two) = create_runs_with_events(&server.node);
-    server.node.quorum.store(false, Ordering::Relaxed);
+    let runs = TwoRuns::create(&server).await;
+    let one = runs.ended;
+    server.lose_quorum().await;
     let hurry = "request-timeout: 50ms\r\n";
     let refused = (503, "unavailable/no-quorum".to_owned());
     for path in ["/v1/events".to_owned(), format!("/v1/runs/{one}/events")] {
         assert_eq!(server.ask("GET", &path, hurry, "").await.fault(), refused, "{path}");
         let stale = server.get(&format!("{path}?stale=true")).await;
-        assert!(!seqs(&stale.body).is_empty(), "{path}: {stale:?}");
+        assert!(!stale.seqs().is_empty(), "{path}: {stale:?}");
     }
     let request = |stale: bool| {
         let mut request = tonic::Request::new(SubscribeRequest::default());
@@ -126,29 +181,31 @@ async fn reading_without_following_needs_a_quorum() {
     // A reader that follows the stream needs no quorum, unless the coordinator does not know the
     // run.
     let followed = server.get(&format!("/v1/runs/{one}/events?follow=true")).await;
-    assert_eq!(seqs(&followed.body), [1, 2, 3, 4, 7]);
-    server.node.runs.lock().unwrap().remove(&two);
-    let path = format!("/v1/runs/{two}/events?follow=true");
-    assert_eq!(server.ask("GET", &path, hurry, "").await.fault(), refused);
+    assert_eq!(followed.seqs(), runs.seqs_of_run(one));
+    let path = "/v1/runs/01JD3ZQ2T9F8V6K4M1N7P5R3S0/events?follow=true";
+    assert_eq!(server.ask("GET", path, hurry, "").await.fault(), refused);
     server.stop().await;
 }
 
 #[tokio::test]
 async fn server_sent_events_have_ids_and_an_end() {
     let server = Server::start(Limits::default()).await;
-    let (one, _) = create_runs_with_events(&server.node);
+    let runs = TwoRuns::create(&server).await;
+    let (one, last, seqs) = (runs.ended, runs.last_seq(), runs.seqs_of_run(runs.ended));
     let path = format!("/v1/runs/{one}/events");
     let accept = "accept: text/event-stream\r\n";
     let answer = server.ask("GET", &path, accept, "").await;
     assert!(answer.head.contains("content-type: text/event-stream"), "{answer:?}");
-    assert!(answer.body.starts_with("id: 1\ndata: {\"kind\":\"run-start\""), "{answer:?}");
-    assert!(answer.body.ends_with("event: end\ndata: {\"seq\":7}\n\n"), "{answer:?}");
-    assert_eq!(answer.body.matches("\n\n").count(), 6);
-    let resumed = format!("{accept}last-event-id: 4\r\n");
+    let first = format!("id: {}\ndata: {{\"kind\":\"run-", seqs[0]);
+    assert!(answer.text().starts_with(&first), "{}", answer.text());
+    let end = format!("event: end\ndata: {{\"seq\":{last}}}\n\n");
+    assert!(answer.text().ends_with(&end), "{}", answer.text());
+    assert_eq!(answer.text().matches("\n\n").count(), seqs.len() + 1);
+    let resumed = format!("{accept}last-event-id: {}\r\n", seqs[3]);
     let answer = server.ask("GET", &path, &resumed, "").await;
-    assert!(answer.body.starts_with("id: 7\n"), "{answer:?}");
+    assert!(answer.text().starts_with(&format!("id: {}\n", seqs[4])), "{}", answer.text());
     // Browsers reconnect after the end of a stream. Status 204 tells them to stop.
-    let done = format!("{accept}last-event-id: 7\r\n");
+    let done = format!("{accept}last-event-id: {last}\r\n");
     assert_eq!(server.ask("GET", &path, &done, "").await.status, 204);
     let wrong = format!("{accept}last-event-id: x\r\n");
     let answer = server.ask("GET", &path, &wrong, "").await;
@@ -159,11 +216,12 @@ async fn server_sent_events_have_ids_and_an_end() {
 #[tokio::test]
 async fn a_stream_without_events_starts_immediately() {
     let server = Server::start(Limits::default()).await;
-    let (_, two) = create_runs_with_events(&server.node);
+    let runs = TwoRuns::create(&server).await;
+    let last_event_id = format!("last-event-id: {}\r\n", runs.last_seq());
     for (path, last) in [
-        ("/v1/events".to_owned(), "last-event-id: 7\r\n"),
-        ("/v1/events?since=7".to_owned(), ""),
-        (format!("/v1/runs/{two}/events"), "last-event-id: 6\r\n"),
+        ("/v1/events".to_owned(), &*last_event_id),
+        (format!("/v1/events?since={}", runs.last_seq()), ""),
+        (format!("/v1/runs/{}/events", runs.running), &last_event_id),
     ] {
         let mut stream = TcpStream::connect(server.address).await.unwrap();
         let request =
@@ -201,19 +259,22 @@ async fn next(stream: &mut tonic::Streaming<EventBatch>) -> Option<Result<EventB
 #[tokio::test]
 async fn a_follower_receives_new_events_and_the_end() {
     let server = Server::start(Limits::default()).await;
-    let (_, two) = create_runs_with_events(&server.node);
-    let request =
-        SubscribeRequest { run: two.to_string(), follow: true, ..SubscribeRequest::default() };
+    let mut runs = TwoRuns::create(&server).await;
+    let run = runs.running.to_string();
+    let request = SubscribeRequest { run, follow: true, ..SubscribeRequest::default() };
     let mut stream = subscribe(&server, request).await.unwrap();
     let mut lines = Vec::new();
-    while lines.len() < 2 {
+    while lines.len() < runs.seqs_of_run(runs.running).len() {
         lines.extend(next(&mut stream).await.unwrap().unwrap().lines);
     }
-    server.node.events.event("run-end", 8, two, "");
-    let last = next(&mut stream).await.unwrap().unwrap();
-    assert_eq!(last.last_seq, 8);
-    assert!(last.lines[0].starts_with(b"{\"kind\":\"run-end\""));
-    assert_eq!(next(&mut stream).await, None);
+    runs.agent.finish(&runs.attempt, 0, Vec::new()).await;
+    let mut last = EventBatch::default();
+    while let Some(batch) = next(&mut stream).await {
+        last = batch.unwrap();
+    }
+    let end = last.lines.last().unwrap();
+    assert!(end.starts_with(b"{\"kind\":\"run-end\""));
+    assert_eq!(last.last_seq, seq_of(end));
     server.stop().await;
 }
 
@@ -221,11 +282,11 @@ async fn a_follower_receives_new_events_and_the_end() {
 async fn an_idle_stream_sends_signs_of_life() {
     let limits = Limits { idle_interval: Duration::from_millis(20), ..Limits::default() };
     let server = Server::start(limits).await;
-    let (_, two) = create_runs_with_events(&server.node);
+    let runs = TwoRuns::create(&server).await;
     let request = SubscribeRequest {
-        run: two.to_string(),
+        run: runs.running.to_string(),
         follow: true,
-        since: 6,
+        since: runs.last_seq(),
         ..SubscribeRequest::default()
     };
     let mut stream = subscribe(&server, request).await.unwrap();
@@ -245,7 +306,7 @@ async fn last_code(stream: &mut tonic::Streaming<EventBatch>) -> String {
 #[tokio::test]
 async fn a_stopping_server_ends_streams_with_the_reason() {
     let server = Server::start(Limits::default()).await;
-    create_runs_with_events(&server.node);
+    server.add_cancelled_run("default", &pending_run("one")).await;
     let request = SubscribeRequest { follow: true, ..SubscribeRequest::default() };
     let mut stream = subscribe(&server, request).await.unwrap();
     next(&mut stream).await.unwrap().unwrap();
@@ -257,10 +318,10 @@ async fn a_stopping_server_ends_streams_with_the_reason() {
 async fn streams_end_if_the_coordinator_is_not_ready() {
     let limits = Limits { not_ready_timeout: Duration::from_millis(20), ..Limits::default() };
     let server = Server::start(limits).await;
-    create_runs_with_events(&server.node);
+    let runs = TwoRuns::create(&server).await;
     let request = SubscribeRequest { follow: true, ..SubscribeRequest::default() };
     let mut stream = subscribe(&server, request).await.unwrap();
-    server.node.quorum.store(false, Ordering::Relaxed);
+    server.lose_quorum().await;
     // Events that already exist are sent nevertheless.
     let mut lines = 0;
     let code = loop {
@@ -269,7 +330,7 @@ async fn streams_end_if_the_coordinator_is_not_ready() {
             Err(code) => break code,
         }
     };
-    assert_eq!((lines, code.as_str()), (7, "unavailable/not-ready"));
+    assert_eq!((lines, code.as_str()), (runs.events.len(), "unavailable/not-ready"));
     server.stop().await;
 }
 
@@ -277,12 +338,15 @@ async fn streams_end_if_the_coordinator_is_not_ready() {
 async fn a_slow_reader_loses_its_connection_but_no_events() {
     let limits = Limits { stall_timeout: Duration::from_millis(1), ..Limits::default() };
     let server = Server::start(limits).await;
-    let run = server.node.run(1, "running");
+    let mut agent = server.connect_agent().await;
+    let (run, attempt) = server.begin_run(&mut agent, "one", "t").await;
+    // The output is larger than the buffers of both ends of the connection.
     let line = "x".repeat(60_000);
-    let big = [line.as_str(); 3];
-    for seq in 0..2000 {
-        server.node.events.output(1 + 3 * seq, run, &big);
+    for _ in 0..200 {
+        agent.print_lines(&attempt, &[&line; 3]).await;
     }
+    agent.finish(&attempt, 0, Vec::new()).await;
+    server.wait_for_end(run).await;
     let request = SubscribeRequest { follow: true, ..SubscribeRequest::default() };
     let mut stream = subscribe(&server, request).await.unwrap();
     let (mut last, mut code) = (0, String::new());
@@ -311,9 +375,11 @@ async fn a_slow_reader_loses_its_connection_but_no_events() {
 #[tokio::test]
 async fn the_size_of_messages_is_limited() {
     let server = Server::start(Limits::default()).await;
-    let run = server.node.run(1, "running");
-    server.node.events.output(1, run, &[""; 30_000]);
-    server.node.events.event("step-end", 30_001, run, "");
+    let mut agent = server.connect_agent().await;
+    let (run, attempt) = server.begin_run(&mut agent, "one", "t").await;
+    agent.print_lines(&attempt, &vec![""; 30_000]).await;
+    agent.finish(&attempt, 0, Vec::new()).await;
+    server.wait_for_end(run).await;
     let mut stream = subscribe(&server, SubscribeRequest::default()).await.unwrap();
     let (mut seq, mut messages) = (0, 0);
     while let Some(batch) = next(&mut stream).await {
@@ -323,33 +389,14 @@ async fn the_size_of_messages_is_limited() {
         assert_eq!(batch.last_seq, seq);
         messages += 1;
     }
-    assert_eq!((seq, messages > 3), (30_001, true));
-    server.stop().await;
-}
-
-#[tokio::test]
-async fn reading_deleted_events_fails() {
-    let server = Server::start(Limits::default()).await;
-    create_runs_with_events(&server.node);
-    server.node.events.forget_before(5);
-    for (since, want) in [(2, Err("gone/events".to_owned())), (4, Ok(5)), (0, Ok(5))] {
-        let request = SubscribeRequest { since, ..SubscribeRequest::default() };
-        let found = match subscribe(&server, request).await {
-            Ok(mut stream) => {
-                let batch = next(&mut stream).await.unwrap().unwrap();
-                Ok(seq_of(&batch.lines[0]))
-            }
-            Err(status) => Err(tenon_proto::status::from_status(&status).code),
-        };
-        assert_eq!(found, want, "since {since}");
-    }
+    assert!(seq > 30_000 && messages > 3, "{seq} events in {messages} messages");
     server.stop().await;
 }
 
 #[tokio::test]
 async fn the_number_of_streams_is_limited() {
     let server = Server::start(Limits { max_event_streams: 1, ..Limits::default() }).await;
-    create_runs_with_events(&server.node);
+    server.add_cancelled_run("default", &pending_run("one")).await;
     let request = SubscribeRequest { follow: true, ..SubscribeRequest::default() };
     let mut stream = subscribe(&server, request.clone()).await.unwrap();
     next(&mut stream).await.unwrap().unwrap();

@@ -2,7 +2,7 @@
 
 use std::any::Any;
 
-use crate::fault::{Fault, Result};
+use tenon_member::fault::{Fault, Result};
 
 /// Runs a function that can block, such as disk access, on a separate thread. Returns the result of
 /// the function.

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
+use tenon_member::fault::Result;
 use tenon_member::replica::ObjectKey;
 
-use crate::control_plane::ControlPlane;
-use crate::fault::Result;
+use crate::Handle;
 
 /// The namespace in which Tekton is normally installed, and which contains its settings.
 pub const TEKTON_NAMESPACE: &str = "tekton-pipelines";
@@ -22,10 +22,12 @@ pub const NO_MATCH_SETTING: &str = "trusted-resources-verification-no-match-poli
 
 /// Returns the values of all Tekton settings that users have stored, by the name of the setting.
 /// Blocks the thread while it reads files.
-pub fn stored_settings(node: &dyn ControlPlane) -> Result<BTreeMap<String, String>> {
+pub fn stored_settings(node: &Handle) -> Result<BTreeMap<String, String>> {
     let mut all = BTreeMap::new();
     for name in [DEFAULTS_CONFIG_MAP, FLAGS_CONFIG_MAP] {
-        if let Some(map) = node.object(&ObjectKey::new("ConfigMap", TEKTON_NAMESPACE, name))? {
+        if let Some(map) =
+            node.stored_object(&ObjectKey::new("ConfigMap", TEKTON_NAMESPACE, name))?
+        {
             all.extend(parse_settings(&map.content));
         }
     }

@@ -1,8 +1,6 @@
 //! Tests the Kubernetes API: errors, watches, clients that stop reading, and permissions.
 
 use axum::http::Request;
-use serde_json::{Value, json};
-use tenon_tekton::Object;
 use tonic::body::Body;
 use tower::ServiceExt;
 
@@ -28,7 +26,7 @@ fn map(name: &str, value: &str) -> String {
 }
 
 /// Returns the code, the reason and the message of a Kubernetes `Status`.
-fn status(answer: &HttpResponse) -> (u16, String, String) {
+fn status(answer: &Response) -> (u16, String, String) {
     let status = answer.json();
     assert_eq!((&status["kind"], &status["code"]), (&"Status".into(), &answer.status.into()));
     let text = |name: &str| status[name].as_str().unwrap_or_default().to_owned();
@@ -144,7 +142,7 @@ async fn errors_have_the_format_of_kubernetes() {
 async fn watch(server: &Server, path: &str) -> Vec<Value> {
     let answer = server.get(path).await;
     assert_eq!(answer.status, 200, "{answer:?}");
-    answer.body.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    answer.text().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
 fn kinds(events: &[Value]) -> Vec<&str> {
@@ -323,34 +321,40 @@ async fn tokens_only_have_access_to_their_namespaces() {
     secured.server.stop().await;
 }
 
-/// The mock changes the objects directly, and then reports a change of the run. The watch cache must
-/// read the objects again.
 #[tokio::test]
 async fn a_watch_receives_the_changes_of_a_run() {
     let server = Server::start(Limits::default()).await;
     assert_eq!(server.post(RUNS, &run("a")).await.status, 201);
     let version = server.get(RUNS).await.json()["metadata"]["resourceVersion"].clone();
-    let (node, id) = {
-        let runs = server.node.runs.lock().unwrap();
-        (server.node.clone(), *runs.keys().next().unwrap())
-    };
-    let changes = async move {
-        for step in 0..3 {
-            tokio::time::sleep(Duration::from_millis(60)).await;
-            if let Some(Object::PipelineRun(run)) =
-                node.objects.lock().unwrap().get_mut(&id).unwrap().first_mut()
-            {
-                run.metadata.annotations.insert("step".to_owned(), step.to_string());
-            }
-            node.changes
-                .note(node.changes.version() + 1, [tenon_member::replica::ChangedSubject::Run(id)]);
-        }
-    };
+    for step in ["0", "1", "2"] {
+        let patch = json!({"metadata": {"annotations": {"step": step}}}).to_string();
+        let headers = "content-type: application/merge-patch+json\r\n";
+        assert_eq!(server.ask("PATCH", &format!("{RUNS}/a"), headers, &patch).await.status, 200);
+    }
     let path =
         format!("{RUNS}?watch=1&timeoutSeconds=2&resourceVersion={}", version.as_str().unwrap());
-    let (events, ()) = tokio::join!(watch(&server, &path), changes);
+    let events = watch(&server, &path).await;
     let last = &events.last().unwrap()["object"]["metadata"]["annotations"]["step"];
     assert_eq!(last, "2", "{events:?}");
     assert!(kinds(&events).iter().all(|kind| *kind == "MODIFIED"));
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn the_events_of_a_run_are_still_listed_after_thousands_of_other_runs() {
+    let server = Server::start(Limits::default()).await;
+    let mut agent = server.connect_agent().await;
+    server.execute_run(&mut agent, "early", 0).await;
+    let path = "/api/v1/namespaces/default/events";
+    let before = server.get(path).await.json()["items"].clone();
+    let reasons = before.as_array().unwrap().iter().map(|event| &event["reason"]);
+    assert_eq!(reasons.filter(|reason| *reason == "Succeeded").count(), 2, "{before}");
+
+    server.submit_many("other", 2100).await;
+    let uids = |events: &Value| {
+        let uids = events.as_array().unwrap().iter().map(|it| it["metadata"]["uid"].to_string());
+        uids.collect::<std::collections::BTreeSet<_>>()
+    };
+    assert_eq!(uids(&server.get(path).await.json()["items"]), uids(&before));
     server.stop().await;
 }

@@ -6,13 +6,13 @@ const MANIFEST: &str = "apiVersion: tekton.dev/v1\nkind: TaskRun\nmetadata: {nam
     taskSpec:\n    steps: [{name: s, image: busybox, script: 'true'}]\n";
 
 /// Submits a run with the given headers. `host` is the value of the header `Host`.
-async fn start_run(server: &Server, host: &str, headers: &str) -> HttpResponse {
+async fn start_run(server: &Server, host: &str, headers: &str) -> Response {
     let request = format!(
         "POST /v1/runs HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\ncontent-length: {}\r\n\
          {headers}\r\n{MANIFEST}",
         MANIFEST.len()
     );
-    HttpResponse::parse(&server.raw(request.as_bytes()).await)
+    parse(server.raw(request.as_bytes()).await.as_bytes())
 }
 
 #[tokio::test]
@@ -39,7 +39,7 @@ async fn pages_of_other_sites_cannot_start_runs() {
         assert_eq!(answer.fault().1, refused, "{host} {headers}");
         assert!(answer.json()["hint"].as_str().is_some_and(|hint| !hint.is_empty()), "{answer:?}");
     }
-    assert!(server.node.runs.lock().unwrap().is_empty());
+    assert_eq!(server.count_runs(), 0);
     server.stop().await;
 }
 

@@ -1,0 +1,98 @@
+//! Read access to the event log of a coordinator.
+
+use std::sync::Arc;
+
+use tenon_engine::RunId;
+use tenon_member::event_log::EventLogReader;
+use tenon_member::fault::Result;
+use tenon_member::replica::RunIndex;
+use tokio::sync::watch;
+
+use super::Handle;
+
+/// Read access to the event log. Its records have consecutive indexes and the format of
+/// [`tenon_history::encode`]. Readers must skip records that are not events.
+#[derive(Clone)]
+pub struct EventSource(Log);
+
+#[derive(Clone)]
+enum Log {
+    Stored {
+        reader: EventLogReader,
+        index: RunIndex,
+    },
+    /// The node belongs to no cluster, and therefore has no events. The sender keeps the channel
+    /// of [`EventSource::visible`] open.
+    Empty(watch::Sender<u64>),
+}
+
+impl Handle {
+    /// Returns read access to the event log of this coordinator.
+    pub fn events(&self) -> EventSource {
+        EventSource(match self.member() {
+            Some(member) => {
+                Log::Stored { reader: member.events.clone(), index: member.index.clone() }
+            }
+            None => Log::Empty(watch::Sender::default()),
+        })
+    }
+}
+
+impl EventSource {
+    /// Returns a channel with the index of the newest record that clients may read. The channel is
+    /// closed when the coordinator stops.
+    pub fn visible(&self) -> watch::Receiver<u64> {
+        match &self.0 {
+            Log::Stored { reader, .. } => reader.watch(),
+            Log::Empty(visible) => visible.subscribe(),
+        }
+    }
+
+    /// Returns the index of the oldest record that was not deleted.
+    pub fn first_index(&self) -> u64 {
+        let Log::Stored { reader, .. } = &self.0 else { return 1 };
+        reader.first_index()
+    }
+
+    /// Reads records that are still in memory, beginning with the index `from`. Returns about
+    /// `max_bytes`, but at least one record if there is one. Returns `None` if the records must be
+    /// read from the disk with [`EventSource::read`].
+    pub fn read_memory(&self, from: u64, max_bytes: usize) -> Option<Vec<(u64, Arc<[u8]>)>> {
+        let Log::Stored { reader, .. } = &self.0 else { return Some(Vec::new()) };
+        reader.read_tail(from, reader.visible(), max_bytes)
+    }
+
+    /// Reads records, beginning with the index `from`. Returns about `max_bytes`, but at least one
+    /// record if there is one. Blocks the thread while it reads files.
+    pub fn read(&self, from: u64, max_bytes: usize) -> Result<Vec<(u64, Arc<[u8]>)>> {
+        let Log::Stored { reader, .. } = &self.0 else { return Ok(Vec::new()) };
+        Ok(reader.read(from, max_bytes)?)
+    }
+
+    /// Returns the index of the record at which a client must start to read all events after `seq`.
+    /// The client may also get a few earlier events. Blocks the thread.
+    pub fn after(&self, seq: u64) -> Result<u64> {
+        let Log::Stored { reader, .. } = &self.0 else { return Ok(1) };
+        Ok(reader.after(seq)?)
+    }
+
+    /// Returns the index ranges of the records that contain the events of a run, beginning with the
+    /// record `from`. The ranges are in ascending order and include both ends. They can also
+    /// contain records of other runs. Blocks the thread.
+    pub fn ranges_of(&self, run: RunId, from: u64) -> Result<Vec<(u64, u64)>> {
+        let Log::Stored { index, .. } = &self.0 else { return Ok(Vec::new()) };
+        Ok(inclusive(index.events(run, from)?))
+    }
+
+    /// Returns the index ranges of the records that contain the events of a run, like
+    /// [`EventSource::ranges_of`], but without the output of its steps. Blocks the thread.
+    pub fn milestones_of(&self, run: RunId, from: u64) -> Result<Vec<(u64, u64)>> {
+        let Log::Stored { index, .. } = &self.0 else { return Ok(Vec::new()) };
+        Ok(inclusive(index.milestones(run, from)?))
+    }
+}
+
+/// Converts ranges that exclude their end to ranges that include it.
+fn inclusive(ranges: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
+    ranges.into_iter().map(|(first, end)| (first, end - 1)).collect()
+}
