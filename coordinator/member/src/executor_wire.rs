@@ -1,5 +1,6 @@
 //! Conversion between the protobuf messages of executors and the types of the engine.
 
+use tenon_backoff::Backoff;
 use tenon_engine::custom::{
     ExecutorCall, ExecutorRequest, ExecutorResponse, ExecutorState, MAX_STATE_BYTES, OutputChunk,
     Phase,
@@ -21,7 +22,7 @@ const MAX_LINE_BYTES: usize = 64 << 10;
 /// Returns the time in milliseconds before an executor is called again after this number of
 /// failures.
 pub(crate) fn retry_delay_ms(failures: u32) -> u64 {
-    (1_000 << failures.min(9)).min(300_000)
+    Backoff::from_millis(1_000, 300_000).delay_ms(failures).unsigned_abs()
 }
 
 /// Returns the ID of the attempt that a message refers to, or `None` if the run ID is invalid.

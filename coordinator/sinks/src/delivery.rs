@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
+use tenon_backoff::Backoff;
 use tenon_engine::event::Status;
 use tenon_engine::{Event, Kind, RunId, Time};
 use tenon_excerpt::FailureCause;
@@ -20,8 +21,8 @@ const MAX_BATCH_EVENTS: usize = 100;
 /// The number of attempts to send an event whose content the sink rejects. Afterwards, the event is
 /// skipped, so that it does not block the later ones.
 const MAX_REJECTIONS: u32 = 3;
-/// The maximum backoff after failures, in milliseconds.
-const MAX_BACKOFF_MS: i64 = 300_000;
+/// The delays before a message is sent to a sink again.
+const BACKOFF: Backoff = Backoff::from_millis(1_000, 300_000);
 /// The maximum pause that a sink can request, in milliseconds.
 const MAX_REQUESTED_PAUSE_MS: i64 = 3_600_000;
 /// The minimum interval between updates of the stored progress, in milliseconds.
@@ -102,7 +103,7 @@ impl Delivery {
             uid: uid.to_owned(),
             base: if sink.link.is_empty() { base.to_owned() } else { sink.link.clone() },
             sink,
-            outbox: Outbox::new(progress.next, MAX_BACKOFF_MS),
+            outbox: Outbox::new(progress.next, BACKOFF),
             saved: progress.clone(),
             progress,
             batch: MAX_BATCH_EVENTS,

@@ -6,10 +6,8 @@
 
 use std::collections::VecDeque;
 
+use tenon_backoff::Backoff;
 use tenon_engine::Time;
-
-/// The backoff after the first failure, in milliseconds. It doubles with each failure.
-const INITIAL_BACKOFF_MS: i64 = 1_000;
 
 /// The next action for an [`Outbox`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,27 +35,27 @@ pub struct Outbox<M> {
     failures: u32,
     /// The start and the end of the current backoff. If the clock is before the start, it was set
     /// back, and the backoff is ignored.
-    backoff: (Time, Time),
-    max_backoff_ms: i64,
+    pause: (Time, Time),
+    backoff: Backoff,
 }
 
 impl<M> Outbox<M> {
-    /// Creates an empty queue that begins with the event log record `next`. `max_backoff_ms` is the
-    /// maximum backoff in milliseconds.
-    pub fn new(next: u64, max_backoff_ms: i64) -> Outbox<M> {
+    /// Creates an empty queue that begins with the event log record `next`. `backoff` determines the
+    /// delays after failures.
+    pub fn new(next: u64, backoff: Backoff) -> Outbox<M> {
         Outbox {
             done: next,
             read: next,
             queue: VecDeque::new(),
             failures: 0,
-            backoff: (Time(0), Time(0)),
-            max_backoff_ms,
+            pause: (Time(0), Time(0)),
+            backoff,
         }
     }
 
     /// Returns the next action. `visible` is the index of the last record in the event log.
     pub fn step(&self, now: Time, visible: u64) -> Step {
-        let (from, until) = self.backoff;
+        let (from, until) = self.pause;
         match self.queue.is_empty() {
             _ if from <= now && now < until => Step::Wait(until),
             false => Step::Send,
@@ -114,9 +112,9 @@ impl<M> Outbox<M> {
     /// Starts the backoff, because a message was not accepted or the event log could not be read.
     /// `least_ms` is the minimum delay in milliseconds.
     pub fn failed(&mut self, now: Time, least_ms: i64) {
-        let wait = INITIAL_BACKOFF_MS << self.failures.min(20);
+        let wait = self.backoff.delay_ms(self.failures);
         self.failures += 1;
-        self.backoff = (now, now.plus_millis(wait.min(self.max_backoff_ms).max(least_ms)));
+        self.pause = (now, now.plus_millis(wait.max(least_ms)));
     }
 
     /// Returns the index of the event log record from which a new leader has to continue.

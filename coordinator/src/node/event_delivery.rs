@@ -9,6 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenon_backoff::Backoff;
 use tenon_consensus::Role;
 use tenon_engine::Time;
 use tenon_member::command::Command;
@@ -29,8 +30,8 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(5);
 /// update stores the latest position.
 const SAVE_TIMEOUT_MS: i64 = 5_000;
 
-/// The maximum time to wait after a backend has failed, in milliseconds.
-pub(super) const MAX_BACKOFF_MS: i64 = 30_000;
+/// The delays before spans or log lines are sent to an OpenTelemetry backend again.
+pub(super) const EXPORT_BACKOFF: Backoff = Backoff::from_millis(1_000, 30_000);
 
 /// An external receiver of the events in the event log, such as a tracing backend or a sink.
 pub(super) trait EventReceiver: Send {

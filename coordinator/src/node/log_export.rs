@@ -14,7 +14,7 @@ use tenon_reporter::otlp::{ExportProgress, LineExporter};
 use tenon_sinks::{Outbox, Step};
 
 use super::Handle;
-use super::event_delivery::{EventReceiver, MAX_BACKOFF_MS, StoredPosition};
+use super::event_delivery::{EXPORT_BACKOFF, EventReceiver, StoredPosition};
 
 /// An OpenTelemetry backend for log records.
 struct LogBackend<'a> {
@@ -36,7 +36,7 @@ impl Handle {
         let begin = |next, stored_position| LogBackend {
             handle: &self,
             exporter: &exporter,
-            outbox: Outbox::new(next, MAX_BACKOFF_MS),
+            outbox: Outbox::new(next, EXPORT_BACKOFF),
             sent: ExportProgress::default(),
             refuses: false,
             stored_position,

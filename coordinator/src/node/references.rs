@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenon_backoff::Backoff;
 use tenon_engine::resolved::Reference;
 use tenon_engine::{RunId, Submission};
 use tenon_intake::{FetchedReference, FetchedReferencesByKey, PreparedRun, RequestDraft};
@@ -38,10 +39,8 @@ pub(super) const RETRY_INTERVAL_MS: u64 = 300_000;
 /// The time in milliseconds after the submission of a run during which servers that do not respond
 /// are contacted again.
 const MAX_RETRY_AGE_MS: i64 = 600_000;
-/// The initial backoff for a server that does not respond. It doubles with each attempt.
-const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
-/// The maximum backoff for a server that does not respond.
-const MAX_BACKOFF: Duration = Duration::from_secs(30);
+/// The delays before a server that does not respond is contacted again.
+const BACKOFF: Backoff = Backoff::from_millis(1_000, 30_000);
 /// The timeout for storing the fetched references in the cluster.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum number of remote references of one run, including references in the fetched objects.
@@ -222,7 +221,7 @@ impl Handle {
         runs: &[RunId],
         deadline: Instant,
     ) -> resolve::Result<resolve::ResolvedObject> {
-        let (mut pause, mut reported) = (INITIAL_BACKOFF, String::new());
+        let (mut delays, mut reported) = (BACKOFF.delays(), String::new());
         loop {
             let answer =
                 timeout_at(deadline, resolver.fetch(question)).await.unwrap_or_else(|_| {
@@ -231,7 +230,7 @@ impl Handle {
                 });
             let Err(error) = &answer else { return answer };
             let Some(asked) = error.again else { return answer };
-            let wait = pause.max(asked);
+            let wait = delays.next_delay().max(asked);
             let is_late = deadline.saturating_duration_since(Instant::now()) <= wait;
             if is_late || !self.is_any_waiting(runs).await {
                 return answer;
@@ -249,7 +248,6 @@ impl Handle {
                 reported = why;
             }
             sleep(wait).await;
-            pause = (pause * 2).min(MAX_BACKOFF);
         }
     }
 

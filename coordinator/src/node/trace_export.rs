@@ -14,7 +14,7 @@ use tenon_reporter::spans::{self, Span};
 use tenon_sinks::{Outbox, Step};
 
 use super::Handle;
-use super::event_delivery::{EventReceiver, MAX_BACKOFF_MS, StoredPosition};
+use super::event_delivery::{EXPORT_BACKOFF, EventReceiver, StoredPosition};
 
 /// An OpenTelemetry backend for traces.
 struct TraceBackend<'a> {
@@ -31,7 +31,7 @@ impl Handle {
         let begin = |next, stored_position| TraceBackend {
             handle: &self,
             exporter: &exporter,
-            outbox: Outbox::new(next, MAX_BACKOFF_MS),
+            outbox: Outbox::new(next, EXPORT_BACKOFF),
             stored_position,
         };
         self.send_to_backend(|meta| meta.traced, begin).await;

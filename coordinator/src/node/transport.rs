@@ -7,6 +7,7 @@ use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use tenon_backoff::Backoff;
 use tenon_client::Access;
 use tenon_consensus::{NodeId, Outgoing};
 use tenon_member::replica::Member;
@@ -31,16 +32,10 @@ const MAX_QUEUED_MESSAGES: usize = 4096;
 const BATCH_BYTES: usize = 1 << 20;
 /// The maximum number of batches of Raft messages that wait in the stream to a member.
 const MAX_QUEUED_BATCHES: usize = 16;
-/// The times to wait between consecutive attempts to reach a member. The last one is used for all
-/// further attempts.
-const BACKOFF: [Duration; 4] = [
-    Duration::from_millis(20),
-    Duration::from_millis(50),
-    Duration::from_millis(100),
-    Duration::from_millis(250),
-];
+/// The delays between consecutive attempts to reach a member.
+const BACKOFF: Backoff = Backoff::from_millis(25, 250);
 /// The number of consecutive failures that are not logged, because a member may only be restarting.
-const UNLOGGED_FAILURES: usize = 3;
+const UNLOGGED_FAILURES: u32 = 3;
 /// The timeout for a connection to a member.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout for a part of a Raft snapshot.
@@ -101,7 +96,7 @@ impl Transport {
     /// Sends the queued messages to a member. Opens a stream if there is a message, and reopens it
     /// after failures.
     async fn send_queue(self, to: NodeId, mut queue: mpsc::Receiver<Outgoing>) {
-        let mut failures = 0usize;
+        let mut failures = 0u32;
         let mut logged = String::new();
         while let Some(first) = queue.recv().await {
             let snapshot = first.is_snapshot;
@@ -112,7 +107,7 @@ impl Transport {
                     logged.clear();
                 }
                 StreamEnd::Refused(why) => {
-                    failures += 1;
+                    failures = failures.saturating_add(1);
                     if failures > UNLOGGED_FAILURES && why != logged {
                         tracing::warn!(to, "cannot reach another coordinator: {why}");
                         logged = why;
@@ -120,7 +115,7 @@ impl Transport {
                 }
             }
             self.report_unreachable(to, snapshot);
-            tokio::time::sleep(BACKOFF[failures.min(BACKOFF.len() - 1)]).await;
+            tokio::time::sleep(BACKOFF.delay(failures)).await;
             // The queued messages are outdated by now. Raft sends the current ones.
             while let Ok(message) = queue.try_recv() {
                 if message.is_snapshot {

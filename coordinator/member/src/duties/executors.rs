@@ -10,6 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tenon_backoff::Backoff;
 use tenon_engine::custom::{CustomKind, ExecutorCall, ExecutorStep};
 use tenon_engine::{AttemptId, RunId, Time};
 use tenon_proto::control::v1::{Executor, ExecutorKind};
@@ -30,9 +31,13 @@ const MAX_ASSIGNMENT_AGE_MS: u64 = 2_000;
 const WAIT_EVENT_DELAY_MS: u64 = 2_000;
 /// Maximum number of parallel calls to an executor that does not specify its own limit.
 const DEFAULT_PARALLEL_CALLS: u32 = 16;
-/// Initial and maximum interval in milliseconds between two calls for a custom task, if the
-/// executor does not request an interval.
-const CALL_INTERVAL_MS: (u64, u64) = (1_000, 30_000);
+/// The growing interval between two calls for a custom task, if the executor does not request an
+/// interval.
+const CALL_INTERVAL: Backoff = Backoff::from_millis(1_000, 30_000);
+
+fn call_interval_ms(unchanged_calls: u32) -> u64 {
+    CALL_INTERVAL.delay_ms(unchanged_calls).unsigned_abs()
+}
 
 /// The connected executors, and the custom tasks for which they must be called. All times refer to
 /// the monotonic clock.
@@ -84,7 +89,8 @@ struct CustomTask {
     /// The session of the executor that was called last, and whether this executor failed to
     /// answer.
     last: Option<(SessionId, bool)>,
-    pause: u64,
+    /// The number of calls since the last change of the task. It determines the next interval.
+    unchanged_calls: u32,
     since: u64,
     is_reported: bool,
     decisions: usize,
@@ -217,7 +223,7 @@ impl Executors {
                 assignment: None,
                 may_begin_until: if is_given { self.previous_leader_until } else { 0 },
                 last: None,
-                pause: CALL_INTERVAL_MS.0,
+                unchanged_calls: 0,
                 since: now,
                 is_reported: false,
                 decisions,
@@ -430,8 +436,8 @@ impl Executors {
             self.schedule(attempt, now);
             return;
         }
-        let after = after.unwrap_or(task.pause);
-        task.pause = (task.pause * 2).min(CALL_INTERVAL_MS.1);
+        let after = after.unwrap_or(call_interval_ms(task.unchanged_calls));
+        task.unchanged_calls = task.unchanged_calls.saturating_add(1);
         self.schedule(attempt, now + after);
     }
 
@@ -444,9 +450,9 @@ impl Executors {
         after: Option<u64>,
     ) {
         if let Some(task) = self.tasks.get_mut(attempt) {
-            task.pause = CALL_INTERVAL_MS.0;
+            task.unchanged_calls = 0;
             task.proposed =
-                Some(PendingProposal { asked, after: after.unwrap_or(CALL_INTERVAL_MS.0) });
+                Some(PendingProposal { asked, after: after.unwrap_or(call_interval_ms(0)) });
         }
     }
 

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
+use tenon_backoff::Backoff;
 use tenon_engine::Time;
 use tenon_member::coordinator::{CLOCK_TOLERANCE_MS, ClockComparison};
 use tenon_member::threads::apply_thread::now;
@@ -21,11 +22,8 @@ use crate::node::{Handle, MemberNode, transport};
 
 /// The timeout for a request to another member.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// The initial interval between comparisons while the clocks of a majority do not agree. It doubles
-/// each time.
-const INITIAL_RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// The maximum interval between comparisons while the clocks of a majority do not agree.
-const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// The intervals between comparisons while the clocks of a majority do not agree.
+const BACKOFF: Backoff = Backoff::from_millis(100, 5_000);
 
 /// Compares this node's clock with the clocks of the other members.
 #[derive(Default)]
@@ -73,8 +71,7 @@ impl PeerClocks {
 
     /// Returns the time to wait after a comparison in which the clocks of a majority did not agree.
     pub(in crate::node) fn retry_interval(&self) -> Duration {
-        (INITIAL_RETRY_INTERVAL * 2u32.saturating_pow(self.attempts.min(10)))
-            .min(MAX_RETRY_INTERVAL)
+        BACKOFF.delay(self.attempts)
     }
 
     /// Logs what has changed since the last comparison, for example that the clock of another

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use tenon_backoff::Backoff;
 use tenon_forge::{BranchSnapshot, Repository, has_webhook_delivery, parse_ref_name};
 use tenon_member::fault::{Fault, Result};
 use tokio::time::{Duration, Instant};
@@ -65,8 +66,8 @@ impl ComparisonSchedule {
 
     /// Sets the time of the next comparison. The interval doubles with each consecutive failure.
     pub fn advance(&mut self, failures: u32) {
-        let backoff = self.interval.saturating_mul(1 << failures.min(12));
-        self.due = Instant::now() + backoff.min(MAX_BACKOFF.max(self.interval));
+        let backoff = Backoff::new(self.interval, MAX_BACKOFF.max(self.interval));
+        self.due = Instant::now() + backoff.delay(failures);
     }
 }
 

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use tenon_backoff::Backoff;
 use tenon_excerpt::FailureCause;
 use tenon_forge::{
     CallOutcome, CommitState, CommitStatus, Delivery, Repository, RepositoryApi, Stage,
@@ -12,15 +13,10 @@ use tenon_member::fault::Result;
 use tokio::time::{Duration, Instant};
 
 use super::forge_requests::{read_outcome, send};
-use super::{MAX_TOKEN_AGE, RepositoryWorker, StepError, lock};
+use super::{FORGE_BACKOFF, MAX_TOKEN_AGE, RepositoryWorker, StepError, lock};
 use crate::blocking;
 use crate::object_keys::delivery_key;
 use crate::run_records::find_failure_cause;
-
-/// The time to wait after the first error of a forge before commit statuses are sent again.
-const INITIAL_PAUSE: Duration = Duration::from_secs(2);
-/// The maximum time to wait after repeated errors of a forge before commit statuses are sent again.
-const MAX_PAUSE: Duration = Duration::from_secs(600);
 
 /// The maximum pause that a forge can request.
 const MAX_REQUESTED_PAUSE: Duration = Duration::from_secs(7_200);
@@ -189,12 +185,10 @@ impl RepositoryWorker {
     fn pause(&self, name: &str, after: Option<u64>) {
         let mut state = lock(&self.state);
         let (until, times) = state.paused.entry(name.to_owned()).or_insert((Instant::now(), 0));
-        let factor = 2_u32.pow((*times).min(10));
-        *times += 1;
         // If the forge rejects requests again after the requested pause, the next pause is longer.
-        let asked =
-            after.map(|seconds| (Duration::from_secs(seconds) * factor).min(MAX_REQUESTED_PAUSE));
-        *until = Instant::now() + asked.unwrap_or((INITIAL_PAUSE * factor).min(MAX_PAUSE));
+        let requested = after.map(|it| Backoff::new(Duration::from_secs(it), MAX_REQUESTED_PAUSE));
+        *until = Instant::now() + requested.unwrap_or(FORGE_BACKOFF).delay(*times);
+        *times += 1;
     }
 
     async fn expected_status(&self, report: &StatusReport) -> Result<ExpectedStatus> {

@@ -30,6 +30,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tenon_backoff::Backoff;
 use tenon_consensus::Role;
 use tenon_forge::{CommitState, Delivery, Repository, Stage, StatusReport, TriggerResult};
 use tenon_member::fault::{Fault, Result};
@@ -52,11 +53,8 @@ const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const CHANGE_BATCH_DELAY: Duration = Duration::from_millis(30);
 /// The timeout for storing a change in the cluster.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Half of the time in milliseconds to wait after the first failure to process a delivery. The
-/// waiting time doubles with each failure.
-const BACKOFF_BASE_MS: i64 = 2_000;
-/// The maximum time in milliseconds to wait between attempts to process a delivery.
-const MAX_BACKOFF_MS: i64 = 600_000;
+/// The delays before a delivery is processed again, or a commit status is sent again.
+const FORGE_BACKOFF: Backoff = Backoff::from_millis(2_000, 600_000);
 /// The longest pause that a forge can request, in milliseconds. It is longer than an hour, because
 /// GitHub's rate limits are per hour.
 const MAX_REQUESTED_PAUSE_MS: i64 = 7_200_000;
@@ -504,7 +502,7 @@ fn record_failure(delivery: &mut Delivery, error: &StepError, now_ms: i64) {
         delivery.stage = if delivery.reports.is_empty() { Stage::Done } else { Stage::Started };
         delivery.findings.push(TriggerResult { name, why, failed: true, run: None });
     } else {
-        let wait = (BACKOFF_BASE_MS << delivery.tries.min(16)).min(MAX_BACKOFF_MS);
+        let wait = FORGE_BACKOFF.delay_ms(delivery.tries);
         let asked = match error {
             StepError::RateLimited(_, seconds) => {
                 i64::try_from(*seconds).unwrap_or_default() * 1000
