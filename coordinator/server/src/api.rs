@@ -14,12 +14,12 @@ use tenon_engine::{RunId, Time};
 use tenon_intake::PreparedRun;
 use tenon_member::command::{Cancel, Command, Decide, Release};
 use tenon_member::fault::{Fault, Result};
-use tenon_member::metrics::{Metrics, OpenStreamGuard};
+use tenon_member::metrics::Metrics;
 use tenon_proto::control::v1::{
     CancelRunRequest, DecideRunRequest, Detail, ExplainRunRequest, ExplainRunResponse,
     GetRunObjectsRequest, GetRunRequest, ListRunWorkspacesRequest, ListRunWorkspacesResponse,
     ListRunsRequest, ListRunsResponse, ReleaseRunRequest, RemoveRunRequest, RerunRunRequest,
-    RerunRunResponse, Run, RunObjects, SubmitRequest, SubmitResponse, SubscribeRequest,
+    RerunRunResponse, Run, RunObjects, SubmitRequest, SubmitResponse,
 };
 use tenon_query::fields;
 use tenon_query::runs::RunQuery;
@@ -30,13 +30,12 @@ use tokio_util::sync::CancellationToken;
 use super::Limits;
 use super::access::{Caller, now};
 use super::active_requests::ActiveRequest;
-use super::event_filter::EventFilter;
 use super::logs::LogIndexCache;
 use super::recent_runs::RecentRuns;
 use super::results::SearchIndex;
 use super::shells::Shells;
 use super::submission::{create_idempotency_key, prepare_run};
-use super::subscription::{StreamTimeouts, Subscription, newest_seq};
+use super::subscription::newest_seq;
 
 /// Maximum size, in bytes, of manifests that are processed on the current thread. Larger ones are
 /// processed on a separate thread, so that they do not delay other requests.
@@ -336,92 +335,6 @@ impl Api {
         Ok(ListRunWorkspacesResponse { workspaces })
     }
 
-    /// Opens an event stream. If the client does not want to wait for new events, the stream
-    /// contains all events that were acknowledged before the request, and then ends.
-    pub async fn subscribe(
-        &self,
-        request: SubscribeRequest,
-        context: &RequestContext,
-    ) -> Result<Subscription> {
-        let caller = &context.caller;
-        fields::kinds(&request.kinds)?;
-        if !request.namespace.is_empty() {
-            fields::namespace(&request.namespace)?;
-            caller.check_namespace(&request.namespace)?;
-        }
-        let run = match &*request.run {
-            "" => None,
-            id => Some(fields::run_id(id)?),
-        };
-        if self.shutdown.is_cancelled() {
-            return Err(stopping_error());
-        }
-        match run {
-            _ if !request.follow => self.barrier(context).await?,
-            Some(run) => self.catch_up_with_run(run, context).await?,
-            None => {}
-        }
-        if let Some(run) = run {
-            self.check_run_visible(caller, run).await?;
-        }
-        self.check_since(request.since, context).await?;
-        let counted = self.count_event_stream()?;
-        let event_filter = EventFilter {
-            since: request.since,
-            follow: request.follow,
-            run,
-            namespace: request.namespace,
-            namespaces: caller.namespaces(),
-            kinds: request.kinds,
-            tasks: request.tasks,
-            steps: request.steps,
-        };
-        let Limits { idle_interval, stall_timeout, not_ready_timeout, .. } = self.limits;
-        let timeouts = StreamTimeouts { idle_interval, stall_timeout, not_ready_timeout };
-        Subscription::open(
-            self.node.clone(),
-            event_filter,
-            timeouts,
-            self.shutdown.clone(),
-            counted,
-        )
-        .await
-    }
-
-    /// Counts a new event stream until the returned guard is dropped. Fails if this coordinator
-    /// already serves the maximum number of event streams.
-    pub(super) fn count_event_stream(&self) -> Result<OpenStreamGuard> {
-        let open = self.metrics.subscribers();
-        if open >= self.limits.max_event_streams {
-            let message =
-                format!("this coordinator already serves {open} event streams, which is the limit");
-            return Err(Fault::new("overloaded/subscribers", message)
-                .hint("connect to another coordinator"));
-        }
-        Ok(OpenStreamGuard::new(self.metrics.clone()))
-    }
-
-    /// Fails if a client wants to continue after an event that does not exist. Its number `since`
-    /// then comes from another cluster, or from the time before a backup was restored.
-    async fn check_since(&self, since: u64, context: &RequestContext) -> Result<()> {
-        let newest = || {
-            let source = self.node.events();
-            blocking(move || newest_seq(&source))
-        };
-        if since == 0 || since <= newest().await? {
-            return Ok(());
-        }
-        self.before_deadline(context, self.node.read_barrier(context.deadline)).await?;
-        let newest = newest().await?;
-        if since <= newest {
-            return Ok(());
-        }
-        let message = format!("seq {since} does not exist yet; the newest event has seq {newest}");
-        let hint = "after a backup was restored, the numbers continue from the end of the \
-                    backup; start at the oldest event with since=0";
-        Err(Fault::new("invalid/since", message).hint(hint).field("since"))
-    }
-
     /// Executes a request, and updates the request metrics and the number of requests in progress.
     pub async fn with_metrics<T>(
         &self,
@@ -441,16 +354,6 @@ impl Api {
         result
     }
 
-    /// Waits until this coordinator has applied all committed log entries, if it does not know the
-    /// run yet. The client may have learnt of the run from another coordinator.
-    async fn catch_up_with_run(&self, run: RunId, context: &RequestContext) -> Result<()> {
-        let node = self.node.clone();
-        if blocking(move || node.get_run(run)).await?.is_some() {
-            return Ok(());
-        }
-        self.barrier(context).await
-    }
-
     /// Fails if the client has no access to the run. Also adds the run to the audit log entry of
     /// the request.
     pub(super) async fn check_run_access(
@@ -468,7 +371,7 @@ impl Api {
 
     /// Fails if the client has no access to the run. The error `not-found/run` does not reveal that
     /// the run exists.
-    async fn check_run_visible(&self, caller: &Caller, run: RunId) -> Result<()> {
+    pub(super) async fn check_run_visible(&self, caller: &Caller, run: RunId) -> Result<()> {
         if caller.can_access_all() {
             return Ok(());
         }

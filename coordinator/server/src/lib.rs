@@ -15,6 +15,7 @@ mod claims;
 mod cluster;
 mod deadline;
 mod deliveries;
+mod event_buffer;
 pub mod event_filter;
 mod fault;
 mod files;
@@ -37,6 +38,7 @@ mod session;
 mod shells;
 mod sinks;
 mod submission;
+mod subscribe;
 mod subscription;
 mod trust;
 

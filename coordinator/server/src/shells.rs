@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tenon_coordinator::blocking;
-use tenon_engine::{Event, RunId};
+use tenon_engine::RunId;
 use tenon_member::fault::{Fault, Result};
 use tenon_proto::agent::v1::shell_input::What;
 use tenon_proto::agent::v1::{
@@ -22,6 +22,7 @@ use tonic::Streaming;
 use super::access::Caller;
 use super::api::{Api, RequestContext};
 use super::subscription::StreamItem;
+use crate::event_buffer::DecodedEvents;
 
 /// Time that an agent has to connect after a user has requested a shell.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -206,7 +207,7 @@ impl Api {
     ) -> Result<(String, u32)> {
         let (run, kinds) = (run.to_string(), vec!["task-start".to_owned()]);
         let request = SubscribeRequest { run, kinds, ..SubscribeRequest::default() };
-        let mut begins = self.subscribe(request, context).await?;
+        let mut begins = self.subscribe::<DecodedEvents>(request, context).await?;
         let mut found = None;
         loop {
             let batch = match self.before_deadline(context, begins.next()).await? {
@@ -214,8 +215,7 @@ impl Api {
                 StreamItem::Idle(_) => continue,
                 StreamItem::End => break,
             };
-            for line in batch.text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
-                let event: Event = serde_json::from_slice(line).map_err(Fault::internal)?;
+            for event in batch.into_iter().map(|decoded| decoded.event) {
                 let is_it = event.task_run.as_ref() == Some(&attempt.task_run)
                     && event.attempt == Some(attempt.attempt);
                 if is_it && let Some(agent) = event.agent {

@@ -13,12 +13,12 @@ use tenon_coordinator::{Handle, blocking};
 use tenon_history::{self as history, StoredEvent};
 use tenon_member::fault::{Fault, Result};
 use tenon_member::metrics::OpenStreamGuard;
-use tenon_reporter::json::JsonLineWriter;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::batch::LineBatch;
+use super::event_buffer::{EventBuffer, JsonLines};
 use super::event_filter::{EventFilter, EventHeader};
 use super::record_selector::{BATCH_BYTES, RecordSelector, read_records, read_size};
 
@@ -27,9 +27,9 @@ const MAX_RANGES_PER_READ: usize = 256;
 
 /// The result of [`Subscription::next`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum StreamItem {
-    /// The next lines of the event stream.
-    Batch(LineBatch),
+pub enum StreamItem<Batch = LineBatch> {
+    /// The next events.
+    Batch(Batch),
     /// No event has matched the filter within the time limit. The number is the `seq` of the last
     /// event that was examined, after which the client can continue.
     Idle(u64),
@@ -53,8 +53,9 @@ pub struct StreamTimeouts {
 /// Interval at which a stream without new events checks whether this coordinator is ready.
 const READINESS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A client's position in the event stream, with the filter for the events.
-pub struct Subscription {
+/// A client's position in the event stream, with the filter for the events. The buffer `B`
+/// determines the form in which the events are returned.
+pub struct Subscription<B = JsonLines> {
     node: Handle,
     source: EventSource,
     visible: watch::Receiver<u64>,
@@ -69,10 +70,9 @@ pub struct Subscription {
     ranges: VecDeque<(u64, u64)>,
     selector: RecordSelector,
     seq: u64,
-    lines: JsonLineWriter,
     has_ended: bool,
-    /// Lines that are ready for the client, but were not returned yet.
-    pending_lines: LineBatch,
+    /// Events that are ready for the client, but were not returned yet.
+    buffer: B,
     /// The time when the client got its last lines, if more data was available then. It shows
     /// whether the client reads too slowly.
     last_returned_at: Option<Instant>,
@@ -82,7 +82,7 @@ pub struct Subscription {
     _counted: OpenStreamGuard,
 }
 
-impl Subscription {
+impl<B: EventBuffer> Subscription<B> {
     /// Opens an event stream that begins after the event `since` of the filter. Fails with
     /// `not-found/run` if the selected run does not exist, or with `gone/events` if some of the
     /// requested events were deleted.
@@ -92,7 +92,7 @@ impl Subscription {
         timeouts: StreamTimeouts,
         shutdown: CancellationToken,
         counted: OpenStreamGuard,
-    ) -> Result<Subscription> {
+    ) -> Result<Self> {
         let source = node.events();
         let visible = source.visible();
         let next = {
@@ -118,9 +118,8 @@ impl Subscription {
             next,
             ranges: VecDeque::new(),
             selector: RecordSelector::default(),
-            lines: JsonLineWriter::new(),
             has_ended: false,
-            pending_lines: LineBatch::default(),
+            buffer: B::default(),
             last_returned_at: None,
             not_ready_since: None,
             _counted: counted,
@@ -135,16 +134,16 @@ impl Subscription {
 
     /// Returns the next events. If the filter asks for new events, waits until some arrive. Must
     /// not be called again after an error.
-    pub async fn next(&mut self) -> Result<StreamItem> {
+    pub async fn next(&mut self) -> Result<StreamItem<B::Batch>> {
         self.next_before(Instant::now() + self.timeouts.idle_interval).await
     }
 
     /// Returns the next events without waiting, or [`StreamItem::Idle`] if there are none.
-    pub async fn next_available(&mut self) -> Result<StreamItem> {
+    pub async fn next_available(&mut self) -> Result<StreamItem<B::Batch>> {
         self.next_before(Instant::now()).await
     }
 
-    async fn next_before(&mut self, idle_at: Instant) -> Result<StreamItem> {
+    async fn next_before(&mut self, idle_at: Instant) -> Result<StreamItem<B::Batch>> {
         if let Some(taken) = self.last_returned_at.take()
             && taken.elapsed() > self.timeouts.stall_timeout
         {
@@ -156,22 +155,21 @@ impl Subscription {
         if let Some(batch) = self.take_batch() {
             return Ok(StreamItem::Batch(batch));
         }
-        let mut text = Vec::new();
-        while !self.has_ended && text.len() < BATCH_BYTES {
+        while !self.has_ended && self.buffer.size() < BATCH_BYTES {
             let visible = *self.visible.borrow_and_update();
             match self.read(visible).await? {
                 Some(records) => {
                     for (index, record) in records {
-                        self.process_record(index, &record, &mut text)?;
+                        self.process_record(index, &record)?;
                         // Compressed output can be many times larger after decompression.
-                        if self.has_ended || text.len() >= BATCH_BYTES {
+                        if self.has_ended || self.buffer.size() >= BATCH_BYTES {
                             break;
                         }
                     }
                     // A reader whose filter matches few events must not block other tasks.
                     tokio::task::yield_now().await;
                 }
-                None if !text.is_empty() => break,
+                None if self.buffer.size() > 0 => break,
                 None if self.run_is_over(visible).await? || !self.filter.follow => {
                     self.has_ended = true;
                 }
@@ -181,7 +179,6 @@ impl Subscription {
                 None => self.wait(idle_at).await?,
             }
         }
-        self.pending_lines = LineBatch { text: text.into(), last_seq: self.seq };
         match self.take_batch() {
             Some(batch) => Ok(StreamItem::Batch(batch)),
             None => Ok(StreamItem::End),
@@ -217,11 +214,11 @@ impl Subscription {
         Ok(())
     }
 
-    /// Returns the next of the lines that are ready for the client, or `None` if there are none.
+    /// Returns the next of the events that are ready for the client, or `None` if there are none.
     /// Large batches are returned in several parts.
-    fn take_batch(&mut self) -> Option<LineBatch> {
-        let piece = self.pending_lines.take_message()?;
-        if !self.pending_lines.text.is_empty() || self.next <= *self.visible.borrow() {
+    fn take_batch(&mut self) -> Option<B::Batch> {
+        let piece = self.buffer.take(self.seq)?;
+        if self.buffer.size() > 0 || self.next <= *self.visible.borrow() {
             self.last_returned_at = Some(Instant::now());
         }
         Some(piece)
@@ -280,7 +277,7 @@ impl Subscription {
         }
     }
 
-    fn process_record(&mut self, index: u64, record: &[u8], text: &mut Vec<u8>) -> Result<()> {
+    fn process_record(&mut self, index: u64, record: &[u8]) -> Result<()> {
         self.next = index + 1;
         let Some(header) = event_header(record)? else { return Ok(()) };
         let head: EventHeader<'_> = serde_json::from_slice(header).map_err(Fault::internal)?;
@@ -295,11 +292,9 @@ impl Subscription {
             return Ok(());
         }
         let stored = StoredEvent::new(record.to_vec()).map_err(Fault::internal)?;
-        let before = text.len();
-        self.lines.write(&stored, since, text).map_err(Fault::internal)?;
-        let lines = text[before..].iter().filter(|byte| **byte == b'\n').count() as u64;
         let first = head.seq.max(since + 1);
-        self.seq = self.seq.max((first + lines).saturating_sub(1));
+        let added = self.buffer.push(&stored, head.seq, first - head.seq)?;
+        self.seq = self.seq.max((first + added).saturating_sub(1));
         Ok(())
     }
 

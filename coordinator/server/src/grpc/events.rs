@@ -7,6 +7,7 @@ use tonic::{Request, Response, Status};
 
 use super::{ResponseStream, Service, request_context};
 use crate::batch::LineBatch;
+use crate::event_buffer::JsonLines;
 use crate::fault::to_status;
 use crate::subscription::StreamItem;
 
@@ -23,7 +24,7 @@ impl Events for Service {
             "" => context.caller.add_audit_detail("all runs"),
             run => context.caller.add_audit_detail(format!("run {run}")),
         }
-        let open = self.api.subscribe(request.into_inner(), &context);
+        let open = self.api.subscribe::<JsonLines>(request.into_inner(), &context);
         let subscription = self.with_metrics("subscribe", open).await?;
         let batches = stream::unfold(Some(subscription), |subscription| async {
             let mut subscription = subscription?;

@@ -47,7 +47,7 @@ async fn stream_events(mut call: ApiCall, run: String) -> Result<Response> {
         steps: query.list("step"),
     };
     let may_be_over = !request.follow || !request.run.is_empty();
-    let mut subscription = call.api.subscribe(request, &call.context).await?;
+    let mut subscription: Subscription = call.api.subscribe(request, &call.context).await?;
     let mut first = None;
     if last_id.is_some() && format == Format::Sse && may_be_over {
         first = Some(subscription.next_available().await?);

@@ -1,7 +1,6 @@
 //! The subresource `pods/log`: returns the output of a step, which is read from the events of its
 //! run.
 
-use std::borrow::Cow;
 use std::collections::VecDeque;
 
 use axum::body::Body;
@@ -9,9 +8,9 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use bytes::Bytes;
 use futures_util::stream;
-use serde::Deserialize;
 use tenon_coordinator::blocking;
-use tenon_engine::Time;
+use tenon_engine::{Kind, Time};
+use tenon_journal::output::Line;
 use tenon_kubernetes::options::LogOptions;
 use tenon_kubernetes::path::ObjectPath;
 use tenon_kubernetes::{Status, pods};
@@ -23,6 +22,7 @@ use super::cache::load_run;
 use super::errors::Result;
 use super::responses::content;
 use crate::access::now;
+use crate::event_buffer::{DecodedEvent, DecodedEvents};
 use crate::subscription::{StreamItem, Subscription};
 
 /// The step or sidecar whose output a client has requested with `kubectl logs`.
@@ -62,7 +62,7 @@ pub async fn handle_request(call: KubernetesCall, at: &ObjectPath) -> Result<Res
     let mut output = ContainerLog {
         subscription,
         container,
-        since: since.map(|it| Time(it).to_string()).unwrap_or_default(),
+        since: Time(since.unwrap_or(i64::MIN)),
         remaining_bytes: options.limit_bytes.unwrap_or(u64::MAX),
         has_timestamps: options.timestamps,
         continues_line: false,
@@ -122,31 +122,12 @@ async fn find_container(
     Ok(found.await??)
 }
 
-/// The fields of an event that are needed to return the output of a step.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct OutputEvent<'a> {
-    #[serde(borrow)]
-    kind: Cow<'a, str>,
-    #[serde(borrow)]
-    time: Cow<'a, str>,
-    #[serde(borrow, default)]
-    step: Cow<'a, str>,
-    #[serde(borrow, default)]
-    line: Cow<'a, str>,
-    #[serde(default)]
-    partial: bool,
-    #[serde(default)]
-    attempt: u32,
-}
-
 /// Reads the output of a step or sidecar from the events of its run.
 struct ContainerLog {
-    subscription: Subscription,
+    subscription: Subscription<DecodedEvents>,
     container: StepContainer,
-    /// The start time that the client has requested. Earlier lines are omitted. The format is the
-    /// same as in the events, so that the strings can be compared.
-    since: String,
+    /// The start time that the client has requested. Earlier lines are omitted.
+    since: Time,
     /// The number of bytes that can still be sent before the size limit of the request is reached.
     remaining_bytes: u64,
     has_timestamps: bool,
@@ -162,7 +143,7 @@ impl ContainerLog {
             let mut text = Vec::new();
             match self.subscription.next().await {
                 Ok(StreamItem::Batch(batch)) => {
-                    self.read(&batch.text, &mut |line| text.extend(line));
+                    self.read(&batch, &mut |line| text.extend(line));
                 }
                 Ok(StreamItem::Idle(_)) => {}
                 Ok(StreamItem::End) | Err(_) => self.is_over = true,
@@ -182,7 +163,7 @@ impl ContainerLog {
             match self.subscription.next_available().await? {
                 StreamItem::Batch(batch) => {
                     let mut is_continued = continues_line;
-                    self.read(&batch.text, &mut |part: Vec<u8>| {
+                    self.read(&batch, &mut |part: Vec<u8>| {
                         let ends = part.ends_with(b"\n");
                         match lines.back_mut() {
                             Some(line) if is_continued => line.extend(part),
@@ -201,22 +182,23 @@ impl ContainerLog {
         Ok(lines.into_iter().flatten().collect::<Vec<u8>>().into())
     }
 
-    fn read(&mut self, text: &[u8], take: &mut dyn FnMut(Vec<u8>)) {
-        let lines = text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
-        for event in lines.filter_map(|line| serde_json::from_slice::<OutputEvent<'_>>(line).ok()) {
-            // Events of sidecars do not contain the number of the attempt. It then has the default
-            // value 0.
-            let is_later = event.attempt > self.container.attempt;
-            if event.attempt != 0 && event.attempt < self.container.attempt {
-                continue;
-            }
-            match &*event.kind {
-                "task-end" | "task-retry" => self.is_over = true,
-                _ if is_later => self.is_over = true,
-                _ if *event.step != self.container.name => {}
-                "step-end" | "sidecar-end" => self.is_over = true,
-                _ if *event.time < *self.since => {}
-                _ => take(self.line(&event)),
+    /// Calls `take` with each line that the container has printed in the given events.
+    fn read(&mut self, events: &[DecodedEvent], take: &mut dyn FnMut(Vec<u8>)) {
+        for decoded in events {
+            let event = &decoded.event;
+            // Events of sidecars do not contain the number of the attempt.
+            let attempt = event.attempt.unwrap_or(self.container.attempt);
+            match event.kind {
+                _ if attempt < self.container.attempt => {}
+                Kind::TaskEnd | Kind::TaskRetry => self.is_over = true,
+                _ if attempt > self.container.attempt => self.is_over = true,
+                _ if event.step.as_ref() != Some(&self.container.name) => {}
+                Kind::StepEnd | Kind::SidecarEnd => self.is_over = true,
+                _ => {
+                    let since = self.since.0;
+                    let lines = decoded.lines().filter(|line| line.time_ms >= since);
+                    lines.for_each(|line| take(self.format(line)));
+                }
             }
             if self.is_over {
                 return;
@@ -224,16 +206,16 @@ impl ContainerLog {
         }
     }
 
-    fn line(&mut self, event: &OutputEvent<'_>) -> Vec<u8> {
-        let mut text = Vec::with_capacity(event.line.len() + 32);
+    fn format(&mut self, line: Line<'_>) -> Vec<u8> {
+        let mut text = Vec::with_capacity(line.text.len() + 32);
         if self.has_timestamps && !self.continues_line {
             // Timestamps of events have milliseconds, but Kubernetes writes nanoseconds.
-            let time = event.time.trim_end_matches('Z');
-            text.extend_from_slice(format!("{time}000000Z ").as_bytes());
+            let time = Time(line.time_ms).to_string();
+            text.extend_from_slice(format!("{}000000Z ", time.trim_end_matches('Z')).as_bytes());
         }
-        text.extend_from_slice(event.line.as_bytes());
-        self.continues_line = event.partial;
-        if !event.partial {
+        text.extend_from_slice(line.text.as_bytes());
+        self.continues_line = line.partial;
+        if !line.partial {
             text.push(b'\n');
         }
         text

@@ -16,6 +16,7 @@ use tenon_tekton::graph::dependencies;
 use tenon_tekton::v1::{PipelineRun, PipelineTask};
 
 use crate::api::{Api, RequestContext};
+use crate::event_buffer::DecodedEvents;
 use crate::subscription::StreamItem;
 use task_states::TaskStates;
 
@@ -162,13 +163,13 @@ impl Api {
             kinds: task_states::STATE_EVENT_KINDS.map(str::to_owned).to_vec(),
             ..SubscribeRequest::default()
         };
-        let mut events = self.subscribe(request, &context).await?;
+        let mut events = self.subscribe::<DecodedEvents>(request, &context).await?;
         let mut states = TaskStates::new(std::mem::take(&mut view.tasks));
         loop {
             match self.before_deadline(&context, events.next()).await? {
                 StreamItem::Batch(batch) => {
-                    states.apply_lines(&batch.text).map_err(Fault::internal)?;
-                    view.seq = view.seq.max(batch.last_seq);
+                    batch.iter().for_each(|decoded| states.apply(&decoded.event));
+                    view.seq = view.seq.max(events.seq());
                 }
                 StreamItem::Idle(_) => {}
                 StreamItem::End => break,

@@ -1,9 +1,8 @@
 //! Computes the state of each task of a run from the run's events.
 
-use std::collections::BTreeMap;
-
-use serde::Deserialize;
+use serde::Serialize;
 use serde_json::Value;
+use tenon_engine::{Event, Kind};
 use tenon_proto::control::v1::{Run, TaskExplanation};
 
 use super::{AttemptView, StepView, TaskRunView, TaskView};
@@ -26,41 +25,13 @@ pub const STATE_EVENT_KINDS: [&str; 14] = [
     "sidecar-end",
 ];
 
-/// The fields of an event that are needed to compute the state of a task.
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct TaskEvent {
-    kind: String,
-    time: String,
-    task: String,
-    task_run: String,
-    attempt: u32,
-    placement: u32,
-    step: String,
-    status: String,
-    message: String,
-    exit_code: Option<i32>,
-    agent: String,
-    matrix: Matrix,
-    #[serde(rename = "display_name")]
-    display_name: String,
-    duration_ms: i64,
-    reason: String,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Matrix {
-    params: BTreeMap<String, Value>,
-}
-
 /// The state of the tasks of a run, computed from the events that were read so far.
 #[derive(Default)]
 pub struct TaskStates {
     pub tasks: Vec<TaskView>,
     /// The reason why the run has not started yet. Empty after the start.
     pub held: String,
-    end: Option<TaskEvent>,
+    end: Option<Event>,
 }
 
 impl TaskStates {
@@ -69,47 +40,45 @@ impl TaskStates {
         TaskStates { tasks, ..TaskStates::default() }
     }
 
-    /// Updates the state of the tasks with the next events. `lines` contains one JSON object per
-    /// line.
-    pub fn apply_lines(&mut self, lines: &[u8]) -> serde_json::Result<()> {
-        for line in lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
-            self.apply_event(serde_json::from_slice(line)?);
-        }
-        Ok(())
-    }
-
-    fn apply_event(&mut self, event: TaskEvent) {
-        match event.kind.as_str() {
-            "run-queued" => return self.held = event.reason,
-            "run-start" => return self.held.clear(),
-            "run-end" => return self.end = Some(event),
+    /// Updates the state of the tasks with the next event.
+    pub fn apply(&mut self, event: &Event) {
+        match event.kind {
+            Kind::RunQueued => return self.held = text(&event.reason),
+            Kind::RunStart => return self.held.clear(),
+            Kind::RunEnd => return self.end = Some(event.clone()),
             _ => {}
         }
-        let task = self.task(&event.task);
-        if event.kind == "task-skip" && event.task_run.is_empty() {
-            task.status = event.status;
-            task.why = event.reason;
+        let (task, task_run) = (self.task(&text(&event.task)), text(&event.task_run));
+        if event.kind == Kind::TaskSkip && task_run.is_empty() {
+            (task.status, task.why) = (status_name(event), text(&event.reason));
             return;
         }
-        let run = find_task_run(task, &event);
-        match event.kind.as_str() {
-            "task-queued" | "task-message" => run.why = event.message,
-            "task-start" => {
+        let run = find_task_run(task, &task_run);
+        if let Some(matrix) = event.matrix.as_ref().filter(|_| run.params.is_empty()) {
+            run.params =
+                matrix.params.iter().map(|(name, it)| (name.clone(), to_json(it))).collect();
+        }
+        if let Some(name) = event.display_name.as_ref().filter(|name| !name.is_empty()) {
+            run.display_name.clone_from(name);
+        }
+        match event.kind {
+            Kind::TaskQueued | Kind::TaskMessage => run.why = text(&event.message),
+            Kind::TaskStart => {
                 (run.status, run.why) = ("running".to_owned(), String::new());
-                find_attempt(run, &event);
+                find_attempt(run, event);
             }
-            "task-skip" => (run.status, run.why) = (event.status, event.reason),
-            "task-retry" | "task-lost" | "task-end" => {
-                let is_over = event.kind == "task-end";
-                let status = if event.kind == "task-lost" { "lost" } else { &event.status };
-                let status = status.to_owned();
+            Kind::TaskSkip => (run.status, run.why) = (status_name(event), text(&event.reason)),
+            Kind::TaskRetry | Kind::TaskLost | Kind::TaskEnd => {
+                let is_over = event.kind == Kind::TaskEnd;
+                let is_lost = event.kind == Kind::TaskLost;
+                let status = if is_lost { "lost".to_owned() } else { status_name(event) };
                 run.status = if is_over { status.clone() } else { "waiting".to_owned() };
-                run.why.clone_from(&event.message);
-                let attempt = find_attempt(run, &event);
+                run.why = text(&event.message);
+                let attempt = find_attempt(run, event);
                 (attempt.status, attempt.ended_at, attempt.message) =
-                    (status, event.time, event.message);
+                    (status, event.time.to_string(), text(&event.message));
             }
-            _ => update_step(find_attempt(run, &event), event),
+            _ => update_step(find_attempt(run, event), event),
         }
     }
 
@@ -134,8 +103,7 @@ impl TaskStates {
                 }
                 continue;
             }
-            let event = TaskEvent { task_run: told.task_run.clone(), ..TaskEvent::default() };
-            let run = find_task_run(task, &event);
+            let run = find_task_run(task, &told.task_run);
             if ["waiting", "running"].contains(&run.status.as_str()) {
                 run.why.clone_from(&told.why);
             }
@@ -148,43 +116,53 @@ impl TaskStates {
         if let Some(end) = self.end.take()
             && run.ended_at.is_none()
         {
-            (run.status, run.reason, run.message) = (end.status, end.reason, end.message);
-            (run.ended_at, run.duration_ms) = (Some(end.time), Some(end.duration_ms));
+            (run.status, run.reason, run.message) =
+                (status_name(&end), text(&end.reason), text(&end.message));
+            run.ended_at = Some(end.time.to_string());
+            run.duration_ms = Some(end.duration_ms.unwrap_or_default());
         }
         run
     }
 }
 
-fn find_task_run<'a>(task: &'a mut TaskView, event: &TaskEvent) -> &'a mut TaskRunView {
-    let known = task.runs.iter().position(|run| run.name == event.task_run);
+/// Returns the text in a field of an event, or an empty text if the field is missing.
+fn text(field: &Option<String>) -> String {
+    field.clone().unwrap_or_default()
+}
+
+fn to_json(value: &impl Serialize) -> Value {
+    serde_json::to_value(value).unwrap_or_default()
+}
+
+/// Returns the status of an event as it is written in the event stream, for example `not-run`.
+fn status_name(event: &Event) -> String {
+    to_json(&event.status).as_str().unwrap_or_default().to_owned()
+}
+
+fn find_task_run<'a>(task: &'a mut TaskView, name: &str) -> &'a mut TaskRunView {
+    let known = task.runs.iter().position(|run| run.name == name);
     let index = known.unwrap_or_else(|| {
-        let (name, status) = (event.task_run.clone(), "waiting".to_owned());
+        let (name, status) = (name.to_owned(), "waiting".to_owned());
         task.runs.push(TaskRunView { name, status, ..TaskRunView::default() });
         task.runs.len() - 1
     });
-    let run = &mut task.runs[index];
-    if run.params.is_empty() {
-        run.params.clone_from(&event.matrix.params);
-    }
-    if !event.display_name.is_empty() {
-        run.display_name.clone_from(&event.display_name);
-    }
-    run
+    &mut task.runs[index]
 }
 
-fn find_attempt<'a>(run: &'a mut TaskRunView, event: &TaskEvent) -> &'a mut AttemptView {
-    // Events of sidecars do not contain the number of the attempt. It then has the default value 0.
+fn find_attempt<'a>(run: &'a mut TaskRunView, event: &Event) -> &'a mut AttemptView {
+    let placement = event.placement.unwrap_or_default();
+    // Events of sidecars do not contain the number of the attempt, and belong to the latest one.
     let is_same = |it: &AttemptView| {
-        event.attempt == 0 || (it.attempt, it.placement) == (event.attempt, event.placement)
+        event.attempt.is_none_or(|attempt| (it.attempt, it.placement) == (attempt, placement))
     };
     let known = run.attempts.iter().rposition(is_same);
     let index = known.unwrap_or_else(|| {
         run.attempts.push(AttemptView {
-            attempt: event.attempt.max(1),
-            placement: event.placement,
-            agent: event.agent.clone(),
+            attempt: event.attempt.unwrap_or(1),
+            placement,
+            agent: text(&event.agent),
             status: "running".to_owned(),
-            started_at: event.time.clone(),
+            started_at: event.time.to_string(),
             ..AttemptView::default()
         });
         run.attempts.len() - 1
@@ -192,18 +170,19 @@ fn find_attempt<'a>(run: &'a mut TaskRunView, event: &TaskEvent) -> &'a mut Atte
     &mut run.attempts[index]
 }
 
-fn update_step(attempt: &mut AttemptView, event: TaskEvent) {
-    let known = attempt.steps.iter().position(|step| step.name == event.step);
+fn update_step(attempt: &mut AttemptView, event: &Event) {
+    let (name, time) = (text(&event.step), event.time.to_string());
+    let known = attempt.steps.iter().position(|step| step.name == name);
     let index = known.unwrap_or_else(|| {
-        attempt.steps.push(StepView { name: event.step, ..StepView::default() });
+        attempt.steps.push(StepView { name, ..StepView::default() });
         attempt.steps.len() - 1
     });
     let step = &mut attempt.steps[index];
-    step.sidecar = event.kind.starts_with("sidecar");
-    if event.kind.ends_with("-start") {
-        (step.status, step.started_at) = ("running".to_owned(), event.time);
+    step.sidecar = matches!(event.kind, Kind::SidecarStart | Kind::SidecarEnd);
+    if matches!(event.kind, Kind::StepStart | Kind::SidecarStart) {
+        (step.status, step.started_at) = ("running".to_owned(), time);
     } else {
-        (step.status, step.ended_at, step.exit_code) = (event.status, event.time, event.exit_code);
+        (step.status, step.ended_at, step.exit_code) = (status_name(event), time, event.exit_code);
     }
 }
 
@@ -211,8 +190,10 @@ fn update_step(attempt: &mut AttemptView, event: TaskEvent) {
 mod tests {
     use super::*;
 
-    fn event(kind: &str, more: &str) -> String {
-        format!("{{\"kind\":\"{kind}\",\"time\":\"T-{kind}\",\"seq\":1,{more}}}\n")
+    fn event(kind: &str, more: &str) -> Event {
+        let time = "2023-11-14T22:13:20.000Z";
+        let line = format!("{{\"kind\":\"{kind}\",\"time\":\"{time}\",\"seq\":1,{more}}}");
+        serde_json::from_str(&line).unwrap()
     }
 
     #[test]
@@ -222,7 +203,7 @@ mod tests {
                 "\"task\":\"{task}\",\"taskRun\":\"r-{task}\",\"attempt\":{attempt},\"placement\":{placement}"
             )
         };
-        let lines = [
+        let events = [
             event("task-queued", &format!("{},\"message\":\"no agent\"", of("unit", 1, 1))),
             event("task-start", &format!("{},\"agent\":\"a1\"", of("unit", 1, 1))),
             event("step-start", &format!("{},\"step\":\"test\"", of("unit", 1, 1))),
@@ -246,7 +227,7 @@ mod tests {
         ];
         let declared = TaskView { name: "deploy".to_owned(), ..TaskView::default() };
         let mut states = TaskStates::new(vec![declared]);
-        states.apply_lines(lines.concat().as_bytes()).unwrap();
+        events.iter().for_each(|event| states.apply(event));
 
         let run = states.finish_run(Run::default());
         assert_eq!((run.status.as_str(), run.duration_ms), ("succeeded", Some(7)));

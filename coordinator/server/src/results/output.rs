@@ -1,46 +1,25 @@
 //! Formats the output of a run like `tkn`: each line begins with the names of its task and step.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use serde::Deserialize;
 use tenon_coordinator::Handle;
 use tenon_coordinator::run_records::RunRecords;
-use tenon_engine::RunId;
-use tenon_history::decode;
-use tenon_journal::output::unpack;
+use tenon_engine::{Event, Kind, RunId};
+use tenon_history::StoredEvent;
+use tenon_journal::output::Line;
 use tenon_member::fault::Result;
 use tenon_proto::control::v1::SubscribeRequest;
 use tenon_reporter::logs::Records as _;
 use tokio::time::Instant;
 
 use crate::api::{Api, RequestContext};
+use crate::event_buffer::{DecodedEvent, DecodedEvents};
 use crate::subscription::{StreamItem, Subscription};
 
 /// Approximate maximum size, in bytes, of the pieces in which the output of a run is sent.
 const MAX_PIECE_BYTES: usize = 32 << 10;
-
-/// The fields of an event that are needed to format the output of a run.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct OutputEvent<'a> {
-    #[serde(borrow)]
-    kind: Cow<'a, str>,
-    #[serde(borrow, default)]
-    run_id: Cow<'a, str>,
-    #[serde(borrow, default)]
-    task_run: Cow<'a, str>,
-    #[serde(borrow, default)]
-    task: Cow<'a, str>,
-    #[serde(borrow, default)]
-    step: Cow<'a, str>,
-    #[serde(borrow, default)]
-    line: Cow<'a, str>,
-    #[serde(default)]
-    partial: bool,
-}
 
 /// Formats the output of a run as text. Each line begins with the names of its task and step.
 #[derive(Default)]
@@ -54,7 +33,9 @@ struct OutputFormatter {
 }
 
 impl OutputFormatter {
-    fn line(&mut self, (task, step): (&str, &str), line: &str, partial: bool, text: &mut Vec<u8>) {
+    fn line(&mut self, event: &Event, line: Line<'_>, text: &mut Vec<u8>) {
+        let task = event.task.as_deref().unwrap_or_default();
+        let step = event.step.as_deref().unwrap_or_default();
         let goes_on =
             self.incomplete_line.as_ref().is_some_and(|(one, other)| one == task && other == step);
         if !goes_on {
@@ -67,11 +48,11 @@ impl OutputFormatter {
             };
             text.extend_from_slice(prefix.as_bytes());
         }
-        text.extend_from_slice(line.as_bytes());
-        if !partial {
+        text.extend_from_slice(line.text.as_bytes());
+        if !line.partial {
             text.push(b'\n');
         }
-        self.incomplete_line = partial.then(|| (task.to_owned(), step.to_owned()));
+        self.incomplete_line = line.partial.then(|| (task.to_owned(), step.to_owned()));
     }
 }
 
@@ -86,25 +67,24 @@ pub(super) fn measure_output(
     let mut counted: BTreeMap<String, (OutputFormatter, u64)> = BTreeMap::new();
     let whole = || (OutputFormatter::default(), 0);
     counted.insert(String::new(), whole());
-    let (mut text, mut is_late, id) = (Vec::new(), false, run.to_string());
+    let (mut text, mut is_late) = (Vec::new(), false);
     let mut records = RunRecords { source: node.events(), run };
     records.visit(1, &mut |_, record| {
         is_late = Instant::now() >= until;
         // Unreadable records are skipped here. A client that reads the output itself gets the
         // error.
-        let output = decode(record).ok().filter(|(_, chunk)| !chunk.is_empty());
-        let head =
-            output.and_then(|(header, _)| serde_json::from_slice::<OutputEvent<'_>>(header).ok());
-        let head = head.filter(|head| head.kind == "step-log" && head.run_id == id);
-        if let (Some(head), Some((_, chunk))) = (head, output)
-            && let Ok(lines) = unpack(chunk)
+        let stored = StoredEvent::new(record.to_vec()).ok().filter(|it| !it.chunk().is_empty());
+        let output = stored.and_then(|stored| DecodedEvent::new(&stored).ok());
+        if let Some(output) = output
+            && output.event.kind == Kind::StepLog
+            && output.event.run_id == Some(run)
         {
-            for name in ["", &*head.task_run] {
+            for name in ["", output.event.task_run.as_deref().unwrap_or_default()] {
                 let of_task = || (OutputFormatter { is_of_task: true, incomplete_line: None }, 0);
                 let (writer, bytes) = counted.entry(name.to_owned()).or_insert_with(of_task);
-                for line in lines.lines() {
+                for line in output.lines() {
                     text.clear();
-                    writer.line((&head.task, &head.step), line.text, line.partial, &mut text);
+                    writer.line(&output.event, line, &mut text);
                     *bytes += text.len() as u64;
                 }
             }
@@ -117,7 +97,7 @@ pub(super) fn measure_output(
 
 /// Reads the output of a run, and returns it as text.
 pub struct RunOutput {
-    subscription: Subscription,
+    subscription: Subscription<DecodedEvents>,
     writer: OutputFormatter,
     text: Bytes,
 }
@@ -146,7 +126,7 @@ impl RunOutput {
     pub async fn next(&mut self) -> Result<Option<Bytes>> {
         while self.text.is_empty() {
             match self.subscription.next().await? {
-                StreamItem::Batch(batch) => self.text = self.read(&batch.text).into(),
+                StreamItem::Batch(batch) => self.text = self.format(&batch).into(),
                 StreamItem::Idle(_) => {}
                 StreamItem::End => return Ok(None),
             }
@@ -154,12 +134,10 @@ impl RunOutput {
         Ok(Some(self.text.split_to(MAX_PIECE_BYTES.min(self.text.len()))))
     }
 
-    fn read(&mut self, lines: &[u8]) -> Vec<u8> {
-        let mut text = Vec::with_capacity(lines.len() / 2);
-        let lines = lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
-        for event in lines.filter_map(|line| serde_json::from_slice::<OutputEvent<'_>>(line).ok()) {
-            let of = (&*event.task, &*event.step);
-            self.writer.line(of, &event.line, event.partial, &mut text);
+    fn format(&mut self, events: &[DecodedEvent]) -> Vec<u8> {
+        let mut text = Vec::new();
+        for output in events {
+            output.lines().for_each(|line| self.writer.line(&output.event, line, &mut text));
         }
         text
     }
