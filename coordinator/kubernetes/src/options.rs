@@ -3,8 +3,9 @@
 
 use jiff::Timestamp;
 use serde_json::Value;
+use tenon_labels::LabelSelector;
 
-use crate::selector::{FieldSelector, LabelSelector};
+use crate::selector::{FieldSelector, parse_label_selector};
 use crate::status::{Status, StatusCause};
 use crate::table::IncludedObject;
 use crate::version::ResourceVersion;
@@ -103,7 +104,7 @@ impl ListOptions {
         };
         Ok(ListOptions {
             watch,
-            labels: LabelSelector::parse(parameters.text("labelSelector"))?,
+            labels: parse_label_selector(parameters.text("labelSelector"))?,
             fields: FieldSelector::parse(parameters.text("fieldSelector"))?,
             resource_version,
             is_exact,

@@ -1,175 +1,29 @@
 //! Label selectors and field selectors, which select the objects of a list or watch.
 
 use serde_json::Value;
+use tenon_labels::LabelSelector;
 use tenon_tekton::validate::label_faults;
 
 use crate::kinds::ResourceKind;
 use crate::status::Status;
 
-/// A list of requirements for labels, for example `app=web,!test`. An object must meet all of them.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LabelSelector(Vec<(String, LabelRequirement)>);
-
-/// The requirement for the value of one label.
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum LabelRequirement {
-    Exists,
-    DoesNotExist,
-    In(Vec<String>),
-    NotIn(Vec<String>),
-    GreaterThan(i64),
-    LessThan(i64),
-}
-
-impl LabelRequirement {
-    fn is_met_by(&self, value: Option<&str>) -> bool {
-        let is_in =
-            |values: &[String]| value.is_some_and(|value| values.iter().any(|it| it == value));
-        let number = || value.and_then(|value| value.parse::<i64>().ok());
-        match self {
-            LabelRequirement::Exists => value.is_some(),
-            LabelRequirement::DoesNotExist => value.is_none(),
-            LabelRequirement::In(values) => is_in(values),
-            LabelRequirement::NotIn(values) => !is_in(values),
-            LabelRequirement::GreaterThan(limit) => number().is_some_and(|number| number > *limit),
-            LabelRequirement::LessThan(limit) => number().is_some_and(|number| number < *limit),
-        }
-    }
-}
-
-impl LabelSelector {
-    /// Parses requirements that are separated by commas. Each has one of these forms: `a=b`,
-    /// `a==b`, `a!=b`, `a`, `!a`, `a in (b,c)`, `a notin (b,c)`, `a>1`, `a<1`.
-    pub fn parse(text: &str) -> Result<Self, Status> {
-        let mut tokens = Tokens(text);
-        let mut requirements = Vec::new();
-        while tokens.peek().is_some() {
-            let requirement = parse_requirement(&mut tokens).map_err(|message| {
-                Status::bad_request(format!(
-                    "unable to parse requirement: {message} in the label selector {text:?}"
-                ))
-            })?;
-            requirements.push(requirement);
-        }
-        Ok(LabelSelector(requirements))
-    }
-
-    /// Whether the labels of an object meet all requirements.
-    pub fn matches(&self, object: &Value) -> bool {
-        let labels = &object["metadata"]["labels"];
-        self.0.iter().all(|(key, requirement)| {
-            requirement.is_met_by(labels.get(key).and_then(Value::as_str))
-        })
-    }
-}
-
-/// The remaining text of a selector. The tokens are words and operators; whitespace between them is
-/// skipped.
-struct Tokens<'a>(&'a str);
-
-impl<'a> Tokens<'a> {
-    fn peek(&self) -> Option<&'a str> {
-        const OPERATORS: [&str; 9] = ["==", "!=", "=", "!", "(", ")", ",", "<", ">"];
-        let text = self.0.trim_start();
-        if let Some(operator) = OPERATORS.iter().find(|operator| text.starts_with(**operator)) {
-            return Some(&text[..operator.len()]);
-        }
-        let end = text.find(|c: char| c.is_whitespace() || "=!(),<>".contains(c));
-        Some(&text[..end.unwrap_or(text.len())]).filter(|word| !word.is_empty())
-    }
-
-    fn next(&mut self) -> Option<&'a str> {
-        let token = self.peek()?;
-        self.0 = &self.0.trim_start()[token.len()..];
-        Some(token)
-    }
-
-    /// Returns the next token if it is a label or a value, and not an operator.
-    fn word(&mut self) -> Option<&'a str> {
-        let is_word = |token: &str| !token.starts_with(['=', '!', '(', ')', ',', '<', '>']);
-        self.peek().filter(|token| is_word(token))?;
-        self.next()
-    }
-
-    /// Consumes the comma or the end of the text after a requirement.
-    fn expect_end(&mut self) -> Result<(), String> {
-        match self.next() {
-            None | Some(",") => Ok(()),
-            Some(token) => {
-                Err(format!("found {token:?}, expected: ',' or the end of the selector"))
+/// Parses a label selector. Fails if it contains a key or value that Kubernetes does not allow.
+pub fn parse_label_selector(text: &str) -> Result<LabelSelector, Status> {
+    let invalid = |message: String| {
+        Status::bad_request(format!(
+            "unable to parse requirement: {message} in the label selector {text:?}"
+        ))
+    };
+    let selector = LabelSelector::parse(text).map_err(invalid)?;
+    for (key, values) in selector.keys_and_values() {
+        for value in values.iter().map(String::as_str).chain([""]) {
+            let faults = label_faults(key, value);
+            if !faults.is_empty() {
+                return Err(invalid(faults.join("; ")));
             }
         }
     }
-}
-
-/// Parses one requirement and the comma that follows it.
-fn parse_requirement(tokens: &mut Tokens<'_>) -> Result<(String, LabelRequirement), String> {
-    let is_absent = tokens.peek() == Some("!");
-    if is_absent {
-        tokens.next();
-    }
-    let Some(key) = tokens.word() else {
-        let found = tokens.peek().unwrap_or_default();
-        return Err(format!("found {found:?}, expected: a label key"));
-    };
-    let requirement = match tokens.peek() {
-        _ if is_absent => LabelRequirement::DoesNotExist,
-        None | Some(",") => LabelRequirement::Exists,
-        Some(operator) => {
-            tokens.next();
-            let one = |tokens: &mut Tokens<'_>| vec![tokens.word().unwrap_or_default().to_owned()];
-            match operator {
-                "=" | "==" => LabelRequirement::In(one(tokens)),
-                "!=" => LabelRequirement::NotIn(one(tokens)),
-                "in" => LabelRequirement::In(parse_values(tokens)?),
-                "notin" => LabelRequirement::NotIn(parse_values(tokens)?),
-                "<" | ">" => {
-                    let value = tokens.word().unwrap_or_default();
-                    let limit =
-                        value.parse().map_err(|_| format!("{value:?} is not an integer"))?;
-                    if operator == ">" {
-                        LabelRequirement::GreaterThan(limit)
-                    } else {
-                        LabelRequirement::LessThan(limit)
-                    }
-                }
-                operator => {
-                    return Err(format!(
-                        "found {operator:?}, expected: in, notin, =, ==, !=, <, >"
-                    ));
-                }
-            }
-        }
-    };
-    tokens.expect_end()?;
-    let (LabelRequirement::In(values) | LabelRequirement::NotIn(values)) = &requirement else {
-        return check_label(key, "").map(|()| (key.to_owned(), requirement));
-    };
-    values.iter().try_for_each(|value| check_label(key, value))?;
-    Ok((key.to_owned(), requirement))
-}
-
-fn check_label(key: &str, value: &str) -> Result<(), String> {
-    let errors = label_faults(key, value);
-    if errors.is_empty() { Ok(()) } else { Err(errors.join("; ")) }
-}
-
-/// Parses a list of values such as `(b,c)`.
-fn parse_values(tokens: &mut Tokens<'_>) -> Result<Vec<String>, String> {
-    if tokens.next() != Some("(") {
-        return Err("expected: '('".to_owned());
-    }
-    let mut values = Vec::new();
-    loop {
-        values.push(tokens.word().unwrap_or_default().to_owned());
-        match tokens.next() {
-            Some(",") => {}
-            Some(")") => return Ok(values),
-            found => {
-                return Err(format!("found {:?}, expected: ',' or ')'", found.unwrap_or_default()));
-            }
-        }
-    }
+    Ok(selector)
 }
 
 /// A list of requirements for fields, for example `metadata.name=a`. An object must meet all of
@@ -300,35 +154,8 @@ mod tests {
     use crate::kinds;
 
     #[test]
-    fn label_selectors_support_all_forms_of_requirements() {
-        let object = json!({"metadata": {"labels": {"app": "web", "tekton.dev/pipeline": "build", "n": "5", "e": ""}}});
-        for (selector, matches) in [
-            ("", true),
-            ("app=web", true),
-            ("app == web", true),
-            ("app = db", false),
-            ("app!=web", false),
-            ("other!=web", true),
-            ("app", true),
-            ("!app", false),
-            ("!other,app", true),
-            ("app in (db, web)", true),
-            ("app in (db)", false),
-            ("app notin (db,cache)", true),
-            ("other notin (db)", true),
-            ("app notin (web),app", false),
-            ("tekton.dev/pipeline=build,app=web", true),
-            ("e=", true),
-            ("app=", false),
-            ("in", false),
-            ("n>4", true),
-            ("n<5", false),
-            ("app>1", false),
-        ] {
-            let parsed = LabelSelector::parse(selector).unwrap();
-            assert_eq!(parsed.matches(&object), matches, "{selector}");
-        }
-        assert!(LabelSelector::parse("!a").unwrap().matches(&json!({})));
+    fn invalid_label_selectors_are_rejected() {
+        assert!(parse_label_selector("app in (db, web),!old,e=").is_ok());
         for wrong in [
             "a b",
             "=b",
@@ -345,7 +172,7 @@ mod tests {
             "!",
             "a=é",
         ] {
-            let status = LabelSelector::parse(wrong).unwrap_err();
+            let status = parse_label_selector(wrong).unwrap_err();
             assert!(status.code == 400 && status.message.contains("unable to parse"), "{wrong}");
         }
     }
@@ -384,8 +211,8 @@ mod tests {
         #[test]
         fn no_input_causes_a_panic(text in r"[a-b=!(),<> in\\é.]{0,24}") {
             let object = json!({"metadata": {"labels": {"a": "b"}}});
-            if let Ok(selector) = LabelSelector::parse(&text) {
-                selector.matches(&object);
+            if let Ok(selector) = parse_label_selector(&text) {
+                selector.matches(|_| Some("b"));
             }
             if let Ok(selector) = FieldSelector::parse(&text) {
                 selector.matches(&object);

@@ -22,7 +22,6 @@ pub mod replica;
 pub mod retention;
 pub mod run_metrics;
 pub mod seal;
-pub mod selector;
 pub mod threads;
 mod waiting;
 mod wire;

@@ -5,8 +5,8 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use prost::Message;
 use sha2::{Digest, Sha256};
 use tenon_engine::{RunId, Time};
+use tenon_labels::LabelSelector;
 use tenon_member::fault::{Fault, Result};
-use tenon_member::selector::{Selector, selectors};
 use tenon_proto::control::v1::{ListRunsRequest, Run};
 
 use crate::{Filter, fields};
@@ -24,7 +24,7 @@ const STATUSES: [&str; 7] =
 pub struct RunQuery {
     request: ListRunsRequest,
     filter: Filter,
-    labels: Vec<Selector>,
+    labels: LabelSelector,
     since: Option<Time>,
     until: Option<Time>,
     /// Only runs that were accepted before this run are returned.
@@ -55,7 +55,14 @@ impl RunQuery {
             return Err(Fault::new("invalid/page-size", message).field("pageSize"));
         }
         let filter = read_filter(&request.filter)?;
-        let labels = selectors(&request.labels)?;
+        let labels = LabelSelector::parse(&request.labels).map_err(|why| {
+            Fault::new(
+                "invalid/labels",
+                format!("invalid label selector {:?}: {why}", request.labels),
+            )
+            .hint("use key=value, key!=value, key or !key, separated by commas")
+            .field("labels")
+        })?;
         let since = fields::time("since", &request.since)?;
         let until = fields::time("until", &request.until)?;
         let page = match request.page_size {
@@ -91,7 +98,7 @@ impl RunQuery {
             && contains(&request.name, &run.name)
             && contains(&request.pipeline, &run.pipeline)
             && run.id.starts_with(&request.id_prefix.to_ascii_uppercase())
-            && self.labels.iter().all(|selector| selector.admits(&run.labels))
+            && self.labels.matches(|key| run.labels.get(key).map(String::as_str))
             && self.admits_time(run)
     }
 

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, HashMap};
 
 use serde::{Deserialize, Serialize};
 use tenon_engine::{RunId, Time};
+use tenon_labels::LabelSelector;
 
 use crate::archive::ArchiveFolder;
 use crate::fault::{Fault, Result};
 use crate::replica::RunRecord;
 use crate::retention::skipped::AgeClock;
-use crate::selector::{Selector, selectors};
 
 /// Maximum number of retention rules in a cluster.
 const MAX_RULES: usize = 100;
@@ -112,7 +112,8 @@ pub fn check(rules: &[Rule]) -> Result<()> {
         return Err(Fault::new("invalid/retention", message).field("rules"));
     }
     for (at, rule) in rules.iter().enumerate() {
-        selectors(&rule.labels).map_err(|fault| wrong(at, fault.0.message))?;
+        LabelSelector::parse(&rule.labels)
+            .map_err(|why| wrong(at, format!("invalid label selector {:?}: {why}", rule.labels)))?;
         let ends = ["succeeded", "failed", "infrafailed", "timeout", "cancelled"];
         if let Some(status) = rule.status.iter().find(|status| !ends.contains(&status.as_str())) {
             let what = format!("{status:?} is not the final status of a run");
@@ -142,7 +143,7 @@ pub fn check(rules: &[Rule]) -> Result<()> {
 pub struct RuleEvaluator<'a> {
     /// The rules with their parsed label selectors. The selectors are `None` if this release cannot
     /// parse them.
-    rules: Vec<(&'a Rule, Option<Vec<Selector>>)>,
+    rules: Vec<(&'a Rule, Option<LabelSelector>)>,
     /// The number of runs in each group that were evaluated so far. The key is the index of the
     /// rule and the group.
     groups: HashMap<(usize, Vec<String>), u64>,
@@ -165,7 +166,7 @@ pub enum RetentionDecision {
 impl<'a> RuleEvaluator<'a> {
     /// Creates an evaluator that has not seen any run. `clock` determines the age of the runs.
     pub fn new(rules: &'a [Rule], clock: impl Into<AgeClock>) -> RuleEvaluator<'a> {
-        let parsed = |rule: &'a Rule| (rule, selectors(&rule.labels).ok());
+        let parsed = |rule: &'a Rule| (rule, LabelSelector::parse(&rule.labels).ok());
         RuleEvaluator {
             rules: rules.iter().map(parsed).collect(),
             groups: HashMap::new(),
@@ -176,8 +177,8 @@ impl<'a> RuleEvaluator<'a> {
 
     /// Returns the decision about the next run, which must be older than the previous one.
     pub fn evaluate(&mut self, run: &RunRecord) -> RetentionDecision {
-        let applies_to_run = |(rule, labels): &(&Rule, Option<Vec<Selector>>)| {
-            applies_to(rule, labels.as_deref().unwrap_or_default(), run)
+        let applies_to_run = |(rule, labels): &(&Rule, Option<LabelSelector>)| {
+            applies_to(rule, labels.as_ref(), run)
         };
         let Some(at) = self.rules.iter().position(applies_to_run) else {
             return RetentionDecision::NoRule;
@@ -224,13 +225,13 @@ impl<'a> RuleEvaluator<'a> {
     }
 }
 
-fn applies_to(rule: &Rule, labels: &[Selector], run: &RunRecord) -> bool {
+fn applies_to(rule: &Rule, labels: Option<&LabelSelector>, run: &RunRecord) -> bool {
     let among = |wanted: &[String], is: &str| wanted.is_empty() || wanted.iter().any(|it| it == is);
     among(&rule.namespaces, &run.summary.namespace)
         && (among(&rule.pipelines, run.summary.pipeline_name())
             || among(&rule.pipelines, run.summary.pipeline.as_deref().unwrap_or_default()))
         && among(&rule.status, run.summary.status.as_str())
-        && labels.iter().all(|selector| selector.admits(&run.labels))
+        && labels.is_none_or(|it| it.matches(|key| run.labels.get(key).map(String::as_str)))
 }
 
 fn group_key(rule: &Rule, run: &RunRecord) -> Vec<String> {

@@ -64,7 +64,9 @@ impl ObjectSelection {
             namespaces::KIND => self.caller.can_access(text("name")),
             _ => !self.kind.namespaced || self.caller.can_access(text("namespace")),
         };
-        self.options.labels.matches(object) && self.options.fields.matches(object) && is_accessible
+        self.options.labels.matches(|key| object["metadata"]["labels"][key].as_str())
+            && self.options.fields.matches(object)
+            && is_accessible
     }
 
     /// Returns whether runs create the requested kind of objects.

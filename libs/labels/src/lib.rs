@@ -1,0 +1,178 @@
+//! Label selectors in the syntax of `kubectl --selector`, for example `app=web,!test`.
+//!
+//! Lists of runs, retention rules and the Kubernetes API use these selectors. The value after `=`
+//! or `!=` can be any text without a comma. The Kubernetes API checks the values separately.
+
+/// A list of requirements for labels. An object must meet all of them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LabelSelector(Vec<(String, LabelRequirement)>);
+
+/// The requirement for the value of one label.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum LabelRequirement {
+    Exists,
+    DoesNotExist,
+    In(Vec<String>),
+    NotIn(Vec<String>),
+    GreaterThan(i64),
+    LessThan(i64),
+}
+
+impl LabelRequirement {
+    fn is_met_by(&self, value: Option<&str>) -> bool {
+        let is_in =
+            |values: &[String]| value.is_some_and(|value| values.iter().any(|it| it == value));
+        let number = || value.and_then(|value| value.parse::<i64>().ok());
+        match self {
+            LabelRequirement::Exists => value.is_some(),
+            LabelRequirement::DoesNotExist => value.is_none(),
+            LabelRequirement::In(values) => is_in(values),
+            LabelRequirement::NotIn(values) => !is_in(values),
+            LabelRequirement::GreaterThan(limit) => number().is_some_and(|number| number > *limit),
+            LabelRequirement::LessThan(limit) => number().is_some_and(|number| number < *limit),
+        }
+    }
+}
+
+impl LabelSelector {
+    /// Parses requirements that are separated by commas. Each has one of these forms: `a=b`,
+    /// `a==b`, `a!=b`, `a`, `!a`, `a in (b,c)`, `a notin (b,c)`, `a>1`, `a<1`. Returns a
+    /// description of the first syntax error.
+    pub fn parse(text: &str) -> Result<LabelSelector, String> {
+        let (mut rest, mut requirements) = (text.trim(), Vec::new());
+        while !rest.is_empty() {
+            requirements.push(parse_requirement(&mut rest)?);
+            if !skip(&mut rest, ",") && !rest.is_empty() {
+                return Err(format!("found {rest:?}, expected: ',' or the end of the selector"));
+            }
+        }
+        Ok(LabelSelector(requirements))
+    }
+
+    /// Returns whether an object meets all requirements. `label` returns the value of one label of
+    /// the object.
+    pub fn matches<'a>(&self, label: impl Fn(&str) -> Option<&'a str>) -> bool {
+        self.0.iter().all(|(key, requirement)| requirement.is_met_by(label(key)))
+    }
+
+    /// Returns the key of each requirement, with the values that the requirement lists.
+    pub fn keys_and_values(&self) -> impl Iterator<Item = (&str, &[String])> {
+        self.0.iter().map(|(key, requirement)| match requirement {
+            LabelRequirement::In(values) | LabelRequirement::NotIn(values) => (&**key, &values[..]),
+            _ => (&**key, &[][..]),
+        })
+    }
+}
+
+/// Removes `prefix` and the whitespace after it from the text. Returns `false` if the text does not
+/// start with `prefix`.
+fn skip(text: &mut &str, prefix: &str) -> bool {
+    let Some(rest) = text.strip_prefix(prefix) else { return false };
+    *text = rest.trim_start();
+    true
+}
+
+/// Removes the characters up to the first one that matches `is_end` from the text, and returns them
+/// without surrounding whitespace.
+fn take_until<'a>(text: &mut &'a str, is_end: fn(char) -> bool) -> &'a str {
+    let (taken, rest) = text.split_at(text.find(is_end).unwrap_or(text.len()));
+    *text = rest.trim_start();
+    taken.trim()
+}
+
+/// Removes one requirement from the beginning of the text, and returns it with its key.
+fn parse_requirement(text: &mut &str) -> Result<(String, LabelRequirement), String> {
+    let is_negated = skip(text, "!");
+    let key = take_until(text, |c| !c.is_ascii_alphanumeric() && !"-_./".contains(c));
+    if key.is_empty() {
+        return Err(format!("found {text:?}, expected: a label key"));
+    }
+    let value = |text: &mut &str| take_until(text, |c| c == ',').to_owned();
+    let number = |value: String| value.parse().map_err(|_| format!("{value:?} is not an integer"));
+    let requirement = if is_negated {
+        LabelRequirement::DoesNotExist
+    } else if text.is_empty() || text.starts_with(',') {
+        LabelRequirement::Exists
+    } else if skip(text, "==") || skip(text, "=") {
+        LabelRequirement::In(vec![value(text)])
+    } else if skip(text, "!=") {
+        LabelRequirement::NotIn(vec![value(text)])
+    } else if skip(text, "in") {
+        LabelRequirement::In(parse_values(text)?)
+    } else if skip(text, "notin") {
+        LabelRequirement::NotIn(parse_values(text)?)
+    } else if skip(text, ">") {
+        LabelRequirement::GreaterThan(number(value(text))?)
+    } else if skip(text, "<") {
+        LabelRequirement::LessThan(number(value(text))?)
+    } else {
+        return Err(format!("found {text:?}, expected: in, notin, =, ==, !=, <, >"));
+    };
+    Ok((key.to_owned(), requirement))
+}
+
+/// Removes a list of values such as `(b,c)` from the beginning of the text, and returns the values.
+fn parse_values(text: &mut &str) -> Result<Vec<String>, String> {
+    if !skip(text, "(") {
+        return Err(format!("found {text:?}, expected: '('"));
+    }
+    let values = take_until(text, |c| c == ')');
+    if !skip(text, ")") {
+        return Err("found the end of the selector, expected: ')'".to_owned());
+    }
+    Ok(values.split(',').map(|value| value.trim().to_owned()).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::LabelSelector;
+
+    const LABELS: [(&str, &str); 5] = [
+        ("app", "web"),
+        ("tekton.dev/pipeline", "build"),
+        ("n", "5"),
+        ("e", ""),
+        ("title", "fix (a=b)"),
+    ];
+
+    #[test]
+    fn all_forms_of_requirements_are_supported() {
+        let label = |key: &str| LABELS.iter().find(|it| it.0 == key).map(|it| it.1);
+        for (selector, matches) in [
+            ("", true),
+            ("app=web", true),
+            ("app == web", true),
+            ("app = db", false),
+            ("app!=web", false),
+            ("other!=web", true),
+            ("app", true),
+            ("!app", false),
+            ("!other,app", true),
+            ("app in (db, web)", true),
+            ("app in (db)", false),
+            ("app notin (db,cache)", true),
+            ("other notin (db)", true),
+            ("app notin (web),app", false),
+            ("tekton.dev/pipeline=build,app=web", true),
+            ("e=", true),
+            ("app=", false),
+            ("in", false),
+            ("title = fix (a=b) , ! old", true),
+            ("n>4", true),
+            ("n<5", false),
+            ("app>1", false),
+        ] {
+            let parsed = LabelSelector::parse(selector).unwrap();
+            assert_eq!(parsed.matches(label), matches, "{selector}");
+        }
+    }
+
+    #[test]
+    fn syntax_errors_are_rejected() {
+        for wrong in
+            ["a b", "=b", "a in b", "a in (b", "a in (b) c", ",", "a,,b", "n>x", "!", "!a=b"]
+        {
+            assert!(LabelSelector::parse(wrong).is_err(), "{wrong}");
+        }
+    }
+}
