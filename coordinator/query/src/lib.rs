@@ -15,6 +15,7 @@ pub mod fields;
 pub mod filter;
 pub mod index;
 pub mod lines;
+pub mod page_token;
 mod run_documents;
 mod run_facts;
 pub mod runs;

@@ -1,14 +1,12 @@
 //! Lists of runs: filters, pages and page tokens.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use prost::Message;
-use sha2::{Digest, Sha256};
 use tenon_engine::{RunId, Time};
 use tenon_labels::LabelSelector;
 use tenon_member::fault::{Fault, Result};
 use tenon_proto::control::v1::{ListRunsRequest, Run};
 
+use crate::page_token::PageToken;
 use crate::{Filter, fields};
 
 /// Default number of runs on a page.
@@ -117,39 +115,23 @@ impl RunQuery {
 
     /// Creates the token for the page that follows the run `last`.
     pub fn token(&self, last: RunId) -> String {
-        let mut bytes = self.fingerprint().to_vec();
-        bytes.extend_from_slice(&last.0.to_bytes());
-        URL_SAFE_NO_PAD.encode(bytes)
+        PageToken { run: last, numbers: [] }.encode(&self.encode_filters())
     }
 
     fn parse_token(&self) -> Result<RunId> {
-        let invalid = |message: &str| {
-            Fault::new("invalid/page-token", message)
+        let token = PageToken::<0>::decode(&self.request.page_token, &self.encode_filters());
+        token.map(|token| token.run).map_err(|error| {
+            Fault::new("invalid/page-token", error.to_string())
                 .hint("repeat the request with the page token and the filters of the previous page")
                 .field("pageToken")
-        };
-        let bytes = URL_SAFE_NO_PAD
-            .decode(&self.request.page_token)
-            .map_err(|_| invalid("the page token is invalid"))?;
-        let (fingerprint, id) =
-            bytes.split_first_chunk::<8>().ok_or_else(|| invalid("the page token is invalid"))?;
-        let id: [u8; 16] = id.try_into().map_err(|_| invalid("the page token is invalid"))?;
-        if *fingerprint != self.fingerprint() {
-            return Err(invalid("the page token belongs to a request with other filters"));
-        }
-        Ok(RunId(ulid::Ulid::from_bytes(id)))
+        })
     }
 
-    /// A hash of all filters. It detects a page token that is used with other filters. The page
-    /// size may change between pages.
-    fn fingerprint(&self) -> [u8; 8] {
-        let mut filters = self.request.clone();
-        filters.page_token.clear();
-        filters.page_size = 0;
-        let hash: [u8; 32] = Sha256::digest(filters.encode_to_vec()).into();
-        let mut first = [0; 8];
-        first.copy_from_slice(&hash[..8]);
-        first
+    /// Returns the filters of the request as bytes. The page size is not included, because it may
+    /// change between pages.
+    fn encode_filters(&self) -> Vec<u8> {
+        ListRunsRequest { page_token: String::new(), page_size: 0, ..self.request.clone() }
+            .encode_to_vec()
     }
 }
 

@@ -24,6 +24,7 @@ mod grpc;
 mod http;
 mod kubernetes;
 mod logs;
+mod old_page_tokens;
 mod overview;
 mod pipelines;
 mod queue;

@@ -5,8 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::Value;
 use tenon_coordinator::Handle;
 use tenon_engine::{RunId, Time};
@@ -15,11 +13,13 @@ use tenon_kubernetes::options::ListOptions;
 use tenon_kubernetes::path::ObjectPath;
 use tenon_kubernetes::{ResourceKind, ResourceVersion, Status, convert};
 use tenon_member::replica::ObjectKey;
+use tenon_query::page_token::PageToken;
 
 use super::cache::{CachedObject, ObjectSource, WatchCache, load_run};
 use super::errors::Result;
 use super::{namespaces, settings};
 use crate::access::{Caller, now};
+use crate::old_page_tokens;
 
 /// Number of runs that are read from the history at once.
 const RUNS_PER_BATCH: usize = 256;
@@ -110,14 +110,14 @@ pub struct ListPage {
 /// Creates the token with which a client requests the next page of a list. It contains the version
 /// of the first page, and the last run on the current page.
 fn encode_page_token(version: u64, last: RunId) -> String {
-    URL_SAFE_NO_PAD.encode(format!("{version}.{last}"))
+    PageToken { run: last, numbers: [version] }.encode(&[])
 }
 
 fn parse_page_token(token: &str) -> Result<(u64, RunId)> {
-    let text = URL_SAFE_NO_PAD.decode(token).ok().and_then(|text| String::from_utf8(text).ok());
-    let parsed = text.as_deref().and_then(|text| text.split_once('.'));
-    let parsed = parsed.and_then(|(version, run)| Some((version.parse().ok()?, run.parse().ok()?)));
-    Ok(parsed.ok_or_else(|| Status::bad_request("continue key is not valid"))?)
+    let parsed =
+        PageToken::decode(token, &[]).ok().or_else(|| old_page_tokens::parse_kubernetes(token));
+    let token = parsed.ok_or_else(|| Status::bad_request("continue key is not valid"))?;
+    Ok((token.numbers[0], token.run))
 }
 
 /// Returns one page of a list of Kubernetes objects. It can contain more than `limit` objects,

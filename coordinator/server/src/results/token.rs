@@ -1,43 +1,10 @@
-//! Page tokens in the format of Tekton Results.
+//! Converts positions in the lists of Tekton Results from and to page tokens.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use prost::Message;
-use prost_types::Timestamp;
-use tenon_engine::RunId;
 use tenon_member::fault::{Fault, Result};
 use tenon_query::ListPosition;
+use tenon_query::page_token::PageToken;
 
-use super::operations::timestamp;
-
-#[derive(Clone, PartialEq, Message)]
-struct PageToken {
-    #[prost(string, tag = "1")]
-    parent: String,
-    #[prost(string, tag = "2")]
-    filter: String,
-    #[prost(message, optional, tag = "3")]
-    last_item: Option<LastItem>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct LastItem {
-    /// The ID of the run to which the last item on the page belongs, and the number of the item
-    /// within the run.
-    #[prost(string, tag = "1")]
-    uid: String,
-    #[prost(message, optional, tag = "2")]
-    order_by: Option<OrderBy>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct OrderBy {
-    /// The sort order of the list, including the direction.
-    #[prost(string, tag = "1")]
-    field_name: String,
-    #[prost(message, optional, tag = "2")]
-    value: Option<Timestamp>,
-}
+use crate::old_page_tokens;
 
 /// The parameters of a request for a list. A client must use the same parameters for all pages of
 /// the list.
@@ -51,56 +18,37 @@ pub struct ListParameters<'a> {
 impl ListParameters<'_> {
     /// Returns the token with which a client requests the page after the given item.
     pub fn token(&self, (place, number): (ListPosition, usize)) -> String {
-        let value = Some(timestamp(place.time));
-        let order_by = OrderBy { field_name: self.order_by.trim().to_owned(), value };
-        let uid = format!("{}.{number}", place.run);
-        let token = PageToken {
-            parent: self.parent.trim().to_owned(),
-            filter: self.filter.trim().to_owned(),
-            last_item: Some(LastItem { uid, order_by: Some(order_by) }),
-        };
-        URL_SAFE_NO_PAD.encode(token.encode_to_vec())
+        let numbers = [place.time.cast_unsigned(), number as u64];
+        PageToken { run: place.run, numbers }.encode(self.trimmed().join("\0").as_bytes())
     }
 
     /// Returns the position of the last item on the previous page, which the page token contains.
     /// Returns `None` for the first page.
     pub fn after(&self, token: &str) -> Result<Option<(ListPosition, usize)>> {
-        if token.trim().is_empty() {
+        let (token, parameters) = (token.trim(), self.trimmed());
+        if token.is_empty() {
             return Ok(None);
         }
-        let wrong = |why: &str| {
-            Fault::new("invalid/page-token", format!("invalid page token: {why}"))
+        let parsed = PageToken::decode(token, parameters.join("\0").as_bytes())
+            .or_else(|error| old_page_tokens::parse_results(token, parameters).ok_or(error));
+        let PageToken { run, numbers: [time, number] } = parsed.map_err(|error| {
+            Fault::new("invalid/page-token", error.to_string())
+                .hint("use the same parent, filter and order_by as for the previous page")
                 .field("page_token")
-        };
-        let none = || wrong("the format is wrong");
-        let bytes = URL_SAFE_NO_PAD.decode(token.trim()).map_err(|_| none())?;
-        let token = PageToken::decode(&bytes[..]).map_err(|_| none())?;
-        let item = token.last_item.ok_or_else(none)?;
-        let order_by = item.order_by.ok_or_else(none)?;
-        for (what, before, now) in [
-            ("parent", &token.parent, self.parent),
-            ("filter", &token.filter, self.filter),
-            ("order_by", &order_by.field_name, self.order_by),
-        ] {
-            if before != now.trim() {
-                let why = format!(
-                    "the provided {what} differs from that of the previous page, {before:?}"
-                );
-                return Err(wrong(&why));
-            }
-        }
-        let (run, number) = item.uid.split_once('.').ok_or_else(none)?;
-        let run: RunId = run.parse().map_err(|_| none())?;
-        let number = number.parse().map_err(|_| none())?;
-        let value = order_by.value.ok_or_else(none)?;
-        let time = value.seconds.checked_mul(1000).ok_or_else(none)?;
-        let time = time.saturating_add(i64::from(value.nanos) / 1_000_000);
-        Ok(Some((ListPosition { time, run }, number)))
+        })?;
+        let number = usize::try_from(number).unwrap_or(usize::MAX);
+        Ok(Some((ListPosition { time: time.cast_signed(), run }, number)))
+    }
+
+    fn trimmed(&self) -> [&str; 3] {
+        [self.parent, self.filter, self.order_by].map(str::trim)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use tenon_engine::RunId;
+
     use super::*;
 
     #[test]
