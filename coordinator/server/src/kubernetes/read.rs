@@ -172,8 +172,7 @@ pub fn read_page(
         let (first, last) = parse_page_token(after)?;
         (index, before) = (index.min(first), Some(last));
     }
-    let events_since = Time(now() - EVENT_RETENTION_MS).to_string();
-    let list = RunObjectList { node, wanted, cached, by_run, index, events_since };
+    let list = RunObjectList { node, wanted, cached, by_run, index, now: Time(now()) };
     let version = ResourceVersion::complete(index);
     if let Some(key) = &wanted.only {
         if let Some(run) = node.find_run_of_object(key)? {
@@ -228,8 +227,8 @@ struct RunObjectList<'a> {
     /// The matching objects of each run in the watch cache.
     by_run: BTreeMap<RunId, Vec<Arc<CachedObject>>>,
     index: u64,
-    /// The time from which on Events are listed. Events of runs that ended earlier are omitted.
-    events_since: String,
+    /// The time of the request.
+    now: Time,
 }
 
 impl RunObjectList<'_> {
@@ -241,8 +240,7 @@ impl RunObjectList<'_> {
         (namespace.is_empty() || run.namespace == namespace)
             && self.wanted.caller.can_access(&run.namespace)
             && (run.kind == "PipelineRun" || !["PipelineRun", "CustomRun"].contains(&kind))
-            // Both times have the same format and time zone.
-            && (kind != "Event" || run.ended_at.as_ref().is_none_or(|end| *end >= self.events_since))
+            && (kind != "Event" || has_events(run.ended_at.as_deref(), self.now))
     }
 
     /// Adds the matching objects of a run to `items`.
@@ -305,4 +303,25 @@ pub fn read_object(
 /// Converts a Kubernetes object to the API version of `kind`.
 pub fn to_api_version(kind: &'static ResourceKind, value: &Value) -> Value {
     convert::shown(kind, value.clone())
+}
+
+/// Returns whether lists still contain the Events of a run. `ended_at` is `None` while the run is
+/// active.
+fn has_events(ended_at: Option<&str>, now: Time) -> bool {
+    // Both times have the same format and time zone, so their texts can be compared.
+    ended_at.is_none_or(|end| *end >= *now.plus_millis(-EVENT_RETENTION_MS).to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn events_are_listed_until_an_hour_after_the_end_of_their_run() {
+        let end = Time(1_700_000_000_000);
+        let after_minutes = |minutes: i64| end.plus_millis(minutes * 60_000);
+        assert!(has_events(Some(&end.to_string()), after_minutes(60)));
+        assert!(!has_events(Some(&end.to_string()), after_minutes(61)));
+        assert!(has_events(None, after_minutes(600)));
+    }
 }
