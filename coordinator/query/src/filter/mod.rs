@@ -7,21 +7,14 @@ mod functions;
 mod parse;
 mod value;
 
-use std::thread;
-
 use serde_json::Value as Json;
+use tenon_cel::ExpressionError;
 use tenon_engine::Time;
 
 pub(crate) use evaluate::{FieldLookup, evaluate};
 pub use expression::FieldPath;
 pub(crate) use expression::{Expression, FilterFunction, FilterVariable, PathSegment};
 pub(crate) use value::{Value, parse_time};
-
-/// Maximum length of a filter in bytes.
-pub const MAX_FILTER_LENGTH: usize = 4 << 10;
-/// Stack size of the thread that parses a filter, in bytes. The parser is recursive, so the stack
-/// is four times as large as the most deeply nested filter needs.
-const PARSER_STACK_SIZE: usize = 256 << 20;
 
 /// A syntax error in a filter.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -32,6 +25,12 @@ pub struct FilterError {
     /// The column of the error in characters, from 1.
     pub column: u32,
     pub message: String,
+}
+
+impl From<ExpressionError> for FilterError {
+    fn from(ExpressionError { line, column, message }: ExpressionError) -> FilterError {
+        FilterError { line, column, message }
+    }
 }
 
 /// Whether a record matches a filter.
@@ -83,24 +82,8 @@ impl Filter {
         if text.is_empty() {
             return Ok(Filter { expression: None });
         }
-        let filter_error = |message: String| FilterError { line: 1, column: 1, message };
-        if text.len() > MAX_FILTER_LENGTH {
-            return Err(filter_error(format!(
-                "a filter must have at most {MAX_FILTER_LENGTH} bytes"
-            )));
-        }
-        thread::scope(|scope| {
-            let thread = thread::Builder::new()
-                .stack_size(PARSER_STACK_SIZE)
-                .spawn_scoped(scope, || parse::parse_expression(text));
-            let thread = thread.map_err(|error| {
-                filter_error(format!("cannot start a thread to parse the filter: {error}"))
-            })?;
-            let expression = thread
-                .join()
-                .unwrap_or_else(|_| Err(filter_error("the filter cannot be parsed".to_owned())));
-            Ok(Filter { expression: Some(expression?) })
-        })
+        let expression = tenon_cel::with_limits(text, || parse::parse_expression(text))??;
+        Ok(Filter { expression: Some(expression) })
     }
 
     /// Whether the filter matches every record.

@@ -2,8 +2,9 @@
 //! variables, constants and functions.
 
 use cel::common::ast::{CallExpr, Expr, IdedExpr, LiteralValue, SourceInfo, operators};
-use cel::parser::{ParseError, Parser};
+use cel::parser::Parser;
 use regex::Regex;
+use tenon_cel::ExpressionError;
 
 use super::FilterError;
 use super::expression::{
@@ -22,29 +23,14 @@ const SUMMARY_FIELDS: [&str; 6] =
 
 type Result<T> = std::result::Result<T, FilterError>;
 
-/// Parses a filter. The caller must use a thread with a large stack.
+/// Parses a filter. The caller must use [`tenon_cel::with_limits`].
 pub(super) fn parse_expression(text: &str) -> Result<Expression<FieldPath>> {
     let parsed = Parser::new().parse_with_source_info(text);
-    let (tree, positions) = parsed.map_err(|errors| {
-        let first = errors.errors.first();
-        first.map_or_else(
-            || error_at(text, 0, "the filter is not an expression".to_owned()),
-            from_parser_error,
-        )
-    })?;
+    let (tree, positions) = parsed.map_err(ExpressionError::from)?;
     let converter = Converter { text, positions };
     let expression = converter.convert(&tree, 0)?;
     converter.check_boolean(&tree, &expression)?;
     Ok(expression)
-}
-
-fn from_parser_error(error: &ParseError) -> FilterError {
-    let positive = |at: isize| u32::try_from(at).unwrap_or_default().max(1);
-    let message = match error.msg.contains("Recursion limit") {
-        true => "the filter is nested too deeply".to_owned(),
-        false => error.msg.clone(),
-    };
-    FilterError { line: positive(error.pos.0), column: positive(error.pos.1), message }
 }
 
 /// Creates a syntax error for a position in the filter, which is given as a byte offset.
@@ -69,7 +55,7 @@ impl Converter<'_> {
 
     fn convert(&self, node: &IdedExpr, depth: usize) -> Result<Expression<FieldPath>> {
         if depth > MAX_DEPTH {
-            return Err(self.error(node, "the filter is nested too deeply"));
+            return Err(self.error(node, "the expression is nested too deeply"));
         }
         match &node.expr {
             Expr::Literal(literal) => Ok(Expression::Literal(self.convert_literal(node, literal)?)),

@@ -3,21 +3,16 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::thread;
 
 use cel::extractors::This;
 use cel::{Context, ExecutionError, Program, Value};
+use tenon_cel::{ExpressionError, with_limits};
 
 use super::annotations::AnnotationError;
 use super::event::{ChangedFiles, TriggerEvent, TriggerKind};
 use super::pattern::AnnotationPattern;
 
 const ANNOTATION: &str = "on-cel-expression";
-/// Maximum length of an `on-cel-expression`, in bytes.
-pub(super) const MAX_EXPRESSION_LENGTH: usize = 4 << 10;
-/// Stack size of the thread that parses and evaluates an expression, in bytes. Both operations are
-/// recursive. This is four times the stack that the most deeply nested expression needs.
-const STACK_SIZE: usize = 256 << 20;
 
 /// The variables that contain the webhook request. They are undeclared if there is none for the
 /// event.
@@ -25,51 +20,21 @@ const PAYLOAD_VARIABLES: [&str; 2] = ["body", "headers"];
 
 /// Returns an error if the text is not a valid CEL expression.
 pub fn check(text: &str) -> Result<(), AnnotationError> {
-    with_large_stack(|| parse(text).map(|_| ()))
+    with_limits(text, || parse(text).map(drop)).map_err(|error| invalid_expression(&error))?
 }
 
 /// Returns whether an event meets the condition in an `on-cel-expression`.
 pub fn evaluate(text: &str, event: &TriggerEvent) -> Result<bool, AnnotationError> {
-    with_large_stack(|| execute(text, event))
-}
-
-/// Calls `work` in a thread whose stack is large enough for deeply nested expressions.
-pub(super) fn with_large_stack<T: Send>(
-    work: impl FnOnce() -> Result<T, AnnotationError> + Send,
-) -> Result<T, AnnotationError> {
-    thread::scope(|scope| {
-        let thread = thread::Builder::new().stack_size(STACK_SIZE).spawn_scoped(scope, work);
-        let thread = thread.map_err(|error| {
-            AnnotationError::new(
-                ANNOTATION,
-                format!("cannot start a thread to evaluate the expression: {error}"),
-                "",
-            )
-        })?;
-        thread.join().unwrap_or_else(|_| {
-            Err(AnnotationError::new(ANNOTATION, "the expression cannot be evaluated", ""))
-        })
-    })
+    with_limits(text, || execute(text, event)).map_err(|error| invalid_expression(&error))?
 }
 
 fn parse(text: &str) -> Result<Program, AnnotationError> {
-    let syntax_error = |message: &str| {
-        let help = "for example: event == \"push\" && target_branch == \"main\"";
-        AnnotationError::new(ANNOTATION, message, help)
-    };
-    if text.len() > MAX_EXPRESSION_LENGTH {
-        return Err(syntax_error(&format!(
-            "an expression must have at most {MAX_EXPRESSION_LENGTH} bytes"
-        )));
-    }
-    Program::compile(text).map_err(|errors| {
-        let first = errors.errors.first();
-        let message = first.map_or("", |error| error.msg.as_str());
-        match message.contains("Recursion limit") {
-            true => syntax_error("the expression is nested too deeply"),
-            false => syntax_error(&format!("invalid CEL expression: {message}")),
-        }
-    })
+    Program::compile(text).map_err(|errors| invalid_expression(&errors.into()))
+}
+
+fn invalid_expression(error: &ExpressionError) -> AnnotationError {
+    let help = "for example: event == \"push\" && target_branch == \"main\"";
+    AnnotationError::new(ANNOTATION, format!("invalid CEL expression: {}", error.message), help)
 }
 
 fn execute(text: &str, event: &TriggerEvent) -> Result<bool, AnnotationError> {

@@ -9,7 +9,7 @@ use cel::{Context, Env, Program, Value, extensions, to_value};
 use serde_json::Value as Json;
 
 use super::event::TriggerEvent;
-use super::expression::{MAX_EXPRESSION_LENGTH, files_by_change, with_large_stack};
+use super::expression::files_by_change;
 use super::values::PlaceholderValues;
 
 /// The body and headers of the webhook request with which a Git server reports an event.
@@ -76,10 +76,7 @@ pub fn compute(name: &str, event: &TriggerEvent, values: &PlaceholderValues) -> 
         None if is_path(name) => (name, false),
         None => return None,
     };
-    if text.len() > MAX_EXPRESSION_LENGTH {
-        return None;
-    }
-    let computed = with_large_stack(|| Ok(evaluate(text, event, values, is_cel)));
+    let computed = tenon_cel::with_limits(text, || evaluate(text, event, values, is_cel));
     match computed.ok()? {
         Evaluation::Value(value) => Some(value),
         Evaluation::Failed if is_cel => Some(String::new()),

@@ -1,0 +1,66 @@
+//! Limits and errors for expressions in the Common Expression Language (CEL) that the crate `cel`
+//! parses: filters for past runs, and the expressions of Pipelines-as-Code.
+//!
+//! These expressions come from users, and the parser and the evaluator are recursive. All code that
+//! uses the crate `cel` must therefore run inside [`with_limits`].
+
+use std::thread;
+
+use cel::ParseErrors;
+
+/// Maximum length of an expression, in bytes.
+pub const MAX_EXPRESSION_BYTES: usize = 4 << 10;
+/// Stack size of the thread that parses and evaluates an expression, in bytes. This is four times
+/// the stack that the most deeply nested expression needs.
+const STACK_BYTES: usize = 256 << 20;
+
+/// An error in an expression, with its position.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExpressionError {
+    /// The line of the error, beginning with 1.
+    pub line: u32,
+    /// The column of the error in characters, beginning with 1.
+    pub column: u32,
+    /// A description of the error.
+    pub message: String,
+}
+
+impl ExpressionError {
+    fn at_start(message: String) -> ExpressionError {
+        ExpressionError { line: 1, column: 1, message }
+    }
+}
+
+impl From<ParseErrors> for ExpressionError {
+    /// Converts the first error that the parser has found.
+    fn from(errors: ParseErrors) -> ExpressionError {
+        let Some(error) = errors.errors.into_iter().next() else {
+            return ExpressionError::at_start("the text is not an expression".to_owned());
+        };
+        let position = |at: isize| u32::try_from(at).unwrap_or_default().max(1);
+        let message = match error.msg.contains("Recursion limit") {
+            true => "the expression is nested too deeply".to_owned(),
+            false => error.msg,
+        };
+        ExpressionError { line: position(error.pos.0), column: position(error.pos.1), message }
+    }
+}
+
+/// Calls `work`, which parses or evaluates the expression `text`, on a thread with a large stack.
+/// Fails if the expression is too long, or if `work` panics.
+pub fn with_limits<T: Send>(
+    text: &str,
+    work: impl FnOnce() -> T + Send,
+) -> Result<T, ExpressionError> {
+    if text.len() > MAX_EXPRESSION_BYTES {
+        let message = format!("an expression must have at most {MAX_EXPRESSION_BYTES} bytes");
+        return Err(ExpressionError::at_start(message));
+    }
+    let result = thread::scope(|scope| {
+        let thread = thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, work);
+        let thread =
+            thread.map_err(|error| format!("cannot start a thread for the expression: {error}"))?;
+        thread.join().map_err(|_| "the expression cannot be evaluated".to_owned())
+    });
+    result.map_err(ExpressionError::at_start)
+}
