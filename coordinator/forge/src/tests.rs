@@ -1,5 +1,8 @@
 //! Tests with webhook requests and API responses from the documentation of each forge.
 
+mod permissions;
+mod statuses;
+
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
@@ -165,76 +168,6 @@ fn an_agit_pull_request_is_not_on_a_branch_of_the_repository() {
     for header in [("x-gitea-event-type", "push"), ("x-github-event", "push")] {
         let push = json!({"ref": "refs/for/main", "before": "b1", "after": "c1"});
         assert!(matches!(meaning(header, &push), WebhookContent::Nothing(_)), "{header:?}");
-    }
-}
-
-#[test]
-fn author_and_pusher_need_permission() {
-    let ids = |it: &Event| -> Vec<String> {
-        it.users_to_check().iter().map(|user| user.id.to_owned()).collect()
-    };
-    let github = |action: &str, association: &str| {
-        ids(&event(("x-github-event", "pull_request"), &github_request(action, "f/r", association)))
-    };
-    assert_eq!(github("synchronize", "NONE"), ["author", "me"]);
-    assert_eq!(github("synchronize", "MEMBER"), ["me"]);
-    assert_eq!(github("labeled", "NONE"), ["author"], "a label does not approve the commits");
-
-    let gitlab = |by: u64, more: Value| {
-        let mut attributes =
-            json!({"action": "update", "author_id": 5, "last_commit": {"id": "c1"}});
-        attributes.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-        let labels = json!({"previous": [], "current": [{"title": "e2e"}]});
-        let body = json!({"user": {"id": by, "username": "me"}, "object_attributes": attributes, "changes": {"labels": labels}});
-        ids(&event(("x-gitlab-event", "Merge Request Hook"), &body))
-    };
-    assert_eq!(gitlab(5, json!({"oldrev": "b1"})), ["5"]);
-    assert_eq!(gitlab(6, json!({"oldrev": "b1"})), ["5", "6"]);
-    assert_eq!(gitlab(6, json!({})), ["5"]);
-
-    let cloud =
-        json!({"actor": {"account_id": "a"}, "pullrequest": {"author": {"account_id": "b"}}});
-    assert_eq!(ids(&event(("x-event-key", "pullrequest:updated"), &cloud)), ["b", "a"]);
-    assert_eq!(ids(&event(("x-event-key", "pullrequest:comment_created"), &cloud)), ["a"]);
-    let server =
-        json!({"actor": {"name": "a"}, "pullRequest": {"author": {"user": {"name": "b"}}}});
-    assert_eq!(ids(&event(("x-event-key", "pr:from_ref_updated"), &server)), ["b", "a"]);
-}
-
-/// Returns Bitbucket Cloud's response with the permission of one user on a repository.
-fn bitbucket_members(account: &str, permission: &str) -> Value {
-    let user = json!({"type": "user", "account_id": account});
-    json!({"values": [{"type": "repository_permission", "permission": permission, "user": user}]})
-}
-
-#[test]
-fn permissions_are_read_from_responses() {
-    for (forge, status, body, expected) in [
-        (Forge::GitHub, 200, json!({"permission": "write"}), Permission::Write),
-        (Forge::GitHub, 200, json!({"permission": "read"}), Permission::Read),
-        (Forge::GitHub, 404, json!({"message": "dependabot is not a user"}), Permission::NoMember),
-        (Forge::Gitea, 200, json!({"permission": "owner"}), Permission::Write),
-        (Forge::Gitea, 403, json!({"message": "Only admins can query"}), Permission::Unknown),
-        (Forge::GitLab, 200, json!({"access_level": 30}), Permission::Write),
-        (Forge::GitLab, 200, json!({"access_level": 10}), Permission::Read),
-        (Forge::GitLab, 200, json!({"id": 5}), Permission::Read),
-        (Forge::GitLab, 200, json!("a page of a proxy"), Permission::Read),
-        (Forge::GitLab, 404, json!({"message": "404 Not found"}), Permission::NoMember),
-        (Forge::GitLab, 404, json!({"message": "404 Project Not Found"}), Permission::Unknown),
-        (Forge::Bitbucket, 200, bitbucket_members("me", "write"), Permission::Write),
-        (Forge::Bitbucket, 200, bitbucket_members("me", "admin"), Permission::Write),
-        (Forge::Bitbucket, 200, bitbucket_members("me", "read"), Permission::Read),
-        (Forge::Bitbucket, 200, bitbucket_members("other", "admin"), Permission::Read),
-        (Forge::Bitbucket, 200, json!({"values": []}), Permission::Read),
-        (Forge::Bitbucket, 403, json!({"type": "error"}), Permission::Unknown),
-        (Forge::BitbucketServer, 200, json!({"values": [{"name": "me"}]}), Permission::Write),
-        (Forge::BitbucketServer, 200, json!({"values": [{"name": "me2"}]}), Permission::Read),
-    ] {
-        assert_eq!(
-            parse_permission(forge, "me", status, &body.to_string()),
-            expected,
-            "{forge} {body}"
-        );
     }
 }
 
@@ -455,158 +388,6 @@ fn deleted_branches_are_reported_by_every_forge() {
 }
 
 #[test]
-fn commit_statuses_have_the_format_of_each_forge() {
-    let status = |verdict| CommitStatus {
-        commit: "c1",
-        name: "Pipelines as Code CI / a-very-long-name-of-a-run",
-        verdict,
-        text: "it runs",
-        page: "https://ci/runs/1",
-        branch: "main",
-        request: None,
-        source_project: "",
-        known: "",
-    };
-    for (forge, url, told, state, name) in [
-        (
-            Forge::GitHub,
-            "https://github.com/o/r",
-            "https://api.github.com/repos/o/r/statuses/c1",
-            "success",
-            "context",
-        ),
-        (
-            Forge::GitHub,
-            "https://git.corp/o/r",
-            "https://git.corp/api/v3/repos/o/r/statuses/c1",
-            "success",
-            "context",
-        ),
-        (
-            Forge::GitLab,
-            "git@gitlab.com:a/b/c.git",
-            "https://gitlab.com/api/v4/projects/a%2Fb%2Fc/statuses/c1",
-            "success",
-            "name",
-        ),
-        (
-            Forge::Gitea,
-            "http://host:3000/o/r.git",
-            "http://host:3000/api/v1/repos/o/r/statuses/c1",
-            "success",
-            "context",
-        ),
-        (
-            Forge::Bitbucket,
-            "https://bitbucket.org/w/r",
-            "https://api.bitbucket.org/2.0/repositories/w/r/commit/c1/statuses/build",
-            "SUCCESSFUL",
-            "key",
-        ),
-        (
-            Forge::BitbucketServer,
-            "https://host/scm/p/r.git",
-            "https://host/rest/api/latest/projects/p/repos/r/commits/c1/builds",
-            "SUCCESSFUL",
-            "key",
-        ),
-        // These forges run below a path of their host.
-        (
-            Forge::BitbucketServer,
-            "https://host/git/users/ann/repos/r",
-            "https://host/git/rest/api/latest/projects/~ann/repos/r/commits/c1/builds",
-            "SUCCESSFUL",
-            "key",
-        ),
-        (
-            Forge::Gitea,
-            "https://host/git/o/r.git",
-            "https://host/git/api/v1/repos/o/r/statuses/c1",
-            "success",
-            "context",
-        ),
-    ] {
-        let server = RepositoryApi::new(forge, url, None, Some("token")).unwrap();
-        let call = build_status_calls(&server, &status(CommitState::Succeeded)).remove(0);
-        let body = call.body.unwrap();
-        assert_eq!((&*call.url, &body["state"]), (told, &json!(state)));
-        let name = body[name].as_str().unwrap();
-        assert!(!name.is_empty() && (forge != Forge::Bitbucket || name.len() <= 40), "{name}");
-        assert!(call.headers.iter().any(|(_, value)| value.contains("token")));
-    }
-    let api = Some("https://host/gitlab/api/v4/");
-    let server =
-        RepositoryApi::new(Forge::GitLab, "https://host/gitlab/a/b/c.git", api, None).unwrap();
-    assert_eq!(server.build_repository_call().url, "https://host/gitlab/api/v4/projects/a%2Fb%2Fc");
-    assert!(RepositoryApi::new(Forge::Git, "https://host/o/r", None, None).is_none());
-    assert!(RepositoryApi::new(Forge::GitHub, "/srv/o/r", None, None).is_none());
-}
-
-#[test]
-fn gitlab_gets_the_branch_of_a_commit_status() {
-    let server =
-        RepositoryApi::new(Forge::GitLab, "https://host/o/r", None, Some("token")).unwrap();
-    let requests = |branch, request, source_project, verdict| -> Vec<(String, Value)> {
-        let (name, text, page) = ("CI / unit", "it failed, @ann", "https://ci/runs/1");
-        let status = CommitStatus {
-            commit: "c1",
-            name,
-            verdict,
-            text,
-            page,
-            branch,
-            request,
-            source_project,
-            known: "",
-        };
-        let calls = build_status_calls(&server, &status).into_iter();
-        calls.map(|call| (call.url, call.body.unwrap())).collect()
-    };
-    let own = "https://host/api/v4/projects/o%2Fr/statuses/c1";
-    for (branch, request, shown) in
-        [("topic", None, "topic"), ("refs/tags/v1", None, "v1"), ("topic", Some(7), "topic")]
-    {
-        let requests = requests(branch, request, "", CommitState::Failed);
-        assert_eq!(
-            (requests.len(), &*requests[0].0, &requests[0].1["ref"]),
-            (1, own, &json!(shown))
-        );
-    }
-    let fork = requests("main", Some(7), "42", CommitState::Failed);
-    assert_eq!(fork[0].0, "https://host/api/v4/projects/42/statuses/c1");
-    assert_eq!((&*fork[1].0, &fork[1].1["ref"]), (own, &json!("refs/merge-requests/7/head")));
-    assert_eq!(fork[2].0, "https://host/api/v4/projects/o%2Fr/merge_requests/7/notes");
-    let note = fork[2].1["body"].as_str().unwrap();
-    assert!(note.contains("(https://ci/runs/1): **failed**") && !note.contains("@ann"), "{note}");
-    assert_eq!(requests("main", Some(7), "42", CommitState::Running).len(), 2);
-}
-
-#[test]
-fn responses_decide_about_retries() {
-    let outcome = |status, pairs: &[(&str, &str)], body: &str| {
-        let headers = headers(pairs);
-        super::interpret_response(status, &|name| headers.get(name).cloned(), body, 1_000)
-    };
-    assert_eq!(outcome(201, &[], ""), CallOutcome::Done);
-    assert_eq!(
-        outcome(400, &[], "{\"message\":\"Cannot transition status via :run\"}"),
-        CallOutcome::Done
-    );
-    assert_eq!(outcome(429, &[("retry-after", "30")], ""), CallOutcome::Later(Some(30)));
-    let over = [("x-ratelimit-remaining", "0"), ("x-ratelimit-reset", "1060")];
-    assert_eq!(outcome(403, &over, ""), CallOutcome::Later(Some(60)));
-    assert_eq!(outcome(502, &[], ""), CallOutcome::Later(None));
-    let secondary =
-        "{\"message\":\"You have exceeded a secondary rate limit. Please wait a few minutes\"}";
-    assert_eq!(outcome(403, &[], secondary), CallOutcome::Later(Some(60)));
-    assert_eq!(outcome(403, &[("retry-after", "90")], secondary), CallOutcome::Later(Some(90)));
-    let CallOutcome::Refused(why) = outcome(403, &[], "{\"message\":\"no right\"}") else {
-        panic!("the request was not refused")
-    };
-    assert!(why.contains("403: no right"), "{why}");
-}
-
-#[test]
 fn deliveries_of_one_push_have_the_same_idempotency_key() {
     let repository = Repository { name: "r".to_owned(), created_ms: 1, ..Repository::default() };
     let push = |id: &str, commit: &str| {
@@ -645,45 +426,6 @@ fn stored_payloads_contain_no_secrets() {
 }
 
 #[test]
-fn a_rerun_updates_the_status_of_the_original_run() {
-    let finding = |name: &str, run: &str, why: &str| TriggerResult {
-        name: name.to_owned(),
-        run: Some(run.to_owned()),
-        why: why.to_owned(),
-        failed: false,
-    };
-    let report = |name: &str, run: &str| StatusReport {
-        name: format!("CI / {name}"),
-        run: Some(run.to_owned()),
-        told: Some(CommitState::Failed),
-        shown_as: "7".to_owned(),
-        ..StatusReport::default()
-    };
-    let mut delivery = Delivery {
-        stage: Stage::Done,
-        findings: vec![finding("unit", "01A", ""), finding("lint", "01B", "")],
-        reports: vec![report("unit", "01A"), report("lint", "01B")],
-        ..Delivery::default()
-    };
-    assert!(!delivery.add_rerun("01X", "01C"), "somebody else's run");
-    assert!(delivery.add_rerun("01B", "01D") && !delivery.add_rerun("01B", "01D"));
-    let shown = |it: &Delivery| {
-        let report = &it.reports[1];
-        (report.run.clone().unwrap(), report.told, report.shown_as.clone(), it.stage)
-    };
-    assert_eq!(shown(&delivery), ("01D".to_owned(), None, String::new(), Stage::Started));
-    assert_eq!(delivery.reports[0], report("unit", "01A"));
-    // A rerun of the rerun replaces it. An older rerun that is reported late does not.
-    assert!(delivery.add_rerun("01D", "01F") && delivery.add_rerun("01B", "01E"));
-    assert_eq!(shown(&delivery).0, "01F");
-
-    // A duplicate delivery of the same push reports no status.
-    let why = "was started by an earlier delivery for the same event";
-    let mut other = Delivery { findings: vec![finding("unit", "01A", why)], ..Delivery::default() };
-    assert!(!other.add_rerun("01A", "01C"));
-}
-
-#[test]
 fn events_contain_the_path_of_a_gitlab_server() {
     let api = |page: &str, path: &str| {
         let headers = headers(&[("x-gitlab-event", "Push Hook")]);
@@ -694,22 +436,4 @@ fn events_contain_the_path_of_a_gitlab_server() {
     assert_eq!(below.as_deref(), Some("https://host/gitlab/api/v4"));
     assert_eq!(api("https://host/a/b/c", "a/b/c"), None);
     assert_eq!(api("https://host/a/b/c", ""), None);
-}
-
-#[test]
-fn tokens_that_cannot_read_permissions_are_detected() {
-    let missing =
-        |forge, status, body: Value| find_missing_token_rights(forge, status, &body.to_string());
-    let gitea = |admin: bool| json!({"permissions": {"admin": admin, "push": true, "pull": true}});
-    assert!(missing(Forge::Gitea, 200, gitea(false)).is_some());
-    assert!(missing(Forge::Gitea, 200, gitea(true)).is_none());
-    assert!(missing(Forge::Bitbucket, 403, json!({})).unwrap().contains("scope account"));
-    assert!(missing(Forge::Bitbucket, 200, json!({"values": []})).is_none());
-    let url = "https://bitbucket.org/w/r";
-    let server = RepositoryApi::new(Forge::Bitbucket, url, None, Some("t")).unwrap();
-    let permissions = "https://api.bitbucket.org/2.0/workspaces/w/permissions/repositories/r";
-    let asked = build_token_rights_call(&server).unwrap();
-    assert_eq!(asked.url, format!("{permissions}?pagelen=1"));
-    let asked = build_permission_call(&server, "557058:ann").unwrap();
-    assert_eq!(asked.url, format!("{permissions}?q=user.account_id%3D%22557058%3Aann%22"));
 }

@@ -14,6 +14,7 @@ mod check;
 mod checkout;
 mod commit_statuses;
 mod existing_runs;
+mod failures;
 mod forge_requests;
 mod reruns;
 mod selection;
@@ -23,16 +24,14 @@ mod submit;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tenon_backoff::Backoff;
 use tenon_consensus::Role;
-use tenon_forge::{CommitState, Delivery, Repository, Stage, StatusReport, TriggerResult};
+use tenon_forge::{Delivery, Repository, Stage};
 use tenon_member::fault::{Fault, Result};
 use tenon_member::replica::{ChangedSubject, ObjectKey};
 use tenon_member::threads::apply_thread::now;
@@ -41,6 +40,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use self::branches::{ComparisonSchedule, PARALLEL_COMPARISONS};
+use self::failures::{FORGE_BACKOFF, StepError, record_failure};
 use self::reruns::KnownRuns;
 use super::Handle;
 use crate::node::ObjectChange;
@@ -53,16 +53,6 @@ const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const CHANGE_BATCH_DELAY: Duration = Duration::from_millis(30);
 /// The timeout for storing a change in the cluster.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The delays before a delivery is processed again, or a commit status is sent again.
-const FORGE_BACKOFF: Backoff = Backoff::from_millis(2_000, 600_000);
-/// The longest pause that a forge can request, in milliseconds. It is longer than an hour, because
-/// GitHub's rate limits are per hour.
-const MAX_REQUESTED_PAUSE_MS: i64 = 7_200_000;
-/// The time in milliseconds after which a delivery with temporary errors is no longer retried.
-const RETRY_PERIOD_MS: i64 = 24 * 3_600_000;
-/// The number of attempts to fetch a commit that the Git server does not have yet. Some servers
-/// report a push shortly before they publish its commit.
-const MAX_FETCH_ATTEMPTS: u32 = 5;
 /// The time for which an access token of a GitHub App is reused. It is short, because the token
 /// expires after an hour and a run may need it for most of this time.
 const MAX_TOKEN_AGE: Duration = Duration::from_secs(300);
@@ -70,35 +60,6 @@ const MAX_TOKEN_AGE: Duration = Duration::from_secs(300);
 const MAX_STORED_DELIVERIES: usize = 200;
 /// The maximum age of a stored delivery in milliseconds.
 const MAX_DELIVERY_AGE_MS: i64 = 14 * 24 * 3_600_000;
-
-/// An error that occurred while a webhook delivery was processed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum StepError {
-    /// A temporary error. The delivery is processed again later.
-    Temporary(String),
-    /// The forge has requested a pause, which is given in seconds.
-    RateLimited(String, u64),
-    /// The commit does not exist, or is not published yet.
-    MissingCommit(String),
-    /// A permanent error, which a user has to fix.
-    Permanent(String),
-}
-
-impl fmt::Display for StepError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (StepError::Temporary(why)
-        | StepError::RateLimited(why, _)
-        | StepError::MissingCommit(why)
-        | StepError::Permanent(why)) = self;
-        f.write_str(why)
-    }
-}
-
-impl From<Fault> for StepError {
-    fn from(fault: Fault) -> StepError {
-        StepError::Temporary(fault.to_string())
-    }
-}
 
 /// Returns the deadline for storing a change in the cluster.
 fn change_deadline() -> Instant {
@@ -478,37 +439,4 @@ fn to_open_delivery(delivery: &Delivery) -> OpenDelivery {
 fn is_conflict(fault: &Fault) -> bool {
     ["conflict/object-changed", "conflict/object-exists", "not-found/object"]
         .contains(&fault.code())
-}
-
-/// Schedules the next attempt to process a delivery after an error, or marks the delivery as failed
-/// if there are no more attempts.
-fn record_failure(delivery: &mut Delivery, error: &StepError, now_ms: i64) {
-    delivery.tries += 1;
-    delivery.message = error.to_string();
-    let is_over = match error {
-        StepError::Temporary(_) | StepError::RateLimited(..) => {
-            now_ms - delivery.received_ms > RETRY_PERIOD_MS && delivery.again == 0
-        }
-        StepError::MissingCommit(_) => delivery.tries >= MAX_FETCH_ATTEMPTS,
-        StepError::Permanent(_) => true,
-    };
-    if is_over {
-        let (name, why) = (delivery.describe(), error.to_string());
-        // Runs that could not start yet will not start anymore.
-        let is_to_come = |it: &&mut StatusReport| it.verdict == Some(CommitState::Running);
-        for report in delivery.reports.iter_mut().filter(is_to_come) {
-            (report.verdict, report.text) = (Some(CommitState::Failed), why.clone());
-        }
-        delivery.stage = if delivery.reports.is_empty() { Stage::Done } else { Stage::Started };
-        delivery.findings.push(TriggerResult { name, why, failed: true, run: None });
-    } else {
-        let wait = FORGE_BACKOFF.delay_ms(delivery.tries);
-        let asked = match error {
-            StepError::RateLimited(_, seconds) => {
-                i64::try_from(*seconds).unwrap_or_default() * 1000
-            }
-            _ => 0,
-        };
-        delivery.next_ms = now_ms + wait.max(asked.min(MAX_REQUESTED_PAUSE_MS));
-    }
 }
