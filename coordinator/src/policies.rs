@@ -36,7 +36,7 @@ fn relevant_fields(object: &Value) -> Value {
 /// Validates a VerificationPolicy. Returns the reason if it is invalid.
 pub fn check(object: &Value) -> Result<(), String> {
     let sources = [to_source(&relevant_fields(object))];
-    trusted::policies(&sources).map(drop).map_err(|why| why.to_string())
+    trusted::policies(&sources).map(drop)
 }
 
 /// Adds the cluster's current VerificationPolicies and settings to the feature flags of a run. They

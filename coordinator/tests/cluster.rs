@@ -8,7 +8,7 @@ use futures_util::StreamExt;
 use tempfile::TempDir;
 use tenon_coordinator::node::{ClusterChange, StartedRun};
 use tenon_coordinator::{Handle, Node, NodeOptions};
-use tenon_engine::{RunId, Time};
+use tenon_engine::RunId;
 use tenon_proto::agent::v1::coordinator_message::Message;
 use tenon_proto::agent::v1::report::What;
 use tenon_proto::agent::v1::{
@@ -151,7 +151,7 @@ async fn agent(handle: Handle, incarnation: String) {
             let report =
                 Report { number, attempt: start.attempt.clone(), time_ms: 1000, what: Some(what) };
             let message = Some(agent_message::Message::Report(report));
-            if !session.to_node.receive(AgentMessage { message }).await {
+            if !session.to_node.send(AgentMessage { message }).await {
                 return;
             }
         }

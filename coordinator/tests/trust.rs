@@ -1,8 +1,6 @@
 //! Tests of a cluster with authentication: creation, joining, permissions and attacks, over real
 //! connections.
 
-use std::sync::Arc;
-
 use tempfile::TempDir;
 use tenon_client::{Access, Client, Options};
 use tenon_coordinator::node::{ClusterChange, TLS_DIR};

@@ -3,7 +3,7 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tenon_coordinator::node::ObjectChange;
-use tenon_coordinator::object_keys::{REPOSITORY, repository_key};
+use tenon_coordinator::object_keys::{REPOSITORY, branches_key, delivery_key, repository_key};
 use tenon_coordinator::stored;
 use tenon_engine::Time;
 use tenon_forge::{Forge, Repository as StoredRepository};
@@ -152,7 +152,7 @@ impl Api {
         context: RequestContext,
     ) -> Result<TestRepositoryResponse> {
         let (repository, _) = self.find_repository(&request.name, &context).await?;
-        let checks = self.before_deadline(&context, self.node.test_repository(repository)).await?;
+        let checks = self.before_deadline(&context, self.node.test_repository(&repository)).await?;
         Ok(TestRepositoryResponse { checks })
     }
 

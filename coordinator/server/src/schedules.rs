@@ -4,7 +4,6 @@ use tenon_coordinator::node::ObjectChange;
 use tenon_coordinator::object_keys::{SCHEDULE, schedule_key};
 use tenon_engine::Time;
 use tenon_member::fault::{Fault, Result};
-use tenon_member::replica::ObjectKey;
 use tenon_proto::control::v1::{
     AddScheduleRequest, GetScheduleRequest, ListSchedulesRequest, ListSchedulesResponse,
     PauseScheduleRequest, RemoveScheduleRequest, RemoveScheduleResponse, Schedule, SubmitRequest,

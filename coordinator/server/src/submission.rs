@@ -8,13 +8,12 @@ use tenon_intake::{
     self as intake, PreparedRun, RequestDraft, RequestNotice, RequestOrigin, flags,
 };
 use tenon_member::command::IdempotencyKey;
-use tenon_member::fault::{Fault, Result};
+use tenon_member::fault::{self, Fault, Result};
 use tenon_proto::control::v1::{Detail, SubmitRequest};
 use tenon_query::fields;
 use tenon_tekton::load::Source;
 
 use super::access::now;
-use super::fault::{self};
 use super::resolved;
 
 /// Combines the idempotency key of the client with a hash of the request. The hash shows whether a

@@ -1,7 +1,6 @@
 //! Metrics of the machine, and the export of all metrics with OpenTelemetry.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};

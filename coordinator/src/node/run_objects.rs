@@ -2,8 +2,8 @@
 //! name.
 
 use serde_json::Value;
-use tenon_engine::RunId;
 use tenon_engine::command::CancelMode;
+use tenon_engine::{RunId, Time};
 use tenon_member::command::Cancel;
 use tenon_member::coordinator::Coordinator;
 use tenon_member::event_log::DocumentKind;

@@ -15,8 +15,8 @@ use tenon_proto::executor::v1 as executor;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::Handle;
 use super::membership::stopping_error;
+use super::{Handle, ResultStream};
 
 /// The two directions of a connection between this coordinator and an agent or executor.
 pub struct SessionChannels<Incoming = AgentMessage, Outgoing = CoordinatorMessage> {

@@ -105,7 +105,7 @@ async fn runs_that_were_started_by_the_same_event_form_one_result() {
 }
 
 #[tokio::test]
-async fn the_error_for_an_expensive_filter_suggests_a_cheaper_one() {
+async fn with_many_runs_only_filters_that_read_all_documents_are_refused() {
     let server = Server::start(Limits::default()).await;
     server.submit_many("default", 2100).await;
     let ask = async |filter: &str| server.get(&format!("/v1/runs?filter={filter}")).await;
@@ -120,6 +120,24 @@ async fn the_error_for_an_expensive_filter_suggests_a_cheaper_one() {
     let found =
         ask("data.metadata.name%20==%20'run-7'%20%26%26%20data.spec.secret%20==%20null").await;
     assert_eq!(found.json()["runs"].as_array().unwrap().len(), 1, "{found:?}");
+
+    // The index also answers the common filters of clients of Tekton Results.
+    let oldest = ask("data.metadata.name%20==%20'run-0'").await.json();
+    let id: tenon_engine::RunId = oldest["runs"][0]["id"].as_str().unwrap().parse().unwrap();
+    let uid = id.object_uid("PipelineRun", "run-0");
+    let records = "/apis/results.tekton.dev/v1alpha2/parents/default/results/-/records";
+    for (filter, count) in [
+        ("data.metadata.name=='run-0'".to_owned(), 1),
+        (format!("data.metadata.uid=='{uid}'"), 1),
+        // The run has not started, and therefore has no TaskRuns with this label.
+        ("data.metadata.labels['tekton.dev/pipelineRun']=='run-0'".to_owned(), 0),
+    ] {
+        let found = server.get(&format!("{records}?filter={filter}")).await;
+        assert_eq!(found.status, 200, "{filter}: {}", found.text());
+        assert_eq!(found.json()["records"].as_array().map_or(0, Vec::len), count, "{filter}");
+    }
+    let total = server.get(&format!("{records}/summary")).await.json();
+    assert!(total["summary"][0]["total"].as_f64() >= Some(2100.0), "{total}");
     server.stop().await;
 }
 

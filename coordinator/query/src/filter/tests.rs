@@ -106,12 +106,12 @@ fn errors_contain_the_position_in_the_filter() {
         assert_eq!((error.line, error.column), (line, column), "{filter}: {error}");
     }
     for hostile in [
-        "(".repeat(MAX_FILTER_LENGTH),
-        "!".repeat(MAX_FILTER_LENGTH),
+        "(".repeat(tenon_cel::MAX_EXPRESSION_BYTES),
+        "!".repeat(tenon_cel::MAX_EXPRESSION_BYTES),
         format!("{}true", "true && ".repeat(500)),
         format!("{}1 == 1", "1+".repeat(2000)),
         format!("data{} == 1", ".a".repeat(2000)),
-        "x".repeat(MAX_FILTER_LENGTH + 1),
+        "x".repeat(tenon_cel::MAX_EXPRESSION_BYTES + 1),
     ] {
         // Some of these filters are valid. The test only checks that the process does not crash.
         let _ = Filter::new(&hostile).map(|filter| filter.is_empty());

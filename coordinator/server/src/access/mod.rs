@@ -25,14 +25,16 @@ use axum::middleware::Next;
 use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use tenon_coordinator::Handle;
+use tenon_coordinator::audit::Audit;
+use tenon_member::fault::Fault;
 use tenon_trust::{Millis, Token, TokenKind, Trust, method};
 
 pub use caller::{Caller, CallerIdentity};
 pub use listen::ConnectionInfo;
 
-use super::audit::{Audit, describe_call};
-use super::control_plane::ControlPlane;
-use super::fault::{Fault, to_status};
+use super::audit::describe_call;
+use super::fault::to_status;
 use super::http::fault_response;
 use super::kubernetes;
 use super::session;

@@ -99,7 +99,7 @@ impl Peers for Service {
             let header = request.header.as_ref().ok_or_else(malformed_stream_error)?;
             caller.check_coordinator_id(header.from)?;
             self.api.node.check_peer(header)?;
-            self.api.node.send_snapshot_part(request).await
+            self.api.node.send_snapshot_part(request)
         };
         let chunks = self.with_metrics("peer_fetch", fetch).await?;
         Ok(Response::new(Box::pin(chunks.map(|chunk| chunk.map_err(to_status)))))

@@ -39,7 +39,7 @@ use super::access::{AuditOutcome, Caller, sensitive_data};
 use super::api::{Api, RequestContext};
 use super::audit::CalledMethod;
 use super::fault::http_status;
-use super::{deadline, kubernetes, results as history};
+use super::{deadline, kubernetes};
 use parameters::Parameters;
 
 /// A request to the HTTP API, with everything that the function for its route needs.
@@ -130,8 +130,8 @@ async fn handle_request(
         Ok(response) if compresses => compression::compress(response).await,
         Ok(response) => response,
         Err(fault) => {
-            let mut response = match route.path.starts_with(history::ROOT) {
-                true => history::fault_response(&fault),
+            let mut response = match route.path.starts_with(crate::results::ROOT) {
+                true => crate::results::fault_response(&fault),
                 false => fault_response(&fault),
             };
             response.extensions_mut().insert(AuditOutcome(fault.code().to_owned()));

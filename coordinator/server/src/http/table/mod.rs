@@ -60,8 +60,10 @@ macro_rules! handler {
     ($function:path) => {{
         fn handle(
             call: $crate::http::ApiCall,
-        ) -> futures_util::future::BoxFuture<'static, $crate::fault::Result<axum::response::Response>>
-        {
+        ) -> futures_util::future::BoxFuture<
+            'static,
+            tenon_member::fault::Result<axum::response::Response>,
+        > {
             Box::pin($function(call))
         }
         handle

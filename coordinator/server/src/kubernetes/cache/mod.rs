@@ -12,6 +12,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
+use tenon_coordinator::{Handle, blocking};
+use tenon_member::fault::{Fault, Result};
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -19,10 +21,6 @@ use tokio_util::sync::CancellationToken;
 pub use load::{convert_stored, load_run, to_complete_object};
 pub use object::CachedObject;
 pub use state::{CacheChange, CacheState, ObjectSource, SourceObjects};
-
-use crate::blocking;
-use crate::control_plane::ControlPlane;
-use crate::fault::{Fault, Result};
 
 /// Minimum pause between two updates of the watch cache in the background.
 const MIN_PAUSE: Duration = Duration::from_millis(20);
