@@ -155,7 +155,10 @@ async fn a_watch_continues_after_a_list() {
     let list = server.get(RUNS).await.json();
     let version = list["metadata"]["resourceVersion"].as_str().unwrap().to_owned();
     for name in ["a", "b"] {
-        assert_eq!(server.post(RUNS, &run(name)).await.status, 201);
+        // A pending run creates no other objects, so its version completes a log entry.
+        let mut run = pending_run(name);
+        run["metadata"]["labels"] = json!({"team": name});
+        assert_eq!(server.post(RUNS, &run.to_string()).await.status, 201);
     }
     let from = |more: &str| format!("{RUNS}?watch=true&timeoutSeconds=1&resourceVersion={more}");
     let events = watch(&server, &from(&version)).await;
@@ -217,16 +220,25 @@ async fn an_object_that_no_longer_matches_the_selector_appears_deleted() {
 async fn watches_that_are_not_read_are_ended() {
     let limits = Limits { stall_timeout: Duration::from_millis(50), ..Limits::default() };
     let server = Server::start(limits).await;
-    let mut stream = TcpStream::connect(server.address).await.unwrap();
-    let request = format!("GET {MAPS}?watch=true HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.set_recv_buffer_size(64 << 10).unwrap();
+    let mut stream = socket.connect(server.address).await.unwrap();
+    let tasks = "/apis/tekton.dev/v1/namespaces/default/tasks";
+    let request =
+        format!("GET {tasks}?watch=true HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut begin = [0; 12];
     stream.read_exact(&mut begin).await.unwrap();
     assert_eq!(&begin, b"HTTP/1.1 200");
     // The data is larger than the buffers of both ends of the connection.
-    for number in 0..24 {
-        let large = map(&format!("m{number}"), &"x".repeat(1 << 20));
-        assert_eq!(server.post(MAPS, &large).await.status, 201);
+    for number in 0..16 {
+        let large = json!({
+            "apiVersion": "tekton.dev/v1",
+            "kind": "Task",
+            "metadata": {"name": format!("t{number}")},
+            "spec": {"description": "x".repeat(1 << 20), "steps": [{"image": "x", "script": "true"}]},
+        });
+        assert_eq!(server.post(tasks, &large.to_string()).await.status, 201);
     }
     // Without the timeout, the watch would never end.
     let mut rest = Vec::new();
@@ -356,5 +368,28 @@ async fn the_events_of_a_run_are_still_listed_after_thousands_of_other_runs() {
         uids.collect::<std::collections::BTreeSet<_>>()
     };
     assert_eq!(uids(&server.get(path).await.json()["items"]), uids(&before));
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn the_log_of_a_pod_and_the_overview_of_a_run_are_read_from_its_events() {
+    let server = Server::start(Limits::default()).await;
+    let mut agent = server.connect_agent().await;
+    let run = server.execute_run(&mut agent, "build", 3).await;
+    for (query, expected) in [
+        ("", "one\ntwo\nthree\n"),
+        ("tailLines=2", "two\nthree\n"),
+        ("tailLines=1&timestamps=true", "1970-01-01T00:00:01.000000000Z three\n"),
+        ("limitBytes=5", "one\nt"),
+        ("sinceSeconds=60", ""),
+    ] {
+        let path = format!("/api/v1/namespaces/default/pods/build-t-pod/log?{query}");
+        assert_eq!(server.get(&path).await.text(), expected, "{query}");
+    }
+    let overview = server.get(&format!("/v1/runs/{run}/tasks")).await.json();
+    let attempt = &overview["tasks"][0]["runs"][0]["attempts"][0];
+    assert_eq!([&attempt["agent"], &attempt["status"]], ["a1", "failed"], "{overview}");
+    assert_eq!(attempt["steps"][0]["exitCode"], 3, "{overview}");
+    assert_eq!(overview["seq"], overview["run"]["lastSeq"]);
     server.stop().await;
 }

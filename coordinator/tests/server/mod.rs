@@ -115,9 +115,11 @@ impl Server {
         handle.submit_run(run, None, false, deadline()).await.unwrap().run.id.parse().unwrap()
     }
 
-    /// Submits `count` pending runs with the names `run-0`, `run-1` and so on.
+    /// Submits `count` runs with the names `run-0`, `run-1` and so on. They end immediately.
     async fn submit_many(&self, namespace: &str, count: usize) {
-        let runs: Vec<_> = (0..count).map(|it| pending_run(&format!("run-{it}"))).collect();
+        let mut runs: Vec<_> =
+            (0..count).map(|it| pipeline_run(&format!("run-{it}"), &["t"])).collect();
+        runs.iter_mut().for_each(|run| run["spec"]["status"] = "Cancelled".into());
         for batch in runs.chunks(100) {
             futures_util::future::join_all(batch.iter().map(|it| self.submit(namespace, it))).await;
         }

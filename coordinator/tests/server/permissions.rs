@@ -314,8 +314,8 @@ fn the_permission_table_contains_exactly_the_existing_methods() {
 #[tokio::test]
 async fn each_client_can_only_call_permitted_methods() {
     let secured = Secured::start(Limits::default()).await;
-    let mut wrong = Vec::new();
-    for (who, access) in &secured.callers {
+    let check_client = async |(who, access): (&char, &Access)| {
+        let mut wrong = Vec::new();
         let channel = secured.dial(access).await.unwrap();
         let grpc = grpc_methods().into_iter().map(|name| ("POST", format!("/{name}"), name, true));
         let http = routes().into_iter().map(|(method, path, rights)| {
@@ -329,7 +329,10 @@ async fn each_client_can_only_call_permitted_methods() {
                 wrong.push(format!("{who}: {method} {path}: {refusal:?}"));
             }
         }
-    }
+        wrong
+    };
+    let wrong =
+        futures_util::future::join_all(secured.callers.iter().map(check_client)).await.concat();
     assert!(wrong.is_empty(), "{wrong:#?}");
     secured.server.stop().await;
 }

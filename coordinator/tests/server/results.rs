@@ -129,7 +129,7 @@ async fn with_many_runs_only_filters_that_read_all_documents_are_refused() {
     for (filter, count) in [
         ("data.metadata.name=='run-0'".to_owned(), 1),
         (format!("data.metadata.uid=='{uid}'"), 1),
-        // The run has not started, and therefore has no TaskRuns with this label.
+        // The run was cancelled before its start, so it has no TaskRuns with this label.
         ("data.metadata.labels['tekton.dev/pipelineRun']=='run-0'".to_owned(), 0),
     ] {
         let found = server.get(&format!("{records}?filter={filter}")).await;

@@ -110,8 +110,9 @@ async fn irrelevant_output_is_not_read() {
             run
         })
         .await;
-    // The tasks run one after another. `t` prints five records, `u` one, and `v` none.
-    for records in [5, 1, 0] {
+    // The tasks run one after another. `t` prints 90 records, `u` 80, and `v` none. Only long
+    // sequences of output are skipped.
+    for records in [90, 80, 0] {
         let attempt = agent.next_attempt().await;
         agent.begin(&attempt).await;
         for _ in 0..records {
@@ -125,11 +126,11 @@ async fn irrelevant_output_is_not_read() {
     for (tasks, kinds, lines) in [
         ("", "task-start", 0),
         ("v", "", 0),
-        ("u", "", 1),
-        ("r-u", "task-end,step-log", 1),
-        ("t", "step-log", 5),
+        ("u", "", 80),
+        ("r-u", "task-end,step-log", 80),
+        ("t", "step-log", 90),
         ("none", "", 0),
-        ("", "", 6),
+        ("", "", 170),
     ] {
         let filter = EventFilter {
             run: Some(run),

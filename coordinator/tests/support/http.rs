@@ -7,12 +7,17 @@ use tokio::net::TcpStream;
 use super::TEST_TIMEOUT;
 
 /// An HTTP response.
-#[derive(Debug)]
 pub struct Response {
     pub status: u16,
     /// The status line and the headers in lower case.
     pub head: String,
     pub body: Vec<u8>,
+}
+
+impl std::fmt::Debug for Response {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}\n\n{}", self.head, String::from_utf8_lossy(&self.body))
+    }
 }
 
 impl Response {
