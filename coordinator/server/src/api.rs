@@ -7,14 +7,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message;
+use tenon_coordinator::audit::Audit;
+use tenon_coordinator::node::RerunOptions;
+use tenon_coordinator::{Handle, StoredObjectReader, blocking};
 use tenon_engine::{RunId, Time};
 use tenon_intake::PreparedRun;
 use tenon_member::command::{Cancel, Command, Decide, Release};
+use tenon_member::fault::{Fault, Result};
+use tenon_member::metrics::Metrics;
 use tenon_proto::control::v1::{
     CancelRunRequest, DecideRunRequest, Detail, ExplainRunRequest, ExplainRunResponse,
     GetRunObjectsRequest, GetRunRequest, ListRunWorkspacesRequest, ListRunWorkspacesResponse,
     ListRunsRequest, ListRunsResponse, ReleaseRunRequest, RemoveRunRequest, RerunRunRequest,
-    RerunRunResponse, Run, RunObjects, SubmitRequest, SubmitResponse, SubscribeRequest,
+    RerunRunResponse, Run, RunObjects, SubmitRequest, SubmitResponse,
 };
 use tenon_query::fields;
 use tenon_query::runs::RunQuery;
@@ -25,19 +30,12 @@ use tokio_util::sync::CancellationToken;
 use super::Limits;
 use super::access::{Caller, now};
 use super::active_requests::ActiveRequest;
-use super::audit::Audit;
-use super::control_plane::{ControlPlane, RerunOptions};
-use super::event_filter::EventFilter;
-use super::fault::{Fault, Result};
 use super::logs::LogIndexCache;
-use super::metrics::{Metrics, OpenStreamGuard};
 use super::recent_runs::RecentRuns;
 use super::results::SearchIndex;
 use super::shells::Shells;
-use super::stored_object_reader::StoredObjectReader;
 use super::submission::{create_idempotency_key, prepare_run};
-use super::subscription::{StreamTimeouts, Subscription, newest_seq};
-use crate::blocking;
+use super::subscription::newest_seq;
 
 /// Maximum size, in bytes, of manifests that are processed on the current thread. Larger ones are
 /// processed on a separate thread, so that they do not delay other requests.
@@ -60,7 +58,7 @@ pub struct RequestContext {
 #[derive(Clone)]
 pub struct Api {
     /// The coordinator that executes the operations.
-    pub node: Arc<dyn ControlPlane>,
+    pub node: Handle,
     pub metrics: Arc<Metrics>,
     /// When this token is cancelled, all streams end and new requests are rejected.
     pub shutdown: CancellationToken,
@@ -124,7 +122,7 @@ impl Api {
             let (node, caller, request) =
                 (self.node.clone(), context.caller.clone(), request.clone());
             move || {
-                let mut shelf = StoredObjectReader::new(&*node, &caller);
+                let mut shelf = StoredObjectReader::new(&node, caller.namespaces());
                 let prepared = prepare_run(&request, largest, &mut shelf);
                 let read = shelf.check();
                 Ok((shelf.was_used, read.and(prepared)))
@@ -162,7 +160,7 @@ impl Api {
         let started = self
             .before_deadline(
                 &context,
-                self.node.submit(Box::new(prepared), once, only, context.deadline),
+                self.node.submit_run(Box::new(prepared), once, only, context.deadline),
             )
             .await?;
         context.caller.add_audit_detail(format!("run {}", started.run.id));
@@ -177,7 +175,7 @@ impl Api {
 
     pub async fn get_run(&self, request: GetRunRequest, context: RequestContext) -> Result<Run> {
         let run = fields::run_id(&request.id)?;
-        self.read(&context, run, move |node| node.get(run)).await
+        self.read(&context, run, move |node| node.get_run(run)).await
     }
 
     /// Returns one page of the list of runs.
@@ -202,8 +200,8 @@ impl Api {
         let read = move || -> Result<ListRunsResponse> {
             // The position in the event stream is read before the runs. A client that continues
             // from there may see a change twice, but never misses one.
-            let last_seq = newest_seq(&*node.events())?;
-            Ok(ListRunsResponse { last_seq, ..read_page(&*node, &query, &caller, until)? })
+            let last_seq = newest_seq(&node.events())?;
+            Ok(ListRunsResponse { last_seq, ..read_page(&node, &query, &caller, until)? })
         };
         self.before_deadline(&context, blocking(read)).await
     }
@@ -246,7 +244,7 @@ impl Api {
         })?;
         let workspaces = request.workspaces.into_iter().map(|it| (it.name, it.source)).collect();
         let again = RerunOptions { from_failed: request.from_failed, workspaces };
-        let rerun = self.node.rerun(run, again, once, context.deadline);
+        let rerun = self.node.rerun_run(run, again, once, context.deadline);
         let started = self.before_deadline(&context, rerun).await?;
         Ok(RerunRunResponse { run: Some(started.run), replayed: started.replayed })
     }
@@ -289,7 +287,7 @@ impl Api {
         self.check_run_access(&context, run).await?;
         self.before_deadline(&context, self.node.read_barrier(context.deadline)).await?;
         let removed = self.find_run(run).await?;
-        self.before_deadline(&context, self.node.remove(run, request.force, context.deadline))
+        self.before_deadline(&context, self.node.remove_run(run, request.force, context.deadline))
             .await?;
         Ok(removed)
     }
@@ -310,7 +308,7 @@ impl Api {
         context: RequestContext,
     ) -> Result<ExplainRunResponse> {
         let run = fields::run_id(&request.id)?;
-        self.read(&context, run, move |node| node.explain(run)).await
+        self.read(&context, run, move |node| node.explain_run(run)).await
     }
 
     /// Returns the objects of a run as YAML: the PipelineRun or TaskRun, and the objects that it
@@ -321,7 +319,7 @@ impl Api {
         context: RequestContext,
     ) -> Result<RunObjects> {
         let run = fields::run_id(&request.id)?;
-        let found = self.read(&context, run, move |node| node.objects(run)).await?;
+        let found = self.read(&context, run, move |node| node.run_objects(run)).await?;
         Ok(RunObjects { yaml: tenon_member::history::objects_to_yaml(&found.objects) })
     }
 
@@ -335,92 +333,6 @@ impl Api {
         let run = fields::run_id(&request.id)?;
         let workspaces = self.read(&context, run, move |node| node.workspaces(run)).await?;
         Ok(ListRunWorkspacesResponse { workspaces })
-    }
-
-    /// Opens an event stream. If the client does not want to wait for new events, the stream
-    /// contains all events that were acknowledged before the request, and then ends.
-    pub async fn subscribe(
-        &self,
-        request: SubscribeRequest,
-        context: &RequestContext,
-    ) -> Result<Subscription> {
-        let caller = &context.caller;
-        fields::kinds(&request.kinds)?;
-        if !request.namespace.is_empty() {
-            fields::namespace(&request.namespace)?;
-            caller.check_namespace(&request.namespace)?;
-        }
-        let run = match &*request.run {
-            "" => None,
-            id => Some(fields::run_id(id)?),
-        };
-        if self.shutdown.is_cancelled() {
-            return Err(stopping_error());
-        }
-        match run {
-            _ if !request.follow => self.barrier(context).await?,
-            Some(run) => self.catch_up_with_run(run, context).await?,
-            None => {}
-        }
-        if let Some(run) = run {
-            self.check_run_visible(caller, run).await?;
-        }
-        self.check_since(request.since, context).await?;
-        let counted = self.count_event_stream()?;
-        let event_filter = EventFilter {
-            since: request.since,
-            follow: request.follow,
-            run,
-            namespace: request.namespace,
-            namespaces: caller.namespaces(),
-            kinds: request.kinds,
-            tasks: request.tasks,
-            steps: request.steps,
-        };
-        let Limits { idle_interval, stall_timeout, not_ready_timeout, .. } = self.limits;
-        let timeouts = StreamTimeouts { idle_interval, stall_timeout, not_ready_timeout };
-        Subscription::open(
-            self.node.clone(),
-            event_filter,
-            timeouts,
-            self.shutdown.clone(),
-            counted,
-        )
-        .await
-    }
-
-    /// Counts a new event stream until the returned guard is dropped. Fails if this coordinator
-    /// already serves the maximum number of event streams.
-    pub(super) fn count_event_stream(&self) -> Result<OpenStreamGuard> {
-        let open = self.metrics.subscribers();
-        if open >= self.limits.max_event_streams {
-            let message =
-                format!("this coordinator already serves {open} event streams, which is the limit");
-            return Err(Fault::new("overloaded/subscribers", message)
-                .hint("connect to another coordinator"));
-        }
-        Ok(OpenStreamGuard::new(self.metrics.clone()))
-    }
-
-    /// Fails if a client wants to continue after an event that does not exist. Its number `since`
-    /// then comes from another cluster, or from the time before a backup was restored.
-    async fn check_since(&self, since: u64, context: &RequestContext) -> Result<()> {
-        let newest = || {
-            let source = self.node.events();
-            blocking(move || newest_seq(&*source))
-        };
-        if since == 0 || since <= newest().await? {
-            return Ok(());
-        }
-        self.before_deadline(context, self.node.read_barrier(context.deadline)).await?;
-        let newest = newest().await?;
-        if since <= newest {
-            return Ok(());
-        }
-        let message = format!("seq {since} does not exist yet; the newest event has seq {newest}");
-        let hint = "after a backup was restored, the numbers continue from the end of the \
-                    backup; start at the oldest event with since=0";
-        Err(Fault::new("invalid/since", message).hint(hint).field("since"))
     }
 
     /// Executes a request, and updates the request metrics and the number of requests in progress.
@@ -442,16 +354,6 @@ impl Api {
         result
     }
 
-    /// Waits until this coordinator has applied all committed log entries, if it does not know the
-    /// run yet. The client may have learnt of the run from another coordinator.
-    async fn catch_up_with_run(&self, run: RunId, context: &RequestContext) -> Result<()> {
-        let node = self.node.clone();
-        if blocking(move || node.get(run)).await?.is_some() {
-            return Ok(());
-        }
-        self.barrier(context).await
-    }
-
     /// Fails if the client has no access to the run. Also adds the run to the audit log entry of
     /// the request.
     pub(super) async fn check_run_access(
@@ -469,7 +371,7 @@ impl Api {
 
     /// Fails if the client has no access to the run. The error `not-found/run` does not reveal that
     /// the run exists.
-    async fn check_run_visible(&self, caller: &Caller, run: RunId) -> Result<()> {
+    pub(super) async fn check_run_visible(&self, caller: &Caller, run: RunId) -> Result<()> {
         if caller.can_access_all() {
             return Ok(());
         }
@@ -480,19 +382,19 @@ impl Api {
     /// Reads a run without waiting for a quorum, so that the result may be slightly outdated.
     async fn find_run(&self, run: RunId) -> Result<Run> {
         let node = self.node.clone();
-        blocking(move || node.get(run)?.ok_or_else(|| Fault::no_such_run(run))).await
+        blocking(move || node.get_run(run)?.ok_or_else(|| Fault::no_such_run(run))).await
     }
 
     pub(super) async fn read<T: Send + 'static>(
         &self,
         context: &RequestContext,
         run: RunId,
-        read: impl FnOnce(&dyn ControlPlane) -> Result<Option<T>> + Send + 'static,
+        read: impl FnOnce(&Handle) -> Result<Option<T>> + Send + 'static,
     ) -> Result<T> {
         self.barrier(context).await?;
         self.check_run_visible(&context.caller, run).await?;
         let node = self.node.clone();
-        let found = self.before_deadline(context, blocking(move || read(&*node))).await?;
+        let found = self.before_deadline(context, blocking(move || read(&node))).await?;
         found.ok_or_else(|| Fault::no_such_run(run))
     }
 
@@ -525,7 +427,7 @@ pub fn stopping_error() -> Fault {
 }
 
 fn read_page(
-    node: &dyn ControlPlane,
+    node: &Handle,
     query: &RunQuery,
     caller: &Caller,
     until: Instant,

@@ -3,7 +3,6 @@
 use std::fs::File;
 use std::io::Read;
 use std::path::{Component, Path, PathBuf};
-use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{Stream, stream};
@@ -12,14 +11,12 @@ use serde::Serialize;
 use tenon_blobs::{
     ChunkId, ChunkStore, EncodedChunk, Entry, Error, Options, SnapshotId, list, restore,
 };
+use tenon_coordinator::{Handle, blocking, chunks};
 use tenon_engine::{RunId, Time};
+use tenon_member::fault::{Fault, Result};
 use tenon_query::fields;
-use tokio::runtime::Handle;
 
 use crate::api::{Api, RequestContext};
-use crate::control_plane::ControlPlane;
-use crate::fault::{Fault, Result};
-use crate::{blocking, chunks};
 
 /// Maximum number of files that the list of a workspace contains.
 const MAX_LISTED_FILES: usize = 10_000;
@@ -60,8 +57,8 @@ pub struct FileView {
 /// Reads the chunks of workspace snapshots from the cluster. The methods block the thread, and must
 /// not be called on an async worker thread.
 struct ClusterChunks {
-    node: Arc<dyn ControlPlane>,
-    runtime: Handle,
+    node: Handle,
+    runtime: tokio::runtime::Handle,
 }
 
 impl ChunkStore for ClusterChunks {
@@ -152,7 +149,10 @@ impl Api {
         let Ok(snapshot) = workspace.snapshot.parse::<SnapshotId>() else {
             return none(format!("the files of workspace {name} were not saved yet"));
         };
-        Ok((snapshot, ClusterChunks { node: self.node.clone(), runtime: Handle::current() }))
+        Ok((
+            snapshot,
+            ClusterChunks { node: self.node.clone(), runtime: tokio::runtime::Handle::current() },
+        ))
     }
 }
 

@@ -10,17 +10,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenon_backoff::Backoff;
 use tenon_engine::resolved::Reference;
 use tenon_engine::{RunId, Submission};
 use tenon_intake::{FetchedReference, FetchedReferencesByKey, PreparedRun, RequestDraft};
 use tenon_local::references::{question, secrets};
 use tenon_member::command::{Command, Resolve};
+use tenon_member::fault::{Fault, Result};
 use tenon_member::history::namespace_of;
 use tenon_member::replica::ObjectKey;
 use tenon_member::threads::apply_thread::now;
 use tenon_resolve::{self as resolve, FindCredentials, ReferenceCache, Resolver, ResolverSettings};
-use tenon_server::access::Caller;
-use tenon_server::{ControlPlane, Fault, Result, StoredObjectReader, blocking};
 use tenon_tekton::k8s::Secret;
 use tenon_tekton::secrets;
 use tenon_webclient::AllowedHosts;
@@ -29,6 +29,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Handle;
 use super::membership::to_wall_clock;
+use crate::{StoredObjectReader, blocking};
 
 /// The timeout for fetching all remote references of a run.
 const TOTAL_TIMEOUT: Duration = Duration::from_secs(240);
@@ -38,10 +39,8 @@ pub(super) const RETRY_INTERVAL_MS: u64 = 300_000;
 /// The time in milliseconds after the submission of a run during which servers that do not respond
 /// are contacted again.
 const MAX_RETRY_AGE_MS: i64 = 600_000;
-/// The initial backoff for a server that does not respond. It doubles with each attempt.
-const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
-/// The maximum backoff for a server that does not respond.
-const MAX_BACKOFF: Duration = Duration::from_secs(30);
+/// The delays before a server that does not respond is contacted again.
+const BACKOFF: Backoff = Backoff::from_millis(1_000, 30_000);
 /// The timeout for storing the fetched references in the cluster.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum number of remote references of one run, including references in the fetched objects.
@@ -120,8 +119,7 @@ impl Handle {
     ) -> Result<(RequestDraft, Vec<PreparedRun>)> {
         let handle = self.clone();
         let prepare = move || {
-            let caller = Caller::in_namespace(&namespace);
-            let mut shelf = StoredObjectReader::new(&handle, &caller);
+            let mut shelf = StoredObjectReader::new(&handle, [namespace].into());
             let disk = handle.shared.disk.clone();
             let runs = draft.prepare(Some(&mut shelf), &mut || disk.entropy(), &mut |_| {});
             shelf.check()?;
@@ -223,7 +221,7 @@ impl Handle {
         runs: &[RunId],
         deadline: Instant,
     ) -> resolve::Result<resolve::ResolvedObject> {
-        let (mut pause, mut reported) = (INITIAL_BACKOFF, String::new());
+        let (mut delays, mut reported) = (BACKOFF.delays(), String::new());
         loop {
             let answer =
                 timeout_at(deadline, resolver.fetch(question)).await.unwrap_or_else(|_| {
@@ -232,7 +230,7 @@ impl Handle {
                 });
             let Err(error) = &answer else { return answer };
             let Some(asked) = error.again else { return answer };
-            let wait = pause.max(asked);
+            let wait = delays.next_delay().max(asked);
             let is_late = deadline.saturating_duration_since(Instant::now()) <= wait;
             if is_late || !self.is_any_waiting(runs).await {
                 return answer;
@@ -250,7 +248,6 @@ impl Handle {
                 reported = why;
             }
             sleep(wait).await;
-            pause = (pause * 2).min(MAX_BACKOFF);
         }
     }
 
@@ -268,7 +265,7 @@ impl Handle {
         namespace: &str,
         name: &str,
     ) -> Result<Option<BTreeMap<String, Vec<u8>>>> {
-        let stored = self.object(&ObjectKey::new("Secret", namespace, name))?;
+        let stored = self.stored_object(&ObjectKey::new("Secret", namespace, name))?;
         let secret =
             stored.and_then(|it| serde_json::from_value::<Secret>((*it.content).clone()).ok());
         Ok(secret.map(|secret| secrets::values(&secret).unwrap_or_default()))

@@ -7,12 +7,17 @@ use tokio::net::TcpStream;
 use super::TEST_TIMEOUT;
 
 /// An HTTP response.
-#[derive(Debug)]
 pub struct Response {
     pub status: u16,
     /// The status line and the headers in lower case.
     pub head: String,
     pub body: Vec<u8>,
+}
+
+impl std::fmt::Debug for Response {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}\n\n{}", self.head, String::from_utf8_lossy(&self.body))
+    }
 }
 
 impl Response {
@@ -54,7 +59,8 @@ pub async fn ask(url: &str, method: &str, path: &str, headers: &str, body: &str)
     parse(&answer)
 }
 
-fn parse(bytes: &[u8]) -> Response {
+/// Parses a complete HTTP/1.1 response.
+pub fn parse(bytes: &[u8]) -> Response {
     let end = bytes.windows(4).position(|it| it == b"\r\n\r\n");
     let end = end.unwrap_or_else(|| panic!("{:?}", String::from_utf8_lossy(bytes)));
     let head = String::from_utf8_lossy(&bytes[..end]).to_ascii_lowercase();

@@ -6,12 +6,12 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::stream;
+use tenon_member::fault::{Fault, Result};
 use tenon_proto::control::v1::SubscribeRequest;
 
 use super::{ApiCall, content};
 use crate::access::StreamErrorFormat;
 use crate::batch::parse_seq;
-use crate::fault::{Fault, Result};
 use crate::subscription::{StreamItem, Subscription};
 
 /// The format in which a client gets an event stream.
@@ -47,7 +47,7 @@ async fn stream_events(mut call: ApiCall, run: String) -> Result<Response> {
         steps: query.list("step"),
     };
     let may_be_over = !request.follow || !request.run.is_empty();
-    let mut subscription = call.api.subscribe(request, &call.context).await?;
+    let mut subscription: Subscription = call.api.subscribe(request, &call.context).await?;
     let mut first = None;
     if last_id.is_some() && format == Format::Sse && may_be_over {
         first = Some(subscription.next_available().await?);

@@ -5,21 +5,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::Value;
+use tenon_coordinator::Handle;
 use tenon_engine::{RunId, Time};
 use tenon_kubernetes::kinds::ObjectOrigin;
 use tenon_kubernetes::options::ListOptions;
 use tenon_kubernetes::path::ObjectPath;
 use tenon_kubernetes::{ResourceKind, ResourceVersion, Status, convert};
 use tenon_member::replica::ObjectKey;
+use tenon_query::page_token::PageToken;
 
 use super::cache::{CachedObject, ObjectSource, WatchCache, load_run};
 use super::errors::Result;
 use super::{namespaces, settings};
 use crate::access::{Caller, now};
-use crate::control_plane::ControlPlane;
+use crate::old_page_tokens;
 
 /// Number of runs that are read from the history at once.
 const RUNS_PER_BATCH: usize = 256;
@@ -64,7 +64,9 @@ impl ObjectSelection {
             namespaces::KIND => self.caller.can_access(text("name")),
             _ => !self.kind.namespaced || self.caller.can_access(text("namespace")),
         };
-        self.options.labels.matches(object) && self.options.fields.matches(object) && is_accessible
+        self.options.labels.matches(|key| object["metadata"]["labels"][key].as_str())
+            && self.options.fields.matches(object)
+            && is_accessible
     }
 
     /// Returns whether runs create the requested kind of objects.
@@ -108,21 +110,21 @@ pub struct ListPage {
 /// Creates the token with which a client requests the next page of a list. It contains the version
 /// of the first page, and the last run on the current page.
 fn encode_page_token(version: u64, last: RunId) -> String {
-    URL_SAFE_NO_PAD.encode(format!("{version}.{last}"))
+    PageToken { run: last, numbers: [version] }.encode(&[])
 }
 
 fn parse_page_token(token: &str) -> Result<(u64, RunId)> {
-    let text = URL_SAFE_NO_PAD.decode(token).ok().and_then(|text| String::from_utf8(text).ok());
-    let parsed = text.as_deref().and_then(|text| text.split_once('.'));
-    let parsed = parsed.and_then(|(version, run)| Some((version.parse().ok()?, run.parse().ok()?)));
-    Ok(parsed.ok_or_else(|| Status::bad_request("continue key is not valid"))?)
+    let parsed =
+        PageToken::decode(token, &[]).ok().or_else(|| old_page_tokens::parse_kubernetes(token));
+    let token = parsed.ok_or_else(|| Status::bad_request("continue key is not valid"))?;
+    Ok((token.numbers[0], token.run))
 }
 
 /// Returns one page of a list of Kubernetes objects. It can contain more than `limit` objects,
 /// because all objects of a run are on the same page. Blocks the thread. The caller must update the
 /// watch cache before.
 pub fn read_page(
-    node: &dyn ControlPlane,
+    node: &Handle,
     cache: &WatchCache,
     wanted: &ObjectSelection,
     limit: Option<usize>,
@@ -170,8 +172,7 @@ pub fn read_page(
         let (first, last) = parse_page_token(after)?;
         (index, before) = (index.min(first), Some(last));
     }
-    let events_since = Time(now() - EVENT_RETENTION_MS).to_string();
-    let list = RunObjectList { node, wanted, cached, by_run, index, events_since };
+    let list = RunObjectList { node, wanted, cached, by_run, index, now: Time(now()) };
     let version = ResourceVersion::complete(index);
     if let Some(key) = &wanted.only {
         if let Some(run) = node.find_run_of_object(key)? {
@@ -212,22 +213,22 @@ pub fn read_page(
 
 /// Adds the standard metadata to an object that exists in every cluster, although no client has
 /// created it. Its `resourceVersion` never changes.
-fn implicit_object(node: &dyn ControlPlane, mut object: Value) -> Arc<CachedObject> {
+fn implicit_object(node: &Handle, mut object: Value) -> Arc<CachedObject> {
     namespaces::add_creation_time(node, &mut object);
     CachedObject::new(object, ResourceVersion::complete(1))
 }
 
 /// The data for a list of objects that were created by runs.
 struct RunObjectList<'a> {
-    node: &'a dyn ControlPlane,
+    node: &'a Handle,
     wanted: &'a ObjectSelection,
     /// Runs whose objects are all in the watch cache.
     cached: BTreeSet<RunId>,
     /// The matching objects of each run in the watch cache.
     by_run: BTreeMap<RunId, Vec<Arc<CachedObject>>>,
     index: u64,
-    /// The time from which on Events are listed. Events of runs that ended earlier are omitted.
-    events_since: String,
+    /// The time of the request.
+    now: Time,
 }
 
 impl RunObjectList<'_> {
@@ -239,8 +240,7 @@ impl RunObjectList<'_> {
         (namespace.is_empty() || run.namespace == namespace)
             && self.wanted.caller.can_access(&run.namespace)
             && (run.kind == "PipelineRun" || !["PipelineRun", "CustomRun"].contains(&kind))
-            // Both times have the same format and time zone.
-            && (kind != "Event" || run.ended_at.as_ref().is_none_or(|end| *end >= self.events_since))
+            && (kind != "Event" || has_events(run.ended_at.as_deref(), self.now))
     }
 
     /// Adds the matching objects of a run to `items`.
@@ -264,7 +264,7 @@ impl RunObjectList<'_> {
 /// Returns a Kubernetes object in the API version in which it is stored. Blocks the thread. The
 /// caller must update the watch cache before.
 pub fn read_object(
-    node: &dyn ControlPlane,
+    node: &Handle,
     cache: &WatchCache,
     at: &ObjectPath,
 ) -> Result<Arc<CachedObject>> {
@@ -303,4 +303,25 @@ pub fn read_object(
 /// Converts a Kubernetes object to the API version of `kind`.
 pub fn to_api_version(kind: &'static ResourceKind, value: &Value) -> Value {
     convert::shown(kind, value.clone())
+}
+
+/// Returns whether lists still contain the Events of a run. `ended_at` is `None` while the run is
+/// active.
+fn has_events(ended_at: Option<&str>, now: Time) -> bool {
+    // Both times have the same format and time zone, so their texts can be compared.
+    ended_at.is_none_or(|end| *end >= *now.plus_millis(-EVENT_RETENTION_MS).to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn events_are_listed_until_an_hour_after_the_end_of_their_run() {
+        let end = Time(1_700_000_000_000);
+        let after_minutes = |minutes: i64| end.plus_millis(minutes * 60_000);
+        assert!(has_events(Some(&end.to_string()), after_minutes(60)));
+        assert!(!has_events(Some(&end.to_string()), after_minutes(61)));
+        assert!(has_events(None, after_minutes(600)));
+    }
 }

@@ -8,14 +8,15 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;
+use tenon_coordinator::blocking;
 use tenon_engine::RunId;
+use tenon_member::fault::{Fault, Result};
 use tenon_proto::control::v1::{ExplainRunRequest, Run, SubscribeRequest};
 use tenon_tekton::graph::dependencies;
 use tenon_tekton::v1::{PipelineRun, PipelineTask};
 
 use crate::api::{Api, RequestContext};
-use crate::blocking;
-use crate::fault::{Fault, Result};
+use crate::event_buffer::DecodedEvents;
 use crate::subscription::StreamItem;
 use task_states::TaskStates;
 
@@ -162,13 +163,13 @@ impl Api {
             kinds: task_states::STATE_EVENT_KINDS.map(str::to_owned).to_vec(),
             ..SubscribeRequest::default()
         };
-        let mut events = self.subscribe(request, &context).await?;
+        let mut events = self.subscribe::<DecodedEvents>(request, &context).await?;
         let mut states = TaskStates::new(std::mem::take(&mut view.tasks));
         loop {
             match self.before_deadline(&context, events.next()).await? {
                 StreamItem::Batch(batch) => {
-                    states.apply_lines(&batch.text).map_err(Fault::internal)?;
-                    view.seq = view.seq.max(batch.last_seq);
+                    batch.iter().for_each(|decoded| states.apply(&decoded.event));
+                    view.seq = view.seq.max(events.seq());
                 }
                 StreamItem::Idle(_) => {}
                 StreamItem::End => break,
@@ -186,7 +187,7 @@ impl Api {
     async fn describe(&self, run: &Run, view: &mut RunTasks) -> Result<()> {
         let Ok(id) = run.id.parse::<RunId>() else { return Ok(()) };
         let (node, kind) = (self.node.clone(), run.kind.clone());
-        let found = blocking(move || node.objects_as_json(id, Some(&kind))).await?;
+        let found = blocking(move || node.run_objects_as_json(id, Some(&kind))).await?;
         let Some(object) = found.and_then(|found| found.objects.into_iter().next()) else {
             return Ok(());
         };

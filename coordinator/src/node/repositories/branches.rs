@@ -4,13 +4,14 @@
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use tenon_backoff::Backoff;
 use tenon_forge::{BranchSnapshot, Repository, has_webhook_delivery, parse_ref_name};
-use tenon_server::repositories::{branches_key, delivery_key};
-use tenon_server::{Fault, Result};
+use tenon_member::fault::{Fault, Result};
 use tokio::time::{Duration, Instant};
 
 use super::checkout::{configure_git, git_error, run_with_credentials};
 use super::{MAX_DELIVERY_AGE_MS, MAX_STORED_DELIVERIES, RepositoryWorker, StepError, lock, now};
+use crate::object_keys::{branches_key, delivery_key};
 
 /// The maximum number of repositories whose branches are read at the same time.
 pub const PARALLEL_COMPARISONS: usize = 4;
@@ -65,8 +66,8 @@ impl ComparisonSchedule {
 
     /// Sets the time of the next comparison. The interval doubles with each consecutive failure.
     pub fn advance(&mut self, failures: u32) {
-        let backoff = self.interval.saturating_mul(1 << failures.min(12));
-        self.due = Instant::now() + backoff.min(MAX_BACKOFF.max(self.interval));
+        let backoff = Backoff::new(self.interval, MAX_BACKOFF.max(self.interval));
+        self.due = Instant::now() + backoff.delay(failures);
     }
 }
 

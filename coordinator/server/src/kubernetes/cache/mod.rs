@@ -12,6 +12,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
+use tenon_coordinator::{Handle, blocking};
+use tenon_member::fault::{Fault, Result};
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -19,10 +21,6 @@ use tokio_util::sync::CancellationToken;
 pub use load::{convert_stored, load_run, to_complete_object};
 pub use object::CachedObject;
 pub use state::{CacheChange, CacheState, ObjectSource, SourceObjects};
-
-use crate::blocking;
-use crate::control_plane::ControlPlane;
-use crate::fault::{Fault, Result};
 
 /// Minimum pause between two updates of the watch cache in the background.
 const MIN_PAUSE: Duration = Duration::from_millis(20);
@@ -38,7 +36,7 @@ const MAX_UNWATCHED_CHANGES: usize = 500;
 
 /// The watch cache: the current Kubernetes objects and their recent changes, shared by all clients.
 pub struct WatchCache {
-    node: Arc<dyn ControlPlane>,
+    node: Handle,
     state: RwLock<Option<CacheState>>,
     /// A lock that prevents two updates at the same time.
     update_lock: Mutex<()>,
@@ -61,7 +59,7 @@ impl Drop for WatchGuard {
 
 impl WatchCache {
     /// Creates an empty watch cache. The first request fills it.
-    pub fn new(node: Arc<dyn ControlPlane>) -> Arc<WatchCache> {
+    pub fn new(node: Handle) -> Arc<WatchCache> {
         Arc::new(WatchCache {
             node,
             state: RwLock::default(),
@@ -133,11 +131,11 @@ impl WatchCache {
         };
         let (loaded, is_all) = blocking(move || {
             if let Some(since) = since
-                && let Some(loaded) = load::load_changes(&*node, since, most)?
+                && let Some(loaded) = load::load_changes(&node, since, most)?
             {
                 return Ok((loaded, false));
             }
-            Ok((load::load_all(&*node)?, true))
+            Ok((load::load_all(&node)?, true))
         })
         .await?;
         let end = {
