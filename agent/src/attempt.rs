@@ -29,7 +29,7 @@ pub(crate) struct UnnumberedReport {
     pub(crate) time_ms: i64,
     pub(crate) what: report::What,
     pub(crate) marked: Option<PendingMark>,
-    /// Notified when the report is stored safely. `None` if nobody waits for this.
+    /// Notified when the report is stored on disk. `None` if the sender does not wait for this.
     pub(crate) safe: Option<oneshot::Sender<()>>,
 }
 

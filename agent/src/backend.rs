@@ -152,7 +152,7 @@ pub trait Backend: Send + Sync {
         Box::pin(async { Vec::new() })
     }
 
-    /// Returns the health of the backend, which says whether it can run new attempts.
+    /// Returns whether the backend can run new attempts, and otherwise the reason.
     fn health(&self) -> Health {
         Health::default()
     }
@@ -198,7 +198,7 @@ pub struct Cancel {
     /// Fires when the containers must be killed, because the grace period after `stop` is over. If
     /// there is no grace period, it fires before `stop`.
     pub kill: CancellationToken,
-    /// Fires when nobody needs the outcome of the attempt any more, for example because the attempt
+    /// Fires when the result of the attempt is no longer needed, for example because the attempt
     /// was placed on another agent.
     pub unwanted: CancellationToken,
     /// Fires before `stop` if the attempt only stops because the agent shuts down or has lost its

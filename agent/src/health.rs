@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-/// Says whether the backend can run steps, and if not, why. All clones of this value share the same
-/// state.
+/// Whether the backend can run steps, and otherwise the reason. All clones of this value share the
+/// same state.
 #[derive(Clone, Debug)]
 pub struct Health(Arc<watch::Sender<String>>);
 

@@ -1,7 +1,7 @@
 //! Integration tests of the agent with real Docker daemons and processes, and with simulated
 //! coordinators.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod cluster;
 mod coordinators;

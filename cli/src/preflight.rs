@@ -39,7 +39,7 @@ pub fn check_join(data_dir: &Path, token: &str) -> Result<(), Failure> {
         return Ok(());
     }
     let message = format!(
-        "--join: the coordinator in {} already belongs to another cluster than the join token",
+        "--join: the coordinator in {} already belongs to a different cluster than the join token",
         data_dir.display()
     );
     Err(Failure::new(Exit::Usage, message).hint(

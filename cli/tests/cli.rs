@@ -1,7 +1,7 @@
 //! Tests of the command line that run no pipeline: exit codes, positions of errors, layers of
 //! configuration, and output formats.
 
-#![allow(clippy::unwrap_used, reason = "a test may end where its story breaks")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::fs;
 use std::path::Path;

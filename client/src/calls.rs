@@ -229,7 +229,7 @@ calls! {
     create_token: CreateTokenRequest => CreateTokenResponse, trust, IfRefused;
     /// Lists all API tokens, without their secret parts.
     list_tokens: ListTokensRequest => ListTokensResponse, trust, Always;
-    /// Revokes an API token, so that nobody can use it any more.
+    /// Revokes an API token, so that it can no longer be used.
     revoke_token: RevokeTokenRequest => RevokeTokenResponse, trust, IfRefused;
     /// Creates a join token, with which a new machine can join the cluster.
     create_join_token: CreateJoinTokenRequest => CreateJoinTokenResponse, trust, IfRefused;

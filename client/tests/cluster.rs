@@ -1,7 +1,7 @@
 //! Tests of the client with real gRPC servers that reject requests, lag behind, disconnect and
 //! crash.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::collections::BTreeMap;
 use std::pin::Pin;

@@ -1,6 +1,6 @@
 //! Tests of coordinators with real connections, and of the coordinator inside `tenon run`.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod api;
 mod archive;

@@ -51,11 +51,11 @@ pub(crate) struct GroupSettings {
     pub(crate) key: String,
     /// The maximum number of runs of the group that can run at the same time.
     pub(crate) limit: u32,
-    /// What happens to this run if the group is full.
+    /// The action to take for this run if its concurrency group is full.
     pub(crate) policy: GroupFullPolicy,
 }
 
-/// What happens to a new run if its concurrency group is full.
+/// The action to take for a new run if its concurrency group has reached its limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum GroupFullPolicy {
     /// The run waits until another run of the group has ended.
@@ -142,7 +142,8 @@ fn substitute_params(key: &str, params: &[Param]) -> Result<String, Rejection> {
         out.push_str(before);
         let (name, after) = after.split_once(')').unwrap_or((after, ""));
         let Some(value) = values.get(name) else {
-            let expected = format!("only string params that the run sets, which {name} is not");
+            let expected =
+                format!("only string params of the run; {name} is missing or not a string");
             return Err(invalid(KEY, key, &expected));
         };
         out.push_str(value);

@@ -92,7 +92,7 @@ pub enum Report {
     Ended {
         /// The end time of the attempt, by the agent's clock.
         time: Time,
-        /// Why the attempt ended, from the view of the agent.
+        /// The reason for the end of the attempt, as reported by the agent.
         outcome: Outcome,
         /// The snapshots that the agent restored or saved for each PersistentVolumeClaim of the
         /// attempt.
@@ -200,7 +200,7 @@ pub struct StepEnd {
     /// The results of the step itself. Each name is mapped to the unparsed content of the result
     /// file.
     pub step_results: BTreeMap<String, String>,
-    /// An explanation for users of why the step ended. Empty if the exit code says everything.
+    /// A message for users that explains why the step ended. Empty if the exit code is sufficient.
     pub message: String,
     /// The image of the step, as `name@sha256:DIGEST` or as an image ID.
     pub image_id: String,

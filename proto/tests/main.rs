@@ -1,5 +1,5 @@
 //! Tests for the JSON form of messages, and for the conversion of errors.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use prost_types::value::Kind;
 use prost_types::{Struct, Timestamp, Value};

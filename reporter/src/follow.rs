@@ -154,8 +154,8 @@ fn flush(output: &mut dyn Write, out: &mut Vec<u8>) -> Result<bool> {
     }
 }
 
-/// Returns whether a write has failed because nobody reads the output. A closed terminal returns an
-/// input/output error.
+/// Returns whether a write has failed because the reader of the output has exited. A closed
+/// terminal returns an I/O error.
 fn is_closed(error: &io::Error) -> bool {
     /// `EIO`, which has the same number on all Linux platforms.
     const INPUT_OUTPUT_ERROR: i32 = 5;

@@ -432,7 +432,7 @@ fn who_has_more_priority_goes_first() {
     let runs = [("low", 10), ("middle", 50), ("high", 90)].map(|(name, it)| submit(name, it));
     wait_until("all to wait", || {
         let explained = fleet.ask(&["runs", "explain", &runs[0], "-o", "json"]).expect(0).stdout;
-        explained.contains("2 before it in its namespace, 3 wait in all")
+        explained.contains("2 ahead of it in its namespace, 3 waiting in total")
     });
     fleet.agent = Some(fleet.agent_with("a2", &["--slots", "1"]));
     for run in &runs {

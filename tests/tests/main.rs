@@ -1,7 +1,7 @@
 //! Tests that run the program `tenon` as a user would. All tests are in one program, because
 //! linking takes a long time.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod asked;
 mod bad_input;

@@ -141,7 +141,7 @@ fn all_that_is_missing_is_named_at_once() {
         ("answers 403", "private"),
         ("resource is not a task", "pod"),
         ("unknown field", "typo"),
-        ("no cluster is asked for task git-clone", "far"),
+        ("no Kubernetes cluster is configured for task git-clone", "far"),
         ("no version found for constraint 7", "new"),
     ] {
         let found = warnings.iter().find(|it| it["message"].as_str().unwrap().contains(message));

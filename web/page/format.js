@@ -99,7 +99,7 @@ export const sanitize = (text) => String(text ?? '').replace(INVISIBLE_CHARACTER
  * @param {string} reason
  */
 export const shortenWaitReason = (reason) => sanitize(reason).replace(/^executor \S+ runs it: (Waiting: )?/, '')
-  .replace(/\.? ?waits for approval.*$|\. Answer with:.*$/, '').replace(/; \d+ before it in its namespace, \d+ wait in all$/, '');
+  .replace(/\.? ?waits for approval.*$|\. Answer with:.*$/, '').replace(/; \d+ ahead of it in its namespace, \d+ waiting in total$/, '');
 
 /**
  * Formats the value of a param or result. Arrays and objects are shown as JSON.

@@ -126,7 +126,7 @@ impl Launch {
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut d = Decoder::new(bytes);
         if d.take(MAGIC.len())? != MAGIC {
-            return Err(DecodeError("not a launch of this version"));
+            return Err(DecodeError("the launch request has an unsupported version"));
         }
         let launch = Self {
             user_namespace: d.bool()?,

@@ -106,7 +106,9 @@ impl LentDirectory {
         use std::os::unix::ffi::OsStrExt;
         let mut d = Decoder::new(bytes);
         if d.take(MAGIC.len())? != MAGIC {
-            return Err(DecodeError("not a directory that was lent, of this version"));
+            return Err(DecodeError(
+                "the record of the shared directory has an unsupported version",
+            ));
         }
         let lent = Self {
             borrower: d.str()?,

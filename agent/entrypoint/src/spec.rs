@@ -106,7 +106,7 @@ pub enum Mode {
     Sidecar,
 }
 
-/// The field `onError` of a step, which says what happens if its command fails.
+/// The field `onError` of a step, which determines what happens if its command fails.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnError {
     /// The step fails, and the following steps are skipped.
@@ -216,7 +216,7 @@ impl Spec {
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut d = Decoder::new(bytes);
         if d.take(MAGIC.len())? != MAGIC {
-            return Err(DecodeError("not a spec of this version"));
+            return Err(DecodeError("the step specification has an unsupported version"));
         }
         let spec = Self {
             mode: match d.u8()? {
@@ -327,6 +327,9 @@ mod tests {
         let mut longer = bytes;
         longer.push(0);
         assert!(Spec::decode(&longer).is_err());
-        assert_eq!(Spec::decode(b"#!/bin/sh"), Err(DecodeError("not a spec of this version")));
+        assert_eq!(
+            Spec::decode(b"#!/bin/sh"),
+            Err(DecodeError("the step specification has an unsupported version"))
+        );
     }
 }

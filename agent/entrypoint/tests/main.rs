@@ -1,6 +1,6 @@
 //! Tests of the entrypoint as a process.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod launch;
 mod run;

@@ -1,6 +1,6 @@
 //! Tests of the image store. They require root, because they set owners and mount layers.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot continue fails")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod archives;
 mod bad_layers;

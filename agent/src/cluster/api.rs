@@ -169,7 +169,7 @@ impl Api {
         loop {
             match self.send_once(method.clone(), path, body).await {
                 Err(error) if error.is_temporary() => {
-                    tracing::debug!(%path, %error, "the request has failed and is repeated");
+                    tracing::debug!(%path, %error, "the request has failed; retrying");
                     tokio::time::sleep(delays.next_delay()).await;
                 }
                 answer => return answer,

@@ -29,7 +29,7 @@ const MAX_OBJECT_BYTES: usize = 64 << 20;
 /// The watched objects of the cluster by name, or `None` if they were not listed yet.
 pub(super) type Objects = Option<BTreeMap<String, Arc<Value>>>;
 
-/// Keeps a local copy of objects in the cluster up to date, until nobody uses the copy any more.
+/// Keeps a local copy of Kubernetes objects up to date, until all users of the copy are dropped.
 pub(super) async fn mirror(
     api: Arc<Api>,
     path: String,
@@ -50,7 +50,7 @@ pub(super) async fn mirror(
                 tokio::time::sleep(MIN_WATCH_INTERVAL.saturating_sub(begun.elapsed())).await;
             }
             Err(error) => {
-                tracing::debug!(%path, %error, "the watch has failed and is repeated");
+                tracing::debug!(%path, %error, "the watch has failed; retrying");
                 if error.kind == ApiErrorKind::Gone {
                     version = None;
                 }

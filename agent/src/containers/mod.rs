@@ -144,8 +144,8 @@ pub trait Containers: Send + Sync {
     }
     /// Returns an object through which probes and lifecycle hooks can access a running sidecar.
     fn sidecar_access(&self, index: usize) -> BoxFuture<'_, Box<dyn SidecarAccess + '_>>;
-    /// Returns details of an ended container for the reports, such as its ID. `may` says whether
-    /// the container may have run out of memory.
+    /// Returns details of an ended container for the reports, such as its ID. `may` is true if the
+    /// container may have run out of memory.
     fn exit_details(
         &self,
         index: usize,

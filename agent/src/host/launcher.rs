@@ -111,7 +111,7 @@ impl Launcher {
         let over = self.process.wait_for_end();
         Box::pin(async move {
             if let Err(error) = over.await {
-                tracing::error!(%error, "cannot wait for the end of a launcher");
+                tracing::error!(%error, "cannot wait for a launcher process to exit");
             }
             read_result(&exit, &error)
         })

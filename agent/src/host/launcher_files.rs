@@ -79,7 +79,7 @@ pub async fn kill_all(root: &Path) {
     for launcher in running(root) {
         launcher.signal(KILL_SIGNAL);
         if let Err(error) = launcher.wait_for_end().await {
-            tracing::warn!(root = %root.display(), %error, "cannot wait for the end of a launcher");
+            tracing::warn!(root = %root.display(), %error, "cannot wait for a launcher process to exit");
         }
     }
 }

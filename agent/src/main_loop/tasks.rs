@@ -11,7 +11,7 @@ use crate::backend::Cancel;
 use crate::clock::now_ms;
 
 impl MainLoop {
-    /// Creates the object through which a new attempt is told to stop.
+    /// Creates the cancellation tokens for a new attempt.
     pub(super) fn cancel(&self) -> Cancel {
         Cancel { lease: self.lease_manager.lease.view(), ..Cancel::default() }
     }

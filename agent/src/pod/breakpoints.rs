@@ -110,7 +110,9 @@ impl std::fmt::Display for HeldStep {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let step = &self.step;
         match self.held {
-            BreakpointKind::Before => write!(f, "step {step} is held before its command"),
+            BreakpointKind::Before => {
+                write!(f, "step {step} is paused at a breakpoint before its command")
+            }
             BreakpointKind::Failed(code) => {
                 write!(f, "step {step} has ended with exit code {code} and is held")
             }

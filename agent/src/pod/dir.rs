@@ -163,8 +163,7 @@ impl PodDir {
         bases.iter().flat_map(mine).flatten().map(|pod| name_of(&pod)).collect()
     }
 
-    /// Returns the directories of attempts whose owner is dead, so that nobody else will remove
-    /// them.
+    /// Returns the directories of attempts whose agent process has died without removing them.
     pub fn abandoned(data_dir: &Path, me: &Owner) -> Vec<PathBuf> {
         directories_of(&data_dir.join(ATTEMPTS_DIR), |owner| me.outlives(owner)).unwrap_or_default()
     }

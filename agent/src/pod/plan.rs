@@ -73,7 +73,7 @@ pub struct ContainerPlan {
     /// The name of the image as the Task specifies it. The option `--image-map` can replace it by
     /// another one.
     pub image: String,
-    /// Says when the image is pulled from the registry.
+    /// The policy that determines when the image is pulled from the registry.
     pub pull_policy: PullPolicy,
     /// The command that the container runs.
     pub entry: ContainerCommand,
@@ -159,7 +159,8 @@ pub enum ContainerKind {
     },
 }
 
-/// Says when an image is pulled from the registry.
+/// The `imagePullPolicy` of a container, which determines when its image is pulled from the
+/// registry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum PullPolicy {
     /// Asks the registry for the current image each time, even if the machine has the image.
@@ -293,11 +294,11 @@ pub struct Resources {
 /// The probes and lifecycle hooks of a sidecar.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Probes {
-    /// The `readinessProbe`.
+    /// The `readinessProbe` of a sidecar. The first step starts after it has succeeded.
     pub readiness: Option<Probe>,
     /// The `startupProbe`.
     pub startup: Option<Probe>,
-    /// The `livenessProbe`.
+    /// The `livenessProbe` of a sidecar.
     #[serde(default)]
     pub liveness: Option<Probe>,
     /// The port numbers that the sidecar declares, by name.

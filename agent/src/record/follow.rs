@@ -172,7 +172,7 @@ pub fn follow(
     Ok(RecordFollower { commands, waker, thread: Some(thread) })
 }
 
-/// The error that nobody receives the events any more, so that the thread can end.
+/// The receiver of the events was dropped, so the thread that reads the output can end.
 struct ReceiverDropped;
 
 struct FollowerThread {

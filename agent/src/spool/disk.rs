@@ -97,8 +97,8 @@ pub struct DiskSpool {
 }
 
 impl DiskSpool {
-    /// Deletes the reports of an incarnation of the agent, because nobody will receive them. The
-    /// next start of the agent creates a new incarnation.
+    /// Deletes the stored reports of an agent that the coordinators no longer accept. At its next
+    /// start, the agent gets a new incarnation number.
     pub fn forget(data_dir: &Path, incarnation: &str) -> io::Result<()> {
         fs::remove_dir_all(data_dir.join(SPOOL_DIR).join(incarnation))
     }

@@ -62,9 +62,10 @@ pub fn parse(text: &str) -> Result<Tested, ReportError> {
     }
     last.into_iter().for_each(|failure| add_failure(&mut tested, failure));
     match planned {
-        None if points == 0 => {
-            Err(ReportError { line: 1, why: "there is neither a plan nor a test".to_owned() })
-        }
+        None if points == 0 => Err(ReportError {
+            line: 1,
+            why: "the file contains neither a TAP plan nor a test result".to_owned(),
+        }),
         Some(planned) if planned > points => {
             tested.failed += planned - points;
             let message = format!("{planned} tests were planned, but {points} ran");

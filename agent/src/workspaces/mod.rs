@@ -407,7 +407,7 @@ async fn retry<T: Send + 'static>(
             Err(error)
                 if error.is_transient() && (began.elapsed() < RETRY_TIMEOUT || !lease.holds()) =>
             {
-                tracing::debug!(%error, "a workspace operation has failed and is repeated");
+                tracing::debug!(%error, "a workspace operation has failed; retrying");
                 tokio::select! {
                     () = tokio::time::sleep(delays.next_delay()) => {}
                     () = stop.cancelled() => return Err(Error::Cancelled),

@@ -9,8 +9,8 @@ use tenon_tekton::yaml_out::to_yaml;
 use crate::config;
 use crate::values::{Count, DurationParam};
 
-/// Something that a native step can only use if its definition says so, in addition to the
-/// directories of the task.
+/// An additional permission that a native step must declare in its definition, such as network
+/// access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Need {

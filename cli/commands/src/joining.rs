@@ -115,7 +115,7 @@ async fn check_cluster(
         let answer = tokio::time::timeout(REQUEST_TIMEOUT, access.authority(server)).await;
         if matches!(answer, Ok(Ok(Some(_)))) {
             let message = format!(
-                "agent {name} has joined another cluster than that of the join token: its certificate is in {}",
+                "agent {name} already belongs to a different cluster than the join token: its certificate is in {}",
                 dir.display()
             );
             return Err(Failure::new(Exit::Usage, message).hint(

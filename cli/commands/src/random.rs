@@ -1,4 +1,4 @@
-//! Random numbers and IDs that nobody can guess.
+//! Cryptographically secure random numbers and IDs.
 
 use ulid::Ulid;
 

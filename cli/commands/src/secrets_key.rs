@@ -62,7 +62,10 @@ pub fn wrong_key(args: &CoordinatorArgs, data_dir: &Path, key: Option<&SealKey>)
             key.fingerprint(),
             data_dir.display()
         ),
-        None => format!("{source} is missing, and the cluster in {} has one", data_dir.display()),
+        None => format!(
+            "{source} is missing, but the cluster in {} needs its secrets key",
+            data_dir.display()
+        ),
     };
     let lost = match data_dir.join("tls").exists() {
         true => {

@@ -88,7 +88,7 @@ impl Signals {
         }
     }
 
-    /// Waits until the user has sent so many signals that the process must exit immediately.
+    /// Waits until repeated signals from the user require the process to exit immediately.
     pub async fn leave(&mut self) {
         while self.next().await != ShutdownMode::Leave {}
     }

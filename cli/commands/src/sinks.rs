@@ -69,7 +69,7 @@ fn create_request(args: &SinksAddArgs) -> Result<AddSinkRequest, Failure> {
     let url = match args.url.contains("://") {
         true if is_plain => args.url.clone(),
         true => {
-            let message = "--url: the address of a chat is a secret, and other users of this \
+            let message = "--url: the webhook URL of a chat is a secret, and other users of this \
                            machine can read the command line";
             return Err(Failure::new(Exit::Usage, message)
                 .hint("read the address from a file or an environment variable: --url @FILE or --url NAME"));

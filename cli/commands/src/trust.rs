@@ -47,7 +47,7 @@ pub fn tokens(command: &TokensCommand, server: Option<&str>) -> Result<Exit, Fai
                 print_output(*output, &list, || format_tokens(&list.tokens))?;
                 for node in &list.missing {
                     terminal::note(&format!(
-                        "{node} does not respond, so uses of tokens there are missing"
+                        "{node} does not respond, so the last use of tokens may be outdated"
                     ));
                 }
             }

@@ -38,7 +38,7 @@ pub enum AuthorTrust {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Event {
-    /// What has happened, such as a push or a comment.
+    /// The kind of the event, such as a push or a comment.
     pub kind: EventKind,
     /// The event type as used by Pipelines-as-Code, such as `push`, `pull_request`,
     /// `pull_request_labeled` or `Merge Request`.

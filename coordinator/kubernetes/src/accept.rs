@@ -8,11 +8,12 @@ use crate::table::{IncludedObject, TableFormat};
 /// The format of a response that contains objects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResponseFormat {
-    /// Complete objects as JSON.
+    /// The client requests complete objects as JSON.
     Json,
     /// A table with one row for each object, as `kubectl get` requests it.
     Table(TableFormat),
-    /// Only the metadata of the objects, in this version of `meta.k8s.io`.
+    /// The client requests only the metadata of objects, in this version of the API group
+    /// `meta.k8s.io`.
     Metadata(&'static str),
 }
 

@@ -232,7 +232,7 @@ impl Status {
 
     /// Error 422: the patch cannot be applied to the object.
     pub fn patch_failed(kind: &ResourceKind, name: &str, detail: &str) -> Self {
-        let message = format!("the patch does not fit {} {name:?}: {detail}", kind.resource());
+        let message = format!("cannot apply the patch to {} {name:?}: {detail}", kind.resource());
         Status::failure(422, "Invalid", message).with_object(kind, name)
     }
 

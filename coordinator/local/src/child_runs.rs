@@ -137,7 +137,7 @@ fn check_resolved((_, prepared): (RequestDraft, PreparedRun)) -> Result<Prepared
     }
 }
 
-#[expect(clippy::cast_possible_truncation, reason = "any 64 of the 80 random bits will do")]
+#[expect(clippy::cast_possible_truncation, reason = "64 of the 80 random bits are sufficient")]
 fn random() -> u64 {
     ulid::Ulid::new().random() as u64
 }

@@ -51,7 +51,7 @@ pub enum Error {
     /// The events or the state of this coordinator differ from those of the other coordinators, or
     /// from what this coordinator had stored before. The value describes the difference.
     #[error(
-        "this coordinator's data differs from what it was or from the other coordinators: {0}. It \
+        "this coordinator's data is inconsistent with its own log or with the other coordinators: {0}. It \
          has stopped to protect the cluster. Remove it from the cluster, empty its data directory \
          and add it again. Please report this as a bug"
     )]

@@ -69,7 +69,7 @@ pub struct RunFacts {
     /// The name of the run's result in Tekton Results. It comes from an annotation or from the
     /// event that started the run. Otherwise, it is the UID of the run object.
     pub result: String,
-    /// `PipelineRun` or `TaskRun`.
+    /// The kind of the run: `PipelineRun` or `TaskRun`.
     pub kind: String,
     pub namespace: String,
     /// The name of the run object.

@@ -423,7 +423,7 @@ impl Api {
 /// Creates the error for requests that arrive while the server is stopping.
 pub fn stopping_error() -> Fault {
     Fault::new("unavailable/stopping", "this coordinator is stopping")
-        .hint("repeat the request at another coordinator")
+        .hint("send the request to another coordinator")
 }
 
 fn read_page(

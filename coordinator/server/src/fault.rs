@@ -4,7 +4,7 @@ use axum::http::StatusCode;
 use tenon_member::fault::Fault;
 
 /// Converts an API error to a gRPC status.
-#[expect(clippy::needless_pass_by_value, reason = "this is what map_err hands over")]
+#[expect(clippy::needless_pass_by_value, reason = "map_err passes the error by value")]
 pub fn to_status(fault: Fault) -> tonic::Status {
     tenon_proto::status::to_status(&fault.0)
 }

@@ -50,15 +50,15 @@ pub struct WaitingView {
     /// The name of the TaskRun or CustomRun. Empty if the whole run is waiting.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub task_run: String,
-    /// What is missing: `agent` (a free agent), `approval` (the decision of a person), `release`
-    /// (somebody must start the pending run) or `runs` (other runs must end first).
+    /// The reason for waiting: `agent` (no agent is free), `approval` (a user must approve),
+    /// `release` (a user must start the pending run) or `runs` (other runs must end first).
     pub waits_for: String,
     /// The time when the wait began (RFC 3339).
     pub since: String,
     /// The priority of a task that is waiting for an agent, from 0 to 100.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub priority: Option<u32>,
-    /// An explanation for users.
+    /// The reason for waiting, as a message for users.
     pub why: String,
 }
 

@@ -207,7 +207,7 @@ impl Api {
         Ok(Some((it, found.version)))
     }
 
-    /// Stores an object. Fails if somebody has changed the object since `version`.
+    /// Stores an object. Fails if another request has changed the object since `version`.
     pub(super) async fn write_stored(
         &self,
         key: ObjectKey,

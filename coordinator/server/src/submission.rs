@@ -97,7 +97,7 @@ pub fn prepare_run(
         flags,
         front: RequestOrigin::Api,
     };
-    #[expect(clippy::cast_possible_truncation, reason = "any 64 of the 80 random bits will do")]
+    #[expect(clippy::cast_possible_truncation, reason = "64 of the 80 random bits are sufficient")]
     let mut random = || ulid::Ulid::new().random() as u64;
     let mut warnings = Vec::new();
     let mut remark = |remark: RequestNotice| {

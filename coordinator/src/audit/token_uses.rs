@@ -87,7 +87,7 @@ impl TokenUses {
         let path = self.path.clone();
         let written = tokio::task::spawn_blocking(move || self.write()).await;
         if let Ok(Err(error)) = written {
-            tracing::warn!(%error, path = %path.display(), "cannot save when tokens were used");
+            tracing::warn!(%error, path = %path.display(), "cannot save the times at which tokens were last used");
         }
     }
 

@@ -31,7 +31,7 @@ const IDEMPOTENCY_REQUEST: &str = "started by a task";
 /// Starts runs for the tasks of other runs, and returns the status of these runs.
 struct NodeRuns(Handle);
 
-#[expect(clippy::needless_pass_by_value, reason = "this is what map_err hands over")]
+#[expect(clippy::needless_pass_by_value, reason = "map_err passes the error by value")]
 fn to_trouble(fault: Fault) -> Trouble {
     Trouble::new(fault.to_string())
 }

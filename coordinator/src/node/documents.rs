@@ -48,7 +48,7 @@ pub(super) fn document(events: &EventLogReader, at: u64, kind: DocumentKind) -> 
     match Record::parse(record).map_err(Fault::internal)? {
         Record::Document { kind: found, content, .. } if found == kind => Ok(content),
         _ => Err(Fault::internal(
-            "the event log contains another record at the position of a document",
+            "the event log contains an unexpected record where a document should be",
         )),
     }
 }

@@ -11,7 +11,7 @@ use tenon_member::{Error, Result};
 /// The name of the file with the node's identity in the data directory.
 const IDENTITY_FILE: &str = "node.json";
 
-/// The content of `node.json`.
+/// The identity of a coordinator, which is stored in the file `node.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     /// The ID of the cluster.

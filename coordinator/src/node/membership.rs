@@ -84,7 +84,7 @@ impl Handle {
         if request.key_fingerprint != self.key_fingerprint() {
             return Err(Fault::new(
                 "conflict/secrets-key",
-                "this node has another secrets key than the cluster",
+                "the secrets key of this node differs from the key of the cluster",
             )
             .hint(
                 "start the node with the key file of the cluster (--secrets-key), and add it again",

@@ -208,5 +208,5 @@ impl Handle {
 fn resumable(run: RunId) -> Fault {
     let message = format!("run {run} did not succeed, and can still be resumed");
     Fault::new("conflict/run-resumable", message)
-        .hint("wait until a day after its end, or delete it with force")
+        .hint("wait until a day after the run has ended, or force the deletion")
 }

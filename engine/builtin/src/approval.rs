@@ -166,7 +166,10 @@ impl ApprovalConditions {
             }
         }
         if let Some(until) = until.filter(|until| *until <= now) {
-            let message = format!("nobody else has approved by {}", until.to_seconds_string());
+            let message = format!(
+                "the required approvals were not given before {}",
+                until.to_seconds_string()
+            );
             let message = if latest.is_empty() { message.replace(" else", "") } else { message };
             return ApprovalState::Refused { reason: "NotApprovedInTime", message };
         }

@@ -77,8 +77,9 @@ impl WaitOptions {
                 _ => format!("only one condition is allowed, not {}", given.join(" and ")),
             };
             let field = given.get(1).copied().unwrap_or_default();
-            fields
-                .add_error(FieldError::new(field, message).help("set one of until, url and file"));
+            fields.add_error(
+                FieldError::new(field, message).help("set one of the params until, url or file"),
+            );
         }
         let time = |value: &Value| TaskTime::parse(&text(value)?);
         let until = fields.take("until", time);

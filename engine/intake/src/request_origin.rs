@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Where a request to start runs comes from.
+/// The source of a request to start runs, such as the command line or the API.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RequestOrigin {
     /// The command line on the machine that also executes the run.

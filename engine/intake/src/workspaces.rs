@@ -35,7 +35,8 @@ const NEW_CLAIM_SIZE: &str = "1Gi";
 /// Suffix with which a request binds a workspace to a copy of a directory, so that steps cannot
 /// change the original.
 const COPY_SUFFIX: &str = ":copy";
-/// The volume attribute which says that steps use a copy of the directory.
+/// The name of the volume attribute that makes steps use a copy of a directory instead of the
+/// original.
 pub const COPIED: &str = "copy";
 /// Prefix with which a request to a cluster binds a workspace to an uploaded directory. The ID of
 /// the snapshot with the files follows.

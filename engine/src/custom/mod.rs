@@ -184,7 +184,7 @@ pub enum CustomTaskUpdate {
     Answer(Box<ExecutorResponse>),
 }
 
-/// What the leader has to do next for an attempt of a custom task.
+/// The next call that the leader must send to the executor of a custom task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ExecutorStep {
     /// Choose an executor for the attempt, and record it with [`CustomTaskUpdate::Given`] before

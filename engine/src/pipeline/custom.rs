@@ -352,7 +352,7 @@ impl Run {
             verdict.message.push_str("; ");
         }
         verdict.message.push_str(
-            "no executor has confirmed within an hour that the task is removed: check whether anything of it is still running",
+            "no executor has confirmed within an hour that the task is removed: check whether any of its processes are still running",
         );
         self.end_custom_attempt(now, log, index, &verdict, false);
     }

@@ -57,7 +57,7 @@ impl SkipReason {
     }
 }
 
-/// What happens next to a task that has not started.
+/// The decision whether a task that has not started yet runs, waits or is skipped.
 #[derive(Debug, PartialEq)]
 pub(super) enum TaskDecision {
     /// The task waits until earlier tasks have ended.

@@ -186,7 +186,7 @@ impl std::fmt::Display for WaitExplanation {
         f.write_str(&self.message)?;
         let QueuePosition { ahead, waiting } = self.position;
         if waiting > 1 {
-            write!(f, "; {ahead} before it in its namespace, {waiting} wait in all")?;
+            write!(f, "; {ahead} ahead of it in its namespace, {waiting} waiting in total")?;
         }
         Ok(())
     }

@@ -193,8 +193,8 @@ impl Queue {
         self.later.first().map(|(time, _)| *time)
     }
 
-    /// Moves the attempts whose waiting time after an infrastructure failure is over to the queues
-    /// of their namespaces.
+    /// Moves attempts to the queues of their namespaces when their backoff after an infrastructure
+    /// failure has ended.
     pub(super) fn enqueue_due(&mut self, now: Time) {
         while self.later.first().is_some_and(|(time, _)| *time <= now)
             && let Some((_, id)) = self.later.pop_first()

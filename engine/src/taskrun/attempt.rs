@@ -52,7 +52,7 @@ pub(crate) struct SidecarProgress {
     pub(crate) end: Option<SidecarEnd>,
 }
 
-/// How a sidecar ended.
+/// The way in which a sidecar ended.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct SidecarEnd {
     pub(crate) time: Time,

@@ -138,7 +138,7 @@ fn sorted(ids: impl IntoIterator<Item = NodeId>) -> Vec<NodeId> {
     ids
 }
 
-/// What a membership change does with a node.
+/// The kind of a change to the members of the Raft group, such as adding or removing a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeKind {
     /// The node becomes a learner, which receives all entries but does not vote. If the node is a

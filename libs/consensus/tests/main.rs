@@ -1,6 +1,6 @@
 //! Tests with a simulated group of nodes, whose network loses, delays and duplicates messages.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod bugs;
 mod cluster;

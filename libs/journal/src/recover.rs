@@ -37,7 +37,7 @@ pub struct TornWrite {
     pub offset: u64,
     /// The number of removed bytes.
     pub bytes: u64,
-    /// Why the bytes were not a valid record.
+    /// The reason why the bytes are not a valid record.
     pub reason: String,
 }
 

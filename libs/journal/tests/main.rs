@@ -1,6 +1,6 @@
 //! Tests of the journal: crashes, failing disks, damaged files and concurrent use.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod concurrent;
 mod crash;

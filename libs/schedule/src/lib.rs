@@ -44,7 +44,7 @@ pub struct Schedule {
     /// The file from which the schedule was created, with its repository or machine. Empty if
     /// unknown.
     pub origin: String,
-    /// What happens if the previous run is still in progress.
+    /// The action to take if the previous run of the schedule is still in progress.
     pub overlap: Overlap,
     /// Whether a run is started late if the cluster was not available at the planned time. If
     /// several runs were missed, only the latest one is started.

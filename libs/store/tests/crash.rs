@@ -1,6 +1,6 @@
 //! Synced batches survive `kill -9`, a power failure, a full disk and I/O errors. Damaged files
 //! cause an error, but no panic.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::fs;
 use std::ops::{Bound, ControlFlow};

@@ -142,7 +142,7 @@ fn distinguished_name(common: &str) -> DistinguishedName {
     name
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "this is what map_err hands over")]
+#[expect(clippy::needless_pass_by_value, reason = "map_err passes the error by value")]
 fn key_error(error: rcgen::Error) -> Error {
     Error::Key(error.to_string())
 }

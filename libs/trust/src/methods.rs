@@ -5,7 +5,7 @@
 
 use crate::role::Role;
 
-/// Who is allowed to call an API method.
+/// The credentials or the role that a caller needs for an API method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MethodAccess {
     /// Every caller, even without a token or certificate.
@@ -41,7 +41,7 @@ pub struct Method {
     /// The gRPC name of the method, as in `package.Service/Method`, or `http/NAME` for an HTTP
     /// route without a gRPC method.
     pub name: &'static str,
-    /// Who is allowed to call the method.
+    /// The credentials or the role that a caller needs for this method.
     pub right: MethodAccess,
     /// How the method treats tokens that are limited to some namespaces.
     pub reach: NamespaceAccess,

@@ -13,8 +13,8 @@ use crate::certificate::Subject;
 use crate::role::{Grant, Role};
 use crate::token::{SecretHash, Token, TokenKind};
 
-/// Time in milliseconds for which expired and used tokens are remembered. If somebody uses such a
-/// token again during this time, the error message can say why it is invalid.
+/// The time in milliseconds for which expired and used tokens are remembered, so that error
+/// messages can explain why such a token is invalid.
 const TOKEN_RETENTION_MS: Millis = 7 * 24 * 3_600_000;
 
 /// The replicated record of the cluster's certificate authority, tokens and agent certificates.

@@ -1,6 +1,6 @@
 //! Tests for certificates, tokens and roles.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod handshakes;
 mod record;

@@ -11,7 +11,7 @@ pub enum Error {
     #[error("{0}")]
     Invalid(String),
     /// The host is in the internal network, and requests to it are not allowed.
-    #[error("{host} is inside of the network, and the operator has not allowed requests to it")]
+    #[error("{host} has a private address, and the operator has not allowed requests to it")]
     NotAllowed { host: String },
     /// The server did not respond completely within the timeout.
     #[error("cannot reach {host}: {why}")]

@@ -9,7 +9,7 @@ use url::Url;
 pub enum AllowedHosts {
     /// All hosts. This is used on the user's own machine, where steps can access them as well.
     Any,
-    /// Only the hosts in the list.
+    /// Requests are only allowed to hosts that match one of these patterns.
     Only(Vec<HostPattern>),
 }
 

@@ -71,7 +71,7 @@ impl PreparedRequest {
         }
         if url.origin() != self.url.origin() {
             if !body.is_empty() {
-                let why = "to another server what was sent to it alone".to_owned();
+                let why = "to another server, which must not receive the request body".to_owned();
                 return Err(Error::Redirected { host: server_of(&self.url), why });
             }
             let others = headers.keys().filter(|name| *name != "accept" && *name != "range");
@@ -98,7 +98,7 @@ fn check_redirect(from: &Url, to: &Url) -> Result<()> {
         _ => return reject("which uses neither https nor http"),
     }
     if is_internal(to) && !is_internal(from) {
-        return reject("an address inside of the network");
+        return reject("a private address");
     }
     Ok(())
 }

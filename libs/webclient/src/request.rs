@@ -25,11 +25,11 @@ pub struct Request {
     /// Whether a larger response body is truncated. Otherwise, it causes an error. If this is set
     /// and `largest` is 0, the client does not wait for the body.
     pub cut: bool,
-    /// How redirects are handled.
+    /// The redirects that the client follows for this request.
     pub redirects: RedirectPolicy,
 }
 
-/// How redirects are handled.
+/// Determines which redirects the client follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RedirectPolicy {
     /// Redirects are returned as the response.

@@ -15,7 +15,7 @@ use tenon_engine::{RunId, Time};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RunStatus {
-    /// The run was submitted as pending, and nobody has released it yet.
+    /// The run was submitted as pending, and has not been released yet.
     Pending,
     /// The run is in progress.
     Running,
@@ -100,7 +100,7 @@ pub struct Summary {
     pub namespace: String,
     /// The name of the PipelineRun or TaskRun.
     pub name: String,
-    /// `PipelineRun` or `TaskRun`.
+    /// The kind of the run: `PipelineRun` or `TaskRun`.
     pub kind: String,
     /// The name of the Pipeline, or of the Task of a TaskRun. `None` if the specification is
     /// embedded.

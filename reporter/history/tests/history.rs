@@ -1,6 +1,6 @@
 //! Tests for writing, reading, finding and removing stored runs, and for interrupted ones.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::time::Duration;
 

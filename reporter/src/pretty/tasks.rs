@@ -33,7 +33,7 @@ pub struct TaskRow {
     pub attempt: u32,
     /// The reason for the status.
     pub reason: Option<String>,
-    /// The message for people.
+    /// The status message of the task, for display to users.
     pub message: Option<String>,
     /// The images whose download has contributed to a timeout, each with its duration.
     pub slow_pulls: Option<String>,

@@ -169,7 +169,7 @@ pub fn value_structure(field: &str, node: &Node, wanted: &str) -> Option<&'stati
             match is_one {
                 true => "remove the quotes",
                 false if text.contains("$(") => {
-                    "variables are only possible in strings; write the value itself"
+                    "variables are only allowed in strings; use a literal value here"
                 }
                 false => return None,
             }

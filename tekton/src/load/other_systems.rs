@@ -16,7 +16,7 @@ pub fn check(root: &Node) -> Option<Finding> {
     let system = detect_system(root)?;
     let (message, help) = match system {
         "404" => (
-            "this is the response of a server that does not have the file".to_owned(),
+            "the file contains a server's \"not found\" response".to_owned(),
             "check the URL of the download; `curl -f` fails if the file does not exist",
         ),
         _ => (wrong_system_message(system), USE_INIT_HELP),

@@ -35,7 +35,7 @@ pub struct Replacements {
 /// The types of variables that are replaced in a field. Other variables stay unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kinds {
-    /// Only string variables.
+    /// Only variables with string values are replaced.
     Strings,
     /// String variables, and arrays that are used as a complete item of a list.
     StringsAndArrays,

@@ -147,7 +147,7 @@ fn runs_for_different_events_are_not_run_together() {
     let said = tenon_in(&tenon, &work, &[&request[..], &["-p", "body.number=7"]].concat());
     assert_eq!(said.expect(0).log(), ["request 7 to main"]);
     let said = tenon_in(&tenon, &work, &[&request[..], &["-p", "body.number=7;id"]].concat());
-    assert!(said.expect(4).stderr.contains("would be code here"));
+    assert!(said.expect(4).stderr.contains("would be executed as code here"));
 
     // An unreadable file does not block the other files.
     tenon.file(

@@ -68,7 +68,7 @@ fn a_cluster_follows_what_nobody_has_followed_before() {
         (&ended["status"], &ended["reason"]),
         (&json!("failed"), &json!("CouldntGetPipeline"))
     );
-    assert!(ended["message"].as_str().unwrap().contains("inside of the network"), "{ended}");
+    assert!(ended["message"].as_str().unwrap().contains("has a private address"), "{ended}");
     assert!(other.asked().is_empty());
 }
 

@@ -88,7 +88,7 @@ pub fn run(mut spec: Spec, context: &mut Context) -> i32 {
         && let Err(error) = sys::leave_network()
     {
         let why = format!(
-            "a hermetic step needs Docker here: cannot leave the network: {}",
+            "cannot isolate the hermetic step from the network; use the Docker backend: {}",
             sys::describe_error(&error)
         );
         return fail(&spec, context, started_ms, &why);
@@ -351,8 +351,8 @@ fn write_post_file(spec: &Spec, runs_next_steps: bool, record: &Record) -> Resul
     }
 }
 
-/// Writes a file about the end of the step. If the disk is full, waits until there is space. The
-/// waiting time is limited, because nobody can stop a step after it has ended.
+/// Writes a file about the end of the step. If the disk is full, waits for free space. The wait has
+/// a timeout, because a step that has ended cannot be cancelled.
 fn write_file(path: &Path, contents: &str, record: &Record) -> Result<(), String> {
     let until = Instant::now() + FULL_DISK_TIMEOUT;
     let write = || -> io::Result<()> {

@@ -129,7 +129,7 @@ pub struct AgentArgs {
     #[command(flatten)]
     pub house: HousekeepingArgs,
 
-    /// What tasks may do on this machine.
+    /// The permissions that tasks can get on this machine.
     #[command(flatten)]
     pub policy: PolicyArgs,
 }
@@ -141,7 +141,7 @@ fn parse_cpus(text: &str) -> Result<f64, String> {
     })
 }
 
-/// What happens to running steps when the lease of their agent expires.
+/// The action that an agent takes with its running steps when its lease expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum LeaseExpiry {
     /// Pause the steps until the agent is connected again

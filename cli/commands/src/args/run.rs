@@ -136,7 +136,7 @@ pub struct RunArgs {
     #[command(flatten)]
     pub cache: RememberArgs,
 
-    /// What happens when a step fails.
+    /// The options that control the behaviour after a step has failed.
     #[command(flatten, next_help_heading = EXECUTION)]
     pub on_failure: OnFailureArgs,
 
@@ -170,7 +170,7 @@ pub struct RunArgs {
     #[command(flatten)]
     pub protect: ProtectArgs,
 
-    /// What tasks may do on this machine.
+    /// The permissions that tasks can get on this machine.
     #[command(flatten)]
     pub policy: PolicyArgs,
 

@@ -88,7 +88,7 @@ pub enum OverlapChoice {
     Replace,
 }
 
-/// What happens if the cluster was not running at a start time.
+/// The policy for scheduled runs whose start time passed while the cluster was down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum MissedChoice {
     /// Do not start the missed runs

@@ -62,7 +62,7 @@ pub struct OnFailureArgs {
     pub on_failure: OnFailureChoice,
 }
 
-/// What `tenon run` does when a step fails.
+/// The action that `tenon run` takes when a step fails.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum OnFailureChoice {
     /// End the task of the step

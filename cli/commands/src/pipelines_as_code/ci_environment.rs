@@ -80,7 +80,8 @@ const CI_SYSTEMS: [CiSystem; 10] = [
     },
 ];
 
-/// What a CI system says about the commit that its current job has checked out.
+/// The commit and branch of the current CI job, according to the environment variables of the CI
+/// system.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CiJob {
     /// The branch of the commit, or `refs/tags/NAME` if the job is for a tag.

@@ -10,8 +10,8 @@ use super::entry_states::PathSet;
 use super::git::IgnoreRules;
 use super::repositories::is_in_repository;
 
-/// Files that Git ignores are only saved if they have at most so many bytes. Small ones may contain
-/// settings or a database that cannot be created again.
+/// The maximum size in bytes of an ignored file that is saved before a run. Small files that Git
+/// ignores may contain settings or a database that cannot be created again.
 const IGNORED_FILE_LIMIT: u64 = 100_000_000;
 
 /// Decides which files of a directory are saved before a run. Excludes build output, and large

@@ -56,12 +56,12 @@ fn parse_pairs(
     texts.iter().map(pair).collect()
 }
 
-/// Where the resolvers may find credentials for container registries.
+/// The sources from which resolvers may read credentials for container registries.
 #[derive(Clone, Copy)]
 pub enum CredentialSources {
     /// In the Secrets of the run, and in the configuration of the user's Docker client.
     UserAndRun,
-    /// Only in the Secrets of the run.
+    /// Credentials are only read from the Secrets of the run.
     RunOnly,
 }
 

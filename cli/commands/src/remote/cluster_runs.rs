@@ -93,7 +93,7 @@ impl ClusterRuns {
         for Workspace { known: RunWorkspace { name, claim, .. }, .. } in workspaces {
             if claim.starts_with(&directory) && named.iter().all(|(new, _)| *new != name) {
                 let files = match args.from_failed {
-                    true => "as its successful tasks have left them",
+                    true => "in the state after its successful tasks",
                     false => "as they were uploaded",
                 };
                 terminal::note(&format!(

@@ -12,7 +12,7 @@ use tenon_proto::control::v1::SubscribeRequest;
 
 /// The number of events that the first search reads, counted over all runs of the cluster.
 const INITIAL_RANGE: u64 = 1000;
-/// If a search does not find the position, the next one reads so many times more events.
+/// The factor by which the searched range of events grows if it does not contain the position.
 const RANGE_FACTOR: u64 = 8;
 
 #[derive(Deserialize)]

@@ -437,7 +437,7 @@ fn count_slots(settings: &RunSettings) -> usize {
     settings.args.parallel.map_or_else(machine::slots, |parallel| parallel as usize)
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "this is what map_err hands over")]
+#[expect(clippy::needless_pass_by_value, reason = "map_err passes the error by value")]
 fn coordinator_failure(error: tenon_member::Error) -> Failure {
     state_directory_failure(Exit::Environment, format!("{error} [{}]", error.code()))
 }

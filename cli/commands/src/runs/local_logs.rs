@@ -15,7 +15,7 @@ use tenon_reporter::logs::{Index, Records};
 
 use crate::exit::{Exit, Failure};
 
-/// After searching so many records, the matches are printed, so that the user sees them early.
+/// The number of log records that are searched before the matches so far are printed.
 const SEARCH_BATCH_SIZE: usize = 64;
 
 /// Reads the stored events of a run, which contain its log lines.

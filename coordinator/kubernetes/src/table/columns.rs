@@ -147,8 +147,8 @@ fn ready_containers(pod: &Value) -> String {
     format!("{}/{}", ready.count(), list(pod, "/spec/containers").len())
 }
 
-/// The phase of a Pod. If a container does not run, the reason is returned instead, because it says
-/// more.
+/// Returns the STATUS column of a Pod: the reason why a container is not running, or else the phase
+/// of the Pod.
 fn pod_status(pod: &Value) -> &str {
     let statuses = list(pod, "/status/containerStatuses");
     let reason = |it: &Value, state: &str| !text(it, &format!("/state/{state}/reason")).is_empty();

@@ -21,7 +21,7 @@ pub struct TableFormat {
 /// The part of an object that its table row contains.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum IncludedObject {
-    /// Only the columns.
+    /// The rows of the table contain only their cells, and no objects.
     None,
     /// The columns and the metadata.
     #[default]

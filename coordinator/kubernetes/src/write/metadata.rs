@@ -56,7 +56,7 @@ pub fn check(kind: &ResourceKind, object: &Value) -> Result<(), Status> {
 /// Validates the keys of a Secret or ConfigMap, which can become names of files and environment
 /// variables.
 fn check_keys(object: &Value, causes: &mut Vec<StatusCause>) {
-    const KEY_RULE: &str = "a valid config key must consist of alphanumeric characters, '-', '_' or '.', and is not '.' or begins with '..'";
+    const KEY_RULE: &str = "a valid config key must consist of alphanumeric characters, '-', '_' or '.', and must not be '.' or begin with '..'";
     let is_valid = |key: &str| {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
         !key.is_empty()

@@ -297,7 +297,7 @@ pub enum Output {
 pub enum CloseReason {
     /// This coordinator is not the leader, so the agent or executor must connect to another one.
     NotLeader,
-    /// The same agent or executor has opened a newer session.
+    /// The session has ended, because the same agent or executor has opened a newer one.
     Superseded,
     /// The request to open this session was delayed, and the same agent or executor has already
     /// opened a newer session.

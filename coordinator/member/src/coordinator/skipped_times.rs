@@ -72,7 +72,7 @@ impl Coordinator {
         };
         tracing::warn!(
             from = %skipped.from, to = %skipped.to,
-            "the cluster clock has skipped a period, which does not count for the age of runs; if \
+            "the cluster clock has jumped forward, and the gap is not added to the age of runs; if \
              the clock is right, run `tenon retention confirm-time`"
         );
         self.propose(skipped.record(self.now).into(), OwnProposal::SkippedTime);

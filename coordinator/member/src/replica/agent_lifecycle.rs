@@ -48,7 +48,7 @@ impl Replica {
         if record.incarnation != incarnation {
             let loss = LossReason {
                 reason: "infra/agent-restarted",
-                message: format!("agent {agent} was restarted and lost what it ran"),
+                message: format!("agent {agent} was restarted and lost its running tasks"),
             };
             self.end_attempts(index, time, &agent, &loss, running, effects)?;
             if was_up {

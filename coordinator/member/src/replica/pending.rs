@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::ops::RangeBounds;
 use std::sync::Arc;
 
-/// Changes that the store may not contain yet, by key. While some changes are being written to the
-/// store, new ones are kept apart from them, so that nobody has to wait.
+/// Changes that may not be in the store yet, by key. New changes are kept apart from those that are
+/// being written, so that adding a change never waits for the disk.
 #[derive(Debug)]
 pub(super) struct PendingChanges<K, V> {
     /// The changes that were made after the latest write to the store had started.

@@ -64,7 +64,7 @@ pub struct RunRecord {
     pub last_seq: u64,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "this is what serde hands over")]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde requires this signature")]
 fn is_zero(index: &u64) -> bool {
     *index == 0
 }

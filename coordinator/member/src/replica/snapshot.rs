@@ -107,7 +107,9 @@ impl SnapshotSource {
                 let last = from + records.len() as u64 > *to || records.is_empty();
                 Ok(Chunk { position: from, records, last, ..Chunk::default() })
             }
-            None => Err(Error::Record("a snapshot request does not say what to send".to_owned())),
+            None => Err(Error::Record(
+                "the snapshot request does not specify which part to send".to_owned(),
+            )),
         }
     }
 }

@@ -142,8 +142,10 @@ impl Converter<'_> {
                 (&args[0], key)
             }
             _ => {
-                return Err(self
-                    .error(node, "unsupported CEL: only variables and their fields have fields"));
+                return Err(self.error(
+                    node,
+                    "unsupported CEL: fields can only be selected on variables and on other fields",
+                ));
             }
         };
         let mut field = self.parse_field(operand)?;

@@ -224,7 +224,7 @@ pub const WORKSPACE_FILE: &[Parameter] =
 pub const PIPELINES: &[Parameter] = &[
     text("namespace", "Only this namespace"),
     text("run", "Only the Pipeline of this run"),
-    flag("broken", "Only Pipelines whose latest run to end has failed"),
+    flag("broken", "Only Pipelines whose most recently finished run has failed"),
 ];
 
 /// Query parameters of `GET /v1/tests`.
@@ -239,5 +239,5 @@ pub const CREATE_CLAIM: &[Parameter] = &[text(
 /// Query parameters of `DELETE /v1/cluster/members/{member}`.
 pub const REMOVE_MEMBER: &[Parameter] = &[flag(
     "force",
-    "Remove the coordinator even if the remaining ones that respond are no majority",
+    "Remove the coordinator even if too few of the others respond to form a majority",
 )];

@@ -30,8 +30,8 @@ pub fn is_public(at: &ObjectPath, verb: &str) -> bool {
         == ("ConfigMap", TEKTON_NAMESPACE, INFO_CONFIG_MAP, "get")
 }
 
-/// Returns the ConfigMaps with Tekton's default settings. Clients see them in every cluster,
-/// although nobody has created them.
+/// Returns the ConfigMaps with Tekton's default settings. They exist in every cluster without being
+/// created.
 pub fn default_config_maps(namespace: &str) -> Vec<Value> {
     if namespace != TEKTON_NAMESPACE {
         return Vec::new();

@@ -151,8 +151,9 @@ fn find_runs(search_index: &SearchIndex, caller: &Caller, parts: &[String]) -> R
 
 fn indexing() -> Fault {
     let message = "this coordinator is still creating the index of its runs, as after every start";
-    Fault::new("unavailable/indexing", message)
-        .hint("repeat the request later; for a million runs, the index takes about ten seconds")
+    Fault::new("unavailable/indexing", message).hint(
+        "repeat the request later; building the index takes about ten seconds for a million runs",
+    )
 }
 
 impl Api {

@@ -63,7 +63,7 @@ impl Default for PeerConnections {
     }
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "this is what map_err hands over")]
+#[expect(clippy::needless_pass_by_value, reason = "map_err passes the error by value")]
 fn refused(error: Error) -> tenon_member::Error {
     tenon_member::Error::Blobs { code: error.code(), message: error.to_string() }
 }
@@ -262,7 +262,7 @@ impl Handle {
             None => {
                 return Err(Fault::new(
                     "peer/malformed",
-                    "the request for chunks contains no question",
+                    "the request for chunks specifies no operation",
                 ));
             }
         }
@@ -351,5 +351,8 @@ fn read_existing(
 }
 
 fn no_majority() -> Fault {
-    Fault::new("unavailable/no-quorum", "too few nodes respond to access workspace chunks")
+    Fault::new(
+        "unavailable/no-quorum",
+        "cannot access workspace chunks, because too few coordinators respond",
+    )
 }

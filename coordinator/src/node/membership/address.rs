@@ -50,7 +50,7 @@ impl Node {
                 dir.display()
             );
             return Err(Fault::new("conflict/copied-node", message).hint(
-                "two nodes with the same data damage the cluster. To move the node, stop the other one first; to add \
+                "two nodes that use the same data would corrupt the cluster. To move the node, stop the other one first; to add \
                  a node, start it with an empty --data-dir",
             ));
         }

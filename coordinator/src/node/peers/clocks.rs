@@ -94,7 +94,7 @@ impl PeerClocks {
                     if !self.wrong.contains(name) {
                         let difference = describe_difference(*difference);
                         tracing::warn!(
-                            "the clock of coordinator {name} is {difference} the clock of this node; set it"
+                            "the clock of coordinator {name} is {difference} the clock of this node; correct the wrong clock"
                         );
                     }
                     wrong.push(name.clone());

@@ -23,7 +23,7 @@ const EXECUTOR_NAME: &str = "tenon";
 /// immediately.
 const MAX_PARALLEL_CALLS: u32 = 256;
 
-/// What the built-in tasks are allowed to do.
+/// The permissions of built-in custom tasks, such as the hosts that they may contact.
 #[derive(Clone, Debug)]
 pub struct ExecutorPermissions {
     /// The hosts to which `Wait` tasks can send requests.

@@ -45,7 +45,7 @@ pub fn answer(
     }
     let labels = parse_list(annotations, "on-label")?;
     if event.is_label() && labels.is_none() {
-        return not_started("labels do not start it".to_owned());
+        return not_started("it is not triggered by labels".to_owned());
     }
     let events = parse_list(annotations, "on-event")?;
     if let Some(events) = &events

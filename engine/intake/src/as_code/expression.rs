@@ -49,7 +49,7 @@ fn execute(text: &str, event: &TriggerEvent) -> Result<bool, AnnotationError> {
     let failed = |error: ExecutionError| {
         let help = match &error {
             ExecutionError::UndeclaredReference(_) => {
-                "available are event, event_type, event_title, target_branch, source_branch, target_url, \
+                "the available variables are event, event_type, event_title, target_branch, source_branch, target_url, \
                  source_url, files, \"PATTERN\".pathChanged(), the params of the repository (-p NAME=VALUE), and \
                  with --payload also body and headers"
             }

@@ -64,7 +64,7 @@ pub fn check_value(value: &str, placeholder: &Placeholder<'_>) -> Result<(), Uns
     let is_plain = |c: char| c.is_alphanumeric() || "_-./:@%+=,#".contains(c);
     if is_code && (!value.chars().all(is_plain) || value.starts_with(['#', '-'])) {
         return Err(UnsafeValue {
-            effect: "would be code here, and not text",
+            effect: "would be executed as code here",
             help: match value.contains("$(") {
                 true => {
                     "make it a param of the run, params: [{name: value, value: '{{ NAME }}'}], give that to the step, \
@@ -80,7 +80,7 @@ pub fn check_value(value: &str, placeholder: &Placeholder<'_>) -> Result<(), Uns
     // Tekton does not replace variables in the params of a run, but in all other fields.
     if value.contains("$(") && path.starts_with("spec.") && path != "spec.params.value" {
         return Err(UnsafeValue {
-            effect: "would be a variable of Tekton here, and not text",
+            effect: "would be interpreted as a Tekton variable here",
             help: "make it a param of the run, params: [{name: value, value: '{{ NAME }}'}], and write \
                    $(params.value) here",
         });

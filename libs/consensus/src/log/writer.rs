@@ -52,7 +52,7 @@ pub struct Compaction {
     pub up_to: Position,
 }
 
-/// What [`LogWriter::repair`] did with the log.
+/// The result of [`LogWriter::repair`], which repairs a damaged Raft log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RepairResult {
     /// The log matches the stored state: it contains the last applied entry, or begins directly

@@ -5,7 +5,7 @@
 //! `play_role` then executes this role; otherwise, it does nothing. Mounts are created in a private
 //! mount namespace, so that nothing remains afterwards. If the system does not allow this, the test
 //! prints a notice to standard error and passes.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 #![allow(dead_code, reason = "not every crash test needs all of it")]
 
 use std::fs;

@@ -42,7 +42,7 @@ pub(crate) async fn fetch(reference: &Reference, command: &str) -> Result<Resolv
         ));
     }
     let unusable = |reason: String| {
-        Error::new(ErrorKind::Unusable, format!("the response of resolver {resolver} makes no sense: {reason}"))
+        Error::new(ErrorKind::Unusable, format!("the response of resolver {resolver} is invalid: {reason}"))
             .help(r#"the command must print {"data": "YAML", "refSource": {"uri": "…"}} or {"error": "message"}"#)
     };
     let response = response.map_err(|error| unusable(error.to_string()))?;

@@ -43,7 +43,9 @@ pub(super) fn plan(reference: &Reference, settings: &ResolverSettings) -> Result
     }
     check_namespace(namespace, settings)?;
     let Some(context) = settings.get("cluster.context") else {
-        let message = format!("no cluster is asked for {kind} {name} of namespace {namespace}");
+        let message = format!(
+            "no Kubernetes cluster is configured for {kind} {name} of namespace {namespace}"
+        );
         return Err(Error::new(ErrorKind::Off, message).help(format!(
             "add a {kind} \"{name}\" to the files, or select a context of your kubeconfig with --resolver-setting cluster.context=NAME"
         )));

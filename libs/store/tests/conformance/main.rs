@@ -1,6 +1,6 @@
 //! Runs the same tests with all implementations of a store, and compares them with a map for random
 //! operations.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod suite;
 

@@ -2,7 +2,7 @@
 //!
 //! [`check`] runs fixed scenarios. [`Model`] is a simple map, with which a store is compared after
 //! random operations. Both panic if the store is wrong.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};

@@ -9,7 +9,7 @@ use tenon_blobs::Ignore;
 
 use super::index::tracked_paths;
 
-/// A Git repository with a working tree, and what it says about tracked and ignored files.
+/// A Git repository with a working tree, including its lists of tracked and ignored files.
 pub struct Repository {
     /// The top directory of the working tree, which contains `.git`.
     pub root: PathBuf,

@@ -23,7 +23,7 @@ pub struct ChangeClaim {
     pub change: ClaimChange,
 }
 
-/// What the command does with a storage claim.
+/// The change that a command makes to a PersistentVolumeClaim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClaimChange {
     /// Creates the claim if it does not exist.

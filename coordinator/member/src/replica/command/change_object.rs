@@ -32,7 +32,7 @@ pub struct ChangeObject {
     pub content: Vec<u8>,
 }
 
-/// What the command does with the stored object.
+/// The change that a command makes to a stored object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ObjectChange {
     /// Creates the object or replaces its content.

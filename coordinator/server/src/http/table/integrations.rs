@@ -182,7 +182,7 @@ pub fn routes() -> &'static [Route] {
             path: "/v1/schedules/{namespace}/{name}/resume",
             id: "resumeSchedule",
             permission: "tenon.control.v1.Schedules/PauseSchedule",
-            description: "Resumes a paused schedule; skipped times are not made up for",
+            description: "Resumes a paused schedule; runs that were missed during the pause are not started",
             response: ResponseContent::Json(schema::<Schedule>),
             handler: handler!(schedules::resume),
             ..POST
