@@ -302,7 +302,7 @@ fn a_node_joins_no_second_cluster() {
         let other = Tenon::host();
         node(&other, "c2", own).kill();
         let said = refused(&other, "c2", &joins);
-        assert!(said.stderr.contains("already belongs to another cluster"), "{said:?}");
+        assert!(said.stderr.contains("already belongs to a different cluster"), "{said:?}");
     }
     // The configuration of a coordinator still contains the token with which it has joined.
     let mut second = node(&cluster.tenon, "c2", &joins);

@@ -236,7 +236,7 @@ fn resolvers_of_ones_own_and_the_cache() {
     assert_eq!(question, json!({"resolver": "mine", "params": {"a": "b"}}));
     for (command, message) in [
         (r#"mine=echo '{"error": "no such thing"}'"#, "no such thing"),
-        ("mine=echo nonsense", "makes no sense"),
+        ("mine=echo nonsense", "is invalid"),
         ("mine=echo why >&2; exit 3", "failed: why"),
         ("mine=yes", "exceeds maximum allowed size"),
     ] {

@@ -280,7 +280,7 @@ fn help_texts_explain_how_to_write_a_wrong_value() {
         (
             "Pipeline",
             "{tasks: [{name: a, retries: $(params.n)}]}",
-            "variables are only possible in strings",
+            "variables are only allowed in strings",
         ),
         ("Pipeline", "{tasks: [{name: a, workspaces: {a: b}}]}", "workspace: NAME"),
     ] {
