@@ -4,9 +4,10 @@
 //! The agent writes it to the launcher's standard input, after its length. The container is killed
 //! when the agent closes this pipe, unless it [outlives](Launch::outlives) the agent.
 
+use crate::image_launch::ImageLaunch;
 use crate::wire::{DecodeError, Decoder, Encoder};
 
-const MAGIC: &[u8; 8] = b"TENLNCH2";
+const MAGIC: &[u8; 8] = b"TENLNCH3";
 
 /// The signal with which the agent tells the launcher to kill its container. The launcher exits
 /// when all processes of the container have ended. It forwards other signals to the container.
@@ -49,6 +50,8 @@ pub struct Launch {
     /// If set, the container keeps running when the agent ends. The launcher writes the exit code
     /// to this file on the host, so that a restarted agent can read it.
     pub outlives: Option<String>,
+    /// The image of the container. With `None`, the container sees the files of the host.
+    pub image: Option<ImageLaunch>,
 }
 
 /// A file, directory or file system that is mounted in a container.
@@ -113,6 +116,7 @@ impl Launch {
         e.strings(&self.argv);
         e.pairs(&self.env);
         e.option(self.outlives.as_deref(), Encoder::str);
+        e.option(self.image.as_ref(), |e, image| image.encode(e));
         let mut framed = Encoder::default();
         framed.bytes(&e.bytes);
         framed.bytes
@@ -154,6 +158,7 @@ impl Launch {
             argv: d.strings()?,
             env: d.pairs()?,
             outlives: d.option(Decoder::str)?,
+            image: d.option(ImageLaunch::decode)?,
         };
         d.end()?;
         Ok(launch)
@@ -195,6 +200,14 @@ mod tests {
             argv: vec!["/tekton/bin/entrypoint".into()],
             env: vec![("PATH".into(), "/bin".into())],
             outlives: Some("/data/exit".into()),
+            image: Some(ImageLaunch {
+                layers: vec!["top".into(), "base".into()],
+                changes: Some("/data/changes".into()),
+                seccomp_filters: vec![vec![6, 0, 0, 0, 0, 0, 255, 127]],
+                control_groups: vec![crate::ControlGroup::default()],
+                maps_user: true,
+                ..ImageLaunch::default()
+            }),
         };
         for launch in [Launch::default(), launch] {
             let bytes = launch.encode();

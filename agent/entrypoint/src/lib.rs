@@ -10,6 +10,7 @@
 
 pub mod breakpoint;
 pub mod frame;
+mod image_launch;
 mod launch;
 pub mod lent;
 pub mod relay;
@@ -18,6 +19,7 @@ mod spec;
 mod typed;
 mod wire;
 
+pub use image_launch::{ControlGroup, ImageLaunch, Sandbox};
 pub use launch::{KILL_SIGNAL, Launch, Mount, Source};
 pub use spec::{CredentialFile, Mode, OnError, Spec, WaitFile, When, WhenOperator};
 pub use typed::{TerminalInput, TerminalSize, TypedReader};

@@ -4,7 +4,7 @@
 //! - `shell` runs an interactive command in the environment of a step.
 //! - `pause` keeps a container running.
 //! - `launch` creates a container from namespaces, without a container engine. `enter` runs a
-//!   command in it.
+//!   command in it. `sandbox` creates the namespaces that several containers share.
 //! - `purge` deletes the content of directories in which steps of another user worked.
 //! - `lend` gives steps of other users access to a directory. `take-back` makes the user the owner
 //!   of the new files.
@@ -44,7 +44,8 @@ fn main() -> ExitCode {
             Ok(seconds) => pause::pause(Some(Duration::from_secs(seconds))),
             Err(_) => usage(),
         },
-        (Some("launch"), None, None) => launcher::launch(),
+        (Some("launch"), sandbox, None) => launcher::launch(sandbox.as_deref()),
+        (Some("sandbox"), None, None) => launcher::sandbox(),
         (Some("relay"), None, None) => relay_server::relay(),
         (Some("ask"), Some(host), Some(port)) => {
             relay_server::ask(&host.to_string_lossy(), &port.to_string_lossy())
@@ -71,7 +72,8 @@ fn main() -> ExitCode {
 
 fn usage() -> ExitCode {
     eprintln!(
-        "usage: tenon-entrypoint run SPEC | shell SPEC INPUT [COLUMNSxROWS] | pause [SECONDS] | launch | \
+        "usage: tenon-entrypoint run SPEC | shell SPEC INPUT [COLUMNSxROWS] | pause [SECONDS] | \
+         launch [PID:START] | sandbox | \
          enter PID:START COMMAND... | purge DIR... | lend DIR NOTE | take-back DIR NOTE | kill-all | relay | \
          ask HOST PORT | connect HOST PORT"
     );

@@ -3,28 +3,30 @@
 //! container.
 
 use std::ffi::{OsStr, OsString};
+use std::fs::File;
 use std::io;
+use std::os::fd::AsFd as _;
+use std::os::unix::process::CommandExt as _;
 use std::process::{Command, ExitCode};
 
-use super::identity::ProcessIdentity;
+use tenon_entrypoint::Launch;
+
+use super::{identity, namespaces, read_request};
 
 /// Runs a command in an existing container with the current environment, and returns its exit code.
-/// `keeper` identifies the launcher of the container, whose only child is process 1 of the
-/// container. It consists of the process ID, a colon and the start time.
+///
+/// `launcher` identifies the launcher of the container, and consists of the process ID, a colon and
+/// the start time. Standard input must start with the request that has created the container. The
+/// command receives the rest of the input.
 pub fn enter(
-    keeper: &OsStr,
+    launcher: &OsStr,
     program: OsString,
     arguments: impl Iterator<Item = OsString>,
 ) -> ExitCode {
-    let entered = keeper
-        .to_str()
-        .ok_or_else(|| io::Error::from(io::ErrorKind::InvalidInput))
-        .and_then(join_container)
-        .and_then(|()| Command::new(program).args(arguments).status());
-    match entered {
-        Ok(status) => {
-            ExitCode::from(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(255))
-        }
+    let mut command = Command::new(program);
+    command.args(arguments);
+    match run_in_container(&launcher.to_string_lossy(), &mut command) {
+        Ok(code) => ExitCode::from(code),
         Err(error) => {
             eprintln!("cannot run a command in the container: {error}");
             ExitCode::from(126)
@@ -32,44 +34,25 @@ pub fn enter(
     }
 }
 
-fn join_container(keeper: &str) -> io::Result<()> {
-    let gone = || io::Error::from(io::ErrorKind::NotFound);
-    let (keeper, started) = keeper.split_once(':').ok_or_else(gone)?;
-    let children = || std::fs::read_to_string(format!("/proc/{keeper}/task/{keeper}/children"));
-    let child: i32 = children()?.trim().parse().map_err(|_| gone())?;
-    let own = std::fs::read_link("/proc/self/ns/user")?;
-    let other = std::fs::read_link(format!("/proc/{child}/ns/user"))?;
-    let missing = || io::Error::from(io::ErrorKind::InvalidData);
-    let status = std::fs::read_to_string(format!("/proc/{child}/status"))?;
-    let identity = ProcessIdentity::parse(&status).ok_or_else(missing)?;
-    let mut kinds =
-        libc::CLONE_NEWNS | libc::CLONE_NEWPID | libc::CLONE_NEWIPC | libc::CLONE_NEWUTS;
-    if own != other {
-        kinds |= libc::CLONE_NEWUSER;
+fn run_in_container(launcher: &str, command: &mut Command) -> io::Result<u8> {
+    // The input is read without a buffer, so that the command receives all following bytes.
+    let mut input = File::from(io::stdin().as_fd().try_clone_to_owned()?);
+    let launch = read_request(&mut input, Launch::decode).map_err(io::Error::other)?;
+    if let Some(image) = &launch.image {
+        for group in &image.control_groups {
+            std::fs::write(format!("{}/cgroup.procs", group.path), "0")?;
+        }
+        let defaults = launch.env.iter().filter(|(name, _)| std::env::var_os(name).is_none());
+        command.envs(defaults.cloned());
     }
-    // SAFETY: the calls do not access memory. The descriptor is closed when this program ends.
+    namespaces::join_container(launcher)?;
+    std::env::set_current_dir(if launch.image.is_some() { &launch.cwd } else { "/" })?;
+    identity::become_user(&launch).map_err(io::Error::other)?;
+    // SAFETY: prctl does not access memory here, and this program has only one thread.
     unsafe {
-        let process = libc::syscall(libc::SYS_pidfd_open, child, 0);
-        let process = i32::try_from(process).map_err(|_| missing())?;
-        if process < 0 {
-            return Err(io::Error::last_os_error());
-        }
-        // Process IDs can be reused. Check that the launcher and its child are still the same
-        // processes.
-        let stat = std::fs::read_to_string(format!("/proc/{keeper}/stat"))?;
-        if start_time(&stat) != Some(started) || children()?.trim() != child.to_string() {
-            return Err(gone());
-        }
-        if libc::setns(process, kinds) < 0 {
-            return Err(io::Error::last_os_error());
-        }
+        // Processes of the container must not inspect the command before it was executed.
+        libc::prctl(libc::PR_SET_DUMPABLE, 0, 0, 0, 0);
+        command.pre_exec(|| identity::end_with_parent().map_err(io::Error::other));
     }
-    std::env::set_current_dir("/")?;
-    identity.assume(own != other)
-}
-
-/// Returns the start time of a process. `stat` is the content of `/proc/<pid>/stat`, where the time
-/// is field 22. The name of the process comes before it and can contain parentheses.
-fn start_time(stat: &str) -> Option<&str> {
-    stat.get(stat.rfind(')')? + 1..)?.split_whitespace().nth(19)
+    Ok(command.status()?.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(255))
 }

@@ -1,4 +1,4 @@
-//! The user, groups and capabilities of the processes in a container.
+//! The user, groups, capabilities and seccomp filters of the processes in a container.
 
 use std::io;
 
@@ -19,18 +19,35 @@ fn drop_other_capabilities(bits: u64) {
 /// Makes this process run as the user of the container, and permanently drops its privileges. This
 /// is the last step before the entrypoint is executed.
 pub fn become_user(launch: &Launch) -> Result<(), String> {
-    let fail = |what: &str| format!("{what}: {}", io::Error::last_os_error());
-    // SAFETY: the calls only use numbers, and a list of groups with its correct length.
+    // Without `no_new_privs`, installing a filter requires a capability that is dropped below.
+    for filter in launch.image.iter().flat_map(|image| &image.seccomp_filters) {
+        install_seccomp_filter(filter)?;
+    }
+    drop_other_capabilities(launch.capabilities);
+    // If the user is mapped, the process already has the right IDs, and no other IDs exist.
+    if !launch.image.as_ref().is_some_and(|image| image.maps_user) {
+        set_ids(launch)?;
+    }
+    // SAFETY: umask and prctl do not access memory here.
     unsafe {
         libc::umask(0o022);
-        drop_other_capabilities(launch.capabilities);
-        if !launch.groups.is_empty()
-            || ((launch.uid.is_some() || launch.gid.is_some()) && !launch.user_namespace)
+        if launch.no_new_privileges && libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) < 0 {
+            return Err(fail("cannot set no_new_privs"));
+        }
+    }
+    // Must come after changing the user, which would reset this setting.
+    end_with_parent()
+}
+
+fn set_ids(launch: &Launch) -> Result<(), String> {
+    let groups = &launch.groups;
+    let has_user = launch.uid.is_some() || launch.gid.is_some();
+    // SAFETY: the calls only use numbers, and a list of groups with its correct length.
+    unsafe {
+        if (!groups.is_empty() || has_user && !launch.user_namespace)
+            && libc::setgroups(groups.len(), groups.as_ptr()) < 0
         {
-            let groups = &launch.groups;
-            if libc::setgroups(groups.len(), groups.as_ptr()) < 0 {
-                return Err(fail("cannot set the groups"));
-            }
+            return Err(fail("cannot set the groups"));
         }
         if let Some(gid) = launch.gid
             && libc::setresgid(gid, gid, gid) < 0
@@ -42,83 +59,44 @@ pub fn become_user(launch: &Launch) -> Result<(), String> {
         {
             return Err(fail(&format!("cannot become user {uid}")));
         }
-        if launch.no_new_privileges && libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) < 0 {
-            return Err(fail("cannot set no_new_privs"));
-        }
-        // Must come after changing the user, which would reset this setting. The container is
-        // killed if the launcher ends.
-        if libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL, 0, 0, 0) < 0 {
-            return Err(fail("cannot set the parent death signal"));
-        }
     }
     Ok(())
 }
 
-/// The user, the groups and the privileges with which a process runs.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct ProcessIdentity {
-    uid: u32,
-    gid: u32,
-    groups: Vec<u32>,
-    capabilities: u64,
-    no_new_privileges: bool,
-}
-
-impl ProcessIdentity {
-    /// Reads the identity of a process from the content of `/proc/<pid>/status`.
-    pub fn parse(status: &str) -> Option<ProcessIdentity> {
-        let field = |name: &str| {
-            let line = status.lines().find_map(|line| line.strip_prefix(name))?;
-            Some(line.split_whitespace())
-        };
-        let number = |name: &str| field(name)?.next()?.parse().ok();
-        Some(ProcessIdentity {
-            uid: number("Uid:")?,
-            gid: number("Gid:")?,
-            groups: field("Groups:")?.filter_map(|group| group.parse().ok()).collect(),
-            capabilities: u64::from_str_radix(field("CapBnd:")?.next()?, 16).ok()?,
-            no_new_privileges: number("NoNewPrivs:") == Some(1),
-        })
-    }
-
-    /// Permanently gives the current process this identity. In a user namespace, the user does not
-    /// change, because there is only one.
-    pub fn assume(&self, user_namespace: bool) -> io::Result<()> {
-        let check = |result: i32| match result {
-            0.. => Ok(()),
-            _ => Err(io::Error::last_os_error()),
-        };
-        drop_other_capabilities(self.capabilities);
-        // SAFETY: the calls only use numbers, and a list of groups with its correct length.
-        unsafe {
-            if !user_namespace {
-                check(libc::setgroups(self.groups.len(), self.groups.as_ptr()))?;
-                check(libc::setresgid(self.gid, self.gid, self.gid))?;
-                check(libc::setresuid(self.uid, self.uid, self.uid))?;
-            }
-            if self.no_new_privileges {
-                check(libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0))?;
-            }
-        }
-        Ok(())
+/// Tells the kernel to kill this process when its parent ends.
+pub fn end_with_parent() -> Result<(), String> {
+    // SAFETY: prctl does not access memory here.
+    match unsafe { libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL, 0, 0, 0) } {
+        0.. => Ok(()),
+        _ => Err(fail("cannot set the parent death signal")),
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_identity_of_a_process_is_parsed() {
-        let status = "Name:\tx\nUid:\t7\t7\t7\t7\nGid:\t8\t8\t8\t8\nGroups:\t8 9 \n\
-                      CapBnd:\t00000000a80425fb\nNoNewPrivs:\t1\n";
-        let of = ProcessIdentity::parse(status).unwrap();
-        let groups = vec![8, 9];
-        let capabilities = 0xa804_25fb;
-        assert_eq!(
-            of,
-            ProcessIdentity { uid: 7, gid: 8, groups, capabilities, no_new_privileges: true }
-        );
-        assert_eq!(ProcessIdentity::parse("Uid:\tx"), None);
+/// Removes all effective, permitted and inheritable capabilities from this process.
+pub fn drop_all_capabilities() -> Result<(), String> {
+    const CAPABILITY_VERSION_3: u32 = 0x2008_0522;
+    let (mut header, sets) = ([CAPABILITY_VERSION_3, 0], [0u32; 6]);
+    // SAFETY: the arrays have the layout that the kernel expects for this version.
+    match unsafe { libc::syscall(libc::SYS_capset, header.as_mut_ptr(), sets.as_ptr()) } {
+        0.. => Ok(()),
+        _ => Err(fail("cannot drop capabilities")),
     }
+}
+
+fn install_seccomp_filter(filter: &[u8]) -> Result<(), String> {
+    let len = u16::try_from(filter.len() / size_of::<libc::sock_filter>())
+        .map_err(|_| "the seccomp filter is too long".to_owned())?;
+    let program = libc::sock_fprog { len, filter: filter.as_ptr().cast_mut().cast() };
+    // SAFETY: the kernel only copies `len` instructions, which `filter` contains.
+    match unsafe {
+        libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER, &raw const program)
+    } {
+        0.. => Ok(()),
+        _ => Err(fail("cannot install the seccomp filter")),
+    }
+}
+
+/// Returns a message with the error of the last system call.
+fn fail(what: &str) -> String {
+    format!("{what}: {}", io::Error::last_os_error())
 }

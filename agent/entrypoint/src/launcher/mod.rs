@@ -10,19 +10,27 @@
 //! When the inner process ends, the kernel kills all processes of the container and removes its
 //! mounts. If the outer process is killed, the inner one is killed as well.
 
+mod control_groups;
+mod detached;
 mod enter;
 mod identity;
+mod image_root;
+mod kernel_files;
 mod mounts;
 mod namespaces;
+mod sandbox;
 
+use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+use std::os::unix::fs::FileTypeExt as _;
 use std::os::unix::process::CommandExt;
 use std::process::ExitCode;
 
-use tenon_entrypoint::{KILL_SIGNAL, Launch};
+use tenon_entrypoint::{DecodeError, ImageLaunch, KILL_SIGNAL, Launch};
 
+use control_groups::ControlGroups;
 pub use enter::enter;
 
 use crate::sys::{self, Exit, PollEntry, Signals};
@@ -32,9 +40,18 @@ use crate::sys::{self, Exit, PollEntry, Signals};
 const EXIT_LAUNCH_FAILED: u8 = 125;
 
 /// Creates the container that is described on standard input, waits until it has ended, and returns
-/// its exit code.
-pub fn launch() -> ExitCode {
-    match try_launch() {
+/// its exit code. `sandbox` identifies the process whose namespaces the container shares.
+pub fn launch(sandbox: Option<&OsStr>) -> ExitCode {
+    exit_code(try_launch(sandbox))
+}
+
+/// Creates the namespaces that the containers of a task share, and keeps them until it is ended.
+pub fn sandbox() -> ExitCode {
+    exit_code(sandbox::run())
+}
+
+fn exit_code(result: Result<u8, String>) -> ExitCode {
+    match result {
         Ok(code) => ExitCode::from(code),
         Err(why) => {
             eprintln!("{why}");
@@ -43,38 +60,66 @@ pub fn launch() -> ExitCode {
     }
 }
 
-fn try_launch() -> Result<u8, String> {
-    // Start a new session. Ctrl-C in the agent's terminal must only affect the agent, and the end
-    // of its session must not end a container that outlives it.
-    // SAFETY: setsid does not access memory.
-    unsafe { libc::setsid() };
-    // SAFETY: no other code of this program uses descriptor 0.
-    let mut input = unsafe { File::from(OwnedFd::from_raw_fd(0)) };
-    let launch = read(&mut input)?;
+fn try_launch(sandbox: Option<&OsStr>) -> Result<u8, String> {
+    let mut input = start_session();
+    let launch = read_request(&mut input, Launch::decode)?;
     let signals = Signals::take_over().map_err(|e| format!("cannot take over signals: {e}"))?;
     // Open the file now, because its path may refer to another file in the new mount namespace.
     let mut exit_code = launch.outlives.as_deref().map(create_exit_code_file).transpose()?;
-    if launch.user_namespace {
-        namespaces::enter_user()?;
+    let _image_locks = launch.image.as_ref().map(lock_image).transpose()?;
+    let control_groups = launch.image.as_ref().map(ControlGroups::create).transpose()?;
+    if let Some(sandbox) = sandbox {
+        namespaces::join_sandbox(&sandbox.to_string_lossy())
+            .map_err(|e| format!("cannot join the namespaces of the task: {e}"))?;
     }
-    namespaces::enter_others()?;
+    if launch.user_namespace {
+        namespaces::enter_user(0, 0)?;
+    }
+    namespaces::create(libc::CLONE_NEWPID)?;
+    let Some(child) = fork()? else {
+        // Only the outer process must notice that the agent closes its end.
+        drop(input);
+        let why = become_container(&launch, control_groups.as_ref());
+        // The outer process removes the control groups.
+        std::mem::forget(control_groups);
+        return Err(why);
+    };
+    let code = supervise(child, exit_code.is_none().then_some(&input), &signals);
+    drop(control_groups);
+    if let Some(file) = &mut exit_code {
+        // If the file remains empty, the agent assumes that the container was killed.
+        let _ = file.write_all(code.to_string().as_bytes());
+    }
+    Ok(code)
+}
+
+/// Starts a new session, and returns standard input. Ctrl-C in the agent's terminal must only
+/// affect the agent, and the end of its session must not end a container that outlives it.
+fn start_session() -> File {
+    // SAFETY: setsid does not access memory, and no other code of this program uses descriptor 0.
+    unsafe {
+        libc::setsid();
+        File::from(OwnedFd::from_raw_fd(0))
+    }
+}
+
+/// Creates a child process. Returns its ID in the parent, and `None` in the child.
+fn fork() -> Result<Option<i32>, String> {
     // SAFETY: this process has only one thread, so the child process can run any code.
     match unsafe { libc::fork() } {
         -1 => Err(format!("fork: {}", io::Error::last_os_error())),
-        0 => {
-            // Only the outer process must notice that the agent closes its end.
-            drop(input);
-            Err(become_container(&launch))
-        }
-        child => {
-            let code = supervise(child, exit_code.is_none().then_some(&input), &signals);
-            if let Some(file) = &mut exit_code {
-                // If the file remains empty, the agent assumes that the container was killed.
-                let _ = file.write_all(code.to_string().as_bytes());
-            }
-            Ok(code)
-        }
+        0 => Ok(None),
+        child => Ok(Some(child)),
     }
+}
+
+/// Prevents the deletion of an image until the returned files are closed.
+fn lock_image(image: &ImageLaunch) -> Result<Vec<File>, String> {
+    let lock = |path: &String| {
+        let locked = File::open(path).and_then(|file| file.lock_shared().map(|()| file));
+        locked.map_err(|e| format!("cannot lock the image with {path}: {e}"))
+    };
+    image.lock_files.iter().map(lock).collect()
 }
 
 /// Creates the file in which the exit code of a container is stored, if the container can run
@@ -83,25 +128,58 @@ fn create_exit_code_file(path: &str) -> Result<File, String> {
     File::create(path).map_err(|e| format!("cannot write {path}: {e}"))
 }
 
-fn read(input: &mut File) -> Result<Launch, String> {
+/// Reads a request of the agent, which is preceded by its length.
+fn read_request<T>(
+    input: &mut File,
+    decode: fn(&[u8]) -> Result<T, DecodeError>,
+) -> Result<T, String> {
     let fail = |e: io::Error| format!("cannot read the description of the container: {e}");
     let mut length = [0; 4];
     input.read_exact(&mut length).map_err(fail)?;
     let mut bytes = Vec::new();
     let length = u64::from(u32::from_le_bytes(length));
     input.take(length).read_to_end(&mut bytes).map_err(fail)?;
-    Launch::decode(&bytes).map_err(|e| format!("cannot read the description of the container: {e}"))
+    decode(&bytes).map_err(|e| format!("cannot read the description of the container: {e}"))
+}
+
+/// Gives the current process the namespaces, files and user of the container.
+fn isolate(launch: &Launch, control_groups: Option<&ControlGroups<'_>>) -> Result<(), String> {
+    identity::end_with_parent()?;
+    control_groups.map_or(Ok(()), ControlGroups::join)?;
+    namespaces::create(libc::CLONE_NEWNS | libc::CLONE_NEWIPC | libc::CLONE_NEWUTS)?;
+    namespaces::set_host_name(&launch.hostname)?;
+    if let Some(image) = &launch.image {
+        close_inherited_files();
+        if image.no_network {
+            namespaces::create_network()?;
+        }
+        namespaces::create(libc::CLONE_NEWCGROUP)?;
+        image_root::make(launch, image)?;
+        let ids = (launch.uid.unwrap_or(0), launch.gid.unwrap_or(0));
+        if image.maps_user && ids != (0, 0) {
+            namespaces::enter_user(ids.0, ids.1)?;
+        }
+    } else {
+        mounts::make(launch)?;
+        mounts::enter(&launch.cwd)?;
+        mounts::seal(&launch.sealed)?;
+    }
+    identity::become_user(launch)
+}
+
+/// Prevents the container from inheriting files that the caller of the agent has left open. A pipe
+/// with descriptor 3 remains open, because it is the input of a shell.
+fn close_inherited_files() {
+    let is_pipe = std::fs::metadata("/proc/self/fd/3").is_ok_and(|it| it.file_type().is_fifo());
+    let first: libc::c_uint = if is_pipe { 4 } else { 3 };
+    // SAFETY: close_range does not access memory, and closes the files only at the next execve.
+    unsafe { libc::syscall(libc::SYS_close_range, first, u32::MAX, libc::CLOSE_RANGE_CLOEXEC) };
 }
 
 /// Turns the current process into the first process of the container. Only returns if this fails,
 /// with the error message.
-fn become_container(launch: &Launch) -> String {
-    let prepared = mounts::make(launch)
-        .and_then(|()| namespaces::set_host_name(&launch.hostname))
-        .and_then(|()| mounts::enter(&launch.cwd))
-        .and_then(|()| mounts::seal(&launch.sealed))
-        .and_then(|()| identity::become_user(launch));
-    if let Err(why) = prepared {
+fn become_container(launch: &Launch, control_groups: Option<&ControlGroups<'_>>) -> String {
+    if let Err(why) = isolate(launch, control_groups) {
         return why;
     }
     let Some((program, arguments)) = launch.argv.split_first() else {

@@ -76,7 +76,8 @@ pub fn seal(targets: &[String]) -> Result<(), String> {
     Ok(())
 }
 
-fn describe_failure(what: &'static str) -> impl Fn(io::Error) -> String {
+/// Returns a function that converts an error to a message with the failed action and a solution.
+pub fn describe_failure(what: &'static str) -> impl Fn(io::Error) -> String {
     move |error| format!("cannot {what}: {error}{}", describe_solution(&error))
 }
 
@@ -109,7 +110,7 @@ fn mount_host_directories() -> io::Result<()> {
     Ok(())
 }
 
-fn create_mount(mount_point: &Mount) -> io::Result<()> {
+pub fn create_mount(mount_point: &Mount) -> io::Result<()> {
     let target = &mount_point.target;
     match &mount_point.source {
         Source::Bind { path, read_only: ro } => {
@@ -191,11 +192,12 @@ fn text(text: &str) -> io::Result<CString> {
     Ok(CString::new(text)?)
 }
 
-fn check(result: libc::c_long) -> io::Result<()> {
+/// Converts the result of a system call to an error if it is negative.
+pub fn check(result: libc::c_long) -> io::Result<()> {
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-fn mount(
+pub fn mount(
     source: Option<&str>,
     target: &str,
     kind: Option<&str>,
@@ -219,43 +221,48 @@ fn mount(
     }))
 }
 
-fn unmount(path: &str) -> io::Result<()> {
+pub fn unmount(path: &str) -> io::Result<()> {
     let path = text(path)?;
     // SAFETY: `path` ends with a null byte.
     check(libc::c_long::from(unsafe { libc::umount2(path.as_ptr(), libc::MNT_DETACH) }))
 }
 
-fn pivot(new: &str, old: &str) -> io::Result<()> {
+pub fn pivot(new: &str, old: &str) -> io::Result<()> {
     let (new, old) = (text(new)?, text(old)?);
     // SAFETY: both strings end with a null byte.
     check(unsafe { libc::syscall(libc::SYS_pivot_root, new.as_ptr(), old.as_ptr()) })
 }
 
 /// Makes a mount and all mounts below it read-only.
-fn make_read_only(path: &str) -> io::Result<()> {
-    let target = text(path)?;
-    let attributes = libc::mount_attr {
-        attr_set: libc::MOUNT_ATTR_RDONLY,
-        attr_clr: 0,
-        propagation: 0,
-        userns_fd: 0,
-    };
-    // SAFETY: `target` ends with a null byte, and the size is that of `attributes`.
-    let result = check(unsafe {
-        libc::syscall(
-            libc::SYS_mount_setattr,
-            libc::AT_FDCWD,
-            target.as_ptr(),
-            libc::AT_RECURSIVE,
-            &raw const attributes,
-            size_of::<libc::mount_attr>(),
-        )
-    });
-    match result {
+pub fn make_read_only(path: &str) -> io::Result<()> {
+    match set_attributes(libc::AT_FDCWD, path, libc::AT_RECURSIVE, libc::MOUNT_ATTR_RDONLY) {
         // Before Linux 5.12, only the mount itself can be made read-only.
         Err(error) if error.raw_os_error() == Some(libc::ENOSYS) => {
             mount(None, path, None, libc::MS_REMOUNT | libc::MS_BIND | libc::MS_RDONLY, None)
         }
         result => result,
     }
+}
+
+/// Adds `MOUNT_ATTR_*` attributes to a mount, with the system call `mount_setattr`.
+pub fn set_attributes(
+    directory: libc::c_int,
+    path: &str,
+    flags: libc::c_int,
+    attributes: u64,
+) -> io::Result<()> {
+    let target = text(path)?;
+    let attributes =
+        libc::mount_attr { attr_set: attributes, attr_clr: 0, propagation: 0, userns_fd: 0 };
+    // SAFETY: `target` ends with a null byte, and the size is that of `attributes`.
+    check(unsafe {
+        libc::syscall(
+            libc::SYS_mount_setattr,
+            directory,
+            target.as_ptr(),
+            flags,
+            &raw const attributes,
+            size_of::<libc::mount_attr>(),
+        )
+    })
 }

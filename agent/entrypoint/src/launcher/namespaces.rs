@@ -1,16 +1,29 @@
-//! Creates the namespaces of a container. The container uses the network of the host, so that steps
-//! and sidecars can reach each other and the servers of the host on localhost.
+//! Creates the namespaces of a container, and joins those of other processes.
 
 use std::fs;
 use std::io;
+use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd};
+
+use super::mounts::check;
+
+/// The name in `/proc/<pid>/ns` and the flag of each kind of namespace that can be joined.
+const NAMESPACES: [(&str, libc::c_int); 7] = [
+    ("user", libc::CLONE_NEWUSER),
+    ("mnt", libc::CLONE_NEWNS),
+    ("net", libc::CLONE_NEWNET),
+    ("pid", libc::CLONE_NEWPID),
+    ("ipc", libc::CLONE_NEWIPC),
+    ("uts", libc::CLONE_NEWUTS),
+    ("cgroup", libc::CLONE_NEWCGROUP),
+];
 
 fn unshare(flags: libc::c_int) -> io::Result<()> {
     // SAFETY: unshare does not access memory, and there is only one thread.
     if unsafe { libc::unshare(flags) } < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// Creates a user namespace in which this process is root. It only contains one user and one group.
-pub fn enter_user() -> Result<(), String> {
+/// Creates a user namespace with a single user and group, in which this process has the given IDs.
+pub fn enter_user(inner_uid: u32, inner_gid: u32) -> Result<(), String> {
     // SAFETY: these calls always succeed and do not access memory.
     let (uid, gid) = unsafe { (libc::geteuid(), libc::getegid()) };
     unshare(libc::CLONE_NEWUSER)
@@ -20,8 +33,8 @@ pub fn enter_user() -> Result<(), String> {
             .map_err(|e| format!("cannot write /proc/self/{file}: {e}{}", describe_solution(&e)))
     };
     write("setgroups", "deny".to_owned())?;
-    write("uid_map", format!("0 {uid} 1"))?;
-    write("gid_map", format!("0 {gid} 1"))
+    write("uid_map", format!("{inner_uid} {uid} 1"))?;
+    write("gid_map", format!("{inner_gid} {gid} 1"))
 }
 
 /// The kernel's number of the capability that is necessary to create namespaces and mounts.
@@ -59,13 +72,15 @@ pub fn describe_solution(error: &io::Error) -> &'static str {
         Some(libc::EPERM | libc::EACCES) if is_restricted_root() => {
             ": Tenon runs in a container that lacks the capability SYS_ADMIN, which steps without \
              Docker need. Start this container with `--cap-add SYS_ADMIN --security-opt \
-             seccomp=unconfined --security-opt apparmor=unconfined`, or let it use Docker with \
+             seccomp=unconfined --security-opt apparmor=unconfined` (in Kubernetes and GitLab: \
+             `privileged: true`), or let it use Docker with \
              `-v /var/run/docker.sock:/var/run/docker.sock`"
         }
         Some(libc::EPERM | libc::EACCES) if is_in_container() => {
             ": the security profile of the container in which Tenon runs does not allow this. Start \
              this container with `--security-opt seccomp=unconfined --security-opt \
-             apparmor=unconfined --security-opt systempaths=unconfined`, or let it use Docker with \
+             apparmor=unconfined --security-opt systempaths=unconfined` (in Kubernetes and GitLab: \
+             `privileged: true`), or let it use Docker with \
              `-v /var/run/docker.sock:/var/run/docker.sock`"
         }
         Some(libc::EPERM | libc::EACCES) if is_root => {
@@ -91,11 +106,87 @@ pub fn describe_solution(error: &io::Error) -> &'static str {
     }
 }
 
-/// Creates the namespaces of the container for mounts, IPC and the host name, and a PID namespace
-/// for the next child process.
-pub fn enter_others() -> Result<(), String> {
-    unshare(libc::CLONE_NEWNS | libc::CLONE_NEWIPC | libc::CLONE_NEWUTS | libc::CLONE_NEWPID)
-        .map_err(|e| format!("cannot create namespaces: {e}{}", describe_solution(&e)))
+/// Moves this process to new namespaces. A new PID namespace only applies to child processes.
+pub fn create(kinds: libc::c_int) -> Result<(), String> {
+    unshare(kinds).map_err(|e| format!("cannot create namespaces: {e}{}", describe_solution(&e)))
+}
+
+/// Moves this process to a new network namespace that only has a loopback interface.
+pub fn create_network() -> Result<(), String> {
+    create(libc::CLONE_NEWNET)?;
+    enable_loopback().map_err(|e| format!("cannot enable the loopback interface: {e}"))?;
+    // As in Docker, every user can listen on low ports and use `ping`. The settings are optional,
+    // because /proc/sys is read-only in some containers.
+    let set = |name: &str, value: &str| fs::write(format!("/proc/sys/net/ipv4/{name}"), value);
+    let _ = set("ip_unprivileged_port_start", "0");
+    // The kernel only accepts groups that exist in the user namespace.
+    let _ = ["0 2147483647", "0 0"].iter().find(|range| set("ping_group_range", range).is_ok());
+    Ok(())
+}
+
+fn enable_loopback() -> io::Result<()> {
+    // SAFETY: an all-zero `ifreq` is valid, and the new descriptor has no other owner.
+    unsafe {
+        let socket = libc::socket(libc::AF_INET, libc::SOCK_DGRAM | libc::SOCK_CLOEXEC, 0);
+        check(socket.into())?;
+        let socket = OwnedFd::from_raw_fd(socket);
+        let mut request: libc::ifreq = std::mem::zeroed();
+        request.ifr_name[..2].copy_from_slice(&[b'l' as libc::c_char, b'o' as libc::c_char]);
+        request.ifr_ifru.ifru_flags = libc::IFF_UP as libc::c_short;
+        check(libc::ioctl(socket.as_raw_fd(), libc::SIOCSIFFLAGS as _, &raw const request).into())
+    }
+}
+
+/// Moves this process to the namespaces of a task's sandbox. `sandbox` consists of the process ID,
+/// a colon and the start time.
+pub fn join_sandbox(sandbox: &str) -> io::Result<()> {
+    let (pid, started) = sandbox.split_once(':').ok_or(io::ErrorKind::InvalidInput)?;
+    join(pid, || has_start_time(pid, started))
+}
+
+/// Moves this process to the namespaces of a container. `launcher` consists of the process ID of
+/// the container's launcher, a colon and its start time.
+pub fn join_container(launcher: &str) -> io::Result<()> {
+    let (pid, started) = launcher.split_once(':').ok_or(io::ErrorKind::InvalidInput)?;
+    // The only child of the launcher is process 1 of the container.
+    let read_child = || fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"));
+    let child = read_child()?;
+    join(child.trim(), || has_start_time(pid, started) && read_child().is_ok_and(|it| it == child))
+}
+
+/// Moves this process to all namespaces of another process. Process IDs can be reused, so
+/// `is_same_process` must confirm that the ID still belongs to the expected process.
+fn join(pid: &str, is_same_process: impl Fn() -> bool) -> io::Result<()> {
+    let number: i32 = pid.parse().map_err(|_| io::ErrorKind::NotFound)?;
+    // SAFETY: pidfd_open does not access memory, and the new descriptor has no other owner.
+    let process = unsafe {
+        let fd = libc::syscall(libc::SYS_pidfd_open, number, 0);
+        check(fd)?;
+        OwnedFd::from_raw_fd(i32::try_from(fd).map_err(io::Error::other)?)
+    };
+    let mut kinds = 0;
+    for (name, kind) in NAMESPACES {
+        // The link is missing if the kernel does not support this kind of namespace.
+        let Ok(own) = fs::read_link(format!("/proc/self/ns/{name}")) else { continue };
+        if own != fs::read_link(format!("/proc/{pid}/ns/{name}"))? {
+            kinds |= kind;
+        }
+    }
+    if !is_same_process() {
+        return Err(io::ErrorKind::NotFound.into());
+    }
+    if kinds == 0 {
+        return Ok(());
+    }
+    // SAFETY: setns does not access memory, and there is only one thread.
+    check(unsafe { libc::setns(process.as_raw_fd(), kinds) }.into())
+}
+
+/// Returns whether a process exists and has this start time. The time is field 22 of
+/// `/proc/<pid>/stat`. The name of the process comes before it and can contain parentheses.
+fn has_start_time(pid: &str, started: &str) -> bool {
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+    stat.rsplit_once(')').and_then(|(_, rest)| rest.split_whitespace().nth(19)) == Some(started)
 }
 
 /// Sets the host name of the container.

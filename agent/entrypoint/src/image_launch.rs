@@ -1,0 +1,159 @@
+//! The requests with which the agent runs a task in container images: one [`Sandbox`] for the task,
+//! and one [`ImageLaunch`] for each of its containers.
+
+use crate::wire::{DecodeError, Decoder, Encoder};
+
+const SANDBOX_MAGIC: &[u8; 8] = b"TENSBOX1";
+
+/// The settings of a container whose root file system comes from an image.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ImageLaunch {
+    /// The directory on the host that contains the unpacked layers.
+    pub layers_dir: String,
+    /// The names of the image's layers in `layers_dir`, starting with the top layer.
+    pub layers: Vec<String>,
+    /// A directory with the changes of another container, which is mounted on top of the image.
+    pub saved_changes: Option<String>,
+    /// The directory on the host in which the container stores its changes to the image. With
+    /// `None`, the changes are stored in memory.
+    pub changes: Option<String>,
+    /// The files on which the launcher holds a shared lock, so that the image is not deleted.
+    pub lock_files: Vec<String>,
+    /// The directories of the image that remain writable if the root file system is read-only.
+    pub volumes: Vec<String>,
+    /// Whether the root file system is read-only.
+    pub read_only: bool,
+    /// Whether the container can use the devices of the host and write to `/sys`.
+    pub privileged: bool,
+    /// Whether sensitive files in `/proc` and `/sys` are hidden or made read-only.
+    pub masks_kernel_files: bool,
+    /// Whether the container gets a network of its own that only has a loopback interface.
+    pub no_network: bool,
+    /// Whether the user and group of the container are mapped to those of the agent. This is
+    /// necessary if the user namespace of the task does not contain their IDs.
+    pub maps_user: bool,
+    /// The seccomp filters of the container, as BPF programs in the kernel's format.
+    pub seccomp_filters: Vec<Vec<u8>>,
+    /// The control groups that the launcher creates for the container, and removes afterwards.
+    pub control_groups: Vec<ControlGroup>,
+    /// The file that the launcher creates if the container has run out of memory.
+    pub oom_file: String,
+}
+
+/// The control group of a container in one cgroup hierarchy.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ControlGroup {
+    /// The directory of the control group on the host.
+    pub path: String,
+    /// The name of the controller for cgroup v1, such as `memory`. Empty for cgroup v2.
+    pub controller: String,
+    /// The names of the files in the control group that are written, and their values. Files that
+    /// the kernel does not offer are skipped.
+    pub settings: Vec<(String, String)>,
+}
+
+impl ControlGroup {
+    /// Returns whether the kernel has killed a process in the control group at `path`, because the
+    /// group ran out of memory. Returns false if the group does not exist.
+    #[must_use]
+    pub fn has_oom_kill(path: &str) -> bool {
+        ["memory.events", "memory.oom_control"].iter().any(|name| {
+            let events = std::fs::read_to_string(format!("{path}/{name}")).unwrap_or_default();
+            let mut counts = events.lines().filter_map(|line| line.strip_prefix("oom_kill "));
+            counts.any(|count| count != "0")
+        })
+    }
+}
+
+impl ImageLaunch {
+    pub(crate) fn encode(&self, e: &mut Encoder) {
+        e.str(&self.layers_dir);
+        e.strings(&self.layers);
+        e.option(self.saved_changes.as_deref(), Encoder::str);
+        e.option(self.changes.as_deref(), Encoder::str);
+        e.strings(&self.lock_files);
+        e.strings(&self.volumes);
+        e.bool(self.read_only);
+        e.bool(self.privileged);
+        e.bool(self.masks_kernel_files);
+        e.bool(self.no_network);
+        e.bool(self.maps_user);
+        e.list(&self.seccomp_filters, |e, filter| e.bytes(filter));
+        e.list(&self.control_groups, |e, group| {
+            e.str(&group.path);
+            e.str(&group.controller);
+            e.pairs(&group.settings);
+        });
+        e.str(&self.oom_file);
+    }
+
+    pub(crate) fn decode(d: &mut Decoder<'_>) -> Result<Self, DecodeError> {
+        Ok(Self {
+            layers_dir: d.str()?,
+            layers: d.strings()?,
+            saved_changes: d.option(Decoder::str)?,
+            changes: d.option(Decoder::str)?,
+            lock_files: d.strings()?,
+            volumes: d.strings()?,
+            read_only: d.bool()?,
+            privileged: d.bool()?,
+            masks_kernel_files: d.bool()?,
+            no_network: d.bool()?,
+            maps_user: d.bool()?,
+            seccomp_filters: d.list(|d| Ok(d.bytes()?.to_vec()))?,
+            control_groups: d.list(|d| {
+                Ok(ControlGroup { path: d.str()?, controller: d.str()?, settings: d.pairs()? })
+            })?,
+            oom_file: d.str()?,
+        })
+    }
+}
+
+/// The namespaces that all containers of a task share, like the sandbox of a Kubernetes Pod.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Sandbox {
+    /// Whether to create a user namespace in which the caller is root and the only user.
+    pub user_namespace: bool,
+    /// The command that connects a new network namespace to the host's network. The path of the
+    /// namespace is appended to it. If the command is empty, the task uses the host's network.
+    pub network_command: Vec<String>,
+    /// The directories on the host that the containers see as tmpfs, each with its mount options.
+    pub memory_volumes: Vec<(String, String)>,
+    /// Whether the sandbox continues to exist when the agent ends.
+    pub outlives: bool,
+}
+
+impl Sandbox {
+    /// Encodes the request for the launcher's standard input, preceded by its length.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let mut e = Encoder::default();
+        e.bytes.extend_from_slice(SANDBOX_MAGIC);
+        e.bool(self.user_namespace);
+        e.strings(&self.network_command);
+        e.pairs(&self.memory_volumes);
+        e.bool(self.outlives);
+        let mut framed = Encoder::default();
+        framed.bytes(&e.bytes);
+        framed.bytes
+    }
+
+    /// Decodes the request for a sandbox. `bytes` must not contain the length that precedes it.
+    ///
+    /// # Errors
+    /// Fails if the bytes are incomplete, damaged, or from another version.
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        let mut d = Decoder::new(bytes);
+        if d.take(SANDBOX_MAGIC.len())? != SANDBOX_MAGIC {
+            return Err(DecodeError("not a sandbox of this version"));
+        }
+        let sandbox = Self {
+            user_namespace: d.bool()?,
+            network_command: d.strings()?,
+            memory_volumes: d.pairs()?,
+            outlives: d.bool()?,
+        };
+        d.end()?;
+        Ok(sandbox)
+    }
+}

@@ -1,0 +1,140 @@
+//! Creates `/dev`, `/sys` and `/proc` for a container with an image. The container sees the same
+//! files in them as in Docker.
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::symlink;
+
+use libc::{MOUNT_ATTR_RDONLY, MS_BIND, MS_NODEV, MS_NOEXEC, MS_NOSUID, MS_RDONLY, MS_REC};
+use tenon_entrypoint::ImageLaunch;
+
+use super::detached::DetachedMount;
+use super::mounts::{describe_failure, make_read_only, mount};
+
+/// The devices of the host that every container can use.
+const DEVICES: [&str; 6] = ["null", "zero", "full", "random", "urandom", "tty"];
+/// The symbolic links in `/dev`, and their targets.
+const DEVICE_LINKS: [(&str, &str); 5] = [
+    ("fd", "/proc/self/fd"),
+    ("stdin", "/proc/self/fd/0"),
+    ("stdout", "/proc/self/fd/1"),
+    ("stderr", "/proc/self/fd/2"),
+    ("ptmx", "pts/ptmx"),
+];
+/// The files and directories that appear empty in a container, because they reveal data of the host.
+const MASKED_PATHS: [&str; 12] = [
+    "proc/acpi",
+    "proc/asound",
+    "proc/interrupts",
+    "proc/kcore",
+    "proc/keys",
+    "proc/latency_stats",
+    "proc/sched_debug",
+    "proc/scsi",
+    "proc/timer_list",
+    "proc/timer_stats",
+    "sys/devices/virtual/powercap",
+    "sys/firmware",
+];
+/// The files and directories that are read-only in a container, because they configure the host.
+const READ_ONLY_PATHS: [&str; 5] =
+    ["proc/bus", "proc/fs", "proc/irq", "proc/sys", "proc/sysrq-trigger"];
+/// The mount flags of file systems that contain no programs and no devices.
+const DATA_ONLY: libc::c_ulong = MS_NOSUID | MS_NODEV | MS_NOEXEC;
+
+/// Creates the directories `dev`, `sys` and `proc` in the working directory, and mounts their file
+/// systems.
+pub fn create(image: &ImageLaunch) -> Result<(), String> {
+    mount_new("proc", "proc", DATA_ONLY, None).map_err(describe_failure("mount /proc"))?;
+    create_dev(image).map_err(describe_failure("create /dev"))?;
+    create_sys(image).map_err(describe_failure("mount /sys"))?;
+    if image.masks_kernel_files {
+        mask_paths().map_err(describe_failure("hide files in /proc and /sys"))?;
+    }
+    Ok(())
+}
+
+fn mount_new(
+    kind: &str,
+    path: &str,
+    flags: libc::c_ulong,
+    options: Option<&str>,
+) -> io::Result<()> {
+    fs::create_dir_all(path)?;
+    mount(Some(kind), path, Some(kind), flags, options)
+}
+
+fn create_dev(image: &ImageLaunch) -> io::Result<()> {
+    // Because of MS_NODEV, a step with the capability MKNOD cannot use the devices that it creates.
+    let flags = if image.privileged { MS_NOSUID } else { MS_NOSUID | MS_NODEV };
+    mount_new("tmpfs", "dev", flags, Some("mode=755,size=64m"))?;
+    for name in DEVICES {
+        bind_device(name)?;
+    }
+    for (name, target) in DEVICE_LINKS {
+        symlink(target, format!("dev/{name}"))?;
+    }
+    mount_new("tmpfs", "dev/shm", DATA_ONLY, Some("mode=1777,size=64m"))?;
+    let terminals = |options| mount_new("devpts", "dev/pts", MS_NOSUID | MS_NOEXEC, Some(options));
+    // The group `tty` (5) does not exist in a user namespace with a single group.
+    terminals("newinstance,ptmxmode=0666,mode=0620,gid=5")
+        .or_else(|_| terminals("newinstance,ptmxmode=0666,mode=0620"))?;
+    // Not every kernel has POSIX message queues.
+    let _ = mount_new("mqueue", "dev/mqueue", DATA_ONLY, None);
+    if image.privileged {
+        for entry in fs::read_dir("/dev")? {
+            let name = entry?.file_name().to_string_lossy().into_owned();
+            if fs::symlink_metadata(format!("dev/{name}")).is_err() {
+                // Devices can disappear at any time, and links can be dangling.
+                let _ = bind_device(&name);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Makes a device of the host available in `dev`. The mount is read-only, so that the container
+/// can use the device but cannot change its owner or permissions.
+fn bind_device(name: &str) -> io::Result<()> {
+    let device = DetachedMount::copy(&format!("/dev/{name}"), MOUNT_ATTR_RDONLY)?;
+    let target = format!("dev/{name}");
+    if device.is_dir() { fs::create_dir(&target) } else { fs::write(&target, "") }?;
+    device.attach(&target, false)
+}
+
+fn create_sys(image: &ImageLaunch) -> io::Result<()> {
+    let (flags, attributes) =
+        if image.privileged { (DATA_ONLY, 0) } else { (DATA_ONLY | MS_RDONLY, MOUNT_ATTR_RDONLY) };
+    // In a user namespace, only a container with its own network can mount a new sysfs.
+    if mount_new("sysfs", "sys", flags, None).is_err() {
+        DetachedMount::copy("/sys", attributes)?.attach("sys", false)?;
+    }
+    let directory = "sys/fs/cgroup";
+    if !fs::exists(directory)? {
+        return Ok(());
+    }
+    mount_new("tmpfs", directory, DATA_ONLY, Some("mode=755"))?;
+    for group in &image.control_groups {
+        let target = format!("{directory}/{}", group.controller);
+        fs::create_dir_all(&target)?;
+        DetachedMount::copy(&group.path, attributes)?.attach(&target, false)?;
+    }
+    if image.privileged { Ok(()) } else { make_read_only(directory) }
+}
+
+fn mask_paths() -> io::Result<()> {
+    for path in MASKED_PATHS {
+        match fs::metadata(path) {
+            Ok(found) if found.is_dir() => mount_new("tmpfs", path, MS_RDONLY, None)?,
+            Ok(_) => mount(Some("dev/null"), path, None, MS_BIND, None)?,
+            Err(_) => {}
+        }
+    }
+    for path in READ_ONLY_PATHS {
+        if fs::exists(path)? {
+            mount(Some(path), path, None, MS_BIND | MS_REC, None)?;
+            make_read_only(path)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,81 @@
+//! The command `sandbox`. It creates the namespaces that all containers of a task share, and keeps
+//! them until the agent ends it. It prints one line when the containers can start.
+//!
+//! The outer process is a member of these namespaces, and launchers join them through its process
+//! ID. The inner process starts the program that connects the network. It is process 1 of a PID
+//! namespace, so the kernel kills that program when the sandbox ends.
+
+use std::io::{self, Read as _, Write as _};
+use std::process::{Command, Stdio};
+
+use tenon_entrypoint::Sandbox;
+
+use super::mounts::{describe_failure, mount};
+use super::{fork, identity, namespaces, read_request, start_session, supervise};
+use crate::sys::{self, Signals};
+
+/// Creates the sandbox that is described on standard input, and waits until it is ended.
+pub fn run() -> Result<u8, String> {
+    let mut input = start_session();
+    let sandbox = read_request(&mut input, Sandbox::decode)?;
+    let signals = Signals::take_over().map_err(|e| format!("cannot take over signals: {e}"))?;
+    if sandbox.user_namespace {
+        namespaces::enter_user(0, 0)?;
+    }
+    let namespace_path = format!("/proc/{}/ns/net", std::process::id());
+    let (mut created, mut announce) = io::pipe().map_err(|e| format!("pipe: {e}"))?;
+    namespaces::create(libc::CLONE_NEWPID)?;
+    let Some(child) = fork()? else {
+        drop((input, announce));
+        identity::end_with_parent()?;
+        if created.read_exact(&mut [0]).is_err() {
+            // The outer process has failed, and reports the reason.
+            return Ok(0);
+        }
+        connect_network(&sandbox.network_command, &namespace_path)?;
+        // If the agent has ended in the meantime, nobody needs the line.
+        let _ = writeln!(io::stdout(), "ready");
+        loop {
+            sys::wait(&mut [], None);
+        }
+    };
+    if !sandbox.network_command.is_empty() {
+        namespaces::create_network()?;
+    }
+    mount_memory_volumes(&sandbox.memory_volumes)?;
+    // pasta drops most capabilities, and can then only open the namespace of a process that has no
+    // more capabilities than pasta itself.
+    identity::drop_all_capabilities()?;
+    announce.write_all(&[0]).map_err(|e| format!("cannot start the sandbox: {e}"))?;
+    Ok(supervise(child, (!sandbox.outlives).then_some(&input), &signals))
+}
+
+/// Mounts a tmpfs on each of the directories. Only the containers of the task see these mounts.
+fn mount_memory_volumes(volumes: &[(String, String)]) -> Result<(), String> {
+    if volumes.is_empty() {
+        return Ok(());
+    }
+    namespaces::create(libc::CLONE_NEWNS)?;
+    let failed = describe_failure("mount a volume in memory");
+    mount(None, "/", None, libc::MS_REC | libc::MS_SLAVE, None).map_err(&failed)?;
+    for (path, options) in volumes {
+        let flags = libc::MS_NOSUID | libc::MS_NODEV;
+        mount(Some("tmpfs"), path, Some("tmpfs"), flags, Some(options)).map_err(&failed)?;
+    }
+    Ok(())
+}
+
+/// Runs the command that connects the network namespace. The command exits when the network works,
+/// and leaves a background process.
+fn connect_network(command: &[String], namespace_path: &str) -> Result<(), String> {
+    let Some((program, arguments)) = command.split_first() else { return Ok(()) };
+    let output =
+        Command::new(program).args(arguments).arg(namespace_path).stdin(Stdio::null()).output();
+    let output = output.map_err(|e| format!("cannot start {program}: {e}"))?;
+    if output.status.success() {
+        return Ok(());
+    }
+    let messages = String::from_utf8_lossy(&output.stderr);
+    let reason = messages.lines().rfind(|line| !line.is_empty() && !line.contains("syslog"));
+    Err(format!("{program} failed: {}", reason.unwrap_or("it printed no reason")))
+}
