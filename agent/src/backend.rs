@@ -24,9 +24,10 @@ use crate::shell::{OnFailure, ShellRequest, Streams};
 /// A boxed future. Traits whose methods return it can be used as trait objects.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// A system that can execute attempts: Docker, the host itself, or a Kubernetes cluster.
+/// A system that can execute attempts: Docker, Tenon's own container runtime, the host itself, or a
+/// Kubernetes cluster.
 pub trait Backend: Send + Sync {
-    /// Returns the name of the backend: `docker`, `host` or `cluster`.
+    /// Returns the name of the backend: `docker`, `containers`, `host` or `cluster`.
     fn name(&self) -> &'static str;
 
     /// Returns the directory with the files of attempts and claims, or `None` if the backend does
@@ -223,6 +224,9 @@ pub struct BackendOptions {
     /// The directory in which the backend stores the files of attempts and claims. It is created
     /// with mode 0700 if it does not exist.
     pub data_dir: std::path::PathBuf,
+    /// The directory of the image store, for the backend `containers`. With `None`, the store is in
+    /// `data_dir`.
+    pub images_dir: Option<PathBuf>,
     /// The owner that is recorded on all containers and directories that the backend creates, so
     /// that they can be removed when the owner is dead.
     pub owner: Owner,

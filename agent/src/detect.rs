@@ -7,16 +7,22 @@ use crate::backend::{Backend, BackendError, BackendOptions};
 use crate::cluster::{ClusterBackend, ClusterOptions};
 use crate::docker::DockerBackend;
 use crate::docker::endpoint::{self, DaemonSetting};
+use crate::host::{HostBackend, probe_containers};
+
+/// The name of the backend `containers` in the message that explains the selection.
+const OWN_CONTAINERS: &str = "Tenon's own containers";
 
 /// The backend that should run the steps, as requested by the user.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum BackendChoice {
-    /// Uses Docker if it is available. Otherwise, runs the steps directly on this machine, unless
-    /// the user has configured a Docker daemon explicitly.
+    /// Uses Docker if it is available. Otherwise, runs the steps without Docker, unless the user
+    /// has configured a Docker daemon explicitly.
     #[default]
     Auto,
     /// Uses Docker. Fails if the Docker daemon is unavailable.
     Docker,
+    /// Runs the steps in their images, with Tenon's own container runtime.
+    Containers,
     /// Runs the steps directly on this machine, without a container engine.
     Host,
     /// Lets a Kubernetes cluster with Tekton execute whole runs. Never selected automatically.
@@ -28,38 +34,67 @@ pub enum BackendChoice {
 pub async fn detect(
     choice: BackendChoice,
     options: BackendOptions,
-) -> Result<(Arc<dyn Backend>, &'static str), BackendError> {
+) -> Result<(Arc<dyn Backend>, String), BackendError> {
     match choice {
         BackendChoice::Docker => {
             let backend = DockerBackend::connect(options).await?;
-            Ok((Arc::new(backend), "docker, as requested"))
+            Ok((Arc::new(backend), "docker, as requested".to_owned()))
         }
-        BackendChoice::Host => Ok((host_backend(options)?, "the host, as requested")),
+        BackendChoice::Containers => {
+            let backend = HostBackend::with_images(options)?;
+            Ok((Arc::new(backend), format!("{OWN_CONTAINERS}, as requested")))
+        }
+        BackendChoice::Host => Ok((host_backend(options)?, "the host, as requested".to_owned())),
         BackendChoice::Cluster(cluster) => {
             let backend = ClusterBackend::connect(options, cluster).await?;
-            Ok((Arc::new(backend), "a Kubernetes cluster with Tekton, as requested"))
+            Ok((Arc::new(backend), "a Kubernetes cluster with Tekton, as requested".to_owned()))
         }
         BackendChoice::Auto => match DockerBackend::connect(options.clone()).await {
-            Ok(backend) => Ok((Arc::new(backend), "docker, because its daemon responds")),
+            Ok(backend) => {
+                Ok((Arc::new(backend), "docker, because its daemon responds".to_owned()))
+            }
             Err(docker) if docker.code.starts_with("docker/") => {
-                let why = match docker.code {
+                let reason = match docker.code {
                     endpoint::ACCESS_DENIED => {
-                        "the host, because you have no permission to use Docker: run `tenon \
-                         doctor` for help"
+                        "you have no permission to use Docker: run `tenon doctor` for help"
                     }
-                    _ => "the host, because no Docker daemon responds",
+                    _ => "no Docker daemon responds",
                 };
-                let backend = fall_back(docker, endpoint::selected_daemon().as_ref(), || {
-                    host_backend(options)
-                })?;
-                Ok((backend, why))
+                let named = endpoint::selected_daemon();
+                fall_back(docker, named.as_ref(), || without_docker(options, reason))
             }
             Err(other) => Err(other),
         },
     }
 }
 
-/// Uses the host backend because Docker has failed. Returns the Docker error instead if the user
+/// Selects the best backend that needs no Docker. `reason` says why Docker is not used.
+fn without_docker(
+    options: BackendOptions,
+    reason: &str,
+) -> Result<(Arc<dyn Backend>, String), BackendError> {
+    // The backend of an agent is one of its labels, which tasks can select. An upgrade of Tenon
+    // must not change it.
+    if options.owner.is_agent() {
+        let why = format!("the host, because {reason}; `--backend containers` runs images");
+        return Ok((host_backend(options)?, why));
+    }
+    match probe_containers(&options.data_dir) {
+        Ok(()) => {
+            let backend = HostBackend::with_images(options)?;
+            Ok((Arc::new(backend), format!("{OWN_CONTAINERS}, because {reason}")))
+        }
+        Err(error) => {
+            let why = format!(
+                "the host, because {reason}, and images cannot run here: {}",
+                error.message
+            );
+            Ok((host_backend(options)?, why))
+        }
+    }
+}
+
+/// Uses another backend because Docker has failed. Returns the Docker error instead if the user
 /// has configured a Docker daemon (`selected_daemon`), because steps for that daemon must not run
 /// on this machine.
 fn fall_back<T>(
@@ -78,12 +113,12 @@ fn fall_back<T>(
     // The error code is that of Docker, because the user most likely wants to repair Docker.
     host().map_err(|host| BackendError {
         code,
-        message: format!("{message}; the host backend is not available either: {host}"),
+        message: format!("{message}; steps cannot run without Docker either: {host}"),
     })
 }
 
 fn host_backend(options: BackendOptions) -> Result<Arc<dyn Backend>, BackendError> {
-    let backend = crate::host::HostBackend::new(options)?;
+    let backend = HostBackend::new(options)?;
     Ok(Arc::new(backend))
 }
 

@@ -59,7 +59,7 @@ async fn check_daemon(data_dir: &Path) -> Vec<Check> {
                 "add yourself to the group `docker` and log in again, or run as root"
             } else {
                 named.as_deref().unwrap_or(
-                    "start Docker with `systemctl start docker`, or use `--backend host`",
+                    "start Docker with `systemctl start docker`, or use `--backend containers`",
                 )
             };
             return vec![check(false, error.message, hint)];

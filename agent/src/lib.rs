@@ -23,6 +23,7 @@ pub mod host;
 pub mod housekeeping;
 mod image_map;
 pub mod lease;
+mod lending;
 mod main_loop;
 pub mod native;
 mod outgoing;

@@ -10,7 +10,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::backend::BackendError;
-use crate::pod::{entries, make_dir, remove_tree};
+use crate::pod::{entries, make_dir};
 
 /// The name of the file that records the owner of the directory in which it is.
 pub const OWNER_FILE: &str = "owner";
@@ -156,11 +156,15 @@ pub(crate) fn directories_of(
 
 /// Removes all subdirectories of `parent` whose owner is dead ([`Owner::outlives`]). Returns the
 /// number of removed directories.
-pub(crate) fn reap_directories(parent: &Path, me: &Owner) -> usize {
+pub(crate) fn reap_directories(
+    parent: &Path,
+    me: &Owner,
+    remove: &dyn Fn(&Path) -> io::Result<()>,
+) -> usize {
     let outlived = directories_of(parent, |owner| me.outlives(owner)).unwrap_or_default();
     let mut reaped = 0;
     for path in outlived {
-        match remove_tree(&path) {
+        match remove(&path) {
             Ok(()) => reaped += 1,
             Err(error) => {
                 tracing::warn!(

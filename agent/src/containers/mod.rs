@@ -8,6 +8,7 @@
 //! ([`Containers::copy_records`]).
 
 mod event_loop;
+pub mod images;
 mod results;
 mod shell;
 

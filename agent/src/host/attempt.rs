@@ -1,23 +1,30 @@
-//! The containers of one attempt on the host backend. Each container is a process tree with its own
-//! launcher process.
+//! The containers of one attempt on the backends `host` and `containers`. Each container is a
+//! process tree with its own launcher process.
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
 use std::sync::atomic::Ordering;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, ready};
 
 use futures_util::stream::{BoxStream, StreamExt as _, iter, poll_fn};
 use serde::{Deserialize, Serialize};
+use tenon_entrypoint::Launch;
+use tokio::process::Command;
+use tokio::sync::OnceCell;
 use tokio::task::JoinSet;
 
 use super::launcher::{Launcher, LauncherResult, RecoveredLauncher};
+use super::runtime::sandbox::Sandbox;
+use super::runtime::task::{ContainerInfo, ImageLocks, ImagePlan};
 use super::sidecar::HostSidecar;
 use super::{HostBackend, launch_request, launcher_files};
-use crate::backend::BoxFuture;
+use crate::backend::{Backend as _, BoxFuture};
 use crate::containers::{Attempt, ContainerEvent, Containers, Signal};
+use crate::docker::proxies::proxy_variables;
 use crate::failure::Failure;
-use crate::pod::{self, PodPlan, SPEC_FILE, VisibleFiles};
+use crate::pod::{self, DefaultEnv, PodPlan, SPEC_FILE, VisibleFiles};
 use crate::probe::SidecarAccess;
 use crate::process;
 use crate::record::ContainerDetails;
@@ -25,11 +32,16 @@ use crate::record::ContainerDetails;
 /// The exit code with which a launcher reports that it could not create its container.
 const LAUNCH_FAILED: i32 = 125;
 
-/// The containers of one attempt on the host backend.
+/// The containers of one attempt that launchers create.
 pub struct HostContainers<'a> {
     pub(super) backend: &'a HostBackend,
     pub(super) attempt: Attempt<'a>,
     launch_plan: LaunchPlan,
+    image_locks: ImageLocks,
+    /// The sandbox that the containers share if they run in images. It starts with the first one.
+    sandbox: OnceCell<Sandbox>,
+    /// The sandbox of the step in whose environment a shell runs, if it still exists.
+    pub(super) step_sandbox: Option<Sandbox>,
     containers: Vec<HostContainer>,
     /// The ends of containers that had already ended when a restarted agent found them. They are
     /// reported first.
@@ -89,6 +101,9 @@ pub struct LaunchPlan {
     /// Whether the containers continue to run if the agent dies, so that a restarted agent can find
     /// them.
     outlives: bool,
+    /// The data about the images of the containers, or `None` on the host backend.
+    #[serde(default)]
+    images: Option<ImagePlan>,
 }
 
 impl<'a> HostContainers<'a> {
@@ -98,6 +113,9 @@ impl<'a> HostContainers<'a> {
             backend,
             attempt,
             launch_plan: LaunchPlan::default(),
+            image_locks: ImageLocks::default(),
+            sandbox: OnceCell::new(),
+            step_sandbox: None,
             containers: Vec::new(),
             recovered_events: Mutex::default(),
             exits: Mutex::default(),
@@ -112,20 +130,42 @@ impl<'a> HostContainers<'a> {
         self.exits.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Encodes the request to start each container.
-    fn orders(&self, plan: &PodPlan, outlives: bool) -> Result<Vec<Vec<u8>>, Failure> {
+    /// Returns the request to start each container with the programs of this machine.
+    pub(super) fn host_requests(&self, plan: &PodPlan) -> Result<Vec<Launch>, Failure> {
         let (dir, data_dir) = (&self.attempt.dir, &self.attempt.options.data_dir);
         let hosts = write_hosts_file(plan, dir.root())?;
         let root = dir.root().join("root");
         pod::make_dir(&root, 0o700)?;
-        let mut orders = Vec::new();
-        for (index, container) in plan.containers().enumerate() {
-            let exit = outlives.then(|| launcher_files::exit_file(dir.root(), index));
-            let (hosts, exit) = (hosts.as_deref(), exit.as_deref());
-            let order = launch_request::create(plan, container, &root, hosts, data_dir, exit)?;
-            orders.push(order.encode());
+        let mut requests = Vec::new();
+        for one in plan.containers() {
+            launch_request::check_user(one)?;
+            one.write_spec(launch_request::command(one)?, false)?;
+            requests.push(launch_request::create(plan, one, &root, hosts.as_deref(), data_dir)?);
         }
-        Ok(orders)
+        Ok(requests)
+    }
+
+    /// Returns the command that starts the launcher of a container. If the container runs in an
+    /// image, this function first starts the sandbox of the attempt, unless it is already running.
+    pub(super) async fn launch_command(
+        &self,
+        launcher: &Path,
+        images: Option<&ImagePlan>,
+    ) -> Result<Command, Failure> {
+        let mut command = Command::new(launcher);
+        command.arg("launch");
+        if let (Some(runtime), Some(ImagePlan { sandbox: plan, .. })) =
+            (&self.backend.runtime, images)
+        {
+            let start = || runtime.start_sandbox(&self.attempt, plan, self.launch_plan.outlives);
+            let sandbox = match &self.step_sandbox {
+                Some(sandbox) => sandbox,
+                None => self.sandbox.get_or_try_init(start).await?,
+            };
+            sandbox.write_name_files(&self.attempt, plan)?;
+            command.arg(sandbox.id());
+        }
+        Ok(command)
     }
 
     /// Waits in the background until a launcher has ended, and then reports the end of its
@@ -190,18 +230,26 @@ impl Containers for HostContainers<'_> {
         VisibleFiles::Everything
     }
 
+    fn default_env(&self) -> DefaultEnv {
+        // Images get the same proxy settings as in Docker.
+        self.backend.runtime.as_ref().map(|_| proxy_variables("default")).unwrap_or_default()
+    }
+
     async fn prepare(&mut self, plan: &PodPlan) -> Result<LaunchPlan, Failure> {
         let Attempt { options, dir, sink, .. } = &self.attempt;
-        if !self.backend.has_warned.swap(true, Ordering::Relaxed) {
-            sink.note(
-                "host backend: images are ignored, and steps use the programs of this machine",
-            )
-            .await;
-        }
-        for one in plan.containers() {
-            launch_request::check_user(one)?;
-            one.write_spec(launch_request::command(one)?, false)?;
-        }
+        let (requests, images) = if let Some(runtime) = &self.backend.runtime {
+            let prepared = runtime.prepare_task(&self.attempt, plan).await?;
+            self.image_locks = prepared.images;
+            (prepared.requests, Some(prepared.plan))
+        } else {
+            if !self.backend.has_warned.swap(true, Ordering::Relaxed) {
+                sink.note(
+                    "host backend: images are ignored, and steps use the programs of this machine",
+                )
+                .await;
+            }
+            (self.host_requests(plan)?, None)
+        };
         let is_agent = options.owner.is_agent();
         // A container may only outlive the agent if a restarted agent can continue the attempt, and
         // can identify the processes reliably.
@@ -209,8 +257,14 @@ impl Containers for HostContainers<'_> {
         if is_agent {
             launcher_files::prepare(dir.root())?;
         }
-        let orders = self.orders(plan, outlives)?;
-        Ok(LaunchPlan { launcher: self.backend.launcher(), orders, outlives })
+        let mut orders = Vec::new();
+        for (index, mut request) in requests.into_iter().enumerate() {
+            let exit_file = outlives.then(|| launcher_files::exit_file(dir.root(), index));
+            request.outlives =
+                exit_file.as_deref().map(launch_request::path_to_text).transpose()?;
+            orders.push(request.encode());
+        }
+        Ok(LaunchPlan { launcher: self.backend.launcher(), orders, outlives, images })
     }
 
     async fn create(&mut self, plan: &PodPlan, saved: LaunchPlan) -> Result<(), Failure> {
@@ -221,7 +275,11 @@ impl Containers for HostContainers<'_> {
     /// Finds the containers that an earlier process of the agent has started, through the files
     /// that record their launchers.
     async fn find(&mut self, plan: &PodPlan, saved: LaunchPlan) -> Result<Vec<bool>, Failure> {
+        if saved.images.is_some() != self.backend.runtime.is_some() {
+            return Err(Failure::lost_after_restart("now uses another backend"));
+        }
         self.set_plan(plan, saved);
+        self.sandbox = OnceCell::new_with(Sandbox::find(self.attempt.dir.root()));
         for index in 0..self.containers.len() {
             let exited = match Launcher::find(self.attempt.dir.root(), index) {
                 Some(RecoveredLauncher::Alive(launcher, ended)) => {
@@ -239,12 +297,13 @@ impl Containers for HostContainers<'_> {
     }
 
     async fn start(&self, index: usize) -> Result<(), Failure> {
-        let LaunchPlan { launcher, orders, outlives } = &self.launch_plan;
+        let LaunchPlan { launcher, orders, outlives, images } = &self.launch_plan;
         let Attempt { options, dir, .. } = &self.attempt;
         let written_down = options.owner.is_agent().then(|| (dir.root(), index));
-        let order = &orders[index];
+        let mut command = self.launch_command(launcher, images.as_ref()).await?;
+        command.stdout(Stdio::null());
         let (launcher_handle, ended) =
-            Launcher::launch(launcher, order, written_down, *outlives).await?;
+            Launcher::launch(command, &orders[index], written_down, *outlives).await?;
         *self.containers[index].running() = Some(launcher_handle);
         self.watch_launcher(index, false, ended);
         Ok(())
@@ -272,17 +331,26 @@ impl Containers for HostContainers<'_> {
     }
 
     fn sidecar_access(&self, index: usize) -> BoxFuture<'_, Box<dyn SidecarAccess + '_>> {
-        let launcher_id = self.containers[index].running().as_ref().map(Launcher::pid_and_start);
+        let launcher_id = self.containers[index].running().as_ref().map(Launcher::id);
         let reach = HostSidecar {
-            launcher: self.backend.launcher(),
+            launcher: &self.launch_plan.launcher,
             launcher_id: launcher_id.unwrap_or_default(),
+            request: &self.launch_plan.orders[index],
+            has_image: self.launch_plan.images.is_some(),
+            has_own_network: self.sandbox.get().is_some_and(Sandbox::has_own_network),
         };
         Box::pin(async move { Box::new(reach) as Box<dyn SidecarAccess> })
     }
 
-    async fn exit_details(&self, index: usize, _may_be_oom: bool) -> ContainerDetails {
+    async fn exit_details(&self, index: usize, may_be_oom: bool) -> ContainerDetails {
         let pid = self.containers[index].running().as_ref().map_or(0, Launcher::pid);
-        ContainerDetails { container_id: format!("host://{pid}"), ..ContainerDetails::default() }
+        let info = self.launch_plan.images.as_ref().and_then(|plan| plan.containers.get(index));
+        ContainerDetails {
+            container_id: format!("{}://{pid}", self.backend.name()),
+            image_id: info.map(|info| info.image_id.clone()).unwrap_or_default(),
+            oom_killed: may_be_oom && info.is_some_and(ContainerInfo::is_oom_killed),
+            ..ContainerDetails::default()
+        }
     }
 
     async fn abort(&self) -> Vec<(usize, Option<i32>)> {
@@ -290,13 +358,19 @@ impl Containers for HostContainers<'_> {
         self.wait_for_exits().await
     }
 
-    async fn end(&mut self, _plan: &PodPlan, ran: &Result<(), Failure>) -> String {
+    async fn end(&mut self, plan: &PodPlan, ran: &Result<(), Failure>) -> String {
         if ran.is_err() {
             self.kill_all();
         }
         // The kernel kills the remaining processes of each container. Its launcher exits after
         // that.
         self.wait_for_exits().await;
+        if let (Some(runtime), Some(sandbox)) = (&self.backend.runtime, self.sandbox.take()) {
+            if !sandbox.has_own_network() {
+                runtime.explain_port_collision(&self.attempt, plan).await;
+            }
+            sandbox.stop().await;
+        }
         if self.attempt.adopted {
             launcher_files::kill_all(self.attempt.dir.root()).await;
         }
@@ -304,7 +378,7 @@ impl Containers for HostContainers<'_> {
     }
 }
 
-pub(super) fn write_hosts_file(plan: &PodPlan, root: &Path) -> Result<Option<PathBuf>, Failure> {
+fn write_hosts_file(plan: &PodPlan, root: &Path) -> Result<Option<PathBuf>, Failure> {
     if plan.host_aliases.is_empty() {
         return Ok(None);
     }

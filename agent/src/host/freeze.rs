@@ -17,7 +17,7 @@ use crate::process::Process;
 pub fn freeze_all(data_dir: &Path, kill: bool) -> usize {
     let pods = fs::read_dir(data_dir.join("pods")).into_iter().flatten().flatten();
     let launchers: Vec<Process> =
-        pods.flat_map(|pod| launcher_files::running(&pod.path())).collect();
+        pods.flat_map(|pod| launcher_files::running_containers(&pod.path())).collect();
     if kill {
         launchers.iter().for_each(|launcher| launcher.signal(KILL_SIGNAL));
         return launchers.len();
@@ -29,7 +29,7 @@ pub fn freeze_all(data_dir: &Path, kill: bool) -> usize {
 /// Resumes all steps and sidecars of an attempt that were frozen. `root` is the directory of the
 /// attempt.
 pub fn thaw(root: &Path) {
-    let (spaces, _) = pid_namespaces(&launcher_files::running(root));
+    let (spaces, _) = pid_namespaces(&launcher_files::running_containers(root));
     signal_all(&spaces, libc::SIGCONT, ProcessState::is_stopped);
 }
 

@@ -12,8 +12,8 @@ use crate::pod::{
     ContainerCommand, ContainerPlan, ENTRYPOINT, PodPlan, PodRefusal, SPEC_DIR, SPEC_FILE,
 };
 
-/// The value of the variable `PATH` in containers on the host backend, if the task does not set it.
-const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+/// The value of the variable `PATH` in containers, if neither the task nor the image sets it.
+pub const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// Returns the command of a container. Fails if the step has no command: on the host backend, there
 /// is no image that could provide a default.
@@ -55,15 +55,13 @@ pub fn check_user(plan: &ContainerPlan) -> Result<(), PodRefusal> {
 /// Creates the request that tells a launcher to create a container.
 ///
 /// `root` is an empty directory that becomes the root of the container's file system. `data_dir` is
-/// hidden inside the container. If `outlives` is set, the container continues without the agent,
-/// and the launcher writes the exit code to this file.
+/// hidden inside the container.
 pub fn create(
     pod: &PodPlan,
     plan: &ContainerPlan,
     root: &Path,
     hosts: Option<&Path>,
     data_dir: &Path,
-    outlives: Option<&Path>,
 ) -> io::Result<Launch> {
     let number = |value: Option<i64>| value.and_then(|value| u32::try_from(value).ok());
     let root_user = plan.identity.user.unwrap_or(0) == 0;
@@ -135,13 +133,14 @@ pub fn create(
             ("HOME".to_owned(), home),
             ("HOSTNAME".to_owned(), pod.hostname.clone()),
         ],
-        outlives: outlives.map(path_to_text).transpose()?,
+        outlives: None,
+        image: None,
     })
 }
 
 /// Returns the path of the running `tenon` program. If an update has replaced the file, this is the
 /// path of the new version.
-fn own_program() -> io::Result<String> {
+pub fn own_program() -> io::Result<String> {
     let path = path_to_text(&std::env::current_exe()?)?;
     Ok(path.trim_end_matches(" (deleted)").to_owned())
 }
@@ -159,7 +158,8 @@ pub fn bind(target: &str, path: String, read_only: bool) -> Mount {
     Mount { target: target.to_owned(), source: Source::Bind { path, read_only } }
 }
 
-fn tmpfs(target: &str, mode: u32, size: Option<u64>) -> Mount {
+/// Creates the mount of an empty file system in memory.
+pub fn tmpfs(target: &str, mode: u32, size: Option<u64>) -> Mount {
     Mount { target: target.to_owned(), source: Source::Tmpfs { mode, size: size.unwrap_or(0) } }
 }
 

@@ -45,12 +45,12 @@ impl Launcher {
     /// Starts a launcher, which creates a container. The returned future waits until the launcher
     /// has ended.
     ///
-    /// `program` is the launcher's path and `order` the encoded request. `place` contains the
+    /// `command` runs the launcher, and `order` is the encoded request. `place` contains the
     /// attempt's directory and the container's index, if the launcher must be recorded there for
     /// other processes of the agent. If `outlives` is true, the container continues to run without
     /// the agent.
     pub async fn launch(
-        program: &Path,
+        mut command: Command,
         order: &[u8],
         place: Option<(&Path, usize)>,
         outlives: bool,
@@ -60,13 +60,10 @@ impl Launcher {
             Some(path) => Stdio::from(File::create(path)?),
             None => Stdio::piped(),
         };
-        let mut child = Command::new(program)
-            .arg("launch")
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(stderr)
-            .kill_on_drop(!outlives)
-            .spawn()?;
+        let mut child =
+            command.stdin(Stdio::piped()).stderr(stderr).kill_on_drop(!outlives).spawn()?;
+        // The command owns the writing end of the output pipe, if there is one.
+        drop(command);
         let process = Process::of_child(child.id().unwrap_or_default());
         if let Some((root, index)) = place {
             launcher_files::record(root, index, &process)?;
@@ -122,10 +119,10 @@ impl Launcher {
         self.process.pid()
     }
 
-    /// Returns the PID and the start time of the launcher.
-    pub fn pid_and_start(&self) -> (u32, String) {
+    /// Returns the PID and the start time of the launcher, separated by a colon.
+    pub fn id(&self) -> String {
         let start = pid_and_start(self.process.name()).map(|(_, start)| start.to_owned());
-        (self.pid(), start.unwrap_or_default())
+        format!("{}:{}", self.pid(), start.unwrap_or_default())
     }
 
     /// Sends a signal to the first process of the container.

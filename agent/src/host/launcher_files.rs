@@ -20,6 +20,8 @@ const LAUNCHERS_FILE: &str = "launchers";
 /// The name of the directory in which the launchers of an attempt write their exit codes and error
 /// messages.
 const RESULTS_DIR: &str = "launched";
+/// The index under which the sandbox of an attempt is recorded. It is not that of any container.
+pub const SANDBOX_INDEX: usize = 1_000_000;
 
 /// Returns the path of the file to which the launcher of a container writes its exit code. `root`
 /// is the directory of the attempt.
@@ -64,6 +66,12 @@ pub fn recorded(root: &Path) -> Vec<(usize, String)> {
 /// of the attempt.
 pub fn running(root: &Path) -> Vec<Process> {
     recorded(root).iter().filter_map(|(_, name)| Process::find_by_id(name)).collect()
+}
+
+/// Returns handles of the running launchers of an attempt's containers, without the sandbox.
+pub fn running_containers(root: &Path) -> Vec<Process> {
+    let containers = recorded(root).into_iter().filter(|(index, _)| *index != SANDBOX_INDEX);
+    containers.filter_map(|(_, name)| Process::find_by_id(&name)).collect()
 }
 
 /// Tells all running launchers of an attempt to kill their containers. Returns true if no launcher

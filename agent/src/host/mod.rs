@@ -1,10 +1,13 @@
-//! The host backend, which runs attempts without a container engine.
+//! The backends `host` and `containers`, which run attempts without a container engine.
 //!
 //! Each step and sidecar is a process tree with its own mount, PID, IPC and UTS namespaces. If the
 //! agent does not run as root, it also has its own user namespace. The launcher, which is part of
 //! the embedded entrypoint program, creates these namespaces.
 //!
-//! Steps see the files of the machine read-only. `/tekton` and `/workspace` belong to the attempt.
+//! On the backend `containers`, steps run in their images, with the isolation that [`runtime`] adds.
+//!
+//! On the host backend, steps see the files of the machine read-only.
+//! `/tekton` and `/workspace` belong to the attempt.
 //! `/tmp`, `/var/tmp`, `/dev/shm` and the home directory are private and initially empty. Steps can
 //! create other top-level paths, which nobody else sees. The network is that of the machine: steps
 //! reach sidecars on localhost, but two attempts cannot use the same port at the same time. Images
@@ -19,12 +22,13 @@ mod freeze;
 mod launch_request;
 mod launcher;
 mod launcher_files;
+mod runtime;
 mod shell;
 mod sidecar;
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::Write as _;
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::AtomicBool;
@@ -47,6 +51,8 @@ use crate::record::Mark;
 use crate::shell::{ShellRequest, Streams};
 use attempt::HostContainers;
 pub(crate) use freeze::freeze_all;
+use runtime::Runtime;
+pub use runtime::checks::{checks as check_containers, probe as probe_containers};
 
 /// The backend that runs attempts as processes of this machine.
 pub struct HostBackend {
@@ -55,6 +61,8 @@ pub struct HostBackend {
     /// Whether the user was already told that this backend ignores the images of steps.
     has_warned: AtomicBool,
     orphans: Mutex<Orphans>,
+    /// The runtime that runs steps in their images, or `None` on the host backend.
+    runtime: Option<Runtime>,
 }
 
 impl HostBackend {
@@ -77,7 +85,37 @@ impl HostBackend {
             entrypoint_dir,
             has_warned: AtomicBool::new(false),
             orphans: Mutex::default(),
+            runtime: None,
         })
+    }
+
+    /// Creates the backend `containers`, which runs steps in their images. Does not check whether
+    /// the kernel allows this. [`probe_containers`] makes this check.
+    pub fn with_images(options: BackendOptions) -> Result<HostBackend, BackendError> {
+        let backend = HostBackend::new(options)?;
+        let runtime = Runtime::open(&backend.options, backend.launcher())?;
+        Ok(HostBackend { runtime: Some(runtime), ..backend })
+    }
+
+    /// Removes a directory tree, even if steps have created files in it as other users.
+    fn remove_tree(&self, path: &Path) -> io::Result<()> {
+        match (remove_tree(path), &self.runtime) {
+            (Err(error), Some(runtime)) if error.kind() == io::ErrorKind::PermissionDenied => {
+                runtime.purge(path).and_then(|()| remove_tree(path))
+            }
+            (removed, _) => removed,
+        }
+    }
+
+    /// Removes the directories of an attempt. The one on the disk is removed last, because it
+    /// records that the attempt was started here.
+    fn remove_attempt(&self, dir: &PodDir) -> io::Result<()> {
+        self.remove_tree(dir.private()).and_then(|()| self.remove_tree(dir.root()))
+    }
+
+    /// Returns the runtime if steps can create files as other users than the agent's.
+    fn runtime_with_users(&self) -> Option<&Runtime> {
+        self.runtime.as_ref().filter(|runtime| runtime.has_other_users())
     }
 
     fn runs_dir(&self) -> PathBuf {
@@ -119,15 +157,25 @@ fn is_root() -> bool {
 /// Checks whether the current user can run steps without a container engine, by starting an empty
 /// container. The error contains the reason and a suggestion.
 pub fn probe(data_dir: &Path) -> Result<(), BackendError> {
-    let fail = |message: String| BackendError { code: "host/forbidden", message };
-    let io = |error: std::io::Error| fail(format!("cannot test the host backend: {error}"));
+    try_container(data_dir, "host/forbidden", |_| Ok(()))
+}
+
+/// Starts a container that does nothing. `configure` can change its request. If the container
+/// fails, the error has the given code and the message of the launcher.
+fn try_container(
+    data_dir: &Path,
+    code: &'static str,
+    configure: impl FnOnce(&mut Launch) -> io::Result<()>,
+) -> Result<(), BackendError> {
+    let fail = |message: String| BackendError { code, message };
+    let io = |error: io::Error| fail(format!("cannot start a test container: {error}"));
     let entrypoint_dir = entrypoint_binary::place(data_dir).map_err(io)?;
     check_mount_options(&entrypoint_dir)?;
     let root =
         fs::canonicalize(data_dir).map_err(io)?.join(format!("probe-{}", std::process::id()));
     make_dir(&root, 0o700).map_err(io)?;
-    let result = try_launch(&entrypoint_dir, &root);
-    let _ = fs::remove_dir(&root);
+    let result = try_launch(&entrypoint_dir, &root.join("root"), configure);
+    let _ = remove_tree(&root);
     let output = result.map_err(io)?;
     if output.status.success() {
         return Ok(());
@@ -135,15 +183,21 @@ pub fn probe(data_dir: &Path) -> Result<(), BackendError> {
     Err(fail(String::from_utf8_lossy(&output.stderr).trim().to_owned()))
 }
 
-fn try_launch(entrypoint_dir: &Path, root: &Path) -> std::io::Result<std::process::Output> {
+fn try_launch(
+    entrypoint_dir: &Path,
+    root: &Path,
+    configure: impl FnOnce(&mut Launch) -> io::Result<()>,
+) -> io::Result<std::process::Output> {
+    make_dir(root, 0o700)?;
     let bin = launch_request::path_to_text(entrypoint_dir)?;
-    let launch = Launch {
+    let mut launch = Launch {
         user_namespace: !is_root(),
         root: launch_request::path_to_text(root)?,
         mounts: vec![launch_request::bind("/tekton/bin", bin, true)],
         argv: vec![crate::pod::ENTRYPOINT.to_owned(), "purge".to_owned(), "/tmp".to_owned()],
         ..Launch::default()
     };
+    configure(&mut launch)?;
     let mut child = Command::new(entrypoint_dir.join("entrypoint"))
         .arg("launch")
         .stdin(Stdio::piped())
@@ -160,7 +214,7 @@ fn try_launch(entrypoint_dir: &Path, root: &Path) -> std::io::Result<std::proces
 
 impl Backend for HostBackend {
     fn name(&self) -> &'static str {
-        "host"
+        if self.runtime.is_some() { "containers" } else { "host" }
     }
 
     fn data_dir(&self) -> Option<&Path> {
@@ -192,8 +246,8 @@ impl Backend for HostBackend {
             let options = shell_options(&self.options);
             let make = |attempt| HostContainers::new(self, attempt);
             let (again, code) = open_shell(&options, task, order, streams, sink, make).await?;
-            let claims = again.claims.as_deref().map(remove_tree);
-            if let Err(error) = again.dir.remove().and(claims.unwrap_or(Ok(()))) {
+            let claims = again.claims.as_deref().map(|claims| self.remove_tree(claims));
+            if let Err(error) = self.remove_attempt(&again.dir).and(claims.unwrap_or(Ok(()))) {
                 tracing::warn!(%error, "cannot remove the directory of a shell");
             }
             code
@@ -213,6 +267,24 @@ impl Backend for HostBackend {
     ) -> BoxFuture<'a, ended::Outcome> {
         let make = |attempt| HostContainers::new(self, attempt);
         Box::pin(containers::adopt(&self.options, attempt, marks, sink, cancel, make))
+    }
+
+    fn lend(&self, directories: Vec<PathBuf>) -> BoxFuture<'_, Result<(), BackendError>> {
+        Box::pin(async move {
+            let Some(runtime) = self.runtime_with_users() else { return Ok(()) };
+            runtime.lending.record_directories(runtime, directories).await
+        })
+    }
+
+    fn take_back(&self) -> BoxFuture<'_, Result<(), BackendError>> {
+        Box::pin(async move {
+            let Some(runtime) = self.runtime_with_users() else { return Ok(()) };
+            runtime.lending.restore_ownership(runtime, true).await
+        })
+    }
+
+    fn images(&self) -> BoxFuture<'_, Vec<String>> {
+        Box::pin(async move { self.runtime.as_ref().map(Runtime::image_names).unwrap_or_default() })
     }
 
     fn thaw<'a>(&'a self, attempt: &'a AttemptId) -> BoxFuture<'a, Result<(), BackendError>> {
@@ -237,7 +309,7 @@ impl Backend for HostBackend {
             if self.options.keep {
                 return;
             }
-            if let Err(error) = dir.remove() {
+            if let Err(error) = self.remove_attempt(&dir) {
                 tracing::warn!(%error, "cannot remove the directory of an attempt");
             }
         })
@@ -254,7 +326,7 @@ impl Backend for HostBackend {
                 disown_directory(&dir);
                 return Ok(());
             }
-            remove_tree(&dir).map_err(|error| BackendError {
+            self.remove_tree(&dir).map_err(|error| BackendError {
                 code: "infra/agent-files",
                 message: format!("cannot remove {}: {error}", dir.display()),
             })
@@ -274,7 +346,7 @@ impl Backend for HostBackend {
                 // If containers are still running, they are killed now, and the directory is
                 // removed in the next pass.
                 let gone = dir.and_then(|dir| match launcher_files::kill(dir.root()) {
-                    true => dir.remove(),
+                    true => self.remove_attempt(&dir),
                     false => Ok(()),
                 });
                 match gone {
@@ -287,10 +359,13 @@ impl Backend for HostBackend {
                     }
                 }
             }
+            if let Some(runtime) = &self.runtime {
+                runtime.remove_abandoned_control_groups();
+            }
             let keep = self.options.house.keep_claims;
             for dir in claims_of::expired_claims(&self.runs_dir(), needed, keep, SystemTime::now())
             {
-                match remove_tree(&dir) {
+                match self.remove_tree(&dir) {
                     Ok(()) => {
                         done.push(format!("removed unused claims: {}", dir.display()));
                     }
@@ -316,7 +391,8 @@ impl Backend for HostBackend {
             for root in PodDir::abandoned(data_dir, me) {
                 launcher_files::kill_all(&root).await;
             }
-            Ok(PodDir::reap(data_dir, me))
+            let groups = self.runtime.as_ref().map_or(0, Runtime::remove_abandoned_control_groups);
+            Ok(groups + PodDir::reap_with(data_dir, me, &|path| self.remove_tree(path)))
         })
     }
 }

@@ -1,4 +1,4 @@
-//! Interactive containers on the host backend.
+//! Interactive containers on the backends `host` and `containers`.
 
 use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd, RawFd};
@@ -9,11 +9,12 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::unix::pipe;
 use tokio::process::Command;
 
-use super::attempt::{HostContainers, write_hosts_file};
-use super::launch_request;
+use super::attempt::HostContainers;
+use super::runtime::sandbox::Sandbox;
+use super::runtime::task::find_changes;
 use crate::containers::InteractiveContainers;
 use crate::failure::Failure;
-use crate::pod::{ENTRYPOINT, PodPlan, SPEC_DIR, SPEC_FILE, make_dir};
+use crate::pod::{ENTRYPOINT, PodDir, PodPlan, SPEC_DIR, SPEC_FILE};
 use crate::shell::{Streams, TerminalOutput, TerminalSize, transfer};
 
 /// The file descriptor from which the shell reads the user's input. Standard input is not
@@ -25,41 +26,45 @@ impl InteractiveContainers for HostContainers<'_> {
         HostContainers::new(self.backend, self.attempt.clone())
     }
 
-    /// Always returns `None`, because on this backend, the file system of a container is deleted as
-    /// soon as the container ends.
+    /// Returns the directory with the changes that a step has made to its image. On the host
+    /// backend, the file system of a container is deleted as soon as the container ends.
     async fn save_file_system(
         &mut self,
-        _key: &str,
-        _container: &str,
+        key: &str,
+        container: &str,
         _is_held: bool,
     ) -> Option<String> {
-        None
+        self.backend.runtime.as_ref()?;
+        let dir = PodDir::of(&self.attempt.options.data_dir, key).ok()?;
+        self.step_sandbox = Sandbox::find(dir.root());
+        find_changes(&dir, container)
     }
 
+    /// Does nothing, because the changes of a step are deleted with its attempt.
     async fn delete_file_system(&self, _root: &str) {}
 
     async fn converse(
         &mut self,
         plan: &PodPlan,
-        _root: Option<&str>,
+        root: Option<&str>,
         terminal: Option<TerminalSize>,
         streams: Streams,
     ) -> Result<i32, Failure> {
-        let Some(one) = plan.steps.first() else { return Err(Failure::Stopped) };
-        launch_request::check_user(one)?;
-        one.write_spec(launch_request::command(one)?, false)?;
-        let dir = self.attempt.dir.root();
-        let (hosts, root) = (write_hosts_file(plan, dir)?, dir.join("root"));
-        make_dir(&root, 0o700)?;
-        let data_dir = &self.attempt.options.data_dir;
-        let mut order = launch_request::create(plan, one, &root, hosts.as_deref(), data_dir, None)?;
+        let (mut requests, images, _image_locks) = match &self.backend.runtime {
+            Some(runtime) => {
+                let prepared = runtime.prepare_shell(&self.attempt, plan, root).await?;
+                (prepared.requests, Some(prepared.plan), Some(prepared.images))
+            }
+            None => (self.host_requests(plan)?, None, None),
+        };
+        let Some(mut order) = requests.pop() else { return Err(Failure::Stopped) };
         let (spec, typed) = (format!("{SPEC_DIR}/{SPEC_FILE}"), INPUT_DESCRIPTOR.to_string());
         order.argv = [ENTRYPOINT, "shell", &spec, &typed].map(str::to_owned).to_vec();
         order.argv.extend(terminal.map(|size| size.to_string()));
 
         let (theirs, ours) = io::pipe()?;
-        let mut command = Command::new(self.backend.launcher());
-        command.arg("launch").kill_on_drop(true);
+        let mut command = self.launch_command(&self.backend.launcher(), images.as_ref()).await?;
+        command.kill_on_drop(true);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         pass_descriptor(&mut command, theirs.into());
         let mut child = command.spawn()?;

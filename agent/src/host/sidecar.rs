@@ -1,40 +1,142 @@
-//! Access to sidecars on the host backend. Probes use localhost, and commands run in the sidecar's
-//! namespaces.
+//! Access to sidecars for their probes and hooks. Commands run in the namespaces of the sidecar. If
+//! the attempt has its own network, the entrypoint program in the sidecar makes the connections.
 
+use std::io;
 use std::net::{IpAddr, Ipv4Addr};
-use std::path::PathBuf;
+use std::path::Path;
+use std::pin::Pin;
 use std::process::Stdio;
+use std::task::{Context, Poll};
 
-use tokio::process::Command;
+use tokio::io::{AsyncRead, AsyncWriteExt as _, ReadBuf};
+use tokio::process::{Child, ChildStdin, Command};
 
 use crate::backend::BoxFuture;
-use crate::pod::ContainerPlan;
-use crate::probe::SidecarAccess;
+use crate::pod::{ContainerPlan, ENTRYPOINT};
+use crate::probe::{
+    Connection, RESPONSE_HEAD_BYTES, SidecarAccess, ask_directly, connect_directly,
+};
 
-/// Runs the commands of probes and lifecycle hooks in the container of a sidecar.
-pub struct HostSidecar {
+/// Connects to the ports of a sidecar, and runs commands in its container.
+pub struct HostSidecar<'a> {
     /// The path of the launcher program, which can run commands in existing containers.
-    pub launcher: PathBuf,
+    pub launcher: &'a Path,
     /// The PID and the start time of the process that has created the sidecar's container.
-    pub launcher_id: (u32, String),
+    pub launcher_id: String,
+    /// The encoded request that has created the container. It contains the user and its permissions.
+    pub request: &'a [u8],
+    /// Whether the sidecar runs in an image. Its commands then get no variables of the agent.
+    pub has_image: bool,
+    /// Whether the sidecar has another network than the agent.
+    pub has_own_network: bool,
 }
 
-impl SidecarAccess for HostSidecar {
+impl HostSidecar<'_> {
+    /// Returns a command that runs a program in the sidecar's container. The caller must add the
+    /// program and its arguments.
+    fn command(&self) -> Command {
+        let mut enter = Command::new(self.launcher);
+        if self.has_image {
+            enter.env_clear();
+        }
+        enter.arg("enter").arg(&self.launcher_id).stderr(Stdio::null()).kill_on_drop(true);
+        enter
+    }
+
+    /// Starts a command from [`HostSidecar::command`], and returns it with its standard input.
+    async fn start(&self, command: &mut Command) -> io::Result<(Child, ChildStdin)> {
+        let mut child = command.stdin(Stdio::piped()).spawn()?;
+        let mut input = child.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?;
+        // If the command has already ended, its exit code shows the result.
+        let _ = input.write_all(self.request).await;
+        Ok((child, input))
+    }
+
+    /// Runs the entrypoint program in the container, with the subcommand `what` and an address.
+    async fn start_entrypoint(
+        &self,
+        what: &str,
+        host: &str,
+        port: u16,
+    ) -> io::Result<(Child, ChildStdin)> {
+        let arguments = [ENTRYPOINT, what, host, &port.to_string()];
+        self.start(self.command().args(arguments).stdout(Stdio::piped())).await
+    }
+
+    async fn ask_inside(
+        &self,
+        host: &str,
+        port: u16,
+        request: &[u8],
+    ) -> io::Result<[u8; RESPONSE_HEAD_BYTES]> {
+        let (child, mut input) = self.start_entrypoint("ask", host, port).await?;
+        input.write_all(&u32::try_from(request.len()).unwrap_or_default().to_le_bytes()).await?;
+        input.write_all(request).await?;
+        let output = child.wait_with_output().await?;
+        match output.status.success() {
+            // The output is empty if the request only tests the connection.
+            true => Ok(output.stdout.try_into().unwrap_or_default()),
+            false => Err(io::ErrorKind::ConnectionRefused.into()),
+        }
+    }
+
+    async fn connect_inside(&self, host: &str, port: u16) -> io::Result<Box<dyn Connection>> {
+        let (child, input) = self.start_entrypoint("connect", host, port).await?;
+        Ok(Box::new(tokio::io::join(ChildOutput(child), input)))
+    }
+}
+
+/// The standard output of a process, which is killed when the value is dropped.
+struct ChildOutput(Child);
+
+impl AsyncRead for ChildOutput {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        match &mut self.0.stdout {
+            Some(output) => Pin::new(output).poll_read(context, buffer),
+            None => Poll::Ready(Ok(())),
+        }
+    }
+}
+
+impl SidecarAccess for HostSidecar<'_> {
     fn address(&self) -> IpAddr {
         IpAddr::V4(Ipv4Addr::LOCALHOST)
     }
 
+    fn ask<'a>(
+        &'a self,
+        host: &'a str,
+        port: u16,
+        request: &'a [u8],
+    ) -> BoxFuture<'a, io::Result<[u8; RESPONSE_HEAD_BYTES]>> {
+        match self.has_own_network {
+            true => Box::pin(self.ask_inside(host, port, request)),
+            false => Box::pin(ask_directly(host, port, request)),
+        }
+    }
+
+    fn connect<'a>(
+        &'a self,
+        host: &'a str,
+        port: u16,
+    ) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
+        match self.has_own_network {
+            true => Box::pin(self.connect_inside(host, port)),
+            false => Box::pin(connect_directly(host, port)),
+        }
+    }
+
     fn run<'a>(&'a self, plan: &'a ContainerPlan, command: &'a [String]) -> BoxFuture<'a, bool> {
-        let mut enter = Command::new(&self.launcher);
-        enter
-            .arg("enter")
-            .arg(format!("{}:{}", self.launcher_id.0, self.launcher_id.1))
-            .args(command)
-            .envs(plan.env.0.iter().map(|(name, value)| (name, value)))
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .kill_on_drop(true);
-        Box::pin(async move { enter.status().await.is_ok_and(|status| status.success()) })
+        Box::pin(async move {
+            let mut enter = self.command();
+            enter.args(command).envs(plan.env.0.iter().cloned()).stdout(Stdio::null());
+            let Ok((mut child, input)) = self.start(&mut enter).await else { return false };
+            drop(input);
+            child.wait().await.is_ok_and(|status| status.success())
+        })
     }
 }

@@ -172,12 +172,21 @@ impl PodDir {
     /// Removes the directories of attempts and runs whose owner is dead. Returns the number of
     /// removed directories.
     pub fn reap(data_dir: &Path, me: &Owner) -> usize {
+        PodDir::reap_with(data_dir, me, &remove_tree)
+    }
+
+    /// Like [`PodDir::reap`], but uses the given function to remove each directory tree.
+    pub fn reap_with(
+        data_dir: &Path,
+        me: &Owner,
+        remove: &dyn Fn(&Path) -> io::Result<()>,
+    ) -> usize {
         let on_disk = [data_dir.join(ATTEMPTS_DIR), runs_dir(data_dir)];
         if me.is_agent() {
             on_disk.iter().for_each(|base| remove_empty(base));
         }
         let private = private_base(data_dir).0;
-        on_disk.iter().chain([&private]).map(|base| reap_directories(base, me)).sum()
+        on_disk.iter().chain([&private]).map(|base| reap_directories(base, me, remove)).sum()
     }
 
     /// Creates the directories that Tekton provides in `/tekton`, with one entry for each step.

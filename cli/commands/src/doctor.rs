@@ -27,6 +27,13 @@ struct CheckResult {
     hint: String,
 }
 
+impl From<tenon_agent::doctor::Check> for CheckResult {
+    fn from(check: tenon_agent::doctor::Check) -> CheckResult {
+        let (name, message) = (check.name.to_owned(), check.detail);
+        CheckResult { name, ok: check.ok, message, hint: check.hint }
+    }
+}
+
 /// Executes the command `tenon doctor`.
 pub fn doctor(args: &DoctorArgs, state_dir: &Path) -> Result<Exit, Failure> {
     let data_dir = state_dir.join("agent");
@@ -35,17 +42,16 @@ pub fn doctor(args: &DoctorArgs, state_dir: &Path) -> Result<Exit, Failure> {
     let mut findings = Vec::new();
     for check in check_docker(&data_dir)? {
         docker_works &= check.ok || !check.required;
-        findings.push(CheckResult {
-            name: check.name.to_owned(),
-            ok: check.ok,
-            message: check.detail,
-            hint: check.hint,
-        });
+        findings.push(CheckResult::from(check));
     }
+    let containers = tenon_agent::host::check_containers(&data_dir);
+    let runs_images = containers.iter().all(|check| check.ok || !check.required);
+    findings.extend(containers.into_iter().map(CheckResult::from));
     let host = check_host(&data_dir);
-    // Docker or the host backend is sufficient. However, a run does not fall back to the host if
+    // One working backend is sufficient. However, a run does not fall back to another backend if
     // the user has selected a Docker daemon.
-    let falls_back = host.ok && tenon_agent::docker::endpoint::selected_daemon().is_none();
+    let falls_back =
+        (runs_images || host.ok) && tenon_agent::docker::endpoint::selected_daemon().is_none();
     let works = state.ok && (docker_works || falls_back);
     findings.splice(0..0, [state, report_disk_usage(state_dir)]);
     findings.push(host);

@@ -276,6 +276,7 @@ async fn start_processes(
     let backend = match args.backend {
         BackendChoice::Auto => "auto",
         BackendChoice::Docker => "docker",
+        BackendChoice::Containers => "containers",
         BackendChoice::Host => "host",
         BackendChoice::Cluster => "cluster",
     };

@@ -45,6 +45,7 @@ pub struct BackendConfig<'a> {
 pub async fn open_backend(config: &BackendConfig<'_>) -> Result<Arc<dyn Backend>, Failure> {
     let options = BackendOptions {
         data_dir: config.data_dir.clone(),
+        images_dir: Some(images_dir(&config.data_dir, &config.owner)),
         owner: config.owner.clone(),
         keep: config.keep,
         image_map: read_image_map(config.image_map)?,
@@ -55,6 +56,7 @@ pub async fn open_backend(config: &BackendConfig<'_>) -> Result<Arc<dyn Backend>
     let choice = match config.backend {
         BackendChoice::Auto => detect::BackendChoice::Auto,
         BackendChoice::Docker => detect::BackendChoice::Docker,
+        BackendChoice::Containers => detect::BackendChoice::Containers,
         BackendChoice::Host => detect::BackendChoice::Host,
         BackendChoice::Cluster => detect::BackendChoice::Cluster(config.kube.options()),
     };
@@ -63,6 +65,13 @@ pub async fn open_backend(config: &BackendConfig<'_>) -> Result<Arc<dyn Backend>
         terminal::note(&format!("steps run on {why}"));
     }
     Ok(backend)
+}
+
+/// Returns the directory of the image store. An agent has its own store. Local runs use the store
+/// of `tenon images` in the state directory, which is the parent of their `data_dir`.
+fn images_dir(data_dir: &Path, owner: &Owner) -> PathBuf {
+    let state_dir = data_dir.parent().filter(|_| !owner.is_agent());
+    tenon_images::store_directory(state_dir.unwrap_or(data_dir))
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "the function converts errors in `map_err`")]
@@ -80,7 +89,8 @@ fn backend_failure(error: BackendError) -> Failure {
     }
 }
 
-fn read_image_map(path: Option<&Path>) -> Result<ImageMap, Failure> {
+/// Reads the file of the option `--image-map`. Without a file, no image is replaced.
+pub fn read_image_map(path: Option<&Path>) -> Result<ImageMap, Failure> {
     let Some(path) = path else {
         return Ok(ImageMap::default());
     };

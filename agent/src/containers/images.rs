@@ -1,0 +1,68 @@
+//! Rules for the images of containers, which all backends that run images share.
+
+use tenon_entrypoint::signal;
+
+use super::Attempt;
+use crate::failure::Failure;
+use crate::pod::{ContainerPlan, PodPlan};
+
+/// Writes the spec file of a container, which tells the entrypoint what to run: the command of the
+/// step, or that of the image. The other arguments come from the configuration of the image.
+pub fn write_spec(
+    plan: &ContainerPlan,
+    entrypoint: &[String],
+    cmd: &[String],
+    stop_signal: &str,
+) -> Result<(), Failure> {
+    let mut plan = plan.clone();
+    plan.spec.stop_signal = signal::parse(stop_signal).unwrap_or_default();
+    let argv = plan.entry.resolve(entrypoint, cmd);
+    if argv.is_empty() {
+        return Err(Failure::Refused {
+            reason: "CreateContainerError".to_owned(),
+            message: format!(
+                "{}: no command specified: neither the step nor the image {:?} has one",
+                plan.container, plan.image
+            ),
+        });
+    }
+    Ok(plan.write_spec(argv, true)?)
+}
+
+/// Returns whether the cache has a result of the task for the same images. `image_ids` contains the
+/// image ID of each container.
+pub fn has_cached_result<'a>(plan: &PodPlan, image_ids: impl Iterator<Item = &'a String>) -> bool {
+    let cached = plan.remembering.as_ref().filter(|cached| !cached.is_empty());
+    cached.is_some_and(|cached| {
+        plan.containers().zip(image_ids).all(|(plan, id)| cached.get(&plan.image) == Some(id))
+    })
+}
+
+/// Returns Tekton's error for a container whose image cannot be pulled.
+pub fn pull_refusal(attempt: &Attempt<'_>, plan: &ContainerPlan, message: &str) -> Failure {
+    Failure::Refused {
+        reason: "TaskRunImagePullFailed".to_owned(),
+        message: format!(
+            "{} failed to pull the image {:?}. The pod errored with the message: \"{message}.\"",
+            describe_container(attempt, plan),
+            plan.image
+        ),
+    }
+}
+
+/// Returns Tekton's error for a container that has `runAsNonRoot`, but would run as root.
+pub fn root_refusal(attempt: &Attempt<'_>, plan: &ContainerPlan) -> Failure {
+    Failure::Refused {
+        reason: "CreateContainerConfigError".to_owned(),
+        message: format!(
+            "{} failed to start. The pod errored with the message: \"container has runAsNonRoot \
+             and image will run as root.\"",
+            describe_container(attempt, plan)
+        ),
+    }
+}
+
+fn describe_container(attempt: &Attempt<'_>, plan: &ContainerPlan) -> String {
+    let kind = if plan.is_sidecar() { "sidecar" } else { "step" };
+    format!("the {kind} {:?} in TaskRun {:?}", plan.name, attempt.id.task_run)
+}

@@ -1,0 +1,81 @@
+//! Checks which features of the backend `containers` work on this machine.
+
+use std::path::Path;
+
+use tenon_entrypoint::{ImageLaunch, Launch};
+use tenon_images::Ownership;
+
+use super::control_groups::Hierarchies;
+use super::network::Connector;
+use super::{Limitation, detect_ownership, open_subordinate_ids, request, seccomp};
+use crate::backend::BackendError;
+use crate::doctor::Check;
+use crate::host::launch_request::tmpfs;
+use crate::host::try_container;
+use crate::pod::user;
+use crate::policy::Rights;
+
+/// Checks whether the current user can run images, by starting a container with an empty image.
+/// The error contains the reason and a suggestion.
+pub fn probe(data_dir: &Path) -> Result<(), BackendError> {
+    try_container(data_dir, "containers/forbidden", |launch: &mut Launch| {
+        let changes = format!("{}.changes/step", launch.root);
+        launch.mounts.push(tmpfs("/tmp", 0o1777, None));
+        launch.cwd = "/".to_owned();
+        launch.image = Some(ImageLaunch {
+            changes: request::can_store_changes(data_dir).then_some(changes),
+            masks_kernel_files: true,
+            seccomp_filters: seccomp::filters(&Rights::default())?,
+            ..ImageLaunch::default()
+        });
+        Ok(())
+    })
+}
+
+/// Returns the results for `tenon doctor`: the mode in which this machine runs images, and whether
+/// it offers resource limits and separate networks.
+pub fn checks(data_dir: &Path) -> Vec<Check> {
+    let check =
+        |name, ok, detail: String, hint: String| Check { name, ok, required: false, detail, hint };
+    if let Err(error) = probe(data_dir) {
+        let hint = "only needed to run images without Docker".to_owned();
+        let detail = format!("mode: none: {}", error.message);
+        return vec![Check { required: true, ..check("containers", false, detail, hint) }];
+    }
+    let ownership = detect_ownership().0;
+    let mode = match ownership {
+        Ownership::Root => "root",
+        Ownership::Subordinate(_) => "user with subordinate IDs",
+        Ownership::SingleId => "user with one ID",
+    };
+    let hint = user_limitation(&ownership).map(|it| format!("{}; {}", it.problem, it.remedy));
+    let detail = format!("mode: {mode}; images run without Docker");
+    let mode =
+        Check { required: true, ..check("containers", true, detail, hint.unwrap_or_default()) };
+    let feature = |name, found: Result<String, Limitation>| match found {
+        Ok(detail) => check(name, true, detail, String::new()),
+        Err(limitation) => check(name, false, limitation.problem, limitation.remedy),
+    };
+    let limits = match Hierarchies::detect().limitation() {
+        None => Ok("control groups limit CPU, memory and processes".to_owned()),
+        Some(limitation) => Err(limitation),
+    };
+    let network = Connector::detect().map(|connector| match connector {
+        Connector::Pasta(_) => "each task has its own network, through pasta".to_owned(),
+        Connector::Veth => "each task has its own network, through veth and iptables".to_owned(),
+    });
+    vec![mode, feature("container limits", limits), feature("container network", network)]
+}
+
+/// Returns the limitation of a machine on which containers have only one user ID.
+pub(super) fn user_limitation(ownership: &Ownership) -> Option<Limitation> {
+    if *ownership != Ownership::SingleId {
+        return None;
+    }
+    let remedy = match open_subordinate_ids() {
+        Err(error) if user() != 0 => super::images::describe_error(&error),
+        _ => "run Tenon in a user namespace that has at least 65536 IDs".to_owned(),
+    };
+    let problem = "steps have only one user ID, so `su`, `chown` and `apt` can fail".to_owned();
+    Some(Limitation { feature: "users", problem, remedy })
+}

@@ -1,0 +1,218 @@
+//! The network of a task: the command that connects it to the machine's network, and the files
+//! with which its containers resolve names.
+
+use std::fs::{self, File};
+use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::net::IpAddr;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+use tenon_tekton::pod::Dns;
+
+use super::Limitation;
+use crate::native::programs::in_path;
+use crate::pod::{PodPlan, user};
+
+/// The IPv4 address of each task whose network pasta connects.
+const TASK_ADDRESS: &str = "10.0.2.100";
+/// The address of the default gateway that pasta provides.
+const GATEWAY_ADDRESS: &str = "10.0.2.2";
+/// The address at which pasta forwards DNS queries to the resolver of the machine.
+const DNS_ADDRESS: &str = "10.0.2.3";
+/// The device through which pasta exchanges packets with the network of a task.
+const TUN_DEVICE: &str = "/dev/net/tun";
+/// The names of the files in `/etc` that each task gets instead of those of its images.
+pub const FILE_NAMES: [&str; 3] = ["hostname", "hosts", "resolv.conf"];
+/// The number of bytes at the end of a container's output that are searched for a port collision.
+const SEARCHED_OUTPUT_BYTES: u64 = 16 << 10;
+
+/// The method by which the network of a task is connected to the network of the machine.
+#[derive(Clone, Debug)]
+pub enum Connector {
+    /// The program `pasta` at this path forwards the connections. It changes no machine settings.
+    Pasta(PathBuf),
+    /// The kernel routes the packets through a pair of veth interfaces. This requires root.
+    Veth,
+}
+
+impl Connector {
+    /// Returns the best method that the current user can use, or the reason why there is none.
+    pub fn detect() -> Result<Connector, Limitation> {
+        let veth = |limitation| if can_use_veth() { Ok(Connector::Veth) } else { Err(limitation) };
+        find_pasta().map(Connector::Pasta).or_else(veth)
+    }
+
+    /// Returns the command that connects a network namespace, without the path of the namespace.
+    pub fn command(&self) -> Vec<String> {
+        match self {
+            Connector::Pasta(pasta) => pasta_command(pasta),
+            Connector::Veth => {
+                ["sh", "-c", include_str!("veth.sh"), "veth"].map(str::to_owned).to_vec()
+            }
+        }
+    }
+}
+
+/// Returns whether tasks would reach other machines and a DNS server through veth interfaces.
+fn can_use_veth() -> bool {
+    user() == 0
+        && ["sh", "ip", "iptables", "nsenter"].into_iter().all(|name| in_path(name).is_some())
+        // firewalld rejects the packets of interfaces that it does not know.
+        && !Path::new("/run/firewalld").exists()
+        && !NameSettings::default().resolv_conf(&read_resolv_conf(true), true).contains(DNS_ADDRESS)
+}
+
+/// Returns the resolver configuration of the machine. For a task with its own network, the address
+/// of systemd's local resolver is replaced by the servers that this resolver uses.
+fn read_resolv_conf(has_own_network: bool) -> String {
+    let own = fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
+    match has_own_network && own.contains("nameserver 127.0.0.53") {
+        true => fs::read_to_string("/run/systemd/resolve/resolv.conf").unwrap_or(own),
+        false => own,
+    }
+}
+
+/// Returns the path of the program `pasta`, or the reason why the current user cannot use it.
+fn find_pasta() -> Result<PathBuf, Limitation> {
+    let Some(pasta) = in_path("pasta") else {
+        return Err(shared_network("pasta is not installed", "install the package passt"));
+    };
+    match File::options().read(true).write(true).open(TUN_DEVICE) {
+        Ok(_) => Ok(pasta),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Err(shared_network(
+            &format!("{TUN_DEVICE} does not exist"),
+            &format!("run `modprobe tun`, or start this container with `--device {TUN_DEVICE}`"),
+        )),
+        Err(_) => Err(shared_network(
+            &format!("you cannot open {TUN_DEVICE}"),
+            &format!("run `sudo chmod 666 {TUN_DEVICE}`"),
+        )),
+    }
+}
+
+/// Returns the limitation of a machine on which tasks cannot have their own network.
+pub fn shared_network(reason: &str, remedy: &str) -> Limitation {
+    Limitation {
+        feature: "network",
+        problem: format!("tasks share the network of this machine, because {reason}"),
+        remedy: format!("to give each task its own ports, {remedy}"),
+    }
+}
+
+/// Returns the command line of pasta. It forwards no ports in either direction, so tasks cannot
+/// reach the loopback interface of the machine.
+fn pasta_command(pasta: &Path) -> Vec<String> {
+    let arguments = format!(
+        "--config-net --quiet --runas 0 --no-netns-quit --no-map-gw --ns-ifname eth0 \
+         --tcp-ports none --udp-ports none --tcp-ns none --udp-ns none --address {TASK_ADDRESS} \
+         --netmask 24 --gateway {GATEWAY_ADDRESS} --dns-forward {DNS_ADDRESS} --netns"
+    );
+    let program = pasta.to_string_lossy().into_owned();
+    [program].into_iter().chain(arguments.split(' ').map(str::to_owned)).collect()
+}
+
+/// The settings of a Pod that determine how its containers resolve names.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct NameSettings {
+    hostname: String,
+    host_aliases: Vec<(String, Vec<String>)>,
+    dns: Dns,
+}
+
+impl NameSettings {
+    /// Copies the settings from the plan of a Pod.
+    pub fn from_plan(plan: &PodPlan) -> NameSettings {
+        let (hostname, host_aliases) = (plan.hostname.clone(), plan.host_aliases.clone());
+        NameSettings { hostname, host_aliases, dns: plan.dns.clone() }
+    }
+
+    /// Writes the files [`FILE_NAMES`] to a directory. Existing files are kept, because running
+    /// containers may have changed them.
+    pub fn write_files(&self, directory: &Path, has_own_network: bool) -> io::Result<()> {
+        let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
+        let contents = [
+            format!("{}\n", self.hostname),
+            self.hosts((!has_own_network).then(|| read("/etc/hosts")).as_deref()),
+            self.resolv_conf(&read_resolv_conf(has_own_network), has_own_network),
+        ];
+        for (name, content) in FILE_NAMES.iter().zip(contents) {
+            let path = directory.join(name);
+            if !path.exists() {
+                fs::write(&path, content)?;
+                fs::set_permissions(&path, fs::Permissions::from_mode(0o644))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the content of `/etc/hosts`. `of_machine` is the machine's file, if the task uses
+    /// the machine's network.
+    fn hosts(&self, of_machine: Option<&str>) -> String {
+        let mut hosts =
+            "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n".to_owned();
+        for (address, names) in &self.host_aliases {
+            hosts += &format!("{address}\t{}\n", names.join("\t"));
+        }
+        hosts + &format!("127.0.1.1\t{}\n", self.hostname) + of_machine.unwrap_or_default()
+    }
+
+    /// Returns the content of `/etc/resolv.conf`. Each setting of the Pod replaces the same setting
+    /// in the machine's file.
+    fn resolv_conf(&self, of_machine: &str, has_own_network: bool) -> String {
+        let values = |keyword: &str, of_pod: &[String]| -> Vec<String> {
+            if !of_pod.is_empty() {
+                return of_pod.to_vec();
+            }
+            let lines = of_machine.lines().map(str::split_whitespace);
+            let lines = lines.filter_map(|mut words| (words.next()? == keyword).then_some(words));
+            lines.flatten().map(str::to_owned).collect()
+        };
+        let mut servers = values("nameserver", &self.dns.nameservers);
+        if has_own_network && self.dns.nameservers.is_empty() {
+            // A resolver on the machine's loopback interface is only reachable through pasta.
+            servers.retain(|server| server.parse().is_ok_and(|it: IpAddr| !it.is_loopback()));
+            if servers.is_empty() {
+                servers.push(DNS_ADDRESS.to_owned());
+            }
+        }
+        let mut text: String = servers.iter().map(|it| format!("nameserver {it}\n")).collect();
+        for (keyword, of_pod) in [("search", &self.dns.searches), ("options", &self.dns.options)] {
+            let values = values(keyword, of_pod);
+            if !values.is_empty() {
+                text += &format!("{keyword} {}\n", values.join(" "));
+            }
+        }
+        text
+    }
+}
+
+/// Returns whether the end of a container's output says that a port is already in use. `record` is
+/// the file that contains the output.
+pub fn reports_port_collision(record: &Path) -> bool {
+    let read_end = || -> io::Result<Vec<u8>> {
+        let mut file = File::open(record)?;
+        file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(SEARCHED_OUTPUT_BYTES)))?;
+        let mut bytes = Vec::new();
+        file.take(SEARCHED_OUTPUT_BYTES).read_to_end(&mut bytes)?;
+        Ok(bytes)
+    };
+    let output = String::from_utf8_lossy(&read_end().unwrap_or_default()).to_lowercase();
+    ["address already in use", "address in use", "eaddrinuse"].iter().any(|it| output.contains(it))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_resolver_on_loopback_is_reached_through_pasta() {
+        let machine = "# comment\nnameserver 127.0.0.53\nsearch a.test b.test\noptions edns0\n";
+        let mut settings = NameSettings::default();
+        let rest = "search a.test b.test\noptions edns0\n";
+        assert_eq!(settings.resolv_conf(machine, true), format!("nameserver 10.0.2.3\n{rest}"));
+        assert_eq!(settings.resolv_conf(machine, false), format!("nameserver 127.0.0.53\n{rest}"));
+        settings.dns.nameservers = vec!["192.0.2.9".to_owned()];
+        assert_eq!(settings.resolv_conf(machine, true), format!("nameserver 192.0.2.9\n{rest}"));
+    }
+}

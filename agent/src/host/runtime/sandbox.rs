@@ -1,0 +1,154 @@
+//! The sandbox of an attempt: a process that holds the user namespace, the network namespace and
+//! the memory volumes that the containers of the attempt share.
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+use tenon_images::Ownership;
+use tokio::io::AsyncReadExt as _;
+use tokio::net::unix::pipe;
+use tokio::process::Command;
+use tokio::sync::Mutex;
+
+use super::Runtime;
+use super::network::{self, NameSettings};
+use crate::backend::BoxFuture;
+use crate::containers::Attempt;
+use crate::failure::Failure;
+use crate::host::launch_request::path_to_text;
+use crate::host::launcher::{Launcher, LauncherResult, RecoveredLauncher};
+use crate::host::launcher_files::SANDBOX_INDEX;
+use crate::pod::PodPlan;
+
+/// The data with which any process of the agent can start the sandbox of an attempt.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct SandboxPlan {
+    uses_host_network: bool,
+    names: NameSettings,
+    /// The directories that are replaced by a tmpfs of limited size, each with its mount options.
+    memory_volumes: Vec<(String, String)>,
+}
+
+impl SandboxPlan {
+    /// Creates the plan for the sandbox of a Pod. If `keeps_files` is true, memory volumes remain
+    /// normal directories, so that their files still exist when the sandbox has ended.
+    pub fn new(plan: &PodPlan, ownership: &Ownership, keeps_files: bool) -> io::Result<Self> {
+        let mut memory_volumes = Vec::new();
+        for bind in plan.containers().flat_map(|it| &it.binds).filter(|_| !keeps_files) {
+            let Some(size) = bind.size_limit else { continue };
+            let found = fs::metadata(&bind.source)?;
+            let group = if *ownership == Ownership::Root { found.gid() } else { 0 };
+            let options = format!("size={size},mode={:o},gid={group}", found.mode() & 0o7777);
+            memory_volumes.push((path_to_text(&fs::canonicalize(&bind.source)?)?, options));
+        }
+        memory_volumes.sort();
+        memory_volumes.dedup();
+        let names = NameSettings::from_plan(plan);
+        Ok(SandboxPlan { uses_host_network: plan.host_network, names, memory_volumes })
+    }
+}
+
+/// A running sandbox.
+pub struct Sandbox {
+    launcher: Launcher,
+    ended: Mutex<BoxFuture<'static, LauncherResult>>,
+}
+
+impl Sandbox {
+    /// Finds the running sandbox of an attempt. `root` is the directory of the attempt.
+    pub fn find(root: &Path) -> Option<Sandbox> {
+        match Launcher::find(root, SANDBOX_INDEX)? {
+            RecoveredLauncher::Alive(launcher, ended) => {
+                Some(Sandbox { launcher, ended: Mutex::new(ended) })
+            }
+            RecoveredLauncher::Dead(_) => None,
+        }
+    }
+
+    /// Returns the argument with which a launcher joins this sandbox.
+    pub fn id(&self) -> String {
+        self.launcher.id()
+    }
+
+    /// Returns whether the containers in this sandbox have a network of their own.
+    pub fn has_own_network(&self) -> bool {
+        let namespace = |process: &str| fs::read_link(format!("/proc/{process}/ns/net")).ok();
+        namespace(&self.launcher.pid().to_string()) != namespace("self")
+    }
+
+    /// Writes the files with which containers in this sandbox resolve names.
+    pub fn write_name_files(&self, attempt: &Attempt<'_>, plan: &SandboxPlan) -> io::Result<()> {
+        plan.names.write_files(attempt.dir.private(), self.has_own_network())
+    }
+
+    /// Ends the sandbox, and waits until its processes have ended.
+    pub async fn stop(self) {
+        self.launcher.kill();
+        self.ended.into_inner().await;
+    }
+}
+
+impl Runtime {
+    /// Starts the sandbox of an attempt, and waits until containers can join it. If the attempt
+    /// cannot have its own network, it uses the network of the machine.
+    pub(in crate::host) async fn start_sandbox(
+        &self,
+        attempt: &Attempt<'_>,
+        plan: &SandboxPlan,
+        outlives: bool,
+    ) -> Result<Sandbox, Failure> {
+        let mut request = tenon_entrypoint::Sandbox {
+            user_namespace: self.ownership == Ownership::SingleId,
+            network_command: Vec::new(),
+            memory_volumes: plan.memory_volumes.clone(),
+            outlives,
+        };
+        let mut limitation = None;
+        match &self.connector {
+            _ if plan.uses_host_network => {}
+            Ok(connector) => {
+                request.network_command = connector.command();
+                match self.try_sandbox(attempt, &request).await? {
+                    Ok(sandbox) => return Ok(sandbox),
+                    Err(why) => {
+                        let remedy = "install the package passt, and check that `pasta true` works";
+                        limitation = Some(network::shared_network(&why, remedy));
+                    }
+                }
+                request.network_command.clear();
+            }
+            Err(missing) => limitation = Some(missing.clone()),
+        }
+        let sandbox = self.try_sandbox(attempt, &request).await?.map_err(|why| Failure::Infra {
+            reason: "infra/host-launch",
+            message: format!("cannot start the containers of the task: {why}"),
+        })?;
+        if let Some(limitation) = &limitation {
+            self.notify_once(limitation, attempt.sink).await;
+        }
+        Ok(sandbox)
+    }
+
+    /// Starts a sandbox process. The inner error is the message of the process if it has failed.
+    async fn try_sandbox(
+        &self,
+        attempt: &Attempt<'_>,
+        request: &tenon_entrypoint::Sandbox,
+    ) -> io::Result<Result<Sandbox, String>> {
+        let (output, writer) = io::pipe()?;
+        let mut command = Command::from(self.command_as_root());
+        command.arg("sandbox").stdout(writer);
+        // The sandbox is always recorded, so that a shell can join it.
+        let place = Some((attempt.dir.root(), SANDBOX_INDEX));
+        let (launcher, ended) =
+            Launcher::launch(command, &request.encode(), place, request.outlives).await?;
+        // The sandbox prints a line when it is ready, and closes the pipe if it fails.
+        Ok(match pipe::Receiver::from_owned_fd(output.into())?.read(&mut [0; 16]).await? {
+            0 => Err(ended.await.error),
+            _ => Ok(Sandbox { launcher, ended: Mutex::new(ended) }),
+        })
+    }
+}

@@ -1,0 +1,109 @@
+//! Compiles the seccomp filters that limit the system calls of a container.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::RangeInclusive;
+
+use seccompiler::{
+    BackendError, BpfProgram, SeccompAction, SeccompCmpArgLen, SeccompCmpOp, SeccompCondition,
+    SeccompFilter, SeccompRule,
+};
+
+use super::system_calls::{BY_CAPABILITY, COMMON, OF_ARCHITECTURE, RECENT};
+use crate::policy::Rights;
+
+/// The flags of `clone` that create namespaces.
+const NAMESPACE_FLAGS: libc::c_int = libc::CLONE_NEWNS
+    | libc::CLONE_NEWUTS
+    | libc::CLONE_NEWIPC
+    | libc::CLONE_NEWUSER
+    | libc::CLONE_NEWPID
+    | libc::CLONE_NEWNET
+    | libc::CLONE_NEWCGROUP;
+/// The allowed arguments of `personality`: the default, 32-bit and Linux 2.6 personalities, and
+/// the query for the current one.
+const PERSONALITIES: [u64; 5] = [0, 0x8, 0x2_0000, 0x2_0008, 0xffff_ffff];
+/// The numbers of recent and future system calls. If such a call is not allowed, it fails with
+/// ENOSYS, so that C libraries use an older call instead.
+const RECENT_NUMBERS: RangeInclusive<i64> = 451..=500;
+
+/// The rules for each system call. A call without rules matches with all arguments.
+type Rules = BTreeMap<i64, Vec<SeccompRule>>;
+
+/// Returns the seccomp filters of a container in the kernel's format. The list is empty if the
+/// container is privileged or unconfined.
+pub fn filters(rights: &Rights) -> io::Result<Vec<Vec<u8>>> {
+    if rights.privileged || rights.seccomp_unconfined {
+        return Ok(Vec::new());
+    }
+    build_filters(rights).map_err(|error| {
+        io::Error::other(format!("cannot compile the seccomp filter for this machine: {error}"))
+    })
+}
+
+fn build_filters(rights: &Rights) -> Result<Vec<Vec<u8>>, BackendError> {
+    let mut allowed = allowed_calls(rights)?;
+    // A filter cannot inspect the flags of `clone3`. With ENOSYS, programs use `clone` instead.
+    let missing = RECENT_NUMBERS.chain([libc::SYS_clone3]).filter(|it| !allowed.contains_key(it));
+    let missing: Rules = missing.map(|number| (number, Vec::new())).collect();
+    // Each filter has only one error code, so the first filter leaves these calls to the second.
+    allowed.extend(missing.clone());
+    let error = |code: libc::c_int| SeccompAction::Errno(code.cast_unsigned());
+    Ok(vec![
+        compile(allowed, SeccompAction::Allow, error(libc::EPERM))?,
+        compile(missing, error(libc::ENOSYS), SeccompAction::Allow)?,
+    ])
+}
+
+fn allowed_calls(rights: &Rights) -> Result<Rules, BackendError> {
+    let first_argument = |comparison, value| {
+        let condition = SeccompCondition::new(0, SeccompCmpArgLen::Dword, comparison, value)?;
+        SeccompRule::new(vec![condition])
+    };
+    let no_namespaces = SeccompCmpOp::MaskedEq(NAMESPACE_FLAGS.cast_unsigned().into());
+    let personalities = PERSONALITIES.iter().map(|&it| first_argument(SeccompCmpOp::Eq, it));
+    // Sockets of the family AF_VSOCK reach the hypervisor from any network namespace.
+    let no_vsock = first_argument(SeccompCmpOp::Ne, libc::AF_VSOCK.cast_unsigned().into())?;
+    let mut rules = Rules::from([
+        (libc::SYS_clone, vec![first_argument(no_namespaces, 0)?]),
+        (libc::SYS_personality, personalities.collect::<Result<_, _>>()?),
+        (libc::SYS_socket, vec![no_vsock]),
+    ]);
+    let granted = BY_CAPABILITY.iter().filter(|(name, _)| rights.capabilities.has(name));
+    let lists = [COMMON, OF_ARCHITECTURE, RECENT].into_iter().chain(granted.map(|it| it.1));
+    rules.extend(lists.flatten().map(|&number| (number, Vec::new())));
+    Ok(rules)
+}
+
+fn compile(
+    rules: Rules,
+    on_match: SeccompAction,
+    otherwise: SeccompAction,
+) -> Result<Vec<u8>, BackendError> {
+    let filter = SeccompFilter::new(rules, otherwise, on_match, std::env::consts::ARCH.try_into()?);
+    let mut bytes = Vec::new();
+    for instruction in BpfProgram::try_from(filter?)? {
+        bytes.extend(instruction.code.to_ne_bytes());
+        bytes.extend([instruction.jt, instruction.jf]);
+        bytes.extend(instruction.k.to_ne_bytes());
+    }
+    Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::policy::Capabilities;
+
+    #[test]
+    fn capabilities_allow_more_system_calls() {
+        let default = allowed_calls(&Rights::default()).unwrap();
+        let capabilities = Capabilities::AllBut(Default::default());
+        let all = allowed_calls(&Rights { capabilities, ..Rights::default() }).unwrap();
+        for number in [libc::SYS_mount, libc::SYS_unshare, libc::SYS_bpf, libc::SYS_clone3] {
+            assert!(!default.contains_key(&number) && all.contains_key(&number), "{number}");
+        }
+        assert!(!default[&libc::SYS_clone].is_empty() && all[&libc::SYS_clone].is_empty());
+        assert!(!all.contains_key(&libc::SYS_keyctl));
+    }
+}

@@ -1,0 +1,213 @@
+//! Gives steps write access to directories of the user, and restores the ownership afterwards.
+//!
+//! Steps can run as any user ID. The user who runs `tenon` is usually not root, and can neither
+//! grant access to others nor change the owner of their files. A helper that runs as the root user
+//! of containers does both ([`tenon_entrypoint::lent`]).
+//!
+//! For each directory, a file in the agent's `lent/` directory records the original state. It
+//! exists from before the first step until the ownership is restored. If the process is killed, the
+//! next one restores the ownership.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use tenon_entrypoint::lent::LentDirectory;
+use tokio::sync::Mutex;
+use tokio::task::spawn_blocking;
+
+use crate::backend::{BackendError, BackendOptions, Sink};
+use crate::owner::{Owner, is_dead};
+use crate::pod::{ContainerPlan, entries, make_dir, unique_number, user};
+
+/// The usual reason why the helper cannot change all files of a directory.
+const UNSUPPORTED: &str = "the file system does not support all owners and access control lists";
+
+/// A backend that can run the entrypoint program as the root user of its containers.
+pub trait OwnershipHelper: Sync {
+    /// The code of errors that occur while the helper changes a directory.
+    const ERROR_CODE: &'static str;
+
+    /// Runs the subcommand `what` (`lend` or `take-back`) for the directory `path`. `record` is the
+    /// file with the original state. Returns whether the subcommand has succeeded, or the reason
+    /// why it could not be started.
+    fn run_helper(
+        &self,
+        what: &str,
+        path: &Path,
+        record: &Path,
+    ) -> impl Future<Output = Result<bool, String>> + Send;
+}
+
+/// The directories of the user that steps can currently write to.
+pub struct LentDirectories {
+    records_dir: PathBuf,
+    borrower: Owner,
+    /// The path of each record file, and the original state of the directory that it describes.
+    lent: Mutex<Vec<(PathBuf, LentDirectory)>>,
+}
+
+impl LentDirectories {
+    /// Creates an empty list for a backend.
+    pub fn new(options: &BackendOptions) -> LentDirectories {
+        let records_dir = options.data_dir.join("lent");
+        LentDirectories { records_dir, borrower: options.owner.clone(), lent: Mutex::default() }
+    }
+
+    /// Records the owners of the files in the user's directories, before the steps of a run use the
+    /// directories.
+    pub async fn record_directories(
+        &self,
+        helper: &impl OwnershipHelper,
+        directories: Vec<PathBuf>,
+    ) -> Result<(), BackendError> {
+        if directories.is_empty() {
+            return Ok(());
+        }
+        self.restore_ownership(helper, false).await?;
+        let (records_dir, borrower) = (self.records_dir.clone(), self.borrower.name());
+        let mut mine = self.lent.lock().await;
+        let lent = blocking(move || {
+            make_dir(&records_dir, 0o700)?;
+            let _lock = lock_records(&records_dir)?;
+            let mut lent = Vec::new();
+            for directory in directories {
+                let record_path = records_dir.join(unique_number());
+                let known = LentDirectory::look(&directory, &borrower, user())?;
+                write_record(&record_path, &known)?;
+                lent.push((record_path, known));
+            }
+            Ok(lent)
+        });
+        mine.extend(lent.await?);
+        Ok(())
+    }
+
+    /// Allows a container of another user to write to the user's directories that it mounts.
+    /// Returns whether it mounts such a directory. The container then needs the group
+    /// [`tenon_entrypoint::lent::GROUP`].
+    pub async fn grant_access(
+        &self,
+        helper: &impl OwnershipHelper,
+        plan: &ContainerPlan,
+        sink: &dyn Sink,
+    ) -> bool {
+        let mut all = self.lent.lock().await;
+        let mut needs_group = false;
+        for bind in plan.binds.iter().filter(|bind| !bind.read_only) {
+            let found = all.iter_mut().find(|(_, lent)| bind.source.starts_with(&lent.path));
+            let Some((record_path, lent)) = found else { continue };
+            needs_group = true;
+            // The state is stored before the change, so that the next process can restore it after
+            // a crash.
+            if std::mem::replace(&mut lent.open, true) {
+                continue;
+            }
+            let opened = match write_record(record_path, lent) {
+                Ok(()) => helper.run_helper("lend", &lent.path, record_path).await,
+                Err(error) => Err(error.to_string()),
+            };
+            if opened != Ok(true) {
+                let what = "warning: steps that do not run as root may be unable to write";
+                let why = opened.err().unwrap_or_else(|| UNSUPPORTED.to_owned());
+                sink.note(&format!("{what}: {}: {why}", lent.path.display())).await;
+            }
+        }
+        needs_group
+    }
+
+    /// Makes the user the owner of all files that steps have created in the user's directories.
+    /// This includes directories that dead processes have left behind, and those of this process if
+    /// `is_over` is true. Directories that another process still uses are skipped.
+    pub async fn restore_ownership<H: OwnershipHelper>(
+        &self,
+        helper: &H,
+        is_over: bool,
+    ) -> Result<(), BackendError> {
+        let records_dir = self.records_dir.clone();
+        if !records_dir.is_dir() {
+            return Ok(());
+        }
+        let mut mine = self.lent.lock().await;
+        if is_over {
+            for (record_path, lent) in mine.drain(..) {
+                let over = LentDirectory { borrower: String::new(), ..lent };
+                write_record(&record_path, &over)
+                    .map_err(|error| failed::<H>(&over.path, &error))?;
+            }
+        }
+        // The lock is held until the end, so that other processes see the final state.
+        let (_lock, all) =
+            blocking(move || Ok((lock_records(&records_dir)?, read(&records_dir)?))).await?;
+        let is_used = |lent: &LentDirectory| !lent.borrower.is_empty() && !is_dead(&lent.borrower);
+        let (used, over): (Vec<_>, Vec<_>) = all.into_iter().partition(|(_, lent)| is_used(lent));
+        let meets = |one: &Path, other: &Path| one.starts_with(other) || other.starts_with(one);
+        let mut first_error = None;
+        for (record_path, lent) in over {
+            if used.iter().any(|(_, it)| meets(&it.path, &lent.path)) {
+                continue;
+            }
+            let path = lent.path.clone();
+            let has_left = blocking(move || match lent.has_left(user()) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+                has_left => has_left,
+            });
+            if has_left.await? {
+                let helped = helper.run_helper("take-back", &path, &record_path).await;
+                if !helped.map_err(|why| failed::<H>(&path, &why))? {
+                    first_error.get_or_insert(failed::<H>(&path, &UNSUPPORTED));
+                }
+            }
+            // If the helper has failed once, it would fail again.
+            let _ = fs::remove_file(&record_path);
+        }
+        first_error.map_or(Ok(()), Err)
+    }
+}
+
+fn failed<H: OwnershipHelper>(path: &Path, error: &dyn std::fmt::Display) -> BackendError {
+    BackendError { code: H::ERROR_CODE, message: format!("{}: {error}", path.display()) }
+}
+
+/// Runs file operations on a separate thread, because they can take long if there are many files.
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> Result<T, BackendError> {
+    let done = spawn_blocking(work).await.unwrap_or_else(|error| Err(io::Error::other(error)));
+    done.map_err(|error| BackendError {
+        code: "agent/lent-directory",
+        message: format!("cannot check the ownership of files: {error}"),
+    })
+}
+
+/// Locks the records of the original state of directories, so that no other process changes them.
+/// The lock ends when the returned file is closed.
+fn lock_records(records_dir: &Path) -> io::Result<File> {
+    let lock = File::create(records_dir.join("lock"))?;
+    lock.lock()?;
+    Ok(lock)
+}
+
+/// Replaces the record of a directory's original state. If the process is killed, either the old or
+/// the new record exists.
+fn write_record(record_path: &Path, lent: &LentDirectory) -> io::Result<()> {
+    let draft = record_path.with_extension("draft");
+    fs::write(&draft, lent.encode())?;
+    fs::rename(&draft, record_path)
+}
+
+fn read(records_dir: &Path) -> io::Result<Vec<(PathBuf, LentDirectory)>> {
+    let mut all = Vec::new();
+    for entry in entries(records_dir)? {
+        let path = entry.path();
+        if path.extension().is_some() || path.ends_with("lock") {
+            continue;
+        }
+        match LentDirectory::decode(&fs::read(&path)?) {
+            Ok(lent) => all.push((path, lent)),
+            // The record has the format of another release.
+            Err(_) => fs::remove_file(&path)?,
+        }
+    }
+    Ok(all)
+}
