@@ -30,8 +30,10 @@ pub fn run(catalog: Option<&str>) -> Result<Vec<Measure>> {
         measures.push(measure(&bench)?);
         eprintln!("measured: {}", measures.last().map_or("", |measure| measure.name.as_str()));
     }
+    measures.extend(bench.steps_in_containers()?);
     measures.extend(bench.saved_directories()?);
     measures.extend(bench.step_with_much_output()?);
+    measures.push(bench.much_output_in_containers()?);
     measures.push(bench.validate(catalog)?);
     measures.push(bench.thousand_tasks()?);
     fs::remove_dir_all(&bench.dir)
@@ -109,6 +111,51 @@ impl Bench {
         })
     }
 
+    /// Measures one step and ten steps on the backend `containers`, relative to `docker run`.
+    fn steps_in_containers(&self) -> Result<Vec<Measure>> {
+        let mut measures = Vec::new();
+        for (steps, name, goal) in [(1, "one", 0.15), (10, "ten", 0.05)] {
+            let file = self.file("containers.yaml", &task_run(steps, "true"))?;
+            // The first run imports the image from Docker, so it is not measured.
+            millis(&mut self.run_tenon("containers", &file))?;
+            let (ours, theirs) = in_turn(
+                || millis(&mut self.run_tenon("containers", &file)),
+                || (0..steps).map(|_| millis(&mut docker_run(&["true"]))).sum::<Result<f64>>(),
+            )?;
+            eprintln!("{name}-step TaskRun: {ours:.0} ms; {name} `docker run`: {theirs:.0} ms");
+            measures.push(Measure {
+                name: format!(
+                    "{name}-step TaskRun on `containers`, relative to {name} `docker run`"
+                ),
+                value: ours / theirs,
+                unit: "×".into(),
+                rival: Some((format!("{name} docker run"), 1.0)),
+                goal: Goal::AtMost(goal),
+            });
+        }
+        Ok(measures)
+    }
+
+    /// Measures a step that prints a million lines on the backend `containers`, relative to the
+    /// same step on Docker. Fails if a line is missing.
+    fn much_output_in_containers(&self) -> Result<Measure> {
+        let file = self.file("talk.yaml", &task_run(1, &output_script()))?;
+        let output = self.dir.join("talk.json");
+        let measure = |backend: &str| {
+            let to = File::create(&output).map_err(|error| error.to_string())?;
+            let duration = millis(self.run_tenon(backend, &file).stdout(to))?;
+            check_lines(&output).map(|()| duration)
+        };
+        let (ours, theirs) = in_turn(|| measure("containers"), || measure("docker"))?;
+        Ok(Measure {
+            name: "1,000,000 lines on `containers`, relative to Tenon on Docker".to_owned(),
+            value: ours / theirs,
+            unit: "×".into(),
+            rival: Some(("Tenon on Docker".to_owned(), 1.0)),
+            goal: Goal::AtMost(1.0),
+        })
+    }
+
     fn one_step_on_the_host(&self) -> Result<Measure> {
         let file = self.file("host.yaml", &task_run(1, "true"))?;
         let (ours, theirs) = in_turn(
@@ -127,10 +174,7 @@ impl Bench {
     /// Measures a step that prints a million lines: the lines per second, and the memory that
     /// `tenon` needs. Fails if a line is missing.
     fn step_with_much_output(&self) -> Result<Vec<Measure>> {
-        let line = "x".repeat(93);
-        let script = format!(
-            r#"awk 'BEGIN {{ for (i = 1; i <= {LINES}; i++) printf "%06d {line}\n", i % 1000000 }}'"#
-        );
+        let script = output_script();
         let file = self.file("talk.yaml", &task_run(1, &script))?;
         let mut rates = Vec::new();
         let mut peaks = Vec::new();
@@ -257,6 +301,14 @@ fn task_run(steps: usize, script: &str) -> String {
         yaml += &format!("    - image: busybox\n      script: |\n        {script}\n");
     }
     yaml
+}
+
+/// Returns a script that prints [`LINES`] numbered lines of 100 bytes.
+fn output_script() -> String {
+    let line = "x".repeat(93);
+    format!(
+        r#"awk 'BEGIN {{ for (i = 1; i <= {LINES}; i++) printf "%06d {line}\n", i % 1000000 }}'"#
+    )
 }
 
 fn docker_run(argv: &[&str]) -> Command {
