@@ -100,6 +100,25 @@ fn a_shell_sees_the_changes_of_a_kept_step() {
 }
 
 #[test]
+fn a_cached_task_runs_only_once() {
+    let tenon = Tenon::containers();
+    let yaml = r#"
+apiVersion: tekton.dev/v1
+kind: PipelineRun
+metadata: {name: p}
+spec:
+  pipelineSpec:
+    tasks:
+    - name: t
+      taskSpec:
+        metadata: {annotations: {tenon.dev/cache: "true"}}
+        steps: [{image: busybox, script: echo ran}]
+"#;
+    let lines = [0, 1].map(|_| tenon.run(yaml, &["-o", "json"]).expect(0).log().len());
+    assert_eq!(lines, [1, 0]);
+}
+
+#[test]
 fn the_doctor_names_the_mode() {
     let names = ["root", "user with subordinate IDs", "user with one ID"];
     for (mode, name) in Mode::ALL.into_iter().zip(names) {
@@ -125,7 +144,7 @@ fn without_docker_a_run_uses_an_image_from_an_archive() {
     let archive = fs::File::create(tenon.dir().join("busybox.tar")).unwrap();
     assert!(save.args(["save", "busybox"]).stdout(archive).status().unwrap().success());
     tenon.tenon(&["images", "load", "busybox.tar"]).expect(0);
-    let yaml = task_run(json!({"steps": [{"script": "test -e /usr/share/doc || echo image"}]}));
+    let yaml = task_run(json!({"steps": [{"script": "test -e /usr/bin/docker || echo image"}]}));
     let said = tenon.run(&yaml, &["-o", "json"]).expect(0);
     assert_eq!(said.log(), ["image"]);
     assert!(

@@ -10,6 +10,7 @@
 
 pub mod breakpoint;
 pub mod frame;
+pub mod fs_group;
 mod image_launch;
 mod launch;
 pub mod lent;

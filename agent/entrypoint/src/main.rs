@@ -8,6 +8,7 @@
 //! - `purge` deletes the content of directories in which steps of another user worked.
 //! - `lend` gives steps of other users access to a directory. `take-back` makes the user the owner
 //!   of the new files.
+//! - `fs-group` gives the files of a volume to a group.
 //! - `kill-all` kills all processes of a container.
 //! - `relay`, `ask` and `connect` act for an agent that shares neither files nor a network with the
 //!   Docker daemon.
@@ -24,6 +25,7 @@ mod run;
 mod sys;
 mod tty;
 
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -65,6 +67,10 @@ fn main() -> ExitCode {
         (Some("take-back"), Some(directory), Some(note)) => {
             lend::take_back(directory.as_ref(), note.as_ref())
         }
+        (Some("fs-group"), Some(group), Some(directory)) => match group.to_string_lossy().parse() {
+            Ok(group) => fs_group(directory.as_ref(), group, arguments.any(|it| it == "read-only")),
+            Err(_) => usage(),
+        },
         (Some("kill-all"), None, None) => kill_all(),
         _ => usage(),
     }
@@ -73,11 +79,21 @@ fn main() -> ExitCode {
 fn usage() -> ExitCode {
     eprintln!(
         "usage: tenon-entrypoint run SPEC | shell SPEC INPUT [COLUMNSxROWS] | pause [SECONDS] | \
-         launch [PID:START] | sandbox | \
-         enter PID:START COMMAND... | purge DIR... | lend DIR NOTE | take-back DIR NOTE | kill-all | relay | \
+         launch [PID:START] | sandbox | enter PID:START COMMAND... | purge DIR... | \
+         lend DIR NOTE | take-back DIR NOTE | fs-group GID DIR [read-only] | kill-all | relay | \
          ask HOST PORT | connect HOST PORT"
     );
     ExitCode::from(2)
+}
+
+fn fs_group(directory: &Path, group: u32, read_only: bool) -> ExitCode {
+    match tenon_entrypoint::fs_group::give_to_group(directory, group, read_only) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("{}: {error}", directory.display());
+            ExitCode::FAILURE
+        }
+    }
 }
 
 /// Kills all processes of the container except this one and process 1, which only its parent can

@@ -106,6 +106,7 @@ pub fn build(
         std::fs::write(dir.ready_file(), b"")?;
     }
     let volumes = volumes::make(dir, machine, pod, &materials)?;
+    let fs_group = super::fs_group::apply(pod, &machine.claims, &volumes)?;
     let mut warnings = Vec::new();
     if !dir.private_in_memory() {
         warnings.push(
@@ -148,6 +149,7 @@ pub fn build(
         dns: pod.dns.clone(),
         host_network: pod.host_network,
         test_reports: pod.annotations.get(test_reports::ANNOTATION).cloned().unwrap_or_default(),
+        fs_group,
         warnings,
         remembering: task.remembering.clone().map(|it| it.images.into_iter().collect()),
         ..PodPlan::default()

@@ -1,27 +1,16 @@
 //! Applies the `fsGroup` of a Pod: gives the files in its volumes to this group, and allows the
 //! group to access them, like the kubelet.
-//!
-//! Other tasks can change a claim at the same time. Therefore each file is opened without following
-//! symbolic links, and the changes apply to the open file instead of its path.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs;
 use std::io;
-use std::os::fd::AsRawFd as _;
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, chown};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use tenon_entrypoint::fs_group::{directory_mode, give_to_group};
 use tenon_tekton::pod::Pod;
 
-/// The permission bits that the group gets for the files of a writable volume.
-const WRITABLE_FILE_MODE: u32 = 0o660;
-/// The permission bits that the group gets for the files of a read-only volume.
-const READ_ONLY_FILE_MODE: u32 = 0o440;
-/// The permission bits that directories get in addition to those for files. The setgid bit makes
-/// new files belong to the same group.
-const DIRECTORY_MODE: u32 = 0o2110;
-/// The maximum depth of subdirectories whose group is changed. The search keeps one file open for
-/// each level.
-const MAX_DEPTH: usize = 100;
+use super::Claims;
+use super::build::Volumes;
 
 /// The group that the files in a Pod's volumes must belong to (`fsGroup`), and when they are
 /// changed.
@@ -49,7 +38,7 @@ impl FsGroup {
     /// root directory already belongs to the group.
     pub fn apply_to_claim(self, root: &Path, read_only: bool) -> io::Result<()> {
         let kept = fs::metadata(root)?;
-        let all = DIRECTORY_MODE | if read_only { READ_ONLY_FILE_MODE } else { WRITABLE_FILE_MODE };
+        let all = directory_mode(read_only);
         if self.on_mismatch && kept.gid() == self.group && kept.mode() & all == all {
             return Ok(());
         }
@@ -58,55 +47,49 @@ impl FsGroup {
 
     /// Gives all files of a volume that was created for this Pod to the group.
     pub fn apply(self, root: &Path, read_only: bool) -> io::Result<()> {
-        match self.apply_group(
-            root,
-            if read_only { READ_ONLY_FILE_MODE } else { WRITABLE_FILE_MODE },
-            0,
-        ) {
-            // An agent that is not root cannot change the group. This is acceptable, because it
-            // runs all steps as the same user.
+        match give_to_group(root, self.group, read_only) {
+            // An agent that is not root cannot change the group. The backend `containers` then
+            // changes it in its user namespace.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
             given => given,
         }
     }
-
-    fn apply_group(self, path: &Path, files: u32, depth: usize) -> io::Result<()> {
-        let entry = match open(path) {
-            // Another process has removed the file.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            opened => opened?,
-        };
-        let known = entry.metadata()?;
-        if known.is_symlink() {
-            return Ok(());
-        }
-        let here = PathBuf::from(format!("/proc/self/fd/{}", entry.as_raw_fd()));
-        let wanted =
-            known.mode() & 0o7777 | files | if known.is_dir() { DIRECTORY_MODE } else { 0 };
-        let is_the_groups = known.gid() == self.group;
-        if !is_the_groups {
-            chown(&here, None, Some(self.group))?;
-        }
-        if !is_the_groups || known.mode() & 0o7777 != wanted {
-            fs::set_permissions(&here, fs::Permissions::from_mode(wanted))?;
-        }
-        if known.is_dir() && depth < MAX_DEPTH {
-            for inner in fs::read_dir(&here)? {
-                self.apply_group(&here.join(inner?.file_name()), files, depth + 1)?;
-            }
-        }
-        Ok(())
-    }
 }
 
-/// Opens a file or directory of any type, only to read and change its owner and permissions.
-fn open(path: &Path) -> io::Result<File> {
-    OpenOptions::new().read(true).custom_flags(libc::O_PATH | libc::O_NOFOLLOW).open(path)
+/// The volumes of a Pod that must belong to its `fsGroup`.
+#[derive(Clone, Debug)]
+pub struct GroupedVolumes {
+    pub group: u32,
+    /// The directory of each volume on this machine, and whether the volume is read-only.
+    pub volumes: Vec<(PathBuf, bool)>,
+}
+
+/// Gives the files in the volumes of a Pod to its `fsGroup`, and returns these volumes. Directories
+/// that the user has specified are not changed. Returns `None` if the Pod has no `fsGroup`.
+pub(super) fn apply(
+    pod: &Pod,
+    claims: &Claims,
+    locations: &Volumes,
+) -> io::Result<Option<GroupedVolumes>> {
+    let Some(group) = FsGroup::of(pod) else { return Ok(None) };
+    let mut volumes = Vec::new();
+    for volume in &pod.volumes {
+        let Some(location) = locations.get(&volume.name) else { continue };
+        let (source, read_only) = (&location.source, location.read_only);
+        match &volume.persistent_volume_claim {
+            Some(claim) if claims.is_user_directory(&claim.claim_name) => continue,
+            Some(_) => group.apply_to_claim(source, read_only)?,
+            None if location.on_host || volume.csi.is_some() => continue,
+            None => group.apply(source, read_only)?,
+        }
+        volumes.push((source.clone(), read_only));
+    }
+    Ok(Some(GroupedVolumes { group: group.group, volumes }))
 }
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::symlink;
+    use std::os::unix::fs::{PermissionsExt as _, symlink};
 
     use serde_json::json;
 

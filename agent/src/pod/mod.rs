@@ -28,6 +28,7 @@ pub(crate) use dir::{
     READY_CONTENT, entries, is_executable, make_dir, private_base, remove_tree, runs_dir,
     unique_number, user,
 };
+pub use fs_group::GroupedVolumes;
 pub use materials::{ConfigMapValues, Materials, SecretValues};
 pub use plan::{
     Bind, ContainerCommand, ContainerKind, ContainerPlan, Env, Identity, PodPlan, PodRefusal,

@@ -14,6 +14,7 @@ use tenon_entrypoint::Spec;
 use tenon_tekton::k8s::{Lifecycle, Probe};
 use tenon_tekton::pod::Dns;
 
+use super::GroupedVolumes;
 use crate::policy::Rights;
 
 /// The name of the file in [`ContainerPlan::spec_dir`] that tells the entrypoint what to run.
@@ -37,6 +38,10 @@ pub struct PodPlan {
     pub dns: Dns,
     /// Whether the containers use the network of the machine instead of their own.
     pub host_network: bool,
+    /// The volumes that belong to the `fsGroup` of the Pod. They are not stored for a restarted
+    /// agent, because they are only needed before the containers start.
+    #[serde(skip)]
+    pub fs_group: Option<GroupedVolumes>,
     /// The secret values that are masked in the output of the containers.
     pub secrets: Vec<Vec<u8>>,
     /// The contents of `.dockerconfigjson` files, with the credentials for pulling images.

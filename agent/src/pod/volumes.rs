@@ -16,7 +16,6 @@ use tenon_tekton::pod::{DIRECTORY_DRIVER, Pod};
 use super::build::{BuildError, MachineContext, VisibleFiles};
 use super::dir::make_dir;
 use super::env::{container_resource_field, pod_field};
-use super::fs_group::FsGroup;
 use super::{Claims, Materials, PodDir, PodRefusal, paths, quantity};
 use crate::policy::Policy;
 use crate::test_reports;
@@ -64,32 +63,11 @@ pub fn make(
     materials: &Materials,
 ) -> Result<BTreeMap<String, VolumeLocation>, BuildError> {
     let mut made = BTreeMap::new();
-    let group = FsGroup::of(pod);
     for volume in &pod.volumes {
         let mounted = make_one(dir, machine, pod, materials, volume)?;
-        if let Some(group) = group {
-            apply_group(group, machine, volume, &mounted)?;
-        }
         made.insert(volume.name.clone(), mounted);
     }
     Ok(made)
-}
-
-/// Gives the files of a volume to the group that the Pod specifies as `fsGroup`. Directories that
-/// the user has specified are not changed.
-fn apply_group(
-    group: FsGroup,
-    machine: &MachineContext,
-    volume: &Volume,
-    mounted: &VolumeLocation,
-) -> io::Result<()> {
-    let VolumeLocation { source, read_only, on_host, .. } = mounted;
-    match &volume.persistent_volume_claim {
-        Some(claim) if machine.claims.is_user_directory(&claim.claim_name) => Ok(()),
-        Some(_) => group.apply_to_claim(source, *read_only),
-        None if *on_host || volume.csi.is_some() => Ok(()),
-        None => group.apply(source, *read_only),
-    }
 }
 
 fn make_one(

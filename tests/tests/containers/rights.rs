@@ -14,8 +14,7 @@ grep -E '^(CapEff|CapBnd|NoNewPrivs|Seccomp):' /proc/self/status
 echo "masked: $(cat /proc/keys /proc/timer_list 2>/dev/null | wc -c) $(ls /sys/firmware | wc -l)"
 echo "process 1: $(cat /proc/1/comm)"
 for name in null zero full random urandom tty ptmx kmsg; do try "test -c /dev/$name"; done
-try 'test -w /proc/sys/kernel/domainname'
-try 'mkdir /sys/fs/cgroup/mine'
+try 'echo other > /proc/sys/kernel/domainname'
 try 'unshare -U true'
 try 'mount -t tmpfs none /dev/shm'
 try 'hostname other'

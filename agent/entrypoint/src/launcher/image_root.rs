@@ -22,6 +22,8 @@ use super::mounts::{self, describe_failure, mount, pivot, set_attributes, unmoun
 const SKELETON: &str = "skeleton";
 /// The directory on which the overlay is mounted before it becomes the root.
 const MERGED: &str = "merged";
+/// The suffix that turns the path of an overlay's upper directory into that of its work directory.
+const WORK_SUFFIX: &str = ".work";
 
 /// Creates the root file system of the container, makes it the root of this process, and changes to
 /// the container's working directory.
@@ -115,11 +117,9 @@ fn attach(one: &Mount, source: Option<DetachedMount>) -> io::Result<()> {
 /// Mounts the overlay of the image's layers on [`MERGED`]. `staging` is the working directory.
 fn mount_layers(staging: &str, image: &ImageLaunch) -> io::Result<()> {
     let upper = image.changes.as_deref().unwrap_or("changes");
-    let work = format!("{upper}.work");
-    if fs::exists(&work)? {
-        // The kernel refuses the work directory of an earlier volatile mount.
-        fs::remove_dir_all(&work)?;
-    }
+    let work = format!("{upper}{WORK_SUFFIX}");
+    // The kernel refuses the work directory of an earlier volatile mount.
+    remove_work_directory(image);
     fs::create_dir_all(upper)?;
     fs::create_dir(&work)?;
     // The options must fit in one page and cannot contain commas. Therefore they contain relative
@@ -142,6 +142,15 @@ fn mount_layers(staging: &str, image: &ImageLaunch) -> io::Result<()> {
     }
     let flags = if image.privileged { 0 } else { libc::MS_NODEV };
     mount(Some("overlay"), &format!("{staging}/{MERGED}"), Some("overlay"), flags, Some(&options))
+}
+
+/// Removes the work directory of a container's overlay, which is useless when the container has
+/// ended. Removing directories is slow on some disks, so each launcher does this in parallel to the
+/// later steps. If it fails, the agent removes the directory with the attempt.
+pub fn remove_work_directory(image: &ImageLaunch) {
+    if let Some(upper) = &image.changes {
+        let _ = fs::remove_dir_all(format!("{upper}{WORK_SUFFIX}"));
+    }
 }
 
 fn describe_overlay_failure(error: io::Error) -> String {

@@ -86,6 +86,7 @@ fn try_launch(sandbox: Option<&OsStr>) -> Result<u8, String> {
     };
     let code = supervise(child, exit_code.is_none().then_some(&input), &signals);
     drop(control_groups);
+    launch.image.iter().for_each(image_root::remove_work_directory);
     if let Some(file) = &mut exit_code {
         // If the file remains empty, the agent assumes that the container was killed.
         let _ = file.write_all(code.to_string().as_bytes());

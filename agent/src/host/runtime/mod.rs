@@ -25,7 +25,7 @@ use tenon_images::{ImageStore, Ownership, StoreOptions, SubordinateIds, UserName
 
 use crate::backend::{BackendError, BackendOptions, Sink};
 use crate::lending::{LentDirectories, OwnershipHelper};
-use crate::pod::{make_dir, user};
+use crate::pod::{GroupedVolumes, make_dir, user};
 use control_groups::Hierarchies;
 use network::Connector;
 
@@ -100,6 +100,27 @@ impl Runtime {
         if self.user_namespace.is_some() {
             // The caller notices if some files could not be removed.
             self.command_as_root().arg("purge").arg(directory).stdin(Stdio::null()).output()?;
+        }
+        Ok(())
+    }
+
+    /// Gives the volumes of a Pod to its `fsGroup` as containers see this group. This is only
+    /// necessary if the agent is not root. If the volumes cannot be changed, the user is warned.
+    async fn apply_fs_group(&self, grouped: &GroupedVolumes, sink: &dyn Sink) -> io::Result<()> {
+        let group = match self.ownership {
+            Ownership::Root => return Ok(()),
+            Ownership::Subordinate(_) => grouped.group,
+            // SAFETY: `getegid` has no preconditions.
+            Ownership::SingleId => unsafe { libc::getegid() },
+        };
+        for (directory, read_only) in &grouped.volumes {
+            let mut command = tokio::process::Command::from(self.command_as_root());
+            command.arg("fs-group").arg(group.to_string()).arg(directory);
+            let output = command.args(read_only.then_some("read-only")).output().await?;
+            if !output.status.success() {
+                let (group, why) = (grouped.group, String::from_utf8_lossy(&output.stderr));
+                sink.note(&format!("warning: cannot apply fsGroup {group}: {}", why.trim())).await;
+            }
         }
         Ok(())
     }

@@ -40,7 +40,13 @@ impl SandboxPlan {
         for bind in plan.containers().flat_map(|it| &it.binds).filter(|_| !keeps_files) {
             let Some(size) = bind.size_limit else { continue };
             let found = fs::metadata(&bind.source)?;
-            let group = if *ownership == Ownership::Root { found.gid() } else { 0 };
+            let group = match ownership {
+                Ownership::Root => found.gid(),
+                Ownership::Subordinate(ids) if found.gid() != ids.gid => {
+                    found.gid().checked_sub(ids.gids.start).map_or(0, |offset| offset + 1)
+                }
+                _ => 0,
+            };
             let options = format!("size={size},mode={:o},gid={group}", found.mode() & 0o7777);
             memory_volumes.push((path_to_text(&fs::canonicalize(&bind.source)?)?, options));
         }

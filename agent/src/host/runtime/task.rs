@@ -110,10 +110,18 @@ impl Runtime {
         plan: &PodPlan,
         images: Vec<ContainerImage>,
     ) -> Result<PreparedTask, Failure> {
+        if let Some(grouped) = &plan.fs_group {
+            self.apply_fs_group(grouped, attempt.sink).await?;
+        }
+        // If containers have only one group, all their files appear to belong to it.
+        let only_group = plan.fs_group.as_ref().filter(|_| !self.has_other_users());
         let (mut requests, mut containers) = (Vec::new(), Vec::new());
         for (container, image) in plan.containers().zip(&images) {
             check_app_armor(container)?;
             let mut user = resolve_user(attempt, container, image)?;
+            if let (Some(grouped), None) = (only_group, container.identity.group) {
+                user.gid = grouped.group;
+            }
             let config = &image.config;
             write_spec(container, &config.entrypoint, &config.cmd, &config.stop_signal)?;
             let is_other_user = user.uid != 0 && user.exists_in(&self.ownership);

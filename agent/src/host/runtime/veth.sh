@@ -14,8 +14,7 @@ add_rule filter FORWARD -o tenon+ -m conntrack ! --ctstate RELATED,ESTABLISHED -
 add_rule filter FORWARD -o tenon+ -j ACCEPT
 add_rule filter FORWARD -i tenon+ -j ACCEPT
 add_rule nat POSTROUTING -s 10.213.0.0/16 -j MASQUERADE
-read -r forwards </proc/sys/net/ipv4/ip_forward
-if [ "$forwards" = 0 ]; then
+if [ "$(cat /proc/sys/net/ipv4/ip_forward)" = 0 ]; then
     # The machine must not become a router for other traffic than that of tasks.
     iptables -w -P FORWARD DROP
     echo 1 >/proc/sys/net/ipv4/ip_forward

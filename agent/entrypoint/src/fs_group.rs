@@ -1,0 +1,71 @@
+//! Gives the files of a volume to a group, and allows the group to access them.
+//!
+//! Other tasks can change a claim at the same time. Therefore each file is opened without following
+//! symbolic links, and the changes apply to the open file instead of its path.
+
+use std::fs::{self, File, OpenOptions};
+use std::io;
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, chown};
+use std::path::{Path, PathBuf};
+
+/// The permission bits that the group gets for the files of a writable volume.
+const WRITABLE_FILE_MODE: u32 = 0o660;
+/// The permission bits that the group gets for the files of a read-only volume.
+const READ_ONLY_FILE_MODE: u32 = 0o440;
+/// The permission bits that directories get in addition to those for files. The setgid bit makes
+/// new files belong to the same group.
+const DIRECTORY_MODE: u32 = 0o2110;
+/// The maximum depth of subdirectories whose group is changed. The search keeps one file open for
+/// each level.
+const MAX_DEPTH: usize = 100;
+
+/// Gives all files in a directory to a group, as the kubelet does for the `fsGroup` of a Pod.
+///
+/// # Errors
+/// Fails if the group or the permissions of a file cannot be changed.
+pub fn give_to_group(root: &Path, group: u32, read_only: bool) -> io::Result<()> {
+    change_tree(root, group, file_mode(read_only), 0)
+}
+
+/// Returns the permission bits that [`give_to_group`] adds to each directory.
+#[must_use]
+pub fn directory_mode(read_only: bool) -> u32 {
+    DIRECTORY_MODE | file_mode(read_only)
+}
+
+fn file_mode(read_only: bool) -> u32 {
+    if read_only { READ_ONLY_FILE_MODE } else { WRITABLE_FILE_MODE }
+}
+
+fn change_tree(path: &Path, group: u32, files: u32, depth: usize) -> io::Result<()> {
+    let entry = match open(path) {
+        // Another process has removed the file.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        opened => opened?,
+    };
+    let known = entry.metadata()?;
+    if known.is_symlink() {
+        return Ok(());
+    }
+    let here = PathBuf::from(format!("/proc/self/fd/{}", entry.as_raw_fd()));
+    let wanted = known.mode() & 0o7777 | files | if known.is_dir() { DIRECTORY_MODE } else { 0 };
+    let is_the_groups = known.gid() == group;
+    if !is_the_groups {
+        chown(&here, None, Some(group))?;
+    }
+    if !is_the_groups || known.mode() & 0o7777 != wanted {
+        fs::set_permissions(&here, fs::Permissions::from_mode(wanted))?;
+    }
+    if known.is_dir() && depth < MAX_DEPTH {
+        for inner in fs::read_dir(&here)? {
+            change_tree(&here.join(inner?.file_name()), group, files, depth + 1)?;
+        }
+    }
+    Ok(())
+}
+
+/// Opens a file or directory of any type, only to read and change its owner and permissions.
+fn open(path: &Path) -> io::Result<File> {
+    OpenOptions::new().read(true).custom_flags(libc::O_PATH | libc::O_NOFOLLOW).open(path)
+}
