@@ -65,7 +65,7 @@ impl Tenon {
     /// Starts all commands through another command, which runs as root and receives them as its
     /// last arguments.
     pub fn wrapped_in(mut self, wrapper: &[&str]) -> Tenon {
-        self.wrapper = wrapper.iter().map(|&word| word.to_owned()).collect();
+        self.wrapper.splice(0..0, wrapper.iter().map(|&word| word.to_owned()));
         self
     }
 

@@ -1,6 +1,8 @@
 //! The requests with which the agent runs a task in container images: one [`Sandbox`] for the task,
 //! and one [`ImageLaunch`] for each of its containers.
 
+use std::net::Ipv4Addr;
+
 use crate::wire::{DecodeError, Decoder, Encoder};
 
 const SANDBOX_MAGIC: &[u8; 8] = b"TENSBOX1";
@@ -117,13 +119,28 @@ pub struct Sandbox {
     /// The command that connects a new network namespace to the host's network. The path of the
     /// namespace is appended to it. If the command is empty, the task uses the host's network.
     pub network_command: Vec<String>,
+    /// The interface that the sandbox creates for `network_command`. With `None`, the command
+    /// creates the interface itself.
+    pub tap: Option<TapInterface>,
     /// The directories on the host that the containers see as tmpfs, each with its mount options.
     pub memory_volumes: Vec<(String, String)>,
     /// Whether the sandbox continues to exist when the agent ends.
     pub outlives: bool,
 }
 
+/// A tap interface in the network of a task. The length of its network prefix is 24 bits.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TapInterface {
+    pub name: String,
+    pub address: Ipv4Addr,
+    pub gateway: Ipv4Addr,
+}
+
 impl Sandbox {
+    /// The second line that a sandbox prints if its network command has succeeded. Otherwise, this
+    /// line contains the error message.
+    pub const CONNECTED: &str = "connected";
+
     /// Encodes the request for the launcher's standard input, preceded by its length.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
@@ -131,6 +148,11 @@ impl Sandbox {
         e.bytes.extend_from_slice(SANDBOX_MAGIC);
         e.bool(self.user_namespace);
         e.strings(&self.network_command);
+        e.option(self.tap.as_ref(), |e, tap| {
+            e.str(&tap.name);
+            e.u32(tap.address.into());
+            e.u32(tap.gateway.into());
+        });
         e.pairs(&self.memory_volumes);
         e.bool(self.outlives);
         let mut framed = Encoder::default();
@@ -150,6 +172,13 @@ impl Sandbox {
         let sandbox = Self {
             user_namespace: d.bool()?,
             network_command: d.strings()?,
+            tap: d.option(|d| {
+                Ok(TapInterface {
+                    name: d.str()?,
+                    address: d.u32()?.into(),
+                    gateway: d.u32()?.into(),
+                })
+            })?,
             memory_volumes: d.pairs()?,
             outlives: d.bool()?,
         };

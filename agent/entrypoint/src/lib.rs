@@ -20,7 +20,7 @@ mod spec;
 mod typed;
 mod wire;
 
-pub use image_launch::{ControlGroup, ImageLaunch, Sandbox};
+pub use image_launch::{ControlGroup, ImageLaunch, Sandbox, TapInterface};
 pub use launch::{KILL_SIGNAL, Launch, Mount, Source};
 pub use spec::{CredentialFile, Mode, OnError, Spec, WaitFile, When, WhenOperator};
 pub use typed::{TerminalInput, TerminalSize, TypedReader};

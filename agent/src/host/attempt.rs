@@ -366,10 +366,7 @@ impl Containers for HostContainers<'_> {
         // that.
         self.wait_for_exits().await;
         if let (Some(runtime), Some(sandbox)) = (&self.backend.runtime, self.sandbox.take()) {
-            if !sandbox.has_own_network() {
-                runtime.explain_port_collision(&self.attempt, plan).await;
-            }
-            sandbox.stop().await;
+            runtime.stop_sandbox(&self.attempt, plan, sandbox).await;
         }
         if self.attempt.adopted {
             launcher_files::kill_all(self.attempt.dir.root()).await;

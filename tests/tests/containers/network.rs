@@ -44,32 +44,47 @@ fn without_pasta_a_port_collision_is_explained() {
     assert!(words.contains("install the package passt"), "{output}");
 }
 
-/// Runs `tenon` in a network namespace of its own, without the device that pasta needs. A web
-/// server in another namespace has no route to tasks, so it can only respond if Tenon uses NAT.
+/// Runs its arguments in a network namespace of its own, next to another namespace with a web
+/// server. The server has no route to tasks, so it can only respond if Tenon translates addresses.
 const MACHINE_WITH_NEIGHBOUR: &str = r#"set -e
-mount -t tmpfs tmpfs /dev/net
 mount -t tmpfs tmpfs /run
 mount --bind resolv.conf /etc/resolv.conf
 ip netns add neighbour
 ip link add outside type veth peer name eth0 netns neighbour
 ip address add 198.51.100.1/24 dev outside
 ip link set outside up
+ip route add default via 198.51.100.2
 ip -n neighbour address add 198.51.100.2/24 dev eth0
 ip -n neighbour link set eth0 up
 nsenter --net=/run/netns/neighbour busybox httpd -f -p 80 -h . &
 trap "kill $!" EXIT
+for try in $(seq 600); do busybox wget -qO /dev/null 198.51.100.2 && break; sleep 0.1; done
 "$@""#;
 
-#[test]
-fn root_needs_no_pasta_for_separate_networks() {
-    let tenon = Tenon::containers();
+/// Runs a step that prints its gateway and fetches a page from another machine, as its first
+/// action. Returns the output. `set_up` is a shell command that changes the machine before.
+fn fetch_from_neighbour(tenon: Tenon, set_up: &str) -> Vec<String> {
+    // The first run imports the image, and shows that pasta works. Later runs do not wait for pasta.
     tenon.run(&task_run(json!({"steps": [{"script": "true"}]})), &[]).expect(0);
     tenon.file("index.html", "neighbour\n");
     tenon.file("resolv.conf", "nameserver 198.51.100.2\n");
-    let script = "ip route | grep -o 'via 10.213.0.1'
-        for try in 1 2 3 4 5; do wget -qO- 198.51.100.2 2>/dev/null && break; sleep 1; done";
+    let script = "wget -qO- 198.51.100.2; ip route | grep -o 'via [0-9.]*'";
     tenon.file("t.yaml", &task_run(json!({"steps": [{"script": script}]})));
-    let wrapper = ["unshare", "--mount", "--net", "sh", "-c", MACHINE_WITH_NEIGHBOUR, "sh"];
-    let said = tenon.wrapped_in(&wrapper).tenon(&["run", "-f", "t.yaml", "-o", "json"]).expect(0);
-    assert_eq!(said.log(), ["via 10.213.0.1", "neighbour"], "{}", said.stderr);
+    let machine = format!("{set_up}\n{MACHINE_WITH_NEIGHBOUR}");
+    let tenon = tenon.wrapped_in(&["unshare", "--mount", "--net", "sh", "-c", &machine, "sh"]);
+    tenon.tenon(&["run", "-f", "t.yaml", "-o", "json"]).expect(0).log()
+}
+
+#[test]
+fn a_step_reaches_other_machines_while_pasta_is_still_starting() {
+    for mode in Mode::ALL {
+        let log = fetch_from_neighbour(Tenon::containers_as(mode), "");
+        assert_eq!(log, ["neighbour", "via 10.0.2.2"], "{mode:?}");
+    }
+}
+
+#[test]
+fn root_needs_no_pasta_for_separate_networks() {
+    let log = fetch_from_neighbour(Tenon::containers(), "mount -t tmpfs tmpfs /dev/net");
+    assert_eq!(log, ["neighbour", "via 10.213.0.1"]);
 }

@@ -15,6 +15,7 @@ mod detached;
 mod enter;
 mod identity;
 mod image_root;
+mod interfaces;
 mod kernel_files;
 mod mounts;
 mod namespaces;

@@ -4,6 +4,7 @@ use std::fs;
 use std::io;
 use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd};
 
+use super::interfaces::enable_loopback;
 use super::mounts::check;
 
 /// The name in `/proc/<pid>/ns` and the flag of each kind of namespace that can be joined.
@@ -122,19 +123,6 @@ pub fn create_network() -> Result<(), String> {
     // The kernel only accepts groups that exist in the user namespace.
     let _ = ["0 2147483647", "0 0"].iter().find(|range| set("ping_group_range", range).is_ok());
     Ok(())
-}
-
-fn enable_loopback() -> io::Result<()> {
-    // SAFETY: an all-zero `ifreq` is valid, and the new descriptor has no other owner.
-    unsafe {
-        let socket = libc::socket(libc::AF_INET, libc::SOCK_DGRAM | libc::SOCK_CLOEXEC, 0);
-        check(socket.into())?;
-        let socket = OwnedFd::from_raw_fd(socket);
-        let mut request: libc::ifreq = std::mem::zeroed();
-        request.ifr_name[..2].copy_from_slice(&[b'l' as libc::c_char, b'o' as libc::c_char]);
-        request.ifr_ifru.ifru_flags = libc::IFF_UP as libc::c_short;
-        check(libc::ioctl(socket.as_raw_fd(), libc::SIOCSIFFLAGS as _, &raw const request).into())
-    }
 }
 
 /// Moves this process to the namespaces of a task's sandbox. `sandbox` consists of the process ID,

@@ -1,5 +1,6 @@
 //! The command `sandbox`. It creates the namespaces that all containers of a task share, and keeps
-//! them until the agent ends it. It prints one line when the containers can start.
+//! them until the agent ends it. It prints one line when the namespaces exist, and a second line
+//! with the result of connecting the network.
 //!
 //! The outer process is a member of these namespaces, and launchers join them through its process
 //! ID. The inner process starts the program that connects the network. It is process 1 of a PID
@@ -11,7 +12,7 @@ use std::process::{Command, Stdio};
 use tenon_entrypoint::Sandbox;
 
 use super::mounts::{describe_failure, mount};
-use super::{fork, identity, namespaces, read_request, start_session, supervise};
+use super::{fork, identity, interfaces, namespaces, read_request, start_session, supervise};
 use crate::sys::{self, Signals};
 
 /// Creates the sandbox that is described on standard input, and waits until it is ended.
@@ -32,15 +33,19 @@ pub fn run() -> Result<u8, String> {
             // The outer process has failed, and reports the reason.
             return Ok(0);
         }
-        connect_network(&sandbox.network_command, &namespace_path)?;
-        // If the agent has ended in the meantime, nobody needs the line.
-        let _ = writeln!(io::stdout(), "ready");
+        // If the agent has ended in the meantime, nobody needs these lines.
+        let _ = writeln!(io::stdout(), "created");
+        let failure = connect_network(&sandbox.network_command, &namespace_path).err();
+        let _ = writeln!(io::stdout(), "{}", failure.as_deref().unwrap_or(Sandbox::CONNECTED));
         loop {
             sys::wait(&mut [], None);
         }
     };
     if !sandbox.network_command.is_empty() {
         namespaces::create_network()?;
+    }
+    if let Some(tap) = &sandbox.tap {
+        interfaces::create_tap(tap).map_err(|e| format!("cannot create a tap interface: {e}"))?;
     }
     mount_memory_volumes(&sandbox.memory_volumes)?;
     // pasta drops most capabilities, and can then only open the namespace of a process that has no

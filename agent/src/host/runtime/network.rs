@@ -3,11 +3,12 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Seek as _, SeekFrom};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use tenon_entrypoint::TapInterface;
 use tenon_tekton::pod::Dns;
 
 use super::Limitation;
@@ -15,11 +16,13 @@ use crate::native::programs::in_path;
 use crate::pod::{PodPlan, user};
 
 /// The IPv4 address of each task whose network pasta connects.
-const TASK_ADDRESS: &str = "10.0.2.100";
+const TASK_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 0, 2, 100);
 /// The address of the default gateway that pasta provides.
-const GATEWAY_ADDRESS: &str = "10.0.2.2";
+const GATEWAY_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 0, 2, 2);
 /// The address at which pasta forwards DNS queries to the resolver of the machine.
 const DNS_ADDRESS: &str = "10.0.2.3";
+/// The name of the interface through which a task reaches other networks.
+const INTERFACE: &str = "eth0";
 /// The device through which pasta exchanges packets with the network of a task.
 const TUN_DEVICE: &str = "/dev/net/tun";
 /// The names of the files in `/etc` that each task gets instead of those of its images.
@@ -41,6 +44,13 @@ impl Connector {
     pub fn detect() -> Result<Connector, Limitation> {
         let veth = |limitation| if can_use_veth() { Ok(Connector::Veth) } else { Err(limitation) };
         find_pasta().map(Connector::Pasta).or_else(veth)
+    }
+
+    /// Returns the interface that the sandbox must create before it runs the command, if any.
+    pub fn tap(&self) -> Option<TapInterface> {
+        let name = INTERFACE.to_owned();
+        let tap = TapInterface { name, address: TASK_ADDRESS, gateway: GATEWAY_ADDRESS };
+        matches!(self, Connector::Pasta(_)).then_some(tap)
     }
 
     /// Returns the command that connects a network namespace, without the path of the namespace.
@@ -104,7 +114,7 @@ pub fn shared_network(reason: &str, remedy: &str) -> Limitation {
 /// reach the loopback interface of the machine.
 fn pasta_command(pasta: &Path) -> Vec<String> {
     let arguments = format!(
-        "--config-net --quiet --runas 0 --no-netns-quit --no-map-gw --ns-ifname eth0 \
+        "--ipv4-only --quiet --runas 0 --no-netns-quit --no-map-gw --ns-ifname {INTERFACE} \
          --tcp-ports none --udp-ports none --tcp-ns none --udp-ns none --address {TASK_ADDRESS} \
          --netmask 24 --gateway {GATEWAY_ADDRESS} --dns-forward {DNS_ADDRESS} --netns"
     );

@@ -4,11 +4,11 @@
 use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use tenon_images::Ownership;
-use tokio::io::AsyncReadExt as _;
+use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
 use tokio::net::unix::pipe;
 use tokio::process::Command;
 use tokio::sync::Mutex;
@@ -22,6 +22,10 @@ use crate::host::launch_request::path_to_text;
 use crate::host::launcher::{Launcher, LauncherResult, RecoveredLauncher};
 use crate::host::launcher_files::SANDBOX_INDEX;
 use crate::pod::PodPlan;
+
+/// The name of a file in the agent's directory that exists if pasta has worked for the last task.
+/// Containers then start without waiting for pasta.
+const PASTA_WORKS_FILE: &str = "pasta-works";
 
 /// The data with which any process of the agent can start the sandbox of an attempt.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -61,6 +65,8 @@ impl SandboxPlan {
 pub struct Sandbox {
     launcher: Launcher,
     ended: Mutex<BoxFuture<'static, LauncherResult>>,
+    /// The output of the sandbox, if the agent has not read the result of its network command yet.
+    output: Option<Lines<BufReader<pipe::Receiver>>>,
 }
 
 impl Sandbox {
@@ -68,7 +74,7 @@ impl Sandbox {
     pub fn find(root: &Path) -> Option<Sandbox> {
         match Launcher::find(root, SANDBOX_INDEX)? {
             RecoveredLauncher::Alive(launcher, ended) => {
-                Some(Sandbox { launcher, ended: Mutex::new(ended) })
+                Some(Sandbox { launcher, ended: Mutex::new(ended), output: None })
             }
             RecoveredLauncher::Dead(_) => None,
         }
@@ -90,10 +96,19 @@ impl Sandbox {
         plan.names.write_files(attempt.dir.private(), self.has_own_network())
     }
 
-    /// Ends the sandbox, and waits until its processes have ended.
-    pub async fn stop(self) {
+    /// Waits for the result of the network command, and returns its error message. Returns `None`
+    /// if the command has succeeded, or if the sandbox has ended before the command.
+    async fn network_failure(&mut self) -> Option<String> {
+        let line = self.output.take()?.next_line().await.ok()??;
+        (line != tenon_entrypoint::Sandbox::CONNECTED).then_some(line)
+    }
+
+    /// Ends the sandbox, and waits until its processes have ended. Returns the error message of the
+    /// network command if it has failed unnoticed.
+    async fn stop(mut self) -> Option<String> {
         self.launcher.kill();
-        self.ended.into_inner().await;
+        self.ended.get_mut().await;
+        self.network_failure().await
     }
 }
 
@@ -109,6 +124,7 @@ impl Runtime {
         let mut request = tenon_entrypoint::Sandbox {
             user_namespace: self.ownership == Ownership::SingleId,
             network_command: Vec::new(),
+            tap: None,
             memory_volumes: plan.memory_volumes.clone(),
             outlives,
         };
@@ -117,14 +133,15 @@ impl Runtime {
             _ if plan.uses_host_network => {}
             Ok(connector) => {
                 request.network_command = connector.command();
-                match self.try_sandbox(attempt, &request).await? {
+                request.tap = connector.tap();
+                match self.try_connected_sandbox(attempt, &request).await? {
                     Ok(sandbox) => return Ok(sandbox),
                     Err(why) => {
                         let remedy = "install the package passt, and check that `pasta true` works";
                         limitation = Some(network::shared_network(&why, remedy));
                     }
                 }
-                request.network_command.clear();
+                (request.network_command, request.tap) = (Vec::new(), None);
             }
             Err(missing) => limitation = Some(missing.clone()),
         }
@@ -136,6 +153,53 @@ impl Runtime {
             self.notify_once(limitation, attempt.sink).await;
         }
         Ok(sandbox)
+    }
+
+    /// Ends the sandbox of an attempt, and tells the user about problems with its network.
+    pub(in crate::host) async fn stop_sandbox(
+        &self,
+        attempt: &Attempt<'_>,
+        plan: &PodPlan,
+        sandbox: Sandbox,
+    ) {
+        if !sandbox.has_own_network() {
+            self.explain_port_collision(attempt, plan).await;
+        }
+        if let Some(why) = sandbox.stop().await {
+            let _ = fs::remove_file(self.pasta_works_file());
+            let warning = format!("warning: the task could not reach other machines: {why}");
+            attempt.sink.note(&warning).await;
+        }
+    }
+
+    fn pasta_works_file(&self) -> PathBuf {
+        self.data_dir.join(PASTA_WORKS_FILE)
+    }
+
+    /// Starts a sandbox with its own network. The inner error says why this is impossible.
+    async fn try_connected_sandbox(
+        &self,
+        attempt: &Attempt<'_>,
+        request: &tenon_entrypoint::Sandbox,
+    ) -> io::Result<Result<Sandbox, String>> {
+        let uses_pasta = request.tap.is_some();
+        let mut sandbox = match self.try_sandbox(attempt, request).await? {
+            Ok(sandbox) if !(uses_pasta && self.pasta_works_file().exists()) => sandbox,
+            started => return Ok(started),
+        };
+        let failure = tokio::select! {
+            failure = sandbox.network_failure() => failure,
+            // The containers of a cancelled attempt need no network.
+            () = attempt.cancel.stop.cancelled() => return Ok(Ok(sandbox)),
+        };
+        if let Some(why) = failure {
+            sandbox.stop().await;
+            return Ok(Err(why));
+        }
+        if uses_pasta {
+            fs::write(self.pasta_works_file(), "")?;
+        }
+        Ok(Ok(sandbox))
     }
 
     /// Starts a sandbox process. The inner error is the message of the process if it has failed.
@@ -151,10 +215,11 @@ impl Runtime {
         let place = Some((attempt.dir.root(), SANDBOX_INDEX));
         let (launcher, ended) =
             Launcher::launch(command, &request.encode(), place, request.outlives).await?;
-        // The sandbox prints a line when it is ready, and closes the pipe if it fails.
-        Ok(match pipe::Receiver::from_owned_fd(output.into())?.read(&mut [0; 16]).await? {
-            0 => Err(ended.await.error),
-            _ => Ok(Sandbox { launcher, ended: Mutex::new(ended) }),
+        // The sandbox prints a line when its namespaces exist, and closes the pipe if it fails.
+        let mut output = BufReader::new(pipe::Receiver::from_owned_fd(output.into())?).lines();
+        Ok(match output.next_line().await? {
+            None => Err(ended.await.error),
+            Some(_) => Ok(Sandbox { launcher, ended: Mutex::new(ended), output: Some(output) }),
         })
     }
 }

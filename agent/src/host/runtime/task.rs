@@ -165,11 +165,7 @@ impl Runtime {
 
     /// Explains the error of a container that could not listen on a port, because the attempt
     /// shares the network of the machine.
-    pub(in crate::host) async fn explain_port_collision(
-        &self,
-        attempt: &Attempt<'_>,
-        plan: &PodPlan,
-    ) {
+    pub(super) async fn explain_port_collision(&self, attempt: &Attempt<'_>, plan: &PodPlan) {
         let mut containers = plan.containers().filter(|_| !plan.host_network);
         let Some(container) = containers.find(|it| network::reports_port_collision(&it.record))
         else {
