@@ -3,7 +3,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Seek as _, SeekFrom};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::Ipv4Addr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
@@ -180,8 +180,9 @@ impl NameSettings {
         };
         let mut servers = values("nameserver", &self.dns.nameservers);
         if has_own_network && self.dns.nameservers.is_empty() {
-            // A resolver on the machine's loopback interface is only reachable through pasta.
-            servers.retain(|server| server.parse().is_ok_and(|it: IpAddr| !it.is_loopback()));
+            // Tasks have no IPv6, and reach a resolver on the machine's loopback interface only
+            // through pasta.
+            servers.retain(|server| server.parse().is_ok_and(|it: Ipv4Addr| !it.is_loopback()));
             if servers.is_empty() {
                 servers.push(DNS_ADDRESS.to_owned());
             }
