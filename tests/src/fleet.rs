@@ -124,7 +124,7 @@ impl Fleet {
 
     /// Starts an agent with additional arguments.
     pub fn agent_with(&self, name: &str, more: &[&str]) -> Process {
-        let backend = if self.tenon.is_docker() { "docker" } else { "host" };
+        let backend = if self.tenon.backend == "cluster" { "host" } else { self.tenon.backend };
         let mut command = self.tenon.command(&[]);
         process::agent(&mut command, name, backend, &self.servers());
         command.args(["--label", "zone=b"]).args(more);

@@ -5,6 +5,7 @@
 
 #![allow(clippy::unwrap_used, reason = "test support: a failure here is a failure of the test")]
 
+pub mod containers;
 pub mod docker;
 pub mod fleet;
 pub mod mount;
@@ -36,6 +37,10 @@ pub struct Tenon {
     network_of: Option<u32>,
     /// The ID of the user who runs all commands. `None` means the user who runs the tests.
     user: Option<u32>,
+    /// Whether the other user is a member of the group that can use Docker.
+    has_docker_access: bool,
+    /// A command that runs as root, and starts all other commands. Empty if there is none.
+    wrapper: Vec<String>,
 }
 
 /// The exit code and output of a finished command.
@@ -73,7 +78,15 @@ impl Tenon {
 
     fn with_backend(backend: &'static str) -> Tenon {
         let dir = TempDir::new().unwrap();
-        Tenon { dir, backend, env: Vec::new(), network_of: None, user: None }
+        Tenon {
+            dir,
+            backend,
+            env: Vec::new(),
+            network_of: None,
+            user: None,
+            has_docker_access: true,
+            wrapper: Vec::new(),
+        }
     }
 
     /// Runs all commands as another user of this machine, who can use Docker. The working directory
@@ -135,9 +148,13 @@ impl Tenon {
 
     /// Returns a command that runs another program as the same user as `tenon`.
     pub fn program(&self, name: impl AsRef<OsStr>) -> Command {
-        let Some(user) = self.user else { return Command::new(name) };
+        let mut words = self.wrapper.iter().map(OsStr::new).collect::<Vec<_>>();
+        words.push(if self.user.is_some() { "setpriv".as_ref() } else { name.as_ref() });
+        let mut command = Command::new(words[0]);
+        command.args(&words[1..]);
+        let Some(user) = self.user else { return command };
         let docker = std::fs::metadata("/var/run/docker.sock").map_or(0, |socket| socket.gid());
-        let mut command = Command::new("setpriv");
+        let docker = if self.has_docker_access { docker } else { user };
         command.arg(format!("--reuid={user}")).arg(format!("--regid={user}"));
         command.arg(format!("--groups={docker}")).arg("--").arg(name);
         command

@@ -70,7 +70,7 @@ fn tell(tenon: &Tenon, servers: &str) {
 #[test]
 fn a_held_step_is_looked_into_and_let_go_on_here_and_on_an_agent() {
     std::thread::scope(|scope| {
-        for make in [Tenon::host, Tenon::docker] {
+        for make in [Tenon::host, Tenon::docker, Tenon::containers] {
             scope.spawn(move || tell(&make(), ""));
             scope.spawn(move || {
                 let fleet = Fleet::start_on(make(), 1, &[]);

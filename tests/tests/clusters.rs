@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::net::TcpListener;
 
 use serde_json::Value;
+use tenon_tests::containers::Mode;
 use tenon_tests::fleet::Fleet;
 use tenon_tests::process::{self, Process};
 use tenon_tests::{CommandOutput, Tenon};
@@ -166,6 +167,20 @@ fn all_backends_tell_the_same() {
                 assert_eq!(other.get(of), Some(events), "{name}: {of} on {backend}");
             }
             assert_eq!(other.len(), docker.len(), "{name} on {backend}");
+        }
+    }
+}
+
+#[test]
+fn containers_report_the_same_events_as_docker() {
+    for (name, code, spec) in CASES {
+        let yaml = format!(
+            "apiVersion: tekton.dev/v1\nkind: PipelineRun\nmetadata: {{name: {name}}}\nspec:{spec}\n{BESIDE}"
+        );
+        let stream = |tenon: Tenon| told(&tenon.run(&yaml, &["-o", "json"]).expect(code).events());
+        let docker = stream(Tenon::docker());
+        for mode in Mode::ALL {
+            assert_eq!(stream(Tenon::containers_as(mode)), docker, "{name} as {mode:?}");
         }
     }
 }

@@ -13,11 +13,33 @@ use serde_json::{Value, json};
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Node, Source, Value as Yaml, load};
 use tenon_tests::Tenon;
+use tenon_tests::containers::Mode;
 use tenon_tests::docker::Daemon;
 
 #[test]
 fn on_docker() {
     run_all("docker", Tenon::docker);
+}
+
+// The backend `containers` runs images, so it must pass the same cases as Docker.
+#[test]
+fn in_containers_as_root() {
+    run_all("docker", Tenon::containers);
+}
+
+#[test]
+fn in_containers_with_subordinate_ids() {
+    run_as_user(Mode::SubordinateIds);
+}
+
+#[test]
+fn in_containers_with_one_id() {
+    run_as_user(Mode::SingleId);
+}
+
+fn run_as_user(mode: Mode) {
+    // The user of the tests has no control groups, so memory limits have no effect.
+    run_some("docker", |name| name != "oom", || Tenon::containers_as(mode));
 }
 
 #[test]

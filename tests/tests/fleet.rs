@@ -18,6 +18,7 @@ fn on_both(story: impl Fn(Tenon) + Sync) {
     std::thread::scope(|scope| {
         scope.spawn(|| story(Tenon::host()));
         scope.spawn(|| story(Tenon::docker()));
+        scope.spawn(|| story(Tenon::containers()));
     });
 }
 

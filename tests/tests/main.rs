@@ -13,6 +13,7 @@ mod clocks;
 mod cluster;
 mod clusters;
 mod conformance;
+mod containers;
 mod deploy;
 mod dev;
 mod events;

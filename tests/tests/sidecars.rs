@@ -35,7 +35,7 @@ fn run(tenon: &Tenon, post_start: &str) -> CommandOutput {
 
 #[test]
 fn hooks_and_probes_run_inside_the_sidecar() {
-    for tenon in [Tenon::host(), Tenon::docker()] {
+    for tenon in [Tenon::host(), Tenon::docker(), Tenon::containers()] {
         let said = run(&tenon, "sleep 0.3; echo hook after the start > /shared/started").expect(0);
         let mut log = said.log();
         // What the machine's shell says of the `sleep` that the same signal ended.
@@ -46,7 +46,7 @@ fn hooks_and_probes_run_inside_the_sidecar() {
 
 #[test]
 fn a_failed_hook_after_the_start_ends_the_sidecar() {
-    for tenon in [Tenon::host(), Tenon::docker()] {
+    for tenon in [Tenon::host(), Tenon::docker(), Tenon::containers()] {
         let said = run(&tenon, "exit 1").expect(5);
         let events = said.events();
         let end = events.iter().find(|event| event["kind"] == "sidecar-end").unwrap();
@@ -72,7 +72,7 @@ spec:
       volumeMounts: [{name: v, mountPath: /shared}]
       script: sleep 0.3; echo written > /shared/message; sleep 100
 "#;
-    for tenon in [Tenon::host(), Tenon::docker()] {
+    for tenon in [Tenon::host(), Tenon::docker(), Tenon::containers()] {
         assert_eq!(tenon.run(task_run, &["-o", "json"]).expect(0).log(), ["written"]);
     }
 }

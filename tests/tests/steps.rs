@@ -130,7 +130,7 @@ fn history(root: &Path) -> Vec<String> {
 
 #[test]
 fn a_promotion_and_the_way_back() {
-    for tenon in [Tenon::host(), Tenon::docker()] {
+    for tenon in [Tenon::host(), Tenon::docker(), Tenon::containers()] {
         let tenon = tenon.with_env("TENON_ALLOW_HOST_NETWORK", "true");
         let root = repository(&tenon);
         let server = Server::start(world(root.clone(), "healthy"));

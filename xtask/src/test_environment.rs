@@ -46,6 +46,10 @@ impl TestEnvironment {
                 ("kubectl", "kubernetes-client"),
                 // Coordinators with clocks that jump.
                 ("faketime", "faketime"),
+                ("pasta", "passt"),
+                ("newuidmap", "uidmap"),
+                ("ip", "iproute2"),
+                ("iptables", "iptables"),
             ],
         )?;
         let registries = Registries::start()?;

@@ -1,7 +1,6 @@
 //! The containers of one attempt on a Docker daemon. All of them are created before the first one
 //! starts.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,6 +26,7 @@ use super::remote::RelayConnection;
 use super::sidecar::DockerSidecar;
 use crate::backend::BoxFuture;
 use crate::clock::now_ms;
+use crate::containers::images::has_cached_result;
 use crate::containers::{Attempt, ContainerEvent, Containers, Signal};
 use crate::failure::Failure;
 use crate::pod::{DefaultEnv, PodPlan, READY_CONTENT, VisibleFiles};
@@ -234,12 +234,7 @@ impl Containers for DockerContainers<'_> {
             () = self.attempt.cancel.stop.cancelled() => return Err(Failure::Stopped),
             gone = wait_until_unavailable(self.backend) => return Err(gone),
         };
-        let known = plan.remembering.as_ref().filter(|known| !known.is_empty());
-        let is_known = |known: &BTreeMap<String, String>| {
-            let mut images = plan.containers().zip(&images);
-            images.all(|(plan, image)| known.get(&plan.image) == Some(&image.image_id))
-        };
-        if known.is_some_and(is_known) {
+        if has_cached_result(plan, images.iter().map(|image| &image.image_id)) {
             return Err(Failure::Known);
         }
         creation::write_specs(plan, &images)?;

@@ -21,7 +21,7 @@ mod memory_volumes;
 mod monitor;
 mod native;
 mod processes;
-mod proxies;
+pub(crate) mod proxies;
 pub mod registry;
 mod remote;
 mod sidecar;
@@ -70,7 +70,7 @@ pub struct DockerBackend {
     images: Images,
     entrypoint_dir: PathBuf,
     tree_remover: tree::TreeRemover,
-    lending: lending::LentDirectories,
+    lending: crate::lending::LentDirectories,
     file_access: FileAccess,
     /// The directories of the user that the Docker daemon can access although it cannot access the
     /// agent's own files.
@@ -123,7 +123,7 @@ impl DockerBackend {
                 entrypoint_dir.clone(),
                 options.owner.clone(),
             ),
-            lending: lending::LentDirectories::default(),
+            lending: crate::lending::LentDirectories::new(&options),
             monitor: DaemonMonitor::start(docker.clone()),
             docker,
             options,
@@ -374,7 +374,7 @@ impl Backend for DockerBackend {
     }
 
     fn take_back(&self) -> BoxFuture<'_, Result<(), BackendError>> {
-        Box::pin(self.restore_ownership(true))
+        Box::pin(self.lending.restore_ownership(self, true))
     }
 
     fn images(&self) -> BoxFuture<'_, Vec<String>> {

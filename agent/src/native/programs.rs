@@ -37,7 +37,7 @@ const NAME_SERVICE_LIBRARIES: [&str; 3] =
 
 /// The files of the image in which native steps run. Each entry contains the path in the image, and
 /// the path on this machine.
-pub(crate) struct NativeImageFiles(Vec<(PathBuf, PathBuf)>);
+pub(crate) struct NativeImageFiles(pub(crate) Vec<(PathBuf, PathBuf)>);
 
 impl NativeImageFiles {
     /// Finds the files on this machine from which the image for native steps is created.
@@ -146,7 +146,7 @@ fn header(kind: EntryType, mode: u32) -> Header {
     header
 }
 
-fn in_path(name: &str) -> Option<PathBuf> {
+pub(crate) fn in_path(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
     std::env::split_paths(&path).map(|dir| dir.join(name)).find(|program| program.is_file())
 }

@@ -19,6 +19,7 @@ mod events;
 mod executors;
 pub mod exit;
 mod graph;
+mod images;
 mod input;
 mod inspect;
 pub mod joining;
@@ -85,6 +86,10 @@ fn execute(coordinators: Option<&CoordinatorCommands>) -> Result<Exit, Failure> 
     let first = arguments.next();
     if first.as_ref().is_some_and(|first| first == "guard") {
         return agent::guard(GuardArgs::parse_from(std::env::args_os().skip(1)));
+    }
+    // `tenon image-helper` is hidden, because only the image store uses it.
+    if first.as_ref().is_some_and(|first| first == tenon_images::HELPER_COMMAND) {
+        std::process::exit(tenon_images::run_helper().into());
     }
     // `tenon native-step` is hidden, because only containers of native steps use it.
     if first.is_some_and(|first| first == "native-step")
@@ -175,6 +180,7 @@ fn execute(coordinators: Option<&CoordinatorCommands>) -> Result<Exit, Failure> 
         Command::Sinks(args) => sinks::sinks(&args.command, server),
         Command::Steps(args) => steps::steps(&args.command),
         Command::Cache(args) => references::cache::cache(&args.command, &state_dir, server),
+        Command::Images(args) => images::images(&args.command, &state_dir),
         Command::Repos(args) => repos::repos(&args.command, server),
         Command::Schedules(args) => schedules::schedules(&args.command, server),
         Command::Tokens(args) => trust::tokens(&args.command, server),

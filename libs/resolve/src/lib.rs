@@ -18,8 +18,10 @@ mod settings;
 
 pub use cache::{CacheEntry, ReferenceCache};
 pub use error::{Error, ErrorKind, Result};
-pub use fetch::registry::{FindCredentials, RegistryCredentials};
-pub use plan::{FetchPlan, plan};
+pub use fetch::registry::{
+    FindCredentials, MANIFEST_MEDIA_TYPES, RegistryCredentials, RegistrySession,
+};
+pub use plan::{FetchPlan, Image, plan};
 pub use reference::{RefSource, Reference, ResolvedObject, redact};
 pub use resolver::{Options, Resolver};
 pub use secrets::Secrets;

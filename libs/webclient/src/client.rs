@@ -4,12 +4,12 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use reqwest::{Certificate, ClientBuilder, Response};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use url::Url;
 
 use crate::network::{PublicResolver, is_not_public};
 use crate::prepared::{PreparedRequest, invalid};
-use crate::{AllowedHosts, Error, HttpResponse, Request, Result, server_of};
+use crate::{AllowedHosts, Error, HttpResponse, Request, Result, StreamedResponse, server_of};
 
 /// Maximum number of redirects for a request. It is the same as in Go's HTTP client.
 const MAX_REDIRECTS: usize = 10;
@@ -102,19 +102,31 @@ impl Client {
     }
 
     async fn send_until(&self, request: &Request, deadline: Instant) -> Result<HttpResponse> {
-        timeout_at(deadline, self.send_with_redirects(request)).await.unwrap_or_else(|_| {
-            let why = format!("no answer within {} s", request.within.as_secs_f32());
-            Err(Error::Unreachable { host: server_of(&request.url), why })
-        })
+        let exchange = async {
+            let (response, url) = self.send_with_redirects(request).await?;
+            read_response(response, &url, request).await
+        };
+        timeout_at(deadline, exchange)
+            .await
+            .unwrap_or_else(|_| Err(timed_out(&request.url, request.within)))
     }
 
-    async fn send_with_redirects(&self, request: &Request) -> Result<HttpResponse> {
+    /// Sends a request and returns as soon as the headers of the response have arrived. The timeout
+    /// of the request applies to the headers and to each chunk of the body. The size of the body is
+    /// not limited.
+    pub async fn stream(&self, request: &Request) -> Result<StreamedResponse> {
+        let sent = timeout(request.within, self.send_with_redirects(request)).await;
+        let (response, url) = sent.map_err(|_| timed_out(&request.url, request.within))??;
+        Ok(StreamedResponse::new(response, url, request.within))
+    }
+
+    async fn send_with_redirects(&self, request: &Request) -> Result<(Response, Url)> {
         let mut prepared = PreparedRequest::first(request)?;
         for _ in 0..=MAX_REDIRECTS {
             let response = self.send_once(&prepared).await?;
             match prepared.next(&response, request.redirects)? {
                 Some(next) => prepared = next,
-                None => return read_response(response, &prepared.url, request).await,
+                None => return Ok((response, prepared.url)),
             }
         }
         let why = format!("more than {MAX_REDIRECTS} times");
@@ -205,7 +217,12 @@ async fn read_response(
     Ok(HttpResponse { status, headers, body })
 }
 
-fn unreachable(url: &Url, error: reqwest::Error) -> Error {
+pub(crate) fn timed_out(url: &Url, limit: Duration) -> Error {
+    let why = format!("no answer within {} s", limit.as_secs_f32());
+    Error::Unreachable { host: server_of(url), why }
+}
+
+pub(crate) fn unreachable(url: &Url, error: reqwest::Error) -> Error {
     Error::Unreachable { host: server_of(url), why: innermost_message(&error.without_url()) }
 }
 

@@ -28,6 +28,7 @@ mod hosts;
 mod network;
 mod prepared;
 mod request;
+mod streamed;
 #[cfg(test)]
 mod tests;
 
@@ -37,6 +38,7 @@ pub use hosts::{AllowedHosts, HostPattern};
 pub use network::{is_internal, is_localhost, is_private, look_up};
 pub use request::{HttpResponse, RedirectPolicy, Request};
 pub use reqwest::header::HeaderMap;
+pub use streamed::StreamedResponse;
 pub use url::Url;
 
 /// The host of a URL for messages to users, with the port if it is not the default port.

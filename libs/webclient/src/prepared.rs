@@ -74,8 +74,8 @@ impl PreparedRequest {
                 let why = "to another server what was sent to it alone".to_owned();
                 return Err(Error::Redirected { host: server_of(&self.url), why });
             }
-            let others: Vec<HeaderName> =
-                headers.keys().filter(|name| *name != "accept").cloned().collect();
+            let others = headers.keys().filter(|name| *name != "accept" && *name != "range");
+            let others: Vec<HeaderName> = others.cloned().collect();
             for name in others {
                 headers.remove(name);
             }

@@ -14,7 +14,7 @@ pub struct Request {
     /// The URL with the scheme `http` or `https`.
     pub url: Url,
     /// The names and values of the headers. If a redirect leads to another server, that server only
-    /// receives the header `accept`.
+    /// receives the headers `accept` and `range`.
     pub headers: Vec<(String, String)>,
     /// The body of the request.
     pub body: Vec<u8>,

@@ -8,9 +8,9 @@ use std::sync::atomic::AtomicBool;
 use bollard::models::ContainerCreateBody;
 use bollard::query_parameters::CreateContainerOptionsBuilder;
 use futures_util::future::join_all;
-use tenon_entrypoint::signal;
 
 use super::{DockerContainer, DockerContainers, MEMORY_VOLUMES, PAUSE_CONTAINER};
+use crate::containers::images::{pull_refusal, root_refusal, write_spec};
 use crate::containers::{Attempt, Containers as _};
 use crate::docker::create::{self, Network};
 use crate::docker::images::{Image, PullError};
@@ -36,19 +36,7 @@ impl DockerContainer {
 /// the step, or that of the image.
 pub(super) fn write_specs(plan: &PodPlan, images: &[Image]) -> Result<(), Failure> {
     for (plan, image) in plan.containers().zip(images) {
-        let mut plan = plan.clone();
-        plan.spec.stop_signal = signal::parse(&image.stop_signal).unwrap_or_default();
-        let argv = plan.entry.resolve(&image.entrypoint, &image.cmd);
-        if argv.is_empty() {
-            return Err(Failure::Refused {
-                reason: "CreateContainerError".to_owned(),
-                message: format!(
-                    "{}: no command specified: neither the step nor the image {:?} has one",
-                    plan.container, plan.image
-                ),
-            });
-        }
-        plan.write_spec(argv, true)?;
+        write_spec(plan, &image.entrypoint, &image.cmd, &image.stop_signal)?;
     }
     Ok(())
 }
@@ -95,17 +83,9 @@ impl DockerContainers<'_> {
     }
 
     fn pull_failure(&self, plan: &ContainerPlan, error: Option<PullError>) -> Failure {
-        let kind = if plan.is_sidecar() { "sidecar" } else { "step" };
         match error {
             Some(PullError::Failed(failure)) => failure,
-            Some(PullError::Refused(message)) => Failure::Refused {
-                reason: "TaskRunImagePullFailed".to_owned(),
-                message: format!(
-                    "the {kind} {:?} in TaskRun {:?} failed to pull the image {:?}. \
-                     The pod errored with the message: \"{message}.\"",
-                    plan.name, self.attempt.id.task_run, plan.image
-                ),
-            },
+            Some(PullError::Refused(message)) => pull_refusal(&self.attempt, plan, &message),
             None => Failure::Infra {
                 reason: "infra/docker-error",
                 message: format!("the image {:?} was not resolved", plan.image),
@@ -122,19 +102,7 @@ impl DockerContainers<'_> {
             Some(user) => user == 0,
             None => matches!(image_user, "" | "0" | "root"),
         };
-        if !root {
-            return Ok(());
-        }
-        Err(Failure::Refused {
-            reason: "CreateContainerConfigError".to_owned(),
-            message: format!(
-                "the {} {:?} in TaskRun {:?} failed to start. The pod errored with the message: \
-                 \"container has runAsNonRoot and image will run as root.\"",
-                if plan.is_sidecar() { "sidecar" } else { "step" },
-                plan.name,
-                self.attempt.id.task_run
-            ),
-        })
+        if root { Err(root_refusal(&self.attempt, plan)) } else { Ok(()) }
     }
 
     /// Copies the files of the attempt to the Docker daemon's machine, if the daemon cannot access

@@ -16,6 +16,7 @@ mod dev;
 mod executors;
 mod git_event;
 mod housekeeping;
+mod images;
 mod inspect;
 mod k3d;
 mod kube;
@@ -51,6 +52,9 @@ pub use dev::{DevArgs, DevCommand, DevDownArgs, DevStatusArgs, DevUpArgs};
 pub use executors::{ExecutorsArgs, ExecutorsCommand};
 pub use git_event::{EventArgs, EventChoice};
 pub use housekeeping::HousekeepingArgs;
+pub use images::{
+    ImagesArgs, ImagesCommand, ImagesLoadArgs, ImagesPruneArgs, ImagesPullArgs, ImagesRemoveArgs,
+};
 pub use inspect::{
     CompletionsArgs, DoctorArgs, GraphArgs, GraphFormat, ListArgs, ManArgs, ValidateArgs,
     VersionArgs,
@@ -155,6 +159,7 @@ pub enum Command {
     Sinks(SinksArgs),
     Steps(StepsArgs),
     Cache(CacheArgs),
+    Images(ImagesArgs),
     Repos(ReposArgs),
     Schedules(SchedulesArgs),
     Cluster(ClusterArgs),

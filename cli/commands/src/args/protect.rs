@@ -95,19 +95,7 @@ impl FromStr for Size {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Size, String> {
-        let at = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
-        let (number, unit) = text.split_at(at);
-        let units = ["", "k", "m", "g", "t"];
-        let unit = unit.trim().to_ascii_lowercase();
-        let (letter, base) = match unit.strip_suffix("ib") {
-            Some(letter) => (letter, 1024_f64),
-            None => (unit.strip_suffix('b').unwrap_or(&unit), 1000_f64),
-        };
-        let power = units.iter().position(|known| *known == letter);
-        match (number.parse::<f64>(), power) {
-            (Ok(number), Some(power)) => Ok(Size((number * base.powi(power as i32)) as u64)),
-            _ => Err("specify a size such as 500MB, 20GB or 1.5TiB".to_owned()),
-        }
+        tenon_images::parse_size(text).map(Size)
     }
 }
 

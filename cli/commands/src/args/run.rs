@@ -275,10 +275,12 @@ impl CommandLineOptions {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum BackendChoice {
-    /// Docker if its daemon responds or is configured, for example with DOCKER_HOST. Otherwise host
+    /// Docker if its daemon responds or is configured, for example with DOCKER_HOST. Otherwise containers or host
     Auto,
     /// Containers of Docker or Podman
     Docker,
+    /// Tenon's own containers, which run images without Docker
+    Containers,
     /// Isolated processes on this machine. They use its programs instead of images
     Host,
     /// A Kubernetes cluster with Tekton, which executes whole runs

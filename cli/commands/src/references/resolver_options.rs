@@ -5,10 +5,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use tenon_agent::docker::registry::{credentials, credentials_in};
-use tenon_resolve::{
-    FindCredentials, Options, ReferenceCache, RegistryCredentials, ResolverSettings, Secrets,
-};
+use tenon_images::credentials::{all_credentials, credentials_in};
+use tenon_resolve::{FindCredentials, Options, ReferenceCache, ResolverSettings, Secrets};
 
 use crate::args::ResolverArgs;
 use crate::exit::{Exit, Failure};
@@ -75,18 +73,10 @@ pub fn login(whose: CredentialSources) -> FindCredentials {
             // Docker's configuration uses the other name of this registry.
             let image = image.replacen("index.docker.io/", "docker.io/", 1);
             let found = match whose {
-                CredentialSources::UserAndRun => credentials(&image, &configs).await?,
-                CredentialSources::RunOnly => {
-                    credentials_in(&image, &configs).into_iter().next()?
-                }
+                CredentialSources::UserAndRun => all_credentials(&image, &configs).await,
+                CredentialSources::RunOnly => credentials_in(&image, &configs),
             };
-            if let Some(token) = found.registrytoken {
-                return Some(RegistryCredentials::Registry(token));
-            }
-            if let Some(token) = found.identitytoken {
-                return Some(RegistryCredentials::Identity(token));
-            }
-            Some(RegistryCredentials::Password(found.username?, found.password?))
+            found.into_iter().next()?.into_login()
         })
     })
 }

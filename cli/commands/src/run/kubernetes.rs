@@ -17,7 +17,7 @@ pub fn check_flags(args: &RunArgs, server: Option<&str>) -> Result<(), Failure> 
         .map_err(|failure| {
             failure.hint("to select one of several, set tenon.dev/cluster in podTemplate.nodeSelector")
         }),
-        (Some(flag), ..) if matches!(args.backend, BackendChoice::Docker | BackendChoice::Host) => {
+        (Some(flag), ..) if matches!(args.backend, BackendChoice::Docker | BackendChoice::Containers | BackendChoice::Host) => {
             refuse(format!("{flag} requires --backend cluster"))
         }
         (_, Some(flag), _) if on_cluster => refuse(format!(
@@ -34,7 +34,9 @@ pub fn uses_kubernetes(args: &RunArgs, server: Option<&str>) -> Option<bool> {
         (BackendChoice::Cluster, _) => Some(true),
         // In a Tenon cluster, the agents decide between the other backends.
         (BackendChoice::Auto, _) | (_, Some(_)) => None,
-        (BackendChoice::Docker | BackendChoice::Host, None) => Some(false),
+        (BackendChoice::Docker | BackendChoice::Containers | BackendChoice::Host, None) => {
+            Some(false)
+        }
     }
 }
 

@@ -50,18 +50,21 @@ pub(super) fn plan(reference: &Reference, settings: &ResolverSettings) -> Result
 }
 
 impl Image {
-    /// Parses an image name of the form `[HOST[:PORT]/]PATH[:TAG][@DIGEST]`.
+    /// Parses the image name of a bundle.
     pub(crate) fn parse(text: &str) -> Result<Image> {
-        let invalid =
-            |why: &str| Error::invalid(format!("invalid bundle reference: {text}: {why}"));
+        Image::parse_name(text)
+            .map_err(|why| Error::invalid(format!("invalid bundle reference: {text}: {why}")))
+    }
+
+    /// Parses an image name of the form `[HOST[:PORT]/]PATH[:TAG][@DIGEST]`. The error describes
+    /// the invalid part.
+    pub fn parse_name(text: &str) -> Result<Image, &'static str> {
         let (name, digest) = match text.split_once('@') {
             None => (text, None),
             Some((name, digest)) => {
                 let hex =
                     digest.strip_prefix("sha256:").filter(|hex| hex.len() == 64 && is_hex(hex));
-                let hex = hex.ok_or_else(|| {
-                    invalid("the digest must be sha256: and 64 hexadecimal digits")
-                })?;
+                let hex = hex.ok_or("the digest must be sha256: and 64 hexadecimal digits")?;
                 (name, Some(format!("sha256:{}", hex.to_ascii_lowercase())))
             }
         };
@@ -82,19 +85,19 @@ impl Image {
         if !path.split('/').all(|part| plain(part, "._-") && part != "." && part != "..")
             || path.contains(|c: char| c.is_ascii_uppercase())
         {
-            return Err(invalid("the name may only contain lowercase letters, digits and ._-/"));
+            return Err("the name may only contain lowercase letters, digits and ._-/");
         }
         if !plain(tag, "._-") || tag.len() > 128 || tag.starts_with(['.', '-']) {
-            return Err(invalid("the tag may only contain letters, digits and ._-"));
+            return Err("the tag may only contain letters, digits and ._-");
         }
         if !plain(registry, ".-:[]") || registry.starts_with('-') {
-            return Err(invalid("the name of the registry is invalid"));
+            return Err("the name of the registry is invalid");
         }
         Ok(Image { registry: registry.to_owned(), repository: path, tag: tag.to_owned(), digest })
     }
 
     /// The digest if there is one, otherwise the tag.
-    pub(crate) fn version(&self) -> &str {
+    pub fn version(&self) -> &str {
         self.digest.as_deref().unwrap_or(&self.tag)
     }
 
