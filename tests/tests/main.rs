@@ -16,6 +16,7 @@ mod cluster;
 mod cluster_access;
 mod clusters;
 mod conformance;
+mod containers;
 mod deploy;
 mod dev;
 mod docker_setups;

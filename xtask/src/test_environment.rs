@@ -45,7 +45,6 @@ impl TestEnvironment {
                 // Rootless Docker and Podman.
                 ("rootlesskit", "rootlesskit"),
                 ("slirp4netns", "slirp4netns"),
-                ("newuidmap", "uidmap"),
                 ("promtool", "prometheus"),
                 ("kubectl", "kubernetes-client"),
                 // Coordinators with clocks that jump.
@@ -54,6 +53,10 @@ impl TestEnvironment {
                 ("jq", "jq"),
                 // Users with subordinate IDs.
                 ("newuidmap", "uidmap"),
+                // The networks of tasks on the containers backend.
+                ("pasta", "passt"),
+                ("ip", "iproute2"),
+                ("iptables", "iptables"),
             ],
         )?;
         let registries = Registries::start()?;

@@ -4,10 +4,11 @@
 //! - `shell` runs an interactive command in the environment of a step.
 //! - `pause` keeps a container running.
 //! - `launch` creates a container from namespaces, without a container engine. `enter` runs a
-//!   command in it.
+//!   command in it. `sandbox` creates the namespaces that several containers share.
 //! - `purge` deletes the content of directories in which steps of another user worked.
 //! - `lend` gives steps of other users access to a directory. `take-back` makes the user the owner
 //!   of the new files.
+//! - `fs-group` gives the files of a volume to a group.
 //! - `kill-all` kills all processes of a container.
 //! - `relay`, `ask` and `connect` act for an agent that shares neither files nor a network with the
 //!   Docker daemon.
@@ -24,6 +25,7 @@ mod run;
 mod sys;
 mod tty;
 
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -44,7 +46,8 @@ fn main() -> ExitCode {
             Ok(seconds) => pause::pause(Some(Duration::from_secs(seconds))),
             Err(_) => usage(),
         },
-        (Some("launch"), None, None) => launcher::launch(),
+        (Some("launch"), sandbox, None) => launcher::launch(sandbox.as_deref()),
+        (Some("sandbox"), None, None) => launcher::sandbox(),
         (Some("relay"), None, None) => relay_server::relay(),
         (Some("ask"), Some(host), Some(port)) => {
             relay_server::ask(&host.to_string_lossy(), &port.to_string_lossy())
@@ -64,6 +67,10 @@ fn main() -> ExitCode {
         (Some("take-back"), Some(directory), Some(note)) => {
             lend::take_back(directory.as_ref(), note.as_ref())
         }
+        (Some("fs-group"), Some(group), Some(directory)) => match group.to_string_lossy().parse() {
+            Ok(group) => fs_group(directory.as_ref(), group, arguments.any(|it| it == "read-only")),
+            Err(_) => usage(),
+        },
         (Some("kill-all"), None, None) => kill_all(),
         _ => usage(),
     }
@@ -71,11 +78,22 @@ fn main() -> ExitCode {
 
 fn usage() -> ExitCode {
     eprintln!(
-        "usage: tenon-entrypoint run SPEC | shell SPEC INPUT [COLUMNSxROWS] | pause [SECONDS] | launch | \
-         enter PID:START COMMAND... | purge DIR... | lend DIR NOTE | take-back DIR NOTE | kill-all | relay | \
+        "usage: tenon-entrypoint run SPEC | shell SPEC INPUT [COLUMNSxROWS] | pause [SECONDS] | \
+         launch [PID:START] | sandbox | enter PID:START COMMAND... | purge DIR... | \
+         lend DIR NOTE | take-back DIR NOTE | fs-group GID DIR [read-only] | kill-all | relay | \
          ask HOST PORT | connect HOST PORT"
     );
     ExitCode::from(2)
+}
+
+fn fs_group(directory: &Path, group: u32, read_only: bool) -> ExitCode {
+    match tenon_entrypoint::fs_group::give_to_group(directory, group, read_only) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("{}: {error}", directory.display());
+            ExitCode::FAILURE
+        }
+    }
 }
 
 /// Kills all processes of the container except this one and process 1, which only its parent can

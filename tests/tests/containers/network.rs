@@ -1,0 +1,90 @@
+//! The networks of tasks on the backend `containers`.
+
+use std::net::TcpListener;
+
+use serde_json::json;
+use tenon_tests::Tenon;
+use tenon_tests::containers::Mode;
+
+use super::task_run;
+
+#[test]
+fn a_sidecar_can_use_a_port_that_is_taken_on_the_machine() {
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = taken.local_addr().unwrap().port();
+    let serve = format!("echo served > /tmp/index.html; exec httpd -f -p {port} -h /tmp");
+    let yaml = task_run(json!({
+        "sidecars": [{
+            "name": "web",
+            "script": serve,
+            "securityContext": {"runAsUser": 1000},
+            "startupProbe": {"exec": {"command": ["sh", "-c", "test $(id -u) = 1000"]}},
+            "readinessProbe": {"httpGet": {"port": port}},
+        }],
+        "steps": [{"script": format!("wget -qO- $(hostname):{port}; ls /sys/class/net/eth0/mtu")}],
+    }));
+    for mode in Mode::ALL {
+        let said = Tenon::containers_as(mode).run(&yaml, &["-o", "json"]).expect(0);
+        assert_eq!(said.log(), ["served", "/sys/class/net/eth0/mtu"], "{mode:?}: {}", said.stderr);
+    }
+}
+
+#[test]
+fn without_pasta_a_port_collision_is_explained() {
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let script = format!("httpd -f -p {}", taken.local_addr().unwrap());
+    let yaml = task_run(json!({"steps": [{"name": "serve", "script": script}]}));
+    let tenon = Tenon::containers();
+    // The import of the image needs programs in PATH.
+    tenon.run(&task_run(json!({"steps": [{"script": "true"}]})), &[]).expect(0);
+    let said = tenon.with_env("PATH", "/nonexistent").run(&yaml, &[]).expect(5);
+    let output = format!("{}{}", said.stdout, said.stderr);
+    let words = output.split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(words.contains("step-serve needs a port that is already in use"), "{output}");
+    assert!(words.contains("install the package passt"), "{output}");
+}
+
+/// Runs its arguments in a network namespace of its own, next to another namespace with a web
+/// server. The server has no route to tasks, so it can only respond if Tenon translates addresses.
+const MACHINE_WITH_NEIGHBOUR: &str = r#"set -e
+mount -t tmpfs tmpfs /run
+mount --bind resolv.conf /etc/resolv.conf
+ip netns add neighbour
+ip link add outside type veth peer name eth0 netns neighbour
+ip address add 198.51.100.1/24 dev outside
+ip link set outside up
+ip route add default via 198.51.100.2
+ip -n neighbour address add 198.51.100.2/24 dev eth0
+ip -n neighbour link set eth0 up
+nsenter --net=/run/netns/neighbour busybox httpd -f -p 80 -h . &
+trap "kill $!" EXIT
+for try in $(seq 600); do busybox wget -qO /dev/null 198.51.100.2 && break; sleep 0.1; done
+"$@""#;
+
+/// Runs a step that prints its gateway and fetches a page from another machine, as its first
+/// action. Returns the output. `set_up` is a shell command that changes the machine before.
+fn fetch_from_neighbour(tenon: Tenon, set_up: &str) -> Vec<String> {
+    // The first run imports the image, and shows that pasta works. Later runs do not wait for pasta.
+    tenon.run(&task_run(json!({"steps": [{"script": "true"}]})), &[]).expect(0);
+    tenon.file("index.html", "neighbour\n");
+    tenon.file("resolv.conf", "nameserver 198.51.100.2\n");
+    let script = "wget -qO- 198.51.100.2; ip route | grep -o 'via [0-9.]*'";
+    tenon.file("t.yaml", &task_run(json!({"steps": [{"script": script}]})));
+    let machine = format!("{set_up}\n{MACHINE_WITH_NEIGHBOUR}");
+    let tenon = tenon.wrapped_in(&["unshare", "--mount", "--net", "sh", "-c", &machine, "sh"]);
+    tenon.tenon(&["run", "-f", "t.yaml", "-o", "json"]).expect(0).log()
+}
+
+#[test]
+fn a_step_reaches_other_machines_while_pasta_is_still_starting() {
+    for mode in Mode::ALL {
+        let log = fetch_from_neighbour(Tenon::containers_as(mode), "");
+        assert_eq!(log, ["neighbour", "via 10.0.2.2"], "{mode:?}");
+    }
+}
+
+#[test]
+fn root_needs_no_pasta_for_separate_networks() {
+    let log = fetch_from_neighbour(Tenon::containers(), "mount -t tmpfs tmpfs /dev/net");
+    assert_eq!(log, ["neighbour", "via 10.213.0.1"]);
+}
