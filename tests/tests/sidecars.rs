@@ -76,3 +76,27 @@ spec:
         assert_eq!(tenon.run(task_run, &["-o", "json"]).expect(0).log(), ["written"]);
     }
 }
+
+#[test]
+fn the_args_of_a_sidecar_replace_the_cmd_of_its_image() {
+    // The image has the CMD `sh` and no ENTRYPOINT.
+    let yaml = "apiVersion: tekton.dev/v1
+kind: TaskRun
+metadata: {name: args}
+spec:
+  taskSpec:
+    volumes: [{name: shared, emptyDir: {}}]
+    sidecars:
+    - name: writer
+      image: busybox
+      args: [touch, /shared/started]
+      volumeMounts: [{name: shared, mountPath: /shared}]
+    steps:
+    - name: wait
+      image: busybox
+      timeout: 60s
+      script: until [ -e /shared/started ]; do sleep 0.1; done
+      volumeMounts: [{name: shared, mountPath: /shared}]
+";
+    Tenon::docker().run(yaml, &[]).expect(0);
+}

@@ -20,7 +20,7 @@ pub const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bi
 pub fn command(plan: &ContainerPlan) -> Result<Vec<String>, PodRefusal> {
     match &plan.entry {
         ContainerCommand::Argv(argv) => Ok(argv.clone()),
-        ContainerCommand::Image { .. } => Err(PodRefusal {
+        ContainerCommand::Image { .. } | ContainerCommand::Entrypoint { .. } => Err(PodRefusal {
             reason: "CreateContainerError",
             message: format!(
                 "{}: the step has neither command nor script, and the host backend cannot use the \

@@ -270,6 +270,9 @@ fn entry(
         argv.extend(expanded(args));
         return Ok(ContainerCommand::Argv(argv));
     }
+    if command.is_empty() && sidecar && !args.is_empty() {
+        return Ok(ContainerCommand::Entrypoint { args: expanded(args) });
+    }
     if command.is_empty() {
         return Ok(ContainerCommand::Image { args: expanded(args) });
     }

@@ -186,15 +186,22 @@ pub enum ContainerCommand {
         /// The arguments from the field `args` of the step or sidecar.
         args: Vec<String>,
     },
+    /// The `ENTRYPOINT` of the image, followed by these arguments instead of its `CMD`. Tekton
+    /// leaves the command of a sidecar to Kubernetes, which uses this rule.
+    Entrypoint {
+        /// The arguments from the field `args` of the sidecar.
+        args: Vec<String>,
+    },
 }
 
 impl ContainerCommand {
     /// Returns the complete command of the container. If it comes from the image, `ENTRYPOINT` is
-    /// followed by `args`. As in Tekton, `CMD` is included if there are no `args` or no
-    /// `ENTRYPOINT`.
+    /// followed by `args`. As in Tekton, a step includes `CMD` if it has no `args` or if the image
+    /// has no `ENTRYPOINT`.
     pub fn resolve(&self, image_entrypoint: &[String], image_cmd: &[String]) -> Vec<String> {
         match self {
             ContainerCommand::Argv(argv) => argv.clone(),
+            ContainerCommand::Entrypoint { args } => [image_entrypoint, args].concat(),
             ContainerCommand::Image { args } => {
                 let mut argv = image_entrypoint.to_vec();
                 if argv.is_empty() || args.is_empty() {
