@@ -14,6 +14,12 @@ use crate::timings::Step;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
+/// The Cargo profile of the program in the packages. The benchmarks measure the same build.
+pub const PROFILE: &str = "dist";
+
+/// The goal for the size of the program in a release.
+const MAX_PROGRAM_BYTES: u64 = 50_000_000;
+
 const USAGE: &str = "usage: cargo xtask package [--debug] [--binary FILE] [--to DIR] [--check]";
 
 /// The systemd services in the packages. Each service has a file with its settings.
@@ -67,6 +73,9 @@ pub fn package(args: &[String], ask: bool) -> Result {
     let name = format!("tenon-{VERSION}-linux-{}", std::env::consts::ARCH);
     let prefix = output_dir.join(&name);
     install_files(&binary, &prefix)?;
+    if is_release {
+        report_size(&prefix.join("bin/tenon"))?;
+    }
     // All files get the time of the commit, so that the same commit results in the same package.
     let time = read_output(command("git", ["log", "-1", "--format=%ct"]))?;
     let time = time.trim();
@@ -98,11 +107,23 @@ fn describe<T>(path: &Path, result: std::io::Result<T>) -> Result<T> {
 /// Builds Tenon and returns the path of the program `tenon`.
 fn build(debug: bool) -> Result<PathBuf> {
     let step = Step::start("build");
-    let mut build = cargo(&["build", "--locked", "--package", "tenon"]);
-    build.args((!debug).then_some("--release"));
-    run(build)?;
+    let (profile, directory) = if debug { ("dev", "debug") } else { (PROFILE, PROFILE) };
+    run(cargo(&["build", "--locked", "--package", "tenon", "--profile", profile]))?;
     step.finish();
-    Ok(target_dir().join(if debug { "debug" } else { "release" }).join("tenon"))
+    Ok(target_dir().join(directory).join("tenon"))
+}
+
+/// Prints the size of the program, and a warning if it exceeds [`MAX_PROGRAM_BYTES`].
+fn report_size(program: &Path) -> Result {
+    let bytes = describe(program, fs::metadata(program))?.len();
+    println!("the program has {bytes} bytes");
+    if bytes > MAX_PROGRAM_BYTES {
+        eprintln!(
+            "warning: the program exceeds the goal of {MAX_PROGRAM_BYTES} bytes; \
+             check the optimisation levels in Cargo.toml"
+        );
+    }
+    Ok(())
 }
 
 /// Removes a directory if it exists.
