@@ -34,6 +34,7 @@ mod packages;
 mod protect;
 mod pull;
 mod pushes;
+mod releases;
 mod remote;
 mod repositories;
 mod resolvers;

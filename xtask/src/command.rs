@@ -4,13 +4,18 @@ use std::ffi::OsStr;
 use std::io::{BufRead, BufReader, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::LazyLock;
 
 /// The result of a developer task. The error is a message for the user.
 pub type Result<T = ()> = std::result::Result<T, String>;
 
-/// Returns the root directory of this repository.
+/// Returns the root directory of this repository. The variable `XTASK_REPOSITORY` selects another
+/// checkout than the one in which this program was compiled.
 pub fn repository() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap_or(Path::new("."))
+    static SELECTED: LazyLock<Option<PathBuf>> =
+        LazyLock::new(|| std::env::var_os("XTASK_REPOSITORY").map(PathBuf::from));
+    let compiled_in = Path::new(env!("CARGO_MANIFEST_DIR")).parent();
+    SELECTED.as_deref().or(compiled_in).unwrap_or(Path::new("."))
 }
 
 /// Returns cargo's target directory, in which developer tasks store their files too.

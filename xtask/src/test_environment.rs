@@ -46,6 +46,10 @@ impl TestEnvironment {
                 ("kubectl", "kubernetes-client"),
                 // Coordinators with clocks that jump.
                 ("faketime", "faketime"),
+                // The release pipeline and the install script.
+                ("skopeo", "skopeo"),
+                ("curl", "curl"),
+                ("python3", "python3"),
             ],
         )?;
         let registries = Registries::start()?;

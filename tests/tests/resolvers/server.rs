@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use crate::support::tls::Tls;
 use axum::body::{Body, Bytes};
+use axum::extract::DefaultBodyLimit;
 use axum::http::{HeaderMap, Response, Uri};
 use tokio::net::TcpListener;
 
@@ -95,7 +96,7 @@ impl Server {
             }
             response.body(Body::from(reply.body)).unwrap()
         };
-        let app = axum::Router::new().fallback(handler);
+        let app = axum::Router::new().fallback(handler).layer(DefaultBodyLimit::disable());
         let (url, certificate) = match tls {
             false => {
                 runtime.spawn(async move { axum::serve(listener, app).await });

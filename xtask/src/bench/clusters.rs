@@ -10,12 +10,21 @@ use serde_json::Value;
 
 use super::measure::{Goal, Measure};
 use crate::command::{Result, cargo, run as run_command, target_dir};
+use crate::release_package::PROFILE;
 
 /// Builds Tenon, and measures a cluster with the program `tenon-bench`. `suite` is the name of the
 /// measurements, and `options` are passed to this program.
 pub fn run(suite: &str, options: &[String]) -> Result<Vec<Measure>> {
-    run_command(cargo(&["build", "--release", "--package", "tenon", "--package", "tenon-bench"]))?;
-    let release = target_dir().join("release");
+    run_command(cargo(&[
+        "build",
+        "--profile",
+        PROFILE,
+        "--package",
+        "tenon",
+        "--package",
+        "tenon-bench",
+    ]))?;
+    let release = target_dir().join(PROFILE);
     let mut bench = Command::new(release.join("tenon-bench"));
     bench.arg(suite).arg(release.join("tenon")).arg(target_dir()).args(options);
     read_measures(bench)

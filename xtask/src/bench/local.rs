@@ -10,6 +10,7 @@ use std::time::Instant;
 use super::measure::{Goal, Measure, median};
 pub(super) use crate::command::Result;
 use crate::command::{cargo, run as run_command, target_dir};
+use crate::release_package::PROFILE;
 
 /// The number of times that each value is measured. The median of these values is reported.
 const ROUNDS: usize = 10;
@@ -19,10 +20,10 @@ const LINES: usize = 1_000_000;
 /// Builds Tenon and runs all measurements on this machine. `catalog` is a directory with Tasks for
 /// measuring `tenon validate`.
 pub fn run(catalog: Option<&str>) -> Result<Vec<Measure>> {
-    let mut build = cargo(&["build", "--release", "--examples", "--bins"]);
+    let mut build = cargo(&["build", "--profile", PROFILE, "--examples", "--bins"]);
     build.args(["--package", "tenon", "--package", "tenon-engine"]);
     run_command(build)?;
-    let bench = Bench::new(target_dir().join("release"))?;
+    let bench = Bench::new(target_dir().join(PROFILE))?;
     let mut measures = Vec::new();
     for measure in
         [Bench::one_step_on_docker, Bench::ten_steps_on_docker, Bench::one_step_on_the_host]
