@@ -57,6 +57,10 @@ impl TestEnvironment {
                 ("pasta", "passt"),
                 ("ip", "iproute2"),
                 ("iptables", "iptables"),
+                // The release pipeline and the install script.
+                ("skopeo", "skopeo"),
+                ("curl", "curl"),
+                ("python3", "python3"),
             ],
         )?;
         let registries = Registries::start()?;
