@@ -1,9 +1,9 @@
-# An image with nothing but a static tenon, certificates of public authorities, and a /tmp:
+# Builds an image that only contains a static tenon, the public CA certificates, and /tmp:
 #   docker build -f deploy/Dockerfile -t tenon .
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
-# With a target named, the flags are for tenon and not for what runs during the build.
+# With an explicit target, the flags only apply to tenon, and not to build scripts.
 RUN target=$(rustc -vV | sed -n 's/^host: //p') \
     && RUSTFLAGS="-C target-feature=+crt-static" \
        cargo build --release --locked --package tenon --target "$target" \

@@ -1,6 +1,6 @@
-# Three coordinators and three agents on one machine, secured: deploy/README.md says how to start them.
-# The agents use the machine's Docker. They find out by themselves what it calls their directories,
-# which is why each has its own volume and the machine's /dev/shm.
+# A secured cluster with three coordinators and three agents on one machine. See deploy/README.md for how to start it.
+# The agents use the Docker daemon of the machine, which must be able to mount their files.
+# Each agent therefore has its own volume, and shares /dev/shm with the machine.
 
 x-coordinator: &coordinator
   image: ${TENON_IMAGE:-tenon}

@@ -1,6 +1,6 @@
 #!/bin/sh
-# Asks the first coordinator of deploy/compose.yaml for the tokens with which the others join, each good
-# once and for an hour, and prints them as an environment file: deploy/tokens.sh > deploy/.env
+# Creates the join tokens for the services in deploy/compose.yaml, and prints them as an environment file.
+# Each token is valid once, for an hour. Usage: deploy/tokens.sh > deploy/.env
 set -eu
 cd "$(dirname "$0")"
 compose=${COMPOSE:-docker compose}
@@ -14,7 +14,7 @@ until docker exec "$first" /tenon cluster ready --server https://127.0.0.1:7070 
     [ "$tries" -lt 60 ] || { echo "c1 is not ready: $compose logs c1" >&2; exit 1; }
     sleep 1
 done
-# The first token lies where only root in that container reads it.
+# Only root in the container can read the file with the admin token.
 admin=$(docker cp "$first:/data/admin.token" - | tar -xO)
 token() {
     docker exec -e TENON_TOKEN="$admin" "$first" /tenon tokens join "$@" \

@@ -1,4 +1,4 @@
-# What is worth waking somebody for, and what can wait until morning.
+# Alert rules for a Tenon cluster. docs/alerts.md describes them.
 groups:
   - name: tenon
     rules:

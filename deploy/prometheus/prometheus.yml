@@ -1,6 +1,6 @@
-# Scrapes three coordinators of a secured cluster. A node asks for a viewer's token
-# (`tenon tokens create prometheus --role viewer`), and is known by the cluster's authority: tls/ca.crt
-# in any node's data directory.
+# Scrapes three coordinators of a secured cluster. Prometheus needs a token
+# (`tenon tokens create prometheus --role metrics`), and the CA certificate of the cluster, which is
+# tls/ca.crt in the data directory of each coordinator.
 global:
   scrape_interval: 10s
   evaluation_interval: 10s
