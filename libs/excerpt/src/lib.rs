@@ -2,20 +2,24 @@
 //!
 //! The web page, the summary of `tenon run`, `tenon runs explain`, commit statuses and chat messages
 //! show these lines. If the step has marked a line as an error, for example with `::error::`, the
-//! excerpt shows the first such line. Otherwise, it shows the first line that looks like an error
-//! among the last [`SEARCHED_LINES`] lines, or the last lines if there is none.
+//! excerpt shows the first such line. Otherwise, it searches the last [`SEARCHED_LINES`] lines for
+//! the first error message of a known compiler or test runner, and then for the first line with a
+//! word such as `ERROR`. If no line looks like an error, it shows the last lines.
 
-use std::borrow::Cow;
+mod line_kind;
+
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
-use std::sync::LazyLock;
 
-use regex::Regex;
+use line_kind::{Confidence, Role};
+pub use line_kind::{LineKind, remove_escape_sequences};
 
 /// The number of lines at the end of a log that are searched for errors.
 pub const SEARCHED_LINES: usize = 2000;
 /// The number of lines in an excerpt with an error: one before the error, and the lines after it.
 pub const LINES_WITH_ERROR: usize = 5;
+/// The maximum distance in lines between an error message and the line that names its location.
+const MAX_LOCATION_DISTANCE: usize = 60;
 /// The number of lines in an excerpt if no line looks like an error.
 const LAST_LINES: usize = 10;
 /// The maximum length of a line in an excerpt, in characters.
@@ -24,7 +28,8 @@ pub const MAX_LINE_CHARS: usize = 400;
 /// The lines that most likely show why a step has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Excerpt<L> {
-    /// The selected lines in their original order. Empty if the step has printed nothing.
+    /// The selected lines in their original order. The line with the location of the error does
+    /// not need to be adjacent to the others. Empty if the step has printed nothing.
     pub lines: Vec<L>,
     /// The index of the error in `lines`, or `None` if no line looks like an error.
     pub error: Option<usize>,
@@ -46,38 +51,117 @@ impl<L> Excerpt<L> {
 /// Selects the lines of an [`Excerpt`] while a log is read.
 #[derive(Clone, Debug)]
 pub struct ExcerptFinder<L> {
-    lines: VecDeque<L>,
-    error: Option<usize>,
+    /// The most recent lines of the log.
+    recent: VecDeque<(LineKind, L)>,
+    /// The number of lines that were processed.
+    count: usize,
+    /// The latest frame of a Python traceback in the user's code: its position in the log, and its
+    /// first two lines.
+    frame: Option<(usize, Vec<L>)>,
+    /// The most certain error so far.
+    best: Option<Candidate<L>>,
+}
+
+/// An error message that becomes the excerpt unless a more certain one follows.
+#[derive(Clone, Debug)]
+struct Candidate<L> {
+    excerpt: Excerpt<L>,
+    confidence: Confidence,
+    /// The position of the error in the log.
+    position: usize,
+    /// Whether one of the selected lines names a file and a line number.
+    has_location: bool,
 }
 
 impl<L> Default for ExcerptFinder<L> {
     fn default() -> ExcerptFinder<L> {
-        ExcerptFinder { lines: VecDeque::new(), error: None }
+        ExcerptFinder { recent: VecDeque::new(), count: 0, frame: None, best: None }
     }
 }
 
-impl<L> ExcerptFinder<L> {
-    /// Processes the next line. Returns `Break` if the excerpt is complete.
-    pub fn add(&mut self, is_error: bool, line: L) -> ControlFlow<()> {
-        if self.error.is_none() {
-            if is_error {
-                let surplus = self.lines.len().saturating_sub(1);
-                self.lines.drain(..surplus);
-                self.error = Some(self.lines.len());
-            } else if self.lines.len() == LAST_LINES {
-                self.lines.pop_front();
+impl<L: Clone> ExcerptFinder<L> {
+    /// Processes the next line. Returns `Break` if later lines cannot change the excerpt.
+    pub fn add(&mut self, kind: LineKind, line: L) -> ControlFlow<()> {
+        self.count += 1;
+        let frame = self.update_frame(kind, &line);
+        let confidence = if frame.is_some() { Confidence::Diagnostic } else { kind.confidence };
+        match &mut self.best {
+            Some(best) if best.confidence >= confidence => best.extend(kind, &line, self.count),
+            None if confidence == Confidence::None => {}
+            _ => {
+                let previous = self.recent.back().filter(|(kind, _)| kind.role != Role::Blank);
+                let has_location = frame.is_some()
+                    || kind.role == Role::Location
+                    || previous.is_some_and(|(kind, _)| kind.role == Role::Location);
+                let previous = || previous.iter().map(|(_, line)| line.clone()).collect();
+                let mut lines: Vec<L> = frame.unwrap_or_else(previous);
+                let error = Some(lines.len());
+                lines.push(line.clone());
+                let (excerpt, position) = (Excerpt { lines, error }, self.count);
+                self.best = Some(Candidate { excerpt, confidence, position, has_location });
             }
         }
-        self.lines.push_back(line);
-        match self.error.is_some() && self.lines.len() >= LINES_WITH_ERROR {
+        if self.recent.len() == LAST_LINES {
+            self.recent.pop_front();
+        }
+        self.recent.push_back((kind, line));
+        match self.best.as_ref().is_some_and(|best| best.is_final(self.count)) {
             true => ControlFlow::Break(()),
             false => ControlFlow::Continue(()),
         }
     }
 
+    /// Follows Python tracebacks, which name the location before the error. If the line ends a
+    /// traceback, returns the lines of the last frame in the user's code.
+    fn update_frame(&mut self, kind: LineKind, line: &L) -> Option<Vec<L>> {
+        match (kind.role, &mut self.frame) {
+            (Role::PythonFrame, frame) => *frame = Some((self.count, vec![line.clone()])),
+            (Role::Exception, frame) => {
+                let (position, lines) = frame.take()?;
+                return (self.count - position <= MAX_LOCATION_DISTANCE).then_some(lines);
+            }
+            (_, Some((position, lines))) if self.count == *position + 1 => lines.push(line.clone()),
+            _ => {}
+        }
+        None
+    }
+
     /// Returns the selected lines.
     pub fn finish(self) -> Excerpt<L> {
-        Excerpt { lines: self.lines.into(), error: self.error }
+        match self.best {
+            Some(best) => best.excerpt,
+            None => {
+                let lines = self.recent.into_iter().map(|(_, line)| line).collect();
+                Excerpt { lines, error: None }
+            }
+        }
+    }
+}
+
+impl<L: Clone> Candidate<L> {
+    /// Adds a line that follows the error, if the excerpt has room for it or still lacks a location.
+    fn extend(&mut self, kind: LineKind, line: &L, position: usize) {
+        if kind.role == Role::RustLocation && position == self.position + 1 {
+            self.confidence = self.confidence.max(Confidence::Diagnostic);
+        }
+        let is_location = matches!(kind.role, Role::Location | Role::RustLocation);
+        let has_room = self.excerpt.lines.len() < LINES_WITH_ERROR && kind.role != Role::Blank;
+        if has_room || is_location && self.needs_location(position) {
+            self.excerpt.lines.push(line.clone());
+            self.has_location |= is_location;
+        }
+    }
+
+    fn needs_location(&self, position: usize) -> bool {
+        self.confidence == Confidence::Diagnostic
+            && !self.has_location
+            && position - self.position <= MAX_LOCATION_DISTANCE
+    }
+
+    fn is_final(&self, position: usize) -> bool {
+        self.confidence > Confidence::Keyword
+            && self.excerpt.lines.len() >= LINES_WITH_ERROR
+            && !self.needs_location(position)
     }
 }
 
@@ -96,75 +180,16 @@ pub struct FailureCause {
 pub fn find_in_text(text: &str) -> Excerpt<&str> {
     let mut finder = ExcerptFinder::default();
     for line in text.lines() {
-        if finder.add(looks_like_error(line), line).is_break() {
+        if finder.add(LineKind::from_text(line), line).is_break() {
             break;
         }
     }
     finder.finish()
 }
 
-static ERROR_PATTERN: LazyLock<Regex> = LazyLock::new(|| {
-    let pattern = r"(?x)
-        (?i: \b (?: error | fatal ) (?: \[ [a-z]*\d+ \] )? : )
-        | \b ERROR \b | \b FAILED \b | \b FATAL \b | ^ \s* --- \x20 FAIL | ^ not \x20 ok \b | ^ FAIL \b
-        | panicked \x20 at | ^ panic: | Traceback \x20 \( | \b \w* (?: Error | Exception ) : \x20
-        | npm \x20 ERR! | Segmentation \x20 fault | core \x20 dumped | command \x20 not \x20 found";
-    Regex::new(pattern).expect("the pattern is a valid regular expression")
-});
-
-static NO_ERROR_PATTERN: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r"(?i)\b(?:0|no) (?:errors?|failed|failures?|fatal)\b|\b(?:errors?|failed|failures?)[:=] ?0\b")
-        .expect("the pattern is a valid regular expression")
-});
-
-/// Returns whether a line probably reports an error.
-pub fn looks_like_error(line: &str) -> bool {
-    let line = remove_escape_sequences(line);
-    ERROR_PATTERN.is_match(&line) && !NO_ERROR_PATTERN.is_match(&line)
-}
-
-static ESCAPE_SEQUENCES: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r"\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(?:\x07|\x1b\\)?|.)")
-        .expect("the pattern is a valid regular expression")
-});
-
-/// Removes escape sequences from a text, such as colours.
-pub fn remove_escape_sequences(text: &str) -> Cow<'_, str> {
-    if text.contains('\x1b') { ESCAPE_SEQUENCES.replace_all(text, "") } else { Cow::Borrowed(text) }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn error_lines_are_recognized() {
-        for line in [
-            "error[E0308]: mismatched types",
-            "\u{1b}[1m\u{1b}[91merror\u{1b}[0m: could not compile",
-            "thread 'x' panicked at src/lib.rs:1:1:",
-            "Traceback (most recent call last):",
-            "ValueError: no",
-            "FAILED tests/test_a.py::test_b",
-            "--- FAIL: TestX (0.00s)",
-            "[ERROR] Failed to execute goal",
-            "fatal: not a git repository",
-            "sh: 1: foo: command not found",
-            "java.lang.IllegalStateException: no",
-        ] {
-            assert!(looks_like_error(line), "{line}");
-        }
-        for line in [
-            "test result: ok. 12 passed; 0 failed; 0 ignored",
-            "error: 0, warnings: 3",
-            "Build finished with 0 errors",
-            "ERROR count: no errors",
-            "terrors: of the deep",
-            "Downloading error-chain v0.12",
-        ] {
-            assert!(!looks_like_error(line), "{line}");
-        }
-    }
 
     #[test]
     fn excerpt_shows_the_first_error_with_its_context() {

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use tenon_excerpt::{
-    Excerpt, ExcerptFinder, LINES_WITH_ERROR, MAX_LINE_CHARS, SEARCHED_LINES, looks_like_error,
+    Excerpt, ExcerptFinder, LINES_WITH_ERROR, LineKind, MAX_LINE_CHARS, SEARCHED_LINES,
 };
 use tenon_journal::output::{Chunk, unpack};
 
@@ -69,11 +69,13 @@ impl RecentOutput {
         let is_marked = self.since_error.is_some();
         let mut finder = ExcerptFinder::default();
         let mut add = |line: Line<'_>| {
-            let is_error =
-                if is_marked { is_marked_error(&line.text) } else { looks_like_error(&line.text) };
+            let kind = match is_marked {
+                true => LineKind::from_mark(is_marked_error(&line.text)),
+                false => LineKind::from_text(&line.text),
+            };
             let line = line.shown(MAX_LINE_CHARS);
             let more = if line.more > 0 { "…" } else { "" };
-            finder.add(is_error, format!("{}{more}", line.text)).is_break()
+            finder.add(kind, format!("{}{more}", line.text)).is_break()
         };
         let mut reader = LineReader::new(MAX_LINE_SIZE);
         let is_complete = self

@@ -1,5 +1,5 @@
-//! The summary at the end of a run: the error of each failed step, a table of all tasks, the results,
-//! and a final line with the status.
+//! The summary at the end of a run: a table of all tasks, the results, a line with the status, and
+//! the error of each failed step.
 
 use tenon_engine::event::{Event, Status};
 
@@ -15,7 +15,7 @@ const ATTEMPTS_WIDTH: usize = 8;
 const MIN_WIDTH_FOR_ALL_COLUMNS: usize = 60;
 
 /// Appends the summary of a run to `out`. `name` is the name of the run. The summary is at most
-/// `columns` wide, except for the final line: it is only wrapped if `wraps` is true, so that
+/// `columns` wide, except for the status line: it is only wrapped if `wraps` is true, so that
 /// programs can find it in a file as a single line.
 pub fn write(
     tasks: &Tasks,
@@ -26,9 +26,6 @@ pub fn write(
     wraps: bool,
     out: &mut String,
 ) {
-    for row in tasks.rows() {
-        write_failure(row, style, out);
-    }
     if !tasks.rows().is_empty() {
         write_table(tasks.rows(), false, style, columns, out);
     }
@@ -45,7 +42,7 @@ pub fn write(
     let took =
         end.duration_ms.map(|millis| format!(" in {}", duration(millis))).unwrap_or_default();
     let head = format!("{sign} {name} {word}{took}");
-    // For a TaskRun without a Pipeline, the message was already shown above.
+    // For a TaskRun without a Pipeline, the message is shown below.
     let is_told = |row: &TaskRow| row.explains_itself() && row.message == end.message;
     let message = end.message.as_deref().filter(|_| !tasks.rows().iter().any(is_told));
     let reason = [end.reason.as_deref(), message].into_iter().flatten();
@@ -60,6 +57,10 @@ pub fn write(
         None => out.push_str(&text),
     }
     out.push('\n');
+    // The errors come last, so that they stay visible however long the table is.
+    for row in tasks.rows() {
+        write_failure(row, style, out);
+    }
 }
 
 /// Appends a table of all tasks for a run that is still in progress.
@@ -93,6 +94,7 @@ fn write_failure(row: &TaskRow, style: Style, out: &mut String) {
         .map(|message| format!(" ({})", remove_control_characters(message, false)));
     let message = message.unwrap_or_default();
     let title = format!("{} : {} {}{message}", row.label, failure.step, failure.how);
+    out.push('\n');
     out.push_str(&style.paint(Paint::BAD, &title));
     let excerpt = &failure.excerpt;
     out.push_str(&match (excerpt.error, excerpt.lines.len()) {
@@ -109,7 +111,6 @@ fn write_failure(row: &TaskRow, style: Style, out: &mut String) {
             false => out.push_str(&format!("  {line}\n")),
         }
     }
-    out.push('\n');
 }
 
 /// Appends the message of a failed task if none of its steps has failed, for example because an
@@ -118,8 +119,9 @@ fn write_message(row: &TaskRow, style: Style, out: &mut String) {
     let Some(message) = &row.message else { return };
     let lines = message.lines().chain(row.slow_pulls.as_deref());
     let lines: Vec<_> = lines.map(|line| remove_control_characters(line, false)).collect();
+    out.push('\n');
     out.push_str(&style.paint(Paint::BAD, &format!("{} failed:", row.label)));
-    out.push_str(&format!("\n  {}\n\n", lines.join("\n  ")));
+    out.push_str(&format!("\n  {}\n", lines.join("\n  ")));
 }
 
 fn write_table(rows: &[TaskRow], going_on: bool, style: Style, columns: usize, out: &mut String) {

@@ -134,10 +134,6 @@ p-run (p)  run 01HF7YAT00000000000000000A
 [t] ✓ succeeded in 8.0s
 [deploy] ○ skipped: When Expressions evaluated to false
 
-build(os=linux,v=1) : compile ended with exit code 7, last 2 lines:
-  hello
-  wörld
-
   TASK                STATUS        DURATION ATTEMPTS  REASON
   build(os=linux,v=1) ✗ failed          8.0s        2  Failed
   t                   ✓ succeeded       8.0s        1
@@ -146,6 +142,10 @@ build(os=linux,v=1) : compile ended with exit code 7, last 2 lines:
   digest = sha256:1
 
 ✗ p-run failed in 12.0s: Failed: Tasks Completed: 2 (Failed: 1, Cancelled 0), Skipped: 1
+
+build(os=linux,v=1) : compile ended with exit code 7, last 2 lines:
+  hello
+  wörld
 ";
     assert_eq!(show(&mut pretty(false, false), &events_of_failed_run()), want);
 }
@@ -263,7 +263,7 @@ fn progress_block_shows_running_tasks_until_the_end() {
          t                    pulling busybox:1.36 40% of 30.0 MB  3.5s\n"
     );
     let rest = show(&mut pretty, &events[4..]);
-    let last = "(Failed: 1, Cancelled 0),\n  Skipped: 1\n\x1b[?2026l";
+    let last = "last 2 lines:\n  hello\n  wörld\n\x1b[?2026l";
     assert!(rest.ends_with(last), "the last thing written is the summary: {rest}");
 }
 

@@ -1,0 +1,208 @@
+//! Recognizes error messages and source locations in the output of compilers and test runners.
+
+use std::borrow::Cow;
+use std::sync::LazyLock;
+
+use regex::Regex;
+
+/// How certain it is that a line describes the cause of a failure.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Confidence {
+    /// The line does not look like an error.
+    #[default]
+    None,
+    /// The line contains a word such as `ERROR` or `FAILED`. It may be a heading, a summary, or a
+    /// log message of a successful test.
+    Keyword,
+    /// The line has the format in which a known compiler or test runner describes an error.
+    Diagnostic,
+    /// The step itself has marked the line as an error.
+    Marked,
+}
+
+/// The role of a line in an error message.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// The line has none of the other roles.
+    #[default]
+    Text,
+    /// The line is empty, or only contains the prefix that a tool adds to all lines.
+    Blank,
+    /// The line names a file and a line number in the user's code.
+    Location,
+    /// The line is the arrow with which the Rust compiler names the location of the preceding error.
+    RustLocation,
+    /// The line begins a frame of a Python traceback in the user's code.
+    PythonFrame,
+    /// The line names the type of an exception. In Python, such a line ends a traceback.
+    Exception,
+}
+
+/// The properties of a log line that determine whether it becomes a part of an excerpt.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LineKind {
+    pub(crate) confidence: Confidence,
+    pub(crate) role: Role,
+}
+
+impl LineKind {
+    /// Determines the kind of a line from its text.
+    pub fn from_text(line: &str) -> LineKind {
+        let line = remove_escape_sequences(line);
+        LineKind { confidence: find_confidence(&line), role: find_role(&line) }
+    }
+
+    /// Returns the kind of a line in a log whose step marks its errors itself, for example with
+    /// `::error::`. The text of such lines is not examined.
+    pub fn from_mark(is_marked: bool) -> LineKind {
+        let confidence = if is_marked { Confidence::Marked } else { Confidence::None };
+        LineKind { confidence, role: Role::Text }
+    }
+
+    /// Returns whether the line probably reports an error.
+    pub fn is_error(self) -> bool {
+        self.confidence != Confidence::None
+    }
+}
+
+fn compile(pattern: &str) -> Regex {
+    Regex::new(pattern).expect("the pattern is a valid regular expression")
+}
+
+// The patterns use ASCII classes (`-u`), which compile much faster than Unicode classes.
+
+static DIAGNOSTIC: LazyLock<Regex> = LazyLock::new(|| {
+    compile(
+        r"(?x-u)
+        # GCC, Clang, javac, mypy, TypeScript, C-sharp, and the linker
+          [\w)] : \d+ (?: :\d+ )? (?: : | \x20- ) \x20 (?: fatal\x20 )? error \b
+        | \( \d+ , \d+ \): \x20 error \x20 | undefined \x20 reference \x20 to
+        # Rust
+        | ^ error \[ E\d+ \]: | panicked \x20 at
+        # Go
+        | ^ [\w./-]+ \.go :\d+ :\d+ :\x20 | ^ \s* --- \x20 FAIL | ^ panic:
+        # pytest
+        | ^ E \x20{3,} [[:graph:]]
+        # Jest
+        | ^ \s+ (?u:●) \x20
+        # Maven
+        | ^ \[ERROR\] \x20 [[:graph:]]+ :\[ \d+ , \d+ \] | <<< \x20 (?: FAILURE | ERROR ) !
+        # RSpec, PHPUnit, and the Test Anything Protocol
+        | ^ \s* Failure/Error: | ^ Failed \x20 asserting | ^ not \x20 ok \b",
+    )
+});
+
+/// Headings that have the same format as the errors of a test runner.
+static HEADING: LazyLock<Regex> =
+    LazyLock::new(|| compile(r"● (?:Console|(?:Validation|Deprecation) Warning)|Tests run: "));
+
+static KEYWORD: LazyLock<Regex> = LazyLock::new(|| {
+    compile(
+        r"(?x-u)
+        (?i: \b (?: error | fatal ) (?: \[ [a-z]*\d+ \] )? : (?: \s | \w | $ ) )
+        | \b ERROR \b | \b FAILED \b | \b FATAL \b | ^ FAIL \b
+        | Traceback \x20 \( | \b \w* (?: Error | Exception ) : \x20
+        | npm \x20 ERR! | Segmentation \x20 fault | core \x20 dumped | command \x20 not \x20 found",
+    )
+});
+
+static SUCCESS: LazyLock<Regex> = LazyLock::new(|| {
+    compile(
+        r"(?x-u)
+        (?i: \b (?: 0 | no ) \x20 (?: errors? | failed | failures? | fatal ) \b
+           | \b (?: errors? | failed | failures? ) [:=] \x20? 0 \b )
+        | \.\.\. \x20 ok $ | \b PASSED \b | ^ \s* (?u:✓)",
+    )
+});
+
+fn find_confidence(line: &str) -> Confidence {
+    if DIAGNOSTIC.is_match(line) && !HEADING.is_match(line) {
+        Confidence::Diagnostic
+    } else if KEYWORD.is_match(line) && !SUCCESS.is_match(line) {
+        Confidence::Keyword
+    } else {
+        Confidence::None
+    }
+}
+
+static LOCATION: LazyLock<Regex> =
+    LazyLock::new(|| compile(r"(?-u)\w\.[A-Za-z]{1,5}(?::\[?\d+|\(\d+,\d+\))"));
+
+static PYTHON_FRAME: LazyLock<Regex> =
+    LazyLock::new(|| compile(r#"^ +File ".+", line [0-9]+|^[^ ]+\.py:[0-9]+: in "#));
+
+static EXCEPTION: LazyLock<Regex> =
+    LazyLock::new(|| compile(r"(?-u)^(?:E {3,}|[\w.]*(?:Error|Exception)(?::|$))"));
+
+/// Parts of stack frames that belong to libraries or to the runtime of a language.
+static LIBRARY: LazyLock<Regex> = LazyLock::new(|| {
+    compile(
+        r"(?x-u)
+        node_modules/ | node:internal | /lib/python\d | -packages/ | <frozen\x20 | /gems/ | /vendor/
+        | /rustc/ | /go/src/(?: runtime | testing )/ | /pkg/mod/
+        | at \x20 (?: org\.junit | junit | org\.opentest4j | org\.assertj | org\.hamcrest | java | jdk ) \.",
+    )
+});
+
+fn find_role(line: &str) -> Role {
+    let text = line.trim();
+    if text.is_empty() || text == "E" {
+        Role::Blank
+    } else if text.starts_with("--> ") {
+        Role::RustLocation
+    } else if EXCEPTION.is_match(line) {
+        Role::Exception
+    } else if LIBRARY.is_match(line) {
+        Role::Text
+    } else if PYTHON_FRAME.is_match(line) {
+        Role::PythonFrame
+    } else if LOCATION.is_match(line) {
+        Role::Location
+    } else {
+        Role::Text
+    }
+}
+
+static ESCAPE_SEQUENCES: LazyLock<Regex> =
+    LazyLock::new(|| compile(r"\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(?:\x07|\x1b\\)?|.)"));
+
+/// Removes escape sequences from a text, such as colours.
+pub fn remove_escape_sequences(text: &str) -> Cow<'_, str> {
+    if text.contains('\x1b') { ESCAPE_SEQUENCES.replace_all(text, "") } else { Cow::Borrowed(text) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn error_lines_are_recognized() {
+        for line in [
+            "error[E0308]: mismatched types",
+            "\u{1b}[1m\u{1b}[91merror\u{1b}[0m: could not compile",
+            "thread 'x' panicked at src/lib.rs:1:1:",
+            "Traceback (most recent call last):",
+            "ValueError: no",
+            "FAILED tests/test_a.py::test_b",
+            "--- FAIL: TestX (0.00s)",
+            "[ERROR] Failed to execute goal",
+            "fatal: not a git repository",
+            "sh: 1: foo: command not found",
+            "java.lang.IllegalStateException: no",
+            "src/a.ts(3,7): error TS2322: Type 'string' is not assignable to type 'number'.",
+        ] {
+            assert!(LineKind::from_text(line).is_error(), "{line}");
+        }
+        for line in [
+            "test result: ok. 12 passed; 0 failed; 0 ignored",
+            "test error::is_shown ... ok",
+            "error: 0, warnings: 3",
+            "Build finished with 0 errors",
+            "ERROR count: no errors",
+            "terrors: of the deep",
+            "Downloading error-chain v0.12",
+        ] {
+            assert!(!LineKind::from_text(line).is_error(), "{line}");
+        }
+    }
+}
