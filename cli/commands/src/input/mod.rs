@@ -2,8 +2,11 @@
 //!
 //! This module reads the files. The crate `tekton` decodes and validates them.
 
+pub mod confirmation;
+mod default_paths;
 pub mod feature_flags;
 mod pipeline_directories;
+pub mod project_config;
 pub mod secrets;
 mod source_files;
 mod text_file;
@@ -15,7 +18,8 @@ use crate::args::FileArgs;
 use crate::exit::{Exit, Failure};
 use crate::{pipelines_as_code, terminal};
 
-pub use source_files::{find_default_path, read_sources};
+pub use default_paths::{default_paths, may_define};
+pub use source_files::read_sources;
 pub use text_file::{decode_text, expand_home, read_text};
 
 /// Reads and validates the pipeline files that the user has selected. The result also contains

@@ -1,5 +1,4 @@
-//! Reads the pipeline files from paths, directories or stdin. If the user selects none, finds the
-//! default files.
+//! Reads the pipeline files from paths, directories or stdin.
 
 use std::collections::HashSet;
 use std::fs::{self, File};
@@ -9,22 +8,19 @@ use std::path::{Path, PathBuf};
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Source, holds_objects, load};
 
-use super::expand_home;
-use super::pipeline_directories::find_pipeline_directories;
+use super::{default_paths, expand_home};
 use crate::exit::{Exit, Failure};
 use crate::{input, terminal};
 
 /// The maximum size of a single pipeline file in bytes, far above the size of any real pipeline.
 const MAX_FILE_BYTES: u64 = 64 << 20;
-/// The paths that are tried in this order if the user selects no files.
-const DEFAULT_PATHS: [&str; 3] = [".tekton", "pipeline.yaml", "pipeline.yml"];
 
 /// Reads the pipeline files at these paths, which can be files or directories. Without any path,
-/// reads `.tekton/` or `pipeline.yaml`.
+/// reads the default files of the project.
 pub fn read_sources(paths: &[PathBuf]) -> Result<Vec<Source>, Failure> {
     let found;
     let paths = if paths.is_empty() {
-        found = [default_path()?];
+        found = default_paths()?;
         &found
     } else {
         paths
@@ -107,34 +103,14 @@ fn is_url(path: &Path) -> bool {
     ["http://", "https://"].iter().any(|scheme| text.starts_with(scheme)) && !path.exists()
 }
 
-/// Returns the default path for pipeline files that exists in the working directory, or `None` if
-/// there is none.
-pub fn find_default_path() -> Option<&'static str> {
-    DEFAULT_PATHS.into_iter().find(|name| Path::new(name).exists())
-}
-
-fn default_path() -> Result<PathBuf, Failure> {
-    if let Some(name) = find_default_path() {
-        return Ok(name.into());
+/// Returns whether a pipeline file at this path contains a text. Unreadable files are skipped.
+pub(super) fn contains_text(path: &Path, text: &str) -> bool {
+    let mut found = DirectoryContent::default();
+    match path.is_dir() {
+        true => found.read_dir(path),
+        false => found.read_file(path),
     }
-    let failure = Failure::new(
-        Exit::Usage,
-        "no files to read: -f is not set, and this directory has no .tekton/ or pipeline.yaml",
-    );
-    let found = find_pipeline_directories(Path::new("."));
-    if !found.is_empty() {
-        return Err(failure.hint(suggest_directories(&found)));
-    }
-    let here = std::env::current_dir().unwrap_or_default();
-    let is_one = |dir: &&Path| DEFAULT_PATHS.iter().any(|name| dir.join(name).exists());
-    Err(match here.ancestors().skip(1).find(is_one) {
-        Some(above) => failure.hint(format!(
-            "there is a pipeline in a parent directory: cd {}; or create one here with `tenon init`",
-            above.display()
-        )),
-        None => failure
-            .hint("create a pipeline with `tenon init`, or select a file or directory with -f PATH"),
-    })
+    found.sources.iter().any(|source| source.text.contains(text))
 }
 
 /// The files that were found in a directory and its subdirectories.
@@ -225,21 +201,6 @@ fn cannot_read(path: &Path, error: &io::Error) -> Failure {
         ),
         false => failure,
     }
-}
-
-/// Creates a hint that lists the directories with pipelines, and the command that runs the first of
-/// them.
-fn suggest_directories(found: &[PathBuf]) -> String {
-    /// The maximum number of directories that the hint lists.
-    const MAX_NAMES: usize = 5;
-    let show = |dir: &PathBuf| match dir.as_os_str().is_empty() {
-        true => "./".to_owned(),
-        false => format!("{}/", dir.display()),
-    };
-    let names: Vec<String> = found.iter().take(MAX_NAMES).map(show).collect();
-    let more = found.len().saturating_sub(MAX_NAMES);
-    let more = if more > 0 { format!(" and {more} more directories") } else { String::new() };
-    format!("there are pipelines in {}{more}: tenon run -f {}", names.join(", "), names[0])
 }
 
 #[cfg(test)]

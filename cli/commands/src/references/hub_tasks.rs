@@ -4,14 +4,66 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use tenon_intake::did_you_mean;
 use tenon_resolve::Reference;
-use tenon_tekton::load::{Bundle, Source};
+use tenon_tekton::flags::FeatureFlags;
+use tenon_tekton::load::{Bundle, Document, Source, load, replace_cluster_tasks};
 use tenon_tekton::references::referenced_objects;
 
 use super::fetch_texts;
-use crate::args::ResolverArgs;
+use crate::args::{ResolverArgs, RunArgs};
 use crate::exit::Failure;
+use crate::input::confirmation::{can_ask, confirm};
 use crate::terminal;
+
+/// Asks the user whether Tenon should download the Tasks that the selected runs need, but that are
+/// not in the files. Returns false without asking if no Task is missing, or if there is no terminal.
+pub fn offer_missing_tasks<'s>(
+    args: &RunArgs,
+    flags: &FeatureFlags,
+    groups: impl Iterator<Item = &'s [Source]>,
+) -> bool {
+    if args.resolvers.offline || !can_ask() {
+        return false;
+    }
+    let mut missing = BTreeSet::new();
+    for sources in groups {
+        let sources: Vec<Source> = sources.iter().map(replace_cluster_tasks).collect();
+        let bundle = load(&sources, flags).bundle;
+        let is_selected =
+            |document: &&Document| args.pipeline.as_ref().is_none_or(|it| it == document.name());
+        let known: Vec<&str> = bundle.of_kind("Task").map(Document::name).collect();
+        let names = find_missing_tasks(&bundle, bundle.documents.iter().filter(is_selected));
+        let is_needed = |name: &String| args.task.as_ref().is_none_or(|task| task == name);
+        // A name that is similar to a Task in the files is probably misspelt.
+        let is_unique = |name: &String| did_you_mean(name, &known).is_none();
+        missing.extend(names.into_iter().filter(is_needed).filter(is_unique));
+    }
+    if missing.is_empty() {
+        return false;
+    }
+    let names = Vec::from_iter(missing).join(", ");
+    let is_accepted = confirm(&format!(
+        "Your files use these Tasks, but do not define them: {names}\n\
+         Download the latest versions from the Tekton catalogue on Artifact Hub?"
+    ));
+    if is_accepted {
+        terminal::note(
+            "to skip this question, write `fetch-tasks = true` below `[run]` in tenon.toml",
+        );
+    }
+    is_accepted
+}
+
+/// Returns the names of the Tasks that `documents` refer to, but that are not in `bundle`.
+fn find_missing_tasks<'d>(
+    bundle: &Bundle,
+    documents: impl Iterator<Item = &'d Document>,
+) -> BTreeSet<String> {
+    let references = documents.flat_map(|document| referenced_objects(&document.object));
+    let tasks = references.filter(|(kind, _)| *kind == "Task").map(|(_, name)| name);
+    tasks.filter(|name| bundle.find("Task", name).is_none()).collect()
+}
 
 /// If the user has set `--fetch-tasks`, fetches the latest version of each Task that the documents
 /// use but do not contain. Prints a note for each Task that cannot be fetched.
@@ -23,11 +75,7 @@ pub fn fetch_missing_tasks(
     if !args.fetch_tasks {
         return Ok(Vec::new());
     }
-    let references =
-        bundle.documents.iter().flat_map(|document| referenced_objects(&document.object));
-    let is_missing = |name: &String| bundle.find("Task", name).is_none();
-    let tasks = references.filter(|(kind, _)| *kind == "Task").map(|(_, name)| name);
-    let missing: BTreeSet<String> = tasks.filter(is_missing).collect();
+    let missing = find_missing_tasks(bundle, bundle.documents.iter());
     let reference = |name: &String| {
         let params = [("kind", "task"), ("name", name), ("version", ">= 0")];
         let params = params.map(|(key, value)| (key.to_owned(), value.into()));

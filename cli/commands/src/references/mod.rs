@@ -1,8 +1,8 @@
 //! Resolves remote references in pipeline files, such as a Task in a Git repository. `tenon run`
 //! needs their content before it submits the runs, and `tenon validate` checks them.
 
+mod assumed_objects;
 pub mod cache;
-mod cluster_objects;
 mod hub_tasks;
 mod reference_warnings;
 pub mod resolver_options;
@@ -29,7 +29,7 @@ use crate::random::random;
 use crate::signals::Signals;
 use crate::terminal;
 
-pub use hub_tasks::fetch_missing_tasks;
+pub use hub_tasks::{fetch_missing_tasks, offer_missing_tasks};
 
 /// If fetching takes longer than this time, the user is told which references are still missing.
 const PROGRESS_DELAY: Duration = Duration::from_secs(2);
@@ -74,7 +74,7 @@ pub fn prepare_runs(
     loop {
         draft.answers.append(&mut fetching.answers);
         let mut remarks = Vec::new();
-        let mut elsewhere = cluster_objects::AssumedObjects;
+        let mut elsewhere = assumed_objects::AssumedObjects;
         let shelf = is_remote.then_some(&mut elsewhere as &mut dyn StoredObjects);
         let prepared = draft.prepare(shelf, &mut random, &mut |remark| {
             let is_stored = |it: &Diagnostic| is_remote && it.code == references::MISSING;

@@ -1,7 +1,5 @@
 //! The command `tenon runs cancel`: cancels one run, or all runs that match a filter.
 
-use std::io::{self, BufRead, IsTerminal, Write};
-
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tenon_engine::RunId;
@@ -13,6 +11,7 @@ use tenon_tekton::names::without_random_suffix;
 use super::{RunOutput, RunSource, is_in_progress};
 use crate::args::{CancelChoice, RunsCancelArgs};
 use crate::exit::{Exit, Failure};
+use crate::input::confirmation::{can_ask, confirm};
 use crate::inspect::print_output;
 use crate::terminal;
 
@@ -137,13 +136,7 @@ fn format_runs(runs: &[Run]) -> String {
 /// Asks the user for confirmation before several runs are cancelled. Returns true without asking if
 /// there is no terminal.
 fn is_confirmed(found: &[Run]) -> bool {
-    if found.len() < 2 || !io::stdin().is_terminal() || !io::stderr().is_terminal() {
-        return true;
-    }
-    let question = format!("{}Cancel these {} runs? [y/N] ", format_runs(found), found.len());
-    // The user can answer even if the question cannot be printed.
-    let _ = write!(io::stderr(), "{question}").and_then(|()| io::stderr().flush());
-    let mut answer = String::new();
-    let read = io::stdin().lock().read_line(&mut answer);
-    read.is_ok() && ["y", "yes"].contains(&answer.trim().to_lowercase().as_str())
+    found.len() < 2
+        || !can_ask()
+        || confirm(&format!("{}Cancel these {} runs?", format_runs(found), found.len()))
 }

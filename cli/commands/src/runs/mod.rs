@@ -3,13 +3,13 @@
 
 pub mod approval;
 pub mod cancel;
+mod current_project;
 mod explain;
 mod files;
 mod kept_attempts;
 mod list;
 mod local_logs;
 mod local_runs;
-mod project;
 mod removal;
 pub mod rerun;
 mod show;
@@ -37,11 +37,11 @@ use crate::inspect::print_output;
 use crate::remote::ClusterRuns;
 use crate::{protect, terminal};
 
+pub use current_project::{Project, find_run};
 pub use explain::{RunExplanation, TaskHistory, describe_end};
 pub use files::{FilesRequest, Workspace, WorkspaceFiles, check_empty_directory, read_snapshot};
 pub use kept_attempts::{find_attempts, latest_placement};
 pub use list::format_age;
-pub use project::{Project, find_run};
 pub use removal::{RemovableRun, RemovalResult};
 
 /// Access to stored runs, either on this machine or on a cluster.

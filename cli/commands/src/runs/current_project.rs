@@ -44,6 +44,12 @@ impl Project {
         self.directory.display().to_string()
     }
 
+    /// Returns the root directory if a repository or a file of Tenon marks it. Otherwise returns
+    /// `None`.
+    pub fn marked_root(&self) -> Option<&Path> {
+        self.is_marked.then_some(&self.directory)
+    }
+
     /// Returns whether a run was started in this project or in a directory below it. Also returns
     /// true for runs of older releases, which did not store the directory.
     pub fn contains(&self, run: &Summary) -> bool {

@@ -1,0 +1,144 @@
+//! Finds the file `tenon.toml` of the current project from any of its subdirectories.
+//!
+//! Relative paths in this file refer to the root of the project. Paths on the command line refer to
+//! the working directory. This module converts the former to the latter.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use clap::Command;
+use tenon_intake::is_directory;
+use toml::de::{DeTable, DeValue};
+
+use crate::runs::Project;
+
+/// The name of the config file in the root directory of a project.
+const FILE_NAME: &str = "tenon.toml";
+
+/// Returns the working directory and its parents up to the root of the project, as relative paths.
+/// The working directory is the empty path.
+///
+/// The files in these directories can start programs. Therefore, the result only contains the working
+/// directory if another user controls a parent, or if the root is the user's home directory.
+pub fn directories_up_to_root() -> Vec<PathBuf> {
+    let here = std::env::current_dir().unwrap_or_default();
+    let project = Project::containing(&here);
+    let home = std::env::home_dir().and_then(|home| home.canonicalize().ok());
+    let root = project.marked_root().filter(|root| Some(*root) != home.as_deref());
+    let parents = here.ancestors().skip(1);
+    let parents = parents.take_while(|dir| root.is_some_and(|root| dir.starts_with(root)));
+    let parents: Vec<&Path> = parents.collect();
+    let depth = if parents.iter().all(|dir| is_trusted(dir)) { parents.len() } else { 0 };
+    (0..=depth).map(|count| std::iter::repeat_n("..", count).collect()).collect()
+}
+
+/// Returns whether a directory belongs to the current user or to root, and is not writable for
+/// everyone.
+fn is_trusted(dir: &Path) -> bool {
+    // SAFETY: the call has no arguments and cannot fail.
+    let user = unsafe { libc::geteuid() };
+    dir.metadata().is_ok_and(|it| [user, 0].contains(&it.uid()) && it.mode() & 0o002 == 0)
+}
+
+/// Returns the path of the project's config file, relative to the working directory. The file may
+/// not exist.
+pub fn find_file() -> PathBuf {
+    directories_up_to_root().pop().unwrap_or_default().join(FILE_NAME)
+}
+
+/// If `file` is the project's config file in a parent directory, changes the relative paths in its
+/// content so that they are valid in the working directory.
+pub fn adjust_paths(command: &Command, table: &mut DeTable<'_>, file: &str) {
+    let file = Path::new(file);
+    if let Some(root) = file.parent().filter(|root| root.starts_with("..") && file == find_file()) {
+        adjust_table(command, table, root);
+    }
+}
+
+fn adjust_table(command: &Command, table: &mut DeTable<'_>, root: &Path) {
+    for (key, value) in table.iter_mut() {
+        let name: &str = key.get_ref();
+        match (command.find_subcommand(name), value.get_mut()) {
+            (Some(subcommand), DeValue::Table(inner)) => adjust_table(subcommand, inner, root),
+            (_, value) => {
+                let flag = command.get_arguments().find(|flag| flag.get_long() == Some(name));
+                let syntax = flag.and_then(|flag| flag.get_value_names()?.first());
+                let syntax = syntax.map_or("", |syntax| syntax.as_str());
+                adjust_value(value, &|text| adjust_option(name, syntax, text, root));
+            }
+        }
+    }
+}
+
+/// Applies `adjust` to all texts in a value. An entry of a table counts as the text `KEY=VALUE`.
+fn adjust_value(value: &mut DeValue<'_>, adjust: &dyn Fn(&str) -> String) {
+    match value {
+        DeValue::String(text) => *text = adjust(text).into(),
+        DeValue::Array(items) => items.iter_mut().for_each(|it| adjust_value(it.get_mut(), adjust)),
+        DeValue::Table(entries) => {
+            for (key, value) in entries.iter_mut() {
+                let prefix = format!("{}=", key.get_ref());
+                adjust_value(value.get_mut(), &|text| {
+                    let adjusted = adjust(&format!("{prefix}{text}"));
+                    adjusted.strip_prefix(&prefix).unwrap_or(text).to_owned()
+                });
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Prepends `root` to the relative path in the value of an option, if the value contains one.
+/// `syntax` is the name of the value in the help text, such as `FILE`.
+fn adjust_option(option: &str, syntax: &str, value: &str, root: &Path) -> String {
+    let join = |path: &str| match path {
+        "." => root.display().to_string(),
+        _ if path.is_empty() || path == "-" || path.starts_with('~') => path.to_owned(),
+        _ => root.join(path).display().to_string(),
+    };
+    match (option, value.split_once('=')) {
+        _ if matches!(syntax, "FILE" | "DIR" | "PATH") => join(value),
+        ("feature-flag", None) => join(value),
+        ("workspace", Some((name, source))) if is_directory(source) => {
+            format!("{name}={}", join(source))
+        }
+        ("resolver", Some((name, command))) if is_relative_program(command) => {
+            format!("{name}={}", join(command))
+        }
+        ("secret", Some((name, source))) => match source.strip_prefix('@') {
+            Some(file) => format!("{name}=@{}", join(file)),
+            None => value.to_owned(),
+        },
+        _ => value.to_owned(),
+    }
+}
+
+/// Returns whether a command begins with the path of a program, and not with a name from `PATH`.
+fn is_relative_program(command: &str) -> bool {
+    command.split(' ').next().is_some_and(|program| program.contains('/'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_relative_paths_are_adjusted() {
+        for (option, syntax, value, expected) in [
+            ("file", "PATH", "ci", "../ci"),
+            ("file", "PATH", "-", "-"),
+            ("state-dir", "DIR", "/data", "/data"),
+            ("image-map", "FILE", "~/map", "~/map"),
+            ("workspace", "NAME=SOURCE", "source=.", "source=.."),
+            ("workspace", "NAME=SOURCE", "source=web:copy", "source=../web:copy"),
+            ("workspace", "NAME=SOURCE", "cache=claim:maven", "cache=claim:maven"),
+            ("secret", "", "kube:config=@kube.yaml", "kube:config=@../kube.yaml"),
+            ("secret", "", "deploy=TOKEN", "deploy=TOKEN"),
+            ("resolver", "", "own=./resolve.sh -v", "own=.././resolve.sh -v"),
+            ("resolver", "", "own=resolve a/b", "own=resolve a/b"),
+            ("param", "KEY=VALUE", "directory=.", "directory=."),
+        ] {
+            assert_eq!(adjust_option(option, syntax, value, Path::new("..")), expected);
+        }
+    }
+}
