@@ -39,6 +39,7 @@ const TENON_CLUSTER: &str = "Runs on a Tenon cluster";
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     tenon run -f pipeline.yaml\n  \
+    tenon run --watch --task test\n  \
     tenon run -f tasks/ --pipeline build -p revision=main -p 'flags=[\"-v\",\"-race\"]'\n  \
     tenon run -f task.yaml --task test -w source=. -o json | jq -r .line\n  \
     tenon run -f pipeline.yaml -w source=. --server http://c1:7070,http://c2:7070 --detach")]
@@ -54,6 +55,14 @@ pub struct RunArgs {
     /// Run only the task with this name: a Task in the files, or a single task of a Pipeline
     #[arg(long, value_name = "NAME", help_heading = INPUT)]
     pub task: Option<String>,
+
+    /// Run again whenever you save a file, until you press Ctrl-C; a change cancels the current run
+    ///
+    /// Tenon watches the pipeline files, tenon.toml, and the directories that you bind with
+    /// --workspace. It ignores the files that Git ignores, and the files that the steps write in
+    /// every run.
+    #[arg(long, help_heading = INPUT)]
+    pub watch: bool,
 
     /// Value of a param, e.g. revision=main; write arrays and objects as JSON, e.g.
     /// 'flags=["-v","-race"]'; can be repeated, also to add elements to an array
@@ -134,7 +143,7 @@ pub struct RunArgs {
 
     /// How the run uses cached results of tasks.
     #[command(flatten)]
-    pub cache: RememberArgs,
+    pub cache: CacheModeArgs,
 
     /// What happens when a step fails.
     #[command(flatten, next_help_heading = EXECUTION)]
@@ -194,7 +203,7 @@ pub fn workspace(text: &str) -> Result<String, String> {
 
 /// The options that control the cache for results of tasks.
 #[derive(Clone, Copy, Debug, Default, Args)]
-pub struct RememberArgs {
+pub struct CacheModeArgs {
     /// Run all tasks, even if their results are cached, and do not add new results to the cache
     #[arg(long, conflicts_with = "refresh_cache", help_heading = EXECUTION)]
     pub no_cache: bool,
@@ -204,12 +213,12 @@ pub struct RememberArgs {
     pub refresh_cache: bool,
 }
 
-impl RememberArgs {
+impl CacheModeArgs {
     /// Returns the cache mode for the run, or `None` if the run uses the cache normally.
     pub fn mode(self) -> Option<&'static str> {
         match self {
-            RememberArgs { no_cache: true, .. } => Some(OFF),
-            RememberArgs { refresh_cache: true, .. } => Some(REFRESH),
+            CacheModeArgs { no_cache: true, .. } => Some(OFF),
+            CacheModeArgs { refresh_cache: true, .. } => Some(REFRESH),
             _ => None,
         }
     }

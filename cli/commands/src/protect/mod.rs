@@ -1,36 +1,38 @@
 //! Protects the user's files from the steps of a run.
 //!
 //! Before a run, [`save_before`] saves the directories that its steps may change. After the run,
-//! [`report`] records which files were removed or changed, and prints a summary. `tenon runs
+//! [`change_report`] records which files were removed or changed, and prints a summary. `tenon runs
 //! restore` ([`restore`]) restores these files, and `--undo` ([`undo`]) reverts restores.
 //! [`ownership`] gives the user the files that steps have created as another user.
 
-mod apply;
+mod apply_restore;
 mod build_output;
+mod change_report;
 mod entry_states;
-mod filter;
 mod git;
 mod heartbeat;
 mod interrupted_run;
-mod output;
 mod ownership;
-mod plan;
-mod progress;
 mod record;
-mod report;
 mod repositories;
 mod restore;
+mod restore_output;
+mod restore_plan;
 mod save;
+mod save_filter;
+mod save_progress;
 mod scan;
 mod store;
 mod undo;
 mod workspace_files;
 mod workspaces;
 
+pub use build_output::is_build_output;
+pub use change_report::report_changes;
+pub use git::IgnoreRules;
 pub use ownership::{clean_up_and_reclaim, reclaim_ownership};
-pub use report::report_changes;
 pub use restore::{requires_local_run, restore};
 pub use save::{SavedState, save_before};
 pub use store::{ProtectionStore, disk_usage};
 pub use workspace_files::{copies_directory, read_files};
-pub use workspaces::{Access, workspace_access};
+pub use workspaces::{Access, workspace_access, writable_directories};

@@ -15,15 +15,15 @@ use tenon_blobs::{
 use tenon_engine::{RunId, Time};
 use tenon_history::Store;
 
-use super::apply::Restoration;
+use super::apply_restore::Restoration;
+use super::change_report::count_changes;
 use super::entry_states::EntryStates;
-use super::filter::SaveFilter;
 use super::interrupted_run::record_interrupted_run;
-use super::output::{RestoreOutcome, print_outcomes};
-use super::plan::{Plan, PlanInput, create_plan};
 use super::record::{ChangeCounts, Record, Restore, SavedDirectory};
-use super::report::count_changes;
 use super::repositories::Repositories;
+use super::restore_output::{RestoreOutcome, print_outcomes};
+use super::restore_plan::{Plan, PlanInput, create_plan};
+use super::save_filter::SaveFilter;
 use super::scan::{ScanScope, estimate_end, exclude_state_directory};
 use super::store::ProtectionStore;
 use super::undo::undo_restore;

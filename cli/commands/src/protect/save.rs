@@ -13,11 +13,11 @@ use tenon_blobs::{
 use tenon_engine::{RunId, Submission};
 use tenon_reporter::pretty::format_size;
 
-use super::filter::SaveFilter;
 use super::heartbeat::Heartbeat;
 use super::ownership::grant_access;
-use super::progress::run_save;
 use super::record::{Record, SavedDirectory};
+use super::save_filter::SaveFilter;
+use super::save_progress::run_save;
 use super::scan::exclude_state_directory;
 use super::store::{ProtectionStore, create_private, io_failure, usable_limit};
 use super::workspaces::{Access, BoundDirectory, bind_workspace, bound_directories};

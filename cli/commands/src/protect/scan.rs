@@ -9,8 +9,8 @@ use std::sync::atomic::AtomicBool;
 use tenon_blobs::{Filter, FoundEntry, Ignore, Inventory, Options, SnapshotIndex};
 
 use super::entry_states::EntryStates;
-use super::plan::database_of;
 use super::repositories::Repositories;
+use super::restore_plan::database_of;
 use crate::exit::Failure;
 
 /// A time stamp of a file, as seconds and nanoseconds since the Unix epoch.

@@ -7,16 +7,16 @@ use std::sync::Arc;
 use tenon_blobs::Inventory;
 use tenon_engine::{RunId, Time};
 
-use super::apply::Restoration;
+use super::apply_restore::Restoration;
 use super::entry_states::EntryStates;
-use super::output::RestoreOutcome;
-use super::plan::{PlanInput, create_plan};
 use super::record::{Record, Restore, SavedDirectory};
 use super::repositories::Repositories;
 use super::restore::{
     RestoreContext, Selection, former_version_suffix, is_selected, parse_snapshot,
     select_directories, working_directory,
 };
+use super::restore_output::RestoreOutcome;
+use super::restore_plan::{PlanInput, create_plan};
 use super::scan::ScanScope;
 use crate::exit::{Exit, Failure};
 

@@ -48,6 +48,12 @@ pub fn bound_directories(submission: &Submission) -> Vec<BoundDirectory> {
     bindings(&submission.run).iter().filter_map(directory).collect()
 }
 
+/// Returns the local directories whose files the steps of a run can change.
+pub fn writable_directories(submission: &Submission) -> Vec<PathBuf> {
+    let bound = bound_directories(submission).into_iter();
+    bound.filter(|it| it.access == Access::Writes && !it.is_copied).map(|it| it.path).collect()
+}
+
 /// Makes a run use the directory `path` for a workspace, instead of the directory that is bound to
 /// it.
 pub fn bind_workspace(submission: &mut Submission, workspace: &str, path: &Path) {

@@ -26,14 +26,15 @@ use super::backend::{self, BackendConfig};
 use super::display::{ProgressSource, RunDisplay, start_display};
 use super::external_requests::ExternalRequests;
 use super::failure_hints::find_hints;
-use super::{RunSettings, exit_code, open_store, otlp_logs, otlp_traces, worktree};
+use super::next_commands::{NextCommands, state_dir_flag};
+use super::{RunSettings, exit_code, open_store, otlp_logs, otlp_traces, watch, worktree};
 use crate::args::{BackendChoice, OnFailureChoice, Output};
 use crate::claims::claim_directories;
 use crate::exit::{Exit, Failure, state_directory_failure};
 use crate::policy::create_policy;
 use crate::protect::{
     SavedState, clean_up_and_reclaim, copies_directory, reclaim_ownership, report_changes,
-    save_before,
+    save_before, writable_directories,
 };
 use crate::references::omit_reported_errors;
 use crate::runs::Project;
@@ -48,6 +49,9 @@ const CHANNEL_CAPACITY: usize = 64;
 /// The time that a stopped step has between SIGTERM and SIGKILL, in milliseconds. Kubernetes uses
 /// the same default.
 const GRACE_PERIOD_MS: u64 = 30_000;
+/// The time between SIGTERM and SIGKILL with `--watch`, in milliseconds. It is short, because the next
+/// run waits for the end of a cancelled one.
+const WATCH_GRACE_PERIOD_MS: u64 = 2_000;
 
 /// Executes all runs in order. Returns the exit code of the first run that has failed, or success.
 pub fn execute(settings: &RunSettings, prepared: Vec<PreparedRun>) -> Result<Exit, Failure> {
@@ -72,7 +76,8 @@ async fn run_all(settings: &RunSettings, prepared: Vec<PreparedRun>) -> Result<E
     let (claims, _held) = claim_directories(&settings.state_dir)?;
     let state_dir = settings.state_dir.clone();
     let project = Project::current().map(|project| project.directory());
-    let options = LocalOptions { state_dir, grace_ms: GRACE_PERIOD_MS, claims };
+    let grace_ms = if watch::is_watched() { WATCH_GRACE_PERIOD_MS } else { GRACE_PERIOD_MS };
+    let options = LocalOptions { state_dir, grace_ms, claims };
     let link = AgentLink { from_agent, to_agent };
     let local =
         LocalCoordinator::open_for_project(&options, link, project).map_err(coordinator_failure)?;
@@ -179,19 +184,24 @@ impl Session<'_> {
     /// reports the changes after it.
     async fn run(&mut self, run: PreparedRun, is_last: bool) -> Result<Exit, Failure> {
         let backend = Arc::clone(&self.backend);
+        watch::report_run(run.submission.run_id, writable_directories(&run.submission));
         let mut before =
             save_before(self.settings, &run.submission, backend, &mut self.signals).await?;
         let end = self.show(run, &mut before, is_last).await;
         before.finish(&self.settings.state_dir, &mut self.signals).await;
-        end
+        let (exit, commands) = end?;
+        commands.print();
+        Ok(exit)
     }
 
+    /// Submits a run and displays it until it ends. Returns its exit code, and the commands that
+    /// are suggested to the user.
     async fn show(
         &mut self,
         mut run: PreparedRun,
         before: &mut SavedState,
         is_last: bool,
-    ) -> Result<Exit, Failure> {
+    ) -> Result<(Exit, NextCommands), Failure> {
         let first_cancel = match &run.submission.run {
             RunObject::PipelineRun(_) => CancelMode::CancelledRunFinally,
             // A TaskRun has no `finally` tasks.
@@ -231,7 +241,7 @@ impl Session<'_> {
                 }
                 shutdown_mode = self.signals.next() => {
                     self.close_shell();
-                    shown.print_note(shutdown_mode.text());
+                    shown.print_note(watch::signal_note(shutdown_mode));
                     match shutdown_mode {
                         ShutdownMode::Cancel => {
                             self.cancel(run_id, first_cancel, "cancelled by a signal").await?;
@@ -278,22 +288,20 @@ impl Session<'_> {
         held_back.into_iter().for_each(|note| self.tell(note));
         let tasks = store.summary(run_id)?.tasks;
         let exit = self.report(&finished, tasks, closed)?;
-        if exit != Exit::Success && !closed && !args.quiet {
-            find_hints(&finished.objects).iter().for_each(|hint| terminal::note(hint));
+        if exit == Exit::Success || closed || args.quiet {
+            return Ok((exit, NextCommands::default()));
         }
+        find_hints(&finished.objects).iter().for_each(|hint| terminal::note(hint));
         // After the last run, the name `latest` selects this run.
         let name = if is_last { "latest".to_owned() } else { run_id.to_string() };
-        let command =
-            shell_command(&finished.objects, &name, &state_dir_flag(&self.settings.state_dir));
+        let flags = state_dir_flag(&self.settings.state_dir);
         // The pod of a Kubernetes cluster cannot be recreated on this machine.
-        let is_here = args.backend != BackendChoice::Cluster;
-        let is_wanted =
-            exit != Exit::Success && !closed && !args.quiet && hold.is_none() && is_here;
-        if let Some(command) = command.filter(|_| is_wanted) {
+        let can_open_shell = hold.is_none() && args.backend != BackendChoice::Cluster;
+        let shell = shell_command(&finished.objects, &name, &flags).filter(|_| can_open_shell);
+        if shell.is_some() {
             worktree::explain_missing_repository(&args.workspace, self.backend.name());
-            terminal::remark(&format!("open a shell in the failed step: {command}"));
         }
-        Ok(exit)
+        Ok((exit, NextCommands::new(exit, shell, &name, &flags)))
     }
 
     /// Cancels a run because another `tenon` command has requested it. This can be the displayed
@@ -419,16 +427,6 @@ pub fn bound_directories(workspaces: &[String]) -> impl Iterator<Item = String> 
         let (_, source) = workspace.split_once('=')?;
         Some(Path::new(source).canonicalize().ok()?.to_str()?.to_owned())
     })
-}
-
-/// Returns the flag `--state-dir` for commands that are suggested to the user. Empty if the default
-/// directory is used.
-fn state_dir_flag(state_dir: &Path) -> String {
-    let known = std::path::absolute(tenon_history::default_state_dir());
-    match known.is_ok_and(|known| known == state_dir) {
-        true => String::new(),
-        false => format!(" --state-dir {}", state_dir.display()),
-    }
 }
 
 /// Returns how many task attempts can run at the same time: the value of `--parallel`, or a default

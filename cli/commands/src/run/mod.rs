@@ -7,12 +7,14 @@ pub mod display;
 mod execute;
 mod external_requests;
 mod failure_hints;
-mod kubernetes;
+mod kubernetes_flags;
+pub mod next_commands;
 mod otlp_logs;
 mod otlp_traces;
 pub mod prepare;
 pub mod terminal_lock;
 mod unused_secrets;
+pub mod watch;
 pub mod worktree;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,7 +57,12 @@ pub fn execute_command(
     state_dir: std::path::PathBuf,
 ) -> Result<Exit, Failure> {
     shell::check_terminal(&args.on_failure, server)?;
-    kubernetes::check_flags(&args, server)?;
+    kubernetes_flags::check_flags(&args, server)?;
+    if watch::is_watched() {
+        watch::report_inputs(&args);
+    } else if args.watch {
+        return watch::watch_files(&args, server, &state_dir);
+    }
     let stored = server.filter(|_| runs_stored_pipeline(&args));
     let files = if stored.is_some() { Vec::new() } else { input::read_sources(&args.files.file)? };
     let sources = input::secrets::add_secrets(files, &args.secrets)?;
@@ -70,7 +77,7 @@ pub fn execute_command(
             reported_errors: Vec::new(),
         };
         let mut request = prepare::create_request(&settings, sources)?;
-        request.for_cluster = kubernetes::uses_kubernetes(&settings.args, stored);
+        request.for_cluster = kubernetes_flags::uses_kubernetes(&settings.args, stored);
         // Only the cluster knows the stored Pipeline, and which params it requires.
         let request = PreparedRequest { request, answers: FetchedReferencesByKey::new(), runs: 1 };
         return remote::with_patient_cluster(server, settings.args.quiet, async |remote| {
@@ -81,6 +88,11 @@ pub fn execute_command(
         pipelines_as_code::prepare_files(&args, &flags, &state_dir, sources)?;
     if files.is_empty() && failures.is_empty() {
         return Ok(Exit::Success);
+    }
+    // A cluster may have stored the Tasks that are missing in the files.
+    if server.is_none() && !args.resolvers.fetch_tasks {
+        let groups = files.iter().map(|group| &group.sources[..]);
+        args.resolvers.fetch_tasks = references::offer_missing_tasks(&args, &flags, groups);
     }
     let settings = RunSettings {
         args,
@@ -100,7 +112,7 @@ pub fn execute_command(
         }
         let mut request = prepare::create_request(&settings, sources)?;
         request.run = group.run;
-        request.for_cluster = kubernetes::uses_kubernetes(&settings.args, server);
+        request.for_cluster = kubernetes_flags::uses_kubernetes(&settings.args, server);
         failures.extend(ready.add(request, &settings, server.is_some()).err());
     }
     let rejected = report_invalid_runs(failures, &settings.args, &ready)?;
@@ -158,7 +170,7 @@ fn execute_requests(
         }),
         None if settings.args.detach => Err(remote::needs_cluster("run --detach")),
         None => {
-            settings.args.backend = kubernetes::select_backend(&settings.args, &prepared)?;
+            settings.args.backend = kubernetes_flags::select_backend(&settings.args, &prepared)?;
             if prepared.iter().any(|run| run.submission.snapshots().next().is_some()) {
                 let message = "a workspace uses a snapshot, which only exists in a cluster";
                 return Err(Failure::new(Exit::Usage, message).hint(
@@ -178,10 +190,10 @@ fn execute_requests(
 }
 
 /// Returns whether the user wants to run a Pipeline or Task that is stored in the cluster. This is
-/// the case if the command line contains its name but no files.
+/// the case if the command line contains its name but no files, and the project does not define it.
 fn runs_stored_pipeline(args: &RunArgs) -> bool {
-    let is_named = args.pipeline.is_some() || args.task.is_some();
-    is_named && args.files.file.is_empty() && input::find_default_path().is_none()
+    let name = args.pipeline.as_ref().or(args.task.as_ref());
+    args.files.file.is_empty() && name.is_some_and(|name| !input::may_define(name))
 }
 
 /// Returns the exit code of `tenon run` for the result of a run. docs/events.md describes the

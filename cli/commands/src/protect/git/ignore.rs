@@ -44,6 +44,23 @@ impl IgnoreRules {
         path.parent().is_some_and(|parent| self.rules_for(parent).tracks(path))
     }
 
+    /// Makes the `.gitignore` files in a directory decide which of its files are ignored, even if
+    /// the directory is outside a repository, or if Git ignores the whole directory.
+    pub fn add_top_directory(&mut self, path: &Path) {
+        let rules = self.rules_for(path);
+        if rules.repository.is_some() && !rules.is_ignored {
+            return;
+        }
+        let rules = DirectoryRules {
+            path: path.to_owned(),
+            repository: Some(Arc::new(Repository::empty(path))),
+            parent: None,
+            patterns: read_patterns(path),
+            is_ignored: false,
+        };
+        self.0.insert(path.to_owned(), Arc::new(rules));
+    }
+
     fn rules_for(&mut self, path: &Path) -> Arc<DirectoryRules> {
         if let Some(known) = self.0.get(path) {
             return Arc::clone(known);
@@ -56,7 +73,7 @@ impl IgnoreRules {
         let parent = parent.filter(|parent| parent.repository.is_some());
         let repository = own.or_else(|| parent.as_ref()?.repository.clone());
         let patterns = match repository {
-            Some(_) => Ignore::parse(&fs::read(path.join(".gitignore")).unwrap_or_default()),
+            Some(_) => read_patterns(path),
             None => Ignore::default(),
         };
         let is_ignored = parent.as_ref().is_some_and(|parent| parent.matches(path, true));
@@ -66,6 +83,10 @@ impl IgnoreRules {
         self.0.insert(path.to_owned(), Arc::clone(&rules));
         rules
     }
+}
+
+fn read_patterns(directory: &Path) -> Ignore {
+    Ignore::parse(&fs::read(directory.join(".gitignore")).unwrap_or_default())
 }
 
 impl DirectoryRules {

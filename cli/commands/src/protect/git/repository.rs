@@ -46,6 +46,12 @@ impl Repository {
         })
     }
 
+    /// Creates a repository without tracked files and patterns, for a directory that Git does not
+    /// manage.
+    pub fn empty(root: &Path) -> Repository {
+        Repository { root: root.to_owned(), excludes: Vec::new(), tracked: Vec::new() }
+    }
+
     /// Returns whether Git tracks a file. For a directory, returns whether Git tracks any file in
     /// it. The path is relative to `root`.
     pub fn tracks(&self, path: &Path) -> bool {

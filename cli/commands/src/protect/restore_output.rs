@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 use tenon_blobs::Inventory;
 
-use super::plan::{KeptEntry, Plan};
+use super::change_report::restore_command;
 use super::record::Record;
-use super::report::restore_command;
+use super::restore_plan::{KeptEntry, Plan};
 use crate::args::RunsRestoreArgs;
 use crate::exit::Failure;
 use crate::inspect::print_output;

@@ -15,6 +15,8 @@ use super::save::SavedState;
 use super::scan::{ScanScope, estimate_end};
 use super::store::ProtectionStore;
 use crate::exit::{Exit, Failure};
+use crate::run::next_commands::state_dir_flag;
+use crate::run::watch::is_watched;
 use crate::signals::Signals;
 use crate::terminal;
 
@@ -56,6 +58,7 @@ impl SavedState {
         };
         cancel.store(true, Ordering::Relaxed);
         match record {
+            Some(Ok(record)) if is_watched() => print_watched_changes(&record, &command, signals),
             Some(Ok(record)) => print_changes(&record, &command),
             Some(Err(Failure { message, .. })) if !message.is_empty() => {
                 terminal::note(&format!(
@@ -134,6 +137,18 @@ fn print_changes(record: &Record, command: &str) {
     }
 }
 
+/// Reports the changes during a run of `tenon run --watch`, which the user may have made by saving
+/// files. If the run was cancelled and no file is missing, this is the likely cause, and nothing is
+/// printed.
+fn print_watched_changes(record: &Record, command: &str, signals: &Signals) {
+    let changes = record.changes().unwrap_or_default();
+    if !changes.has_no_notable_changes() && (!signals.any() || changes.removed > 0) {
+        let (changes, place) = (changes.describe(), describe_changed_directories(record));
+        terminal::note(&format!("you or the steps have {changes} in {place} during the run"));
+        terminal::note(&format!("`{command}` reverts all of these changes"));
+    }
+}
+
 /// Returns a text that names the directories in which the run has removed or changed files that the
 /// user should know about.
 fn describe_changed_directories(record: &Record) -> String {
@@ -149,9 +164,5 @@ fn describe_changed_directories(record: &Record) -> String {
 
 /// Returns the command with which the user can restore the files that a run has removed or changed.
 pub fn restore_command(state_dir: &Path, run: RunId) -> String {
-    let default = std::path::absolute(tenon_history::default_state_dir());
-    match default.is_ok_and(|default| default == state_dir) {
-        true => format!("tenon runs restore {run}"),
-        false => format!("tenon runs restore {run} --state-dir {}", state_dir.display()),
-    }
+    format!("tenon runs restore {run}{}", state_dir_flag(state_dir))
 }

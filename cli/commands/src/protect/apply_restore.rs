@@ -13,7 +13,7 @@ use tenon_blobs::{
 };
 
 use super::entry_states::EntryStates;
-use super::plan::{KeptEntry, Plan};
+use super::restore_plan::{KeptEntry, Plan};
 use super::scan::exclude_state_directory;
 use super::store::io_failure;
 use crate::exit::{Exit, Failure};

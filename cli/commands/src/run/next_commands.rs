@@ -1,0 +1,67 @@
+//! Suggests the commands with which the user can examine and repeat a failed run.
+
+use std::path::Path;
+
+use tenon_intake::is_directory;
+
+use super::watch::is_watched;
+use crate::exit::Exit;
+use crate::terminal;
+
+/// The commands that are printed at the very end of a run.
+#[derive(Default)]
+pub struct NextCommands {
+    shell: Option<String>,
+    rerun: Option<String>,
+}
+
+impl NextCommands {
+    /// Selects the commands for a run that has not succeeded. `run` is its ID or name, and `flags`
+    /// is appended to the command that repeats it.
+    pub fn new(exit: Exit, shell: Option<String>, run: &str, flags: &str) -> NextCommands {
+        let has_failed = matches!(exit, Exit::TaskFailed | Exit::Timeout);
+        // With --watch, saving a file repeats the run, and a cancelled run is already outdated.
+        let shell = shell.filter(|_| has_failed || !is_watched());
+        let rerun = (has_failed && !is_watched())
+            .then(|| format!("tenon runs rerun {run} --from-failed{flags}"));
+        NextCommands { shell, rerun }
+    }
+
+    /// Prints the commands to stderr.
+    pub fn print(&self) {
+        if self.shell.is_some() || self.rerun.is_some() {
+            terminal::remark("");
+        }
+        if let Some(command) = &self.shell {
+            terminal::remark(&format!("open a shell in the failed step: {command}"));
+        }
+        if let Some(command) = &self.rerun {
+            terminal::remark(&format!("run the failed tasks again: {command}"));
+        }
+    }
+}
+
+/// Returns the flag `--state-dir` for commands that are suggested to the user. Empty if the default
+/// directory is used.
+pub fn state_dir_flag(state_dir: &Path) -> String {
+    let default = std::path::absolute(tenon_history::default_state_dir());
+    match default.is_ok_and(|default| default == state_dir) {
+        true => String::new(),
+        false => format!(" --state-dir {}", quote(&state_dir.display().to_string())),
+    }
+}
+
+/// Returns the `-w` flags with which a rerun on a cluster uploads the current files of the
+/// directories again.
+pub fn upload_flags(workspaces: &[String]) -> String {
+    let is_uploaded = |it: &&String| it.split_once('=').is_some_and(|(_, it)| is_directory(it));
+    workspaces.iter().filter(is_uploaded).map(|it| format!(" -w {}", quote(it))).collect()
+}
+
+/// Quotes an argument for a shell if it contains special characters.
+fn quote(argument: &str) -> String {
+    match argument.chars().all(|c| c.is_alphanumeric() || "/._-=:,@+".contains(c)) {
+        true => argument.to_owned(),
+        false => format!("'{}'", argument.replace('\'', r"'\''")),
+    }
+}

@@ -1,0 +1,108 @@
+//! Starts and stops the child process that executes one run of `tenon run --watch`.
+
+use std::io::{self, Read};
+use std::net::Shutdown;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, ExitStatus};
+use std::time::{Duration, Instant};
+
+use super::run_reports::{PARENT_VARIABLE, RunReport};
+use crate::exit::{Exit, Failure};
+use crate::signals::ShutdownMode;
+
+/// A child process that executes the user's command line once. If this value is dropped, the run is
+/// cancelled.
+pub struct RunProcess {
+    child: Child,
+    started: Instant,
+    reports: UnixStream,
+    /// The bytes of a report whose line is not complete yet.
+    received: Vec<u8>,
+    /// The number of signals that were sent to the process.
+    signals: u8,
+}
+
+impl RunProcess {
+    /// Starts this program again with the same arguments.
+    pub fn start() -> Result<RunProcess, Failure> {
+        RunProcess::spawn().map_err(|error| {
+            Failure::new(Exit::Environment, format!("cannot start the process for a run: {error}"))
+        })
+    }
+
+    fn spawn() -> io::Result<RunProcess> {
+        let (reports, child_socket) = UnixStream::pair()?;
+        reports.set_nonblocking(true)?;
+        // Programs that read the standard input of the run must not wait for data.
+        reports.shutdown(Shutdown::Write)?;
+        let mut arguments = std::env::args_os();
+        // If an upgrade has replaced the file of the program, only the link in /proc still works.
+        let installed = std::env::current_exe().ok().filter(|path| path.exists());
+        let mut command = Command::new(installed.unwrap_or_else(|| "/proc/self/exe".into()));
+        command.arg0(arguments.next().unwrap_or_default()).args(arguments);
+        command.env(PARENT_VARIABLE, std::process::id().to_string());
+        command.stdin(OwnedFd::from(child_socket));
+        // In a session of its own, the child only receives the signals that this process forwards.
+        // If this process is killed, the kernel sends the signal that cancels the run.
+        let detach = || {
+            // SAFETY: both calls only take numbers.
+            let is_done = unsafe {
+                libc::setsid() >= 0 && libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGTERM) == 0
+            };
+            if is_done { Ok(()) } else { Err(io::Error::last_os_error()) }
+        };
+        // SAFETY: `detach` only makes system calls, which is allowed between fork and exec.
+        let child = unsafe { command.pre_exec(detach) }.spawn()?;
+        Ok(RunProcess { child, started: Instant::now(), reports, received: Vec::new(), signals: 0 })
+    }
+
+    /// Returns the time since the start of the process.
+    pub fn elapsed(&self) -> Duration {
+        self.started.elapsed()
+    }
+
+    /// Asks the process to end its run. Does nothing if this mode has already been requested.
+    pub fn shut_down(&mut self, mode: ShutdownMode) {
+        let needed = match mode {
+            ShutdownMode::Cancel => 1,
+            ShutdownMode::Stop => 2,
+            ShutdownMode::Leave => 3,
+        };
+        if self.signals < needed
+            && matches!(self.child.try_wait(), Ok(None))
+            && let Ok(process) = i32::try_from(self.child.id())
+        {
+            self.signals += 1;
+            // SAFETY: kill only sends a signal. The ID still belongs to the child, because its exit
+            // status has not been collected.
+            unsafe { libc::kill(process, libc::SIGTERM) };
+        }
+    }
+
+    /// Returns the exit status of the process, or `None` if it is still running.
+    pub fn exit_status(&mut self) -> Result<Option<ExitStatus>, Failure> {
+        self.child.try_wait().map_err(|error| {
+            Failure::new(Exit::Internal, format!("cannot wait for the process of a run: {error}"))
+        })
+    }
+
+    /// Returns the reports that the process has sent since the last call.
+    pub fn read_reports(&mut self) -> Vec<RunReport> {
+        // While the process is running, reading ends with an error after the available bytes.
+        let _ = self.reports.read_to_end(&mut self.received);
+        let end = self.received.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+        let complete: Vec<u8> = self.received.drain(..end).collect();
+        let lines = complete.split(|byte| *byte == b'\n');
+        lines.filter_map(|line| serde_json::from_slice(line).ok()).collect()
+    }
+}
+
+impl Drop for RunProcess {
+    fn drop(&mut self) {
+        self.shut_down(ShutdownMode::Cancel);
+        // The process has already printed its own errors.
+        let _ = self.child.wait();
+    }
+}
