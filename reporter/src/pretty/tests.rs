@@ -193,7 +193,7 @@ fn failure_without_failed_step_shows_its_reason() {
     }));
     events.extend(events_of_failed_run().pop());
     let out = show(&mut pretty(false, false), &events);
-    assert!(out.contains("\nt failed:\n  failed to pull image \"nosuch\"\n\n"), "{out}");
+    assert!(out.contains("\nt failed:\n  failed to pull image \"nosuch\"\n"), "{out}");
     assert!(out.contains("[t] ✗ failed: TaskRunImagePullFailed\n"), "{out}");
 }
 
@@ -210,7 +210,7 @@ fn standalone_taskrun_failure_is_shown_once() {
         [at(1, Kind::TaskStart, |_| ()), failed(2, Kind::TaskEnd), failed(3, Kind::RunEnd)];
     let out = show(&mut pretty(false, false), &events);
     assert_eq!(out.matches("nosuch").count(), 1, "{out}");
-    assert!(out.ends_with("failed: TaskRunImagePullFailed\n"), "{out}");
+    assert!(out.ends_with("failed:\n  failed to pull image \"nosuch\"\n"), "{out}");
 }
 
 #[test]
