@@ -18,7 +18,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use crate::exit::{Exit, Failure};
-use crate::input;
+use crate::input::{self, project_config};
 
 /// The text that `tenon help-config` prints.
 pub const HELP: &str = "\
@@ -35,8 +35,9 @@ Variables
     TENON_LOGS_OUTPUT=json        tenon logs -o json
 
 Files
-  Tenon reads ./tenon.toml, $XDG_CONFIG_HOME/tenon/config.toml (default: ~/.config/tenon/config.toml)
-  and /etc/tenon/config.toml. If several files set the same key, the first of these files wins. With
+  Tenon reads tenon.toml in the root of the project, $XDG_CONFIG_HOME/tenon/config.toml (default:
+  ~/.config/tenon/config.toml) and /etc/tenon/config.toml.
+  If several files set the same key, the first of these files wins. With
   --config FILE or TENON_CONFIG=FILE, Tenon reads only that file. Each command has its own table, and
   the keys are the long names of its flags:
     state-dir = \"/data/tenon\"
@@ -115,7 +116,7 @@ pub fn read_config_files() -> Result<Vec<ConfigFile>, Failure> {
     let own = config.map(|config| config.join("tenon/config.toml"));
     let all = Some(PathBuf::from("/etc/tenon/config.toml"));
     let mut files = Vec::new();
-    for path in [Some(PathBuf::from("tenon.toml")), own, all].into_iter().flatten() {
+    for path in [Some(project_config::find_file()), own, all].into_iter().flatten() {
         files.extend(ConfigFile::read(&path)?);
     }
     Ok(files)
@@ -210,13 +211,14 @@ fn describe_option(
 pub fn apply_config(command: Command, files: &[ConfigFile]) -> Result<Command, Failure> {
     let mut tables = Vec::new();
     for file in files {
-        let table = match DeTable::parse(&file.source.text) {
+        let mut table = match DeTable::parse(&file.source.text) {
             Ok(table) => table,
             Err(error) => {
                 let span = error.span().unwrap_or_default();
                 return Err(failure_at(&file.source, span, error.message(), None));
             }
         };
+        project_config::adjust_paths(&command, table.get_mut(), &file.source.name);
         check_keys(&command, table.get_ref(), &file.source)?;
         tables.push(table);
     }

@@ -10,7 +10,7 @@ use std::ops::ControlFlow;
 
 use tenon_engine::Time;
 use tenon_excerpt::{
-    Excerpt, ExcerptFinder, FailureCause, MAX_LINE_CHARS, SEARCHED_LINES, looks_like_error,
+    Excerpt, ExcerptFinder, FailureCause, LineKind, MAX_LINE_CHARS, SEARCHED_LINES,
 };
 use tenon_journal::output::Stream;
 use tenon_member::fault::{Fault, Result};
@@ -152,18 +152,18 @@ impl ExcerptSource {
         let mut finder = ExcerptFinder::default();
         let mut is_complete = false;
         read(reach, records, from, &mut |line| {
-            let is_error = match marked {
-                Some(number) => line.number == number,
-                None => looks_like_error(&line.text),
+            let kind = match marked {
+                Some(number) => LineKind::from_mark(line.number == number),
+                None => LineKind::from_text(&line.text),
             };
             let number = line.number;
-            if is_error && marked.is_none() {
+            if kind.is_error() && marked.is_none() && errors.len() < MAX_ERRORS {
                 let text = line.clone().cut(DEFAULT_WIDTH as usize).text.into_owned();
                 errors.push(LogError { number, text, said: false });
             }
             if !is_complete {
                 let line = to_log_line(line.shown(MAX_LINE_CHARS));
-                is_complete = finder.add(is_error, line).is_break();
+                is_complete = finder.add(kind, line).is_break();
             }
             match is_complete && (marked.is_some() || errors.len() >= MAX_ERRORS) {
                 true => ControlFlow::Break(()),

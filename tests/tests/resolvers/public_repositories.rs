@@ -161,10 +161,11 @@ fn conditions_about_the_webhook_are_evaluated_without_one() {
 #[test]
 fn directories_with_pipelines_are_named() {
     let task_run = "apiVersion: tekton.dev/v1\nkind: TaskRun\nmetadata: {name: r}\nspec: {taskRef: {name: hello}}\n";
-    let project = Project::new(&[("ci/tekton/run.yaml", task_run), ("ci/tekton/task.yaml", TASK)]);
+    let project =
+        Project::new(&[("deploy/tekton/run.yaml", task_run), ("deploy/tekton/task.yaml", TASK)]);
     let said = project.tenon(&["run"]).expect(2);
-    assert!(said.stderr.contains("tenon run -f ci/tekton/"), "{}", said.stderr);
-    let said = project.tenon(&["run", "-f", "ci/tekton/", "-o", "json"]).expect(0);
+    assert!(said.stderr.contains("tenon run -f deploy/tekton/"), "{}", said.stderr);
+    let said = project.tenon(&["run", "-f", "deploy/tekton/", "-o", "json"]).expect(0);
     assert_eq!(said.log(), ["hello world"]);
 }
 
@@ -189,6 +190,14 @@ fn missing_tasks_are_fetched_from_the_hub() {
     let said = tenon.tenon(&[&["validate"], &fetch[..]].concat()).expect(0);
     let valid: serde_json::Value = serde_json::from_str(&said.stdout).unwrap();
     assert_eq!((&valid["warnings"], valid["documents"].as_array().unwrap().len()), (&json!([]), 1));
+
+    for (answer, code) in [("n\n", 4), ("y\n", 0)] {
+        let command = tenon.command(&["run", "-f", file, "--resolver-setting", &hub]);
+        let mut terminal = tenon_tests::terminal::Terminal::start(command);
+        assert!(terminal.until("[y/N]").contains("do not define them: hello"));
+        terminal.type_in(answer);
+        terminal.finish().expect(code);
+    }
 }
 
 #[test]

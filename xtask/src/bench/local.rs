@@ -30,6 +30,7 @@ pub fn run(catalog: Option<&str>) -> Result<Vec<Measure>> {
         measures.push(measure(&bench)?);
         eprintln!("measured: {}", measures.last().map_or("", |measure| measure.name.as_str()));
     }
+    measures.push(bench.save_to_result()?);
     measures.extend(bench.saved_directories()?);
     measures.extend(bench.step_with_much_output()?);
     measures.push(bench.validate(catalog)?);

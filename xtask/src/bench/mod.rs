@@ -8,6 +8,7 @@ mod local;
 mod measure;
 mod planning;
 mod protect;
+mod watch;
 mod web;
 mod workspace;
 

@@ -193,7 +193,7 @@ pub struct FileArgs {
     pub path: Vec<PathBuf>,
 
     /// YAML file with Tekton objects, a directory with such files, or - for stdin; can be repeated
-    /// [default: .tekton/ if it exists, otherwise pipeline.yaml]
+    /// [default: .tekton/, pipeline.yaml, tekton/, ci/ or pipelines/ of the project]
     #[arg(short, long, value_name = "PATH")]
     pub file: Vec<PathBuf>,
 

@@ -24,8 +24,9 @@ use crate::exit::{Exit, Failure};
 use crate::input::feature_flags;
 use crate::references::omit_reported_errors;
 use crate::run::display::{EventFormatter, event_writer};
+use crate::run::next_commands::{NextCommands, upload_flags};
 use crate::run::prepare::{PreparedRequest, find_secrets};
-use crate::run::{RunSettings, worktree};
+use crate::run::{RunSettings, watch, worktree};
 use crate::shell::find_shell_command;
 use crate::signals::{ShutdownMode, Signals};
 use crate::terminal;
@@ -244,7 +245,7 @@ async fn show_run(
 fn signal_message(shutdown_mode: ShutdownMode) -> &'static str {
     match shutdown_mode {
         ShutdownMode::Leave => "exiting; the cluster continues to stop the run",
-        other => other.text(),
+        other => watch::signal_note(other),
     }
 }
 
@@ -312,10 +313,12 @@ async fn print_end(
             true => format!(" --server {}", remote.client.nodes().join(",")),
             false => String::new(),
         };
-        if let Some(command) = find_shell_command(&remote.client, &run.id, &place).await {
+        let shell = find_shell_command(&remote.client, &run.id, &place).await;
+        if shell.is_some() {
             worktree::explain_missing_repository(&args.workspace, CLUSTER);
-            terminal::remark(&format!("open a shell in the failed step: {command}"));
         }
+        let flags = upload_flags(&args.workspace) + &place;
+        NextCommands::new(exit, shell, &run.id, &flags).print();
     }
     Ok(exit)
 }
