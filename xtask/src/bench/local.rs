@@ -32,6 +32,7 @@ pub fn run(catalog: Option<&str>) -> Result<Vec<Measure>> {
         eprintln!("measured: {}", measures.last().map_or("", |measure| measure.name.as_str()));
     }
     measures.extend(bench.steps_in_containers()?);
+    measures.push(bench.save_to_result()?);
     measures.extend(bench.saved_directories()?);
     measures.extend(bench.step_with_much_output()?);
     measures.push(bench.much_output_in_containers()?);
