@@ -7,28 +7,28 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The coordinator {{ $labels.instance }} does not answer"
-          description: "The cluster goes on while more than half of its nodes do."
+          summary: "The coordinator {{ $labels.instance }} does not respond"
+          description: "The cluster keeps working as long as a majority of its coordinators is available."
       - alert: TenonNoLeader
         expr: max(tenon_raft_is_leader) == 0 or absent(tenon_raft_is_leader)
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "No coordinator leads"
-          description: "Nothing is accepted and nothing is placed. Start nodes until more than half are up."
+          summary: "The cluster has no leader"
+          description: "The cluster accepts no runs and starts no tasks. Start coordinators until a majority is running."
       - alert: TenonMemberCutOff
         expr: tenon_raft_has_leader == 0 and on () max(tenon_raft_is_leader) == 1
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has no contact with the leader, though there is one"
-          description: "Its log says why: another secrets key, a certificate that the others refuse, or the network."
+          summary: "{{ $labels.instance }} cannot reach the leader"
+          description: "Check its log. Common causes are a wrong secrets key, a rejected certificate, and network problems."
       - alert: TenonElections
         expr: increase(tenon_elections_total[10m]) > 5
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} begins elections again and again"
-          description: "A slow disk, a slow network, or a machine that has too much to do."
+          summary: "{{ $labels.instance }} starts elections repeatedly"
+          description: "Common causes are a slow disk, a slow network, and an overloaded machine."
       - alert: TenonApplyBehind
         expr: tenon_raft_commit_index - tenon_raft_applied_index > 10000
         for: 5m
@@ -46,30 +46,30 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "What {{ $labels.instance }} proposes is not done in time"
+          summary: "Proposals of {{ $labels.instance }} are not committed in time"
       - alert: TenonNoAgents
         expr: sum(tenon_tasks{state="waiting"}) > 0 and max(tenon_agents) == 0
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "Tasks wait, and no agent is in contact"
+          summary: "Tasks are waiting, but no agent is connected"
       - alert: TenonAgentsMissing
         expr: max(tenon_agents_known) - max(tenon_agents) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} agents are out of contact"
-          description: "`tenon agents list` says which; `tenon agents remove` forgets one that is gone for good."
+          summary: "{{ $value }} agents are disconnected"
+          description: "`tenon agents list` shows these agents. Remove an agent that will not return with `tenon agents remove`."
       - alert: TenonSpansFail
         expr: increase(tenon_spans_lost_total[1h]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Traces have gaps: the tracing backend refuses spans, or was away for longer than history is kept"
+          summary: "Traces have gaps: the tracing backend rejects spans, or was unavailable for longer than events are kept"
       - alert: TenonLinesFail
         expr: increase(tenon_lines_lost_total[1h]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Lines of steps are missing in the backend that collects them: it refuses some, or was away for long"
+          summary: "Log lines are missing in the logging backend, because it rejects them or was unavailable for too long"
       - alert: TenonPipelineFails
         expr: |
           sum by (namespace, pipeline) (increase(tekton_pipelines_controller_pipelinerun_duration_seconds_count{status="failed"}[1h])) > 2
@@ -82,8 +82,8 @@ groups:
         expr: sum(increase(tenon_sink_messages_total{outcome="failed"}[30m])) > 5
         labels: {severity: warning}
         annotations:
-          summary: "A sink takes nothing"
-          description: "`tenon sinks list` says which, and `tenon sinks show` why."
+          summary: "A sink accepts no messages"
+          description: "`tenon sinks list` shows the sink, and `tenon sinks show` shows the error."
       - alert: TenonDiskFills
         expr: |
           tenon_disk_free_bytes / tenon_disk_size_bytes < 0.1
@@ -101,38 +101,38 @@ groups:
           histogram_quantile(0.9, sum by (le) (rate(tenon_task_wait_seconds_bucket[30m]))) > 900
         labels: {severity: warning}
         annotations:
-          summary: "Tasks wait long for an agent"
-          description: "`tenon runs explain RUN` says what a task waits for: more agents, or one with certain labels."
+          summary: "Tasks have been waiting for an agent for a long time"
+          description: "`tenon runs explain RUN` shows whether a task needs a free agent, or an agent with certain labels."
       - alert: TenonAgentsNotReady
         expr: max(tenon_agents_not_ready) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} agents take no new tasks"
-          description: "`tenon agents list` says which and why: their Docker daemon does not answer, or their disk is nearly full."
+          summary: "{{ $value }} agents accept no new tasks"
+          description: "`tenon agents list` shows the reason: the Docker daemon does not respond, or the disk is nearly full."
       - alert: TenonCertificateExpires
         expr: tenon_certificate_expiry_timestamp_seconds - time() < 7 * 24 * 3600
         for: 1h
         labels: {severity: critical}
         annotations:
-          summary: "A certificate expires in {{ $value | humanizeDuration }}: {{ $labels.certificate }}, as {{ $labels.instance }} knows it"
-          description: "Nodes and agents renew their certificates weeks before that. The log of the node or agent says why it could not. `tenon certificates list` lists those of agents."
+          summary: "A certificate expires in {{ $value | humanizeDuration }}: {{ $labels.certificate }}, as reported by {{ $labels.instance }}"
+          description: "Certificates are normally renewed weeks earlier. The log of the coordinator or agent shows why the renewal has failed. `tenon certificates list` shows the certificates of agents."
       - alert: TenonArchiveFails
         expr: min_over_time(tenon_archive_backlog_parts[30m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "The archive takes no events, which stay on the disks of the coordinators"
-          description: "The log of {{ $labels.instance }} says what the object store answers."
+          summary: "The archive accepts no events, so they stay on the disks of the coordinators"
+          description: "The log of {{ $labels.instance }} contains the error of the object store."
       - alert: TenonBackupOld
         expr: time() - max(tenon_backup_last_timestamp_seconds) > 2 * 24 * 3600
         for: 1h
         labels: {severity: warning}
         annotations:
           summary: "No backup was made for two days"
-          description: "`tenon cluster backup FILE` makes one. Remove this alert if the cluster needs none."
+          description: "Create a backup with `tenon cluster backup FILE`. Remove this alert if the cluster needs no backups."
       - alert: TenonWebhooksMissed
         expr: sum(increase(tenon_webhooks_missed_total[1h])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Pushes were not reported by the webhooks of their repositories, and started their runs late"
-          description: "`tenon repos deliveries` says which. The settings of the webhook at the forge show what became of each event."
+          summary: "Webhooks did not report some pushes, so their runs started late"
+          description: "`tenon repos deliveries` lists these pushes. The webhook settings of the forge show the result of each delivery."
