@@ -13,10 +13,10 @@ pub struct Filter {
     pub task: Option<String>,
     /// Only events of the step or sidecar with this name are included.
     pub step: Option<String>,
-    /// Only events with a higher `seq` than this one are included.
+    /// Only events with a sequence number greater than this value are included.
     pub since: u64,
-    /// Step output that starts before this `seq` is skipped without decompressing it, because it
-    /// contains no lines after `since`. 0 if this position is unknown; see [`crate::tail`].
+    /// The sequence number at which to start decompressing step output, or 0 if unknown. Earlier
+    /// output is skipped because it has no lines after `since`. See [`crate::tail`].
     pub packed_from: u64,
 }
 
@@ -26,8 +26,8 @@ impl Filter {
         *self == Filter::default()
     }
 
-    /// Returns whether the filter may include an event. Step output can contain lines from before
-    /// `since`, which are removed later, one by one.
+    /// Returns whether an event passes the filter. An output event can pass even if some of its
+    /// lines precede `since`. Those lines are filtered out later.
     pub fn admits(&self, event: &Event) -> bool {
         let kind = self.kinds.is_empty() || self.kinds.contains(&event.kind);
         let is = |wanted: &Option<String>, names: &[&Option<String>]| match wanted {

@@ -6,13 +6,13 @@ use tenon_journal::output::{ChunkBuilder, Stream};
 
 use tenon_history::{StoredEvent, encode};
 
-/// Returns the ID that all test events have.
+/// Returns the run ID shared by all test events.
 pub fn run_id() -> RunId {
     "01HF7YAT00000000000000000A".parse().expect("the text is a valid ULID")
 }
 
-/// Returns an event of the first attempt of task `t`. Its time increases by one second for each
-/// `seq`.
+/// Creates a test event for the first attempt of a task named `t`. Its timestamp advances by one
+/// second per `seq`.
 pub fn event(kind: Kind, seq: u64) -> Event {
     Event {
         kind,
@@ -42,7 +42,7 @@ pub fn chunk(lines: &[(i64, Stream, bool, &str)]) -> Output {
     Output { lines, chunk }
 }
 
-/// Returns an event as it is stored.
+/// Encodes an event in its storage format.
 pub fn stored(event: &Event) -> StoredEvent {
     StoredEvent::new(encode(event)).expect("an encoded event can be decoded")
 }

@@ -20,8 +20,8 @@ pub trait Source {
     /// Returns the next event. While the run is in progress, waits for it up to `timeout`.
     fn next(&mut self, timeout: Duration) -> Result<ReadResult>;
 
-    /// Returns the ID of the run for messages. Empty if the events belong to several runs; then no
-    /// `run-end` event ends the loop.
+    /// Returns the run ID for use in messages. A source that covers several runs returns an empty
+    /// string, and reading then continues past `run-end` events.
     fn run(&self) -> String;
 }
 
@@ -35,10 +35,10 @@ impl Source for RunReader {
     }
 }
 
-/// A display for events, which converts them to text.
+/// Renders events as text.
 pub trait EventDisplay {
-    /// Appends the text for an event to `out`. Events that the filter excludes may still be needed
-    /// for the state of the display. Returns a description of the problem if the record is damaged.
+    /// Renders an event and appends the text to `out`. Events excluded by the filter can still
+    /// update the display's state. Returns an error message if the record is corrupt.
     fn event(
         &mut self,
         stored: &StoredEvent,
@@ -46,7 +46,8 @@ pub trait EventDisplay {
         out: &mut Vec<u8>,
     ) -> Result<(), String>;
 
-    /// Appends new text while there are no new events, such as an updated progress display.
+    /// Called periodically while no events arrive. Appends any updates to `out`, such as a redrawn
+    /// progress display.
     fn idle(&mut self, out: &mut Vec<u8>) {
         let _ = out;
     }
@@ -75,7 +76,7 @@ pub enum FollowResult {
     Ended,
     /// There are no more events at the moment. The run is in progress or was interrupted.
     NoMore,
-    /// The reader of the output has closed it before the run has ended.
+    /// The output pipe was closed before the run ended.
     Closed,
 }
 
@@ -154,8 +155,8 @@ fn flush(output: &mut dyn Write, out: &mut Vec<u8>) -> Result<bool> {
     }
 }
 
-/// Returns whether a write has failed because the reader of the output has exited. A closed
-/// terminal returns an I/O error.
+/// Returns whether a write failed because the output pipe or terminal was closed. A closed terminal
+/// is reported as a generic I/O error.
 fn is_closed(error: &io::Error) -> bool {
     /// `EIO`, which has the same number on all Linux platforms.
     const INPUT_OUTPUT_ERROR: i32 = 5;
@@ -182,8 +183,8 @@ pub trait Terminal {
     fn size(&self) -> crate::pretty::Size;
     /// Returns the current time.
     fn now(&self) -> tenon_engine::Time;
-    /// Returns the new progress of waiting attempts since the last call: the TaskRun, the activity,
-    /// and the completed and total amount.
+    /// Returns progress updates for waiting tasks since the last call. Each tuple is (TaskRun name,
+    /// activity, completed amount, total amount).
     fn progress(&mut self) -> Vec<(String, String, u64, u64)> {
         Vec::new()
     }

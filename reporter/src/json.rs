@@ -18,14 +18,14 @@ pub struct JsonLineWriter {
     time_formatter: TimeFormatter,
 }
 
-/// The JSON header that the lines of a chunk have in common, split at the numbers that differ for
-/// each line.
+/// The JSON header shared by all lines in a chunk of output. It is split around the numbers that
+/// change from line to line.
 pub(crate) struct OutputHeader<'a> {
     /// The beginning of the header: `{"kind":"step-log","time":"`
     start: &'a str,
     seq: u64,
     run_seq: u64,
-    /// The text from the comma after `runSeq` up to the closing brace, which is not included.
+    /// The rest of the header after the `runSeq` value, excluding the closing brace.
     pub(crate) rest: &'a str,
     pub(crate) sidecar: bool,
 }
@@ -36,8 +36,8 @@ impl JsonLineWriter {
         JsonLineWriter::default()
     }
 
-    /// Appends the lines of an event to `out`. Skips lines of step output whose sequence number is
-    /// not greater than `since`. Returns a description of the problem if the record is damaged.
+    /// Appends an event to `out` as JSON lines. Output lines with a sequence number up to `since`
+    /// are skipped. Returns an error message if the record is corrupt.
     pub fn write(
         &mut self,
         stored: &StoredEvent,
@@ -112,8 +112,8 @@ impl<'a> OutputHeader<'a> {
         })
     }
 
-    /// Returns whether `line` belongs to the same chunk as this header, exactly `lines` lines
-    /// later.
+    /// Returns whether `line` is in the same output chunk as this header and comes exactly `lines`
+    /// lines after it.
     pub(crate) fn is_followed_by(&self, lines: u64, line: &OutputHeader<'_>) -> bool {
         let numbers = (self.seq.checked_add(lines), self.run_seq.checked_add(lines));
         numbers == (Some(line.seq), Some(line.run_seq))

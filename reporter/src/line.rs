@@ -10,11 +10,11 @@ use tenon_journal::output::{ChunkBuilder, Dropped, Stream};
 use crate::json::OutputHeader;
 use tenon_history::StoredEvent;
 
-/// The beginning of the JSON keys that differ for each output line. The keys before it are the same
-/// for all lines of a chunk.
+/// Marks where the per-line fields begin in a JSON output line. Everything before this marker is
+/// shared by all lines of a chunk.
 const OUTPUT_KEYS: &str = ",\"stream\":\"";
 
-/// The beginnings of all JSON lines that contain output.
+/// The prefixes that identify a JSON line as step or sidecar output.
 const OUTPUT_LINE_STARTS: [&str; 2] = ["{\"kind\":\"step-log\"", "{\"kind\":\"sidecar-log\""];
 
 /// The JSON keys that differ for each output line of a step.
@@ -31,7 +31,7 @@ struct OutputLine<'a> {
     dropped: Option<DroppedAmount>,
 }
 
-/// The number of lines and bytes in a note about output that was not stored.
+/// The number of output lines and bytes that were dropped instead of stored.
 #[derive(Deserialize)]
 struct DroppedAmount {
     lines: u64,
@@ -45,15 +45,16 @@ pub struct EventParser {
 }
 
 impl EventParser {
-    /// Creates an event that is displayed as the same JSON line again.
+    /// Wraps a JSON line in an event that prints the line unchanged.
     pub fn verbatim(line: &[u8]) -> Result<StoredEvent, String> {
         create_event(line, &[])
     }
 
-    /// Converts the first event in `lines` and removes its lines. `lines` must not be empty.
-    /// Consecutive lines of step output that came from the same chunk become a single event again,
-    /// as the terminal output requires it. Returns a description of the problem if a line is
-    /// invalid.
+    /// Parses the next event from `lines` and advances the slice past it. `lines` must not be
+    /// empty.
+    ///
+    /// Consecutive output lines from the same chunk are merged back into one event, as the terminal
+    /// display requires. Returns an error message if a line is invalid.
     pub fn event(&mut self, lines: &mut &[impl AsRef<[u8]>]) -> Result<StoredEvent, String> {
         let (first, rest) = lines.split_first().ok_or("there is no line")?;
         let Some(header) = parse_shared_header(first.as_ref()) else {
@@ -83,8 +84,8 @@ impl EventParser {
     }
 }
 
-/// Returns the header that a line of output shares with other lines, or `None` for all other
-/// events.
+/// Returns the shared header prefix of a JSON output line, or `None` if the line is another kind of
+/// event.
 fn parse_shared_header(line: &[u8]) -> Option<&str> {
     let line = std::str::from_utf8(line).ok()?;
     if !OUTPUT_LINE_STARTS.iter().any(|kind| line.starts_with(kind)) {
@@ -94,8 +95,8 @@ fn parse_shared_header(line: &[u8]) -> Option<&str> {
     line.find(OUTPUT_KEYS).map(|at| &line[..at])
 }
 
-/// Adds a line to a chunk. A note about dropped output needs its own chunk. In this case, returns
-/// the numbers in the note.
+/// Adds a JSON output line to a chunk. If the line reports dropped output, returns the dropped line
+/// and byte counts. Such a line needs a chunk of its own.
 fn add_line(chunk: &mut ChunkBuilder, line: &[u8]) -> Result<Option<Dropped>, String> {
     let line: OutputLine<'_> = serde_json::from_slice(line).map_err(|error| error.to_string())?;
     let dropped = line.dropped.map(|it| Dropped { lines: it.lines, bytes: it.bytes });

@@ -11,8 +11,8 @@ use crate::filter::Filter;
 use crate::{Error, Result};
 use tenon_history::{ReadResult, RunReader, StoredEvent};
 
-/// Changes `filter` so that it only includes the last `wanted` lines that it selects at the moment,
-/// and all later ones.
+/// Narrows `filter` to start at the last `wanted` matching lines, like `tail -n`. Lines written
+/// later still match.
 pub fn last(reader: &mut RunReader, filter: &mut Filter, wanted: u64) -> Result<()> {
     let mut last = LastLines { wanted, since: filter.since, records: VecDeque::new(), lines: 0 };
     let mut seen = filter.since;
@@ -89,7 +89,7 @@ fn record_error(reader: &RunReader) -> impl Fn(String) -> Error + use<> {
     move |detail| Error::Record { run: run.clone(), index: 0, detail }
 }
 
-/// The selected lines of an event.
+/// The output lines of one event that match the filter.
 struct SelectedLines {
     /// The `seq` of the first line of the event.
     record: u64,
@@ -99,7 +99,8 @@ struct SelectedLines {
     lines: u64,
 }
 
-/// The last lines that the filter has selected so far, in as few events as possible.
+/// A sliding window over the last lines that match the filter. It keeps only the events needed to
+/// cover those lines.
 struct LastLines {
     wanted: u64,
     since: u64,
@@ -136,8 +137,8 @@ mod tests {
     use crate::json::JsonLineWriter;
     use tenon_history::{Store, Summary};
 
-    /// Creates a run with three events that have 1, 3 and 2 lines of output, and other events in
-    /// between. There is one line per second.
+    /// Creates a test run with three output events of 1, 3 and 2 lines, separated by other events.
+    /// The lines are one second apart.
     fn run(store: &Store) -> RunReader {
         let mut writer =
             store.create(Summary::new(run_id(), "default", "r", "TaskRun", Time(0))).unwrap();

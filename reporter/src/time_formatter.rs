@@ -3,7 +3,8 @@
 
 use tenon_engine::Time;
 
-/// Formats times quickly: it reuses the text of the previous time if both are in the same second.
+/// A fast timestamp formatter that reuses the formatted prefix for timestamps within the same
+/// second.
 #[derive(Debug, Default)]
 pub struct TimeFormatter {
     second: Option<i64>,

@@ -5,8 +5,8 @@ use percent_encoding::percent_decode_str;
 
 use crate::v1::Param;
 
-/// Query parameters of a URL that are settings for Tekton's http resolver. They are removed from
-/// the URL and passed as params. Others stay in the URL.
+/// The URL query parameters that configure Tekton's http resolver. They are moved from the URL into
+/// resolver params. Other query parameters stay in the URL.
 const HTTP_RESOLVER_PARAMS: [&str; 5] =
     ["http-username", "http-password-secret", "http-password-secret-key", "digest", "cache"];
 
@@ -94,14 +94,14 @@ pub fn params(resolver: &str, name: &str) -> Vec<Param> {
     params
 }
 
-/// Returns true if the URL of a Git repository can have this scheme, such as `https`. Otherwise, it
-/// is the name of a Git provider, such as `github`.
+/// Returns true if `scheme` is a Git transport such as `https`, rather than a provider name such as
+/// `github`.
 fn is_repository_scheme(scheme: &str) -> bool {
     matches!(scheme, "git" | "http" | "https" | "ssh") || scheme.starts_with("git+")
 }
 
-/// Returns the URL as the param `url`. Settings for the http resolver in its query string become
-/// separate params.
+/// Converts a URL to resolver params. The URL becomes the `url` param, and http resolver settings
+/// in its query string become separate params.
 fn url_params(resolver: &str, address: &str) -> Vec<Param> {
     let param = |name: &str, value: &str| Param { name: name.to_owned(), value: value.into() };
     let Some((url, query)) = address.split_once('?').filter(|_| resolver == "http") else {

@@ -118,8 +118,8 @@ impl Serialize for GoDuration {
 }
 
 impl<'de> Deserialize<'de> for GoDuration {
-    /// Reads a duration such as `1h30m`. The YAML loader recognises the type by the name
-    /// `GoDuration`, so that it can report an invalid duration together with all other errors.
+    /// Deserializes a duration such as `1h30m`. The YAML loader special-cases the type name
+    /// `GoDuration` to report invalid durations along with other errors.
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct Text;
         impl<'de> Visitor<'de> for Text {

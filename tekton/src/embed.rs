@@ -24,8 +24,8 @@ pub struct OuterNames {
     pub workspaces: BTreeSet<String>,
 }
 
-/// Replaces the reference to a Task (`taskRef`) in a Pipeline with the content of this Task.
-/// `around` contains the names in the Pipeline, which must not conflict with those in the Task.
+/// Inlines a referenced Task into a pipeline task, replacing its `taskRef`. `around` lists the
+/// Pipeline's param and workspace names, so that name conflicts can be avoided.
 pub fn embed_task(task: &mut PipelineTask, found: &ResolvedTask, around: &OuterNames) {
     let mut spec = found.spec.clone();
     let mut variables = BTreeMap::new();
@@ -49,14 +49,14 @@ pub fn embed_task(task: &mut PipelineTask, found: &ResolvedTask, around: &OuterN
     task.task_ref = None;
 }
 
-/// Replaces the variable `$(context.task.name)` in a Task with `name`. When the Task becomes part
-/// of a Pipeline, Tekton would replace this variable with another value.
+/// Substitutes `name` for `$(context.task.name)` in a Task. This preserves the value when the Task
+/// is inlined into a Pipeline, where Tekton would use a different name.
 pub fn replace_task_name(spec: TaskSpec, name: &str) -> TaskSpec {
     replace_variables(spec, &BTreeMap::new(), name)
 }
 
-/// Renames params of a Task that have the same name as a param of the Pipeline, but another value.
-/// Returns a map from the old to the new names.
+/// Renames Task params whose names conflict with Pipeline params. A param that just receives the
+/// Pipeline param of the same name is kept. Returns a map from old to new names.
 fn rename_params(
     task: &mut PipelineTask,
     spec: &mut TaskSpec,
@@ -90,8 +90,8 @@ fn rename_params(
     renamed
 }
 
-/// Renames workspaces of a Task that have the same name as another workspace of the Pipeline.
-/// Returns a map from the old to the new names.
+/// Renames Task workspaces whose names conflict with unrelated Pipeline workspaces. Returns a map
+/// from old to new names.
 fn rename_workspaces(
     task: &mut PipelineTask,
     spec: &mut TaskSpec,
@@ -155,8 +155,8 @@ fn replace_in_value(value: &mut Value, variables: &BTreeMap<String, String>, nam
     }
 }
 
-/// Replaces variables with renamed params and workspaces in a text. `name` is the value for the
-/// variable `$(context.task.name)`.
+/// Rewrites variable references in `text` using the old-to-new name map `variables`. Also
+/// substitutes `name` for `$(context.task.name)`.
 fn replace_in_text(text: &str, variables: &BTreeMap<String, String>, name: &str) -> String {
     const TASK_NAME_VARIABLE: &str = "context.task.name)";
     let mut done = String::with_capacity(text.len());

@@ -63,15 +63,15 @@ pub struct FeatureFlags {
     /// True if a reference to a Task or Pipeline can have a URL as its `name`, which a resolver
     /// then fetches.
     pub enable_concise_resolver_syntax: bool,
-    /// A comma-separated list of `pipeline`, `pipelinerun` and `taskrun`. Objects of these kinds
-    /// must refer to Tasks and Pipelines, and cannot contain them.
+    /// The kinds of objects in which inline Task and Pipeline specs are forbidden. A
+    /// comma-separated list of `pipeline`, `pipelinerun` and `taskrun`.
     pub disable_inline_spec: String,
     /// The timeout in minutes for runs that do not set one.
     pub default_timeout_minutes: u32,
     /// The maximum number of combinations that a matrix can have.
     pub default_max_matrix_combinations_count: u32,
-    /// The maximum size of results in bytes. The setting `results_from` determines whether it
-    /// applies to each result.
+    /// The size limit for results, in bytes. `results_from` determines whether it applies per
+    /// result or per step.
     pub max_result_size: u32,
     /// Whether the size limit applies to each result or to all results of a step.
     #[serde(skip_serializing_if = "ResultsFrom::is_default")]

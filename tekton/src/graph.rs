@@ -26,7 +26,7 @@ pub enum GraphError {
     Cycle {
         /// The first task in alphabetical order that could never start because of the cycle.
         task: String,
-        /// The tasks that this task waits for and that could never start either, sorted by name.
+        /// The dependencies of `task` that are also blocked by the cycle, sorted by name.
         on: Vec<String>,
     },
     /// A task depends on a task that does not exist.

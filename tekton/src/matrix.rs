@@ -134,15 +134,16 @@ fn multiply_combinations(all: &[Values], param: &Param) -> Vec<Values> {
         .collect()
 }
 
-/// Returns true if an `include` entry matches a combination: no param has different values in both.
+/// Returns true if an `include` entry is compatible with a matrix combination, meaning that they
+/// agree on all shared params.
 fn is_compatible(combination: &Values, include: &Values) -> bool {
     include
         .iter()
         .all(|(name, value)| combination.get(name).is_none_or(|existing| existing == value))
 }
 
-/// Returns true if no existing combination has a param with the same value as in the `include`
-/// entry. The entry then forms a new combination.
+/// Returns true if an `include` entry creates a new matrix combination. This is the case if it
+/// shares no param value with any existing combination.
 fn is_new(all: &[Values], include: &Values) -> bool {
     !include.is_empty()
         && !all.iter().any(|combination| {

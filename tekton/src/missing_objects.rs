@@ -6,8 +6,8 @@ use crate::load::{Bundle, Diagnostic, Document, Node, Severity, Span, Value, nea
 use crate::object::Object;
 use crate::references::MISSING;
 
-/// The code of warnings about missing keys and volumes. In contrast to missing objects, another
-/// file cannot define them.
+/// The diagnostic code for a missing key or volume. Unlike a missing object, these cannot be
+/// supplied by another file.
 const UNDEFINED: &str = "reference/nowhere";
 
 /// Returns a warning for each Secret, ConfigMap, key or volume that the documents refer to, but do

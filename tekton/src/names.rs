@@ -29,8 +29,8 @@ fn truncate(text: &str, length: usize) -> &str {
     &text[..text.floor_char_boundary(length)]
 }
 
-/// Returns the name of an object that belongs to `parent`: `parent` followed by `suffix`. If this
-/// is too long, an MD5 digest replaces a part of it, as in Tekton.
+/// Builds the name of a child object by appending `suffix` to `parent`. As in Tekton, a name that
+/// is too long is shortened with an MD5 digest.
 pub fn child_name(parent: &str, suffix: &str) -> String {
     if parent.len() + suffix.len() <= MAX_NAME_LENGTH {
         return format!("{parent}{suffix}");
@@ -79,9 +79,8 @@ pub fn pod_name(task_run: &str, retry: usize) -> String {
     }
 }
 
-/// Returns the possible names of the run to which an object belongs, according to the name of the
-/// object. If this name contains an MD5 digest, the second value is the text before it, and the
-/// name of the run starts with this text.
+/// Infers from an object's name which run it may belong to. Returns the candidate run names. If the
+/// name was shortened with an MD5 digest, also returns the surviving prefix of the run name.
 pub fn possible_parents(name: &str) -> (Vec<&str>, Option<&str>) {
     let whole = name.match_indices('-').map(|(at, _)| &name[..at]).filter(|name| !name.is_empty());
     // Names of matrix TaskRuns can contain a digest without its last digits, so a few missing
@@ -117,8 +116,8 @@ pub fn generated_name(generate_name: &str, mut bits: u64) -> String {
     name
 }
 
-/// Removes the random suffix of a name that [`generated_name`] has created, such as `-x7k2p`. Most
-/// words are not mistaken for a suffix, because random suffixes contain no vowels.
+/// Strips a random suffix added by [`generated_name`], such as `-x7k2p`. Random suffixes have no
+/// vowels, so ordinary words are rarely stripped by mistake.
 pub fn without_random_suffix(name: &str) -> &str {
     let is_added =
         |end: &str| end.len() == 5 && end.bytes().all(|it| RANDOM_ALPHABET.contains(&it));

@@ -28,9 +28,9 @@ pub struct ResolvedTask {
     /// The specification of the Task with default values. If the Pipeline contains the Task, the
     /// variables of the Pipeline are already replaced.
     pub spec: TaskSpec,
-    /// The labels of the referenced Task, which the TaskRun inherits. It can override them.
+    /// The labels of the referenced Task. The TaskRun inherits them unless it overrides them.
     pub labels: std::collections::BTreeMap<String, String>,
-    /// The annotations of the referenced Task, which the TaskRun inherits. It can override them.
+    /// The annotations of the referenced Task. The TaskRun inherits them unless it overrides them.
     pub annotations: std::collections::BTreeMap<String, String>,
 }
 

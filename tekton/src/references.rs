@@ -19,7 +19,7 @@ use crate::v1::{
     EmbeddedTask, PipelineRef, PipelineRunSpec, PipelineSpec, PipelineTask, Step, TaskRef,
 };
 
-/// The code of the warning that a document refers to an object which no file defines.
+/// The diagnostic code for a reference to an object that no file defines.
 pub const MISSING: &str = "reference/missing";
 
 /// A reference by name to a Task, Pipeline or StepAction.
@@ -185,13 +185,14 @@ fn check_reference(
 pub struct RunDiagnostics {
     /// Problems that prevent the runs from starting.
     pub errors: Vec<Diagnostic>,
-    /// Problems with which the runs can still start.
+    /// Problems that do not prevent the runs from starting.
     pub warnings: Vec<Diagnostic>,
 }
 
-/// Selects the warnings that concern certain runs. If a run cannot start because of the problem,
-/// the warning becomes an error. `texts` contains the JSON of the same runs after params and other
-/// options were applied.
+/// Selects the warnings that are relevant to the given runs. Warnings that would prevent a run from
+/// starting become errors.
+///
+/// `texts` contains the runs as JSON, with params and other options applied.
 pub fn select_relevant(
     bundle: &Bundle,
     warnings: Vec<Diagnostic>,
@@ -236,9 +237,8 @@ fn source_text(found: &Diagnostic) -> &str {
     found.source.text.get(start as usize..end as usize).unwrap_or_default()
 }
 
-/// Determines which documents the runs use. The result contains true for each document that a run
-/// refers to, directly or indirectly. For Secrets and similar objects, it is sufficient that their
-/// name occurs in a used document.
+/// Returns one flag per document, which is true if a run uses the document directly or indirectly.
+/// A Secret or similar object counts as used if its name appears in a used document.
 fn used_documents(bundle: &Bundle, runs: &[Object], texts: &[String]) -> Vec<bool> {
     let documents = &bundle.documents;
     let mut used = vec![false; documents.len()];
@@ -272,8 +272,8 @@ fn used_documents(bundle: &Bundle, runs: &[Object], texts: &[String]) -> Vec<boo
     used
 }
 
-/// Returns true if objects of this kind are only used through a field such as `taskRef`. The names
-/// of other objects, such as Secrets, can occur in many fields.
+/// Returns true if this kind of object can only be referenced through a dedicated field such as
+/// `taskRef`. Other kinds, such as Secrets, can be named in many fields.
 fn needs_explicit_reference(document: &Document) -> bool {
     matches!(
         document.object.kind(),

@@ -117,8 +117,8 @@ pub fn parse_step(expression: &str) -> Option<ResultRef> {
     parse_result(expression.strip_prefix("steps.")?)
 }
 
-/// Parses the name of a result in the form `OWNER.results.NAME`, which an index or a key can
-/// follow. `OWNER` is a task or step.
+/// Parses a result reference of the form `OWNER.results.NAME`, optionally followed by an index or
+/// key. `OWNER` is the name of a task or step.
 fn parse_result(rest: &str) -> Option<ResultRef> {
     let mut parts = rest.split('.');
     let owner = parts.next()?;

@@ -19,16 +19,15 @@ pub struct Defaults {
     pub default_managed_by_label_value: String,
     /// The podTemplate for all runs. The podTemplate of a run can override its fields.
     pub default_pod_template: Option<PodTemplate>,
-    /// The volume for workspaces that a Task requires, but for which the TaskRun provides no
-    /// volume.
+    /// The default volume for required workspaces that a TaskRun does not bind.
     pub default_task_run_workspace_binding: Option<WorkspaceBinding>,
     /// The names of environment variables that a podTemplate must not set, separated by commas.
     pub default_forbidden_env: String,
     /// The name of the resolver for references to Tasks and Pipelines that have neither a name nor
     /// a resolver.
     pub default_resolver_type: String,
-    /// The CPU, memory and other resources for containers that do not set any. The key is the name
-    /// of the container, `prefix-` followed by the start of its name, or `default`.
+    /// The default resource requests and limits for containers that set none. Each key is a
+    /// container name, a name prefix in the form `prefix-NAME`, or `default`.
     pub default_container_resource_requirements: BTreeMap<String, ResourceRequirements>,
     /// Whether a fetched Task or Pipeline can run if no VerificationPolicy applies to it. In
     /// Tekton, this setting is in the ConfigMap `feature-flags`.

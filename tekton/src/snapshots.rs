@@ -9,12 +9,11 @@ use crate::v1::WorkspaceBinding;
 
 const SNAPSHOT_API_GROUP: &str = "tenon.dev";
 const SNAPSHOT_KIND: &str = "Snapshot";
-/// The start of the names of PersistentVolumeClaims that contain a copy of a directory on the
-/// user's machine.
+/// The name prefix of PersistentVolumeClaims that hold a copy of a user's local directory.
 const DIRECTORY_CLAIM_PREFIX: &str = "directory";
 
-/// Returns a PersistentVolumeClaim that initially contains the files of a saved directory.
-/// `snapshot` is the ID of this directory.
+/// Creates a PersistentVolumeClaim that is pre-populated from the directory snapshot with the ID
+/// `snapshot`.
 pub fn directory_claim(snapshot: &str) -> PersistentVolumeClaim {
     PersistentVolumeClaim {
         metadata: ObjectMeta { name: DIRECTORY_CLAIM_PREFIX.to_owned(), ..ObjectMeta::default() },
@@ -27,16 +26,16 @@ pub fn directory_claim(snapshot: &str) -> PersistentVolumeClaim {
     }
 }
 
-/// Returns the ID of the saved directory whose files a PersistentVolumeClaim initially contains, or
-/// `None` if it starts empty.
+/// Returns the ID of the directory snapshot that pre-populates a PersistentVolumeClaim, or `None`
+/// if the claim starts empty.
 pub fn snapshot_of(claim: &PersistentVolumeClaim) -> Option<&str> {
     let source = &claim.spec.data_source;
     let is_ours = source["apiGroup"] == SNAPSHOT_API_GROUP && source["kind"] == SNAPSHOT_KIND;
     source["name"].as_str().filter(|_| is_ours)
 }
 
-/// Returns the workspaces that initially contain the files of a saved directory, each with the ID
-/// of this directory.
+/// Returns the workspaces that are pre-populated from a directory snapshot, each with its snapshot
+/// ID.
 pub fn initial_snapshots(
     workspaces: &[WorkspaceBinding],
 ) -> impl Iterator<Item = (&WorkspaceBinding, &str)> {
@@ -46,8 +45,8 @@ pub fn initial_snapshots(
     })
 }
 
-/// Returns true if a PersistentVolumeClaim contains a copy of a directory on the user's machine.
-/// Tekton allows only one claim per task, but any number of these.
+/// Returns true if the named PersistentVolumeClaim holds a copy of a user's local directory. Such
+/// claims are exempt from Tekton's limit of one claim per task.
 pub(crate) fn is_directory_claim(name: &str) -> bool {
     let digits = name.strip_prefix(DIRECTORY_CLAIM_PREFIX).and_then(|rest| rest.strip_prefix('-'));
     digits.is_some_and(|it| it.len() == 10 && it.bytes().all(|byte| byte.is_ascii_hexdigit()))

@@ -8,7 +8,7 @@ use crate::load::{Diagnostic, Document, Node, Severity, Span, Value, with_annota
 use crate::object::Object;
 use crate::script;
 
-/// The code of warnings about texts that are valid, but probably wrong.
+/// The diagnostic code for strings that are valid but probably a mistake.
 const CODE: &str = "text/literal";
 /// Maximum length in bytes of the text between the brackets of a variable. Longer texts in brackets
 /// are not treated as variables.
@@ -36,8 +36,8 @@ pub fn check(documents: &[Document]) -> Vec<Diagnostic> {
     found
 }
 
-/// The names that a document declares. They show whether a text in another syntax is meant as a
-/// Tekton variable.
+/// The names declared in a document, used to recognise Tekton variables written in another system's
+/// syntax.
 #[derive(Default)]
 struct DeclaredNames<'n> {
     params: BTreeSet<&'n str>,
@@ -49,8 +49,7 @@ struct DeclaredNames<'n> {
     is_template: bool,
 }
 
-/// The variables with information about the run. Tekton does not recognise them in other upper and
-/// lower case.
+/// The names of Tekton's context variables, which describe the run. They are case-sensitive.
 const CONTEXT: [&str; 9] = [
     "context.pipeline.name",
     "context.pipelineRun.name",

@@ -48,9 +48,10 @@ impl ChildInput<'_> {
         combination.chain(&self.task.params).cloned().collect()
     }
 
-    /// Returns the timeout of the new run, or `None` for the default. A timeout in `taskRunSpecs`
-    /// takes precedence over that of the task. Without both, a timeout of the PipelineRun is used
-    /// if it is longer than the default.
+    /// Returns the timeout of the new run, or `None` to use the default.
+    ///
+    /// A timeout in `taskRunSpecs` overrides the task's timeout. If neither is set, the
+    /// PipelineRun's timeout is used, provided that it exceeds the default.
     fn timeout(&self, settings: &PipelineTaskRunSpec) -> Option<GoDuration> {
         let default = default_timeout(self.flags);
         let of_run = || {
@@ -69,14 +70,14 @@ pub fn default_timeout(flags: &FeatureFlags) -> GoDuration {
     GoDuration::from_secs(i64::from(flags.default_timeout_minutes) * 60)
 }
 
-/// Returns the timeout for all tasks except those in `finally`: `timeouts.tasks`, or the difference
-/// between `pipeline` and `finally`. `Some(0)` means that the tasks can run forever.
+/// Returns the overall timeout for the non-`finally` tasks. This is `timeouts.tasks` if set, and
+/// otherwise `timeouts.pipeline` minus `timeouts.finally`. `Some(0)` means no timeout.
 pub fn tasks_timeout(timeouts: &TimeoutFields) -> Option<GoDuration> {
     timeouts.tasks.or_else(|| remaining_timeout(timeouts.pipeline, timeouts.finally))
 }
 
-/// Returns the timeout for all tasks in `finally`: `timeouts.finally`, or the difference between
-/// `pipeline` and `tasks`. `Some(0)` means that the tasks can run forever.
+/// Returns the overall timeout for the `finally` tasks. This is `timeouts.finally` if set, and
+/// otherwise `timeouts.pipeline` minus `timeouts.tasks`. `Some(0)` means no timeout.
 pub fn finally_timeout(timeouts: &TimeoutFields) -> Option<GoDuration> {
     timeouts.finally.or_else(|| remaining_timeout(timeouts.pipeline, timeouts.tasks))
 }

@@ -14,7 +14,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use sha2::{Digest, Sha256};
 
-/// The HTML document, which is the same for all addresses of the page.
+/// The HTML document that is served for every route of the web UI.
 pub const INDEX: &str = "index.html";
 /// The style sheet of the page.
 const STYLE_SHEET: &str = "style.css";
@@ -29,7 +29,7 @@ macro_rules! files {
     };
 }
 
-/// All files in the directory `page/`, which are part of the program.
+/// The files in the `page/` directory, embedded in the binary.
 static EMBEDDED: [Embedded; 42] = files![
     "actions.js"
     "agents.js"
@@ -75,11 +75,11 @@ static EMBEDDED: [Embedded; 42] = files![
     "wall.js"
 ];
 
-/// A file that is part of the program.
+/// A static file embedded in the binary.
 struct Embedded {
     name: &'static str,
     bytes: &'static [u8],
-    /// The file compressed with gzip. Created for the first request.
+    /// The gzip-compressed content, computed lazily on the first request.
     gzipped: OnceLock<Vec<u8>>,
 }
 
@@ -136,23 +136,25 @@ impl Content {
     }
 }
 
-/// The source of the web page's files: a directory, or `None` for the files in the program.
+/// The location of the web UI's static files: a directory on disk, or `None` for the files embedded
+/// in the binary.
 pub struct Files(Option<PathBuf>);
 
 impl Files {
-    /// Uses the web page's files in a directory, or with `None` those in the program.
+    /// Serves the web UI's files from `dir`, or from the embedded copies if `dir` is `None`.
     pub fn new(dir: Option<PathBuf>) -> Files {
         Files(dir)
     }
 
-    /// The name of the folder in the URLs of all files. It changes with the content, so that
-    /// browsers can cache the files. Files in a directory always have the same version and are not
+    /// Returns the version segment of static file URLs. It changes with the content, so browsers
+    /// can cache the files safely. Files served from a directory have a fixed version and are not
     /// cached.
     pub fn version(&self) -> &str {
         if self.0.is_some() { "changing" } else { &GENERATED.version }
     }
 
-    /// Whether the files can change while the program runs, because they are in a directory.
+    /// Returns whether the files are served from a directory on disk and can therefore change at
+    /// runtime.
     pub fn can_change(&self) -> bool {
         self.0.is_some()
     }

@@ -17,8 +17,8 @@ use axum::routing::get;
 
 use files::Files;
 
-/// The addresses of the page. All of them return the same HTML document, and the script shows the
-/// matching content.
+/// The routes of the single-page web UI. They all serve the same HTML document, and JavaScript
+/// renders the matching view.
 const PAGE_ROUTES: [&str; 11] = [
     "/",
     "/runs/{run}",
@@ -33,8 +33,8 @@ const PAGE_ROUTES: [&str; 11] = [
     "/triggers",
 ];
 
-/// The routes of the page. If `dir` is set, the files are read from this directory for each
-/// request, which is useful when changing them.
+/// Creates the router for the web UI. If `dir` is set, files are re-read from that directory on
+/// every request, which is useful during development.
 pub fn router(dir: Option<PathBuf>) -> Router {
     let files = Arc::new(Files::new(dir));
     let mut router = Router::new();

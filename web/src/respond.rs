@@ -14,8 +14,8 @@ const SECURITY_HEADERS: [(HeaderName, &str); 3] = [
     (header::VARY, "accept-encoding"),
 ];
 
-/// The Content-Security-Policy header. It only permits scripts of the page and requests to its own
-/// server. Other pages cannot embed the page, and scripts cannot convert text to HTML.
+/// Builds the Content-Security-Policy header. It permits only the page's own scripts and
+/// same-origin requests. It also forbids framing the page and injecting strings as HTML.
 fn policy(files: &Files) -> [(HeaderName, String); 1] {
     let styles = files.styles();
     let policy = format!(
@@ -26,7 +26,7 @@ fn policy(files: &Files) -> [(HeaderName, String); 1] {
     [(header::CONTENT_SECURITY_POLICY, policy)]
 }
 
-/// The response with the HTML document. Browsers must check for each use whether it has changed.
+/// Serves the HTML document. Browsers must revalidate their cached copy on every use.
 pub fn index(files: &Files, address: &Uri, headers: &HeaderMap) -> Response {
     let Some(content) = files.get(INDEX) else {
         return (StatusCode::NOT_FOUND, SECURITY_HEADERS, "the page has no index.html\n")
@@ -51,9 +51,8 @@ pub fn index(files: &Files, address: &Uri, headers: &HeaderMap) -> Response {
     response
 }
 
-/// The first API request of the page at an address. The browser can send it while the page is still
-/// loading. The text must be the same as in the script, because the browser otherwise sends the
-/// request twice.
+/// Returns the URL of the first API request for a route, so that the browser can preload it. It
+/// must exactly match the URL used by the script, or the request is sent twice.
 fn first_request(address: &Uri) -> Option<String> {
     let mut parts = address.path().split('/').skip(1);
     match (parts.next()?, parts.next(), address.query()) {
@@ -68,7 +67,7 @@ fn first_request(address: &Uri) -> Option<String> {
     }
 }
 
-/// The response with a file of the page other than the HTML document.
+/// Serves a static file of the web UI other than the HTML document.
 pub fn file(files: &Files, version: &str, name: &str, headers: &HeaderMap) -> Response {
     let Some(content) = files.get(name) else {
         return (StatusCode::NOT_FOUND, SECURITY_HEADERS, "the page has no such file\n")

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use crate::command::{Result, cargo, command, read_output, run, target_dir};
 use crate::timings::Step;
 
-/// Maximum time until a server accepts connections after its start.
+/// How long to wait for a newly started server to accept connections.
 const START_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Interval between two attempts to connect to a server that is starting.

@@ -17,8 +17,8 @@ pub struct Changes {
 }
 
 impl Changes {
-    /// Returns the files that have changed since the branch `base`: the working tree is compared
-    /// with the last commit that it has in common with `base`. The default for `base` is `main`.
+    /// Returns the files that differ between the working tree and its merge base with `base`.
+    /// `base` defaults to `main`.
     pub fn find(repository: &Path, base: Option<&str>) -> Result<Changes> {
         git(repository, &["rev-parse", "--git-dir"]).map_err(|error| {
             format!("{} is not a usable Git checkout: {error}", repository.display())

@@ -9,8 +9,8 @@ use std::sync::LazyLock;
 /// The result of a developer task. The error is a message for the user.
 pub type Result<T = ()> = std::result::Result<T, String>;
 
-/// Returns the root directory of this repository. The variable `XTASK_REPOSITORY` selects another
-/// checkout than the one in which this program was compiled.
+/// Returns the root directory of the repository. Defaults to the checkout in which xtask was
+/// compiled. `XTASK_REPOSITORY` overrides it.
 pub fn repository() -> &'static Path {
     static SELECTED: LazyLock<Option<PathBuf>> =
         LazyLock::new(|| std::env::var_os("XTASK_REPOSITORY").map(PathBuf::from));

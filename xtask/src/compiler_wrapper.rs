@@ -18,11 +18,11 @@ use std::process::{Command, ExitCode};
 
 use crate::command::Result;
 
-/// The environment variable that stores the user's `RUSTC_WRAPPER`, such as sccache, while this
-/// program replaces it.
+/// The environment variable that preserves the user's original `RUSTC_WRAPPER`, such as sccache,
+/// while xtask acts as the wrapper.
 const USER_WRAPPER: &str = "TENON_RUSTC_WRAPPER";
 
-/// Lets cargo start this program instead of the compiler.
+/// Configures cargo to use this program as its compiler wrapper.
 pub fn enable(cargo: &mut Command) -> Result {
     let program = std::env::current_exe()
         .map_err(|error| format!("cannot find the path of this program: {error}"))?;
@@ -33,7 +33,7 @@ pub fn enable(cargo: &mut Command) -> Result {
     Ok(())
 }
 
-/// Returns true if cargo has started this program instead of the compiler. `first` is the first
+/// Returns true if cargo invoked this program as a compiler wrapper. `first` is the first
 /// command-line argument.
 pub fn is_compiler_call(first: &str) -> bool {
     let program = std::env::current_exe().ok();
@@ -60,10 +60,10 @@ pub fn compile(args: &[String]) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Adds the user's wrapper to the command line that compiles an external dependency.
+/// Prepends the user's compiler wrapper to the command line if it compiles an external dependency.
 ///
-/// For a workspace crate, the command line starts with the path of this program. It is then called
-/// a second time, without the wrapper.
+/// The command line for a workspace crate is left unchanged. It invokes this program a second time,
+/// without the user's wrapper.
 fn add_user_wrapper(args: &[String], wrapper: String) -> Vec<String> {
     let is_dependency = args.first().is_some_and(|first| is_rustc(first));
     if is_dependency { [&[wrapper], args].concat() } else { args.to_vec() }

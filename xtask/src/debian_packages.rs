@@ -51,11 +51,12 @@ fn describe<T>(action: &str, result: std::io::Result<T>) -> Result<T> {
     result.map_err(|error| format!("cannot {action}: {error}"))
 }
 
-/// The package lists that this program downloaded. Not set while the lists of the system are usable.
+/// The path of the apt package lists downloaded by this program. Unset as long as the system's own
+/// lists are usable.
 static DOWNLOADED_LISTS: OnceLock<PathBuf> = OnceLock::new();
 
-/// Creates an apt-get command that considers no package as installed, and that stores packages in a
-/// subdirectory of the cache.
+/// Creates an apt-get command that treats all packages as not installed. Downloads go to the cache
+/// subdirectory `archives`.
 fn create_apt_command(archives: &str, args: &[&str], packages: &[&str]) -> Result<Command> {
     if !is_installed("apt-get") || !is_installed("dpkg-deb") {
         return Err("apt-get and dpkg-deb are required: the container images of the tests consist of packages of Debian or Ubuntu".to_owned());
@@ -92,7 +93,7 @@ pub fn download(packages: &[&str]) -> Result {
     Ok(())
 }
 
-/// The file names of packages and their dependencies.
+/// Returns the archive file names of the given packages and their dependencies.
 pub fn list_archives(packages: &[&str]) -> Result<Vec<String>> {
     // apt-get only prints packages that it has not downloaded yet. The subdirectory `none` is always
     // empty.
@@ -137,8 +138,8 @@ pub fn unpack(archive: &str) -> Result<PathBuf> {
     Ok(dir)
 }
 
-/// Downloads and unpacks a package unless this has been done before. Returns the path of a file in
-/// it. Its dependencies are not unpacked, so the program must only need the C library.
+/// Downloads and unpacks a package if needed, and returns the path of a program in it. Dependencies
+/// are not unpacked, so the program must depend only on the C library.
 pub fn unpack_program(package: &str, path: &str) -> Result<PathBuf> {
     let prefix = format!("{package}_");
     let find_unpacked = || {

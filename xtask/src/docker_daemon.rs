@@ -11,7 +11,7 @@ use crate::command::{Result, command, is_installed, read_output, root_command, r
 use crate::debian_packages;
 use crate::timings::Step;
 
-/// Maximum time until a Docker daemon accepts requests after its start.
+/// How long to wait for a newly started Docker daemon to accept requests.
 const START_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A Docker daemon that was started for the tests. It stops when this value is dropped.

@@ -61,8 +61,8 @@ enum Event<'a> {
     DependencyCompiled,
 }
 
-/// A part of a crate that clippy checks separately: the name and kind of the target, and whether it
-/// is compiled as a test program.
+/// A compilation unit that clippy checks, as (target name, target kind, whether it is built as a
+/// test).
 type Unit = (String, String, bool);
 
 /// The progress of clippy, which is computed from cargo's JSON messages.

@@ -13,7 +13,7 @@ use crate::command::{Result, command, read_output};
 use crate::timings::Step;
 use crate::{debian_packages, docker_daemon, images};
 
-/// Maximum time until a container registry accepts connections after its start.
+/// How long to wait for a newly started container registry to accept connections.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The user name for the test registry that requires a password.
@@ -138,8 +138,7 @@ impl Registry {
     }
 }
 
-/// Returns the address in the log line that a registry writes when it accepts connections, or
-/// `None` for other lines.
+/// Extracts the listen address from a registry's startup log line. Returns `None` for other lines.
 fn parse_address(line: &str) -> Option<&str> {
     line.split_once("listening on ")?.1.split(['"', ' ']).next()
 }

@@ -256,8 +256,8 @@ fn add_debian_files(root: &Path, version: &str, time: &str) -> Result {
     run(gzip)
 }
 
-/// Returns the Debian packages that contain the shared libraries of a program, as dependencies for
-/// its own package.
+/// Returns the dependencies for the Debian package: the packages that provide the program's shared
+/// libraries.
 fn find_library_packages(program: &Path, output_dir: &Path) -> Result<String> {
     // dpkg-shlibdeps only runs in the directory of a source package.
     let source = output_dir.join("source");

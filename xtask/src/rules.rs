@@ -8,8 +8,8 @@ use crate::workspace::{Crate, Workspace};
 /// The names of the crates that must not use I/O, clocks or threads (see docs/architecture.md).
 const PURE_CRATES: [&str; 3] = ["tenon-tekton", "tenon-engine", "tenon-init"];
 
-/// Code that uses I/O, clocks or threads. The crates in `PURE_CRATES` can only contain it in their
-/// tests.
+/// Code patterns that indicate I/O, clock or thread use. The crates in `PURE_CRATES` may contain
+/// them only in tests.
 const IMPURE_CODE: [&str; 6] =
     ["std::fs", "std::net", "std::time::Instant", "SystemTime", "tokio::", "std::thread"];
 
@@ -55,8 +55,8 @@ fn find_violations(file: &str, text: &str, owner: &Crate) -> Vec<String> {
     violations
 }
 
-/// Returns the module name of a test file that never runs, because the test program of its crate
-/// does not include it. Returns `None` for other files.
+/// Detects a test file that never runs because its crate's test binary does not declare it as a
+/// module. Returns the module name, or `None` for other files.
 fn find_missing_module(file: &str) -> Option<&str> {
     let (folder, name) = file.rsplit_once('/').filter(|(folder, _)| folder.ends_with("tests"))?;
     let module = name.strip_suffix(".rs").filter(|module| *module != "main")?;

@@ -17,8 +17,8 @@ const PRIVATE_FOLDERS: [&str; 3] = ["tests", "examples", "benches"];
 pub struct Scope<'a> {
     /// The crates that contain changed files. All checks include them.
     pub changed: Vec<&'a Crate>,
-    /// The crates that use a changed crate. Only the lints include them, because the change can
-    /// break their build, but not their formatting.
+    /// The crates that depend on a changed crate. They are only linted, because a change can break
+    /// their build but not their formatting.
     pub dependents: Vec<&'a Crate>,
     /// True if the external dependencies or the rules for them have changed, so that they must be
     /// checked.
@@ -62,7 +62,7 @@ impl<'a> Scope<'a> {
     }
 }
 
-/// Returns true if the compiler can report an error in this file.
+/// Returns true if a change to this file can cause a compile error.
 fn is_code(file: &Path) -> bool {
     file.extension()
         .is_some_and(|extension| ["rs", "toml", "proto"].iter().any(|e| extension == *e))

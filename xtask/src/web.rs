@@ -46,8 +46,8 @@ pub fn install_test_tools(ask: bool) -> Result {
     Ok(())
 }
 
-/// Checks the types of the web page, and runs its tests. [`install_test_tools`] and a debug build
-/// of Tenon are required before.
+/// Type-checks the web UI and runs its tests. Requires [`install_test_tools`] and a debug build of
+/// Tenon.
 pub fn check() -> Result {
     let openapi = repository().join("docs/openapi.json").display().to_string();
     let generator = "node_modules/openapi-typescript/bin/cli.js";

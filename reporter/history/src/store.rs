@@ -30,15 +30,16 @@ pub fn default_state_dir() -> PathBuf {
 pub enum RunFile {
     /// The original request to start the run. It is needed to rerun the run.
     Request,
-    /// The final objects of a failed run in the format of the engine. A rerun of the failed tasks
-    /// needs them.
+    /// The final Tekton objects of a failed run, in the engine's format. They are needed to rerun
+    /// only the failed tasks.
     Objects,
-    /// A request to cancel the run, which the process that executes the run reads.
+    /// A request to cancel the run. The process that executes the run reads this file.
     Ending,
     /// Answers for waiting tasks, such as approvals, one per line. The process that executes the
     /// run reads them.
     Words,
-    /// Shows how waiting tasks have responded to the answers in `Words`, one response per line.
+    /// The responses of waiting tasks to the answers in the `Words` file, such as approvals.
+    /// Contains one response per line.
     Heard,
     /// The reason why the run is protected from removal when old runs are pruned.
     Pin,
@@ -61,7 +62,7 @@ impl RunFile {
 #[derive(Clone, Debug)]
 pub struct Store {
     root: PathBuf,
-    /// The directory of the project to which new runs belong.
+    /// The project directory that is recorded for each new run.
     project: Option<String>,
 }
 
@@ -71,7 +72,7 @@ impl Store {
         Store { root: state_dir.join("runs"), project: None }
     }
 
-    /// Records for all new runs that they belong to the project in this directory.
+    /// Sets the project directory that is recorded for each new run.
     pub fn for_project(self, project: Option<String>) -> Store {
         Store { project, ..self }
     }
@@ -104,8 +105,8 @@ impl Store {
         RunReader::open(self.run_dir(run), run)
     }
 
-    /// Calls `see` for each stored record of a run, starting at the index `from`, until it returns
-    /// `Break`, or until there are no more records. The first record has the index 1.
+    /// Calls `see` for each stored record of a run, starting at index `from`. Stops early if `see`
+    /// returns `Break`. Record indexes start at 1.
     pub fn visit(
         &self,
         run: RunId,
@@ -115,9 +116,8 @@ impl Store {
         log::visit(&self.run_dir(run), &run.to_string(), from, see)
     }
 
-    /// Returns the summary of a run. For a run in progress, the summary contains all events up to
-    /// now. If the writer of a run has ended without a `run-end` event, the status is
-    /// `interrupted`.
+    /// Returns the current summary of a run, even if it is still in progress. The status is
+    /// `interrupted` if the writing process exited without a `run-end` event.
     pub fn summary(&self, run: RunId) -> Result<Summary> {
         let dir = self.run_dir(run);
         let path = dir.join("run.json");
@@ -140,7 +140,8 @@ impl Store {
         Ok(summary)
     }
 
-    /// Returns the final objects of a run as YAML, or `None` if the run has not ended regularly.
+    /// Returns the final Tekton objects of a run as YAML, or `None` if the run has not finished
+    /// normally.
     pub fn objects(&self, run: RunId) -> Result<Option<String>> {
         let path = self.run_dir(run).join("objects.yaml");
         match fs::read_to_string(&path) {
@@ -150,19 +151,20 @@ impl Store {
         }
     }
 
-    /// Writes an additional file of a run. Replaces an existing one.
+    /// Writes one of the run's auxiliary files, replacing any existing content.
     pub fn put(&self, run: RunId, part: RunFile, content: &[u8]) -> Result<()> {
         write_atomically(&self.run_dir(run).join(part.file()), content)
     }
 
-    /// Appends a line to an additional file. Several processes can do this at the same time.
+    /// Appends a line to one of the run's auxiliary files. Safe to call from several processes
+    /// concurrently.
     pub fn add(&self, run: RunId, part: RunFile, line: &[u8]) -> Result<()> {
         let path = self.run_dir(run).join(part.file());
         let file = File::options().create(true).append(true).open(&path);
         file.and_then(|mut file| file.write_all(line)).map_err(Error::io("write", &path))
     }
 
-    /// Returns the content of an additional file, or `None` if it does not exist.
+    /// Reads one of the run's auxiliary files. Returns `None` if the file does not exist.
     pub fn get(&self, run: RunId, part: RunFile) -> Result<Option<Vec<u8>>> {
         let path = self.run_dir(run).join(part.file());
         match fs::read(&path) {
@@ -172,7 +174,7 @@ impl Store {
         }
     }
 
-    /// Removes an additional file. Has no effect if it does not exist.
+    /// Removes one of the run's auxiliary files, if it exists.
     pub fn take(&self, run: RunId, part: RunFile) -> Result<()> {
         let path = self.run_dir(run).join(part.file());
         match fs::remove_file(&path) {
@@ -183,8 +185,8 @@ impl Store {
         }
     }
 
-    /// Returns the ID of the process that executes a run, or `None` if there is none, or if it is
-    /// in another container.
+    /// Returns the PID of the process that executes a run. Returns `None` if there is no such
+    /// process or if it runs in another container.
     pub fn process(&self, run: RunId) -> Option<u32> {
         let path = self.run_dir(run).join("lock").canonicalize().ok()?;
         let process = fs::read_to_string(&path).ok()?.trim().parse().ok()?;
@@ -228,7 +230,7 @@ impl Store {
     }
 }
 
-/// Returns whether a process is writing the run in a directory.
+/// Returns whether a process is currently writing to the run directory `dir`.
 pub(crate) fn is_being_written(dir: &Path) -> bool {
     match File::open(dir.join("lock")) {
         Ok(file) => matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)),

@@ -19,7 +19,7 @@ pub enum RunStatus {
     Pending,
     /// The run is in progress.
     Running,
-    /// The process that executed the run ended before the run did.
+    /// The executing process exited before the run finished.
     Interrupted,
     /// All required tasks have succeeded.
     Succeeded,
@@ -111,7 +111,7 @@ pub struct Summary {
     /// The reason for the status, as Tekton defines it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// A message for people about the status.
+    /// A human-readable message that explains the status.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
     /// The time when the run started.
@@ -121,17 +121,17 @@ pub struct Summary {
     pub ended: Option<Time>,
     /// The number of tasks by status.
     pub tasks: TaskCounts,
-    /// The resources that all steps have used, including earlier attempts.
+    /// The total resource usage of all steps, including earlier attempts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub usage: Option<ResourceUsage>,
-    /// The results of the test reports for each task.
+    /// The test report summaries, keyed by task name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tests: BTreeMap<String, TestSummary>,
     /// The title of the commit for which the run was started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub title: Option<String>,
-    /// The result of Tekton Results to which the run belongs, as `NAMESPACE/results/NAME`. It comes
-    /// from an annotation.
+    /// The name under which the run is grouped in the Tekton Results API, in the form
+    /// `NAMESPACE/results/NAME`. It is read from an annotation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<String>,
     /// The name of the task that failed first.
@@ -140,18 +140,18 @@ pub struct Summary {
     /// The exit code of the `tenon run` command for this run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit_code: Option<i32>,
-    /// The labels of the run object. In a cluster, this and the following fields are stored
-    /// separately.
+    /// The labels of the PipelineRun or TaskRun. A cluster stores this field and the following ones
+    /// separately from the summary.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
     /// The ID of the original run, if this run is a rerun.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rerun_of: Option<RunId>,
-    /// The directory of the project in which the run was started. `None` for runs of a cluster, and
-    /// for runs that an older release has stored.
+    /// The project directory in which the run was started. `None` for cluster runs and for runs
+    /// stored by an older release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub project: Option<String>,
-    /// The `seq` of the last event that this summary includes, or 0 if it is unknown.
+    /// The sequence number of the last event included in this summary, or 0 if unknown.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub last_seq: u64,
 }
@@ -241,8 +241,8 @@ impl Summary {
         }
     }
 
-    /// Adds the test reports of an attempt. If the task is retried, its failed tests count as
-    /// flaky, unless they fail again.
+    /// Adds the test reports of one attempt of a task. If the task is retried, its failed tests
+    /// count as flaky until they fail again.
     fn add_tests(&mut self, task: &str, tests: &TestSummary, is_tried_again: bool) {
         let mut tests = tests.clone();
         if is_tried_again {
@@ -252,8 +252,8 @@ impl Summary {
         self.tests.entry(task.to_owned()).or_default().add(&tests);
     }
 
-    /// Handles a task that has ended without test reports. The tests that failed in earlier
-    /// attempts then count as failed instead of flaky.
+    /// Records that a task ended without a test report. Tests that failed in earlier attempts are
+    /// reclassified from flaky to failed.
     fn mark_untested(&mut self, task: &str) {
         let tests = self.tests.get_mut(task).filter(|it| it.passed + it.failed + it.skipped == 0);
         if let Some(tests) = tests {
@@ -262,7 +262,7 @@ impl Summary {
         }
     }
 
-    /// Returns the name that all runs of the same pipeline have in common.
+    /// Returns the pipeline name used to group related runs.
     pub fn pipeline_name(&self) -> &str {
         pipeline_name(self.pipeline.as_deref(), &self.name)
     }

@@ -54,7 +54,8 @@ impl RunWriter {
         Ok(RunWriter { signal, dir, log, summary, run_seq, _lock: lock })
     }
 
-    /// Appends events in their order. They are synced and visible only after [`RunWriter::sync`].
+    /// Appends events in order. Call [`RunWriter::sync`] to make them durable and visible to
+    /// readers.
     pub fn append<'a>(&mut self, events: impl IntoIterator<Item = &'a Event>) -> Result<()> {
         for event in events {
             let lines = event.output.as_ref().map_or(1, |output| u64::from(output.lines.max(1)));
@@ -73,21 +74,21 @@ impl RunWriter {
         Ok(())
     }
 
-    /// Makes all appended events visible to readers without a sync. Only for callers that have
-    /// stored the same information elsewhere.
+    /// Makes all appended events visible to readers without syncing them to disk. Use this only if
+    /// the same data is also stored elsewhere.
     pub fn flush(&mut self) -> Result<()> {
         let visible = self.log.flush()?;
         self.signal.advance(visible);
         Ok(())
     }
 
-    /// Returns the last `runSeq` that was appended, or 0 if there is none. After
-    /// [`crate::Store::resume`], new events must continue after this number.
+    /// Returns the per-run sequence number (`runSeq`) of the last appended event, or 0 if there is
+    /// none. After [`crate::Store::resume`], numbering must continue from this value.
     pub fn last_run_seq(&self) -> u64 {
         self.run_seq
     }
 
-    /// Returns the last `seq` that was appended, or 0 if there is none.
+    /// Returns the sequence number (`seq`) of the last appended event, or 0 if there is none.
     pub fn last_seq(&self) -> u64 {
         self.summary.last_seq
     }
@@ -102,9 +103,10 @@ impl RunWriter {
         &self.dir
     }
 
-    /// Completes the run: syncs all events, and stores the final objects and the summary.
+    /// Finishes the run by syncing all events and storing the final objects and the summary.
+    ///
     /// `objects_yaml` contains YAML documents, starting with the run object. `exit_code` overrides
-    /// the exit code that follows from the status. For example, a run that Tekton rejects has 4
+    /// the exit code derived from the status. For example, a run that Tekton rejects exits with 4
     /// instead of 5.
     pub fn finish(mut self, objects_yaml: &str, exit_code: Option<i32>) -> Result<Summary> {
         if exit_code.is_some() {
@@ -129,8 +131,8 @@ impl Drop for RunWriter {
     }
 }
 
-/// Computes the summary of a run from its events. Also returns the last `runSeq`. This is necessary
-/// because `run.json` is only updated at the beginning and the end of a run.
+/// Rebuilds the summary of a run by replaying its events, because `run.json` is only written when
+/// the run starts and ends. Also returns the last per-run sequence number (`runSeq`).
 pub(crate) fn summarize_events(dir: &Path, summary: Summary) -> Result<(Summary, u64)> {
     let run = summary.id.to_string();
     let mut summary =
@@ -156,7 +158,7 @@ pub(crate) fn summarize_events(dir: &Path, summary: Summary) -> Result<(Summary,
     Ok((summary, run_seq))
 }
 
-/// Creates and locks the file that shows that the run is in progress.
+/// Creates and acquires the lock file that marks the run as in progress.
 fn lock(dir: &Path, summary: &Summary) -> Result<File> {
     let path = dir.join("lock");
     // The file is not truncated yet, because it may belong to another process.

@@ -15,31 +15,31 @@ use super::marks::LogMarkers;
 use super::read::LineRange;
 use super::{EventHeader, OutputOwner, Records, StepOutputId, visit_records};
 
-/// Minimum number of lines between two read positions of a step. Reading can start at a read
-/// position, without the output before it.
+/// Minimum number of lines between two read positions. A read position is a seek point in a step's
+/// output.
 const MIN_LINES_BETWEEN_POSITIONS: u64 = 256;
-/// Minimum number of bytes of stored output between two read positions of a step.
+/// Minimum number of stored bytes between two seek points in a step's output.
 const MIN_BYTES_BETWEEN_POSITIONS: u64 = 64 << 10;
-/// Minimum number of bytes of stored output between two read positions within the same long line.
-/// It is large, because each position needs a copy of the line's beginning.
+/// Minimum number of stored bytes between two seek points within one long line. The value is large
+/// because each seek point holds a copy of the start of the line.
 const MIN_BYTES_WITHIN_LINE: u64 = 4 << 20;
-/// Size limit for the stored beginning of a long line, in bytes.
+/// Maximum number of bytes kept from the start of a long line.
 const MAX_STORED_LINE: usize = 16 << 10;
-/// Maximum number of read positions for each step. When it is reached, every second position is
-/// removed.
+/// Maximum number of seek points per step. When the limit is reached, every other seek point is
+/// dropped.
 const MAX_POSITIONS: usize = 1 << 16;
-/// Number of processed bytes after which `update` asks its caller whether to continue.
+/// Number of bytes that `update` processes between checks of its cancellation callback.
 const UPDATE_CHECK_BYTES: usize = 64 << 10;
 /// Estimated memory use of the index for each step, without its read positions, in bytes.
 const STEP_MEMORY: usize = 512;
 
-/// A position in the stored events at which reading the output of a step can start.
+/// A seek point in the stored events, from which a step's output can be read.
 #[derive(Clone, Debug)]
 pub(super) struct ReadPosition {
     /// The index of the event at which reading starts.
     pub at: u64,
-    /// The state of the line reader before this event: the number of earlier lines, and the
-    /// beginnings of incomplete ones.
+    /// The state of the line reader at this position: the number of lines read so far, and any
+    /// incomplete lines.
     pub lines: LineReader,
 }
 
@@ -48,7 +48,8 @@ pub(super) struct ReadPosition {
 pub struct Step {
     /// Identifies the step or sidecar that has written the output.
     pub place: StepOutputId,
-    /// The groups and errors that the step has marked with log commands.
+    /// The line groups and errors that the step has marked in its output with commands such as
+    /// `::group::`.
     pub marks: LogMarkers,
     /// Whether the step has failed, or `None` if it has not ended.
     pub failed: Option<bool>,
@@ -62,12 +63,12 @@ pub struct Step {
     positions: Vec<ReadPosition>,
     /// The number of lines and bytes of output since the last read position.
     since: (u64, u64),
-    /// The factor by which the minimum distance between read positions was increased, in order to
-    /// limit their number.
+    /// The multiplier for the minimum distance between seek points. It grows to keep their number
+    /// bounded.
     apart: u64,
     /// The index of the last event with output of this step.
     last: u64,
-    /// The last lines of the output, if they do not end with a newline.
+    /// The trailing output lines that have no terminating newline.
     rest: Vec<Line<'static>>,
 }
 
@@ -94,7 +95,8 @@ impl Step {
         self.lines.complete
     }
 
-    /// Returns where the output of this step is stored, starting with the line `line`.
+    /// Returns the range of stored events needed to read this step's output from line number `line`
+    /// onwards.
     pub fn reach(&self, run: &str, line: u64) -> LineRange {
         let after = self.positions.partition_point(|point| point.lines.complete < line.max(1));
         let latest = after.saturating_sub(1);
@@ -179,7 +181,8 @@ impl Step {
     }
 }
 
-/// Selects the output of steps. Empty texts and 0 match everything.
+/// A filter that selects steps by task, name, attempt and placement. An empty string or 0 matches
+/// everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StepSelector {
     /// The name of the PipelineTask or TaskRun, or an empty text for all.
@@ -240,7 +243,7 @@ pub struct Index {
     next: u64,
     steps: Vec<Step>,
     places: BTreeMap<StepOutputId, usize>,
-    /// The positions in `steps` of those that have not ended.
+    /// The indexes in `steps` of the steps that are still running.
     live: Vec<usize>,
     failure: Option<RunFailure>,
     owner: OutputOwner,
@@ -266,8 +269,10 @@ impl Index {
         &self.run
     }
 
-    /// Adds all events that were stored since the last call. Calls `go_on` regularly, and stops if
-    /// it returns `false`. In this case, the result is `false`, and the next call continues there.
+    /// Indexes all events stored since the last call.
+    ///
+    /// Calls `go_on` periodically and returns `false` early if it returns `false`. The next call
+    /// resumes where this one stopped.
     pub fn update<R: Records>(
         &mut self,
         records: &mut R,
@@ -362,8 +367,8 @@ impl Index {
         });
     }
 
-    /// Returns the first task that has failed, and the step that caused this. Returns no step if the
-    /// task has failed for another reason.
+    /// Returns the first failed task and the step that caused the failure. The step is `None` if
+    /// the task failed for another reason.
     pub fn failure(&self) -> Option<(&RunFailure, Option<&Step>)> {
         let failure = self.failure.as_ref()?;
         Some((failure, failure.step.map(|step| &self.steps[step])))

@@ -16,7 +16,7 @@ pub struct Line<'a> {
     pub stream: Stream,
     /// The text without its newline character.
     pub text: Cow<'a, str>,
-    /// The number of characters at the end of the line that `text` does not include.
+    /// The number of characters truncated from the end of `text`.
     pub more: u64,
 }
 
@@ -67,23 +67,23 @@ impl IncompleteLine {
     }
 }
 
-/// Combines parts of output lines, and counts the lines of a step.
+/// Reassembles a step's output fragments into complete lines and counts them.
 #[derive(Clone, Debug)]
 pub struct LineReader {
     /// The number of complete lines that were read so far.
     pub complete: u64,
-    /// The incomplete line of standard output, and that of standard error. Shared by all read
-    /// positions within the same line.
+    /// The incomplete lines of stdout and stderr, if any. Seek points within the same line share
+    /// this value.
     open: Option<Arc<[Option<IncompleteLine>; 2]>>,
-    /// Size limit for the stored beginning of a long line, in bytes.
+    /// Maximum number of bytes kept from the start of a long line.
     keep: usize,
 }
 
 const STREAMS: [Stream; 2] = [Stream::Stdout, Stream::Stderr];
 
 impl LineReader {
-    /// Creates a reader that starts with the first line of the output. `keep` is the number of
-    /// bytes that are stored of a long line.
+    /// Creates a reader positioned at the first line of the output. Long lines are truncated to
+    /// `keep` bytes.
     pub fn new(keep: usize) -> LineReader {
         LineReader { complete: 0, open: None, keep }
     }
@@ -98,7 +98,7 @@ impl LineReader {
         self.open.is_none()
     }
 
-    /// Returns whether another reader has stored the same incomplete lines.
+    /// Returns whether both readers share the same buffer of incomplete lines, or neither has one.
     pub fn has_same_incomplete_lines(&self, other: &LineReader) -> bool {
         match (&self.open, &other.open) {
             (Some(one), Some(other)) => Arc::ptr_eq(one, other),
@@ -140,8 +140,8 @@ impl LineReader {
         Some(ended.end(self.complete, stream))
     }
 
-    /// Counts all lines of a chunk without reading them. Returns `false` and counts nothing if the
-    /// lines must be processed one by one.
+    /// Skips a chunk of output, adding its lines to the line count. Returns `false` and does
+    /// nothing if incomplete lines require the chunk to be read line by line.
     pub fn skip(&mut self, sum: ChunkSummary) -> bool {
         let has = [sum.stderr < sum.lines, sum.stderr > 0];
         let ends_one = self

@@ -9,7 +9,7 @@ const MAX_ERRORS: usize = 1000;
 /// Maximum number of characters that are stored of a group title or error message.
 const MAX_TEXT_LENGTH: usize = 200;
 
-/// A group of lines, which a step has marked with log commands.
+/// A group of output lines, marked by the step with a command such as `::group::`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group {
     /// The title of the group.
@@ -20,7 +20,7 @@ pub struct Group {
     pub last: u64,
 }
 
-/// An error that a step has marked with a log command.
+/// An output line that the step has marked as an error with a command such as `::error::`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ErrorLine {
     /// The number of the output line that contains the error.
@@ -28,7 +28,8 @@ pub struct ErrorLine {
     pub text: String,
 }
 
-/// The groups and errors that a step has marked with log commands.
+/// The line groups and errors that a step has marked in its output with commands such as
+/// `::group::`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogMarkers {
     /// The groups, sorted by their first line.
@@ -37,13 +38,13 @@ pub struct LogMarkers {
     pub errors: Vec<ErrorLine>,
     /// Whether some groups or errors were not stored because of the limits.
     pub cut: bool,
-    /// The groups that have not ended, with the innermost one last. `None` stands for a group that
-    /// was not stored.
+    /// The stack of open groups, innermost last. An entry is `None` if the group was not stored.
     open: Vec<Option<usize>>,
 }
 
 impl LogMarkers {
-    /// Adds the group or error that a line marks, if it contains a log command.
+    /// Records a group or error if the line contains a log command such as `::group::` or
+    /// `::error::`.
     pub fn process_line(&mut self, line: &Line<'_>) {
         let Some((command, text)) = parse_command(&line.text) else { return };
         let text = || text.chars().take(MAX_TEXT_LENGTH).collect::<String>();

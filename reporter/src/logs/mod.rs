@@ -47,8 +47,8 @@ pub trait Records {
     /// The error type for reading records.
     type Error;
 
-    /// Calls `see` for each record from the index `from` on, until it returns `Break`, or until
-    /// there are no more records. The records may include events of other runs.
+    /// Calls `see` for each record, starting at index `from`. Stops early if `see` returns `Break`.
+    /// The records may include events of other runs.
     fn visit(
         &mut self,
         from: u64,
@@ -119,13 +119,12 @@ impl EventHeader<'_> {
     }
 }
 
-/// Determines to which step a record with output belongs. Consecutive records of a step only differ
-/// in their numbers, so most of them do not need to be parsed.
+/// Maps output records to the step that wrote them. Caches the previous header, so consecutive
+/// records of the same step rarely need parsing.
 #[derive(Default)]
 struct OutputOwner {
-    /// Data of the previous record, for comparison with the next one: whether it belongs to a
-    /// sidecar, its header without the numbers, and its step. The step is `None` if the record
-    /// belongs to another run.
+    /// The cached previous record: (is from a sidecar, header without its numbers, step). The step
+    /// is `None` if the record belongs to another run.
     last: Option<(bool, String, Option<StepOutputId>)>,
 }
 
@@ -147,8 +146,8 @@ impl OutputOwner {
     }
 }
 
-/// Returns the step and the compressed lines of a record, or `None` if the record has no output of
-/// the run.
+/// Returns the step that wrote a record and the record's compressed lines. Returns `None` if the
+/// record is not output from this run.
 fn find_output<'a, 'b>(
     owner: &'a mut OutputOwner,
     run: &str,

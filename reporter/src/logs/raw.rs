@@ -8,8 +8,7 @@ use super::lines::LineReader;
 use super::read::LineRange;
 use super::{OutputOwner, Records, StepOutputId, find_output, visit_records};
 
-/// Maximum number of bytes of a long line that are buffered. The beginning of a longer line is
-/// returned before its end was read.
+/// Maximum number of bytes buffered for one line. Longer lines are returned in pieces.
 const MAX_BUFFERED_LINE: usize = 1 << 20;
 
 /// Reads the output of a step as plain text, in parts of limited size.
@@ -19,7 +18,7 @@ pub struct RawOutput {
     /// The index of the next event to read.
     next: u64,
     lines: LineReader,
-    /// The stream of a long line of which only the beginning was returned so far.
+    /// The stream (stdout or stderr) of a long line that has only been partly returned.
     within: Option<Stream>,
     owner: OutputOwner,
 }
@@ -37,8 +36,8 @@ impl RawOutput {
         }
     }
 
-    /// Appends the next part of the output to `out`, until it has about `bytes` bytes, or until the
-    /// end of `reach`. Returns `true` if there is no more output.
+    /// Appends roughly `bytes` bytes of the step's output to `out`, stopping at the end of the
+    /// range `reach`. Returns `true` if there is no more output.
     pub fn advance<R: Records>(
         &mut self,
         records: &mut R,
@@ -73,7 +72,7 @@ impl RawOutput {
         Ok(self.next > reach.last)
     }
 
-    /// Appends the last lines of the output, if they do not end with a newline.
+    /// Appends any trailing output that has no terminating newline.
     pub fn close(&mut self, out: &mut Vec<u8>) {
         for line in self.lines.close() {
             self.end(line.stream, &line.text, out);

@@ -8,7 +8,7 @@ use super::index::ReadPosition;
 use super::lines::{Line, LineReader};
 use super::{OutputOwner, Records, StepOutputId, find_output, visit_records};
 
-/// Maximum number of bytes that are returned of a long line. The rest is omitted.
+/// Maximum number of bytes returned per line. Longer lines are truncated.
 const MAX_LINE_SIZE: usize = 1 << 20;
 
 /// The location of a step's output in the stored events. With it, the output can be read without
@@ -23,12 +23,12 @@ pub struct LineRange {
     pub(super) start: Option<ReadPosition>,
     /// The index of the last event with output of the step.
     pub(super) last: u64,
-    /// The last lines of the output, if they do not end with a newline.
+    /// The trailing output lines that have no terminating newline.
     pub(super) rest: Vec<Line<'static>>,
 }
 
-/// Calls `see` for each line from the number `from` on, until it returns `Break`, or until there
-/// are no more lines.
+/// Calls `see` for each output line, starting at line number `from`. Stops early if `see` returns
+/// `Break`.
 pub fn read<R: Records>(
     reach: LineRange,
     records: &mut R,

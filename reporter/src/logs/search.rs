@@ -15,7 +15,7 @@ use super::lines::{Line, LineReader};
 use super::read::LineRange;
 use super::{OutputOwner, Records, StepOutputId, find_output, visit_records};
 
-/// Number of bytes of a long line that are searched. The rest of the line is ignored.
+/// Maximum number of bytes searched per line. The rest of the line is ignored.
 const MAX_LINE_SIZE: usize = 1 << 20;
 /// Memory limit for a regular expression, in bytes.
 const MAX_PATTERN_MEMORY: usize = 1 << 20;
@@ -24,8 +24,8 @@ const MAX_PATTERN_MEMORY: usize = 1 << 20;
 #[derive(Clone, Debug)]
 pub struct Pattern {
     regex: Regex,
-    /// Whether the pattern is a plain text. If it does not occur in the combined text of several
-    /// lines, they do not have to be searched one by one.
+    /// Whether the pattern is a literal string rather than a regex. A literal can be ruled out for
+    /// many lines with a single search.
     plain: bool,
 }
 
@@ -56,8 +56,8 @@ impl Pattern {
         Some((count(&line[..found.start()]), count(found.as_str())))
     }
 
-    /// Returns whether one of the lines in `text` may match. If not, the lines do not have to be
-    /// searched one by one.
+    /// Quickly checks whether any line in `text` might match. If this returns `false`, the per-line
+    /// search can be skipped.
     fn may_be_in(&self, text: &str) -> bool {
         !self.plain || text.contains('\x1b') || self.regex.is_match(text)
     }
@@ -96,8 +96,8 @@ pub struct Search {
     width: usize,
     next: u64,
     last: u64,
-    /// For each selected step, the index of the event at which reading starts, and the state of
-    /// reading.
+    /// The read position for each selected step: the index of the event to start from, and the line
+    /// reader's state.
     places: BTreeMap<StepOutputId, (u64, LineReader)>,
     owner: OutputOwner,
     /// The last lines of steps whose output does not end with a newline.
@@ -139,8 +139,8 @@ impl Search {
         search
     }
 
-    /// Continues the search, and calls `see` for each match until it returns `Break`. Also calls
-    /// `go_on` regularly, and pauses the search when it returns `false`.
+    /// Resumes the search and calls `see` for each match. The search stops if `see` returns
+    /// `Break`. It pauses if the periodic `go_on` callback returns `false`.
     pub fn advance<R: Records>(
         &mut self,
         records: &mut R,

@@ -12,16 +12,15 @@ const VARIABLE_PREFIX: &str = "OTEL_EXPORTER_OTLP_";
 /// client certificate.
 #[derive(Default)]
 pub(super) struct Certificates {
-    /// The PEM file with the only trusted certificate authorities. If it is `None`, those of the
-    /// system are trusted.
+    /// The trusted CA certificates in PEM format, or `None` to use the system's trust store.
     authorities: Option<Vec<u8>>,
     /// The PEM files with the client certificate and its key.
     own: Option<(Vec<u8>, Vec<u8>)>,
 }
 
 impl Certificates {
-    /// Reads the files from the environment variables. Returns a description of the problem if a
-    /// file is invalid.
+    /// Loads the certificate files named by the OTLP environment variables. Returns an error
+    /// message if a file is invalid.
     pub fn find(signal: Signal) -> Result<Certificates, String> {
         Certificates::from_variables(signal, |name| std::env::var(name).ok())
     }

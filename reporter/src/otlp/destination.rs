@@ -13,7 +13,7 @@ use super::certificates::Certificates;
 
 /// Default timeout for a single request to a backend.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// The timeout that is used if the user sets it to 0, which means that there is no limit.
+/// The effectively infinite timeout used when the user configures a timeout of 0.
 const NO_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// The kinds of telemetry data that can be sent. Each can have its own backend.
@@ -47,7 +47,7 @@ pub(super) enum Protocol {
 impl Signal {
     const ALL: [Signal; 3] = [Signal::Traces, Signal::Logs, Signal::Metrics];
 
-    /// Returns the name for this kind of data in environment variables.
+    /// Returns this signal's name as it appears in OpenTelemetry environment variable names.
     pub(super) fn name(self) -> &'static str {
         match self {
             Signal::Traces => "TRACES",
@@ -75,13 +75,14 @@ impl Signal {
 }
 
 impl Destination {
-    /// Returns the backend at `address`, or the one from the environment variables. Returns `None`
-    /// if there is no address, if the variables disable the SDK and no `address` is given, or if
-    /// they disable OTLP for this signal.
+    /// Determines the telemetry backend for `signal`, from `address` or else from environment
+    /// variables.
     ///
-    /// Output lines and metrics are only sent if a variable explicitly enables them, because output
-    /// can be confidential, and backends charge for the amount of data. This differs from the
-    /// default of OpenTelemetry, which sends everything.
+    /// Returns `None` if no address is configured or the variables disable OTLP for this signal.
+    /// Disabling the whole SDK only has an effect if `address` is `None`.
+    ///
+    /// Unlike in OpenTelemetry's defaults, logs and metrics must be enabled explicitly by a
+    /// variable. Step output can be confidential, and backends charge by volume.
     pub fn find(signal: Signal, address: Option<&str>) -> Result<Option<Destination>, ExportError> {
         Destination::from_variables(signal, address, |name| std::env::var(name).ok())
     }
@@ -148,7 +149,7 @@ impl Destination {
         Ok(Some(Destination { signal, url, protocol, timeout }))
     }
 
-    /// Returns the error that data could not be sent to this backend.
+    /// Creates the error for a failed export to this backend.
     pub(super) fn failed(&self, why: &dyn Display) -> ExportError {
         let endpoint = self.url.clone();
         ExportError { what: self.signal.what(), endpoint, why: why.to_string() }

@@ -22,8 +22,8 @@ use super::spans::{scope, system_time};
 use super::{Destination, ExportError};
 use crate::spans::pipeline_name;
 
-/// Maximum number of output lines in a message, and maximum size of their text in bytes. Collectors
-/// accept 4 MiB, which includes the attributes of each line.
+/// Maximum number of output lines per export request. The size of their text is limited too,
+/// because collectors accept at most 4 MiB including attributes.
 const MAX_BATCH_LINES: usize = 1_000;
 const MAX_BATCH_BYTES: usize = 1 << 20;
 
@@ -32,7 +32,7 @@ const MAX_BATCH_BYTES: usize = 1 << 20;
 pub struct LineExporter {
     destination: Destination,
     inner: LogExporter,
-    /// Only used to create log records.
+    /// An OpenTelemetry logger that serves only as a factory for log records.
     logger: SdkLogger,
     scope: InstrumentationScope,
 }
@@ -69,9 +69,10 @@ impl LineExporter {
         Ok(LineExporter { destination, inner, logger, scope: scope() })
     }
 
-    /// Sends the lines of stored events, and waits until the backend has accepted them. Skips the
-    /// lines that `sent` already includes. After an error, call this function again with the same
-    /// events and the same `sent`.
+    /// Exports the output lines of the given events and waits until the backend accepts them.
+    ///
+    /// `sent` tracks the progress, so lines that were already exported are skipped. To retry after
+    /// an error, pass the same events and `sent` again.
     pub async fn export(
         &self,
         events: &[StoredEvent],

@@ -38,8 +38,8 @@ impl MetricsExporter {
         Ok(MetricsExporter { destination, inner })
     }
 
-    /// Sends the current values of all metrics. Counters are cumulative, so the next values include
-    /// these.
+    /// Exports the current values of all metrics. Counters are cumulative, so the next export makes
+    /// up for a failed one.
     pub async fn export(&self, figures: &ResourceMetrics) -> Result<(), ExportError> {
         let sent = self.inner.export(figures).await;
         sent.map_err(|error| self.destination.failed(&error))

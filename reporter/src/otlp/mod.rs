@@ -18,8 +18,8 @@ pub use metrics::{MetricsExporter, interval};
 pub use resource::node_resource;
 pub use spans::SpanExporter;
 
-/// Error codes of gRPC after which the same data must not be sent again. `ResourceExhausted` is not
-/// included, because it usually means that the backend is temporarily overloaded. See
+/// The gRPC error codes for which an export must not be retried. `ResourceExhausted` is not
+/// included, because it usually indicates temporary overload. See
 /// <https://opentelemetry.io/docs/specs/otlp/#failures>.
 const PERMANENT_GRPC_ERRORS: [&str; 9] = [
     "Unknown",
@@ -34,8 +34,8 @@ const PERMANENT_GRPC_ERRORS: [&str; 9] = [
 ];
 const TEMPORARY_HTTP_ERRORS: [u16; 4] = [429, 502, 503, 504];
 
-/// The error that data could not be sent to a backend. The data can be sent again, unless the
-/// backend has rejected it.
+/// An error from exporting telemetry to a backend. The export can be retried unless the backend
+/// rejected the data.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot send {what} to {endpoint}: {why}")]
 pub struct ExportError {
@@ -60,8 +60,8 @@ impl ExportError {
             || status.is_some_and(|status: u16| !TEMPORARY_HTTP_ERRORS.contains(&status))
     }
 
-    /// Returns `Ok` with the error if the backend has permanently rejected the data. The data is
-    /// then discarded, so that later data can be sent.
+    /// Turns a permanent rejection into `Ok(Some(error))`, so that the caller drops the data and
+    /// moves on. Retryable errors are returned as `Err`.
     fn unless_refused(self) -> Result<Option<ExportError>, ExportError> {
         if self.is_refusal() { Ok(Some(self)) } else { Err(self) }
     }

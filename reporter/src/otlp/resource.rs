@@ -7,13 +7,14 @@ use opentelemetry_sdk::Resource;
 /// The name that the SDK uses if the service has no name.
 const UNNAMED_SERVICE: &str = "unknown_service";
 
-/// Returns the resource for Tenon. The environment can replace the service name.
+/// Returns the OpenTelemetry resource that identifies Tenon. Environment variables can override the
+/// service name.
 pub(super) fn tenon_resource() -> Resource {
     create_resource(None)
 }
 
-/// Returns the resource for a coordinator with the address `url`, so that its metrics can be
-/// distinguished from those of other coordinators.
+/// Returns the OpenTelemetry resource for the coordinator at `url`. It distinguishes this
+/// coordinator's metrics from those of other coordinators.
 pub fn node_resource(url: &str) -> Resource {
     let place = url.split_once("://").map_or(url, |(_, place)| place);
     create_resource(Some(KeyValue::new("service.instance.id", place.to_owned())))

@@ -18,7 +18,8 @@ pub fn prefix(event: &Event, label: &str, style: Style) -> String {
     format!("{} ", style.paint(task_paint(task), &text))
 }
 
-/// Appends the line for an event to `out`. Appends nothing if the event is not relevant for people.
+/// Appends a human-readable line for an event to `out`. Events that are of no interest to users are
+/// skipped.
 pub fn write_event_line(event: &Event, tasks: &Tasks, style: Style, out: &mut String) {
     let Some(text) = event_text(event, tasks, style) else {
         return;
@@ -133,7 +134,7 @@ fn event_text(event: &Event, tasks: &Tasks, style: Style) -> Option<String> {
     Some(text)
 }
 
-/// Returns the text for an event of an agent or coordinator that belongs to no task.
+/// Formats an event about an agent or coordinator, as opposed to an event about a task.
 fn fleet_event_text(event: &Event, style: Style) -> String {
     let agent = remove_control_characters(event.agent.as_deref().unwrap_or("?"), false);
     let why = reason_and_message(event).map(|why| format!(" ({why})")).unwrap_or_default();

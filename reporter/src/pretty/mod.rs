@@ -44,8 +44,8 @@ pub struct Options {
     pub logs_only: bool,
     /// Whether to start each line with its time.
     pub timestamps: bool,
-    /// Whether the caller itself shows the reason if a run is rejected before any task started. The
-    /// reason is then omitted here, so that it is not shown twice.
+    /// Whether the caller prints the error for a run that is rejected before any task starts. If
+    /// so, the display omits that error to avoid duplication.
     pub refusals_told: bool,
 }
 
@@ -73,7 +73,7 @@ pub struct Pretty {
     note: String,
     started: Option<Time>,
     partial_lines: PartialLines,
-    /// Text that is waiting for the next call of `frame`, `hide` or `close`.
+    /// Buffered text to be written by the next call to `frame`, `hide` or `close`.
     pending: String,
     ended: bool,
 }
@@ -94,9 +94,10 @@ impl Pretty {
         }
     }
 
-    /// Processes an event. `chunk` is the compressed output that belongs to it. Only lines after
-    /// the sequence number `since` are shown. `None` hides the whole event, which still updates the
-    /// status of its task.
+    /// Processes an event and its compressed output `chunk`.
+    ///
+    /// Only lines after sequence number `since` are shown. If `since` is `None`, nothing is shown,
+    /// but the task's status is still updated.
     pub fn event(
         &mut self,
         event: &Event,
@@ -259,8 +260,8 @@ impl Pretty {
         self.pending.clear();
     }
 
-    /// Removes the progress display if the output stops before the run has ended. In quiet mode,
-    /// appends a summary of all tasks so far.
+    /// Closes the display of a run that has not ended, removing the progress display. In quiet
+    /// mode, also appends a summary of the tasks so far.
     pub fn close(&mut self, size: Size, out: &mut String) {
         for line in self.partial_lines.take_all() {
             self.print_incomplete(&line);

@@ -58,8 +58,7 @@ impl PartialLines {
         Some((time_ms, Cow::Owned(text)))
     }
 
-    /// Returns the lines that remain incomplete, because the event ends the container that has
-    /// printed them.
+    /// Removes and returns the incomplete output lines of any container that `event` ends.
     pub fn take_ended(&mut self, event: &Event) -> Vec<IncompleteLine> {
         if self.0.is_empty() {
             return Vec::new();

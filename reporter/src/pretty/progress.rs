@@ -16,7 +16,7 @@ use super::tasks::{TaskRow, Tasks};
 use super::text::{duration, truncate, width};
 
 const SPINNER: [&str; 10] = ["⠋", "⠙", "⠹", "⠸", "⠼", "⠴", "⠦", "⠧", "⠇", "⠏"];
-/// Interval between two images of the spinner.
+/// The time between two frames of the spinner animation.
 const SPINNER_INTERVAL_MS: i64 = 100;
 /// Maximum number of tasks in the progress display.
 const MAX_TASKS: usize = 8;
@@ -43,9 +43,10 @@ struct DrawnLine {
 }
 
 impl ProgressDisplay {
-    /// Appends the text that removes the old progress display, writes the new log lines in `logs`,
-    /// and draws the new display with `lines`. Each line is given with its width. Without `lines`,
-    /// the display disappears.
+    /// Appends the terminal output for one frame: erases the old progress display, prints `logs`,
+    /// and draws `lines` as the new display.
+    ///
+    /// Each entry of `lines` includes its width. If `lines` is empty, the display disappears.
     pub fn frame(&mut self, logs: &str, lines: &[(String, usize)], size: Size, out: &mut String) {
         let unchanged = self.drawn.len() == lines.len()
             && self.drawn.iter().zip(lines).all(|(drawn, line)| drawn.text == line.0);

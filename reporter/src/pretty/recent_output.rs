@@ -15,15 +15,15 @@ const MAX_BYTES: usize = 4 << 20;
 /// Size limit for the stored beginning of a long line, in bytes.
 const MAX_LINE_SIZE: usize = 64 << 10;
 
-/// The compressed output of a step, from which an excerpt is created if the step fails. Lines that
-/// cannot be part of the excerpt are removed.
+/// A step's recent output in compressed form, kept to show an excerpt if the step fails. Lines that
+/// cannot appear in the excerpt are discarded.
 #[derive(Clone, Debug, Default)]
 pub struct RecentOutput {
     chunks: VecDeque<Vec<u8>>,
     /// The number of lines in each chunk.
     lines: VecDeque<usize>,
-    /// The number of lines since the first one that the step has marked as an error, including this
-    /// one. `None` if there is none.
+    /// The number of lines from the first error marker onwards, or `None` if the step has not
+    /// marked any line as an error.
     since_error: Option<usize>,
     last_line: String,
 }

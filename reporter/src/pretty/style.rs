@@ -30,8 +30,7 @@ impl Paint {
     pub const BOLD: Paint = Paint("1");
 }
 
-/// The colours for task names. They differ from the colours for success and errors as far as
-/// possible.
+/// The colour palette for task names, chosen to be distinct from the success and error colours.
 const TASKS: [Paint; 9] = [
     Paint("36"),
     Paint("35"),
@@ -50,9 +49,10 @@ impl Style {
         Style { color }
     }
 
-    /// Creates a style from environment variables. A non-empty `NO_COLOR` disables colours, and
-    /// `FORCE_COLOR` enables them, unless it is empty or `0`. Otherwise, terminals have colours,
-    /// except for those of the type `dumb`.
+    /// Decides from environment variables whether to use colours.
+    ///
+    /// A non-empty `NO_COLOR` disables colours. `FORCE_COLOR` enables them unless it is empty or
+    /// `0`. By default, colours are used on all terminals except those of type `dumb`.
     pub fn from_env(terminal: bool, var: impl Fn(&str) -> Option<OsString>) -> Style {
         let set = |name| var(name).filter(|value| !value.is_empty());
         let color = if set("NO_COLOR").is_some() {

@@ -14,9 +14,10 @@ const ATTEMPTS_WIDTH: usize = 8;
 /// Minimum terminal width for showing all columns of the table.
 const MIN_WIDTH_FOR_ALL_COLUMNS: usize = 60;
 
-/// Appends the summary of a run to `out`. `name` is the name of the run. The summary is at most
-/// `columns` wide, except for the status line: it is only wrapped if `wraps` is true, so that
-/// programs can find it in a file as a single line.
+/// Appends the summary of the run `name` to `out`, limited to a width of `columns`.
+///
+/// The status line is only wrapped if `wraps` is true. Leaving it on one line lets scripts find it
+/// in a log file.
 pub fn write(
     tasks: &Tasks,
     end: &Event,
@@ -113,8 +114,8 @@ fn write_failure(row: &TaskRow, style: Style, out: &mut String) {
     }
 }
 
-/// Appends the message of a failed task if none of its steps has failed, for example because an
-/// image could not be pulled.
+/// Appends the error message of a task that failed without a failed step, for example because an
+/// image pull failed.
 fn write_message(row: &TaskRow, style: Style, out: &mut String) {
     let Some(message) = &row.message else { return };
     let lines = message.lines().chain(row.slow_pulls.as_deref());

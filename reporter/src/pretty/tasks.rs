@@ -16,7 +16,8 @@ use super::text::{duration, escape_controls, truncate};
 /// Maximum width of a task's displayed name on a terminal, in columns.
 const MAX_LABEL_WIDTH: usize = 48;
 
-/// A task in the displayed output: a TaskRun, or a task for which no TaskRun was created.
+/// A row in the task display. It represents either a TaskRun or a task for which no TaskRun was
+/// created.
 #[derive(Clone, Debug)]
 pub struct TaskRow {
     /// The name with matrix parameters, such as `build(os=linux,v=1)`.
@@ -35,7 +36,7 @@ pub struct TaskRow {
     pub reason: Option<String>,
     /// The status message of the task, for display to users.
     pub message: Option<String>,
-    /// The images whose download has contributed to a timeout, each with its duration.
+    /// The image pulls that contributed to a timeout of the task, with their durations.
     pub slow_pulls: Option<String>,
     /// The running step and its start time.
     pub step: Option<(String, Time)>,
@@ -52,8 +53,9 @@ impl TaskRow {
         matches!(self.status, Some(Status::Failed | Status::Timeout | Status::InfraFailed))
     }
 
-    /// Returns whether the summary explains the failure of this task with a separate message,
-    /// because no step has failed. Other places then only show the reason.
+    /// Returns whether the task failed with its own error message rather than through a failed
+    /// step. The summary prints that message separately, so other places show only the short
+    /// reason.
     pub fn explains_itself(&self) -> bool {
         self.is_bad() && self.failure.is_none() && self.reason.is_some() && self.message.is_some()
     }
@@ -82,7 +84,7 @@ pub struct Tasks {
 }
 
 impl Tasks {
-    /// Sets the width of the output, to which the names of new tasks are adapted.
+    /// Sets the output width, which limits the label length of tasks added later.
     pub fn set_columns(&mut self, columns: usize) {
         self.columns = columns;
     }
@@ -223,8 +225,8 @@ fn task_key(event: &Event) -> Option<&str> {
     event.task_run.as_deref().or(event.task.as_deref())
 }
 
-/// Names the images that were pulled before a task timed out, because this may be the reason.
-/// Returns `None` if there are none.
+/// Describes the image pulls that may have caused a task to time out. Returns `None` if there were
+/// none.
 pub fn slow_pulls(event: &Event) -> Option<String> {
     let prepared = event.prepared.as_ref().filter(|_| event.status == Some(Status::Timeout))?;
     let pull = |pull: &Pull| format!("{} took {}", pull.image, duration(pull.duration_ms));

@@ -89,10 +89,11 @@ pub fn duration(millis: i64) -> String {
     }
 }
 
-/// Removes control characters and escape sequences from a line of output, so that it cannot move
-/// the cursor, clear the screen or change the window title. Colours remain if `color` is true. If
-/// the line was overwritten with carriage returns, like a progress bar, only its last state
-/// remains.
+/// Strips control characters and escape sequences from an output line, so that it cannot manipulate
+/// the terminal.
+///
+/// Colours are kept if `color` is true. If carriage returns overwrite the line, as in a progress
+/// bar, only the final text is kept.
 pub fn remove_control_characters(line: &str, color: bool) -> Cow<'_, str> {
     if !line.bytes().any(|byte| byte < 0x20 && byte != b'\t' || byte == 0x7f)
         && !line.contains(|c: char| ('\u{80}'..'\u{a0}').contains(&c))

@@ -20,7 +20,8 @@ pub struct Span {
     pub parent: Option<String>,
     /// Whether the parent span belongs to another program.
     pub parent_is_remote: bool,
-    /// The ID of the span for the previous placement of the same attempt, which was lost.
+    /// The span ID of the previous execution of this attempt, if that execution was lost with its
+    /// agent.
     pub follows: Option<String>,
     /// The name that is displayed in the trace.
     pub name: String,
@@ -42,8 +43,8 @@ pub enum Value {
     Decimal(f64),
 }
 
-/// Returns the spans that end with an event. Empty if the event ends nothing, or if the submitter
-/// has disabled recording for the trace.
+/// Returns the trace spans that `event` completes. The result is empty if there are none or if the
+/// submitter disabled recording for the trace.
 pub fn spans_of_event(event: &Event) -> Vec<Span> {
     if event.trace_flags.is_some() {
         return Vec::new();

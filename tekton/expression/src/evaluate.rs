@@ -11,8 +11,8 @@ use crate::value::{Value, apply_operator, no_overload_error};
 
 /// The maximum depth of nested brackets in an expression.
 const MAX_DEPTH: usize = 64;
-/// The maximum cost of an evaluation: the number of parsed tokens and copied values. Macros such as
-/// `exists` parse their tokens again for each element.
+/// The maximum cost of evaluating an expression, counted in parsed tokens and copied values. Macros
+/// such as `exists` incur the parsing cost once per element.
 const MAX_COST: usize = 2_000_000;
 
 pub struct Parser<'t> {
@@ -107,8 +107,8 @@ impl<'t> Parser<'t> {
         Ok(value)
     }
 
-    /// Parses and evaluates binary operators with at least the precedence `least`, and their
-    /// operands.
+    /// Parses and evaluates a binary expression, consuming only operators with a precedence of at
+    /// least `least`.
     fn parse_operands(&mut self, least: u8) -> Result<Value> {
         let mut left = self.parse_signed()?;
         while let Some((operator, binds)) =
@@ -330,8 +330,8 @@ impl<'t> Parser<'t> {
         combine_macro_results(at, name, answers)
     }
 
-    /// Parses the body of a macro, which has one or two expressions. `is` is the current value of
-    /// the macro's variable.
+    /// Evaluates the one or two expressions in a macro's body, with the loop variable bound to the
+    /// value `is`.
     fn parse_macro_body(
         &mut self,
         start: usize,
@@ -354,8 +354,8 @@ fn is_macro(name: &str) -> bool {
     matches!(name, "all" | "exists" | "exists_one" | "map" | "filter")
 }
 
-/// Computes the value of a macro from its results for all elements. Each item contains the element,
-/// the value of the first of two expressions, and the value of the last expression.
+/// Combines the per-element results of a macro such as `map` into its final value. Each item of
+/// `answers` is (element, optional filter condition, result).
 fn combine_macro_results(
     at: usize,
     name: &str,

@@ -68,8 +68,8 @@ fn text(value: &Value) -> Option<String> {
     }
 }
 
-/// Converts a value to a whole number. Returns `None` if the type does not allow this conversion,
-/// and `Some(None)` if the value is not a number.
+/// Converts a value to an integer. Returns `None` if its type is not convertible, and `Some(None)`
+/// if the conversion fails for this particular value.
 fn whole_number(value: &Value) -> Option<Option<i128>> {
     match value {
         Value::Int(value) => Some(Some(i128::from(*value))),

@@ -27,8 +27,7 @@ const MAX_LENGTH: usize = 100_000;
 /// The reasons why an expression cannot be evaluated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Error {
-    /// The expression has a syntax error or a type error. It would also be invalid with other
-    /// values.
+    /// A syntax or type error, which does not depend on the input values.
     Wrong(String),
     /// The expression is valid, but its evaluation failed for the given values, for example because
     /// of a division by zero.
@@ -85,8 +84,8 @@ fn evaluate(text: &str) -> Result<Value, Error> {
     found.map_err(|fault| Error::Wrong(format_error(text, &fault)))
 }
 
-/// Formats an error message that shows the wrong line of the expression, in the same way as
-/// Tekton's CEL library.
+/// Formats an error message with the offending source line, in the same way as Tekton's CEL
+/// library.
 fn format_error(text: &str, fault: &PositionedError) -> String {
     let before = text.get(..fault.at).unwrap_or(text);
     let start = before.rfind('\n').map_or(0, |end| end + 1);

@@ -7,8 +7,8 @@ use crate::PositionedError;
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Token {
-    /// An integer literal without its sign. `u64` is necessary because the smallest negative number
-    /// has no positive equivalent in `i64`.
+    /// The magnitude of an integer literal. It is a `u64` because the magnitude of `i64::MIN` does
+    /// not fit in an `i64`.
     Int(u64),
     Uint(u64),
     Double(f64),

@@ -18,8 +18,7 @@ pub enum Value {
     /// An evaluation error. The operators `&&` and `||` can ignore it if the other operand decides
     /// the result.
     Failed(String),
-    /// A placeholder for the elements of an empty list. It is only used to find type errors in the
-    /// body of a macro.
+    /// A dummy element for an empty list, used only to type-check the body of a macro.
     Unknown,
 }
 

@@ -56,7 +56,7 @@ object! {
 }
 
 object! {
-    /// A ConfigMap or Secret of which each key becomes an environment variable.
+    /// A ConfigMap or Secret whose keys are all imported as environment variables.
     pub struct EnvFromSource {
         prefix: String,
         config_map_ref: Option<EnvSource>,

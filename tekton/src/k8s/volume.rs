@@ -83,7 +83,7 @@ object! {
 }
 
 object! {
-    /// The name of the file that contains the value of a key of a Secret or ConfigMap.
+    /// Maps a key of a Secret or ConfigMap to a file path in a volume.
     pub struct KeyToPath {
         key: String,
         path: String,

@@ -6,8 +6,8 @@ use super::node::Node;
 use crate::object::Object;
 use crate::secrets::{InvalidBase64, decode_base64};
 
-/// Returns an error for each value in a Secret or ConfigMap that is not valid base64, and a warning
-/// for each one that is probably plain text. The messages never contain the value.
+/// Checks the base64 values of a Secret or ConfigMap. Invalid base64 is an error, and a value that
+/// looks like plain text is a warning. Messages never include the value.
 pub fn check(object: &Object, root: &Node) -> Vec<Finding> {
     let (field, values) = match object {
         Object::Secret(secret) => ("data", &secret.data),
@@ -55,8 +55,8 @@ pub fn check(object: &Object, root: &Node) -> Vec<Finding> {
     found
 }
 
-/// Returns true if a value in a Secret is probably plain text, although it is valid base64 by
-/// chance, such as `test`.
+/// Returns true if a Secret value looks like plain text that only happens to be valid base64, such
+/// as `test`.
 fn is_probably_text(encoded: &str, value: &[u8]) -> bool {
     const LONGEST_WORD: usize = 16;
     encoded.len() <= LONGEST_WORD && !encoded.contains('=') && std::str::from_utf8(value).is_err()

@@ -13,8 +13,8 @@ pub struct Bundle {
 }
 
 impl Bundle {
-    /// Adds a document. If another document has the same kind and name, returns both of them as an
-    /// error. Objects without a name (`generateName`) never conflict.
+    /// Adds a document. If one with the same kind and name already exists, the error contains both
+    /// documents. Objects that use `generateName` never conflict.
     pub fn insert(&mut self, document: Document) -> Result<(), (Box<Document>, &Document)> {
         let kind = document.object.kind();
         let name = document.name().to_owned();

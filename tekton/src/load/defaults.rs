@@ -15,8 +15,8 @@ use crate::v1::{
 };
 
 const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
-/// The start of annotations that only Tekton Chains can set. They are removed from the objects of
-/// users.
+/// The prefix of annotations reserved for Tekton Chains. Such annotations are removed from
+/// user-supplied objects.
 const RESERVED_ANNOTATION: &str = "chains.tekton.dev/";
 
 /// Sets the fields that are missing in an object to the same default values as in Tekton.
@@ -101,8 +101,8 @@ fn pipeline_spec(spec: &mut PipelineSpec, defaults: &Defaults) {
     }
 }
 
-/// Sets the default values in a task of a Pipeline. As in Tekton, a Pipeline inside this task
-/// (`pipelineSpec`) gets none.
+/// Applies default values to a pipeline task. As in Tekton, defaults are not applied to a nested
+/// `pipelineSpec`.
 fn pipeline_task(task: &mut PipelineTask, defaults: &Defaults) {
     task_ref(task.task_ref.as_mut(), defaults);
     if let Some(embedded) = &mut task.task_spec {
@@ -135,8 +135,8 @@ fn step_action_spec(spec: &mut StepActionSpec) {
     }
 }
 
-/// Sets the type of a declared param if it is missing. It is `object` if the param declares keys,
-/// and otherwise the type of the default value, or `string`.
+/// Infers the type of a param declared without one. A param with declared keys is an `object`. Any
+/// other param takes the type of its default value, falling back to `string`.
 fn param_spec(param: &mut ParamSpec) {
     if param.r#type.is_empty() {
         let inferred = match &param.default {

@@ -9,7 +9,7 @@ use super::decode::Finding;
 use super::yaml::YamlFinding;
 use super::{Document, Source, Span, likely_cause, secret};
 
-/// The code of the warning that two different objects have the same kind and name.
+/// The diagnostic code for two different objects with the same kind and name.
 pub(crate) const DUPLICATE: &str = "decode/duplicate";
 
 /// Whether a diagnostic is an error or a warning.
@@ -17,7 +17,7 @@ pub(crate) const DUPLICATE: &str = "decode/duplicate";
 pub enum Severity {
     /// A problem that makes the document invalid.
     Error,
-    /// A problem with which the document is still valid.
+    /// A problem that does not make the document invalid.
     Warning,
 }
 
@@ -191,8 +191,8 @@ impl Diagnostic {
     }
 }
 
-/// Converts findings to diagnostics, sorted by position. Only the error that Tekton would report
-/// comes first.
+/// Converts findings to diagnostics. The error that Tekton would report comes first, and the rest
+/// are sorted by position.
 pub(super) fn sort_findings(mut found: Vec<Finding>, source: &Arc<Source>) -> Vec<Diagnostic> {
     let aborting = found.iter().position(|found| found.aborts);
     let first = aborting.or_else(|| found.iter().position(|found| !found.warning));

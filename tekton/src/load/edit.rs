@@ -109,14 +109,14 @@ fn replace_kind(node: &Node, text: &str, changes: &mut TextChanges) {
     }
 }
 
-/// The planned changes of a file. The key is the byte offset at which the old text starts. The
-/// value contains the offset of its end, and the new text.
+/// The pending edits to a file. Maps the start offset of each edit to its end offset and
+/// replacement text.
 #[derive(Default)]
 struct TextChanges(BTreeMap<usize, (usize, String)>);
 
 impl TextChanges {
-    /// Plans to replace a part of the file. The new text gets as many line breaks as the old one,
-    /// so that later lines keep their numbers.
+    /// Queues a replacement for a range of the file. The number of line breaks is preserved, so
+    /// later line numbers do not change.
     fn replace(&mut self, text: &str, part: Range<usize>, new: &str) {
         let old = text.get(part.clone()).unwrap_or_default().trim_end();
         let breaks = "\n".repeat(old.matches('\n').count());

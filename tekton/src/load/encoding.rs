@@ -14,8 +14,8 @@ enum Encoding {
 }
 
 impl Encoding {
-    /// Returns the encoding of a file, such as UTF-8. It depends on the byte order mark, or on zero
-    /// bytes next to the first character.
+    /// Detects the text encoding of a file from its byte order mark, or from zero bytes around the
+    /// first character.
     fn detect(bytes: &[u8]) -> Encoding {
         match bytes {
             [0, 0, 0xfe, 0xff, ..] | [0, 0, 0, 1..=255, ..] => Encoding::Utf32 { little: false },
@@ -71,8 +71,8 @@ impl Source {
     }
 }
 
-/// Joins characters to a text. If one of them is invalid (`None`), also returns the offset in the
-/// text at which it occurred.
+/// Collects decoded characters into a string. Also returns the offset of an invalid character
+/// (`None`), if there is one.
 fn collect(chars: impl Iterator<Item = Option<char>>) -> (String, Option<usize>) {
     let mut text = String::new();
     let mut error_offset = None;

@@ -4,7 +4,7 @@
 
 use super::node::{Node, Value};
 
-/// Maximum length of an unknown field name for which a help text is searched.
+/// Maximum length of an unknown field name that is looked up for a hint.
 const MAX_FIELD_LENGTH: usize = 32;
 
 /// Returns a help text for an unknown field that probably comes from another CI system. It names

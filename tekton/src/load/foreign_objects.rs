@@ -8,8 +8,8 @@ use super::decode::Finding;
 use super::node::Node;
 use super::{Diagnostic, Source, Span, kinds, secret, yaml};
 
-/// Returns true if the text of a YAML file contains a Kubernetes object or a part of a Tekton
-/// object. An empty text also counts, but other YAML files do not.
+/// Returns true if a YAML file is empty or appears to contain Kubernetes or Tekton objects, even
+/// incomplete ones.
 pub fn holds_objects(text: &str) -> bool {
     let parsed = yaml::parse(text);
     let mut documents = parsed.documents.into_iter().flat_map(|(_, root)| kinds::list_items(root));

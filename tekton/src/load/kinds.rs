@@ -95,8 +95,8 @@ pub fn list_items(mut root: Node) -> Vec<Node> {
     vec![root]
 }
 
-/// Returns the `kind` and `apiVersion` that the items of a list such as `TaskList` have. The items
-/// themselves do not contain them.
+/// Returns the `kind` and `apiVersion` implied by a typed list such as `TaskList`, whose items omit
+/// these fields.
 fn typed_list_entries(root: &Node) -> Option<Vec<Entry>> {
     let kind = text(root, "kind")?.strip_suffix("List")?;
     versions(kind)?;
@@ -151,8 +151,8 @@ fn required<'n>(root: &'n Node, key: &'static str) -> Result<&'n str, Finding> {
     }
 }
 
-/// Returns a help text with the missing `apiVersion` or `kind` of a document, if the other fields
-/// show what it must be.
+/// Suggests a value for a document's missing `apiVersion` or `kind`, if it can be inferred from the
+/// other fields.
 fn suggest_missing_key(root: &Node, key: &str) -> Option<String> {
     if key == "apiVersion" {
         let version = versions(text(root, "kind")?)?[0];

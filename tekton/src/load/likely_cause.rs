@@ -31,8 +31,8 @@ const LOOKALIKE_CHARACTERS: [(char, &str, &str); 12] = [
     ('\u{2019}', "a curly quote", "replace it with a straight quote"),
 ];
 
-/// Number of lines above a YAML error that are searched for its cause, because a string without
-/// quotes can span several lines.
+/// Number of lines above a YAML error to search for its cause. An unquoted string can span lines,
+/// so the cause may precede the error.
 const LINES_ABOVE: usize = 3;
 
 /// Returns the likely cause of an error in a YAML file, or `None` if the text gives no hint.
@@ -69,8 +69,7 @@ pub fn find(text: &str, found: &Finding) -> Option<LikelyCause> {
     }
 }
 
-/// Returns the likely cause of a syntax error if a line contains a character that only looks like a
-/// space or quote, in a place where YAML expects a real one.
+/// Detects a syntax error caused by a Unicode character that only looks like a space or a quote.
 fn find_lookalike(text: &str, line: &str) -> Option<LikelyCause> {
     if line.trim_start().starts_with('#') {
         return None;
@@ -94,8 +93,8 @@ fn find_lookalike(text: &str, line: &str) -> Option<LikelyCause> {
     })
 }
 
-/// Returns the likely cause of a syntax error if a line starts with a template action such as `{{
-/// if … }}`, which a tool such as Helm must process first.
+/// Detects a syntax error caused by an unrendered template action at the start of a line, such as
+/// Helm's `{{ if … }}`.
 fn find_template_action(text: &str, line: &str) -> Option<LikelyCause> {
     let action = line.trim();
     let is_action = action.starts_with("{{") || action.starts_with("{%");
@@ -106,8 +105,7 @@ fn find_template_action(text: &str, line: &str) -> Option<LikelyCause> {
     })
 }
 
-/// Returns the likely cause of a syntax error if a line is the start or end of a Markdown code
-/// block, which was copied together with the YAML text.
+/// Detects a syntax error caused by a Markdown code fence that was pasted along with the YAML.
 fn find_markdown_fence(text: &str, line: &str) -> Option<LikelyCause> {
     let fence = line.trim();
     fence.starts_with("```").then(|| LikelyCause {

@@ -60,8 +60,8 @@ impl<'n> LocatedNode<'n> {
         LocatedNode { node: &entry.value, key: Some(entry.key_span) }
     }
 
-    /// Returns the position that errors about this value show. For lists and mappings, this is the
-    /// key, because the value can have many lines.
+    /// Returns the span to highlight in errors about this value. For lists and mappings, which can
+    /// span many lines, this is the key.
     fn span(self) -> Span {
         match (&self.node.value, self.key) {
             (Value::Map(_) | Value::Seq(_) | Value::Null, Some(key)) => key,
@@ -100,8 +100,8 @@ fn find_entry<'n>(node: &'n Node, name: &str) -> Option<&'n Entry> {
     })
 }
 
-/// Finds the value for the text in brackets of a field path: a list index, the `name` of a list
-/// item, or the key of a mapping.
+/// Resolves a bracketed segment of a field path. `inside` can be a list index, the `name` of a list
+/// item, or a mapping key.
 fn find_item<'n>(node: &'n Node, inside: &str) -> Option<LocatedNode<'n>> {
     match &node.value {
         Value::Seq(items) => {

@@ -81,8 +81,8 @@ pub struct Document {
     pub object: Object,
     /// The `apiVersion` in the file, such as `tekton.dev/v1beta1`.
     pub declared_api_version: String,
-    /// The paths of fields that exist in the API version v1beta1, but not in v1, such as
-    /// `spec.resources`. They are sorted. Some validation rules only apply to these fields.
+    /// The sorted paths of fields that exist only in API version v1beta1, such as `spec.resources`.
+    /// Some validation rules apply only to these fields.
     pub v1beta1_fields: Vec<String>,
 }
 
@@ -159,8 +159,7 @@ impl Loader<'_> {
         findings.for_each(|(_, finding)| self.report_yaml_finding(finding, source));
     }
 
-    /// Reports a YAML error, unless the document has a kind that does not belong to Tekton. Such
-    /// documents are ignored.
+    /// Reports a YAML error. Errors in documents of non-Tekton kinds are ignored.
     fn report_yaml_finding(&mut self, finding: yaml::YamlFinding, source: &Arc<Source>) {
         let document = secret::document_around(&source.text, finding.span.start as usize);
         match foreign_objects::written_kind(document) {
@@ -247,7 +246,8 @@ impl Loader<'_> {
     }
 }
 
-/// Returns true if YAML reads this text as a string without quotes, and not as a number or boolean.
+/// Returns true if YAML parses this text as a string when it is unquoted, rather than as a number
+/// or boolean.
 pub(crate) fn is_plain_string(text: &str) -> bool {
     matches!(scalar::resolve(text), Ok(Value::String(_)))
 }

@@ -18,8 +18,8 @@ pub struct Span {
 }
 
 impl Span {
-    /// Returns the position of a part of this text. `written` is the complete text, `at` the byte
-    /// offset of the part, and `length` its number of bytes.
+    /// Returns the span of a substring. `written` is the full text of this span. The substring
+    /// starts at byte offset `at` and is `length` bytes long.
     pub fn part(self, written: &str, at: usize, length: usize) -> Span {
         let number = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
         let before = &written[..at];
@@ -83,8 +83,8 @@ impl Node {
         self.entry(key).map(|entry| &entry.value)
     }
 
-    /// Returns the entry with this key. If there is none, upper and lower case are ignored, as in
-    /// Go's JSON decoder.
+    /// Looks up a mapping entry by key. Falls back to a case-insensitive match, like Go's JSON
+    /// decoder.
     pub fn entry(&self, key: &str) -> Option<&Entry> {
         let Value::Map(entries) = &self.value else {
             return None;

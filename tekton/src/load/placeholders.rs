@@ -13,8 +13,8 @@ use super::likely_cause::RENDER_TEMPLATE_HELP;
 use super::node::{Node, Span, Value};
 use super::{Document, Source};
 
-/// The start of the word that temporarily replaces a placeholder while the YAML is parsed. It is
-/// padded with `~` to the length of the placeholder.
+/// The stand-in text that replaces a `{{ name }}` placeholder during YAML parsing. It is padded
+/// with `~` to the placeholder's length.
 const MASK: &str = "q~~~~";
 
 /// A YAML text in which each placeholder `{{ name }}` is temporarily replaced with a plain word of
@@ -69,7 +69,7 @@ fn mask(length: usize) -> String {
     format!("{MASK:~<length$}")
 }
 
-/// Returns true if YAML reads the text of a placeholder in the same way with and without quotes.
+/// Returns true if the placeholder's text is unaffected by YAML quoting and escaping rules.
 fn is_independent_of_quotes(whole: &str) -> bool {
     whole.len() >= MASK.len()
         && whole.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ')
@@ -112,8 +112,8 @@ pub const PIPELINES_AS_CODE_PREFIX: &str = "pipelinesascode.tekton.dev/";
 /// Returns true if the files are written for Pipelines-as-Code, which replaces placeholders such as
 /// `{{ revision }}`.
 ///
-/// This is the case if a file contains its annotations, or is in the directory `.tekton` and
-/// contains one of its placeholders.
+/// A file qualifies if it has Pipelines-as-Code annotations. A file in a `.tekton` directory also
+/// qualifies if it uses a Pipelines-as-Code placeholder.
 pub fn is_for_pipelines_as_code(sources: &[Source]) -> bool {
     sources.iter().any(|source| {
         let is_known = |(_, whole): (usize, &str)| {
@@ -130,8 +130,7 @@ pub fn is_in_tekton_directory(source: &Source) -> bool {
     source.name.split('/').any(|part| part == ".tekton")
 }
 
-/// Returns each document, and true if the file of the document contains annotations of
-/// Pipelines-as-Code.
+/// Pairs each document with a flag that is true if its file contains Pipelines-as-Code annotations.
 pub(crate) fn with_annotations(documents: &[Document]) -> impl Iterator<Item = (&Document, bool)> {
     // Consecutive documents are usually in the same file, which is then only searched once.
     let mut last: Option<(&Arc<Source>, bool)> = None;
@@ -281,7 +280,7 @@ pub fn visit_strings(node: &mut Node, path: &mut String, see: &mut dyn FnMut(&mu
 }
 
 /// Replaces the placeholders in a string with the values that `fill` returns. Returns `None` if
-/// there is no value for any of them.
+/// nothing was replaced.
 pub fn fill_string(
     node: &Node,
     path: &str,
@@ -320,11 +319,11 @@ impl<'t> MissingValues<'t> {
         MissingValues { text, is_pipelines_as_code, found: Vec::new() }
     }
 
-    /// Reports a placeholder without a value, unless it is probably normal text, such as a template
-    /// for another tool in a script.
+    /// Reports a placeholder that has no value. Ignores text that is probably literal, such as
+    /// another tool's template inside a script.
     ///
-    /// Text in a quoted string counts as a placeholder if at least two conditions are true: the
-    /// string contains nothing else, Pipelines-as-Code defines the name, or the files are for
+    /// Inside a quoted string, at least two of three conditions must hold: the placeholder is the
+    /// entire string, Pipelines-as-Code defines its name, and the files are written for
     /// Pipelines-as-Code.
     pub fn add(&mut self, placeholder: &Placeholder<'_>) {
         let Placeholder { name, is_bare, is_all, .. } = *placeholder;

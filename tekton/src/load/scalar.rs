@@ -6,7 +6,7 @@
 
 use super::node::Value;
 
-/// Returns the value of a YAML text without quotes: a string, number, boolean or null.
+/// Infers the type of an unquoted YAML scalar and parses it as a string, number, boolean or null.
 pub fn resolve(text: &str) -> Result<Value, String> {
     let Some(&first) = text.as_bytes().first() else {
         return Ok(Value::Null);
@@ -43,7 +43,7 @@ pub fn resolve(text: &str) -> Result<Value, String> {
     })
 }
 
-/// Returns the value of a YAML text with a tag, such as `!!int 5`. The text can have quotes.
+/// Parses a YAML scalar with an explicit tag, such as `!!int 5`. The scalar may be quoted.
 pub fn resolve_as(tag: &str, text: &str) -> Result<Value, String> {
     let plain = resolve(text)?;
     let fits = match (tag, &plain) {

@@ -18,8 +18,7 @@ use crate::{k8s, v1};
 /// The descriptions of fields that editors show. The first line of the file explains its format.
 const DESCRIPTIONS: &str = include_str!("descriptions.txt");
 
-/// Fields that only allow certain values: the type that contains the field, the field, and its
-/// values.
+/// The fields restricted to a fixed set of values, as (type, field, allowed values).
 const CHOICES: [(&str, &str, &[&str]); 6] = [
     ("ParamSpec", "type", &["string", "array", "object"]),
     ("PipelineResult", "type", &["string", "array", "object"]),
@@ -29,8 +28,8 @@ const CHOICES: [(&str, &str, &[&str]); 6] = [
     ("WhenExpression", "operator", &["in", "notin"]),
 ];
 
-/// Fields whose upper and lower case in Kubernetes differs from the names in the Rust types: the
-/// name in the types, and the name in Kubernetes.
+/// The fields that Kubernetes capitalises differently from the Rust types, as (Rust spelling,
+/// Kubernetes spelling).
 const SPELLINGS: [(&str, &str); 3] =
     [("downwardApi", "downwardAPI"), ("hostIp", "hostIP"), ("scaleIo", "scaleIO")];
 
@@ -309,7 +308,7 @@ mod tests {
         faults.find(|it| it.code.starts_with("decode/")).map(|it| it.message)
     }
 
-    /// Calls `visit` with several copies of a document. In each copy, another key is misspelled.
+    /// Calls `visit` with variants of a document, each with a different key misspelled.
     fn misspell(value: &Value, visit: &mut dyn FnMut(Value)) {
         match value {
             Value::Object(entries) => {

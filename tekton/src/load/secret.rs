@@ -4,7 +4,7 @@
 //! The search uses the text instead of the syntax tree, because invalid documents often have no
 //! tree. In case of doubt, the whole document up to the next `---` counts as secret.
 
-/// Maximum length in bytes of the text after `kind` in which the word `Secret` is searched.
+/// Number of bytes after a `kind` key to search for the word `Secret`.
 const MAX_KIND_LENGTH: usize = 64;
 
 /// Returns true if the document at the byte offset `at` contains a Secret, so that error messages

@@ -23,8 +23,8 @@ pub fn nearest<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) -> Opt
         .map(|(_, candidate)| candidate)
 }
 
-/// Returns the number of typing errors that turn one word into the other. An error inserts, deletes
-/// or replaces a character, or swaps two neighbours.
+/// Returns the edit distance between two words. An edit inserts, deletes or replaces a character,
+/// or swaps two adjacent characters.
 fn distance(a: &str, b: &str) -> usize {
     let a: Vec<char> = a.chars().collect();
     let b: Vec<char> = b.chars().collect();

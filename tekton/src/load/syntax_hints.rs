@@ -5,7 +5,7 @@
 
 use super::likely_cause::{LikelyCause, offset, place};
 
-/// Number of lines before a syntax error in which an unclosed quote or bracket is searched.
+/// Number of lines above a syntax error to search for an unclosed quote or bracket.
 const LINES_ABOVE: usize = 200;
 
 /// Common field names of Tekton objects. A line that starts with one of them was probably meant as
@@ -41,7 +41,7 @@ const FIELDS: [&str; 24] = [
 struct ErrorContext<'t> {
     text: &'t str,
     line: &'t str,
-    /// The part of this line before the error. The field `rest` contains the other part.
+    /// The text on the line before the error position. `rest` holds the remainder of the line.
     before: &'t str,
     rest: &'t str,
     above: Option<&'t str>,
@@ -101,8 +101,7 @@ impl ErrorContext<'_> {
         Some(self.cause(mark, "this file contains an unresolved Git merge conflict", help))
     }
 
-    /// Returns the likely cause of a syntax error if a space or a colon is missing in this line or
-    /// in the line above.
+    /// Detects a syntax error caused by a missing space or colon on this line or the previous one.
     fn missing_space_or_colon(&self) -> Option<LikelyCause> {
         let known = |word: &str| FIELDS.contains(&word);
         [Some(self.line), self.above].into_iter().flatten().find_map(|line| {
@@ -190,7 +189,7 @@ impl ErrorContext<'_> {
         }
     }
 
-    /// Returns the likely cause of a syntax error if a quote in this line or above is never closed.
+    /// Detects a syntax error caused by an unclosed quote on this line or an earlier one.
     fn unclosed_quote(&self) -> Option<LikelyCause> {
         let start = offset(self.text, self.line);
         let mut lines = std::iter::once(self.line).chain(lines_above(self.text, start));
@@ -206,8 +205,7 @@ impl ErrorContext<'_> {
         Some(self.cause(open, message, "add the same quote at the end of the text"))
     }
 
-    /// Returns the likely cause of a syntax error if a bracket is not closed before the next line
-    /// that starts with a key.
+    /// Detects a syntax error caused by a bracket that is still open when the next key begins.
     fn unclosed_bracket(&self) -> Option<LikelyCause> {
         let above = self.above?;
         let at = above.rfind(['[', '{'])?;

@@ -12,7 +12,7 @@ use super::node::{Entry, Node, Value};
 pub enum FieldConversion {
     /// The field has the same name in v1beta1 and v1.
     Same,
-    /// The field has this other name in v1.
+    /// The field was renamed in v1. Contains the new name.
     Renamed(&'static str),
     /// The field does not exist in v1, so it is removed.
     Dropped,
@@ -20,8 +20,8 @@ pub enum FieldConversion {
     Unknown,
 }
 
-/// The fields that differ between the API versions: the type that contains the field, its name in
-/// v1beta1, and its name in v1. The last name is empty if v1 does not have the field.
+/// The fields that differ between API versions, as (containing type, v1beta1 name, v1 name). The v1
+/// name is empty if the field was removed.
 const FIELDS: [(&str, &str, &str); 42] = [
     ("Step", "resources", "computeResources"),
     ("Step", "ports", ""),
@@ -67,14 +67,14 @@ const FIELDS: [(&str, &str, &str); 42] = [
     ("PipelineTaskRunSpec", "sidecarOverrides", "sidecarSpecs"),
 ];
 
-/// Returns the v1beta1 names of fields that v1 has renamed or removed, each with its v1 name. This
-/// name is empty if v1 does not have the field. `owner` is the type that contains the fields.
+/// Returns the fields of the type `owner` that changed in v1, as (v1beta1 name, v1 name). The v1
+/// name is empty if the field was removed.
 pub fn fields_of(owner: &str) -> impl Iterator<Item = (&'static str, &'static str)> {
     FIELDS.into_iter().filter(move |(name, ..)| *name == owner).map(|(_, old, new)| (old, new))
 }
 
-/// Returns how a field of a v1beta1 document is converted to v1. `owner` is the type that contains
-/// the field. `is_key` returns true for the name of the field.
+/// Looks up how a v1beta1 field of the type `owner` is converted to v1. `is_key` tests whether a
+/// name matches the field.
 pub fn field(owner: &str, is_key: impl Fn(&str) -> bool) -> FieldConversion {
     for (name, old, new) in FIELDS {
         if name != owner {
@@ -161,16 +161,16 @@ pub fn hint_for_v1_field(owner: &str, key: &str) -> Option<&'static str> {
     })
 }
 
-/// The fields in the `spec` of a PipelineRun that v1 has moved into another field: the v1beta1
-/// name, the v1 field that contains it, and its name there.
+/// The PipelineRun `spec` fields that v1 moved into a nested field, as (v1beta1 name, v1 parent
+/// field, v1 name).
 pub const MOVED: [(&str, &str, &str); 3] = [
     ("timeout", "timeouts", "pipeline"),
     ("serviceAccountName", "taskRunTemplate", "serviceAccountName"),
     ("podTemplate", "taskRunTemplate", "podTemplate"),
 ];
 
-/// Moves the fields of a v1beta1 PipelineRun that are in another place in v1, such as `timeout`.
-/// Also returns the old paths of the moved fields.
+/// Moves fields of a v1beta1 PipelineRun, such as `timeout`, to their v1 locations. Also returns
+/// the original paths of the moved fields.
 pub fn rearrange(root: &Node) -> (Cow<'_, Node>, Vec<String>) {
     let spec = root.entry("spec").and_then(|entry| entry.value.as_map());
     let has_any = spec.is_some_and(|entries| {

@@ -35,7 +35,7 @@ pub struct YamlFinding {
     pub help: Option<String>,
     /// The position of an earlier key with the same name, if the finding is about a duplicate key.
     pub first: Option<Span>,
-    /// True for a warning, with which the document is still valid.
+    /// True if this is only a warning and the document is still valid.
     pub warning: bool,
 }
 
@@ -98,7 +98,7 @@ struct OpenCollection {
     value: Value,
     span: Span,
     anchor: usize,
-    /// The last key of a mapping, until its value is added.
+    /// The mapping key that has been parsed and is waiting for its value.
     key: Option<(Box<str>, Span, bool)>,
     /// The position of each key in a large mapping, so that duplicate keys are found quickly.
     keys: HashMap<Box<str>, usize>,
@@ -109,8 +109,8 @@ struct OpenCollection {
 struct Builder<'a> {
     masked: &'a MaskedText<'a>,
     parser: Parser<'a, StrInput<'a>>,
-    /// The values with an anchor (`&name`) in the current document, by the anchor ID of the parser.
-    /// A value is `None` until it is complete.
+    /// The anchored values (`&name`) in the current document, keyed by the parser's anchor ID. An
+    /// entry is `None` while its value is still being parsed.
     anchors: HashMap<usize, Option<Node>>,
     stack: Vec<OpenCollection>,
     done: Option<Node>,
@@ -272,8 +272,8 @@ impl<'a> Builder<'a> {
         self.masked.text.as_bytes().get(at as usize).copied()
     }
 
-    /// Adds a complete value to the innermost mapping or sequence. Outside of these, the value is
-    /// the whole document.
+    /// Adds a parsed value to the innermost open mapping or sequence. If none is open, the value
+    /// becomes the document root.
     fn add(&mut self, node: Node, merge: bool, parsed: &mut ParsedYaml) -> Result<(), YamlFinding> {
         self.nodes += 1;
         if self.nodes > MAX_NODES {

@@ -25,9 +25,8 @@ const FORMAT_KEYS: [&str; 7] =
 /// if they are short.
 const CREDENTIAL_KEY_PARTS: [&str; 7] = ["pass", "pwd", "secret", "token", "key", "auth", "cred"];
 
-/// Finds the texts in a secret value that must be masked: the complete value, and the secrets
-/// inside it if it is a file. Calls `add` with each text, and with the places where it must be
-/// masked.
+/// Extracts the strings to mask from a secret value: the whole value and, if it is a file, the
+/// secrets inside it. Calls `add` with each string and its match scope.
 pub fn secret_texts(value: &[u8], add: &mut dyn FnMut(&[u8], MatchScope)) {
     let trimmed = value.trim_ascii();
     if trimmed.contains(&b'\n') {
@@ -66,7 +65,8 @@ impl SecretCollector<'_> {
         self.depth -= 1;
     }
 
-    /// Adds the value of a setting in a file, unless it is probably not secret.
+    /// Adds a value from a configuration file to the strings to mask, unless it is unlikely to be
+    /// secret.
     fn add_value(&mut self, key: &str, text: &str) {
         let (key, text) = (key.to_ascii_lowercase(), text.trim());
         let space = key.split(':').next().unwrap_or_default();
@@ -114,8 +114,8 @@ impl SecretCollector<'_> {
         }
     }
 
-    /// Finds the secrets in a line of a text file. The line is a setting, or it is secret as a
-    /// whole, such as a line of a private key.
+    /// Finds the secrets in one line of a text file. A line that is not a setting, such as part of
+    /// a private key, is treated as secret in its entirety.
     fn add_line(&mut self, line: &str) {
         // Without the space after it, `#` can be the first character of a password, and `//` can be
         // part of a key.

@@ -11,32 +11,31 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::match_scope::MatchScope;
 use super::spelling::{is_always_plain, spellings};
 
-/// Maximum length in bytes of a secret text whose escaped forms are searched. The lines and values
-/// inside a longer text are searched separately.
+/// Maximum length in bytes of a secret for which escaped forms are detected. For longer secrets,
+/// the individual lines and values are matched instead.
 const MAX_TEXT_LENGTH: usize = 4 << 10;
-/// Maximum length in bytes of a secret text after its characters were escaped. The limit is
-/// necessary because output is held back until it is clear whether it contains the text.
+/// Maximum length in bytes of the escaped form of a secret. This bounds how much output is buffered
+/// while a possible match is incomplete.
 const MAX_SPELLING_LENGTH: usize = 64 << 10;
-/// Minimum length in bytes of the prefixes that the first, fast search looks for. Shorter prefixes
+/// Minimum length in bytes of the secret prefixes used by the fast prefilter. Shorter prefixes
 /// would often match normal output.
 const PREFIX_LENGTH: usize = 6;
-/// Maximum length in bytes of the prefixes that the first, fast search looks for.
+/// Maximum length in bytes of the secret prefixes used by the fast prefilter.
 const MAX_PREFIX_LENGTH: usize = 12;
-/// If a secret text has more escaped prefixes than this, they are not made longer, because that
-/// would create even more.
+/// Limit on the number of escaped prefix variants per secret. Above it, the prefixes are not
+/// extended, because each added character multiplies the variants.
 const MAX_PREFIXES: usize = 400;
-/// Maximum number of positions at which a partly compared secret text may end in the output. There
-/// can be several, because a character has several escaped forms.
+/// Maximum number of candidate end positions tracked during a partial match. There can be several
+/// because a character has multiple escaped forms.
 const MAX_ENDS: usize = 16;
 
-/// The secret texts that programs can write with escaped characters, and an index to find them in
-/// output.
+/// A search index that finds secrets in output even when their characters are escaped.
 #[derive(Default)]
 pub struct EscapedTexts {
     /// The secret texts, sorted and without duplicates.
     texts: Vec<SecretText>,
-    /// The possible first bytes of each secret text in escaped form, and the index of the text in
-    /// `texts`. They are sorted by the bytes.
+    /// A sorted list of the possible escaped prefixes of each secret, paired with the secret's
+    /// index in `texts`.
     prefixes: Vec<(Box<[u8]>, usize)>,
     spellings: BTreeMap<char, Vec<Box<str>>>,
     /// The length in bytes of the longest secret text in escaped form, plus one byte to detect the
@@ -57,8 +56,8 @@ enum TextPart {
 
 /// The result of comparing some output with a secret text.
 struct Comparison {
-    /// For each part of the secret text, the positions in the output at which it may end. There can
-    /// be several, because a character has several escaped forms.
+    /// The candidate end positions in the output for each part of the secret. There can be several
+    /// because a character has multiple escaped forms.
     ends: Vec<Vec<usize>>,
     /// True if the output matches so far, but ends before the secret text does.
     is_open: bool,
@@ -140,20 +139,20 @@ impl EscapedTexts {
         prefixes
     }
 
-    /// Returns the possible first bytes of all secret texts in escaped form. A fast search for them
-    /// finds the positions that need a complete comparison.
+    /// Returns all possible escaped prefixes of the secrets. A fast prefilter uses them to find
+    /// positions that need a full comparison.
     pub fn prefixes(&self) -> impl Iterator<Item = &[u8]> {
         self.prefixes.iter().map(|(prefix, _)| &**prefix)
     }
 
-    /// Returns the length in bytes of the longest secret text in escaped form, plus the next byte,
-    /// which shows whether the word ends there.
+    /// Returns the maximum length in bytes of an escaped secret, plus one byte of lookahead to
+    /// detect a word boundary.
     pub fn longest(&self) -> usize {
         self.longest
     }
 
-    /// Returns the end and the number of the longest secret text that starts at the position
-    /// `start` of the output.
+    /// Finds the longest secret that begins at `start` in the output. Returns its end position and
+    /// its index.
     pub fn longest_at(
         &self,
         before: Option<u8>,
@@ -185,7 +184,7 @@ impl EscapedTexts {
             })
     }
 
-    /// Returns the numbers of the secret texts that may start at the first of these bytes.
+    /// Returns the indexes of the secrets that could match at the start of `bytes`.
     fn texts_starting_with(&self, bytes: &[u8]) -> impl Iterator<Item = usize> {
         (1..=bytes.len().min(MAX_PREFIX_LENGTH)).flat_map(move |length| {
             let first = &bytes[..length];
@@ -243,7 +242,7 @@ impl EscapedTexts {
         Some(format!("{number}:{}", positions.join(".")))
     }
 
-    /// Returns the escaped secret text that [`EscapedTexts::describe`] has described.
+    /// Reconstructs an escaped secret from a description produced by [`EscapedTexts::describe`].
     pub fn restore(&self, description: &str) -> Option<String> {
         let (number, positions) = description.split_once(':')?;
         let text = self.texts.get(number.parse::<usize>().ok()?)?;

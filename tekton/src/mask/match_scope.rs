@@ -10,8 +10,8 @@ pub const MIN_LENGTH: usize = 4;
 /// Minimum length in bytes of a secret text that is also masked inside words. Shorter texts are
 /// only masked as whole words.
 pub const MIN_LENGTH_ANYWHERE: usize = 8;
-/// Like [`MIN_LENGTH_ANYWHERE`], for texts with letters and digits, which are rarely part of normal
-/// words.
+/// Like [`MIN_LENGTH_ANYWHERE`], but for secrets that mix letters and digits. These rarely occur
+/// inside normal words.
 const MIN_MIXED_LENGTH_ANYWHERE: usize = 6;
 
 /// Texts that are often in Secrets, but are not secret: switches such as `true`, log levels and
@@ -104,8 +104,8 @@ impl MatchScope {
         Some(if is_word { MatchScope::WholeWord } else { MatchScope::Anywhere })
     }
 
-    /// Returns true if a secret text that was found between `start` and `end` must be masked there.
-    /// `before` is the byte that precedes `bytes` in the output.
+    /// Returns true if this scope allows masking the match at `start..end` in `bytes`. `before` is
+    /// the output byte that precedes `bytes`.
     pub fn allows_match(self, before: Option<u8>, bytes: &[u8], start: usize, end: usize) -> bool {
         let before = start.checked_sub(1).map_or(before, |at| bytes.get(at).copied());
         let after = bytes.get(end).copied();

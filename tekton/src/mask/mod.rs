@@ -27,11 +27,11 @@ use escaped::EscapedTexts;
 use match_scope::MatchScope;
 
 const STARS: &[u8] = b"***";
-/// Number of bytes at the start of each secret text that the first, fast search looks for. The rest
-/// is only compared where these bytes were found.
+/// Number of leading bytes of each secret used by the fast prefilter. The rest is compared only
+/// where the prefix matches.
 const PREFIX_LENGTH: usize = 12;
-/// Maximum length in bytes of a secret text that is searched as a whole. Longer texts are split
-/// into pieces of this length, because programs do not write them at once.
+/// Maximum length in bytes of a secret that is matched as a whole. Longer secrets are split into
+/// pieces of this length, because programs do not print them in a single write.
 const MAX_SEARCH_LENGTH: usize = 32 << 10;
 
 /// Replaces secret values in output with `***`. Cloning is cheap. The type does not implement
@@ -51,17 +51,17 @@ struct Forms {
     /// The secret texts that programs can also write with escaped characters, such as `\"` for
     /// `"`.
     escaped: EscapedTexts,
-    /// The length in bytes of the longest form of a secret text, plus the next byte, which shows
-    /// whether the word ends there.
+    /// The maximum length in bytes of any encoding of a secret, plus one byte of lookahead to
+    /// detect a word boundary.
     longest: usize,
 }
 
-/// The form in which a secret text was found in output. Its number identifies the form among those
-/// of the same [`Masker`].
+/// The encoding in which a secret appeared in the output. The contained index is only meaningful
+/// for the [`Masker`] that found it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
-    /// A complete form of a secret text, such as its base64. [`Masker::form`] returns the form with
-    /// this number.
+    /// A fixed encoding of the whole secret, such as base64. Pass the index to [`Masker::form`] to
+    /// get the matched bytes.
     Whole(usize),
     /// A secret text with escaped characters. [`Masker::describe_escaped`] describes how they were
     /// escaped.
@@ -185,13 +185,13 @@ impl Masker {
         self.forms.as_ref()?.escaped.describe(number, written.as_bytes())
     }
 
-    /// Returns the escaped secret text that [`Masker::describe_escaped`] has described.
+    /// Reconstructs an escaped secret from a description produced by [`Masker::describe_escaped`].
     pub fn restore_escaped(&self, description: &str) -> Option<String> {
         self.forms.as_ref()?.escaped.restore(description)
     }
 
-    /// Returns how many of these bytes can be masked now. The remaining bytes may be the start of a
-    /// secret text, which can only be recognised when more output arrives.
+    /// Returns how many leading bytes can safely be masked and written now. The rest must be
+    /// buffered, because it could be the start of a secret.
     pub fn safe_length(&self, bytes: &[u8]) -> usize {
         self.safe_length_after(None, bytes)
     }
@@ -230,8 +230,8 @@ impl Forms {
         }
     }
 
-    /// Returns the end and the number of the longest complete form of a secret text that starts at
-    /// `start`.
+    /// Finds the longest encoding of a whole secret that begins at `start`. Returns its end
+    /// position and its index.
     fn longest_at(&self, before: Option<u8>, bytes: &[u8], start: usize) -> Option<(usize, usize)> {
         let rest = &bytes[start..];
         // The forms are sorted, so every form that is a prefix of `rest` comes before this
@@ -252,8 +252,8 @@ impl Forms {
         None
     }
 
-    /// Returns the first position, `from` or later, at which a secret text may start that does not
-    /// end in `bytes`. Returns the length of `bytes` if there is none.
+    /// Finds the first position at or after `from` where `bytes` could end in an incomplete secret.
+    /// Returns the length of `bytes` if there is none.
     fn first_open(&self, bytes: &[u8], from: usize) -> usize {
         let is_open = |at: &usize| {
             let rest = &bytes[*at..];

@@ -46,8 +46,8 @@ pub fn forms(text: &[u8], scope: MatchScope, add: &mut dyn FnMut(Vec<u8>)) {
     }
 }
 
-/// Calls `add` with the base64 texts that appear in the output if a program encodes the secret text
-/// together with other text. There are three of them, because base64 encodes groups of three bytes.
+/// Calls `add` with the base64 fragments that reveal a secret embedded in longer encoded data.
+/// There are three fragments, one for each possible byte alignment.
 pub fn base64_inside(text: &[u8], add: &mut dyn FnMut(Vec<u8>)) {
     for alignment in 0..3 {
         let mut padded = vec![0; alignment];

@@ -9,8 +9,8 @@ use crate::rejection::{go_list, go_map};
 use crate::resultref::expressions;
 use crate::v1::{Matrix, Param, ParamSpec, ParamValue};
 
-/// Returns the names of all params that must be set, because they have no default value, but are
-/// not in `provided`.
+/// Returns the names of required params that are missing from `provided`. A param is required if it
+/// has no default value.
 pub fn missing<'a>(
     specs: &'a [ParamSpec],
     provided: impl IntoIterator<Item = &'a Param>,
@@ -23,8 +23,8 @@ pub fn missing<'a>(
         .collect()
 }
 
-/// Returns the names of all params of a PipelineRun whose value has another type than the Pipeline
-/// declares.
+/// Returns the names of PipelineRun params whose values do not match the type declared in the
+/// Pipeline.
 pub fn mismatched<'a>(specs: &[ParamSpec], params: &'a [Param]) -> Vec<&'a str> {
     params
         .iter()
@@ -43,8 +43,8 @@ pub(crate) fn declared_type(spec: &ParamSpec) -> &str {
     if spec.r#type.is_empty() { "string" } else { &spec.r#type }
 }
 
-/// Returns the keys that are declared for object params, but missing in their values. The result
-/// maps the name of each such param to its missing keys.
+/// Finds object params whose values lack declared keys. Returns a map from param name to the
+/// missing keys.
 pub fn missing_keys(specs: &[ParamSpec], params: &[Param]) -> BTreeMap<String, Vec<String>> {
     let mut missing = BTreeMap::new();
     for spec in specs.iter().filter(|spec| declared_type(spec) == "object") {
@@ -147,8 +147,8 @@ pub fn enums(specs: &[ParamSpec], params: &[Param]) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns all references to a single item of an array param, such as `$(params.NAME[2])`. Each one
-/// consists of the complete reference, the name of the param, and the index.
+/// Finds references to array elements, such as `$(params.NAME[2])`. Yields (full reference, param
+/// name, index) for each one.
 fn index_references(text: &str) -> impl Iterator<Item = (&str, &str, usize)> {
     let mut rest = text;
     std::iter::from_fn(move || {

@@ -28,14 +28,13 @@ fn legacy_notation(name: &str) -> String {
     format!("inputs.params.{name}")
 }
 
-/// The notations for variables with params in a Pipeline, such as `params.NAME` and
-/// `params["NAME"]`.
+/// The ways to reference a param in a Pipeline, such as `params.NAME` and `params["NAME"]`.
 pub const PIPELINE_PATTERNS: &[Pattern] = &[dotted, double_quoted, single_quoted];
-/// The notations for variables with params in a Task. They include `inputs.params.NAME`, which old
-/// Tasks use.
+/// The ways to reference a param in a Task, including the legacy form `inputs.params.NAME`.
 pub const TASK_PATTERNS: &[Pattern] = &[dotted, double_quoted, single_quoted, legacy_notation];
 
-/// Adds the variables for a param to a set, with one variable for each notation in `patterns`.
+/// Registers a param's value for variable substitution, once for each reference syntax in
+/// `patterns`.
 pub fn set_param(to: &mut Replacements, name: &str, value: &ParamValue, patterns: &[Pattern]) {
     match value {
         ParamValue::String(text) => {
@@ -70,8 +69,8 @@ fn refers_to_params(default: &ParamValue) -> bool {
     default.as_str().is_some_and(|text| text.contains("$(params."))
 }
 
-/// Returns variables with the default values of a Task's params. A default value can refer to
-/// another param, but only if this param does not refer to a third one.
+/// Returns the variable substitutions for the default values of a Task's params. A default can
+/// reference another param, but only one level deep.
 pub fn default_replacements(specs: &[ParamSpec]) -> Replacements {
     let mut all = Replacements::new();
     for spec in specs {
@@ -101,7 +100,8 @@ pub fn default_replacements(specs: &[ParamSpec]) -> Replacements {
     all
 }
 
-/// Returns the variables for params that a run or task sets, in all notations in `patterns`.
+/// Returns the variable substitutions for the given params, in every reference syntax in
+/// `patterns`.
 pub fn param_replacements(params: &[Param], patterns: &[Pattern]) -> Replacements {
     let mut all = Replacements::new();
     for param in params {
@@ -110,8 +110,8 @@ pub fn param_replacements(params: &[Param], patterns: &[Pattern]) -> Replacement
     all
 }
 
-/// Returns the variables for the params of a TaskRun. If the TaskRun does not set a param, its
-/// default value in the Task is used. For an object param, this applies to each key.
+/// Returns the variable substitutions for a TaskRun's params. Unset params fall back to the Task's
+/// defaults. Object params fall back key by key.
 pub fn task_replacements(specs: &[ParamSpec], params: &[Param]) -> Replacements {
     let mut all = default_replacements(specs);
     for param in params {

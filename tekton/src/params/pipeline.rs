@@ -7,7 +7,7 @@ use crate::resultref::expressions;
 use crate::substitute::{Kinds, Replacements};
 use crate::v1::{Param, ParamSpec, ParamValue};
 
-/// Maximum length of a chain of params in which each default value refers to the next param.
+/// Maximum depth of references between the default values of params.
 const MAX_DEFAULT_DEPTH: usize = 10;
 
 /// Returns the variables for the params of a PipelineRun. If the run does not set a param, its

@@ -104,8 +104,8 @@ pub fn check_params(
     })
 }
 
-/// Checks that a Task accepts all values that the Pipeline allows for a param. This is necessary if
-/// the Pipeline passes its own param to the Task, and the Task only allows certain values (`enum`).
+/// Checks that every value allowed by a Pipeline param is also in the `enum` of the Task param that
+/// receives it.
 fn check_enum_subset(
     given: &[Param],
     pipeline_params: &[ParamSpec],
@@ -143,8 +143,8 @@ fn check_enum_subset(
     Ok(())
 }
 
-/// Returns the name of the param if the text starts with a reference to a param. The text has no
-/// `$(`: for example, it is `params.x)` or `params["x"])`.
+/// Extracts the param name from a reference whose leading `$(` was removed, such as `params.x)` or
+/// `params["x"])`.
 fn param_name(text: &str) -> Option<&str> {
     let rest = text.strip_prefix("params")?;
     for quote in ["\"", "'"] {

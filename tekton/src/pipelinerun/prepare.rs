@@ -9,7 +9,8 @@ use crate::resultref::{visit_value, visit_when};
 use crate::substitute::{Replacements, apply_to_binding, apply_to_pipeline_spec};
 use crate::v1::{PipelineRun, PipelineSpec, WorkspaceBinding};
 
-/// A PipelineRun that has passed the checks before its Tasks are resolved, with all values applied.
+/// A PipelineRun that has passed its initial checks and has its values substituted. Its Task
+/// references are not resolved yet.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PreparedPipelineRun {
     /// The Pipeline in which params, context variables and workspaces are already replaced. It

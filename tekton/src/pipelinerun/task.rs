@@ -10,8 +10,8 @@ use crate::resultref;
 use crate::substitute::{Kinds, Replacements};
 use crate::v1::{Param, PipelineTask, TaskSpec};
 
-/// The numbers of TaskRuns that tasks with a matrix have, for variables such as
-/// `$(tasks.T.matrix.length)` in other tasks.
+/// The TaskRun counts of matrix tasks, used to substitute variables such as
+/// `$(tasks.T.matrix.length)`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TaskContext {
     /// The number of TaskRuns of each task with a matrix, for the variable
@@ -69,8 +69,8 @@ pub fn apply_statuses<'a>(
     apply_to_fields(task, &with, Kinds::Strings);
 }
 
-/// Replaces the variable `$(context.pipelineTask.retries)`, and variables with the numbers in
-/// `context`, such as `$(tasks.T.matrix.length)`.
+/// Substitutes `$(context.pipelineTask.retries)` and matrix counts such as
+/// `$(tasks.T.matrix.length)` in a task. The counts come from `context`.
 pub fn apply_task_contexts(task: &mut PipelineTask, context: &TaskContext) {
     let mut with = Replacements::new();
     with.set("context.pipelineTask.retries", task.retries.to_string());
@@ -108,7 +108,8 @@ pub fn apply_task_contexts(task: &mut PipelineTask, context: &TaskContext) {
     with.apply_to(&mut task.display_name);
 }
 
-/// Returns the variables for results of finished tasks, only in the notation `tasks.T.results.R`.
+/// Returns the variable substitutions for the results of finished tasks. Only the
+/// `tasks.T.results.R` syntax is covered.
 fn result_variables<'a>(
     finished: impl IntoIterator<Item = (&'a str, &'a [crate::v1::TaskRunResult])>,
 ) -> Replacements {
@@ -131,8 +132,8 @@ fn result_variables<'a>(
     with
 }
 
-/// Replaces results of finished tasks in the specification of a Task, so that a script can use
-/// `$(tasks.T.results.R)` without a param. `finished` contains the name and the results of each
+/// Substitutes the results of finished tasks into a Task spec. This lets a script use
+/// `$(tasks.T.results.R)` directly, without a param. `finished` yields the name and results of each
 /// finished task.
 pub fn propagate_results<'a>(
     spec: &mut TaskSpec,
@@ -142,8 +143,8 @@ pub fn propagate_results<'a>(
     crate::substitute::apply_to_task_spec(spec, &with);
 }
 
-/// Replaces results of finished tasks in the workspaces of a run. `finished` contains the name and
-/// the results of each finished task.
+/// Substitutes the results of finished tasks into a run's workspace bindings. `finished` yields the
+/// name and results of each finished task.
 pub fn apply_results_to_bindings<'a>(
     bindings: &mut [crate::v1::WorkspaceBinding],
     finished: impl IntoIterator<Item = (&'a str, &'a [crate::v1::TaskRunResult])>,
@@ -157,8 +158,8 @@ pub fn apply_results_to_bindings<'a>(
     }
 }
 
-/// Returns the name that is shown for a TaskRun: the names of the `include` entries of the matrix
-/// that match its params, or the `displayName` of the task.
+/// Returns the display name of a TaskRun. Uses the names of the matching matrix `include` entries,
+/// or else the task's `displayName`.
 pub fn display_name(task: &PipelineTask, params: &[Param]) -> String {
     let mut with = Replacements::new();
     for param in params {

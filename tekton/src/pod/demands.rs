@@ -44,12 +44,12 @@ const CONTAINER_ENGINE_SOCKETS: [&str; 7] = [
     "/var/run/podman/podman.sock",
 ];
 
-/// The name of the CSI driver for workspaces that are directories of the machine. The agent
-/// implements it.
+/// The name of the CSI driver for workspaces backed by a host directory. The agent implements this
+/// driver.
 pub const DIRECTORY_DRIVER: &str = "directory.tenon.dev";
 
-/// The volume attribute with the name of a PersistentVolumeClaim, for which the agent then mounts a
-/// directory of the machine.
+/// The key of the volume attribute that names a PersistentVolumeClaim. The agent mounts a host
+/// directory for that claim.
 pub const DIRECTORY_CLAIM: &str = "claim";
 
 /// A special permission that the operator of a machine can grant, and that a Pod can require.
@@ -248,8 +248,8 @@ fn host_path(volume: &Volume) -> Option<(&str, &'static str)> {
     Some((path, "csi.volumeAttributes.path"))
 }
 
-/// Returns the permissions that a Pod needs to mount this path of the machine. A directory that
-/// contains the socket of a container engine needs two: for the path and for the socket.
+/// Returns the permissions needed to mount a host path. A directory that contains a container
+/// engine socket also requires the socket permission.
 pub fn path_demands(path: &str) -> Vec<HostPermission> {
     let path = normalize_path(path);
     if CONTAINER_ENGINE_SOCKETS.contains(&path.as_str()) {

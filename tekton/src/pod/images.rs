@@ -2,8 +2,8 @@
 
 use super::NATIVE_IMAGE;
 
-/// Returns true if a Pod can use this image. It must match one of the patterns, unless there are
-/// none. The image of native steps is always allowed, because the agent creates it.
+/// Returns true if `image` matches the allowlist `patterns`. An empty list allows all images. The
+/// image for native steps is always allowed, because the agent builds it.
 pub fn image_is_allowed(patterns: &[String], image: &str) -> bool {
     patterns.is_empty()
         || image == NATIVE_IMAGE

@@ -50,7 +50,7 @@ pub(super) fn merge_template(template: &StepTemplate, steps: &mut [Step]) {
     }
 }
 
-/// Adds the resource requests and limits in `base` that `own` does not set.
+/// Copies resource requests and limits from `base` to `own`, keeping any that `own` already sets.
 pub(super) fn merge_resources(own: &mut ResourceRequirements, base: &ResourceRequirements) {
     let pairs = [(&mut own.limits, &base.limits), (&mut own.requests, &base.requests)];
     for (own, base) in pairs {
@@ -99,8 +99,8 @@ fn merge_mount(base: &VolumeMount, own: &VolumeMount) -> VolumeMount {
     merged
 }
 
-/// Combines two lists as Kubernetes does. If both contain an item with the same key, the items are
-/// merged. Items that only `base` contains are inserted before the next common item, or at the end.
+/// Merges two lists by key, as Kubernetes does. Items with the same key are merged. Items found
+/// only in `base` are inserted before the next shared item, or at the end.
 fn merge_lists<T: Clone>(
     base: &[T],
     own: &[T],

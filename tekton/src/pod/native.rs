@@ -15,8 +15,8 @@ use crate::k8s::{EnvFromSource, EnvSource, EnvVar};
 use crate::resultref::exact_expression;
 use crate::v1::{Param, ParamValue, Step, StepResult};
 
-/// The image name in the StepAction of a native step. The agent creates this image from its own
-/// programs.
+/// The image name that marks a StepAction as a native step. The agent builds this image from its
+/// own binaries.
 pub const NATIVE_IMAGE: &str = "tenon.dev/native-step";
 /// The path of the program `tenon` in the container of a native step.
 pub const NATIVE_PROGRAM: &str = "/tekton/native/tenon";
@@ -75,16 +75,16 @@ fn variable(name: String, value: String) -> EnvVar {
     EnvVar { name, value, value_from: None }
 }
 
-/// Returns `STEP/RESULT` if the text refers to a complete array that an earlier step wrote as a
-/// result. An environment variable cannot contain such an array.
+/// Returns `STEP/RESULT` if the text references an entire array result of an earlier step. Such an
+/// array cannot be passed in an environment variable.
 fn whole_array(text: &str) -> Option<String> {
     let whole = exact_expression(text)?.strip_suffix("[*]")?.strip_prefix("steps.")?;
     let (step, result) = whole.split_once(".results.")?;
     Some(format!("{step}/{result}"))
 }
 
-/// Reads the params of a native step from its environment variables. The function `array` returns
-/// an array that an earlier step wrote as a result. Its argument is `STEP/RESULT`.
+/// Reads the params of a native step from its environment variables. The `array` callback looks up
+/// an earlier step's array result by its `STEP/RESULT` key.
 pub fn restore_native_params(
     environment: impl IntoIterator<Item = (String, String)>,
     array: &dyn Fn(&str) -> Vec<String>,

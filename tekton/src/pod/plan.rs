@@ -116,8 +116,8 @@ fn creation_failed(task_run: &TaskRun, error: &str) -> Rejection {
     )
 }
 
-/// Replaces all variables in a Task except those of workspaces. They are replaced in the same order
-/// as in Tekton, because the value of a variable can contain other variables.
+/// Substitutes all variables in a Task except workspace variables. The order matches Tekton's,
+/// which matters because values can contain other variables.
 fn apply_variables(input: &PlanInput<'_>, spec: &mut TaskSpec, values: &Replacements) {
     apply_to_task_spec(spec, values);
 

@@ -2,8 +2,7 @@
 
 use crate::k8s::Quantity;
 
-/// The suffixes of large Kubernetes quantities, such as `Gi`, and the numbers by which they
-/// multiply.
+/// The suffixes of Kubernetes quantities, such as `Gi`, and their multipliers.
 const SUFFIXES: &[(&str, i128)] = &[
     ("Ki", 1 << 10),
     ("Mi", 1 << 20),
@@ -20,7 +19,8 @@ const SUFFIXES: &[(&str, i128)] = &[
 ];
 const NANO: i128 = 1_000_000_000;
 
-/// Converts a Kubernetes quantity to billionths. Returns `None` if it is invalid or too large.
+/// Parses a Kubernetes quantity into billionths of its base unit. Returns `None` if it is invalid
+/// or too large.
 pub(super) fn parse(quantity: &Quantity) -> Option<i128> {
     nanos(&quantity.0)
 }
@@ -92,8 +92,8 @@ pub fn canonical_quantity(quantity: &Quantity) -> Option<String> {
     })
 }
 
-/// Returns the share of a step if all steps get the same part of a resource. `name` is the name of
-/// the resource, such as `memory`, on which the rounding depends.
+/// Divides a resource quantity equally among `steps` steps and returns one share. The rounding
+/// depends on the resource `name`, such as `memory`.
 pub(super) fn share(name: &str, quantity: &Quantity, steps: usize) -> Quantity {
     let (Some(value), Ok(steps)) = (parse(quantity), i128::try_from(steps)) else {
         return quantity.clone();

@@ -29,8 +29,8 @@ impl Pod {
     }
 }
 
-/// Returns how many units of a resource a container requests, rounded up. `unit` is the size of a
-/// unit in billionths: for example, a thousandth of a core is 1,000,000.
+/// Returns a container's request for the resource `name` as a multiple of `unit`, rounded up.
+/// `unit` is given in billionths, so one millicore is 1,000,000.
 fn requested(resources: &ResourceRequirements, name: &str, unit: i128) -> u64 {
     let quantity = resources.requests.get(name).or_else(|| resources.limits.get(name));
     let value = quantity.and_then(quantity::parse).unwrap_or(0).max(0);

@@ -44,8 +44,8 @@ pub(super) fn inline(
     Ok(())
 }
 
-/// Replaces references to StepActions in a Task with the content of the StepActions, before the
-/// Task has param values. The steps can therefore still contain variables with params of the Task.
+/// Inlines the StepActions that a Task references. This happens before the Task's params have
+/// values, so the steps can still contain param references.
 pub fn embed_step_actions(
     spec: &mut TaskSpec,
     actions: &BTreeMap<usize, StepActionSpec>,
@@ -212,8 +212,8 @@ fn effective_params<'a>(
     Ok(done)
 }
 
-/// Handles params of a StepAction whose value is the result of an earlier step. This result is not
-/// known yet, so variables with the param are replaced with a reference to the result.
+/// Forwards results of earlier steps that are passed as StepAction params. The results are not
+/// known yet, so each param reference is rewritten to reference the result directly.
 fn pass_step_results(
     with: &mut Replacements,
     step: &Step,
@@ -243,8 +243,8 @@ fn pass_step_results(
     Ok(())
 }
 
-/// Replaces variables with an array or object param of a StepAction with references to `source`,
-/// which contains the same array or object.
+/// Adds substitutions that redirect references to an array or object param to the variable
+/// `source`, which holds the same value.
 fn set_references(with: &mut Replacements, step: &Step, spec: &ParamSpec, source: &str) {
     if spec.r#type == "object" {
         for key in spec.properties.keys() {
@@ -261,7 +261,7 @@ fn set_references(with: &mut Replacements, step: &Step, spec: &ParamSpec, source
     }
 }
 
-/// Returns the list indexes with which a step uses the variable `key`, such as 2 for `$(key[2])`.
+/// Returns the array indexes that a step uses with the variable `key`, such as 2 for `$(key[2])`.
 fn used_indexes(step: &Step, key: &str) -> Vec<usize> {
     let open = format!("$({key}[");
     let env = step.env.iter().map(|variable| &variable.value);
@@ -272,8 +272,7 @@ fn used_indexes(step: &Step, key: &str) -> Vec<usize> {
         .collect()
 }
 
-/// Returns an error if the default value of a param is a string and its given value is an array, or
-/// the reverse.
+/// Returns an error if a param's value and its default disagree on being a string or an array.
 fn check_types(with: &Replacements) -> Result<(), String> {
     let both = with.array_keys().filter(|key| with.get(key).is_some()).min();
     match both {

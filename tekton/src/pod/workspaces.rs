@@ -30,8 +30,7 @@ pub fn claim_templates(bindings: &mut [WorkspaceBinding], owner_uid: &str) {
     }
 }
 
-/// Adds the default volume from Tekton's settings for each workspace that the Task requires, but
-/// for which the TaskRun provides no volume.
+/// Binds each required but unbound workspace to the default volume from Tekton's settings.
 pub(super) fn with_defaults<'a>(
     task_run: &'a TaskRun,
     spec: &TaskSpec,

@@ -56,9 +56,8 @@ impl Artifacts {
         }
     }
 
-    /// Adds the variables with which other tasks refer to these artifacts, such as
-    /// `$(tasks.T.outputs.A)`. `task` is the name `T`. Without the name `A`, a variable refers to
-    /// the first artifact.
+    /// Adds substitutions for references to these artifacts, such as `$(tasks.T.outputs.A)`, where
+    /// `T` is `task`. A reference without the name `A` selects the first artifact.
     pub fn variables(&self, task: &str, to: &mut Replacements) {
         for (kind, all) in [("inputs", &self.inputs), ("outputs", &self.outputs)] {
             for (index, artifact) in all.iter().enumerate() {

@@ -9,8 +9,8 @@ use crate::v1::{ParamValue, PipelineResult, PipelineRunResult, TaskRunResult};
 pub struct PipelineResults {
     /// The results with their values, for `status.results` of the PipelineRun.
     pub results: Vec<PipelineRunResult>,
-    /// The names of results that refer to missing results of tasks. If there are any, the
-    /// PipelineRun fails. A name can occur several times, as in Tekton's message.
+    /// The names of pipeline results that reference a missing task result. Any entry causes the
+    /// PipelineRun to fail. Names can repeat, as in Tekton's message.
     pub invalid: Vec<String>,
 }
 

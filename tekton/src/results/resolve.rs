@@ -84,9 +84,9 @@ impl MissingResult {
     }
 }
 
-/// Returns the values that the TaskRuns of a matrix wrote for a result. As in Tekton, they are
-/// sorted by the name of the TaskRun as text, so `-10` comes before `-2`. TaskRuns that did not
-/// write the result are omitted.
+/// Collects the values of one result from all TaskRuns of a matrix, skipping TaskRuns that did not
+/// write it. As in Tekton, they are sorted lexicographically by TaskRun name, so `-10` precedes
+/// `-2`.
 pub fn matrix_values(runs: &[(&str, &[TaskRunResult])], result: &str) -> Vec<String> {
     let mut sorted: Vec<_> = runs.iter().collect();
     sorted.sort_by_key(|(name, _)| *name);

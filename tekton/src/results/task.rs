@@ -26,8 +26,8 @@ pub struct TaskResults {
     pub results: Vec<TaskRunResult>,
     /// The results of each step for `status.steps[].results`.
     pub step_results: Vec<Vec<TaskRunResult>>,
-    /// The error if a result has another type than the Task declares. The TaskRun then fails, even
-    /// if all steps succeeded.
+    /// The error for a result that does not match its declared type. It fails the TaskRun even if
+    /// all steps succeeded.
     pub rejection: Option<Rejection>,
 }
 
@@ -117,7 +117,7 @@ pub fn task_results(spec: &TaskSpec, steps: &[StepOutput]) -> TaskResults {
     TaskResults { results: all, step_results, rejection }
 }
 
-/// Removes results that have another type than the Task declares, and returns the error about them.
+/// Removes results that do not match their declared type, and returns an error that describes them.
 fn check(spec: &TaskSpec, results: &mut Vec<TaskRunResult>) -> Option<Rejection> {
     let declared = |name: &str| spec.results.iter().rfind(|result| result.name == name);
     let mut mismatched = Vec::new();

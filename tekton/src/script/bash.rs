@@ -12,8 +12,7 @@ pub struct Bashism {
     pub syntax: &'static str,
 }
 
-/// Maximum number of command substitutions `$(…)` that can be nested. The scanner ignores the rest
-/// of a script with more.
+/// Maximum nesting depth of command substitutions `$(…)`. The scanner stops if a script exceeds it.
 const MAX_DEPTH: usize = 50;
 /// Shell keywords and commands that are followed by another command, such as `if`.
 const COMMAND_PREFIXES: [&str; 11] =
@@ -47,8 +46,8 @@ struct Scanner<'s> {
     script: &'s str,
     at: usize,
     depth: usize,
-    /// The here-documents (`<<END`) that begin after the current line. Each entry contains the word
-    /// that ends the here-document, and whether tabs can precede this word.
+    /// The pending here-documents (`<<END`) that start after the current line, as (delimiter,
+    /// whether leading tabs are allowed).
     here_documents: Vec<(String, bool)>,
     found: Vec<Bashism>,
 }
@@ -153,8 +152,8 @@ impl<'s> Scanner<'s> {
         self.depth -= 1;
     }
 
-    /// Checks a word that is the name of a command. The first result is true if another command
-    /// follows, as after `if`. The second one is true if the command is `[` or `test`.
+    /// Checks a command name for Bash-only syntax. Returns two flags: whether another command
+    /// follows (as after `if`), and whether the command is `[` or `test`.
     fn check_command(&mut self, start: usize, word: &str) -> (bool, bool) {
         if let Some((_, syntax)) = BASH_COMMANDS.iter().find(|(name, _)| *name == word) {
             self.add(start, syntax);

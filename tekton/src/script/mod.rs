@@ -12,10 +12,11 @@ use crate::load::{Diagnostic, Document, Node, Severity, Value};
 
 /// The code of warnings about scripts that contain Bash syntax, but are executed by `sh`.
 const CODE: &str = "script/bash";
-/// Maximum number of further kinds of Bash syntax that a warning lists after the first one.
+/// Maximum number of additional Bash features listed in a warning, after the first one.
 const MAX_OTHER_KINDS: usize = 3;
 
-/// Words in the names of images whose `/bin/sh` is Bash, so that their scripts can use Bash syntax.
+/// Keywords that identify container images in which `/bin/sh` is Bash. Scripts in these images can
+/// use Bash syntax.
 const IMAGES_WITH_BASH_AS_SH: [&str; 15] = [
     "almalinux",
     "amazonlinux",
@@ -34,8 +35,8 @@ const IMAGES_WITH_BASH_AS_SH: [&str; 15] = [
     "ubi",
 ];
 
-/// Words in the names of images whose `/bin/sh` is the shell of Alpine Linux, which supports some
-/// Bash syntax. The official image `bash` is one of them.
+/// Keywords that identify container images in which `/bin/sh` is Alpine's shell, which supports
+/// some Bash syntax. This includes the official `bash` image.
 const IMAGES_WITH_ALPINE_SH: [&str; 2] = ["alpine", "bash"];
 const ALPINE_SH_SYNTAX: [&str; 11] = [
     "`[[ … ]]`",

@@ -2,12 +2,13 @@
 
 use crate::load::{Node, Span};
 
-/// Returns the position in the YAML file for a part of the string `text`, which is the value of
-/// `node`. The part starts at the byte offset `at`. If the file contains the string in another
-/// form, for example because of an alias, returns the position of the whole string.
+/// Maps a substring of a parsed YAML string back to its span in the file.
 ///
-/// YAML can change white space, but never the order of the other characters. Therefore this
-/// function counts the characters that are not white space.
+/// `text` is the value of `node`, and the substring starts at byte offset `at`. Falls back to the
+/// span of the whole string if the file spells it differently, for example through an alias.
+///
+/// The mapping counts non-whitespace characters, because YAML can alter whitespace but never
+/// reorders other characters.
 pub fn locate(source: &str, node: &Node, text: &str, at: usize, length: usize) -> Span {
     let start = node.span.start as usize;
     let written = source.get(start..node.span.end as usize).unwrap_or_default();

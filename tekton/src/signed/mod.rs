@@ -62,8 +62,8 @@ fn parse_field(text: &'static str) -> Field {
     Field { name, version, is_always: text[mark..].starts_with('='), kind }
 }
 
-/// Returns the two SHA-256 checksums that a valid signature of this document can cover. The second
-/// one is for older signing programs, which also include the creation time as `null`.
+/// Returns the two SHA-256 checksums against which the document's signature is verified. The second
+/// supports older signing tools, which include a `null` creation time.
 pub fn checksums(root: &Node) -> Result<[[u8; 32]; 2], String> {
     let (kind, version) = kind_and_version(root);
     if !matches!((kind, version), ("Task" | "Pipeline", "v1" | "v1beta1")) {
@@ -94,8 +94,8 @@ fn compute_checksum(root: &Node, has_time: bool) -> Result<[u8; 32], String> {
 struct JsonWriter<'a> {
     version: &'a str,
     has_time: bool,
-    /// True if missing fields get the default values of Tekton's webhook. This is not the case in a
-    /// Pipeline inside another Pipeline.
+    /// Whether to fill missing fields with the defaults of Tekton's webhook. False inside a nested
+    /// Pipeline.
     has_defaults: bool,
     text: String,
 }
@@ -238,8 +238,8 @@ fn without_added_annotations(metadata: &Node) -> Node {
     metadata
 }
 
-/// Returns true if Go includes a field with the option `omitempty` in JSON. It omits the field if
-/// the value is empty, such as 0 or an empty list.
+/// Returns true if Go would serialize an `omitempty` field with this value. Go omits empty values
+/// such as 0 or an empty list.
 fn is_written(kind: &str, value: Option<&Node>) -> bool {
     let is_struct = kind.starts_with(|c: char| c.is_ascii_uppercase());
     let Some(value) = value else {

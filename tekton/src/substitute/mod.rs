@@ -20,7 +20,7 @@ pub use workspace::apply_to_binding;
 use crate::resultref::{exact_expression, find_open};
 use crate::v1::{Param, ParamValue, WhenExpression};
 
-/// The names and values of variables that are replaced in the same phase. A name has the form
+/// A set of variables and the values to substitute for them in one pass. Names have the form
 /// `params.x`, without `$(` and `)`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Replacements {
@@ -37,7 +37,7 @@ pub struct Replacements {
 pub enum Kinds {
     /// Only variables with string values are replaced.
     Strings,
-    /// String variables, and arrays that are used as a complete item of a list.
+    /// String variables are replaced, and so are array variables that make up an entire list item.
     StringsAndArrays,
     /// Variables of all types: strings, arrays and objects.
     All,
@@ -149,8 +149,8 @@ impl Replacements {
         }
     }
 
-    /// Returns the items of an array variable if a list item consists only of this variable:
-    /// `$(key)` or `$(key[*])`.
+    /// Returns the values of the array variable that `element` references. `element` must be
+    /// exactly `$(key)` or `$(key[*])`.
     fn whole_array(&self, element: &str) -> Option<&[String]> {
         if self.arrays.is_empty() {
             return None;
@@ -234,8 +234,8 @@ impl Replacements {
         self.arrays.contains_key(key) || self.arrays.contains_key(&format!("params.{name}"))
     }
 
-    /// Replaces variables in `when` expressions. An array becomes JSON text in `input`, and several
-    /// items in `values`.
+    /// Substitutes variables in `when` expressions. An array is serialized as JSON in `input`, and
+    /// expanded into separate items in `values`.
     pub fn apply_to_when(&self, expressions: &mut [WhenExpression], kinds: Kinds) {
         let arrays = kinds >= Kinds::StringsAndArrays;
         for when in expressions {

@@ -43,8 +43,8 @@ pub fn apply_to_pipeline_task(task: &mut PipelineTask, with: &Replacements) {
     apply_to_embedded_spec(task, with);
 }
 
-/// Replaces variables in a Task that the Pipeline contains (`taskSpec`). If the task sets a param
-/// with the same name as a param of the Pipeline, its own value is used.
+/// Substitutes variables in an inline Task (`taskSpec`). The task's own params shadow Pipeline
+/// params of the same name.
 fn apply_to_embedded_spec(task: &mut PipelineTask, with: &Replacements) {
     let Some(embedded) = &mut task.task_spec else {
         return;

@@ -17,8 +17,8 @@ fn add_missing(to: &mut Map, from: &Map) {
     }
 }
 
-/// Returns true if only Tekton itself can set this annotation. It is removed from the objects of
-/// users without a message.
+/// Returns true if the annotation is reserved for Tekton. Reserved annotations are silently removed
+/// from user-supplied objects.
 fn is_reserved(key: &str) -> bool {
     key.contains("chains.tekton.dev/")
 }
@@ -39,7 +39,7 @@ fn base(input: &ChildInput<'_>) -> ObjectMeta {
     }
 }
 
-/// Returns the labels that each TaskRun, CustomRun or PipelineRun of a PipelineRun gets.
+/// Returns the labels for a child run of a PipelineRun: a TaskRun, CustomRun or nested PipelineRun.
 fn child_labels(input: &ChildInput<'_>) -> Map {
     let run = &input.run.metadata;
     let mut labels = run.labels.clone();

@@ -78,9 +78,8 @@ pub fn is_own_annotation(key: &str) -> bool {
     key == CHECKSUMS_ANNOTATION
 }
 
-/// Verifies the signature of a fetched Task or Pipeline. `uri` is the address from which it was
-/// fetched, and `namespace` the namespace of the run. Returns `None` if no policy applies and this
-/// is allowed.
+/// Verifies the signature of a Task or Pipeline fetched from `uri` for a run in `namespace`.
+/// Returns `None` if no policy applies and the settings allow unverified resources.
 pub fn verify(
     metadata: &ObjectMeta,
     uri: &str,
@@ -144,8 +143,8 @@ fn matching_policies<'p>(
     Ok(matched)
 }
 
-/// Returns a regular expression that must match the complete URL. Otherwise an attacker could use a
-/// URL that only contains a trusted one.
+/// Anchors a regular expression so that it must match the entire URL. This stops an attacker from
+/// embedding a trusted URL in a malicious one.
 fn match_whole_url(pattern: &str) -> String {
     let inner = pattern.strip_prefix('^').unwrap_or(pattern);
     let inner = inner.strip_suffix('$').unwrap_or(inner);

@@ -87,9 +87,9 @@ impl ParamValue {
         }
     }
 
-    /// Converts a JSON value to the value of a param, as Tekton does. Arrays and objects are only
-    /// kept if they contain nothing but strings. Null becomes an empty string, and any other value
-    /// a string with its JSON text.
+    /// Converts a JSON value to a param value, as Tekton does. Arrays and objects are preserved
+    /// only if all their elements are strings. Null becomes an empty string. Any other value is
+    /// stored as its JSON text.
     pub fn from_json(value: &Value) -> ParamValue {
         let is_text = |item: &Value| item.is_string() || item.is_null();
         let text = |item: &Value| item.as_str().unwrap_or_default().to_owned();
@@ -107,7 +107,7 @@ impl ParamValue {
     }
 }
 
-/// Formats a JSON value as Go does. The difference to Rust is the format of very small and very
+/// Formats a JSON value as Go does. Go differs from Rust in how it formats very small and very
 /// large numbers.
 fn go_json(value: &Value) -> String {
     match value {

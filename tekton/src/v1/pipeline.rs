@@ -95,8 +95,8 @@ object! {
 }
 
 object! {
-    /// Params that a matrix adds to its matching combinations. If there is none, they form a new
-    /// combination.
+    /// Extra params that are added to the matching combinations of a matrix. If no combination
+    /// matches, they form a new one.
     pub struct IncludeParams {
         name: String,
         params: Vec<Param>,

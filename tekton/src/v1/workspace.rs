@@ -42,8 +42,8 @@ object! {
 }
 
 object! {
-    /// The workspace of a Pipeline that a task of the Pipeline gets as its workspace `name`. If
-    /// `workspace` is empty, both have the same name.
+    /// Binds a Pipeline workspace to the task's workspace `name`. If `workspace` is empty, the
+    /// Pipeline workspace with the same name is used.
     pub struct WorkspacePipelineTaskBinding {
         name: String,
         workspace: String,
@@ -52,8 +52,8 @@ object! {
 }
 
 object! {
-    /// A workspace that a single step or sidecar uses. Other containers of the Task only get it if
-    /// they list it too.
+    /// A workspace requested by a specific step or sidecar. It is then only mounted in containers
+    /// that request it.
     pub struct WorkspaceUsage {
         name: String,
         mount_path: String,

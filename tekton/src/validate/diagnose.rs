@@ -77,8 +77,7 @@ fn add_related_positions(document: &Document, paths: &[String], diagnostic: &mut
     }
 }
 
-/// Returns a help text about the replacement if the error is about a feature that Tekton has
-/// removed.
+/// Suggests a replacement if the error concerns a feature that Tekton has removed.
 fn removed_feature_help(
     document: &Document,
     all: &[&Document],
@@ -179,8 +178,8 @@ fn error_code(message: &str) -> &'static str {
     }
 }
 
-/// Removes all steps except the last one from the path of an error. Tekton creates paths such as
-/// `steps[1].steps[0].script`, in which only the last step contains the error.
+/// Collapses repeated `steps[i]` segments in an error path to the last one. Tekton produces paths
+/// such as `steps[1].steps[0].script`, where only the last index is meaningful.
 fn without_repeated_steps(path: &str) -> String {
     let mut kept: Vec<&str> = Vec::new();
     for part in path.split('.') {
@@ -193,11 +192,10 @@ fn without_repeated_steps(path: &str) -> String {
     kept.join(".")
 }
 
-/// Returns the position of the word that a validation error is about, so that exactly this word is
-/// marked in the source.
+/// Finds the span of the word `subject`, so that an error can highlight exactly that word.
 ///
-/// The search starts at `around`. It prefers an item of `runAfter`, then a variable with the name
-/// of the task, and then any other string.
+/// The search starts at `around`. It prefers a `runAfter` item, then a variable that names the
+/// task, then any other string.
 fn find_subject(root: &Node, text: &str, around: Span, subject: &str) -> Option<Span> {
     let variable = format!("tasks.{subject}.");
     let mut best: Option<(u8, Span)> = None;

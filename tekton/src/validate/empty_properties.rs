@@ -4,8 +4,8 @@
 use super::field_error::FieldError;
 use crate::load::{Node, Value};
 
-/// Removes errors about missing `properties` for params and results whose `properties` are only
-/// empty, because Tekton accepts this.
+/// Discards "missing `properties`" errors for params and results that declare an empty `properties`
+/// map. Tekton accepts an empty map.
 pub(crate) fn remove_errors(root: &Node, errors: &mut Vec<FieldError>) {
     let is_about_properties = |error: &FieldError| {
         error.message == "missing field(s)"

@@ -18,11 +18,11 @@ pub struct FieldError {
     pub paths: Vec<String>,
     /// Additional text that is shown below the message. Often empty.
     pub details: String,
-    /// The path of the field whose source position is shown to the user. It is only set if the
-    /// paths in Tekton's error are missing or wrong.
+    /// An override for the field whose source location is shown to the user. Set only if the paths
+    /// in Tekton's error are missing or wrong.
     pub(super) place: Option<String>,
-    /// The wrong part of the field's text, which is marked in the source. If it is empty, the whole
-    /// field is marked.
+    /// The substring of the field's value to highlight in the source. If empty, the whole field is
+    /// highlighted.
     pub(super) subject: String,
 }
 
@@ -137,8 +137,8 @@ impl FieldErrors {
         self
     }
 
-    /// Sets the field whose source position is shown, for all errors that have none yet. `place`
-    /// computes it from the first path of the error.
+    /// Sets the field to highlight for each error that does not have one yet. `place` maps the
+    /// error's first path to that field.
     pub(crate) fn with_default_place(mut self, place: impl Fn(&str) -> String) -> Self {
         for error in self.0.iter_mut().filter(|error| error.place.is_none()) {
             error.place = Some(place(error.paths.first().map_or("", String::as_str)));

@@ -89,9 +89,9 @@ fn array_items(value: &ParamValue) -> &[String] {
     }
 }
 
-/// Checks params that refer to results of a task with a matrix. They must refer to the values of
-/// all TaskRuns with `[*]`, and each value must be a string. As in Tekton, the check stops at the
-/// first wrong reference.
+/// Validates params that consume results of a matrix task. They must use `[*]` to reference the
+/// results of all TaskRuns, and the results must be strings. As in Tekton, only the first invalid
+/// reference is reported.
 fn check_consumers(tasks: &[PipelineTask]) -> FieldErrors {
     if !tasks.iter().any(|task| is_matrixed(task.matrix.as_ref())) {
         return FieldErrors::default();

@@ -105,9 +105,8 @@ impl<'a> Context<'a> {
         self.written.and_then(|root| root.get(field))
     }
 
-    /// Returns an error if `feature` is beta or alpha, but the flag `enable-api-fields` does not
-    /// allow such features. `place` is the field that is shown to the user, because Tekton's
-    /// message contains none.
+    /// Returns an error if `enable-api-fields` does not permit this alpha or beta feature. `place`
+    /// is the field to highlight, since Tekton's message names none.
     fn gate(self, feature: &str, stability: ApiFields, place: &str) -> Option<FieldError> {
         let current = self.flags.enable_api_fields;
         if current >= stability {

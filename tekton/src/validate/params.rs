@@ -11,7 +11,7 @@ use crate::v1::{Param, ParamSpec, ParamValue, PropertySpec};
 
 const TYPES: [&str; 3] = ["string", "array", "object"];
 
-/// The params that are declared for a text, and to which its variables can therefore refer.
+/// The declared params that are in scope for variable references.
 #[derive(Default)]
 pub(crate) struct ParamScope<'a> {
     names: HashSet<&'a str>,
@@ -86,14 +86,14 @@ impl<'a> ParamScope<'a> {
         errors
     }
 
-    /// Returns an error if the text contains a complete object param, because only its keys are
-    /// strings.
+    /// Returns an error if the text references an entire object param. Only individual keys can be
+    /// used in a string.
     pub(crate) fn check_no_whole_object(&self, text: &str) -> Option<FieldError> {
         find_prohibited_whole(text, PARAMS, |name| self.has_object(name))
     }
 
-    /// Returns the object params to whose keys a text may refer. The result can contain too many
-    /// params: names can contain dots, so it is not clear where the name ends in `params.a.b.c`.
+    /// Returns the object params whose keys the text might reference. The result can include false
+    /// positives, because names can contain dots and `params.a.b.c` is ambiguous.
     fn objects_in(&self, text: &str) -> BTreeSet<&'a str> {
         let mut found = BTreeSet::new();
         if self.objects.is_empty() {
@@ -145,7 +145,8 @@ fn check_type(param: &ParamSpec) -> Option<FieldError> {
     })
 }
 
-/// Returns the keys of an object param whose type is not `string`. Other types are not allowed.
+/// Returns the keys of an object param that are declared with a type other than `string`, which is
+/// invalid.
 pub(crate) fn keys_of_other_type(properties: &BTreeMap<String, PropertySpec>) -> Vec<&str> {
     properties
         .iter()
@@ -172,8 +173,8 @@ pub(crate) fn check_declared_once<'a>(
     errors
 }
 
-/// Checks the allowed values (`enum`) of each declared param. They require a feature flag and the
-/// type `string`, must be different, and must include the default value.
+/// Validates the `enum` list of each declared param. Enums require a feature flag and a `string`
+/// param. Their values must be unique and include the default.
 pub(crate) fn check_enums<'a>(
     context: Context<'_>,
     params: impl IntoIterator<Item = &'a ParamSpec>,

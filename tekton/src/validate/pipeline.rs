@@ -39,8 +39,8 @@ pub(crate) fn check(context: Context<'_>, pipeline: &Pipeline) -> FieldErrors {
     errors
 }
 
-/// Returns an error for each undeclared param in a task that the Pipeline contains (`taskSpec`).
-/// The task and the Pipeline can declare it.
+/// Returns an error for each param that an inline task (`taskSpec`) uses but that neither the task
+/// nor the Pipeline declares.
 fn check_embedded_usage(
     context: Context<'_>,
     task: &PipelineTask,
@@ -150,8 +150,8 @@ pub(crate) fn check_params(
     errors
 }
 
-/// Returns an error for each variable `$(context.…)` in the params of tasks that does not exist. As
-/// in Tekton, only the last task is checked.
+/// Returns an error for each unknown `$(context.…)` variable in task params. As in Tekton, only the
+/// last task is checked.
 fn check_context(tasks: &[PipelineTask]) -> FieldErrors {
     let mut errors = FieldErrors::default();
     let mut check = |text: &str| {

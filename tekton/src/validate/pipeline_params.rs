@@ -84,7 +84,7 @@ fn check_when(expression: &WhenExpression, scope: &ParamScope<'_>) -> FieldError
     errors
 }
 
-/// Returns an error if a text refers to an array param, although it must stay a single string.
+/// Returns an error if a string-valued field references an array param.
 fn check_string(text: &str, scope: &ParamScope<'_>) -> FieldErrors {
     if !has_references(text) {
         return FieldErrors::default();
@@ -94,7 +94,8 @@ fn check_string(text: &str, scope: &ParamScope<'_>) -> FieldErrors {
     errors
 }
 
-/// Validates an item of an array. It can refer to another array param if it contains nothing else.
+/// Validates an array element. A reference to an array param is only allowed if it makes up the
+/// entire element.
 fn check_array_item(text: &str, scope: &ParamScope<'_>) -> FieldErrors {
     if !has_references(text) {
         return FieldErrors::default();

@@ -87,8 +87,8 @@ pub(crate) fn check_status_variables(spec: &PipelineSpec) -> FieldErrors {
     errors
 }
 
-/// Returns the task `T` of a variable such as `tasks.T.status`. The result for `tasks.status`,
-/// which refers to all tasks, must be ignored.
+/// Extracts the task name `T` from a variable such as `tasks.T.status`. Callers must ignore the
+/// result for the aggregate variable `tasks.status`.
 fn status_owner(expression: &str) -> Option<&str> {
     let rest = expression.strip_prefix("tasks.")?;
     let is_status = expression.ends_with(".status") || expression.ends_with(".reason");

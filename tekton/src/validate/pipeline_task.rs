@@ -44,8 +44,8 @@ pub(crate) fn check(context: Context<'_>, task: &PipelineTask) -> FieldErrors {
     errors
 }
 
-/// Returns an error unless exactly one of the fields is set that define what the task executes,
-/// such as `taskRef`. Some of them also need a feature flag.
+/// Checks that a task sets exactly one of the fields that define what it runs, such as `taskRef`.
+/// Also checks the feature flags that some of these fields require.
 fn check_kind(context: Context<'_>, task: &PipelineTask) -> FieldErrors {
     let mut errors = FieldErrors::default();
     let given: Vec<&str> = [

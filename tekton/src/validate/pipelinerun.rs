@@ -149,8 +149,8 @@ fn check_timeouts(context: Context<'_>, timeouts: &TimeoutFields) -> FieldErrors
     errors
 }
 
-/// Returns an error if the timeout of a single task is longer than that of all tasks. If `run` sets
-/// none, the timeout of the whole PipelineRun or the default is used instead.
+/// Returns an error if a task's timeout exceeds the run's limit. The limit is `timeouts.tasks`,
+/// falling back to `timeouts.pipeline` and then to the default timeout.
 fn check_task_timeout(
     context: Context<'_>,
     timeout: Option<GoDuration>,

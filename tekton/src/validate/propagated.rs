@@ -10,8 +10,8 @@ use super::{Context, pipeline, pipeline_params, task};
 use crate::load::Node;
 use crate::v1::{Param, ParamSpec, ParamValue, PipelineRunSpec, PropertySpec, TaskRunSpec};
 
-/// The params that a task inside a run can use: its own, and those that the run sets. Params
-/// without a declaration get one here.
+/// The params available to a task embedded in a run: the task's own and those propagated from the
+/// run. Undeclared params are declared implicitly.
 #[derive(Default)]
 struct AvailableParams(BTreeMap<String, ParamSpec>);
 
@@ -51,8 +51,8 @@ impl AvailableParams {
         }
     }
 
-    /// Adds a declared param. If the run already sets the param, the type of this value is kept.
-    /// Returns an error if an object param does not declare its keys.
+    /// Adds a param declaration. If the run already sets the param, the type of the run's value is
+    /// kept. Returns an error if an object param does not declare its keys.
     fn declare(&mut self, param: &ParamSpec) -> Option<FieldError> {
         let Some(known) = self.0.get_mut(&param.name) else {
             self.0.insert(param.name.clone(), param.clone());

@@ -13,8 +13,8 @@ use crate::v1::{Step, StepResult};
 /// The rules for names of results, which are added to errors about invalid names.
 pub(crate) const RESULT_NAME_FORM: &str = "Name must consist of alphanumeric characters, '-', '_', and must start and end with an alphanumeric character (e.g. 'MyName',  or 'my-name',  or 'my_name', regex used for validation is '^([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]$')";
 
-/// Validates a step of a Task. As in Tekton, a negative timeout or the use of artifacts without
-/// their feature flag hides all other errors.
+/// Validates a step of a Task. As in Tekton, two errors suppress all others: a negative timeout,
+/// and using artifacts without the feature flag.
 pub(crate) fn check_step(context: Context<'_>, step: &Step) -> FieldErrors {
     if uses_artifacts_without_flag(context, step) {
         return artifacts_need_flag().into();
@@ -181,9 +181,9 @@ pub fn has_artifact(text: &str, owner: &str) -> bool {
     false
 }
 
-/// Returns true if a text contains a reference to the result of a step, such as
-/// `$(steps.build.results.image)`. Only the first `$(steps.` of each line is checked, because the
-/// end of a later variable also ends the first one.
+/// Returns true if the text references a step result, such as `$(steps.build.results.image)`.
+/// Checking the first `$(steps.` on each line is enough, because that check also covers the rest of
+/// the line.
 fn has_step_result(text: &str) -> bool {
     text.lines().any(|line| {
         let after_owner = line.split_once("$(steps.").map(|(_, after)| after);
@@ -192,8 +192,8 @@ fn has_step_result(text: &str) -> bool {
     })
 }
 
-/// Returns an error for each field that refers to a result or artifact of another step, although
-/// the field does not support it.
+/// Returns an error for each field that references another step's result or artifact but does not
+/// support such references.
 fn check_step_references(step: &Step) -> FieldErrors {
     let mut errors = FieldErrors::default();
     let mut check = |text: &str, field: &str| {
@@ -233,8 +233,8 @@ fn check_step_references(step: &Step) -> FieldErrors {
     errors
 }
 
-/// Returns an error for each result whose path the script uses, as in `$(step.results.R.path)`, but
-/// which the step does not declare.
+/// Returns an error for each `$(step.results.R.path)` in the script that names an undeclared
+/// result.
 pub(crate) fn check_result_paths(results: &[StepResult], script: &str) -> FieldErrors {
     let error = find_unknown(script, VariablePrefix("step.results"), false, |name| {
         results.iter().any(|result| result.name == name)

@@ -84,9 +84,8 @@ fn merge_mount(template: &VolumeMount, step: &VolumeMount) -> VolumeMount {
     merged
 }
 
-/// Combines two lists as Kubernetes does. If both contain an item with the same key, the items are
-/// merged. Items that only `template` contains are inserted before the next common item, or at the
-/// end.
+/// Merges two lists by key, as Kubernetes does. Items with the same key are merged. Items found
+/// only in `template` are inserted before the next shared item, or at the end.
 fn merge_lists<T: Clone>(
     template: &[T],
     step: &[T],

@@ -13,8 +13,8 @@ use super::{Context, Version};
 use crate::k8s::{EnvVar, VolumeMount};
 use crate::v1::{Step, StepActionSpec};
 
-/// Maximum number of steps in the path of an error. As in Tekton, the path of an error in a step
-/// also contains all later steps.
+/// Maximum number of `steps[i]` segments in an error path. To match Tekton, the path lists the
+/// failing step and all later steps.
 const MAX_REPEATED_STEPS: usize = 50;
 
 /// The field of a step or StepAction that contains a text with variables.
@@ -23,8 +23,8 @@ enum TextField<'a> {
     Field(&'static str),
     Item(&'static str, usize),
     Env(&'a str),
-    /// A field of a volume mount. Tekton writes the name of this field differently in errors about
-    /// unknown variables, so `capitals` contains this second name.
+    /// A field of a volume mount. `capitals` is the alternative spelling of the field name that
+    /// Tekton uses in unknown-variable errors.
     Mount {
         index: usize,
         field: &'static str,
@@ -51,7 +51,7 @@ impl TextField<'_> {
         matches!(self, TextField::Field("script"))
     }
 
-    /// Returns true if a text in this field can be a complete array, which becomes several items.
+    /// Returns true if this field can reference an entire array, which expands to several items.
     fn allows_arrays(self) -> bool {
         matches!(self, TextField::Item("command" | "args", _))
     }
@@ -116,8 +116,7 @@ impl<'a> StepTexts<'a> {
         }
     }
 
-    /// Returns an error for each variable that has this prefix, such as `context.task`, but does
-    /// not exist.
+    /// Returns an error for each unknown variable with the given prefix, such as `context.task`.
     pub(crate) fn check_known(
         &self,
         version: Version,
@@ -154,8 +153,8 @@ impl<'a> StepTexts<'a> {
         errors
     }
 
-    /// Returns an error for each text that contains a complete object param, because only its keys
-    /// are strings.
+    /// Returns an error for each reference to an entire object param. Only individual keys can be
+    /// used in a string.
     pub(crate) fn check_no_whole_object(&self, scopes: &[&ParamScope<'_>]) -> FieldErrors {
         self.check_each(|place, text| {
             let is_on_error = matches!(place, TextField::OnError);
@@ -164,8 +163,8 @@ impl<'a> StepTexts<'a> {
         })
     }
 
-    /// Returns an error for each reference to a complete array param. Only items of `command` and
-    /// `args` can refer to an array, if they contain nothing else.
+    /// Returns an error for each misplaced reference to an entire array param. Such a reference
+    /// must make up a whole item of `command` or `args`.
     pub(crate) fn check_arrays(&self, scope: &ParamScope<'_>) -> FieldErrors {
         self.check_each(|place, text| match place {
             TextField::OnError => None,
@@ -214,8 +213,7 @@ pub(crate) fn check_arrays(steps: &[StepTexts<'_>], scope: &ParamScope<'_>) -> F
     check_steps_again(steps, |step| step.check_arrays(scope))
 }
 
-/// Returns an error for each variable in the steps that starts with `context.taskRun` or
-/// `context.task`, but does not exist.
+/// Returns an error for each unknown `context.taskRun` or `context.task` variable in the steps.
 pub(crate) fn check_context(context: Context<'_>, steps: &[StepTexts<'_>]) -> FieldErrors {
     let mut errors = FieldErrors::default();
     for (prefix, known) in [
@@ -231,8 +229,8 @@ pub(crate) fn check_context(context: Context<'_>, steps: &[StepTexts<'_>]) -> Fi
     errors
 }
 
-/// Validates the texts of each step. As in Tekton, the path of an error contains the step and all
-/// later steps, such as `steps[1].steps[0].script`.
+/// Runs `check` on each step. To match Tekton, an error's path lists the failing step and all later
+/// steps, such as `steps[1].steps[0].script`.
 fn check_steps_again<'a>(
     steps: &[StepTexts<'a>],
     check: impl Fn(&StepTexts<'a>) -> FieldErrors,

@@ -139,8 +139,8 @@ fn check_sidecars(context: Context<'_>, sidecars: &[Sidecar]) -> FieldErrors {
     errors
 }
 
-/// Returns an error for each variable `$(context.…)` in steps that does not exist, and for each
-/// `$(results.R.path)` whose result is not declared.
+/// Returns an error for each unknown `$(context.…)` variable in the steps, and for each
+/// `$(results.R.path)` that names an undeclared result.
 fn check_variables(
     context: Context<'_>,
     spec: &TaskSpec,

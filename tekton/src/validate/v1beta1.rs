@@ -60,8 +60,8 @@ fn check_timeout(document: &Document, spec: &PipelineRunSpec) -> FieldErrors {
     errors
 }
 
-/// Validates the workspaces of the tasks in a Pipeline that a run contains (`pipelineSpec`). If a
-/// task uses a workspace, the tasks after it can use it too.
+/// Validates workspace usage in an inline Pipeline (`pipelineSpec`). A workspace used by one task
+/// is also available to all later tasks.
 fn check_propagated_workspaces(spec: &PipelineRunSpec) -> FieldErrors {
     let mut errors = FieldErrors::default();
     let Some(pipeline_spec) = &spec.pipeline_spec else {

@@ -56,11 +56,10 @@ pub(crate) struct References<'t, 'p> {
     text: &'t str,
     prefix: &'p str,
     at: usize,
-    /// The end of the line that contains the current position. A variable cannot contain line
-    /// breaks.
+    /// The offset of the end of the current line. Variables cannot span lines.
     line_end: usize,
-    /// For each possible end of a variable, such as `)` or `"])`, the position before which the
-    /// text does not contain it. This avoids repeated searches.
+    /// For each closing delimiter, such as `)` or `"])`, the offset up to which it was already
+    /// searched for without success. This avoids rescanning the text.
     exhausted: [usize; 3],
 }
 
@@ -159,8 +158,8 @@ fn without_indices(name: &str) -> Cow<'_, str> {
     Cow::Owned(kept)
 }
 
-/// Returns an error if the text contains a variable with this prefix for which `is_known` returns
-/// false. If `named` is true, the message contains the name of the variable.
+/// Returns an error if `is_known` rejects a variable with the given prefix. The message includes
+/// the variable's name if `named` is true.
 pub(crate) fn find_unknown(
     text: &str,
     prefix: VariablePrefix<'_>,
@@ -180,8 +179,8 @@ pub(crate) fn find_unknown(
     })
 }
 
-/// Returns an error if the text contains a variable for which `is_prohibited` returns true, such as
-/// an array in a field that must be a string. References to a single item of the array are allowed.
+/// Returns an error if the text references a prohibited variable, such as an array in a string
+/// field. References to individual array elements are allowed.
 pub(crate) fn find_prohibited(
     text: &str,
     prefix: VariablePrefix<'_>,
@@ -194,8 +193,8 @@ pub(crate) fn find_prohibited(
     })
 }
 
-/// Returns an error if the text refers to a complete object for which `is_prohibited` returns true.
-/// References to a single key of the object are allowed.
+/// Returns an error if the text references an entire object that `is_prohibited` matches.
+/// References to individual keys are allowed.
 pub(crate) fn find_prohibited_whole(
     text: &str,
     prefix: VariablePrefix<'_>,
@@ -206,8 +205,8 @@ pub(crate) fn find_prohibited_whole(
         .then(|| wrong_type_error(text))
 }
 
-/// Returns an error if the text contains a variable for which `must_be_isolated` returns true,
-/// together with other text. For example, an array can only replace a complete text.
+/// Returns an error if a variable that must stand alone, such as an array, is mixed with other
+/// text. `must_be_isolated` selects these variables.
 pub(crate) fn find_not_isolated(
     text: &str,
     prefix: VariablePrefix<'_>,

@@ -12,8 +12,8 @@ use super::measure::{Goal, Measure};
 use crate::command::{Result, cargo, run as run_command, target_dir};
 use crate::release_package::PROFILE;
 
-/// Builds Tenon, and measures a cluster with the program `tenon-bench`. `suite` is the name of the
-/// measurements, and `options` are passed to this program.
+/// Builds Tenon and runs the cluster benchmark `suite` with `tenon-bench`. `options` are passed to
+/// `tenon-bench`.
 pub fn run(suite: &str, options: &[String]) -> Result<Vec<Measure>> {
     run_command(cargo(&[
         "build",

@@ -14,7 +14,7 @@ use crate::release_package::PROFILE;
 
 /// The number of times that each value is measured. The median of these values is reported.
 const ROUNDS: usize = 10;
-/// The number of lines that a step prints when the speed of the output is measured.
+/// The number of lines that a step prints in the output throughput benchmark.
 const LINES: usize = 1_000_000;
 
 /// Builds Tenon and runs all measurements on this machine. `catalog` is a directory with Tasks for
@@ -113,7 +113,8 @@ impl Bench {
         })
     }
 
-    /// Measures one step and ten steps on the backend `containers`, relative to `docker run`.
+    /// Benchmarks runs of one and ten steps on the `containers` backend, with `docker run` as the
+    /// baseline.
     fn steps_in_containers(&self) -> Result<Vec<Measure>> {
         let mut measures = Vec::new();
         for (steps, name, goal) in [(1, "one", 0.15), (10, "ten", 0.05)] {
@@ -319,8 +320,8 @@ fn docker_run(argv: &[&str]) -> Command {
     command
 }
 
-/// Measures two values alternately, so that other load of the machine affects both equally. Returns
-/// the median of each value.
+/// Runs two benchmarks alternately, so that background load affects both equally. Returns the
+/// median of each.
 pub(super) fn in_turn(
     mut ours: impl FnMut() -> Result<f64>,
     mut theirs: impl FnMut() -> Result<f64>,
@@ -345,7 +346,7 @@ pub(super) fn millis(command: &mut Command) -> Result<f64> {
     Err(format!("{command:?} failed ({}): {stderr}", output.status))
 }
 
-/// Waits until a process ends. Returns its exit status, and the most memory in MB that it used.
+/// Waits for a process to exit. Returns its exit status and its peak memory usage in MB.
 fn wait_with_peak(child: &Child) -> Result<(ExitStatus, f64)> {
     let pid = i32::try_from(child.id()).map_err(|error| error.to_string())?;
     let mut status = 0;

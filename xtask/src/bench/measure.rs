@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use serde_json::{Value, json};
 
-/// A measured value, such as the duration of a run, with a value for comparison and a goal.
+/// A benchmark result, such as the duration of a run, with its baseline and goal.
 pub struct Measure {
     /// A description of what was measured.
     pub name: String,
@@ -13,8 +13,8 @@ pub struct Measure {
     pub value: f64,
     /// The unit of `value`, `rival` and `goal`.
     pub unit: Cow<'static, str>,
-    /// The value for comparison: a description of the same work without Tenon, and the value
-    /// measured for it.
+    /// The baseline for comparison: a description of the same work done without Tenon, and its
+    /// measured value.
     pub rival: Option<(String, f64)>,
     pub goal: Goal,
 }

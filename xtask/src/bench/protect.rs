@@ -11,8 +11,8 @@ const TASK: &str = "apiVersion: tekton.dev/v1\nkind: Task\nmetadata: {name: t}\n
                     workspaces: [{name: source}]\n  steps: [{name: s, image: x, script: 'true'}]\n";
 
 impl Bench {
-    /// Measures how long it takes to save two directories: 1,000 small files without changes, and
-    /// 10,000 larger files of which one in a hundred has changed.
+    /// Benchmarks saving a directory in two cases: 1,000 small unchanged files, and 10,000 larger
+    /// files of which 1% have changed.
     pub(super) fn saved_directories(&self) -> Result<Vec<Measure>> {
         let small = self.saved("a checkout of 1,000 files", 1000, 10_000, 0, 100.0)?;
         let large = self.saved("1 GB in 10,000 files, 1 % changed", 10_000, 100_000, 100, 500.0)?;

@@ -19,7 +19,7 @@ const TASK: &str = "apiVersion: tekton.dev/v1\nkind: Task\nmetadata: {name: test
                     steps: [{name: test, image: busybox, script: 'sleep 1'}]\n";
 
 impl Bench {
-    /// Measures how long the user waits for the result of a test that takes one second in Docker.
+    /// Measures the delay from saving a file to seeing the result of a one-second test in Docker.
     pub(super) fn save_to_result(&self) -> Result<Measure> {
         let project = self.dir.join("watched");
         for number in 0..FILES {
@@ -43,8 +43,8 @@ impl Bench {
     }
 }
 
-/// Saves a file several times. Returns for each save the milliseconds until Tenon has printed the
-/// result and waits for changes again.
+/// Saves a file repeatedly. For each save, returns the milliseconds until Tenon has printed the
+/// result and resumed watching.
 fn measure_saves(tenon: &mut Child, file: &Path) -> Result<Vec<f64>> {
     let stderr = tenon.stderr.take().ok_or("the stderr of tenon is not a pipe")?;
     let mut notes = BufReader::new(stderr).lines().map_while(std::io::Result::ok);

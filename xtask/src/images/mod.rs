@@ -102,7 +102,7 @@ fn build_image(recipe: &Recipe, version: &str) -> Result {
     Ok(())
 }
 
-/// Returns the tag of a test image, which no image from another source has.
+/// Returns the tag for a test image. The tag never collides with images from other sources.
 fn test_tag(recipe: &Recipe) -> String {
     format!("tenon-test/{}", recipe.name)
 }

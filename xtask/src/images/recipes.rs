@@ -26,7 +26,7 @@ pub struct Recipe {
     pub tools: StandardTools,
     /// Dockerfile instructions that configure the image.
     pub config: &'static [&'static str],
-    /// Makes the last changes to the root directory.
+    /// A hook that makes final adjustments to the image's root file system.
     pub finish: fn(&RootDirectory) -> Result,
 }
 
@@ -70,7 +70,7 @@ const DISTRIBUTION_TOOLS: &[&str] = &[
     "util-linux",
 ];
 
-/// All images.
+/// The recipes for all test images.
 pub const RECIPES: [Recipe; 10] = [
     Recipe {
         name: "busybox",

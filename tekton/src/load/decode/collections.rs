@@ -41,8 +41,7 @@ impl<'de> SeqAccess<'de> for Items<'de, '_> {
     }
 }
 
-/// Provides the entries of a YAML mapping to serde, one after another. The author of the document
-/// can choose the keys.
+/// Feeds the entries of a YAML mapping with user-defined keys to serde.
 pub(super) struct Entries<'de, 'c> {
     parent: Decoder<'de, 'c>,
     entries: std::slice::Iter<'de, Entry>,

@@ -108,23 +108,24 @@ struct Context<'c> {
     mode: DecodeMode,
     text: &'c str,
     found: RefCell<Vec<Finding>>,
-    /// Unknown fields that need a help text. Each number is the index of the error in `found`.
+    /// The indexes in `found` of the unknown-field errors that still need a help text.
     unexplained_fields: RefCell<Vec<usize>>,
     v1beta1_fields: RefCell<Vec<String>>,
 }
 
 impl Context<'_> {
-    /// Returns true if there is room for another error. `aborts` is true if Tekton's decoder stops
-    /// at the error. The first such error is always added, because it is the one that Tekton
-    /// reports.
+    /// Returns true if another error can be recorded without exceeding the limit.
+    ///
+    /// `aborts` marks an error at which Tekton's decoder would stop. The first such error is always
+    /// recorded, because Tekton reports it.
     fn wants(&self, aborts: bool) -> bool {
         let found = self.found.borrow();
         found.len() < MAX_FINDINGS || aborts && !found.iter().any(|found| found.aborts)
     }
 }
 
-/// The error type that serde requires. Errors in documents do not use it, because decoding
-/// continues after them.
+/// A placeholder error type required by serde. Document errors are collected separately, so that
+/// decoding can continue.
 #[derive(Debug)]
 struct DeserializeError(String);
 

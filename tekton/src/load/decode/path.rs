@@ -1,8 +1,8 @@
 //! The path from the root of a document to a value. It is a linked list on the stack, which is only
 //! converted to text for an error message.
 
-/// The position of a value in a document, such as `spec.steps[0].image`. Each part refers to the
-/// part before it.
+/// The path to a value in a document, such as `spec.steps[0].image`, stored as a linked list of
+/// segments.
 pub(super) enum Path<'p> {
     Root,
     /// A field of a Tekton or Kubernetes type, such as `steps`.
@@ -47,8 +47,8 @@ impl Path<'_> {
         }
     }
 
-    /// Returns true if fields at this path can have any upper and lower case. Kubernetes rejects
-    /// wrong case in most fields, but Tekton's schemas do not describe all of them.
+    /// Returns true if Tekton's schemas do not cover this path, so that field names are matched
+    /// case-insensitively. Elsewhere, Kubernetes rejects names with the wrong case.
     pub(super) fn is_schemaless(&self) -> bool {
         match self {
             Path::Root => false,

@@ -7,8 +7,8 @@ use serde::forward_to_deserialize_any;
 use super::DeserializeError;
 use crate::load::go;
 
-/// A deserializer that only records the type of a list's items, for error messages. The first field
-/// receives the name of the type in Go. The second one is the Go package of Tekton's types.
+/// A dummy deserializer that finds the Go type name of a list's elements, for error messages. The
+/// first field receives the type name. The second is the Go package of Tekton's types.
 pub(super) struct ElementProbe<'p>(pub(super) &'p mut String, pub(super) &'static str);
 
 impl<'de> SeqAccess<'de> for ElementProbe<'_> {

@@ -24,8 +24,8 @@ impl Decoder<'_, '_> {
         }
     }
 
-    /// Adds a warning if the value of a param is not the text in the file. For example, YAML reads
-    /// `yes` without quotes as `true`.
+    /// Warns if YAML changes a param value during parsing. For example, an unquoted `yes` becomes
+    /// `true`.
     pub(super) fn warn_about_param_type(&self) {
         let (at, message) = match &self.node.value {
             Value::Seq(items) => (

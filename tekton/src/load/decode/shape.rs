@@ -17,8 +17,7 @@ struct ContainedStruct {
     fields: Vec<&'static str>,
 }
 
-/// Maximum number of levels between the place of an unknown field and the place that the help text
-/// suggests.
+/// Maximum number of nesting levels between a misplaced field and the location suggested for it.
 const MAX_DISTANCE: usize = 3;
 
 impl StructTree {
@@ -59,8 +58,8 @@ impl StructTree {
         }
     }
 
-    /// Returns a help text if the unknown field at the end of `path` exists in a struct nearby, and
-    /// was probably meant for it.
+    /// Suggests the correct location for an unknown field that is valid in a nearby struct. `path`
+    /// ends with the unknown field.
     pub(super) fn help(&self, path: &str) -> Option<String> {
         let (owner, key) = path.rsplit_once('.').unwrap_or(("", path));
         let at = self.find(owner)?;
@@ -89,8 +88,8 @@ impl StructTree {
         std::iter::successors(Some(part), up).collect()
     }
 
-    /// Returns how far two structs are apart: the number of levels between them, and how many of
-    /// these lead down. Returns `None` if they are too far apart for a suggestion.
+    /// Returns the distance between two structs in the type tree as (total levels, levels
+    /// downward). Returns `None` if they are too far apart for a suggestion.
     fn distance(&self, from: usize, to: usize, key: &str) -> Option<(usize, usize)> {
         // All items of lists have these fields, so suggestions inside lists are less likely to be
         // right.

@@ -152,7 +152,7 @@ impl<'de> Deserializer<'de> for TypeRecorder<'_> {
     }
 }
 
-/// Requests the type of each field of a struct, so that the type can be recorded.
+/// Walks the fields of a struct to record their types.
 struct Fields<'s> {
     probe: TypeRecorder<'s>,
     name: &'static str,
@@ -189,7 +189,7 @@ impl<'de> MapAccess<'de> for Fields<'_> {
     }
 }
 
-/// A list or mapping with exactly one item, which is sufficient to record the type of its items.
+/// A dummy list or mapping with one item, used to discover the item type.
 struct SingleItem<'s>(Option<TypeRecorder<'s>>);
 
 impl<'de> SeqAccess<'de> for SingleItem<'_> {
