@@ -16,9 +16,11 @@ use crate::{Handle, settings};
 /// The kind under which the cluster stores policies that decide which signed Tasks and Pipelines
 /// are trusted.
 pub const POLICY_KIND: &str = "VerificationPolicy";
-/// The annotation of policies that a run has got from the cluster, and not from its own files.
+/// The annotation that marks a policy as inherited from the cluster, rather than defined in the
+/// run's own files.
 const CLUSTER_POLICY_ANNOTATION: &str = "tenon.dev/of-cluster";
-/// The first line of a public key. Other values in Secrets are never copied into a run.
+/// The PEM header that identifies a public key. Secret values without it are never copied into a
+/// run.
 const PUBLIC_KEY_HEADER: &str = "-----BEGIN PUBLIC KEY-----";
 
 fn to_source(object: &Value) -> Source {
@@ -39,9 +41,9 @@ pub fn check(object: &Value) -> Result<(), String> {
     trusted::policies(&sources).map(drop)
 }
 
-/// Adds the cluster's current VerificationPolicies and settings to the feature flags of a run. They
-/// replace those that the run has got from the cluster before. Policies that the run itself
-/// contains can only make the verification stricter. Blocks the thread while it reads files.
+/// Adds the cluster's current VerificationPolicies and settings to a run's feature flags, replacing
+/// any that were added earlier. The run's own policies can only make verification stricter. Blocks
+/// the thread while reading files.
 pub fn add_cluster_policies(node: &Handle, flags: &mut FeatureFlags) -> Result<()> {
     // Settings are validated before they are stored, but another version of Tenon may have stored
     // settings that this one does not know.

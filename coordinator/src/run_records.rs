@@ -12,8 +12,8 @@ use crate::node::EventSource;
 
 /// Approximate number of bytes that are read from the event log at once.
 const BATCH_BYTES: usize = 256 << 10;
-/// Two ranges of records are read together if at most this many other records lie between them.
-/// This is faster than two reads.
+/// The largest gap, in records, across which two ranges are merged into a single read. One larger
+/// read is faster than two small ones.
 const MAX_GAP: u64 = 16;
 
 /// Reads the records of one run from the event log. The methods block the thread.
@@ -23,8 +23,8 @@ pub struct RunRecords {
 }
 
 impl RunRecords {
-    /// Returns the index ranges of the records that belong to the run, beginning with the record
-    /// `from`. Ranges that are close together form a group, which is read at once.
+    /// Returns the index ranges of the run's records, starting at record `from`. Nearby ranges are
+    /// grouped so that each group takes a single read.
     fn group_ranges(&self, from: u64) -> Result<Vec<Vec<(u64, u64)>>> {
         let visible = *self.source.visible().borrow();
         let mut stretches: Vec<Vec<(u64, u64)>> = Vec::new();

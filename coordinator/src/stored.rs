@@ -14,8 +14,8 @@ use crate::{Handle, blocking};
 pub struct StoredValue<T> {
     /// The object, or `None` if it cannot be parsed because a newer release has stored it.
     pub value: Option<T>,
-    /// The version of the stored object. A change must contain it, so that it cannot overwrite the
-    /// change of another client.
+    /// The version of the stored object. Updates must include it, so that they cannot overwrite a
+    /// concurrent change.
     pub version: u64,
 }
 

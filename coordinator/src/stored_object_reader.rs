@@ -39,8 +39,8 @@ impl<'a> StoredObjectReader<'a> {
         self.namespaces.is_empty() || self.namespaces.contains(namespace)
     }
 
-    /// Returns the value of a result. If the result is an error, returns an empty value instead,
-    /// and keeps the error for [`StoredObjectReader::check`].
+    /// Unwraps `result`, or returns the default value on error. The error is saved for
+    /// [`StoredObjectReader::check`].
     fn found<T: Default>(&mut self, result: Result<T>) -> T {
         result.unwrap_or_else(|fault| {
             self.fault = Some(fault);

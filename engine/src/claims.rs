@@ -20,8 +20,8 @@ use crate::{AttemptId, RunId};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Files {
-    /// The PersistentVolumeClaim has no important files yet, because no task that could write to it
-    /// has ended. The next agent can start with an empty directory.
+    /// The PersistentVolumeClaim has no files worth keeping, because no task with write access has
+    /// finished yet. The next agent can start with an empty directory.
     #[default]
     None,
     /// The snapshot with this ID contains the files of all tasks that have ended.
@@ -38,9 +38,10 @@ pub struct Claim {
     /// The agent that has the newest files of the PersistentVolumeClaim. Empty if no agent has used
     /// the claim yet.
     pub home: String,
-    /// The run in whose directory the agent stores the PersistentVolumeClaim. `None` in data from
-    /// older versions. The claim then belongs to the earlier run from [`crate::rerun::Claims`] or,
-    /// if there is none, to the current run.
+    /// The run under whose directory the agent stores the PersistentVolumeClaim.
+    ///
+    /// `None` in data from older versions. In that case, the owner is the earlier run in
+    /// [`crate::rerun::Claims`] if there is one, and the current run otherwise.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<RunId>,
     /// A counter that increases each time the PersistentVolumeClaim moves to another agent,
@@ -102,9 +103,8 @@ impl Claim {
         }
     }
 
-    /// Records where the files of the PersistentVolumeClaim are after a task that could write to it
-    /// has ended.
-    /// `counts` is false if the task will run again, so that its changes do not matter.
+    /// Updates the location of the claim's files after a task with write access has ended. `counts`
+    /// is false if the task will run again, which makes its changes irrelevant.
     pub(crate) fn record_end(&mut self, used: Option<&WorkspaceUse>, counts: bool) {
         match used.and_then(|used| used.saved.as_ref()) {
             Some(saved) => self.files = Files::Saved(saved.snapshot.clone()),
@@ -137,12 +137,12 @@ pub struct ClaimUse {
     /// The run in whose directory the agent stores the PersistentVolumeClaim. For a rerun, this can
     /// be the earlier run.
     pub owner: RunId,
-    /// A counter that increases each time the PersistentVolumeClaim moves to another agent,
-    /// starting at 1. If the agent has a directory of the claim with another number, the directory
-    /// is outdated. 0 in data from older versions.
+    /// The generation of the PersistentVolumeClaim, which starts at 1 and increases with each move
+    /// to another agent. A directory from a different generation is outdated. 0 in data from older
+    /// versions.
     pub moves: u64,
-    /// The files with which the PersistentVolumeClaim starts if the agent does not have its
-    /// directory yet.
+    /// The initial content of the PersistentVolumeClaim, used if the agent has no directory for it
+    /// yet.
     pub files: Files,
     /// Whether the attempt can change the files of the PersistentVolumeClaim.
     pub writes: bool,
@@ -157,16 +157,16 @@ pub struct ClaimUse {
 pub(crate) struct RunClaims(BTreeMap<String, Claim>);
 
 impl RunClaims {
-    /// Creates the PersistentVolumeClaims of a rerun from those of the earlier run, so that the
-    /// rerun can use their files.
+    /// Initializes a rerun's PersistentVolumeClaims from the earlier run's claims, so that their
+    /// files are reused.
     pub(crate) fn from_earlier_run(mut claims: BTreeMap<String, Claim>) -> RunClaims {
         claims.values_mut().for_each(|claim| claim.users.clear());
         RunClaims(claims)
     }
 
-    /// Adds the PersistentVolumeClaims that start with the files of a snapshot. Claims from an
-    /// earlier run are not replaced. `uid` is the UID of the run object, from which the names of
-    /// the claims are generated.
+    /// Adds the PersistentVolumeClaims whose initial content comes from a snapshot. Claims
+    /// inherited from an earlier run are kept. `uid` is the run object's UID, from which claim
+    /// names are derived.
     pub(crate) fn add_initial_snapshots(
         &mut self,
         namespace: &str,
@@ -210,8 +210,8 @@ impl RunClaims {
         self.0.insert(key, Claim { home, owner: None, moves: 0, files, users });
     }
 
-    /// Replaces the files of a PersistentVolumeClaim that no task is using with a snapshot. The
-    /// next agent that uses the claim restores this snapshot.
+    /// Replaces the content of an idle PersistentVolumeClaim with a snapshot. The next agent to use
+    /// the claim restores that snapshot.
     pub(crate) fn replace_files(&mut self, namespace: &str, name: &str, snapshot: &str) {
         let key = claim_key(namespace, name);
         if !self.contains(&key) {
@@ -274,8 +274,8 @@ impl RunClaims {
         }
     }
 
-    /// Records where the files of these PersistentVolumeClaims are after a task that could write to
-    /// them has ended. See [`Claim::record_end`].
+    /// Updates the location of these claims' files after a task with write access has ended. See
+    /// [`Claim::record_end`].
     pub(crate) fn record_end(
         &mut self,
         namespace: &str,

@@ -184,8 +184,8 @@ impl Submission {
         Ok(whole)
     }
 
-    /// Removes the tasks that do not run again in a rerun, because they succeeded in the earlier
-    /// run. Their results are substituted in the remaining tasks.
+    /// Removes the tasks that a rerun skips because they already succeeded. Their earlier results
+    /// are substituted into the remaining tasks.
     fn remove_kept_tasks(&self, spec: &mut PipelineSpec) {
         let Some(keep) = self.rerun.as_ref().map(|rerun| &rerun.keep).filter(|it| !it.is_empty())
         else {
@@ -228,8 +228,8 @@ impl Submission {
         spec.results.retain(|it| !in_value(&it.value).iter().any(|it| is_kept(&it.pipeline_task)));
     }
 
-    /// Replaces a PipelineTask's reference to a Task by the content of the Task. `applied` is the
-    /// same PipelineTask after the substitution of the run's params.
+    /// Inlines the Task that a PipelineTask references. `applied` is the same PipelineTask with the
+    /// run's params substituted.
     fn embed(
         &self,
         task: &mut PipelineTask,
@@ -268,8 +268,8 @@ impl Submission {
         Ok(())
     }
 
-    /// Replaces the references to StepActions in steps by the content of the StepActions. `rows`
-    /// contains the params of each TaskRun.
+    /// Inlines the StepActions that the steps reference. `rows` holds the params of each TaskRun,
+    /// one per matrix combination.
     fn embed_steps(
         &self,
         spec: &mut TaskSpec,
@@ -330,8 +330,8 @@ impl Submission {
     }
 }
 
-/// Removes the status with which the run was created as pending. The run is only sent to the
-/// Kubernetes cluster when it can start.
+/// Clears a run's pending status, since a run is only sent to the Kubernetes cluster once it can
+/// start.
 fn clear_pending_status(status: &mut String) {
     if matches!(status.as_str(), "PipelineRunPending" | "TaskRunPending") {
         status.clear();
@@ -364,9 +364,9 @@ fn remove_tenon_selectors(template: Option<&mut PodTemplate>) {
 }
 
 impl Requirements {
-    /// Removes all requirements that the Kubernetes cluster handles itself, such as resources,
-    /// images, volumes and permissions. Only the requirements for the agent that sends the run to
-    /// the cluster remain.
+    /// Keeps only the requirements for the agent that forwards the run to Kubernetes. The
+    /// Kubernetes cluster itself handles the rest, such as resources, images, volumes and
+    /// permissions.
     pub(crate) fn for_cluster_run(self) -> Requirements {
         let Requirements { namespace, mut node_selector, priority, .. } = self;
         node_selector.retain(|key, _| key.starts_with(TENON_PREFIX));
@@ -385,8 +385,8 @@ pub struct DelegatedTask {
 }
 
 impl Run {
-    /// Adds to the requirements of an attempt which agent has already sent the run to its
-    /// Kubernetes cluster, and whether the agent must be able to copy files there.
+    /// Adds the requirements for a run on Kubernetes: the agent that already forwarded the run, and
+    /// whether the agent must be able to copy files to the cluster.
     pub(crate) fn cluster_run_requirements(&self, mut needs: Requirements) -> Requirements {
         if self.claims.iter().next().is_some() {
             needs.node_selector.insert(CLUSTER_FILES_LABEL.to_owned(), "true".to_owned());
@@ -394,8 +394,8 @@ impl Run {
         Requirements { home: self.delegate.clone(), ..needs }
     }
 
-    /// Returns the request to cancel the run on its Kubernetes cluster. `None` if the run does not
-    /// have to end early.
+    /// Returns the work item that cancels the run on its Kubernetes cluster, or `None` if no
+    /// cancellation is needed.
     pub(crate) fn cancellation_work(&self) -> Option<Work> {
         let agent = self.delegate.clone().filter(|_| !self.is_over())?;
         let mode = match &self.pipeline {

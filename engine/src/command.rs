@@ -39,8 +39,8 @@ pub enum Command {
         /// The name of the agent that will run the attempt.
         agent: String,
     },
-    /// Applies an agent's report about an attempt. The engine ignores the report if the attempt has
-    /// since been assigned again.
+    /// Applies an agent's report about an attempt. The report is ignored if the attempt has since
+    /// been reassigned.
     Report {
         /// The time at which the coordinator received the report, by the coordinator's clock. The
         /// report itself contains the time by the agent's clock.
@@ -102,18 +102,16 @@ pub enum Command {
         /// The pending run to start.
         run: RunId,
     },
-    /// Provides the Tasks and Pipelines that a run fetches from remote sources. The run then
-    /// starts, or waits for its concurrency group. The command has no effect on runs that do not
-    /// wait for such objects.
+    /// Supplies the remote Tasks and Pipelines that were fetched for a run. The run then starts or
+    /// queues in its concurrency group. Ignored if the run is not waiting for remote objects.
     Resolve {
         /// The time at which the last object was fetched.
         time: Time,
         /// The submission with the fetched objects. It replaces the run's original submission.
         submission: Box<Submission>,
     },
-    /// Records that the Tasks or Pipelines that a run refers to could not be fetched from their
-    /// remote sources. The run continues to wait, because the leader retries. Users see the message
-    /// in a `run-queued` event.
+    /// Records a failure to fetch a run's remote Tasks or Pipelines. The run keeps waiting while
+    /// the leader retries. The message is shown in a `run-queued` event.
     Unresolved {
         /// The time at which fetching the remote objects failed.
         time: Time,
@@ -122,8 +120,8 @@ pub enum Command {
         /// The error message from fetching the remote objects, which is shown to users.
         message: String,
     },
-    /// Records why no agent can currently run an attempt. Users see a new reason in a `task-queued`
-    /// event.
+    /// Records why no agent can currently run an attempt. When the reason changes, a `task-queued`
+    /// event is emitted.
     Defer {
         /// The time at which the scheduler found no suitable agent.
         time: Time,
@@ -218,8 +216,8 @@ pub struct Submission {
     /// is rejected, because it would wait forever.
     #[serde(default)]
     pub can_be_released: bool,
-    /// For each reference to a remote Task, Pipeline or StepAction, where it was found or why it
-    /// could not be used. The key is [`Reference::key`](crate::resolved::Reference::key).
+    /// The outcome of resolving each remote Task, Pipeline or StepAction: its origin, or an error.
+    /// Keyed by [`Reference::key`](crate::resolved::Reference::key).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub resolved: BTreeMap<String, ResolvedReference>,
     /// Whether the run must wait until the leader has fetched the remote Tasks and Pipelines that
@@ -242,8 +240,8 @@ pub enum RunObject {
 }
 
 impl Submission {
-    /// Returns the IDs of the snapshots with which workspaces of the run start. For example, a
-    /// snapshot contains a directory that the user has uploaded.
+    /// Returns the IDs of the snapshots that provide the initial content of the run's workspaces,
+    /// such as a directory uploaded by the user.
     pub fn snapshots(&self) -> impl Iterator<Item = &str> {
         initial_snapshots(self.run.workspaces()).map(|(_, snapshot)| snapshot)
     }

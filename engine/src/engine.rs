@@ -87,12 +87,11 @@ impl Engine {
 
     /// Applies a command and returns the resulting events.
     ///
-    /// A command that is no longer relevant has no effect and causes no events. Examples are a
-    /// late report from an agent that was replaced, or a command for a run that is unknown or has
-    /// ended.
+    /// Stale commands are ignored and produce no events. Examples are a late report from a replaced
+    /// agent, or a command for an unknown or finished run.
     ///
-    /// If the time of a command is earlier than that of a previous one, the engine uses the later
-    /// time for the run.
+    /// A run's time never goes backwards: a command with an older timestamp is applied at the
+    /// latest time seen for the run.
     pub fn apply(&mut self, command: Command) -> Vec<Event> {
         let now = command.time().clamp_to_valid();
         let mut log = EventBuffer::starting_at(self.next_seq);
@@ -189,9 +188,11 @@ impl Engine {
         }
     }
 
-    /// Creates an event that does not belong to a run, such as `agent-up`. `fill` sets the fields
-    /// of the event, except for its kind, time and sequence number. All replicas must call this
-    /// function between the same commands, so that they assign the same sequence numbers.
+    /// Creates a cluster-level event, such as `agent-up`. `fill` sets all fields except the kind,
+    /// time and sequence number.
+    ///
+    /// All replicas must call this at the same point in the command sequence, so that their
+    /// sequence numbers match.
     pub fn create_cluster_event(
         &mut self,
         kind: Kind,
@@ -231,12 +232,11 @@ impl Engine {
         work
     }
 
-    /// Returns all runs that may have changed since the last call, including removed runs but not
-    /// imported ones.
+    /// Returns the runs that may have changed since the last call. Removed runs are included;
+    /// imported runs are not.
     ///
-    /// Pending work only changes for these runs. A caller that caches the pending work of all runs
-    /// therefore needs to update only these. The engine stores the IDs until the next call, so the
-    /// caller must call this function regularly.
+    /// A caller that caches pending work only needs to refresh these runs. Call this regularly,
+    /// because the IDs accumulate until the next call.
     pub fn take_changed(&mut self) -> BTreeSet<RunId> {
         std::mem::take(&mut self.changed)
     }
@@ -311,8 +311,8 @@ impl Engine {
         std::mem::take(&mut self.moved)
     }
 
-    /// Returns the run in whose directory agents store the PersistentVolumeClaims of `run`. This is
-    /// `run` itself, unless a rerun continues to use the claims of an earlier run.
+    /// Returns the run under whose directory agents store the PersistentVolumeClaims of `run`. This
+    /// is `run` itself, except for a rerun that reuses an earlier run's claims.
     pub fn claims_run(&self, run: RunId) -> Option<RunId> {
         self.runs.get(&run).map(Run::claims_run)
     }
@@ -329,9 +329,8 @@ impl Engine {
         self.runs.get(&run).map(|run| &run.header.trace)
     }
 
-    /// Returns the W3C `traceparent` for each container of an attempt, with which programs in the
-    /// container can continue the trace of the run. The keys have the form `step-NAME` or
-    /// `sidecar-NAME`.
+    /// Returns the W3C `traceparent` of each container in an attempt, keyed by `step-NAME` or
+    /// `sidecar-NAME`. Programs in the container use it to continue the run's trace.
     pub fn traceparents(&self, attempt: &AttemptId) -> BTreeMap<String, String> {
         let (Some(trace), Some(pod)) = (self.trace_of(attempt.run), self.pod(attempt)) else {
             return BTreeMap::new();
@@ -369,9 +368,9 @@ impl Engine {
         Some(explanation)
     }
 
-    /// Returns whether a `when` expression of the run contains `text`, after the known params and
-    /// results have been substituted. The coordinator does not hide the value of a Secret that is
-    /// compared in this way.
+    /// Returns whether any `when` expression of the run contains `text`, after substituting known
+    /// params and results. The coordinator does not mask Secret values that are used in such
+    /// comparisons.
     pub fn compares_with(&self, run: RunId, text: &str) -> bool {
         let run = self.runs.get(&run);
         let inner = run.into_iter().flat_map(|run| run.inner.iter().filter_map(|it| it.pipeline()));

@@ -130,8 +130,8 @@ pub struct Event {
     /// for `task-end` and `task-retry`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tests: Option<Box<TestSummary>>,
-    /// The duration of the task in milliseconds, from the time when its first attempt began to wait
-    /// for an agent. Set for `task-end`.
+    /// The total duration of the task in milliseconds, measured from when its first attempt started
+    /// waiting for an agent. Set for `task-end`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub task_duration_ms: Option<i64>,
     /// The snapshots that were saved and restored for the PersistentVolumeClaims of the task. Set
@@ -228,9 +228,9 @@ impl Event {
     }
 }
 
-/// Returns the name under which all runs of the same pipeline are grouped. This is `own`, the name
-/// of the Pipeline or Task. Inline definitions have no name, so the name of the run is used without
-/// the suffix that `generateName` added.
+/// Returns the name used to group runs of the same pipeline. This is normally `own`, the name of
+/// the Pipeline or Task. For an inline definition, it is the run's name without the `generateName`
+/// suffix.
 pub fn pipeline_name<'n>(own: Option<&'n str>, run: &'n str) -> &'n str {
     // For an inline definition, `own` is empty or the name of the run.
     let own = own.filter(|own| !own.is_empty() && *own != run);

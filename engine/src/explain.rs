@@ -93,8 +93,8 @@ pub struct TaskExplanation {
 pub enum TaskState {
     /// The task waits for other tasks of the Pipeline to end.
     Waiting,
-    /// The task waits because the run has reached its limit of parallel attempts, or because an
-    /// identical task is running whose result it may use.
+    /// The task is queued. Either the run has reached its parallelism limit, or the task is waiting
+    /// to reuse the result of an identical running task.
     Queued,
     /// The task waits for a suitable agent.
     Unplaced,
@@ -132,7 +132,7 @@ pub struct TaskRunExplanation {
     pub attempt: u32,
     /// The maximum number of attempts: the first one and all retries.
     pub attempts: u32,
-    /// How often the current attempt has been assigned to an agent. The number increases if an
+    /// The number of times the current attempt has been assigned to an agent. It increases when an
     /// infrastructure failure interrupts the attempt.
     pub placement: u32,
     /// The agent that executes the current attempt, or executed it last.
@@ -269,8 +269,8 @@ impl Run {
         TaskExplanation { task, finally, state, status, message, waiting_on, task_runs }
     }
 
-    /// Describes the TaskRuns of a PipelineTask's child. If the child is a PipelineRun, these are
-    /// the TaskRuns that it contains.
+    /// Describes the TaskRuns behind one child of a PipelineTask. For a child PipelineRun,
+    /// describes all TaskRuns inside it.
     fn explain_child(&self, memo: &TaskCache, child: Child) -> Vec<TaskRunExplanation> {
         match child {
             Child::TaskRun(index) => vec![self.explain_task_run(memo, &self.task_runs[index])],
@@ -358,8 +358,8 @@ impl Run {
     }
 }
 
-/// Summarizes the TaskRuns of a task with a matrix: the state of the most advanced active TaskRun,
-/// and a message with the number of TaskRuns that have ended.
+/// Summarizes the TaskRuns of a matrix task. Returns the state of the active TaskRun that has
+/// progressed furthest, and a message saying how many have ended.
 fn most_advanced(task_runs: &[TaskRunExplanation]) -> (TaskState, String) {
     let on = task_runs.iter().filter(|task_run| task_run.state != TaskState::Ended);
     let Some(first) = on.max_by_key(|task_run| task_run.state) else {

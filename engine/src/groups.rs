@@ -11,8 +11,8 @@ pub(crate) type GroupId = (String, String);
 /// Whether a run of a concurrency group is running or waiting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum GroupState {
-    /// The run waits because the group is full. Among the waiting runs, the one with the lowest
-    /// number starts first.
+    /// The run is queued because the group is full. The value is its sort key; the lowest starts
+    /// first.
     Waits(i64),
     /// The run has started and counts towards the limit of the group.
     Runs,
@@ -23,8 +23,8 @@ pub(crate) enum GroupState {
 pub(crate) struct Group {
     /// The runs of the group that have started and not ended.
     pub(crate) running: BTreeSet<RunId>,
-    /// The runs that wait because the group is full, with the number that determines their order.
-    /// The run with the lowest number starts first.
+    /// The runs queued because the group is full, each with its sort key. The lowest key starts
+    /// first.
     pub(crate) waiting: BTreeSet<(i64, RunId)>,
 }
 
@@ -36,8 +36,8 @@ pub(crate) struct Groups {
 }
 
 impl Groups {
-    /// Records that a run has joined or left a concurrency group, or has started. Returns the group
-    /// in which another run may now be able to start.
+    /// Updates a run's membership and state in its concurrency group. Returns the group if a
+    /// waiting run may now be able to start there.
     pub(crate) fn set(
         &mut self,
         run: RunId,

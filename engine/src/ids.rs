@@ -7,8 +7,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-/// The ID of a run. It is a ULID, which begins with the time, so that sorting by ID sorts runs by
-/// the time of their submission.
+/// The ID of a run. It is a ULID, so IDs sort by submission time.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -28,8 +27,8 @@ impl std::str::FromStr for RunId {
     }
 }
 
-/// The ID of an attempt on one agent. If the attempt gets a new agent, it gets a new ID, so that
-/// the coordinator can ignore late reports from the old agent.
+/// Identifies an attempt together with its assignment to an agent. Reassigning the attempt changes
+/// the ID, so the coordinator can ignore late reports from the old agent.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct AttemptId {
     pub run: RunId,
@@ -37,8 +36,8 @@ pub struct AttemptId {
     pub task_run: String,
     /// The number of the attempt, starting at 1. It increases with each retry of the task.
     pub attempt: u32,
-    /// How often the attempt has been assigned to an agent, including this time. The number
-    /// increases when the attempt gets a new agent after an infrastructure failure.
+    /// The number of times the attempt has been assigned to an agent, including this assignment. It
+    /// increases on reassignment after an infrastructure failure.
     pub placement: u32,
 }
 

@@ -8,8 +8,8 @@ const MAX_PULLS: usize = 50;
 /// The longest duration that the engine accepts from an agent, in milliseconds: 30 days.
 const MAX_DURATION_MS: i64 = 30 * 86_400_000;
 
-/// What an agent did for an attempt before its first step. Agents only report this if it took at
-/// least a second or if images were pulled.
+/// A summary of the setup work that an agent did before an attempt's first step. It is only
+/// reported if the setup took at least a second or pulled images.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Preparation {
@@ -20,7 +20,7 @@ pub struct Preparation {
     pub pulls: Vec<Pull>,
 }
 
-/// The pull of an image, because the agent did not have it or had to check for a newer version.
+/// An image pull, done because the image was missing on the agent or had to be checked for updates.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Pull {
@@ -33,8 +33,8 @@ pub struct Pull {
 }
 
 impl Preparation {
-    /// Limits the number of pulls and all durations to plausible values, because agents can send
-    /// wrong ones.
+    /// Clamps the number of pulls and all durations to plausible ranges, since agents may report
+    /// bad values.
     pub(crate) fn limit_values(&mut self) {
         self.pulls.truncate(MAX_PULLS);
         let pulls = self.pulls.iter_mut();

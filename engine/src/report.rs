@@ -17,8 +17,8 @@ pub enum Report {
         /// The time at which the agent accepted the attempt, by the agent's clock.
         time: Time,
     },
-    /// The command of a step has started. The step's container can be older, because the agent
-    /// creates all containers of an attempt in advance.
+    /// A step's command has started. Its container may have been created earlier, because the agent
+    /// creates all containers up front.
     StepStarted {
         /// The start time of the command, by the agent's clock.
         time: Time,
@@ -35,8 +35,8 @@ pub enum Report {
         sidecar: bool,
         /// The number of lines in `chunk`.
         lines: u32,
-        /// The output lines, encoded by `tenon_journal::output`. They are not part of the JSON,
-        /// because they are stored next to it as bytes.
+        /// The output lines, encoded by `tenon_journal::output`. They are stored as raw bytes
+        /// alongside the JSON, not inside it.
         #[serde(skip)]
         chunk: Vec<u8>,
     },
@@ -102,8 +102,8 @@ pub enum Report {
 }
 
 impl Report {
-    /// Corrects times and durations that cannot be true, because the clock of an agent can be
-    /// wrong. Impossible times are replaced by `now`, the time of the coordinator.
+    /// Corrects implausible times and durations, since an agent's clock may be wrong. Implausible
+    /// times are replaced with `now`, the coordinator's time.
     pub(crate) fn correct_times(&mut self, now: Time) {
         let believe = |time: &mut Time| {
             if time.clamp_to_valid() != *time {
@@ -278,8 +278,8 @@ pub enum Outcome {
         /// The error message, which also says how to fix the problem.
         message: String,
     },
-    /// The agent ran no steps, because the attempt can use a cached result: its images are the same
-    /// as those of the cached result (see [`crate::Engine::cached_images`]).
+    /// The agent skipped all steps because a cached result applies. The agent's images match the
+    /// ones that produced that result (see [`crate::Engine::cached_images`]).
     Known,
     /// The attempt was interrupted by an infrastructure failure, such as a crashed Docker daemon or
     /// a full disk. Such failures do not use up the task's `retries`.

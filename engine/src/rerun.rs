@@ -41,8 +41,8 @@ pub struct Rerun {
 /// A task that succeeded in an earlier run and does not run again.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct KeptTask {
-    /// The run that executed the task. It can be older than the repeated run, if that one was a
-    /// rerun too.
+    /// The run that actually executed the task. In a chain of reruns, this may be older than the
+    /// run being repeated.
     pub ran_in: RunId,
     /// The value of `$(tasks.NAME.reason)` for this task.
     pub reason: String,
@@ -81,8 +81,8 @@ pub enum RerunError {
     /// The run is a single TaskRun, so it can only be repeated as a whole.
     #[error("the run is a single TaskRun: run it again completely")]
     TaskRun,
-    /// Only `finally` tasks failed, and the run belongs to a Kubernetes cluster. The rerun would
-    /// need a Pipeline without normal tasks, which Tekton does not allow.
+    /// Only `finally` tasks failed, and the run executes on Kubernetes. Rerunning them would need a
+    /// Pipeline with no regular tasks, which Tekton does not allow.
     #[error(
         "only finally tasks failed, and a Kubernetes cluster cannot run these alone: run everything again"
     )]
@@ -113,9 +113,8 @@ impl Rerun {
         Rerun { of, keep: BTreeMap::new(), claims: None }
     }
 
-    /// Creates a rerun that only repeats the failed tasks of a run and the tasks that depend on
-    /// them. `submission` is that of the earlier run. `objects` contains the final objects of that
-    /// run, as returned by [`crate::Engine::objects`].
+    /// Creates a rerun of only the failed tasks and their dependents. `submission` and `objects`
+    /// are the earlier run's submission and its final objects from [`crate::Engine::objects`].
     pub fn from_failed(submission: &Submission, objects: &[Object]) -> Result<Rerun, RerunError> {
         let Some(Object::PipelineRun(run)) = objects.first() else {
             return Err(match submission.run {
@@ -148,8 +147,8 @@ impl Rerun {
     }
 }
 
-/// Returns the tasks that do not have to run again: those that succeeded and do not depend on a
-/// task that must run again. `finally` tasks are not included.
+/// Returns the tasks that a rerun can skip. A task qualifies if it succeeded and none of its
+/// dependencies runs again. `finally` tasks never qualify.
 fn kept(
     submission: &Submission,
     run: &PipelineRun,
@@ -194,8 +193,8 @@ fn kept(
     keep
 }
 
-/// Returns whether a TaskRun used a volume or a directory. If it ran on a Kubernetes cluster, these
-/// files were deleted with the run.
+/// Returns whether a TaskRun has a workspace backed by a volume or directory. On a Kubernetes
+/// cluster, such files are deleted with the run.
 pub fn has_volume(task_run: &TaskRun) -> bool {
     task_run.spec.workspaces.iter().any(|it| {
         it.persistent_volume_claim.is_some()
@@ -249,16 +248,15 @@ fn succeeded(id: RunId, run: &PipelineRun, objects: &[Object]) -> BTreeMap<Strin
 }
 
 impl Submission {
-    /// Returns the run in whose directory agents store the PersistentVolumeClaims. This is the run
-    /// itself, unless a rerun continues to use the claims of an earlier run.
+    /// Returns the run under whose directory agents store the PersistentVolumeClaims. This is the
+    /// run itself, except for a rerun that reuses an earlier run's claims.
     pub fn claims_run(&self) -> RunId {
         let claims = self.rerun.as_ref().and_then(|rerun| rerun.claims.as_ref());
         claims.map_or(self.run_id, |claims| claims.run)
     }
 
-    /// Creates the submission of a rerun from that of the earlier run. The metadata from the API
-    /// server, the status and requests to cancel the run are removed. If the run has a
-    /// `generateName`, it gets a new name.
+    /// Derives a rerun's submission from the earlier run's submission. Server-set metadata, the
+    /// status and any cancellation request are removed. A run with `generateName` gets a new name.
     #[must_use]
     pub fn again(&self, run_id: RunId, rerun: Rerun) -> Submission {
         let mut new = Submission { run_id, rerun: Some(rerun), ..self.clone() };

@@ -62,8 +62,8 @@ pub struct Reference {
 }
 
 impl Reference {
-    /// Creates a reference to a remote object. If `params` is empty, `name` contains them in
-    /// Tekton's concise format, such as a URL.
+    /// Creates a reference to a remote object. If `params` is empty, they are parsed from `name`
+    /// using Tekton's concise resolver syntax, such as a URL.
     fn new(kind: &'static str, resolver: &str, name: &str, params: &[Param]) -> Reference {
         let params = match params.is_empty() && !name.is_empty() {
             true => concise_syntax::params(resolver, name),
@@ -173,14 +173,14 @@ fn set_context(with: &mut Replacements, of: &str, metadata: &ObjectMeta) {
     }
 }
 
-/// Converts Tekton's reference to a remote Task. All variables must already be substituted.
+/// Converts a Tekton `TaskRef` for a remote Task into a `Reference`. All variables must already be
+/// substituted.
 pub(crate) fn task_reference(reference: &TaskRef) -> Reference {
     Reference::new("Task", &reference.resolver, &reference.name, &reference.params)
 }
 
-/// Returns the reference from a step to a remote StepAction. The variables of the Task are
-/// substituted: `declared` contains its params with their defaults, and `given` contains the
-/// values.
+/// Returns a step's reference to a remote StepAction, with the Task's variables substituted.
+/// `declared` holds the Task's params and defaults, and `given` holds the supplied values.
 pub(crate) fn step_action_reference(
     reference: &StepRef,
     declared: &[ParamSpec],
@@ -273,13 +273,13 @@ impl Run {
     }
 }
 
-/// The maximum depth of nested Pipelines in which remote references are searched. A deeper nesting
-/// is probably a cycle, which causes an error when the run starts.
+/// The maximum Pipeline nesting depth to search for remote references. Deeper nesting is probably a
+/// cycle, which is reported when the run starts.
 const MAX_PIPELINE_DEPTH: usize = 16;
 
 impl Submission {
-    /// Returns the reference from the run object to its remote Pipeline or Task. `None` if the run
-    /// names an existing object or contains its specification.
+    /// Returns the run's reference to its remote Pipeline or Task. Returns `None` if the run refers
+    /// to one by name or embeds its spec.
     pub fn run_reference(&self) -> Option<Reference> {
         match &self.run {
             RunObject::PipelineRun(run) => {

@@ -81,8 +81,8 @@ impl SharedClaim {
         self.seat().is_none_or(|seat| seat.agent == agent || !seat.is_bound())
     }
 
-    /// Returns the ID that an agent uses as the name of the PersistentVolumeClaim's directory.
-    /// `moves` counts the moves of the claim between agents, so each move leads to a new directory.
+    /// Returns the ID under which an agent stores the claim's directory. The ID depends on `moves`,
+    /// the number of moves between agents, so each move gets a fresh directory.
     fn owner(&self, moves: u64) -> RunId {
         RunId(ulid::Ulid(self.id.0.0.wrapping_add(u128::from(moves))))
     }
@@ -243,8 +243,8 @@ impl SharedClaims {
         }
     }
 
-    /// Decides for each PersistentVolumeClaim of a waiting attempt whether its name refers to a
-    /// shared claim or to the run's own claim. The decision remains valid for the whole run.
+    /// Resolves each claim name of a waiting attempt to either a shared PersistentVolumeClaim or
+    /// the run's own claim. The binding holds for the rest of the run.
     fn bind_claim_names(&mut self, run: &mut Run, index: usize) {
         let needs = run.task_runs[index].requirements().clone();
         for name in &needs.claims {
@@ -264,8 +264,8 @@ impl SharedClaims {
 }
 
 impl SharedClaim {
-    /// Records where the files of the PersistentVolumeClaim are after a task that could write to it
-    /// has ended. See [`Claim::record_end`].
+    /// Updates the location of the claim's files after a task with write access has ended. See
+    /// [`Claim::record_end`].
     fn record_end(&mut self, used: Option<&WorkspaceUse>, counts: bool) {
         if let Some(saved) = used.and_then(|used| used.saved.as_ref()) {
             self.bytes = Some(saved.bytes);
@@ -327,9 +327,8 @@ impl Engine {
         self.shared.claims.iter().map(|(key, claim)| (key.as_str(), claim))
     }
 
-    /// Returns whether `agent` has the current files of a shared PersistentVolumeClaim in its
-    /// directory with the ID
-    /// `owner`.
+    /// Returns whether the directory `owner` on `agent` holds the current files of a shared
+    /// PersistentVolumeClaim.
     pub fn is_home(&self, agent: &str, owner: RunId) -> bool {
         let mut places = self.shared.claims.values().filter_map(|claim| claim.place.as_ref());
         places.any(|place| place.owner == Some(owner) && place.home == agent)
@@ -380,9 +379,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Returns the names of the attempt's shared PersistentVolumeClaims. Returns `None` if the
-    /// attempt cannot run on this agent any more, because another run has started to use one of the
-    /// claims on a different agent.
+    /// Returns the names of the attempt's shared PersistentVolumeClaims. Returns `None` if another
+    /// run has since started using one of them on a different agent, which rules out this agent.
     pub(crate) fn check_shared_claims(
         &self,
         run: RunId,

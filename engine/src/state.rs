@@ -49,13 +49,13 @@ struct SerializedRun<'a> {
 #[derive(Deserialize)]
 struct DeserializedRun {
     run: Run,
-    /// The Tasks of those TaskRuns that do not use the Task of their PipelineTask, by the index of
-    /// the TaskRun. All other Tasks are stored only once.
+    /// The resolved Tasks that differ from their PipelineTask's Task, keyed by TaskRun index. All
+    /// other Tasks are stored only once.
     resolved: BTreeMap<usize, Arc<ResolvedTask>>,
 }
 
-/// Serializes the state of a run. `None` would mean that the run cannot be expressed as JSON, which
-/// never happens for a state that results from commands.
+/// Serializes a run's state as JSON. Returns `None` if serialization fails, which cannot happen for
+/// a state produced by commands.
 pub(crate) fn encode(run: &Run) -> Option<Vec<u8>> {
     let own = run.task_runs.iter().enumerate().filter(|(index, task_run)| {
         let shared = task_of_pipeline_task(run, *index);

@@ -35,32 +35,32 @@ pub struct NodeOptions {
     /// Whether agents save a workspace after each task, so that the next task can run on another
     /// agent. A run can override this.
     pub saves_claims: bool,
-    /// The URL of an object store for workspace snapshots that all nodes share. With `None`, each
-    /// node stores them on its disk.
+    /// The URL of a shared object store for workspace snapshots. If `None`, each node stores
+    /// snapshots on its own disk.
     pub blobs: Option<String>,
-    /// The URL of an object store for older parts of the event log that all nodes share.
+    /// The URL of a shared object store in which older parts of the event log are archived.
     pub archive: Option<String>,
-    /// The approximate size in bytes of the event log on the disk if there is an archive. `None` to
-    /// keep the complete log on the disk as well.
+    /// The approximate number of bytes of the event log to keep on disk when an archive is
+    /// configured. `None` keeps the whole log on disk as well.
     pub events_on_disk: Option<u64>,
-    /// The interval between deletions of unneeded workspace chunks.
+    /// The interval between garbage collections of unused chunks of workspace snapshots.
     pub sweep_every: Duration,
-    /// The time for which an unused chunk is kept after it was last stored or requested. An agent
-    /// that saves a workspace requests each chunk that it needs at least once an hour.
+    /// How long an unused snapshot chunk is kept after it was last stored or requested. While an
+    /// agent saves a workspace, it requests each chunk it needs at least once an hour.
     pub unasked: Duration,
-    /// The retention of ended runs. Only the option of the current leader is used.
+    /// The retention policy for finished runs. Only the current leader's setting applies.
     pub keep: Policy,
     /// The interval between deletions of old runs and of unneeded parts of the event log.
     pub tidy_every: Duration,
-    /// The secrets key, which encrypts stored Secrets.
+    /// The key that encrypts stored Secrets.
     pub key: Option<SealKey>,
     /// How often the replicated state is saved to the disk.
     pub persist: PersistPoints,
     /// The maximum size of the stored output of a run, in bytes. `None` for no limit. Only the
     /// option of the current leader is used.
     pub output_limit: Option<u64>,
-    /// The disk space in bytes that is kept free, so that runs can be cancelled and deleted when
-    /// the disk is full. `None` for 1 GB, or a tenth of a smaller disk.
+    /// The disk space to keep free, in bytes, so that runs can still be cancelled and deleted on a
+    /// full disk. `None` reserves 1 GB or a tenth of the disk, whichever is less.
     pub disk_reserve: Option<u64>,
     /// The approximate size in bytes of each file of the Raft log. Smaller files free disk space
     /// earlier, because only complete files are deleted.

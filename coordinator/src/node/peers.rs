@@ -19,8 +19,8 @@ use super::{Handle, MemberNode, ResultStream};
 
 /// The timeout for telling all members about the new URL of a member, in milliseconds.
 const MOVE_TIMEOUT_MS: i64 = 5_000;
-/// The maximum number of new members that this node accepts messages from before it has learned
-/// that they were added.
+/// The maximum number of unknown members from which this node accepts messages. A new member is
+/// unknown until this node learns that it has joined.
 const MAX_UNKNOWN_MEMBERS: u64 = 16;
 
 impl Handle {
@@ -71,11 +71,11 @@ impl Handle {
         Ok(Box::pin(ReceiverStream::new(receiver)))
     }
 
-    /// Checks whether another node is a member, and may therefore send messages.
+    /// Checks that the sender of a message is a member of the cluster.
     ///
-    /// IDs are assigned in ascending order. If this node knows that an ID was already assigned, but
-    /// does not know such a member, the member was removed or never added. A higher ID can belong
-    /// to a new member, which this node has not learned of yet.
+    /// Member IDs are assigned in ascending order. An unknown ID in the range assigned so far
+    /// belongs to a node that was removed or never added. A higher ID may belong to a new member
+    /// that this node has not heard of yet.
     fn check_member(&self, member: &MemberNode, header: &Header) -> Result<()> {
         let known = member.members.borrow().get(&header.from).cloned();
         if let Some(known) = known {
@@ -94,8 +94,8 @@ impl Handle {
         member.raft.send(RaftInput::Vouch(header.from)).map_err(|_| stopping_error())
     }
 
-    /// If the URL of a member has changed and this node is the leader, announces the new URL to all
-    /// members.
+    /// Announces a member's new URL to all members. Does nothing unless the URL has changed and
+    /// this node is the leader.
     fn announce_move(&self, member: &MemberNode, header: &Header, known: &Member) {
         let moved = !header.from_url.is_empty() && header.from_url != known.url;
         if moved && member.standing.raft().role == Role::Leader {

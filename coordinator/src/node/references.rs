@@ -33,13 +33,13 @@ use crate::{StoredObjectReader, blocking};
 
 /// The timeout for fetching all remote references of a run.
 const TOTAL_TIMEOUT: Duration = Duration::from_secs(240);
-/// The time in milliseconds after which the references of a run are fetched again if there is no
-/// result yet.
+/// The delay before retrying to fetch a run's remote references if there is still no result, in
+/// milliseconds.
 pub(super) const RETRY_INTERVAL_MS: u64 = 300_000;
-/// The time in milliseconds after the submission of a run during which servers that do not respond
-/// are contacted again.
+/// How long requests to unresponsive servers are retried, in milliseconds since the run was
+/// submitted.
 const MAX_RETRY_AGE_MS: i64 = 600_000;
-/// The delays before a server that does not respond is contacted again.
+/// The backoff for retrying requests to an unresponsive server.
 const BACKOFF: Backoff = Backoff::from_millis(1_000, 30_000);
 /// The timeout for storing the fetched references in the cluster.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -55,7 +55,7 @@ pub struct ReferenceSettings {
     pub settings: ResolverSettings,
     /// The servers in the internal network that may be contacted.
     pub inside: Vec<tenon_webclient::HostPattern>,
-    /// The credentials for bundles. Only credentials that belong to the run are used.
+    /// Looks up registry credentials for Tekton bundles. Only the run's own credentials are used.
     pub login: Option<FindCredentials>,
 }
 
@@ -68,7 +68,7 @@ pub(super) struct FetchedReferences {
 }
 
 impl Handle {
-    /// Sets how remote references are fetched. Before this call, they cannot be fetched.
+    /// Configures how remote references are fetched. Fetching is unavailable until this is called.
     pub fn set_reference_settings(&self, how: ReferenceSettings) {
         // Only the first call has an effect, because its settings may already be in use.
         let _ = self.shared.reference_settings.set(how);
@@ -110,8 +110,8 @@ impl Handle {
         }
     }
 
-    /// Prepares the runs of a draft. This reads stored objects, and therefore uses a thread that
-    /// may block.
+    /// Prepares the runs of a draft request. Runs on a blocking thread, because it reads stored
+    /// objects.
     pub(super) async fn prepare(
         &self,
         mut draft: RequestDraft,
@@ -128,8 +128,8 @@ impl Handle {
         blocking(prepare).await
     }
 
-    /// Fetches several references at the same time. If one of `runs` is waiting for them, requests
-    /// to servers that do not respond are repeated until the deadline.
+    /// Fetches several remote references concurrently. While any of `runs` is waiting for them,
+    /// requests to unresponsive servers are retried until the deadline.
     pub(super) async fn fetch_references(
         &self,
         wanted: Vec<Reference>,
@@ -212,8 +212,8 @@ impl Handle {
         Ok(followed)
     }
 
-    /// Fetches one reference. If the server does not respond and one of these runs is waiting,
-    /// tries again, and shows the reason in the status of the runs.
+    /// Fetches one remote reference. Retries an unresponsive server while any of the runs is
+    /// waiting, and shows the reason for the delay in their status.
     async fn fetch_reference(
         &self,
         resolver: &Resolver,

@@ -23,7 +23,8 @@ use super::membership::stopping_error;
 use super::{Handle, MemberNode, Shared};
 use crate::{api_types, blocking};
 
-/// The maximum number of runs that one command deletes. Other commands have to wait for it.
+/// The maximum number of runs deleted by a single command. The limit exists because a deletion
+/// blocks other commands.
 const MAX_RUNS_PER_COMMAND: usize = 200;
 /// The timeout for deleting runs in the cluster, in milliseconds.
 const CHANGE_TIMEOUT_MS: i64 = 10_000;
@@ -45,8 +46,8 @@ pub(super) async fn delete_old_runs(node: Weak<Shared>) {
 }
 
 impl Handle {
-    /// Deletes the runs whose retention has ended if this node is the leader. Then deletes the
-    /// unneeded files of this node's event log.
+    /// Deletes expired runs (on the leader only), and then removes the local event log files that
+    /// are no longer needed.
     pub async fn clean_up_history(&self) -> Result<()> {
         let member = self.require_member()?;
         if member.standing.raft().role == Role::Leader {
@@ -134,8 +135,7 @@ impl Handle {
         self.query(|it| it.replica().meta().retention.clone()).await.ok_or_else(stopping_error)
     }
 
-    /// Returns the runs whose files are used by another run in progress, so that they must not be
-    /// deleted.
+    /// Returns the runs that must not be deleted because an active run still uses their files.
     async fn runs_in_use(&self) -> Result<BTreeSet<RunId>> {
         self.query(|it| it.replica().owners_of_used_claims()).await.ok_or_else(stopping_error)
     }

@@ -30,13 +30,13 @@ enum RunObjectsSource {
 /// The Kubernetes objects of a run. Secret values are replaced by `***`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RunObjects<T = Object> {
-    /// The index of the Raft log entry that has changed the run most recently.
+    /// The index of the Raft log entry that last changed the run.
     pub version: u64,
     /// The time when somebody asked to delete the run ([`Handle::discard_run`]). The run is
     /// deleted when it has ended.
     pub deletion_requested_at: Option<Time>,
-    /// The PipelineRun or TaskRun of the run, followed by the TaskRuns and CustomRuns that it has
-    /// created, the oldest first.
+    /// The run's own PipelineRun or TaskRun, followed by its child TaskRuns and CustomRuns, oldest
+    /// first.
     pub objects: Vec<T>,
 }
 
@@ -140,9 +140,11 @@ impl Handle {
         Ok(None)
     }
 
-    /// Deletes a run, even if other runs could continue with its workspaces. An active run is
-    /// cancelled first, and deleted when it has ended. Fails with `not-found/run`, and with
-    /// `conflict/run-in-use` if another active run uses the workspaces.
+    /// Deletes a run, even if its workspaces could still be used to resume it. An active run is
+    /// cancelled first and deleted once it has ended.
+    ///
+    /// Fails with `not-found/run` if the run does not exist, or with `conflict/run-in-use` if
+    /// another active run uses its workspaces.
     pub async fn discard_run(&self, run: RunId, deadline: Instant) -> Result<()> {
         let removed = self.remove_run(run, true, deadline).await;
         if !removed.as_ref().is_err_and(|fault| fault.code() == "conflict/run-active") {
@@ -165,7 +167,7 @@ fn to_run_objects<T>(record: &RunRecord, objects: Vec<T>) -> RunObjects<T> {
     RunObjects { version: record.changed, deletion_requested_at: record.unwanted, objects }
 }
 
-/// Returns whether `key` identifies an object. The key of a Pod identifies the TaskRun of this Pod.
+/// Returns whether `key` refers to `object`. A Pod's key matches the TaskRun that owns the Pod.
 fn matches_key(object: &Object, key: &ObjectKey) -> bool {
     let name = object.metadata().map(|metadata| metadata.name.as_str()).unwrap_or_default();
     match object {

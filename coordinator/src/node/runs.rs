@@ -25,8 +25,8 @@ pub struct RerunOptions {
     /// Reuse the results of the tasks that succeeded in the earlier run, instead of running them
     /// again.
     pub from_failed: bool,
-    /// The workspaces that get a new source instead of the files of the earlier run. Each item
-    /// contains the name of the workspace and the new source.
+    /// The workspaces to bind to a new source instead of reusing the earlier run's files, as
+    /// `(name, source)` pairs.
     pub workspaces: Vec<(String, String)>,
 }
 
@@ -148,10 +148,13 @@ impl Handle {
         self.start(prepared, key, false, deadline).await
     }
 
-    /// Deletes a run from the history. Fails with `not-found/run`, with `conflict/run-active` if
-    /// the run has not ended, and with `conflict/run-in-use` if an active run uses its workspaces.
-    /// Unless `force` is set, also fails with `conflict/run-resumable` if another run could
-    /// continue with its workspaces.
+    /// Deletes a run from the history.
+    ///
+    /// Fails with `not-found/run` if the run does not exist, with `conflict/run-active` if it has
+    /// not ended, or with `conflict/run-in-use` if an active run uses its workspaces.
+    ///
+    /// Unless `force` is set, also fails with `conflict/run-resumable` if its workspaces could
+    /// still be used to resume it.
     pub async fn remove_run(&self, run: RunId, force: bool, deadline: Instant) -> Result<()> {
         let record =
             self.require_member()?.index.get(run)?.ok_or_else(|| Fault::no_such_run(run))?;
@@ -162,8 +165,8 @@ impl Handle {
         self.perform(forget.into(), deadline).await
     }
 
-    /// Returns those of the given runs that [`Handle::remove_run`] would refuse to delete without
-    /// `force`. Each run comes with the error code, such as `conflict/run-active`.
+    /// Filters `runs` down to the runs that [`Handle::remove_run`] would refuse to delete without
+    /// `force`. Each run is paired with its error code, such as `conflict/run-active`.
     pub async fn undeletable_runs(&self, runs: Vec<RunId>) -> Result<Vec<(RunId, String)>> {
         let index = self.require_member()?.index.clone();
         let look = move |it: &tenon_member::Coordinator| {

@@ -28,8 +28,8 @@ use crate::object_keys::{SCHEDULE, schedule_key};
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout for storing a change in the cluster.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The text that replaces the hash of the request in the idempotency key of each run that a
-/// schedule starts. It must not change, because a key cannot be used for a different request.
+/// The fixed string used instead of a request hash in the idempotency keys of scheduled runs. It
+/// must never change, because reusing a key with a different request is an error.
 const IDEMPOTENCY_REQUEST: &str = "started by a schedule";
 
 impl Handle {

@@ -20,8 +20,8 @@ use super::{Handle, ResultStream};
 
 /// The two directions of a connection between this coordinator and an agent or executor.
 pub struct SessionChannels<Incoming = AgentMessage, Outgoing = CoordinatorMessage> {
-    /// Accepts the messages from the agent or executor, except the first one (`Hello`). The server
-    /// drops this field when the connection is lost.
+    /// The sender for messages from the agent or executor, after the initial `Hello`. The server
+    /// drops it when the connection is lost.
     pub to_node: SendingEnd<Incoming>,
     /// The messages to the agent or executor. An error ends the session.
     pub from_node: ResultStream<Outgoing>,
@@ -58,8 +58,8 @@ impl Handle {
         self.create_session_ends(id, messages, ApplyInput::Answered).await
     }
 
-    /// Creates the receiving and the sending end of a session from its channel. Waits for the first
-    /// message, because it may say that the session was rejected.
+    /// Splits a session's channel into a receiving end and a sending end. Waits for the first
+    /// message, which may be a rejection of the session.
     async fn create_session_ends<FromPeer: Send + 'static, ToPeer: Send + 'static>(
         &self,
         id: SessionId,

@@ -16,10 +16,11 @@ use super::documents::document;
 use super::membership::stopping_error;
 
 impl Handle {
-    /// Returns the data that an agent needs to open a shell in the same environment as an earlier
-    /// attempt. The caller must add the agent and the placement. Fails with
-    /// `unavailable/not-leader` unless this coordinator is the leader, and with
-    /// `conflict/run-active` if the run has not ended. Blocks the thread.
+    /// Returns the data that an agent needs to open a shell in the environment of an earlier
+    /// attempt. The caller must fill in the agent and the placement. Blocks the thread.
+    ///
+    /// Fails with `unavailable/not-leader` if this coordinator is not the leader, or with
+    /// `conflict/run-active` if the run has not ended.
     pub fn shell_environment(&self, run: RunId, attempt: &AttemptId) -> Result<ShellOrder> {
         let member = self.require_member()?;
         if member.standing.raft().role != Role::Leader {

@@ -28,7 +28,7 @@ use crate::run_records::find_failure_cause;
 
 /// The timeout for a sink's response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
-/// The timeout for storing the progress of a sink, in milliseconds.
+/// The timeout for saving an event sink's delivery progress, in milliseconds.
 const SAVE_TIMEOUT_MS: i64 = 5_000;
 
 /// Sends the events of the event log to one sink.
@@ -45,8 +45,8 @@ fn lock(delivery: &Mutex<Delivery>) -> MutexGuard<'_, Delivery> {
 }
 
 impl Handle {
-    /// Sends events to all sinks whenever this node is the leader, until the node stops. `inside`
-    /// contains the hosts without a public address that sinks may use.
+    /// Forwards events to all sinks while this node is the leader. Runs until the node stops.
+    /// `inside` lists the private hosts that sinks are allowed to use.
     pub async fn send_to_sinks(self, inside: AllowedHosts) {
         let client = match Client::new(&Options { inside, ..Options::default() }) {
             Ok(client) => self.shared.web_client.get_or_init(|| client).clone(),
@@ -139,8 +139,8 @@ impl Handle {
         Ok(send_request(client, request, within).await)
     }
 
-    /// Returns the delivery progress of each sink, which shows the events that it has received. The
-    /// keys are the UIDs of the sinks. Blocks the thread briefly.
+    /// Returns how far event delivery has progressed for each sink, keyed by the sink's UID. Blocks
+    /// the thread briefly.
     pub fn sink_states(&self) -> Result<BTreeMap<String, SinkState>> {
         self.require_member()?;
         self.query_blocking(|it| it.replica().meta().sinks.clone()).ok_or_else(stopping_error)
@@ -221,8 +221,8 @@ impl EventReceiver for SinkReceiver {
     }
 }
 
-/// Reads the labels and objects of runs that messages to sinks contain. The objects of the last run
-/// are cached, because events of the same run usually follow each other.
+/// Looks up a run's labels and objects for inclusion in messages to event sinks. Caches the objects
+/// of the last run, because consecutive events usually belong to the same run.
 struct NodeRunLookup {
     handle: Handle,
     index: RunIndex,

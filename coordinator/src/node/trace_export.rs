@@ -85,8 +85,8 @@ impl EventReceiver for TraceBackend<'_> {
     }
 }
 
-/// Returns the spans that end with an event of the event log. To save time, only events whose kind
-/// can end a span are parsed.
+/// Returns the trace spans completed by the event in `record`. To save time, an event is only
+/// parsed if its kind can end a span.
 fn find_ended_spans(record: &[u8]) -> Vec<Span> {
     let is_end = |record: &[u8]| {
         let head = &record[..record.len().min(40)];

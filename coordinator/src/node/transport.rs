@@ -25,8 +25,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
-/// The maximum number of queued Raft messages for each member. Further messages are dropped,
-/// because Raft repeats them if necessary.
+/// The maximum number of queued Raft messages per member. Excess messages are dropped, since Raft
+/// resends them if necessary.
 const MAX_QUEUED_MESSAGES: usize = 4096;
 /// The approximate maximum size of a batch of Raft messages, in bytes.
 const BATCH_BYTES: usize = 1 << 20;
@@ -34,11 +34,12 @@ const BATCH_BYTES: usize = 1 << 20;
 const MAX_QUEUED_BATCHES: usize = 16;
 /// The delays between consecutive attempts to reach a member.
 const BACKOFF: Backoff = Backoff::from_millis(25, 250);
-/// The number of consecutive failures that are not logged, because a member may only be restarting.
+/// The number of consecutive connection failures to tolerate before logging, since the member may
+/// just be restarting.
 const UNLOGGED_FAILURES: u32 = 3;
 /// The timeout for a connection to a member.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The timeout for a part of a Raft snapshot.
+/// The timeout for fetching one part of a Raft snapshot.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sends Raft messages to the other members of the cluster. Cheap to clone.
@@ -228,8 +229,8 @@ enum StreamEnd {
     Refused(String),
 }
 
-/// Returns the error message of a gRPC status with all its causes. For a rejected certificate, only
-/// the last cause is specific.
+/// Formats a gRPC status as an error message, including its whole chain of causes. For a rejected
+/// certificate, only the innermost cause names the actual problem.
 fn describe_status(status: &Status) -> String {
     let mut reason = status.message().to_owned();
     let mut cause = status.source();

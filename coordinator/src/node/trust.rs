@@ -26,21 +26,22 @@ use super::membership::to_wall_clock;
 use super::{Handle, Shared};
 use crate::audit::Audit;
 
-/// The name of the subdirectory with the node's certificate in the data directory. If the node was
-/// restored from a backup of a cluster with an authority, this subdirectory exists before the first
-/// start, but is empty.
+/// The subdirectory of the data directory that holds the node's certificate.
+///
+/// Restoring a backup of a cluster that has a certificate authority leaves this directory empty
+/// until the first start.
 pub const TLS_DIR: &str = "tls";
 /// Time for which the certificate of a coordinator is valid.
 pub const NODE_CERTIFICATE: Duration = Duration::from_secs(90 * 24 * 3600);
-/// The first generation of commands that supports the roles metrics, backup and join. See
-/// [`GENERATION`](tenon_member::command::GENERATION).
+/// The first version of the command format that supports the `metrics`, `backup` and `join` roles.
+/// See [`GENERATION`](tenon_member::command::GENERATION).
 const SPECIAL_ROLES_GENERATION: u32 = 8;
-/// The purpose for which the authority's private key is encrypted. It must not change.
+/// The purpose label used when encrypting the certificate authority's private key. It must never
+/// change.
 const AUTHORITY_KEY_PURPOSE: &str = "authority key";
 
 impl Shared {
-    /// Records in the audit log that an agent has sent a report about an attempt that belongs to
-    /// another agent.
+    /// Writes an audit log entry for an agent that reported on another agent's attempt.
     pub(super) fn audit_forged_report(&self, agent: &str, attempt: &AttemptId) {
         if let Some(audit) = self.audit.get() {
             audit.forged_report(agent, format!("run {}, {}", attempt.run, attempt.task_run));
@@ -101,9 +102,11 @@ impl Handle {
         Ok(token)
     }
 
-    /// Returns the certificate of this node, or `None` if its cluster has no authority. Issues a
-    /// new certificate if the stored one is missing, damaged, due for renewal or issued for another
-    /// node. Reads and writes files.
+    /// Returns this node's certificate, or `None` if the cluster has no certificate authority.
+    /// Reads and writes files.
+    ///
+    /// Issues a new certificate if the stored one is missing, damaged, due for renewal or issued
+    /// for another node.
     pub fn ensure_identity(&self) -> Result<Option<SharedIdentity>> {
         let dir = self.options().data_dir.join(TLS_DIR);
         let member = self.member().filter(|it| it.trust.newest().authority.is_some());
@@ -157,8 +160,8 @@ impl Handle {
         }))
     }
 
-    /// Returns an error if this node's secrets key cannot decrypt the private key of the cluster's
-    /// authority. Without an authority, every key is accepted here.
+    /// Checks that this node's secrets key can decrypt the private key of the cluster's certificate
+    /// authority. Always succeeds if the cluster has no authority.
     pub fn check_secrets_key(&self) -> Result<()> {
         if self.trust().borrow().authority.is_none() {
             return Ok(());
@@ -173,8 +176,8 @@ impl Handle {
         CertificateExpiries::new(&trust, self.identity().as_ref(), now().0)
     }
 
-    /// Returns a channel with the valid tokens and certificates. This coordinator may not know the
-    /// latest changes yet. Does not block the thread.
+    /// Returns a watch channel with the currently valid tokens and certificates. The value may lag
+    /// behind the rest of the cluster. Does not block the thread.
     pub fn trust(&self) -> watch::Receiver<Arc<Trust>> {
         match self.member() {
             Some(member) => member.trust.watch(),
@@ -225,8 +228,8 @@ impl Handle {
     }
 }
 
-/// Returns the error for an unusable certificate of a node that is not a member yet. Only members
-/// can issue themselves a new one.
+/// Builds the error for a node whose certificate is unusable before it has joined the cluster. Only
+/// members can reissue their own certificate.
 fn unusable_certificate(error: tenon_trust::Error, dir: &Path) -> Fault {
     Fault::from(error).hint(format!(
         "delete {}, and start the node with --join and a new token from `tenon tokens \
@@ -243,8 +246,8 @@ fn missing_key_error() -> Fault {
     .hint("start every coordinator with --secrets-key FILE")
 }
 
-/// Returns the host names and addresses for which the certificate of a coordinator must be valid:
-/// the host in its URL, and those of the local machine.
+/// Returns the host names and addresses that a coordinator's certificate must cover: the host in
+/// `url`, plus the local machine's names and addresses.
 pub fn certificate_hosts(url: &str) -> Result<Vec<String>> {
     let uri = url.parse::<tonic::transport::Uri>().ok();
     let host = uri.as_ref().and_then(|uri| uri.host()).filter(|host| !host.is_empty());

@@ -36,8 +36,8 @@ impl Handle {
     }
 }
 
-/// Returns until when the files of an ended run are kept. `None` for a run in progress. If the run
-/// did not succeed, they are kept longer, because another run can resume it.
+/// Returns when a finished run's files expire, or `None` if the run is still active. Files of
+/// unsuccessful runs are kept longer, so that the run can be resumed.
 pub(super) fn kept_until(record: &RunRecord) -> Option<Time> {
     let keep = match record.summary.status {
         RunStatus::Succeeded => KEEP_FILES_MS,

@@ -42,7 +42,7 @@ pub struct ApprovalDecision<'a> {
     pub message: &'a str,
 }
 
-/// Whether an approval task waits, was approved or was refused.
+/// The state of an approval task: waiting, approved or refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ApprovalState {
     /// The task is still waiting for answers.
@@ -112,8 +112,8 @@ impl ApprovalConditions {
         fields.end().map(|()| approval)
     }
 
-    /// Changes the settings so that a single answer from anyone is sufficient. This is used if the
-    /// task runs on the user's own machine.
+    /// Relaxes the conditions so that one answer from anyone is enough. Used when the task runs on
+    /// the user's own machine.
     #[must_use]
     pub fn of_one_person(self) -> ApprovalConditions {
         ApprovalConditions {

@@ -122,7 +122,7 @@ fn check_task(
     }
 }
 
-/// Returns the fields of a built-in task as they are written in the document, with all variables.
+/// Returns a built-in task's fields as written in the document, with variables not yet substituted.
 fn task_fields(task: &PipelineTask, embedded: Option<&Value>) -> TaskFields {
     if let Some(fields) = embedded {
         let fields = fields.as_object().cloned().unwrap_or_default();

@@ -161,8 +161,8 @@ impl FieldReader<'_> {
         self.errors.push(error);
     }
 
-    /// Completes the reading. Returns the errors of all fields, and an error for each field that
-    /// was never read, because its name is unknown.
+    /// Finishes reading and returns all field errors. Any field that was never read is reported as
+    /// unknown.
     pub(crate) fn end(mut self) -> Result<(), Vec<FieldError>> {
         for name in self.fields.values.keys().filter(|name| !self.expected.contains(&name.as_str()))
         {
@@ -186,7 +186,7 @@ pub(crate) fn text(value: &Value) -> Result<String, String> {
     }
 }
 
-/// Converts the value of a field to a list of texts. A single text is accepted too.
+/// Converts a field's value to a list of strings. A single string is also accepted.
 pub(crate) fn texts(value: &Value) -> Result<Vec<String>, String> {
     match value {
         Value::Array(items) => items.iter().map(text).collect(),

@@ -5,8 +5,8 @@
 
 use serde_json::{Map, Value, json};
 
-/// The label of a run that was started by a task. It contains the ID of the run to which the task
-/// belongs.
+/// The label that links a child run to its parent. Its value is the ID of the run whose task
+/// started the child.
 pub const PARENT: &str = "tenon.dev/parent-run";
 
 /// Creates the PipelineRun that a `Run` task starts. `name` is the name of the new run, and

@@ -178,7 +178,7 @@ pub fn is_expected_status(expected: Option<u16>, status: u16) -> bool {
 }
 
 impl ContentCondition {
-    /// Whether there are no conditions, so that every content is accepted.
+    /// Returns whether no conditions are set, in which case any content matches.
     pub fn accepts_all(&self) -> bool {
         *self == ContentCondition::default()
     }

@@ -112,8 +112,8 @@ fn create_single_task_run(
     add_run(request, bundle, "PipelineRun", name, &spec)
 }
 
-/// Returns all names that a request can contain in its field `task`: the names of Tasks, and of the
-/// tasks of Pipelines.
+/// Returns the valid values for a request's `task` field: the names of all Tasks and of all tasks
+/// inside Pipelines.
 pub fn task_names(bundle: &Bundle) -> Vec<String> {
     let mut names = LoadedDocuments::names(bundle, "Task");
     names.extend(pipeline_tasks(bundle, None).map(|candidate| candidate.task.name.clone()));

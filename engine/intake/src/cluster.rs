@@ -8,8 +8,8 @@ use super::error::{Error, Result};
 use super::workspaces::copy_directories;
 use super::{RequestNotice, RunRequest};
 
-/// Marks the run if a Kubernetes cluster has to execute it. Returns an error if this is not
-/// possible. The engine checks the restrictions of Tekton itself.
+/// Marks the run for execution on a Kubernetes cluster, if required. Returns an error if the run
+/// cannot be executed there. Tekton's own restrictions are checked by the engine.
 pub(super) fn mark_for_cluster(
     request: &RunRequest,
     submission: &mut Submission,

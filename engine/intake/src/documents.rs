@@ -10,7 +10,7 @@ use super::as_code;
 /// The YAML documents of a request, after they were loaded and validated.
 #[derive(Clone, Debug, Default)]
 pub struct LoadedDocuments {
-    /// The documents without those that could not be loaded.
+    /// The YAML documents that were loaded successfully.
     pub bundle: Bundle,
     /// The errors and warnings about the documents.
     pub diagnostics: Vec<Diagnostic>,

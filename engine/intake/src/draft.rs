@@ -35,14 +35,14 @@ use super::{
 pub struct RequestDraft {
     request: RunRequest,
     now: Time,
-    /// The random numbers that were used so far. The runs must get the same names and IDs each time
-    /// they are prepared, because references can contain them.
+    /// The random numbers drawn so far. They are replayed each time the runs are prepared, so that
+    /// names and IDs stay the same; references may contain them.
     drawn: Vec<u64>,
-    /// The objects from the cluster's storage that were read so far. They are needed again later,
-    /// possibly by a process that cannot read all of them.
+    /// The stored objects read from the cluster so far. They are kept for later use, possibly by a
+    /// process that cannot access all of them.
     seen: Vec<StoredObject>,
-    /// The remote Tasks and Pipelines that were fetched so far, or the errors, by the key of the
-    /// reference.
+    /// The results of fetching remote Tasks and Pipelines so far, including errors, by reference
+    /// key.
     pub answers: FetchedReferencesByKey,
 }
 
@@ -109,9 +109,9 @@ impl RequestDraft {
         prepare_with(&self.request, &self.answers, shelf, &mut chance, remark)
     }
 
-    /// Returns the remote objects that must be fetched before the runs are complete, without
-    /// duplicates. Returns `None` if the runs are complete. References that cannot be fetched are
-    /// not returned, but recorded as errors in `answers`. The list can therefore be empty.
+    /// Returns the distinct remote objects that still need to be fetched, or `None` if the runs are
+    /// complete. The list may be empty, because references that cannot be fetched are recorded as
+    /// errors in `answers` instead.
     pub fn wanted(&mut self, runs: &[PreparedRun]) -> Option<Vec<Reference>> {
         let mut references = BTreeMap::new();
         let open: Vec<Reference> =
@@ -134,7 +134,7 @@ impl RequestDraft {
         Some(references.into_values().collect())
     }
 
-    /// Lets the cluster fetch the missing remote objects after it has accepted the run. Does
+    /// Defers fetching the missing remote objects until the cluster has accepted the run. Does
     /// nothing if none are missing.
     pub fn leave_to_cluster(self, run: &mut PreparedRun) {
         if !run.submission.unresolved().is_empty() {

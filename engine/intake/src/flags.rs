@@ -8,9 +8,9 @@ use tenon_tekton::settings::{Defaults, IGNORED_SETTINGS};
 use super::RequestOrigin;
 use super::error::{Error, Result};
 
-/// Tekton only accepts values for `max-result-size` that are below this limit (in bytes).
+/// The exclusive upper bound that Tekton enforces for `max-result-size`, in bytes.
 const RESULT_SIZE_LIMIT: u32 = 1_572_864;
-/// With this flag, Tekton can store more results in a termination message.
+/// The Tekton feature flag that compresses termination messages, so that more results fit in them.
 const COMPRESSION_FLAG: &str = "enable-termination-message-compression";
 
 /// Returns Tekton's default settings with some changes. `changes` contains the names of the changed

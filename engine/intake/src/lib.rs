@@ -60,13 +60,14 @@ pub struct RunRequest {
     /// The name of the Task to run. If there is no such Task, the Pipelines are searched for a task
     /// with this name.
     pub task: Option<String>,
-    /// Selects a single run if the documents contain several: the index of its PipelineRun or
-    /// TaskRun, from 0.
+    /// The zero-based index of the PipelineRun or TaskRun to start, if the documents contain
+    /// several.
     pub run: Option<usize>,
     /// The names and values of params for the runs. If a name occurs several times, the value is an
     /// array.
     pub params: Vec<(String, String)>,
-    /// The names of workspaces, and what they contain, for example `emptyDir` or `claim:NAME`.
+    /// The workspace bindings as `(name, source)` pairs. A source is, for example, `emptyDir` or
+    /// `claim:NAME`.
     pub workspaces: Vec<(String, String)>,
     /// The namespace of all objects that do not specify one.
     pub namespace: String,
@@ -108,7 +109,7 @@ impl RunSeed<'_> {
     }
 }
 
-/// A message for the user about a request that is valid.
+/// A warning or note for the user that does not make the request fail.
 #[derive(Clone, Debug)]
 pub enum RequestNotice {
     /// A warning about a YAML document of the request.
@@ -125,9 +126,11 @@ pub struct PreparedRun {
     pub materials: RunMaterials,
 }
 
-/// Creates all requested runs, in order. There is at least one. `remark` receives warnings and
-/// notes for the user, even if the function returns an error. For requests from the command line,
-/// the caller must also check for params and workspaces that no run uses ([`unasked`]).
+/// Creates the requested runs in order, always at least one. Warnings and notes are passed to
+/// `remark`, even if this function fails.
+///
+/// For command-line requests, the caller must also check for unused params and workspaces with
+/// [`unasked`].
 pub fn prepare(
     request: &RunRequest,
     chance: &mut RunSeed<'_>,
@@ -216,8 +219,8 @@ fn prepare_documents(
     Ok(prepared)
 }
 
-/// Returns the warnings about the documents. If there is also an error, returns all messages as an
-/// error.
+/// Returns the warnings for the documents. If any diagnostic is an error, fails with all
+/// diagnostics instead.
 fn check_diagnostics(input: &LoadedDocuments) -> Result<Vec<Diagnostic>> {
     if input.has_errors() {
         return Err(Error::Documents(input.diagnostics.clone()));

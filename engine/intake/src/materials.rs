@@ -67,7 +67,7 @@ impl RunMaterials {
         }
     }
 
-    /// Returns the values of all Secrets, so that they can be replaced in the output of steps.
+    /// Returns the values of all Secrets, so that they can be masked in step output.
     pub fn values_to_mask(&self) -> Vec<String> {
         let mut values = BTreeSet::new();
         for secret in self.secrets.values() {

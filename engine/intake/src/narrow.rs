@@ -10,8 +10,7 @@ use super::documents::{LoadedDocuments, check};
 use super::single_task::pipeline_tasks;
 use super::{RunRequest, as_code};
 
-/// The documents of a request without those that are invalid and that the selected object does not
-/// use.
+/// A request's documents after dropping the invalid ones that the selected object does not need.
 pub(super) struct NarrowedRequest {
     pub request: RunRequest,
     pub input: LoadedDocuments,
@@ -20,8 +19,8 @@ pub(super) struct NarrowedRequest {
     pub warnings: Vec<Diagnostic>,
 }
 
-/// Omits invalid documents if the request selects a Pipeline, a Task or a single run. Returns
-/// `None` if the selected object is invalid itself, or may use an invalid document.
+/// Drops invalid documents that the selected Pipeline, Task or run does not need. Returns `None` if
+/// the selected object is itself invalid or might use an invalid document.
 pub(super) fn omit_unused_documents(
     request: &RunRequest,
     input: &LoadedDocuments,
@@ -60,8 +59,8 @@ pub(super) fn omit_unused_documents(
     Some(NarrowedRequest { request, input: rest, warnings })
 }
 
-/// Returns the new index of a run object after invalid documents were omitted. It is identified by
-/// its position in the files, which does not change.
+/// Maps a run's index in `all` to its index in `rest`, from which invalid documents were dropped.
+/// The run is matched by its source position.
 fn find_run(all: &LoadedDocuments, index: usize, rest: &LoadedDocuments) -> Option<usize> {
     let place =
         |run: &Document| (run.source.name.clone(), run.root.span.line, run.root.span.column);

@@ -9,9 +9,8 @@ use tenon_tekton::v1::{Param, ParamSpec, ParamValue};
 use super::error::{Error, Result};
 use super::{RequestOrigin, RunRequest};
 
-/// Adds the params of the request to a run. They replace params with the same name. `declared` is
-/// `None` if the Pipeline or Task is embedded in the run, because undeclared params are then valid
-/// too.
+/// Adds the request's params to a run, replacing any with the same name. `declared` is `None` for
+/// an embedded Pipeline or Task, which also accepts undeclared params.
 pub(super) fn apply(
     request: &RunRequest,
     declared: Option<&[ParamSpec]>,
@@ -99,13 +98,13 @@ fn json_object(text: &str) -> Option<ParamValue> {
     Some(ParamValue::Object(entries.iter().map(plain).collect()))
 }
 
-/// Parses JSON with the YAML parser, because that one also returns the positions of the values.
+/// Parses JSON with the YAML parser, which also reports the source position of each value.
 fn parse_with_positions(text: &str) -> Option<Node> {
     parse_values(text)?.pop()
 }
 
-/// Converts a JSON value to text, because the values of params only contain strings. Numbers keep
-/// their spelling, because `3.10` can be a version.
+/// Converts a JSON value to a string, since params only hold strings. Numbers keep their original
+/// spelling, because `3.10` may be a version.
 fn to_text(value: &serde_json::Value, node: Option<&Node>, text: &str) -> String {
     match value {
         serde_json::Value::String(text) => text.clone(),

@@ -16,9 +16,10 @@ use super::complete::{collect_materials, create_submission};
 use super::resolved::add_answers;
 use super::{FetchedReferencesByKey, RequestOrigin, RunRequest};
 
-/// Creates a test submission for each run, Pipeline and Task in the documents, and returns it with
-/// the Secrets of the documents. The result is empty if no document refers to a remote object.
-/// Params without a value keep their variables, which therefore also remain in references.
+/// Creates a trial submission for each run, Pipeline and Task in the documents, paired with the
+/// documents' Secrets. Returns an empty list if no document references a remote object.
+///
+/// Params without a value are left unsubstituted, including inside references.
 pub fn probes(
     bundle: &Bundle,
     flags: &FeatureFlags,
@@ -85,8 +86,8 @@ fn create_run(object: &Object) -> Option<RunObject> {
     })
 }
 
-/// Adds values for params and workspaces that have none. The value of a param is its own variable,
-/// and workspaces are empty directories.
+/// Fills in missing params and workspaces. A missing param is set to a variable that refers to
+/// itself, and a missing workspace to an empty directory.
 fn add_missing_inputs(submission: &mut Submission) {
     let key = submission.run_reference().map(|reference| reference.key());
     let key_of = |name: &str| key.clone().unwrap_or_else(|| name.to_owned());

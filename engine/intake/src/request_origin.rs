@@ -35,7 +35,7 @@ impl RequestOrigin {
         }
     }
 
-    /// Tells users how all tasks of a run can use the same directory.
+    /// Returns a hint that explains how to share one directory among all tasks of a run.
     pub(super) fn shared_directory(self, name: &str) -> String {
         match self {
             RequestOrigin::CommandLine => format!("-w {name}=claim gives them the same directory"),

@@ -67,8 +67,8 @@ pub fn prepare_with(
     Ok(prepared)
 }
 
-/// Adds the fetched objects to which the submission refers. This is repeated, because an added
-/// object can refer to further ones.
+/// Adds the fetched objects that the submission references, including objects that those reference
+/// in turn.
 pub(super) fn add_answers(submission: &mut Submission, answers: &FetchedReferencesByKey) {
     loop {
         let (native, references): (Vec<_>, Vec<_>) =
@@ -86,8 +86,8 @@ pub(super) fn add_answers(submission: &mut Submission, answers: &FetchedReferenc
     }
 }
 
-/// Adds the stored objects to which the submission refers with Tekton's resolver `cluster`. If the
-/// client has already fetched such an object from another cluster, that one is used instead.
+/// Adds the stored objects that the submission references through Tekton's `cluster` resolver. An
+/// object that the client has already fetched from another cluster takes precedence.
 fn add_stored(
     submission: &mut Submission,
     answers: &FetchedReferencesByKey,
@@ -142,8 +142,8 @@ fn add_answer(submission: &mut Submission, reference: &Reference, found: &Fetche
     submission.resolved.insert(key, resolved);
 }
 
-/// Converts the params of the request to the types that the fetched Pipeline or Task declares.
-/// Until it was fetched, the types were only guessed from the texts.
+/// Converts the request's params to the types declared by the fetched Pipeline or Task. Before the
+/// fetch, the types could only be guessed from the values.
 fn apply_declared_types(request: &RunRequest, submission: &mut Submission) -> Result<()> {
     let reference = submission.run_reference();
     let Some(key) = reference.map(|reference| reference.key()) else { return Ok(()) };

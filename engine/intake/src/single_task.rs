@@ -23,7 +23,7 @@ use super::error::{Error, Result};
 use super::unused::mentions;
 use super::{RequestOrigin, RunRequest, params};
 
-/// The assumed status of tasks that do not run, unless the user specifies another one.
+/// The default status assumed for the other tasks of a Pipeline when only one task is run.
 const DEFAULT_STATUS: &str = "Succeeded";
 
 /// A task, and the Pipeline that contains it.
@@ -114,9 +114,8 @@ impl TaskInPipeline<'_> {
         Ok(spec)
     }
 
-    /// Reads the values of matrix params from the request, with which the user selects combinations
-    /// of the matrix. Params that the Pipeline declares have another meaning and select no
-    /// combinations.
+    /// Reads the request's params that filter the task's matrix combinations. A param that the
+    /// Pipeline itself declares is not treated as a filter.
     fn read_selected_values(
         &self,
         request: &RunRequest,
@@ -200,19 +199,18 @@ impl TaskInPipeline<'_> {
     }
 }
 
-/// The values with which the user selects combinations of a matrix, by the names of the matrix
-/// params.
+/// The values that the user passed to filter a matrix's combinations, keyed by matrix param name.
 type SelectedValues = BTreeMap<String, Vec<String>>;
 
 fn params_of_matrix(matrix: &Matrix) -> impl Iterator<Item = &Param> {
     matrix.params.iter().chain(matrix.include.iter().flat_map(|include| &include.params))
 }
 
-/// Returns a matrix with only those combinations that have the selected values, or `None` if there
-/// are none.
+/// Filters a matrix down to the combinations that have the selected values. Returns `None` if no
+/// combination matches.
 ///
-/// A value with a variable is only known when the run starts. For a selected param, it is therefore
-/// treated as the selected value.
+/// Values that contain variables are unknown until the run starts, so they are assumed to equal the
+/// selected value.
 fn select_combinations(matrix: &Matrix, selected: &SelectedValues) -> Option<Matrix> {
     let mut matrix = matrix.clone();
     for param in &mut matrix.params {
@@ -321,7 +319,8 @@ impl RequiredResults {
         required
     }
 
-    /// The names of the params with which the user passes the results and statuses of other tasks.
+    /// Returns the param names under which the user can supply the results and statuses of other
+    /// tasks.
     fn names(&self) -> impl Iterator<Item = String> {
         let results = self.results.iter().map(|(task, result)| param_name(task, result));
         results.chain(self.outcomes.iter().cloned())
@@ -350,8 +349,8 @@ impl RequiredResults {
         Ok((given, missing))
     }
 
-    /// Replaces the variables that refer to other tasks with the values from the request, as if the
-    /// other tasks had ended.
+    /// Substitutes the user-supplied values for references to other tasks, as if those tasks had
+    /// run.
     fn replace_references(&self, task: &mut PipelineTask, given: &BTreeMap<String, ParamValue>) {
         let results: Vec<ResolvedRef> = self
             .results

@@ -49,8 +49,8 @@ pub(super) fn add_named(
     add_objects(request, namespace, bundle, shelf, named.chain(sources).collect())
 }
 
-/// Adds all stored objects to which the documents and the fetched objects refer, directly or
-/// through other objects.
+/// Adds all stored objects that the documents and the fetched objects reference, directly or
+/// transitively.
 pub(super) fn add_referred(
     request: &RunRequest,
     answers: &FetchedReferencesByKey,
@@ -147,7 +147,7 @@ fn ref_source(path: &str, text: &str) -> serde_json::Value {
     source
 }
 
-/// Whether the variables in `text` can have values with which it becomes `name`.
+/// Returns whether `text` could expand to `name`, treating each `$(...)` variable as a wildcard.
 fn can_match(name: &str, text: &str) -> bool {
     let mut parts = vec![text];
     while let Some((before, variable)) = parts.last().and_then(|last| last.split_once("$(")) {

@@ -69,9 +69,8 @@ impl KnownNames {
     }
 }
 
-/// Whether `value` refers to a param or workspace with this name. This is the case if a text
-/// contains one of the `prefixes` followed by the name, or if a task binds a workspace with this
-/// name.
+/// Returns whether `value` references the param or workspace `name`. A reference is either a string
+/// containing one of `prefixes` followed by `name`, or a task's workspace binding.
 pub(super) fn mentions(value: &Value, prefixes: &[&str], name: &str) -> bool {
     match value {
         Value::String(text) => prefixes.iter().any(|before| {

@@ -8,8 +8,9 @@ use super::single_task::uses_workspace;
 use super::unused::pipeline_of;
 use super::{PreparedRun, RequestOrigin, RunRequest};
 
-/// Returns the hints for users about the workspaces of a PipelineRun. `is_new_run` is true if the
-/// user wrote no run object. An error then names the unbound workspaces instead of a hint.
+/// Returns hints for the user about a PipelineRun's workspaces. `is_new_run` means that the run was
+/// generated rather than written by the user. In that case, unbound workspaces get no hint, because
+/// an error reports them.
 pub(super) fn find(request: &RunRequest, prepared: &PreparedRun, is_new_run: bool) -> Vec<String> {
     let RunObject::PipelineRun(run) = &prepared.submission.run else { return Vec::new() };
     let Some(pipeline) = pipeline_of(&prepared.submission) else { return Vec::new() };
@@ -41,8 +42,8 @@ pub(super) fn find(request: &RunRequest, prepared: &PreparedRun, is_new_run: boo
     hints
 }
 
-/// Tells users how to bind a workspace on the command line. A copy is suggested, because the first
-/// task often empties its workspace before it clones a repository.
+/// Returns a hint on how to bind a workspace on the command line. The hint suggests a copy, because
+/// the first task often clears its workspace before cloning a repository.
 pub(super) fn suggest_sources(name: &str) -> String {
     format!(
         "-w {name}=.:copy uses a copy of this directory, and -w {name}=claim an empty directory that exists until the \

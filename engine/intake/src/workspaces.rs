@@ -24,25 +24,26 @@ use super::{RequestOrigin, RunRequest};
 const EMPTY_DIR: &str = "emptyDir";
 pub(super) const CONFIG_MAP: &str = "configmap:";
 pub(super) const SECRET: &str = "secret:";
-/// Prefix with which a request binds a workspace to an existing PersistentVolumeClaim, for example
+/// The prefix of a workspace source that names an existing PersistentVolumeClaim, as in
 /// `claim:data`.
 const CLAIM: &str = "claim:";
-/// The text with which a request binds a workspace to a new PersistentVolumeClaim. The claim exists
-/// until the run ends.
+/// The workspace source that requests a new PersistentVolumeClaim. The claim lives until the run
+/// ends.
 const NEW_CLAIM: &str = "claim";
 /// The size of a new PersistentVolumeClaim. Kubernetes requires one.
 const NEW_CLAIM_SIZE: &str = "1Gi";
-/// Suffix with which a request binds a workspace to a copy of a directory, so that steps cannot
-/// change the original.
+/// The suffix of a workspace source that requests a copy of the directory, so that steps cannot
+/// modify the original.
 const COPY_SUFFIX: &str = ":copy";
 /// The name of the volume attribute that makes steps use a copy of a directory instead of the
 /// original.
 pub const COPIED: &str = "copy";
-/// Prefix with which a request to a cluster binds a workspace to an uploaded directory. The ID of
-/// the snapshot with the files follows.
+/// The prefix of a workspace source that refers to a directory uploaded to the cluster. It is
+/// followed by the snapshot ID.
 const SNAPSHOT: &str = "snapshot:";
 
-/// Returns the text with which a request to a cluster binds a workspace to an uploaded directory.
+/// Returns the workspace source string for a directory that was uploaded to the cluster as
+/// `snapshot`.
 pub fn sent(snapshot: &str) -> String {
     format!("{SNAPSHOT}{snapshot}")
 }
@@ -66,8 +67,7 @@ pub(super) fn apply(
     Ok(())
 }
 
-/// Binds existing workspaces of a run to other directories or PersistentVolumeClaims, when the run
-/// is repeated.
+/// Rebinds a run's workspaces to different directories or PersistentVolumeClaims for a rerun.
 pub fn rebind(
     front: RequestOrigin,
     changes: &[(String, String)],
@@ -105,8 +105,8 @@ pub fn copy_directories(run: &mut RunObject) {
     }
 }
 
-/// Returns an error if a workspace is bound to a local directory. Otherwise, every user who can
-/// submit runs could read the disks of the agents.
+/// Rejects workspaces that are bound to a local directory. Such bindings would let anyone who can
+/// submit runs read the agents' disks.
 fn check_no_directories(workspaces: &[WorkspaceBinding]) -> Result<()> {
     let is_directory = |binding: &&WorkspaceBinding| {
         binding.csi.as_ref().is_some_and(|csi| csi.driver == DIRECTORY_DRIVER)
@@ -117,7 +117,7 @@ fn check_no_directories(workspaces: &[WorkspaceBinding]) -> Result<()> {
     }
 }
 
-/// Whether a workspace is bound to a directory with this text, and not to a special value such as
+/// Returns whether a workspace source is a directory path, rather than a special value such as
 /// `emptyDir`.
 pub fn is_directory(source: &str) -> bool {
     source != EMPTY_DIR
@@ -127,8 +127,8 @@ pub fn is_directory(source: &str) -> bool {
         && !is_new_claim(source)
 }
 
-/// Whether a workspace is bound to a new PersistentVolumeClaim with this text. If there is a
-/// directory with this name, the directory is used.
+/// Returns whether a workspace source requests a new PersistentVolumeClaim. An existing directory
+/// with the same name takes precedence.
 fn is_new_claim(source: &str) -> bool {
     source == NEW_CLAIM && !Path::new(source).is_dir()
 }
@@ -149,8 +149,8 @@ fn new_claim() -> PersistentVolumeClaim {
     }
 }
 
-/// The name of the PersistentVolumeClaim in a text such as `claim:NAME`. `None` for other texts, or
-/// if there is a directory with exactly this name.
+/// Extracts the claim name from a workspace source of the form `claim:NAME`. Returns `None` for
+/// other sources, or if a directory with that exact name exists.
 pub fn claim(source: &str) -> Option<&str> {
     source.strip_prefix(CLAIM).filter(|_| !Path::new(source).is_dir())
 }
@@ -162,8 +162,8 @@ fn named_claim(front: RequestOrigin, source: &str) -> Option<&str> {
     }
 }
 
-/// The path of the directory to which a workspace is bound, and whether steps use a copy of it. A
-/// text that ends with `:copy` requests a copy, unless there is a directory with exactly this name.
+/// Parses a workspace source into a directory path and whether steps use a copy of it. The suffix
+/// `:copy` requests a copy, unless a directory with that exact name exists.
 pub fn directory(source: &str) -> (&str, bool) {
     match source.strip_suffix(COPY_SUFFIX) {
         Some(path) if !path.is_empty() && !Path::new(source).exists() => (path, true),

@@ -15,11 +15,11 @@ use crate::Time;
 use crate::taskrun::{TaskRunOutcome, TaskRunOutcomeKind};
 use crate::work::StopReason;
 
-/// The number of consecutive failures of the executor itself after which an attempt ends. Because
-/// of the waiting times between calls, this takes several hours.
+/// The number of consecutive executor failures after which an attempt is given up. With the backoff
+/// between calls, reaching this limit takes several hours.
 const MAX_CONSECUTIVE_FAILURES: u32 = 50;
-/// How long an executor can take to confirm that nothing of a stopped attempt is left, in
-/// milliseconds. After this time, the task ends without the confirmation.
+/// The timeout for an executor to confirm the cleanup of a stopped attempt, in milliseconds. After
+/// that, the task ends without confirmation.
 const REMOVAL_TIMEOUT_MS: i64 = 3_600_000;
 
 /// How far an attempt of a custom task has progressed.
@@ -32,7 +32,8 @@ pub(crate) enum CustomStage {
     Starting,
     /// The executor has reported that the task is running.
     Running,
-    /// The task must be stopped. The leader asks the executor to do this until it confirms the end.
+    /// The task is being stopped. The leader keeps sending kill requests until the executor
+    /// confirms that the task has ended.
     Killing,
     /// The task has ended. The executor has to remove everything that it created for the task.
     Finalizing,
@@ -53,18 +54,17 @@ pub(crate) struct CustomAttempt {
     pub(crate) lines: u64,
     /// The time at which the task wrote its first line of output.
     pub(crate) printed: Option<Time>,
-    /// How often the executor itself has failed since its last successful response.
+    /// The number of consecutive executor failures since the last successful response.
     pub(crate) failures: u32,
     pub(crate) decisions: Vec<Decision>,
     pub(crate) stopping: Option<StopReason>,
-    /// How the attempt ended. The attempt only counts as ended when the executor has removed
-    /// everything that belongs to it.
+    /// The outcome of the attempt. It only takes effect once the executor has finished cleaning up.
     pub(crate) verdict: Option<TaskRunOutcome>,
     /// Whether the executor has reported that a retry of the task cannot succeed.
     pub(crate) for_good: bool,
     pub(crate) results: BTreeMap<String, String>,
-    /// The time until which an executor must confirm that nothing of the stopped attempt is left.
-    /// The task then ends without the confirmation.
+    /// The deadline for the executor to confirm the cleanup of the stopped attempt. After that, the
+    /// task ends without confirmation.
     pub(crate) patience: Option<Time>,
 }
 
@@ -117,8 +117,8 @@ impl CustomAttempt {
         }
     }
 
-    /// Returns whether a response from an executor would change the state of the attempt. A
-    /// different name of the executor alone does not count.
+    /// Returns whether an executor's response would change the attempt's state. A change of only
+    /// the executor's name is ignored.
     pub(crate) fn would_change(&self, now: Time, answer: &ExecutorResponse) -> bool {
         if self.stage == CustomStage::Waiting {
             return false;
@@ -130,8 +130,8 @@ impl CustomAttempt {
         !is_left || after != *self || has_news && !answer.system_failure
     }
 
-    /// Applies a response from an executor. Returns true if the executor confirms that nothing of
-    /// the attempt is left.
+    /// Applies an executor's response. Returns `true` if the response confirms that the attempt is
+    /// fully cleaned up.
     pub(crate) fn apply_response(&mut self, now: Time, answer: &ExecutorResponse) -> bool {
         if self.stage == CustomStage::Waiting {
             return false;
@@ -218,8 +218,8 @@ impl CustomAttempt {
         self.patience = Some(now.plus_millis(REMOVAL_TIMEOUT_MS));
     }
 
-    /// Counts a failure of the executor itself. Only many consecutive failures end the attempt,
-    /// because they say nothing about the task.
+    /// Records a failure of the executor, as opposed to the task. Such failures say nothing about
+    /// the task, so the attempt only ends after many in a row.
     fn record_system_failure(&mut self, now: Time, answer: &ExecutorResponse) {
         self.failures = self.failures.saturating_add(1);
         self.executor.clone_from(&answer.executor);

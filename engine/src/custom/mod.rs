@@ -83,7 +83,7 @@ pub enum Phase {
     Failed,
     /// The task failed, and a retry cannot succeed.
     FailedForGood,
-    /// The task does not exist: it is not running, and nothing of it is left.
+    /// The task no longer exists, or never did. It is not running and has no resources left.
     Gone,
 }
 
@@ -143,8 +143,8 @@ pub struct OutputChunk {
     /// The number of lines in `chunk`. Long lines are split, so it can be higher than `until -
     /// from`.
     pub lines: u32,
-    /// The output lines, encoded by `tenon_journal::output`. They are not part of the JSON, because
-    /// they are stored next to it as bytes.
+    /// The output lines, encoded by `tenon_journal::output`. They are stored as raw bytes alongside
+    /// the JSON, not inside it.
     #[serde(skip)]
     pub chunk: Vec<u8>,
 }
@@ -167,7 +167,7 @@ pub struct Decision {
 /// New information about an attempt of a custom task.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum CustomTaskUpdate {
-    /// No executor can currently run the attempt. Users see a new reason in an event.
+    /// No executor can currently run the attempt. When the reason changes, an event is emitted.
     Waits {
         /// A stable code for why the attempt waits, such as `infra/no-executor`.
         reason: String,
@@ -215,7 +215,7 @@ pub struct ExecutorRequest<'a> {
     pub deadline: Option<Time>,
     /// The approvals and rejections by users, sorted from oldest to newest.
     pub decisions: &'a [Decision],
-    /// The message that explains why the task has to be stopped, if it has to.
+    /// The reason for stopping the task, if it is being stopped.
     pub reason: String,
     /// The number of times that the executor itself failed since its last successful response.
     pub failures: u32,
@@ -230,7 +230,8 @@ pub enum DecisionStatus {
     NoSuchTask,
     /// The task does not accept decisions, because it has not started yet or has already ended.
     NotWaiting,
-    /// The request does not say which task is meant, and several tasks accept decisions.
+    /// The request is ambiguous: it names no specific task, and several tasks are awaiting a
+    /// decision.
     Several,
     /// The task has already received the maximum number of approvals and rejections.
     Full,

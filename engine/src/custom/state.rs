@@ -51,9 +51,9 @@ impl EndKind {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct CustomRunState {
     pub(crate) object: CustomRun,
-    /// The number of the PipelineRun that contains the task: 0 for the run's own PipelineRun,
-    /// otherwise that of a child PipelineRun. The field `pipeline_task` is an index in this
-    /// PipelineRun.
+    /// Identifies the PipelineRun that contains the task: 0 is the top-level PipelineRun, and
+    /// higher numbers are child PipelineRuns. `pipeline_task` is an index into that PipelineRun's
+    /// tasks.
     #[serde(default, skip_serializing_if = "is_outermost")]
     pub(crate) level: usize,
     pub(crate) pipeline_task: usize,
@@ -177,9 +177,8 @@ impl CustomRunState {
         self.attempt.stage != CustomStage::Waiting || !self.retries_status.is_empty()
     }
 
-    /// Returns the next time at which the CustomRun must be checked: when the timeout of its
-    /// attempt expires, or when an executor should have confirmed that a stopped attempt is
-    /// removed.
+    /// Returns the CustomRun's next deadline. This is either the attempt's timeout or the deadline
+    /// for the executor to confirm the cleanup of a stopped attempt.
     pub(crate) fn deadline(&self) -> Option<Time> {
         let due = match self.attempt.stage {
             CustomStage::Waiting | CustomStage::Starting | CustomStage::Running => self.deadline,
@@ -225,8 +224,8 @@ impl CustomRunState {
         TaskRunOutcome { kind, reason: reason.to_owned(), message }
     }
 
-    /// Returns how the current attempt will end as soon as the executor has removed everything that
-    /// belongs to it.
+    /// Returns the outcome that the current attempt will have once the executor has finished
+    /// cleaning up.
     pub(crate) fn verdict(&self) -> TaskRunOutcome {
         let attempt = &self.attempt;
         let stopped = || self.stopped_verdict(attempt.stopping.unwrap_or(StopReason::Cancelled));

@@ -73,9 +73,9 @@ impl Run {
         Ok(())
     }
 
-    /// Checks that no other task has a TaskRun or CustomRun with one of these names. If a task has
-    /// a matrix, the names consist of the task name and a number, and can therefore equal the name
-    /// of another task. Tekton would confuse the two.
+    /// Checks that these names do not collide with another task's TaskRuns or CustomRuns. A matrix
+    /// task appends a number to its name, which may produce the name of another task. Tekton would
+    /// confuse the two.
     fn check_names(&self, names: &[String]) -> Result<(), Rejection> {
         let owner = |name: &String| {
             let task_run = self.by_name.get(name).map(|index| &self.task_runs[*index]);
@@ -254,8 +254,8 @@ fn workspace_bindings(pipeline: &PipelineState) -> Vec<tenon_tekton::v1::Workspa
     bindings
 }
 
-/// Returns how many TaskRuns earlier tasks with a matrix have, and how many items their results
-/// have. Both are empty if the params of this task do not refer to such numbers.
+/// Returns the sizes of earlier matrix tasks: the number of TaskRuns and the length of each array
+/// result. The context is empty if this task's params reference none of these sizes.
 fn task_context(pipeline: &PipelineState, index: usize) -> TaskContext {
     let mut context = TaskContext::default();
     let asks = mentions_results_length(&pipeline.tasks[index].task);

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use super::state::PipelineState;
 
-/// Counters and lists that are updated whenever a task of a PipelineRun changes. With them, the
-/// engine does not need to go through all tasks.
+/// Incrementally maintained statistics about a PipelineRun's tasks, which save the engine from
+/// scanning all tasks on each change.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct TaskCounters {
     /// The number of tasks that have not ended, without `finally` tasks.
@@ -22,11 +22,10 @@ pub(crate) struct TaskCounters {
     pub(super) stopping: usize,
     /// The number of active TaskRuns, CustomRuns and child PipelineRuns.
     pub(super) running: usize,
-    /// The tasks that may be able to start now, so that the engine must check them again. Each
-    /// number is a position in the topological order. `finally` tasks are not included.
+    /// The tasks to re-examine because they may have become ready to start, as positions in the
+    /// topological order. Excludes `finally` tasks.
     stale: BTreeSet<usize>,
-    /// For each task, its position in the topological order, in which each task comes after those
-    /// that it depends on.
+    /// The position of each task in the topological order of the dependency graph.
     places: Vec<usize>,
     /// The tasks that are skipped, but have no `task-skip` event yet.
     pub(super) untold: BTreeSet<usize>,
@@ -66,9 +65,8 @@ impl PipelineState {
         }
     }
 
-    /// Updates the counters after the state of a task may have changed. The engine then checks
-    /// again which successors of the task can start, or checks all tasks if this task stops the
-    /// run.
+    /// Updates the counters after a task's state may have changed, and marks its successors for
+    /// rechecking. If the task stops the run, marks all tasks.
     pub(crate) fn update_counters(&mut self, index: usize) {
         let is_dag = index < self.dag_len;
         let state = &mut self.tasks[index];
@@ -101,19 +99,18 @@ impl PipelineState {
         }
     }
 
-    /// Makes the engine check again which tasks can start. `finally` tasks are not included.
+    /// Marks all tasks except `finally` tasks to be rechecked for whether they can start.
     pub(crate) fn recheck_all_tasks(&mut self) {
         self.counters.stale = (0..self.order.len()).collect();
     }
 
-    /// Makes the engine check again which direct successors of a task can start.
+    /// Marks a task's direct successors to be rechecked for whether they can start.
     fn recheck_successors(&mut self, index: usize) {
         let TaskCounters { stale, places, .. } = &mut self.counters;
         stale.extend(self.graph.successors(index).iter().map(|task| places[*task]));
     }
 
-    /// Removes and returns the next task for which the engine must check whether it can start.
-    /// Tasks come in topological order.
+    /// Pops the next task that is marked for rechecking, in topological order.
     pub(super) fn next_task_to_check(&mut self) -> Option<usize> {
         let place = self.counters.stale.pop_first()?;
         self.order.get(place).copied()

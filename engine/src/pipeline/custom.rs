@@ -203,8 +203,8 @@ impl Run {
         false
     }
 
-    /// Creates an event with output lines of a custom task. A custom task has no steps, so the
-    /// event names the kind of the task as the step.
+    /// Creates a log event for a custom task's output. Custom tasks have no steps, so the task's
+    /// kind is used as the step name.
     fn custom_output(
         &mut self,
         now: Time,
@@ -226,11 +226,14 @@ impl Run {
         log.push(&mut self.header, event);
     }
 
-    /// Returns the CustomRuns to which a user's decision about `task` applies. `task` can be the
-    /// name of a PipelineTask, of a CustomRun, or of a task that contains a child PipelineRun. In
-    /// the last case, and if `task` is empty, only CustomRuns are returned that currently accept
-    /// decisions. The name of a task in a child PipelineRun needs no path unless the outer Pipeline
-    /// has a task with this name.
+    /// Finds the CustomRuns to which a user's approval or rejection of `task` applies.
+    ///
+    /// `task` names a PipelineTask, a CustomRun, or a task with a child PipelineRun. If it names a
+    /// task with a child PipelineRun or is empty, only CustomRuns that currently accept decisions
+    /// match.
+    ///
+    /// A task inside a child PipelineRun can be named without its path, unless the top-level
+    /// Pipeline has a task with the same name.
     fn custom_runs_of(&self, task: &str) -> Vec<usize> {
         let is_outer =
             self.pipeline_at_level(0).is_some_and(|outer| outer.index.contains_key(task));
@@ -334,8 +337,8 @@ impl Run {
         }
     }
 
-    /// Handles an expired timeout of a CustomRun, or an executor that has not removed a stopped
-    /// attempt in time.
+    /// Handles an expired deadline of a CustomRun: either its timeout, or the deadline for cleaning
+    /// up a stopped attempt.
     pub(super) fn handle_custom_deadline(
         &mut self,
         now: Time,

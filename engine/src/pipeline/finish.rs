@@ -102,7 +102,7 @@ fn collect_task_results(
     gathered.collect()
 }
 
-/// The number of tasks of a PipelineRun for each outcome.
+/// The counts of a PipelineRun's tasks by outcome.
 #[derive(Debug, Default)]
 struct Counts {
     succeeded: usize,
@@ -193,8 +193,8 @@ impl PipelineState {
         (status, reason.to_owned(), message)
     }
 
-    /// Returns the part of the PipelineRun's message that lists the tasks with missing results,
-    /// sorted by name.
+    /// Formats the `Failed Validation` part of a PipelineRun's message. It lists the tasks that
+    /// lack required results, sorted by name.
     fn invalid_message(&self, count: usize) -> String {
         let by_name: BTreeMap<&str, &str> = self
             .tasks
@@ -231,8 +231,8 @@ impl PipelineState {
         (ConditionStatus::Unknown, reason.to_owned(), message)
     }
 
-    /// Returns the values of the variables with which `finally` tasks can read how other tasks
-    /// ended: the name, `$(tasks.NAME.status)` and `$(tasks.NAME.reason)` of each task, and
+    /// Returns the status variables available to `finally` tasks. The first part lists each task's
+    /// name, `$(tasks.NAME.status)` and `$(tasks.NAME.reason)`. The second part is the aggregate
     /// `$(tasks.status)`.
     pub(super) fn execution_status(&self) -> (Vec<(String, &'static str, String)>, &'static str) {
         let of = |state: &PipelineTaskState| {
@@ -362,8 +362,8 @@ fn halted_verdict(
     (verdict, "PipelineRun was cancelled")
 }
 
-/// Computes the results of the Pipeline from those of its tasks. If a result refers to a missing
-/// value, the run fails even if all tasks succeeded. The other results are still set.
+/// Computes the Pipeline's results from its tasks' results. A reference to a missing value fails
+/// the run, even if all tasks succeeded. The remaining results are still set.
 fn collect_results(pipeline: &mut PipelineState) {
     let Some(spec) = &pipeline.spec else {
         return;

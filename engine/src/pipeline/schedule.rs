@@ -157,8 +157,8 @@ impl Run {
         self.stop_tasks(now, log, StopReason::Cancelled, true, true);
     }
 
-    /// Stops all active TaskRuns and other children of the normal tasks (`dag`), of the `finally`
-    /// tasks (`finally`), or of both.
+    /// Stops the active TaskRuns and other children of the PipelineRun. `dag` selects the regular
+    /// tasks, and `finally` selects the `finally` tasks.
     pub(super) fn stop_tasks(
         &mut self,
         now: Time,
@@ -219,8 +219,8 @@ impl Run {
         }
     }
 
-    /// Creates one `task-skip` event for each task that does not run. `rest` is the reason for
-    /// tasks that had neither started nor been skipped when the run ended.
+    /// Emits a `task-skip` event for each task that will not run. `rest` is the skip reason for
+    /// tasks that were still undecided when the run ended.
     pub(crate) fn push_skip_events(
         &mut self,
         now: Time,

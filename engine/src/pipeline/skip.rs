@@ -73,8 +73,8 @@ pub(super) enum TaskDecision {
     Fatal(Rejection),
 }
 
-/// Returns whether the params or `when` expressions of a task refer to results of other tasks.
-/// Tekton only skips such tasks because of missing results.
+/// Returns whether a task's params or `when` expressions reference other tasks' results. In Tekton,
+/// only such tasks can be skipped for missing results.
 pub(super) fn wants_results(task: &PipelineTask) -> bool {
     let mut found = false;
     let mut look = |text: &str| {
@@ -181,13 +181,12 @@ fn has_empty_matrix(task: &PipelineTask) -> bool {
     task.matrix.as_ref().is_some_and(matrix::has_empty_array)
 }
 
-/// Substitutes the results that a task refers to, if all of them are available. Otherwise returns
-/// the first missing result.
+/// Substitutes the results that a task references. If any is unavailable, returns the first missing
+/// result instead.
 ///
-/// A result that does not fit the params of the task is an error and ends the run, even if the task
-/// would be skipped. The reason is that Tekton resolves and validates all waiting tasks each time
-/// when a task has ended (`resolvePipelineState` and `ValidateResolvedTask` in its PipelineRun
-/// reconciler).
+/// A result that does not fit the task's params fails the run, even if the task would be skipped.
+/// This matches Tekton, which resolves and validates all waiting tasks whenever a task ends
+/// (`resolvePipelineState` and `ValidateResolvedTask` in its PipelineRun reconciler).
 pub(super) fn apply_available_results(
     pipeline: &mut PipelineState,
     task_runs: &[TaskRunState],

@@ -78,8 +78,8 @@ pub(crate) struct PipelineTaskState {
     pub(crate) custom_results: BTreeMap<usize, KeptTaskRun>,
     /// Whether the engine has already created the `task-skip` event of this task.
     pub(crate) skip_told: bool,
-    /// Whether [`TaskCounters`] already counts the task as finished, and whether it counts the task
-    /// as a failure that stops the run.
+    /// How the task is currently counted in [`TaskCounters`]: as finished (first flag), and as a
+    /// failure that stops the run (second flag).
     pub(super) counted: (bool, bool),
 }
 

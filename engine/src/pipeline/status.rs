@@ -48,8 +48,8 @@ impl Run {
         }
     }
 
-    /// Returns the time at which the `Succeeded` condition of an active PipelineRun has last
-    /// changed. Its message contains the number of tasks that have ended.
+    /// Returns when an active PipelineRun's `Succeeded` condition last changed. The condition
+    /// changes as tasks end, because its message counts the finished tasks.
     fn latest_transition(&self, pipeline: &PipelineState, start: Time) -> Time {
         let children = pipeline.tasks.iter().flat_map(|state| &state.children);
         let ends = children.filter_map(|child| match child {
@@ -92,9 +92,9 @@ impl Run {
     }
 }
 
-/// Restores variables such as `$(tasks.NAME.status)` in the `when` expressions of `finally` tasks.
-/// Tekton shows these variables unchanged, because it only substitutes results after the run has
-/// ended.
+/// Puts variables such as `$(tasks.NAME.status)` back into a `finally` task's `when` expressions.
+/// This matches Tekton, which shows them unsubstituted: after the run ends, it only substitutes
+/// results.
 fn restore_statuses(pipeline: &PipelineState, task: &str, when: &mut [WhenExpression]) {
     let finals = pipeline.spec.iter().flat_map(|spec| &spec.finally);
     let Some(written) = finals.into_iter().find(|it| it.name == task) else {
@@ -111,9 +111,9 @@ fn restore_statuses(pipeline: &PipelineState, task: &str, when: &mut [WhenExpres
     }
 }
 
-/// Returns the value of `status.skippedTasks`. As in Tekton, `finally` tasks only contain their
-/// `when` expressions if these were the reason. Tasks that succeeded in an earlier run are listed
-/// with the reason [`KEPT`].
+/// Builds `status.skippedTasks`. As in Tekton, a `finally` task's `when` expressions are only
+/// included if they caused the skip. Tasks reused from an earlier run are listed with the reason
+/// [`KEPT`].
 fn skipped_tasks(pipeline: &PipelineState) -> Vec<SkippedTask> {
     let skipped = pipeline.tasks.iter().enumerate();
     skipped

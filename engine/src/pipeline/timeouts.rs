@@ -24,15 +24,15 @@ impl PipelineState {
             .unwrap_or_else(|| GoDuration::from_secs(i64::from(default_minutes) * 60))
     }
 
-    /// Returns the timeout for all tasks except `finally` tasks. If it is not set, it is the
-    /// difference between the other two timeouts of the PipelineRun.
+    /// Returns the timeout for the regular (non-`finally`) tasks. Defaults to the pipeline timeout
+    /// minus the `finally` timeout.
     pub(super) fn tasks_timeout(&self) -> Option<GoDuration> {
         let timeouts = self.object.spec.timeouts.as_ref()?;
         non_zero(taskrun::tasks_timeout(timeouts))
     }
 
-    /// Returns the timeout for `finally` tasks. If it is not set, it is the difference between the
-    /// other two timeouts of the PipelineRun.
+    /// Returns the timeout for `finally` tasks. Defaults to the pipeline timeout minus the timeout
+    /// for regular tasks.
     pub(super) fn finally_timeout(&self) -> Option<GoDuration> {
         let timeouts = self.object.spec.timeouts.as_ref()?;
         non_zero(taskrun::finally_timeout(timeouts))
@@ -43,7 +43,7 @@ fn deadline_after(start: Time, timeout: Option<GoDuration>) -> Option<Time> {
     timeout.map(|timeout| start.plus_millis(timeout.as_millis()))
 }
 
-/// The times at which the timeouts of a PipelineRun expire that apply now.
+/// The deadlines of a PipelineRun's currently active timeouts.
 #[derive(Clone, Copy, Debug, Default)]
 struct PipelineDeadlines {
     pipeline: Option<Time>,

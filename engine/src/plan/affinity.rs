@@ -31,9 +31,9 @@ pub struct Expression {
     pub values: Vec<String>,
 }
 
-/// Returns the conditions that an agent must meet according to the `affinity` of a podTemplate. At
-/// least one term must match, unless the list is empty. A malformed term matches no agent, so that
-/// the constraint is not silently ignored.
+/// Extracts the required node affinity terms from a podTemplate's `affinity`. An agent must match
+/// at least one term, unless the list is empty. A malformed term matches no agent, so that it is
+/// not silently ignored.
 pub fn required_terms(affinity: &Value) -> Vec<Term> {
     let terms = &affinity["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]["nodeSelectorTerms"];
     let Value::Array(terms) = terms else { return Vec::new() };

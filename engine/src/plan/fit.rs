@@ -8,7 +8,8 @@ use super::taints::untolerated;
 use super::{Agent, Effect, Taint, UnavailableReason};
 use crate::work::Requirements;
 
-/// The reasons why an agent cannot run an attempt now. Those that are hardest to change come first.
+/// A reason why an agent cannot run an attempt right now. Variants are ordered from most to least
+/// permanent.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PlacementObstacle {
     /// The agent lacks a label that the attempt requires. Contains the name and the value of the
@@ -23,8 +24,8 @@ pub enum PlacementObstacle {
     Affinity,
     /// The agent has a taint that the attempt does not tolerate.
     Taint(Taint),
-    /// The agent runs steps directly on its machine instead of in containers. It only gets attempts
-    /// that explicitly request this.
+    /// The agent runs steps directly on the host, without containers, and the attempt did not
+    /// explicitly ask for that.
     Unasked,
     /// The agent is not allowed to run an image of the attempt. Contains the name of the image.
     Image(String),
@@ -37,15 +38,15 @@ pub enum PlacementObstacle {
     Restore,
     /// The agent does not accept any new attempts. Contains the reason.
     Closed(UnavailableReason),
-    /// The agent does not have enough CPU for the attempt, even without other attempts.
+    /// The attempt requests more CPU than the agent has in total.
     SmallCpu,
-    /// The agent does not have enough memory for the attempt, even without other attempts.
+    /// The attempt requests more memory than the agent has in total.
     SmallMemory,
     /// The agent already runs its maximum number of attempts.
     Slots,
-    /// Other attempts use so much CPU that not enough is free on the agent.
+    /// The agent does not have enough free CPU right now.
     Cpu,
-    /// Other attempts use so much memory that not enough is free on the agent.
+    /// The agent does not have enough free memory right now.
     Memory,
 }
 
@@ -59,8 +60,8 @@ impl PlacementObstacle {
     }
 }
 
-/// How strongly the scheduler avoids an agent with a `PreferNoSchedule` taint that the attempt does
-/// not tolerate. The value equals the weight of the strongest node preference.
+/// The scheduling penalty for an untolerated `PreferNoSchedule` taint. It equals the maximum weight
+/// of a node affinity preference.
 const SOFT_TAINT_PENALTY: u32 = 100;
 
 /// Checks whether an agent can ever run an attempt, regardless of its current load. Compares
@@ -101,8 +102,8 @@ pub(super) fn check_static_constraints(
     }
 }
 
-/// Returns how badly an agent fits the preferences of an attempt. The result is the sum of the
-/// weights of unmet preferences and of taints that are not tolerated. 0 is best.
+/// Scores an agent against an attempt's preferences; 0 is best. The score is the total weight of
+/// unmet preferences and untolerated taints.
 pub(super) fn preference_penalty(agent: &Agent, requirements: &Requirements) -> u32 {
     let lacks = requirements.preferences.iter();
     let lacks = lacks.filter(|it| !it.preference.matches(&agent.name, &agent.labels));
@@ -117,8 +118,8 @@ const DOCKER_BACKEND_LABEL: &str = "tenon.dev/backend-docker";
 const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 /// The label of agents that are connected to a Kubernetes cluster and send whole runs to it.
 const CLUSTER_BACKEND_LABEL: &str = "tenon.dev/backend-cluster";
-/// The label of an agent with the name of its Kubernetes cluster. Agents with the same value can
-/// replace each other.
+/// The agent label that names the agent's Kubernetes cluster. Agents with the same value are
+/// interchangeable.
 pub(super) const CLUSTER_NAME_LABEL: &str = "tenon.dev/cluster";
 
 fn has(agent: &Agent, label: &str) -> bool {
@@ -161,7 +162,7 @@ pub(super) fn can_provide_files(agent: &Agent, requirements: &Requirements) -> b
         || requirements.near.as_ref().is_none_or(|near| *near == agent.name)
 }
 
-/// Checks whether the agent could run the attempt if the agent had no other attempts.
+/// Checks whether the attempt would fit on the agent if the agent were idle.
 pub(super) fn check_idle_agent(
     agent: &Agent,
     requirements: &Requirements,

@@ -18,14 +18,13 @@ pub(super) struct Fleet {
     with_images: usize,
 }
 
-/// How badly an agent suits an attempt; the lowest value is best. The parts are, in the order of
-/// their importance: whether the agent has already lost the attempt, the weight of unmet
-/// preferences, and the number of missing images.
+/// The score of an agent for an attempt; lower is better. The fields, in order of priority, are:
+/// whether the attempt was already lost on this agent, the weight of unmet preferences, and the
+/// number of missing images.
 type Penalty = (bool, u32, usize);
 
-/// The suitable agents for each set of requirements, as indexes in the fleet. The scheduler only
-/// computes them once in each scheduling round, because the free capacity never increases within a
-/// round.
+/// A cache of the suitable agents (as fleet indexes) for each set of requirements. It stays valid
+/// for one scheduling round, because free capacity never increases within a round.
 #[derive(Debug, Default)]
 pub(super) struct Candidates(BTreeMap<Arc<Requirements>, Vec<(Penalty, usize)>>);
 
@@ -79,8 +78,8 @@ impl Fleet {
         }
     }
 
-    /// Sets whether agents that run steps directly on their machine only get attempts that
-    /// explicitly request this.
+    /// Sets whether host agents (which run steps without containers) are restricted to attempts
+    /// that explicitly request them.
     fn set_host_agents_on_request(&mut self, on_request: bool) {
         for agent in self.agents.iter_mut().filter(|agent| fit::runs_only_on_host(agent)) {
             agent.on_request = on_request;

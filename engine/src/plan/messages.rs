@@ -11,14 +11,16 @@ use crate::work::Requirements;
 #[derive(Default)]
 struct RefusalCount {
     count: usize,
-    /// The highest free or total capacity among these agents. The reason decides which of the two
-    /// is meant.
+    /// The largest capacity among these agents. Depending on the refusal reason, this is free or
+    /// total capacity.
     most: u64,
 }
 
-/// Returns the message that explains why an attempt waits, and whether any agent could run the
-/// attempt if it had no other ones. `agents` contains each agent with the other attempt that it is
-/// reserved for. `seat` is the location of a shared PersistentVolumeClaim that cannot move now.
+/// Explains why an attempt is waiting. Returns the message, and whether the attempt would fit on
+/// any agent if that agent were idle.
+///
+/// `agents` pairs each agent with the other attempt it is reserved for, if any. `seat` is the
+/// location of a shared PersistentVolumeClaim that cannot move now.
 pub(super) fn explain<'a>(
     agents: impl Iterator<Item = (&'a Agent, Option<&'a AttemptId>)>,
     requirements: &Requirements,
@@ -145,8 +147,7 @@ fn claim_location_message(
     }
 }
 
-/// Returns the part of the message about one reason and the number of agents, such as `2 lack label
-/// gpu=true`.
+/// Formats one refusal reason with the number of affected agents, such as `2 lack label gpu=true`.
 fn refusal_message(
     refusal: &PlacementObstacle,
     found: &RefusalCount,

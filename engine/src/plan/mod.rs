@@ -91,7 +91,7 @@ pub struct Agent {
     /// run attempts whose files would have to be restored.
     pub cannot_restore: bool,
     /// Whether the agent only gets attempts that explicitly request it. The scheduler sets this for
-    /// agents that run steps directly on their machine, if other agents run steps in containers.
+    /// agents that run steps without containers, if the cluster also has container agents.
     pub on_request: bool,
 }
 
@@ -174,7 +174,7 @@ pub struct WaitExplanation {
     pub attempt: AttemptId,
     /// A message for users, such as `3 agents: 2 lack label gpu=true, 1 is full`.
     pub message: String,
-    /// Whether at least one agent could run the attempt if the agent had no other attempts.
+    /// Whether the attempt would fit on at least one agent if that agent were idle.
     pub could_fit: bool,
     /// The position of the attempt in the queue for agents.
     pub position: QueuePosition,

@@ -17,8 +17,8 @@ use super::WaitingAttempt;
 use crate::work::Requirements;
 use crate::{AttemptId, RunId, Time};
 
-/// Each point of an attempt's priority counts like this much additional waiting time in the queue,
-/// in milliseconds.
+/// The head start in the queue that each priority point gives an attempt, in milliseconds of
+/// waiting time.
 pub const PRIORITY_POINT_MS: i64 = 60_000;
 
 /// Returns the sort key of an attempt in the queue of its namespace. The attempt with the lowest
@@ -39,9 +39,9 @@ pub struct QueuePosition {
 /// The position of an attempt in the queue of its namespace: its sort key and its ID.
 pub(super) type QueueKey = (i64, Arc<AttemptId>);
 
-/// The properties that decide which agents are suitable for an attempt. If several attempts have
-/// the same properties, the scheduler checks only one of them. The run is included if the attempt
-/// uses PersistentVolumeClaims of its own run.
+/// The key that groups attempts with identical requirements, so that the scheduler only checks one
+/// attempt per group. It includes the run ID if the attempt uses that run's own
+/// PersistentVolumeClaims.
 type RequirementsKey = (Option<RunId>, Arc<Requirements>);
 
 fn requirements_key(attempt: &AttemptId, requirements: &Arc<Requirements>) -> RequirementsKey {
@@ -52,8 +52,8 @@ fn requirements_key(attempt: &AttemptId, requirements: &Arc<Requirements>) -> Re
 /// The attempts of one namespace that wait for an agent.
 #[derive(Clone, Debug, Default)]
 pub(super) struct NamespaceQueue {
-    /// The credits that the namespace has received but not used yet. Placing an attempt costs
-    /// credits.
+    /// The namespace's unspent scheduling credits. A namespace earns credits each turn and spends
+    /// them to place attempts.
     pub(super) deficit: u64,
     by_shape: BTreeMap<RequirementsKey, BTreeSet<QueueKey>>,
     /// The first attempt for each distinct set of requirements. If this attempt cannot be placed,
@@ -67,13 +67,13 @@ pub(super) struct NamespaceQueue {
 pub(super) struct Queue {
     waiting: BTreeMap<Arc<AttemptId>, WaitingAttempt>,
     pub(super) lanes: BTreeMap<Arc<str>, NamespaceQueue>,
-    /// The attempts that must wait for some time after an infrastructure failure before they join
-    /// the queue, and the end of that time.
+    /// The attempts in backoff after an infrastructure failure, each with the time at which it
+    /// joins the queue.
     later: BTreeSet<(Time, Arc<AttemptId>)>,
 }
 
-/// The maximum number of credits that an attempt costs its namespace. Without it, an attempt with
-/// an impossible CPU request would block its namespace for long.
+/// The cap on the scheduling credits that one attempt can cost. It keeps an attempt with an
+/// impossibly large CPU request from blocking its namespace for a long time.
 const MAX_COST: u64 = 64;
 
 /// Returns the number of credits that an attempt costs its namespace. Namespaces take turns, and
@@ -86,8 +86,8 @@ fn price(cpu_millis: u64) -> u64 {
     cpu_millis.div_ceil(1000).clamp(1, MAX_COST)
 }
 
-/// The properties of a waiting attempt that determine its position in the queue. With them, the
-/// queue can be displayed without a [`super::Scheduler`].
+/// The data that determines a waiting attempt's queue position. It allows displaying the queue
+/// without a [`super::Scheduler`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Claimant {
     pub namespace: String,
@@ -97,9 +97,8 @@ pub struct Claimant {
     pub cpu_millis: u64,
 }
 
-/// Returns the indexes of the attempts in the order in which they would start if there were enough
-/// agents. Only the leader knows which namespace has the next turn, so this function begins with
-/// the first namespace by name.
+/// Returns the indexes of the attempts in the order they would start, given enough agents. Starts
+/// with the alphabetically first namespace, because only the leader knows whose turn is next.
 pub fn in_turns(claimants: &[Claimant]) -> Vec<usize> {
     let mut order: Vec<usize> = (0..claimants.len()).collect();
     order.sort_by_key(|at| claimants[*at].turn);
@@ -163,8 +162,8 @@ impl Queue {
         }
     }
 
-    /// Returns whether the attempt must still wait after an infrastructure failure before it joins
-    /// the queue.
+    /// Returns whether the attempt is still in backoff after an infrastructure failure, and so not
+    /// yet in the queue.
     pub(super) fn is_in_backoff(&self, waiting: &WaitingAttempt) -> bool {
         let key = (waiting.not_before, Arc::new(waiting.attempt.clone()));
         !self.later.is_empty() && self.later.contains(&key)
@@ -187,8 +186,8 @@ impl Queue {
         Some(waiting)
     }
 
-    /// Returns the time at which the next attempt joins the queue after its waiting time for an
-    /// infrastructure failure. `None` if there is no such attempt.
+    /// Returns when the next backoff after an infrastructure failure ends, or `None` if no attempt
+    /// is in backoff.
     pub(super) fn next_backoff_end(&self) -> Option<Time> {
         self.later.first().map(|(time, _)| *time)
     }
@@ -260,8 +259,8 @@ impl NamespaceQueue {
         }
     }
 
-    /// Returns the next attempt after the position `place`. If several attempts have the same
-    /// requirements, only the first one is considered.
+    /// Returns the next attempt after the queue position `place`. Among attempts with identical
+    /// requirements, only the first is considered.
     pub(super) fn head_after(
         &self,
         place: Option<&QueueKey>,

@@ -21,15 +21,14 @@ impl Run {
         change(&mut task_runs[index], &mut Context { now, header, log, materials })
     }
 
-    /// Returns whether the engine must search the cache for an attempt before it can wait for an
-    /// agent.
+    /// Returns whether an attempt needs a cache lookup before it is queued for an agent.
     pub(super) fn needs_cache_lookup(&mut self, now: Time, index: usize) -> bool {
         let asks = self.task_runs[index].start_cache_lookup(now);
         self.memo_acts.extend(asks.then_some(CacheChange::Asks(index)));
         asks
     }
 
-    /// Continues an attempt after the cache was searched: it uses a cached result, waits for an
+    /// Applies the result of a cache lookup: the attempt uses a cached result, waits for an
     /// identical task, or runs.
     pub(crate) fn apply_lookup_result(
         &mut self,
@@ -72,9 +71,9 @@ impl Run {
         }
     }
 
-    /// Completes an agent's report about the end of an attempt. Decides whether the result can be
-    /// cached, or whether the attempt can use a cached result. Both depend on the current state of
-    /// its PersistentVolumeClaims.
+    /// Checks an agent's end-of-attempt report against the current state of the attempt's
+    /// PersistentVolumeClaims. This determines whether a new result can be cached, and whether a
+    /// reported cache hit is still valid.
     pub(super) fn prepare_end_report(&mut self, index: usize, report: &mut Report) {
         let Report::Ended { outcome, workspaces, .. } = report else { return };
         let ticket = self.task_runs[index].memo.as_ref();
@@ -100,7 +99,7 @@ impl Run {
     }
 
     /// Returns an error message if another task has used one of the attempt's
-    /// PersistentVolumeClaims since the cache was searched. The cached result could then be wrong.
+    /// PersistentVolumeClaims since the cache lookup. In that case, the cached result may be wrong.
     fn claim_conflict(&self, index: usize, fingerprint: &TaskFingerprint) -> Option<String> {
         let mut contents = fingerprint.claims.values();
         let found = contents.find(|content| {
@@ -115,8 +114,8 @@ impl Run {
             .map(|content| format!("another task has used claim {} in the meantime", content.claim))
     }
 
-    /// Replaces the files in the PersistentVolumeClaims of an attempt that has used a cached result
-    /// with the files from the cache.
+    /// After a cache hit, replaces the contents of the attempt's PersistentVolumeClaims with the
+    /// cached files.
     pub(super) fn apply_cached_workspaces(&mut self, index: usize) {
         let task_run = &self.task_runs[index];
         let ticket = task_run.memo.as_ref().filter(|_| task_run.has_used_cache());

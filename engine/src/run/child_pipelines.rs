@@ -29,8 +29,8 @@ use crate::work::StopReason;
 /// Tekton's label with the name of the Pipeline that a PipelineRun executes.
 const PIPELINE: &str = "tekton.dev/pipeline";
 
-/// The Tasks and Pipelines of a run that are kept after its start, because child PipelineRuns can
-/// refer to them later.
+/// The Tasks and Pipelines that a run retains after it starts, so that its child PipelineRuns can
+/// reference them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ReferencedObjects {
     tasks: BTreeMap<String, Task>,
@@ -56,13 +56,13 @@ pub(crate) fn is_pipeline(task: &PipelineTask) -> bool {
     task.pipeline_ref.is_some() || task.pipeline_spec.is_some()
 }
 
-/// The state of a PipelineRun that is not being processed now, because another PipelineRun of the
-/// same run is. See [`Run::with_selected`].
+/// The saved state of a PipelineRun, set aside while another PipelineRun of the same run is being
+/// processed. See [`Run::with_selected`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct UnselectedPipelineRun {
     pub(crate) pipeline: Option<PipelineState>,
-    /// The names of the Pipeline and the PipelineRun in events. Events about a child PipelineRun
-    /// contain the names of the whole run.
+    /// The Pipeline name and PipelineRun name to use in events. Events about a child PipelineRun
+    /// use the top-level run's names.
     names: (Option<String>, Option<String>),
     /// The prefix for the names of the PipelineRun's tasks in events. It consists of the names of
     /// the parent tasks, each followed by `/`.
@@ -74,11 +74,11 @@ pub(crate) struct UnselectedPipelineRun {
 /// A PipelineRun that was created for a task that refers to a Pipeline.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ChildPipelineRun {
-    /// The task that created this PipelineRun: the number of the parent PipelineRun (0 for the
-    /// run's own one), and the index of the task in it.
+    /// The task that created this PipelineRun, as `(parent level, task index)`. Level 0 is the
+    /// top-level PipelineRun.
     pub(crate) parent: (usize, usize),
-    /// The state of the child PipelineRun. `None` while the state is in the fields of [`Run`] (see
-    /// [`Run::with_selected`]).
+    /// The saved state of the child PipelineRun. `None` while [`Run::with_selected`] has swapped
+    /// the state into [`Run`].
     pub(crate) place: Option<UnselectedPipelineRun>,
     /// The reason why the child PipelineRun was stopped early. `None` if it was not stopped.
     stopping: Option<StopReason>,
@@ -92,8 +92,8 @@ impl ChildPipelineRun {
 }
 
 impl Run {
-    /// Calls `work` while the fields of the run contain the state of the PipelineRun with the
-    /// number `level`: 0 is the run's own PipelineRun, higher numbers are child PipelineRuns.
+    /// Temporarily makes the PipelineRun `level` the current one, and calls `work`. Level 0 is the
+    /// top-level PipelineRun; higher levels are child PipelineRuns.
     pub(crate) fn with_selected<T>(&mut self, level: usize, work: impl FnOnce(&mut Run) -> T) -> T {
         let before = self.level;
         if before == level {
@@ -165,7 +165,7 @@ impl Run {
         }
     }
 
-    /// Returns the numbers that identify all child PipelineRuns that have not ended.
+    /// Returns the levels (identifying numbers) of all unfinished child PipelineRuns.
     pub(super) fn active_child_levels(&self) -> Vec<usize> {
         let inner = self.inner.iter().enumerate();
         inner.filter(|(_, run)| run.end.is_none()).map(|(index, _)| index + 1).collect()
@@ -260,8 +260,8 @@ impl Run {
         found
     }
 
-    /// Returns an error if a child PipelineRun would execute a Pipeline that contains it, because
-    /// the run would never end.
+    /// Returns an error if a child PipelineRun would execute one of its ancestor Pipelines, which
+    /// would recurse forever.
     fn check_cycle(&self, name: &str) -> Result<(), Rejection> {
         let mut visited: Vec<&str> = Vec::new();
         let mut level = self.level;

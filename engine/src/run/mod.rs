@@ -60,8 +60,7 @@ pub(crate) struct RunInputs {
     /// refers to a Pipeline.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) library: Option<Box<child_pipelines::ReferencedObjects>>,
-    /// Whether the signatures of the fetched Tasks and Pipelines are valid, by the key of the
-    /// remote reference.
+    /// The signature verification results for fetched Tasks and Pipelines, by reference key.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) verdicts: VerificationResults,
 }
@@ -79,12 +78,12 @@ pub(crate) struct Run {
     /// The child PipelineRuns, which Tekton creates for tasks that refer to a Pipeline.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) inner: Vec<ChildPipelineRun>,
-    /// The number of the PipelineRun that is currently in the field `pipeline`: 0 for the run's own
-    /// PipelineRun, otherwise that of a child PipelineRun. See [`Run::with_selected`].
+    /// Identifies the PipelineRun currently held in `pipeline`: 0 is the top-level PipelineRun, and
+    /// higher numbers are child PipelineRuns. See [`Run::with_selected`].
     #[serde(skip)]
     pub(crate) level: usize,
-    /// The state of the run's own PipelineRun while a child PipelineRun takes its place in the
-    /// field `pipeline`.
+    /// The saved state of the top-level PipelineRun while a child PipelineRun is swapped into
+    /// `pipeline`.
     #[serde(skip)]
     outermost: Option<Box<UnselectedPipelineRun>>,
     /// The prefix for task names in events. For a child PipelineRun, it contains the names of the
@@ -107,18 +106,18 @@ pub(crate) struct Run {
     /// All agents that have ever received an attempt of this run. They may still have files of the
     /// run.
     agents: BTreeSet<String>,
-    /// The agent that received the latest attempt of a run that a Kubernetes cluster executes.
+    /// The agent that received the latest attempt, if the run executes on a Kubernetes cluster.
     /// `None` for other runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) delegate: Option<String>,
     #[serde(alias = "claim_homes")]
     pub(crate) claims: RunClaims,
-    /// The latest time of any command for this run. The time of a run never goes back, so a command
-    /// with an earlier time is applied as if it had this time.
+    /// The latest command timestamp seen by this run. Commands with an older timestamp are applied
+    /// at this time, so the run's time never goes backwards.
     clock: Time,
-    /// The agents whose used capacity has changed because of this run, and the capacity of the
-    /// attempt. True means that the attempt was added, and false that it was removed. The engine
-    /// adds the changes to its totals after each command.
+    /// This run's pending changes to agent usage, as `(agent, usage, added)`. `added` is true if an
+    /// attempt was added and false if it was removed. The engine applies the changes to its totals
+    /// after each command.
     #[serde(skip)]
     pub(crate) moved: Vec<(String, Usage, bool)>,
     /// The changes by the current command that can affect shared PersistentVolumeClaims.
@@ -142,7 +141,7 @@ pub(crate) struct Run {
     pub(crate) ended_at: Option<Time>,
 }
 
-/// Returns the TaskRun with this index, and the data that its methods need to change it.
+/// Borrows the TaskRun at this index mutably, together with the `Context` that its methods need.
 macro_rules! with_task_run {
     ($run:ident, $index:expr, $now:expr, $log:expr) => {{
         let Run { header, materials, task_runs, .. } = &mut *$run;
@@ -166,8 +165,8 @@ impl Run {
         index
     }
 
-    /// Assigns an attempt to an agent. `shared` contains the names of the attempt's
-    /// PersistentVolumeClaims that several runs share, which are not stored in this run.
+    /// Assigns an attempt to an agent. `shared` names the attempt's PersistentVolumeClaims that are
+    /// shared between runs and therefore tracked outside this run.
     pub(crate) fn place(
         &mut self,
         now: Time,
@@ -389,8 +388,8 @@ impl Run {
         run.apply_attempt_change(index, change);
     }
 
-    /// Puts a TaskRun back into the queue if its failed attempt will be retried, or reports the end
-    /// of the TaskRun to its PipelineRun.
+    /// Handles the end of an attempt: requeues the TaskRun for a retry, or notifies its PipelineRun
+    /// that it has ended.
     fn apply_attempt_change(&mut self, index: usize, change: AttemptChange) {
         self.release_cache_key(index, change);
         match change {
@@ -462,8 +461,8 @@ impl Run {
         task_run.check_plan(&context)
     }
 
-    /// Lets attempts leave the queue until the run's limit of parallel attempts is reached. Returns
-    /// true if an attempt has ended immediately, so that more attempts can follow.
+    /// Dequeues attempts until the run's parallelism limit is reached. Returns `true` if an attempt
+    /// ended immediately, which makes room for more.
     fn release_queued(&mut self, now: Time, log: &mut EventBuffer) -> bool {
         let limit = self.materials.parallel.unwrap_or(u32::MAX).max(1);
         let limit = usize::try_from(limit).unwrap_or(usize::MAX);
@@ -480,8 +479,8 @@ impl Run {
         again
     }
 
-    /// Lets an attempt wait for an agent. Returns true if the attempt has ended immediately
-    /// instead.
+    /// Queues an attempt for assignment to an agent. Returns `true` if the attempt ended
+    /// immediately instead.
     fn wait_for_agent(&mut self, now: Time, log: &mut EventBuffer, index: usize) -> bool {
         let run = &mut *self;
         let (task_run, mut context) = with_task_run!(run, index, now, log);

@@ -63,8 +63,7 @@ impl Run {
         std::iter::once(run).chain(self.child_pipeline_runs()).collect()
     }
 
-    /// Adds to the status where the Task and the StepActions came from, if they were fetched from a
-    /// remote source.
+    /// Adds the provenance of a remotely fetched Task and StepActions to the TaskRun's status.
     fn with_provenance(&self, state: &TaskRunState, mut task_run: TaskRun) -> TaskRun {
         let resolved = &self.materials.resolved;
         let Some(mut status) = task_run.status.take_if(|_| !resolved.is_empty()) else {

@@ -53,9 +53,9 @@ pub(super) fn resolve_task(
     })
 }
 
-/// Returns the name and the specification of the Pipeline that a PipelineRun executes, and copies
-/// its labels and annotations to the PipelineRun. If the Pipeline is embedded in the PipelineRun,
-/// returns the name of the run and `None`.
+/// Resolves the Pipeline that a PipelineRun executes, and returns its name and spec. Also copies
+/// the Pipeline's labels and annotations to the PipelineRun. For an embedded Pipeline, returns the
+/// run's name and `None`.
 pub(crate) fn resolve_pipeline<'a>(
     object: &mut PipelineRun,
     pipelines: &'a Pipelines,
@@ -223,8 +223,8 @@ pub(crate) fn resolve_pipeline_task(
     Ok(Some(ResolvedTask { spec: spec.unwrap_or_default(), ..ResolvedTask::default() }))
 }
 
-/// Returns the name of the Task or Pipeline to which a reference refers, for messages. If the
-/// reference has no name, returns the same description as Tekton.
+/// Returns the display name of a referenced Task or Pipeline for use in messages. For an unnamed
+/// reference, uses the same description as Tekton.
 fn reference_name(name: &str, resolver: &str, params: &[Param]) -> String {
     if !name.is_empty() {
         return resolved::without_credentials(name);

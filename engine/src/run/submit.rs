@@ -233,7 +233,7 @@ fn submit_task_run(
     run
 }
 
-/// Returns the Task that a TaskRun executes. The TaskRun does not belong to a PipelineRun.
+/// Resolves the Task of a standalone TaskRun, which is not part of a PipelineRun.
 pub(crate) fn resolve_task_run(
     object: &TaskRun,
     tasks: &Tasks,
@@ -369,8 +369,8 @@ pub(super) fn label_with_pipeline(object: &mut PipelineRun) {
     metadata.labels.entry(label).or_insert(value);
 }
 
-/// Returns the error for a run that was created as pending although no user can start it later. It
-/// would wait forever.
+/// Builds the error for a pending run that nobody would be able to start, and that would therefore
+/// wait forever.
 fn pending_rejection(kind: &str, name: &str, reason: &'static str) -> Rejection {
     let message = format!("{kind} \"{name}\" is pending: remove spec.status to run it");
     Rejection::new(reason, message)

@@ -83,8 +83,8 @@ impl RunInputs {
         refuse(self.verdict_of_pipeline_task(run, task), &run.metadata, &task.name)
     }
 
-    /// Returns the condition that shows the result of the signature checks in the status of a
-    /// PipelineRun. It contains the first failed check, or the last check if all were successful.
+    /// Returns the PipelineRun status condition for signature verification. It reports the first
+    /// failed check, or the last check if all passed.
     pub(crate) fn run_verification_condition(
         &self,
         pipeline: &PipelineState,

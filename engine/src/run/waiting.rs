@@ -215,8 +215,8 @@ impl Run {
         }
     }
 
-    /// Returns the concurrency group that the run would join if it started now, with the run's
-    /// settings for the group. `None` if the run has no group or cannot start now.
+    /// Returns the concurrency group that the run would join now, and the run's settings for it.
+    /// Returns `None` if the run has no group or cannot start yet.
     pub(crate) fn current_group_settings(
         submission: &Submission,
     ) -> Option<(GroupId, GroupSettings)> {
@@ -249,8 +249,8 @@ impl Run {
         held.map_or(1, |(_, membership)| membership.limit)
     }
 
-    /// Returns the run's concurrency group, and whether the run waits for it or counts towards its
-    /// limit. `None` if the run does not count in any group now.
+    /// Returns the run's concurrency group and whether the run is queued or active in it. Returns
+    /// `None` if the run is not currently in a group.
     pub(crate) fn group_state(&self) -> Option<(GroupId, GroupState)> {
         if self.is_over() {
             return None;
@@ -267,9 +267,11 @@ impl Run {
         Some(((self.header.namespace.clone(), group.key.clone()), GroupState::Runs))
     }
 
-    /// Cancels a run that has not started. If the run was pending, its `finally` tasks can still
-    /// run. This is not possible for a run that waits for its concurrency group, which has no room
-    /// for them, or for remote objects, because the tasks are unknown.
+    /// Cancels a run that has not started.
+    ///
+    /// A pending run can still execute its `finally` tasks. A run queued in a concurrency group
+    /// cannot, because the group has no room. Neither can a run waiting for remote objects, because
+    /// its tasks are unknown.
     pub(super) fn cancel_waiting_run(
         &mut self,
         now: Time,

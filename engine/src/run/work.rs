@@ -98,8 +98,8 @@ impl Run {
         })
     }
 
-    /// Returns the run in whose directory agents store the PersistentVolumeClaims. This is the run
-    /// itself, unless a rerun continues to use the claims of an earlier run.
+    /// Returns the run under whose directory agents store the PersistentVolumeClaims. This is the
+    /// run itself, except for a rerun that reuses an earlier run's claims.
     pub(crate) fn claims_run(&self) -> RunId {
         let rerun = self.materials.rerun.as_ref();
         let claims = rerun.and_then(|rerun| rerun.claims.as_ref());

@@ -16,8 +16,7 @@ pub(crate) struct AttemptCacheState {
     /// The cache key of the task. It is empty until the cache is searched for the first time.
     #[serde(rename = "recipe")]
     pub(crate) fingerprint: TaskFingerprint,
-    /// The time at which the attempt left the queue of its run, so that the cache could be
-    /// searched.
+    /// The time at which the attempt left its run's queue and became ready for a cache lookup.
     pub(crate) asked: Time,
     /// Whether the run refreshes the cache. The task then ignores cached results that are older
     /// than `asked`.

@@ -48,8 +48,8 @@ pub struct CachedResult {
     pub used: Time,
     /// How often a task has used this result instead of running.
     pub hits: u64,
-    /// The time at which the task that produced the result was assigned to its agent. The agent
-    /// resolved the names of the images after this time.
+    /// When the task that produced this result was assigned to its agent. Its image names were
+    /// resolved after this time.
     pub(crate) placed: Time,
     /// The IDs of the images that the task used, by the names of the images. Other tasks can only
     /// use the result with the same images.

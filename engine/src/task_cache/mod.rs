@@ -32,8 +32,8 @@ pub(crate) use cached_result::{MAX_RESULT_BYTES, image_digest};
 pub use check::check;
 use recipe::TaskFingerprint;
 
-/// The character that replaces hidden parts of Secrets in texts. Only the run that wrote such a
-/// text can restore the hidden part, so results with this character must not be cached.
+/// The placeholder character for masked parts of Secrets. Results that contain it must not be
+/// cached, because only the run that wrote them can restore the masked text.
 pub const HIDDEN_SECRET_MARK: char = '\u{F7E0}';
 
 /// The reason in the `task-queued` event of a task that waits until an identical task has ended.
@@ -49,8 +49,8 @@ pub(crate) enum CacheChange {
     /// The TaskRun with this index has left the queue of its run, so the cache has to be searched
     /// for its result.
     Asks(usize),
-    /// An attempt of the TaskRun with this index has ended or stopped waiting. The second value is
-    /// its cache key, for which another TaskRun may be waiting.
+    /// An attempt has ended or stopped waiting. Contains the TaskRun's index and its cache key,
+    /// which other TaskRuns may be waiting on.
     Leaves(usize, String),
     /// A new result has to be added to the cache.
     Remembers(Box<CachedResult>),
@@ -93,8 +93,8 @@ pub(crate) enum LookupResult {
     Apart(String),
     /// The task waits until an identical task has ended. Contains a description of the other task.
     Waits(TaskFingerprint, String),
-    /// The task runs, and identical tasks wait for its result. If there is a cached result, it can
-    /// only be used if the agent has the same images.
+    /// The task runs, and identical tasks wait for its result. May contain a cached result, which
+    /// is usable only if the agent has the same images.
     Runs(TaskFingerprint, Option<Box<CachedResult>>),
     /// The task uses this cached result instead of running.
     Takes(TaskFingerprint, Box<CachedResult>),
@@ -153,7 +153,7 @@ impl TaskCache {
         }
     }
 
-    /// Adds the running and waiting tasks of a run that was loaded from its serialized state.
+    /// Registers the running and waiting tasks of a deserialized run with the cache.
     pub(crate) fn import(&mut self, run: &Run) {
         for (index, task_run) in run.task_runs.iter().enumerate() {
             let Some(ticket) = &task_run.memo else { continue };
@@ -231,8 +231,8 @@ impl TaskCache {
 }
 
 impl Engine {
-    /// Searches the cache for each task that has left the queue of its run, and then starts the
-    /// task, lets it wait, or ends it with the cached result.
+    /// Performs the pending cache lookups. Each task then starts, waits for an identical task, or
+    /// ends with a cached result.
     pub(crate) fn run_lookups(&mut self, now: Time, log: &mut EventBuffer) {
         while let Some((id, index)) = self.memo.asking.pop_front() {
             let Some(run) = self.runs.get(&id) else { continue };
@@ -251,11 +251,12 @@ impl Engine {
         }
     }
 
-    /// Returns the images that an agent must have to use the cached result of an attempt: their
-    /// IDs, by the names of the images. If the agent has the same images, it must report
-    /// [`Outcome::Known`](crate::report::Outcome::Known) instead of running the attempt. The map is
-    /// empty if there is no cached result. Returns `None` if the result of the attempt will not be
-    /// cached.
+    /// Returns the image IDs, by image name, that produced the cached result for an attempt. An
+    /// agent with the same images must report [`Outcome::Known`](crate::report::Outcome::Known)
+    /// instead of running the attempt.
+    ///
+    /// The map is empty if there is no cached result. Returns `None` if the attempt's result will
+    /// not be cached.
     pub fn cached_images(&self, attempt: &AttemptId) -> Option<BTreeMap<String, String>> {
         let ticket = self.runs.get(&attempt.run)?.task_run(&attempt.task_run)?.memo.as_ref()?;
         let known = ticket.known.as_ref().map(|known| known.images.clone());

@@ -50,7 +50,7 @@ const KEY_VERSION: u32 = 1;
 pub(crate) struct TaskFingerprint {
     /// The cache key. Identical tasks have the same key.
     pub(crate) key: String,
-    /// The PersistentVolumeClaims that the task uses with their files, by the names of the volumes.
+    /// The PersistentVolumeClaims that the task uses and their contents, keyed by volume name.
     pub(crate) claims: BTreeMap<String, ClaimContent>,
     /// The reason why the result cannot be cached now, for example because another task is changing
     /// the files of a PersistentVolumeClaim.
@@ -69,9 +69,9 @@ pub(crate) struct ClaimContent {
 }
 
 impl TaskFingerprint {
-    /// Returns whether a cached result is still valid for the files in the task's
-    /// PersistentVolumeClaims. Each claim must be unchanged since this key was computed, or already
-    /// contain the files of the cached result. `now` contains the current files.
+    /// Returns whether a cached result is still valid, given the current claim contents in `now`.
+    /// Each PersistentVolumeClaim must either be unchanged since the key was computed, or already
+    /// hold the cached files.
     pub(super) fn matches_current_files(
         &self,
         now: Option<&TaskFingerprint>,
@@ -189,8 +189,8 @@ fn ignored_names(annotations: &BTreeMap<String, String>) -> BTreeSet<&str> {
     names.map(str::trim).filter(|name| !name.is_empty()).collect()
 }
 
-/// Returns a copy of the TaskRun in which all params and workspaces that do not affect the cache
-/// key have the same fixed values.
+/// Returns a copy of the TaskRun with ignored params and workspaces set to fixed values, so that
+/// they do not affect the cache key.
 fn replace_ignored_values(object: &TaskRun, spec: &TaskSpec, ignored: &BTreeSet<&str>) -> TaskRun {
     let mut object = object.clone();
     for name in ignored {
@@ -212,8 +212,8 @@ fn replace_ignored_values(object: &TaskRun, spec: &TaskSpec, ignored: &BTreeSet<
     object
 }
 
-/// Replaces all texts in a value by `text`. The number of items and the keys remain, because a task
-/// can refer to individual items.
+/// Replaces every string in `value` with `text`. Array lengths and object keys are preserved,
+/// because a task can reference individual items.
 fn replace_texts(value: &mut ParamValue, text: &str) {
     match value {
         ParamValue::String(value) => text.clone_into(value),
@@ -251,8 +251,8 @@ fn check_binding(bound: &WorkspaceBinding, ignored: &BTreeSet<&str>) -> Result<(
     }
 }
 
-/// Checks that the cache knows the content of all inputs of a Task, as far as this is visible in
-/// the Task itself. The error names the first unknown input.
+/// Checks that a Task is cacheable, judging by its spec alone: the content of every input must be
+/// known. The error names the first unknown input.
 pub(super) fn check_spec(
     spec: &TaskSpec,
     annotations: &BTreeMap<String, String>,
@@ -270,8 +270,8 @@ pub(super) fn check_spec(
     spec.volumes.iter().try_for_each(|volume| check_volume(volume, &ignored))
 }
 
-/// Checks that the cache knows the content of all inputs of a Pod. The error names the first
-/// unknown input, such as a Secret.
+/// Checks that a Pod is cacheable: the content of every input must be known. The error names the
+/// first unknown input, such as a Secret.
 fn check_pod(pod: &Pod, ignored: &BTreeSet<&str>) -> Result<(), String> {
     if pod.breakpoints.is_some() {
         return Err("the task has breakpoints".to_owned());
@@ -324,8 +324,8 @@ fn check_env(
     }
 }
 
-/// Checks that the cache knows the content of a volume. This is true for empty directories and
-/// PersistentVolumeClaims. Secrets and ConfigMaps are only accepted if their names are in
+/// Checks that a volume allows caching, which requires its content to be known. Empty directories
+/// and PersistentVolumeClaims qualify. Secrets and ConfigMaps only qualify if they are listed in
 /// `ignored`.
 fn check_volume(volume: &Volume, ignored: &BTreeSet<&str>) -> Result<(), String> {
     let secret = volume.secret.as_ref().filter(|it| !ignored.contains(it.secret_name.as_str()));

@@ -71,7 +71,7 @@ impl TaskRunState {
         self.attempt.waits = None;
     }
 
-    /// Records why no agent can currently run the attempt. Users see a new reason in an event.
+    /// Records why no agent can currently run the attempt. Emits an event when the reason changes.
     pub(crate) fn defer(&mut self, ctx: &mut Context<'_>, reason: String, message: String) {
         let waits = WaitReason { reason, message };
         if self.attempt.waits.as_ref() == Some(&waits) {
@@ -84,9 +84,11 @@ impl TaskRunState {
         self.attempt.waits = Some(waits);
     }
 
-    /// Stops the TaskRun. If the attempt is on an agent, it ends when the agent confirms it;
-    /// otherwise it ends immediately. If the TaskRun is already being stopped, the first reason is
-    /// kept, except that a cancellation replaces an expired timeout of the TaskRun.
+    /// Stops the TaskRun. An attempt on an agent ends once the agent confirms the stop; any other
+    /// attempt ends immediately.
+    ///
+    /// If a stop is already in progress, its reason is kept. The exception is a cancellation, which
+    /// overrides a TaskRun timeout.
     pub(crate) fn request_stop(
         &mut self,
         ctx: &mut Context<'_>,

@@ -36,14 +36,14 @@ use crate::task_cache::attempt_state::AttemptCacheState;
 use crate::work::{Requirements, Usage};
 use crate::{AttemptId, RunId, Time};
 
-/// How often an attempt can be assigned to an agent again after infrastructure failures. After
-/// that, the attempt ends as an infrastructure failure.
+/// The maximum number of times an attempt is reassigned after infrastructure failures. After that,
+/// the attempt ends as an infrastructure failure.
 pub(crate) const MAX_REPLACEMENTS: u32 = 3;
 /// The waiting times before an attempt is assigned to an agent again after an infrastructure
 /// failure, in milliseconds.
 const REPLACEMENT_BACKOFF_MS: [i64; MAX_REPLACEMENTS as usize] = [0, 1_000, 5_000];
-/// The maximum number of failed attempts in the status of a TaskRun that is rejected before it
-/// starts. Tekton would retry such a TaskRun and reject it each time.
+/// The cap on the failed attempts listed in the status of a TaskRun that is rejected before it
+/// starts. Tekton would retry such a TaskRun and reject it every time.
 const MAX_REJECTED_RETRIES: usize = 100;
 
 /// The data that a command needs to change a TaskRun, such as the time and the list of events.
@@ -122,8 +122,8 @@ pub(crate) struct TaskRunState {
     /// The index of the PipelineTask that created this TaskRun. `None` if the TaskRun does not
     /// belong to a PipelineRun.
     pub(crate) pipeline_task: Option<usize>,
-    /// The number of the PipelineRun that contains the TaskRun: 0 for the run's own PipelineRun,
-    /// otherwise that of a child PipelineRun. See
+    /// Identifies the PipelineRun that contains the TaskRun: 0 is the top-level PipelineRun, and
+    /// higher numbers are child PipelineRuns. See
     /// [`Run::with_selected`](crate::run::Run::with_selected).
     #[serde(default, skip_serializing_if = "is_zero")]
     pub(crate) level: usize,
@@ -140,8 +140,8 @@ pub(crate) struct TaskRunState {
     /// The time at which the first attempt of the TaskRun left the queue.
     pub(crate) begun: Option<Time>,
     pub(crate) attempt: Attempt,
-    /// The agent on which the current attempt is counted as used capacity. `None` if the attempt is
-    /// not on an agent.
+    /// The agent whose usage totals include the current attempt. `None` if the attempt is not on an
+    /// agent.
     pub(crate) counted_on: Option<String>,
     /// The capacity that the current attempt uses on its agent.
     #[serde(default)]
@@ -195,8 +195,7 @@ impl TaskRunState {
         plan::plan_pod(self, ctx).map(|_| ())
     }
 
-    /// Ends a TaskRun that was rejected before anything has started. The TaskRun does not belong to
-    /// a PipelineRun. No events are created.
+    /// Ends a standalone TaskRun that was rejected before it started. Emits no events.
     pub(crate) fn refuse(&mut self, run: RunId, now: Time, rejection: &Rejection) {
         // Tekton retries a rejected TaskRun and rejects it again each time. Pending TaskRuns are
         // not retried.
@@ -257,8 +256,8 @@ impl TaskRunState {
         }
     }
 
-    /// Returns the PersistentVolumeClaims that the TaskRun could write to, if `report` says that it
-    /// has ended on its agent. Otherwise returns `None`.
+    /// Returns the PersistentVolumeClaims to which the TaskRun had write access. Returns `None`
+    /// unless `report` announces the end of the attempt.
     pub(crate) fn written_claims(&self, report: &Report) -> Option<WrittenClaims> {
         let Report::Ended { workspaces, outcome, .. } = report else { return None };
         let pod = self.pod()?;

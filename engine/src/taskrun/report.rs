@@ -204,8 +204,8 @@ impl TaskRunState {
         }
     }
 
-    /// Creates a `step-end` event for each step whose end the agent has not reported, because the
-    /// attempt has ended on this agent.
+    /// Emits the missing `step-end` events when an attempt ends before the agent has reported the
+    /// end of every step.
     pub(super) fn close_steps(
         &mut self,
         ctx: &mut Context<'_>,

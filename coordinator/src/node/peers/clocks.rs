@@ -22,7 +22,7 @@ use crate::node::{Handle, MemberNode, transport};
 
 /// The timeout for a request to another member.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// The intervals between comparisons while the clocks of a majority do not agree.
+/// The backoff between clock comparisons, used until a majority of the members agree on the time.
 const BACKOFF: Backoff = Backoff::from_millis(100, 5_000);
 
 /// Compares this node's clock with the clocks of the other members.
@@ -36,8 +36,8 @@ pub(in crate::node) struct PeerClocks {
 }
 
 impl PeerClocks {
-    /// Requests the time of all members, and tells this node's coordinator the result. Returns
-    /// whether the clocks of a majority agree.
+    /// Asks all members for their current time and passes the result to the local coordinator.
+    /// Returns whether a majority of the clocks agree.
     pub(in crate::node) async fn compare(&mut self, handle: &Handle, member: &MemberNode) -> bool {
         let members = member.members.borrow().clone();
         self.connections.retain(|id, (url, _)| members.get(id).is_some_and(|it| it.url == *url));
@@ -69,7 +69,8 @@ impl PeerClocks {
         comparison.is_confirmed()
     }
 
-    /// Returns the time to wait after a comparison in which the clocks of a majority did not agree.
+    /// Returns the delay before the next clock comparison, after one in which no majority of the
+    /// clocks agreed.
     pub(in crate::node) fn retry_interval(&self) -> Duration {
         BACKOFF.delay(self.attempts)
     }
@@ -121,9 +122,8 @@ fn describe_difference(difference_ms: i64) -> String {
     }
 }
 
-/// Returns the difference in milliseconds between the clock of another member and this node's
-/// clock, and the connection for the next request. The difference is positive if the other clock is
-/// ahead.
+/// Measures the offset of another member's clock from the local clock, in milliseconds. The offset
+/// is positive if the other clock is ahead. Also returns the connection for reuse.
 async fn measure_difference(
     handle: &Handle,
     id: u64,

@@ -19,8 +19,8 @@ use crate::node::references::FetchedReferences;
 
 /// The timeout for fetching all Tasks and Pipelines of a run.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(120);
-/// The number of attempts to fetch files from a server that does not respond. With the backoff of
-/// deliveries, they take about 17 minutes.
+/// The maximum number of attempts to fetch files from an unresponsive server. With the backoff for
+/// webhook deliveries, the attempts span about 17 minutes.
 const MAX_ATTEMPTS: u32 = 8;
 
 /// Fetches the Tasks and Pipelines that the annotations of a PipelineRun refer to.
@@ -30,7 +30,7 @@ pub struct AnnotationFiles<'a> {
 }
 
 impl FileProvider for AnnotationFiles<'_> {
-    /// The reason why a file cannot be fetched at the moment, but may be available later.
+    /// The message of a temporary error that prevents fetching a file.
     type Error = String;
 
     fn file(&self, path: &str) -> FetchedSource {

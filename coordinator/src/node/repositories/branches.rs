@@ -15,30 +15,30 @@ use crate::object_keys::{branches_key, delivery_key};
 
 /// The maximum number of repositories whose branches are read at the same time.
 pub const PARALLEL_COMPARISONS: usize = 4;
-/// The time that a webhook has to report a push before the push counts as missed.
+/// How long to wait for a push's webhook before the push is treated as missed.
 const WEBHOOK_GRACE_PERIOD: Duration = Duration::from_secs(60);
 /// The maximum time to wait between attempts to read the branches of a repository after failures.
 const MAX_BACKOFF: Duration = Duration::from_secs(3_600);
-/// The age in milliseconds at which the stored snapshot of a repository's branches is renewed, even
-/// if no branch has changed.
+/// The age at which the stored list of a repository's branches is rewritten even if unchanged, in
+/// milliseconds.
 const REFRESH_MS: i64 = 24 * 3_600_000;
-/// The maximum number of missed pushes that start runs. If more branches have changed at once, the
-/// repository was probably mirrored.
+/// The maximum number of missed pushes (pushes without a webhook) for which runs are started. If
+/// more branches change at once, the repository was probably mirrored.
 const MAX_MISSED_PUSHES: usize = 1_000;
 /// The maximum age of a GitHub App's access token that is used to read branches. Each token is
 /// valid for one hour.
 const MAX_COMPARISON_TOKEN_AGE: Duration = Duration::from_secs(3_000);
 
-/// The time at which the branches of a repository are next compared with their last snapshot.
+/// The schedule for polling a repository's branches, to detect changes since the last snapshot.
 pub struct ComparisonSchedule {
     interval: Duration,
     due: Instant,
 }
 
 impl ComparisonSchedule {
-    /// Creates the schedule of a repository when the node becomes the leader. The first comparisons
-    /// are spread over the interval. A new repository is compared immediately, because later pushes
-    /// are detected by a comparison with its first snapshot.
+    /// Creates a repository's polling schedule when this node becomes the leader. The first polls
+    /// are staggered across the interval. A new repository is polled immediately, because its first
+    /// snapshot is the baseline for detecting pushes.
     fn new(repository: &Repository, interval: Duration) -> ComparisonSchedule {
         let age_ms = u64::try_from(now().0 - repository.created_ms).unwrap_or_default();
         let mut hasher = DefaultHasher::new();
@@ -102,8 +102,8 @@ impl RepositoryWorker {
         Ok(())
     }
 
-    /// Stores a delivery for each missed push, and then the new snapshot. If this is interrupted in
-    /// between, the next comparison finds the same pushes again.
+    /// Finds pushes that no webhook reported, and stores a delivery for each. The new snapshot of
+    /// the branches is stored last, so that the same pushes are found again after an interruption.
     async fn find_missed_pushes(&self, repository: &Repository) -> Result<()> {
         // The time is taken before the branches are read, because a webhook may report the same
         // pushes meanwhile.

@@ -15,11 +15,11 @@ use super::StepError;
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 /// The maximum size in bytes of a file that Git may write.
 const MAX_GIT_FILE_BYTES: u64 = 2 << 30;
-/// The maximum size in bytes of the output of a Git command, which limits the files that can be
-/// read at once.
+/// The maximum size of a Git command's output, in bytes. This also limits how much file content can
+/// be read at once.
 const MAX_OUTPUT_BYTES: usize = 16 << 20;
-/// The depths to which the Git history is fetched, one after the other, until it contains the merge
-/// base of a pull request.
+/// The increasing depths tried when fetching Git history, until the merge base of a pull request is
+/// found.
 const FETCH_DEPTHS: [&str; 3] = ["--depth=50", "--depth=2000", "--depth=2147483647"];
 
 /// The name of the Git remote for the configured repository.
@@ -75,15 +75,14 @@ pub fn configure_git(repository: &Repository, url: &str) -> GitConfig {
     }
 }
 
-/// Returns the part `https://host:port/` of a URL.
+/// Returns the `https://host:port/` prefix of a URL.
 fn server_url(url: &str) -> String {
     let (scheme, rest) = url.split_once("://").unwrap_or(("https", url));
     format!("{scheme}://{}/", rest.split('/').next().unwrap_or_default())
 }
 
-/// Runs a Git command that accesses the server of the repository. If Bitbucket Data Center rejects
-/// the token, the command is repeated with a user name and password, because a proxy may require
-/// them.
+/// Runs a Git command with the repository's credentials. If Bitbucket Data Center rejects the
+/// token, retries with a user name and password, which a proxy may require.
 pub async fn run_with_credentials(
     git: &mut GitConfig,
     repository: &Repository,
@@ -346,7 +345,7 @@ async fn run_required(git: &GitConfig, dir: &Path, args: &[&str]) -> Result<Stri
     }
 }
 
-/// Returns the names by which the commit of an event can be fetched, in order of preference.
+/// Returns the Git refs to try when fetching an event's commit, in order of preference.
 fn candidate_refs(event: &Event) -> Vec<String> {
     let mut all = Vec::new();
     if event.commit.len() >= 40 {

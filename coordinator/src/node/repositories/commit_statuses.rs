@@ -18,11 +18,12 @@ use crate::blocking;
 use crate::object_keys::delivery_key;
 use crate::run_records::find_failure_cause;
 
-/// The maximum pause that a forge can request.
+/// The upper limit on the delay that a forge (Git hosting service) can request before the next API
+/// call.
 const MAX_REQUESTED_PAUSE: Duration = Duration::from_secs(7_200);
 
-/// Returns the text of the commit status for a failed run. Forges with little space only show the
-/// first line.
+/// Returns the commit status description for a failed run. Git servers that limit its length show
+/// only the first line.
 fn describe(cause: &FailureCause) -> String {
     match cause.excerpt.is_empty() {
         true => cause.title.clone(),
@@ -70,8 +71,8 @@ impl RepositoryWorker {
         Ok(())
     }
 
-    /// Sends all changed commit statuses of a delivery. Returns `false` if the forge has requested
-    /// a pause.
+    /// Sends the changed commit statuses of a webhook delivery to the Git server. Returns `false`
+    /// if the server asked to back off.
     async fn send_statuses(
         &self,
         repository: &Repository,
@@ -153,8 +154,8 @@ impl RepositoryWorker {
         Ok(true)
     }
 
-    /// Sends a commit status in the best way that the forge permits. Returns the outcome and the ID
-    /// of the status, if the forge assigns one.
+    /// Sends a commit status using the best method that the Git server permits. Returns the outcome
+    /// and, if the server assigns one, the ID of the status.
     async fn send_status(
         &self,
         api: &RepositoryApi<'_>,

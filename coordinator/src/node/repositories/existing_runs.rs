@@ -25,14 +25,14 @@ const MAX_SEARCHED_RUNS: usize = 20_000;
 pub struct RelatedRuns {
     /// The labels that a run must have.
     labels: BTreeMap<String, String>,
-    /// The source branch of the commits. Labels may contain a shortened branch name, so the
-    /// annotation is compared as well. Empty for any branch.
+    /// The source branch to match, or empty for any branch. It is compared with the run's
+    /// annotation, because the label may hold a shortened name.
     branch: String,
 }
 
 impl RelatedRuns {
-    /// Creates a filter for runs with the same branch or pull request as an event. With a name,
-    /// only includes the runs of this PipelineRun.
+    /// Creates a filter for runs on the same branch or pull request as `event`. If `name` is given,
+    /// only runs of that PipelineRun match.
     pub fn for_event(repository: &Repository, event: &Event, name: Option<&str>) -> RelatedRuns {
         let number = event.number.map(|it| it.to_string()).unwrap_or_default();
         let branch = if event.kind == EventKind::Push { &event.source_branch } else { "" };
@@ -57,9 +57,10 @@ impl RelatedRuns {
 }
 
 impl RepositoryWorker {
-    /// Cancels runs in progress, and returns their number. With `only_annotated`, only cancels runs
-    /// with the annotation `cancel-in-progress`. With `newest`, only cancels runs that are older than
-    /// this run.
+    /// Cancels the matching active runs and returns how many were cancelled.
+    ///
+    /// If `only_annotated` is set, a run must have the `cancel-in-progress` annotation. If `newest`
+    /// is given, a run must be older than `newest`.
     pub(super) async fn cancel_runs(
         &self,
         related_runs: &RelatedRuns,

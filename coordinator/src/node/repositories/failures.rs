@@ -6,11 +6,11 @@ use tenon_backoff::Backoff;
 use tenon_forge::{CommitState, Delivery, Stage, StatusReport, TriggerResult};
 use tenon_member::fault::Fault;
 
-/// The delays before a delivery is processed again, or a commit status is sent again.
+/// The backoff for retrying a webhook delivery or resending a commit status.
 pub const FORGE_BACKOFF: Backoff = Backoff::from_millis(2_000, 600_000);
 
-/// The longest pause that a forge can request, in milliseconds. It is longer than an hour, because
-/// GitHub's rate limits are per hour.
+/// The upper limit on the retry delay that a Git server can request, in milliseconds. It exceeds an
+/// hour because GitHub's rate limits are hourly.
 const MAX_REQUESTED_PAUSE_MS: i64 = 7_200_000;
 
 /// The time in milliseconds after which a delivery with temporary errors is no longer retried.
@@ -25,7 +25,8 @@ const MAX_FETCH_ATTEMPTS: u32 = 5;
 pub enum StepError {
     /// A temporary error. The delivery is processed again later.
     Temporary(String),
-    /// The forge has requested a pause, which is given in seconds.
+    /// The Git server is rate limiting requests. Contains the message and the requested delay in
+    /// seconds.
     RateLimited(String, u64),
     /// The commit does not exist, or is not published yet.
     MissingCommit(String),

@@ -22,9 +22,9 @@ pub async fn send(client: &Client, call: ApiCall) -> Result<HttpResponse, String
     Ok(send_with_url(client, call).await?.0)
 }
 
-/// Sends a request to the forge, and returns the response together with the URL that returned it.
-/// The API redirects requests for a renamed or transferred repository. A redirect is only followed
-/// on the same server.
+/// Sends an API request to the Git server, and returns the response and the final URL after
+/// redirects. The API redirects requests for renamed or transferred repositories. Only redirects to
+/// the same server are followed.
 async fn send_with_url(client: &Client, call: ApiCall) -> Result<(HttpResponse, Url), String> {
     let url = Url::parse(&call.url).map_err(|error| format!("{}: {error}", call.url))?;
     let body = call.body.map(|body| body.to_string().into_bytes()).unwrap_or_default();
@@ -47,7 +47,7 @@ fn unix_seconds() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
-/// Returns what a response of the forge means for the request.
+/// Classifies the Git server's response to determine the outcome of an API call.
 pub fn read_outcome(answer: &HttpResponse) -> CallOutcome {
     let header = |name: &str| answer.header(name).map(str::to_owned);
     interpret_response(answer.status, &header, &answer.text(), unix_seconds())
@@ -87,7 +87,7 @@ async fn send_required(client: &Client, call: ApiCall) -> Result<HttpResponse, S
     Ok(send_required_with_url(client, call).await?.0)
 }
 
-/// Like [`send_required`], but also returns the URL that returned the response.
+/// Like [`send_required`], but also returns the final URL after redirects.
 async fn send_required_with_url(
     client: &Client,
     call: ApiCall,
@@ -106,7 +106,7 @@ fn rate_limit_error(answer: &HttpResponse, after: Option<u64>) -> StepError {
     after.map_or(StepError::Temporary(why.clone()), |seconds| StepError::RateLimited(why, seconds))
 }
 
-/// Adds the details of the pull request to the event of a comment, if they are missing.
+/// Fills in the missing pull request details of a comment event.
 pub async fn complete_comment_event(
     client: &Client,
     repository: &Repository,
@@ -121,9 +121,11 @@ pub async fn complete_comment_event(
     Ok(())
 }
 
-/// Returns the reason why an event may not start runs, or `None` if it may. All users who are
-/// responsible for its commits or its comment need write permission, or must be listed in the
-/// repository's `OWNERS` file.
+/// Checks whether an event is authorized to start runs. Returns the reason if it is not, and `None`
+/// if it is.
+///
+/// Every user responsible for the event's commits or comment must have write permission or be
+/// listed in the repository's `OWNERS` file.
 pub async fn find_missing_permission(
     client: &Client,
     repository: &Repository,

@@ -53,8 +53,8 @@ const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const CHANGE_BATCH_DELAY: Duration = Duration::from_millis(30);
 /// The timeout for storing a change in the cluster.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The time for which an access token of a GitHub App is reused. It is short, because the token
-/// expires after an hour and a run may need it for most of this time.
+/// How long a GitHub App's access token is reused. This is short because tokens expire after an
+/// hour, and a run may need most of that hour.
 const MAX_TOKEN_AGE: Duration = Duration::from_secs(300);
 /// The maximum number of stored deliveries for each repository.
 const MAX_STORED_DELIVERIES: usize = 200;
@@ -90,13 +90,13 @@ struct OpenDelivery {
 #[derive(Default)]
 struct WorkerState {
     busy: BTreeSet<(String, Work)>,
-    /// For each repository whose forge has requested a pause: the end of the pause, and the number
-    /// of consecutive pauses.
+    /// The repositories whose Git server asked to back off. Each entry holds the end of the pause
+    /// and the number of consecutive pauses.
     paused: BTreeMap<String, (Instant, u32)>,
     /// The repository and ID of each delivery whose commit statuses have to be sent again.
     unsent: Vec<(String, String)>,
-    /// For each repository with a GitHub App: the time when its access token was issued, and the
-    /// repository's configuration with this token.
+    /// The cached GitHub App access tokens, by repository. Each entry holds the issue time and the
+    /// repository's configuration including the token.
     tokens: BTreeMap<String, (Instant, Arc<Repository>)>,
     /// The number of consecutive failures to read the branches of each repository.
     failed_comparisons: BTreeMap<String, u32>,
@@ -124,16 +124,16 @@ struct LeaderCache {
     /// The version of the stored objects that this cache reflects.
     seen: Option<u64>,
     repositories: BTreeMap<String, Arc<Repository>>,
-    /// The deliveries that still need work, by repository and ID.
+    /// The webhook deliveries that are not fully processed, keyed by repository and delivery ID.
     open: BTreeMap<(String, String), OpenDelivery>,
-    /// For each repository, the schedule for comparing its branches, which finds pushes that no
-    /// webhook reported.
+    /// The schedule for polling each repository's branches. Polling detects pushes that no webhook
+    /// reported.
     schedules: BTreeMap<String, Option<ComparisonSchedule>>,
     known_runs: KnownRuns,
     state: Arc<Mutex<WorkerState>>,
 }
 
-/// Processes webhook deliveries and compares branches. Cheap to clone.
+/// Processes webhook deliveries and polls the branches of repositories. Cheap to clone.
 #[derive(Clone)]
 struct RepositoryWorker {
     handle: Handle,
@@ -146,8 +146,8 @@ struct RepositoryWorker {
 }
 
 impl Handle {
-    /// Processes the events of repositories whenever this node is the leader, until the node stops.
-    /// At the same time, measures the resources of the machine.
+    /// Processes Git repository events while this node is the leader. Also measures the machine's
+    /// resources in the meantime. Runs until the node stops.
     pub async fn process_repository_events(self) {
         tokio::select! {
             () = self.clone().measure_machine() => {}

@@ -13,8 +13,8 @@ use super::RepositoryWorker;
 use crate::blocking;
 use crate::object_keys::delivery_key;
 
-/// The number of recent runs that a new leader searches for reruns that the previous leader did not
-/// report.
+/// The number of recent runs that a new leader scans, to find reruns whose commit status the
+/// previous leader did not update.
 const LATEST_RUNS: usize = 500;
 /// The maximum number of run IDs in [`KnownRuns`].
 const MAX_KNOWN_RUNS: usize = 10_000;
@@ -36,8 +36,8 @@ impl KnownRuns {
 }
 
 impl RepositoryWorker {
-    /// Updates the commit statuses for those of the given runs that repeat another run. With
-    /// `None`, searches the latest runs.
+    /// Updates the commit statuses for the reruns among `runs`. If `runs` is `None`, checks the
+    /// most recent runs.
     pub(super) async fn report_reruns(&self, runs: Option<Vec<RunId>>) -> Result<()> {
         let handle = self.handle.clone();
         let find = move || -> Result<Vec<Run>> {
@@ -65,9 +65,9 @@ impl RepositoryWorker {
         Ok(())
     }
 
-    /// Adds a rerun to the delivery that started the original run, so that the commit status shows
-    /// its progress. The labels of the run do not prove which delivery this is, because every user
-    /// can set them.
+    /// Adds a rerun to the webhook delivery that started the original run, so that the commit
+    /// status shows the rerun's progress. The run's labels alone are not trusted to identify the
+    /// delivery, because any user can set them.
     async fn report_rerun(&self, run: &Run) -> Result<()> {
         let repository = run.labels.get(&format!("{PIPELINES_AS_CODE_PREFIX}repository"));
         let (Some(repository), Some(of)) = (repository, &run.rerun_of) else { return Ok(()) };

@@ -14,7 +14,7 @@ use tenon_tekton::load::{Diagnostic, Document, PIPELINES_AS_CODE_PREFIX, Severit
 pub struct SelectedRun {
     /// The name of the PipelineRun in the files.
     pub name: String,
-    /// The repository's files without the other PipelineRuns.
+    /// The repository's YAML files, with all other PipelineRuns removed.
     pub sources: Vec<Source>,
     /// Whether this run cancels older runs of the same PipelineRun for the same branch or pull
     /// request.
@@ -100,7 +100,7 @@ fn annotation<'a>(annotations: &'a BTreeMap<String, String>, name: &str) -> Opti
     annotations.get(&format!("{PIPELINES_AS_CODE_PREFIX}{name}")).map(String::as_str)
 }
 
-/// Creates the result for an error that a user should fix.
+/// Creates a failed trigger result from a diagnostic that the user needs to fix.
 pub fn create_failed_result(name: &str, found: &Diagnostic) -> TriggerResult {
     TriggerResult { name: name.to_owned(), why: format_diagnostic(found), failed: true, run: None }
 }

@@ -25,7 +25,7 @@ use super::{MAX_TOKEN_AGE, RepositoryWorker, StepError};
 /// The message for an event that starts no runs because of its commit message.
 const SKIPPED_BY_COMMIT_MESSAGE: &str = "the commit message contains [skip ci]";
 
-/// The results of the events in a delivery that were processed so far.
+/// The results collected so far while processing the events of a webhook delivery.
 #[derive(Default)]
 struct DeliveryOutcome {
     findings: Vec<TriggerResult>,
@@ -36,7 +36,7 @@ struct DeliveryOutcome {
 }
 
 impl DeliveryOutcome {
-    /// Adds a message about an event that does not concern a single run.
+    /// Records a message about the event as a whole, rather than about a specific run.
     fn add_message(&mut self, event: &Event, why: impl std::fmt::Display) {
         if !self.message.is_empty() {
             self.message.push_str("; ");
@@ -226,8 +226,8 @@ impl RepositoryWorker {
         if is_comment { self.record_approval(repository, event, outcome).await } else { Ok(()) }
     }
 
-    /// Fetches the commit of an event. For a comment on a commit, this must be the latest commit of
-    /// its branch. Otherwise, the inner error contains the latest commit.
+    /// Fetches the commit of an event. A comment on a commit is only valid for the head of its
+    /// branch; if the head is a different commit, it is returned as the inner error.
     async fn fetch_commit(
         &self,
         repository: &Repository,
@@ -348,8 +348,8 @@ impl RepositoryWorker {
             .then(|| format!("the pull request may have changed since your comment; {help}")))
     }
 
-    /// Removes runs that match both the push and an open pull request with the same commit, because
-    /// the event of the pull request starts them.
+    /// Drops the runs of a push that also match an open pull request for the same commit. The pull
+    /// request event will start those runs instead.
     async fn leave_runs_to_pull_request(
         &self,
         repository: &Repository,
@@ -422,7 +422,7 @@ fn announce_later_start(
     outcome.waiting_reason.get_or_insert(why);
 }
 
-/// Converts an event to the type that is matched against the annotations of PipelineRuns.
+/// Converts a Git event to the form used for matching PipelineRun annotations.
 fn to_annotation_event(
     repository: &Repository,
     event: &Event,

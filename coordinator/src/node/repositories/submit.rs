@@ -28,8 +28,8 @@ use super::checkout::Checkout;
 use super::selection::{SelectedRun, create_failed_result};
 use crate::node::{Handle, StartedRun};
 
-/// The text that replaces the hash of the request in the idempotency key of each run that a
-/// repository starts. It must not change, because a key cannot be used for a different request.
+/// The fixed string used instead of a request hash in the idempotency keys of runs started by a
+/// repository. It must never change, because reusing a key with a different request is an error.
 const IDEMPOTENCY_REQUEST: &str = "started by a repository";
 /// The name of the Secret with Git credentials, to which the template variable `git_auth_secret`
 /// refers.
@@ -227,7 +227,7 @@ fn failed_result(name: &str, why: impl Into<String>) -> TriggerResult {
     TriggerResult { name: name.to_owned(), why: why.into(), failed: true, run: None }
 }
 
-/// Converts the error for a run that was rejected to results that name the file and the line.
+/// Converts a run's rejection error into trigger results that point to the file and line.
 fn explain_rejection(name: &str, fault: &Fault) -> Vec<TriggerResult> {
     let details = fault.0.details.iter().filter(|it| it.severity == "error" && !it.file.is_empty());
     let help = |hint: &str| if hint.is_empty() { String::new() } else { format!("; {hint}") };
@@ -269,15 +269,15 @@ fn template_values(trigger: &RunTrigger<'_>) -> PlaceholderValues {
     values
 }
 
-/// Returns the values of the repository's template variables. A comment that triggers the event can
-/// override them.
+/// Returns the values of the repository's template variables. If a comment triggered the event, the
+/// comment can override them.
 pub fn event_params(repository: &Repository, event: &Event) -> BTreeMap<String, String> {
     let given = CommentCommand::parse_params(&event.comment).into_iter();
     let given = given.filter(|(name, _)| repository.params.contains_key(name));
     repository.params.clone().into_iter().chain(given).collect()
 }
 
-/// Returns the URLs of two repositories: the target of an event's commits, and their source.
+/// Returns the URLs of an event's target repository and source repository, in that order.
 pub fn repository_urls(
     repository: &Repository,
     forge: Option<Forge>,
@@ -348,8 +348,8 @@ fn add_annotations(
     }
 }
 
-/// Returns the label value for the name of a PipelineRun in the files. If the name is too long for a
-/// label, a part of it is replaced with a hash, so that two names never have the same value.
+/// Converts a PipelineRun's name to a label value. Names that are too long are shortened with a
+/// hash, so that different names stay distinct.
 pub fn run_name_label(name: &str) -> String {
     to_label_value(&child_name(name, ""))
 }

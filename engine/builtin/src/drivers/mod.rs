@@ -43,13 +43,14 @@ pub fn executors(runs: impl ChildRunControl, surroundings: ExecutorPermissions) 
         .with(TENON_API_VERSION, "Wait", wait::WaitExecutor::new(hosts, is_own_machine))
 }
 
-/// The response for a task that continues to wait. Users see `message` each time it changes.
+/// Builds the response for a task that is still waiting. `message` is shown to users whenever it
+/// changes.
 fn still_waiting(message: String, check_after: Duration) -> Outcome {
     Ok(Answer::running(message).reason("Waiting").check_after(check_after))
 }
 
-/// The response for a task with invalid fields. Most of these errors are found before the run
-/// starts, except if the value comes from a variable.
+/// Builds the response for a task with invalid fields. Most such errors are caught before the run
+/// starts, unless the value comes from a variable.
 fn invalid_task(errors: &[FieldError]) -> Outcome {
     let describe = |error: &FieldError| match error.field.as_str() {
         "" => error.message.clone(),

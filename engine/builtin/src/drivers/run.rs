@@ -9,8 +9,8 @@ use tenon_executor::{Answer, Ended, Executor, Outcome, Task, Trouble};
 use super::{now, still_waiting};
 use crate::run::pipeline_run;
 
-/// Minimum and maximum interval between two checks of a run that a task has started. The interval
-/// is a tenth of the time since the run started.
+/// The lower and upper bounds of the polling interval for a child run. Within these bounds, the
+/// interval is a tenth of the run's age.
 const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -45,9 +45,9 @@ pub trait ChildRunControl: Send + Sync + 'static {
         name: &str,
     ) -> impl Future<Output = Result<Option<ChildRun>, Trouble>> + Send;
 
-    /// Starts a PipelineRun, which can refer to the Tasks and Pipelines in the documents of the run
-    /// `parent`. If this is called again with the same name, it returns the existing run. The inner
-    /// error means that the run is invalid, so that a retry cannot help.
+    /// Starts a PipelineRun, or returns the existing run with the same name. The new run can refer
+    /// to the Tasks and Pipelines in the documents of the `parent` run. The inner error means that
+    /// the run is invalid, so retrying will not help.
     fn start(
         &self,
         parent: &str,

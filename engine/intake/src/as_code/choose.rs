@@ -24,9 +24,8 @@ pub fn run_name(run: &Document) -> &str {
     }
 }
 
-/// If the name of a PipelineRun is too long, uses it as the prefix of a generated name instead.
-/// Pipelines-as-Code generates the names of all runs, so the names in its files can have any
-/// length.
+/// Turns an overlong PipelineRun name into a prefix for a generated name. Pipelines-as-Code always
+/// generates run names, so its files may use names of any length.
 pub fn allow_long_name(document: &mut Document) {
     if let Object::PipelineRun(run) = &mut document.object
         && run.metadata.name.len() > MAX_NAME_LENGTH
@@ -35,8 +34,9 @@ pub fn allow_long_name(document: &mut Document) {
     }
 }
 
-/// Removes all runs except those in `meant` from the files. Documents that cannot be loaded are
-/// removed too. Their errors are returned, but do not prevent the other runs from starting.
+/// Returns the files with only the runs in `meant`, removing all other runs and any documents that
+/// failed to load. The load errors are returned too, but do not prevent the selected runs from
+/// starting.
 pub fn only<'l>(
     sources: &[Source],
     loaded: &'l LoadResult,

@@ -13,8 +13,8 @@ use super::expression;
 pub enum TriggerDecision {
     /// The event starts the run.
     Starts,
-    /// The conditions of the run match the event, but Pipelines-as-Code does not start the run,
-    /// because this annotation is missing.
+    /// The run's conditions match the event, but the named annotation is missing, so
+    /// Pipelines-as-Code would not start the run.
     Lacks(&'static str),
     /// The event does not start the run. Contains the reason for users.
     Waits(String),
@@ -101,9 +101,9 @@ pub(super) fn parse_comment_pattern(text: &str) -> Result<Regex, AnnotationError
     })
 }
 
-/// Returns the kind of an event that could start all of these runs. `None` if there is no such
-/// event. Changed files and labels are ignored: if runs only differ in these conditions, they
-/// belong together.
+/// Finds a kind of event that could trigger all of these runs, or `None` if there is none.
+/// Conditions on changed files and labels are ignored, so runs that differ only in those conditions
+/// count as triggered together.
 pub fn common(runs: &[&BTreeMap<String, String>]) -> Option<TriggerKind> {
     let mut branches = vec!["main".to_owned()];
     let mut files = Vec::new();

@@ -46,8 +46,8 @@ pub struct TriggerEvent {
     pub files: ChangedFiles,
     /// The body and headers of the webhook request with which the Git server reported the event.
     pub payload: Option<WebhookPayload>,
-    /// An assumed webhook request for this event, if there is no `payload`. Only conditions use it.
-    /// Placeholders do not, because a run must not work with assumed values.
+    /// A synthetic webhook payload, used when there is no real `payload`. It is only used to
+    /// evaluate conditions, never to fill placeholders, so that made-up values cannot reach a run.
     pub assumed_payload: Option<WebhookPayload>,
     /// The params that are configured for the repository. Expressions can use them as strings.
     pub params: BTreeMap<String, String>,

@@ -14,8 +14,8 @@ use super::pattern::AnnotationPattern;
 
 const ANNOTATION: &str = "on-cel-expression";
 
-/// The variables that contain the webhook request. They are undeclared if there is none for the
-/// event.
+/// The CEL variables that expose the webhook request. They are not declared for events without a
+/// webhook request.
 const PAYLOAD_VARIABLES: [&str; 2] = ["body", "headers"];
 
 /// Returns an error if the text is not a valid CEL expression.

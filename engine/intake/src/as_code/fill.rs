@@ -15,14 +15,14 @@ use super::values::{PlaceholderValues, check_value};
 pub struct PlaceholderFiller {
     /// The values of the placeholders, by their names.
     pub values: PlaceholderValues,
-    /// The event of the Git repository, whose data placeholders with expressions can use.
+    /// The Git event that provides the data for expressions in placeholders.
     pub event: TriggerEvent,
     /// Values that the user specified for placeholders. They take precedence over `values`.
     pub given: Vec<(String, String)>,
     /// The names of the placeholders that were replaced.
     pub used: RefCell<BTreeSet<String>>,
-    /// The names of the placeholders that became empty, because only another kind of event has a
-    /// value for them.
+    /// The placeholders that were replaced with an empty string because they only apply to another
+    /// kind of event.
     pub emptied: RefCell<BTreeSet<String>>,
     /// Errors about values that cannot be inserted safely at the position of their placeholder.
     pub faults: RefCell<Vec<Diagnostic>>,
@@ -68,9 +68,10 @@ impl PlaceholderFiller {
         })
     }
 
-    /// The value of a placeholder. `None` if it has no value. A value from the user also applies to
-    /// names that are otherwise defined in the settings of a server, unless the text probably is
-    /// not a placeholder.
+    /// Looks up the value of a placeholder, or returns `None` if it has none.
+    ///
+    /// User-supplied values also apply to names that a server would normally define in its
+    /// settings. They do not apply to text that is probably not meant as a placeholder.
     fn value(&self, placeholder: &Placeholder<'_>) -> Option<String> {
         let name = placeholder.name;
         let is_placeholder = placeholder.is_known() || placeholder.is_bare || placeholder.is_all;
@@ -85,8 +86,8 @@ impl PlaceholderFiller {
     }
 }
 
-/// Returns whether only events of another kind have a value for a placeholder. A run that both
-/// pushes and pull requests start can contain such placeholders.
+/// Returns whether a placeholder only has a value for a different kind of event. This can happen in
+/// runs triggered by both pushes and pull requests.
 fn belongs_to_other_event(name: &str, kind: TriggerKind) -> bool {
     let field = name.strip_prefix("body.").and_then(|path| path.split(['.', '[']).next());
     match kind {
@@ -97,8 +98,8 @@ fn belongs_to_other_event(name: &str, kind: TriggerKind) -> bool {
     }
 }
 
-/// Creates a file with the Secret to which the placeholder `{{ git_auth_secret }}` refers. It
-/// contains the credentials for the Git server of the repository, if there are any.
+/// Generates the YAML for the Secret named by the `{{ git_auth_secret }}` placeholder. The Secret
+/// holds the credentials for the repository's Git server, if any.
 pub fn access_to_git(name: &str, url: &str, login: Option<(&str, &str)>) -> Source {
     let (mut config, mut credentials, mut token) = (String::new(), String::new(), String::new());
     if let Some((user, password)) = login

@@ -11,8 +11,7 @@ use super::annotations::{AnnotationError, key};
 use super::choose::annotations;
 use super::named::{AnnotationReference, ObjectLocation, named, place};
 
-/// The content of a file. The error contains the reason why the file is missing, and a suggestion
-/// for solving the problem.
+/// The result of fetching a file: its content, or an error message with an optional hint.
 pub type FetchedSource = Result<Source, (String, Option<String>)>;
 
 /// A request to a Tekton resolver, which fetches a Task or Pipeline from a remote source.
@@ -49,16 +48,17 @@ struct FoundObject {
 
 /// The Tasks and Pipelines to which the annotations of the runs refer.
 pub struct AnnotationObjects {
-    /// The Tasks and Pipelines for each run. If two have the same name, the first one counts.
+    /// The Tasks and Pipelines found for each run. If two have the same name, the first takes
+    /// precedence.
     runs: Vec<(String, Vec<FoundObject>)>,
     /// Errors about Tasks and Pipelines that were not found.
     pub missing: Vec<Diagnostic>,
-    /// Notes for the user about Tasks and Pipelines that could not be fetched, so that those with
-    /// the same name in the user's files are used instead.
+    /// Notes telling the user that a Task or Pipeline could not be fetched, and that a local
+    /// definition with the same name is used instead.
     pub notes: Vec<String>,
 }
 
-/// The error that two runs use different Tasks or Pipelines with the same name.
+/// An error indicating that two runs use different Tasks or Pipelines with the same name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConflictingObjects {
     /// An error message with the kind and name of the Task or Pipeline.
@@ -93,8 +93,8 @@ struct FetchState {
 }
 
 impl<L: FileProvider> AnnotationResolver<'_, L> {
-    /// Finds all Tasks and Pipelines to which the annotations of the runs and of their Pipelines
-    /// refer.
+    /// Finds all Tasks and Pipelines referenced by annotations, both on the runs and on their
+    /// Pipelines.
     pub fn find(&self, bundle: &Bundle) -> Result<AnnotationObjects, L::Error> {
         let mut state = FetchState::default();
         let runs: Vec<&Document> = bundle.of_kind("PipelineRun").collect();
@@ -147,8 +147,8 @@ impl<L: FileProvider> AnnotationResolver<'_, L> {
         }
     }
 
-    /// Fetches the Tasks and Pipelines for the references of each run. If one cannot be fetched,
-    /// the one with the same name in the user's files is used instead.
+    /// Fetches the Tasks and Pipelines that each run references. If a fetch fails, falls back to
+    /// the object with the same name in the user's files.
     fn fetch(
         &self,
         bundle: &Bundle,
@@ -248,8 +248,8 @@ fn guess_name(text: &str) -> &str {
     name.split([':', '.', '?']).next().unwrap_or(name)
 }
 
-/// Whether the warning about a missing Task or Pipeline is redundant, because there is already an
-/// error about the annotation that refers to this object.
+/// Returns whether a warning about a missing Task or Pipeline duplicates an error already reported
+/// for the annotation that references it.
 pub fn is_explained(lacking: &Diagnostic, missing: &[Diagnostic]) -> bool {
     lacking.code == "reference/missing"
         && missing.iter().any(|found| {
@@ -282,8 +282,8 @@ fn collect_references<'d>(
 }
 
 impl AnnotationObjects {
-    /// Adds the Tasks and Pipelines that were found to the user's files. They replace those with
-    /// the same name in the files.
+    /// Adds the fetched Tasks and Pipelines to the user's files, replacing any local definitions
+    /// with the same name.
     pub fn over(
         self,
         sources: &[Source],
@@ -326,7 +326,7 @@ impl AnnotationObjects {
         Ok(all)
     }
 
-    /// Returns only those Tasks and Pipelines that the user's files do not contain.
+    /// Returns the fetched Tasks and Pipelines that are not already defined in the user's files.
     pub fn beside(self, bundle: &Bundle) -> Vec<Source> {
         let mut seen = BTreeSet::new();
         let all = self.runs.into_iter().flat_map(|(_, found)| found);

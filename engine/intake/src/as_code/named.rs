@@ -63,8 +63,8 @@ pub fn named(
     Ok(all)
 }
 
-/// Returns where the referenced Task or Pipeline is. `beside` is the location of the Pipeline that
-/// contains the reference, because the paths in a Pipeline are relative to its own location.
+/// Resolves the location of a referenced Task or Pipeline. If the reference is inside a Pipeline,
+/// `beside` is that Pipeline's location, which is the base for relative paths.
 pub fn place(named: &AnnotationReference, beside: Option<&str>) -> ObjectLocation {
     let text = match beside {
         Some(pipeline) if !named.text.contains("://") && pipeline.contains('/') => {
@@ -110,8 +110,8 @@ fn join(dir: &str, path: &str) -> String {
     parts.join("/")
 }
 
-/// Splits the URL of the web page on which a Git server shows a file, because the page itself is
-/// HTML and not YAML. Returns the repository, revision and path of the file.
+/// Parses the URL of a file's page on a Git server into repository, revision and path. The URL
+/// cannot be fetched directly, because it returns HTML instead of YAML.
 fn parse_file_page_url(url: &str) -> Option<(&str, &str, &str)> {
     let (repository, rest) = ["/-/blob/", "/blob/", "/src/branch/", "/src/tag/", "/src/commit/"]
         .iter()

@@ -67,9 +67,9 @@ impl WebhookPayload {
     }
 }
 
-/// Returns the value of a placeholder that contains an expression. Returns `None` if it contains no
-/// expression, or if a value is missing. As in Pipelines-as-Code, the result is an empty text if an
-/// expression with the prefix `cel:` fails.
+/// Evaluates the expression in a placeholder. Returns `None` if the placeholder has no expression
+/// or a value is missing. A failing `cel:` expression yields an empty string, as in
+/// Pipelines-as-Code.
 pub fn compute(name: &str, event: &TriggerEvent, values: &PlaceholderValues) -> Option<String> {
     let (text, is_cel) = match name.strip_prefix("cel:") {
         Some(text) => (text.trim(), true),

@@ -42,18 +42,19 @@ impl TriggerEvent {
     }
 }
 
-/// The error that a value cannot be inserted safely at the position of its placeholder.
+/// An error indicating that a value cannot be safely substituted for its placeholder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnsafeValue {
-    /// What would happen if the value were inserted, as part of an error message.
+    /// The part of the error message that describes the harm that substituting the value would
+    /// cause.
     pub effect: &'static str,
     /// A suggestion for passing the value safely as text. `NAME` stands for the name of the
     /// placeholder.
     pub help: &'static str,
 }
 
-/// Checks that a value remains text if it replaces the placeholder. In code, only simple words are
-/// allowed. Otherwise, the name of a branch could inject commands into a script.
+/// Checks that substituting `value` for the placeholder cannot inject code. Inside code, only
+/// simple words are allowed, so that a branch name cannot inject commands into a script.
 pub fn check_value(value: &str, placeholder: &Placeholder<'_>) -> Result<(), UnsafeValue> {
     let path = placeholder.path.strip_prefix("items.").unwrap_or(placeholder.path);
     let is_code = match path.rsplit('.').next().unwrap_or_default() {

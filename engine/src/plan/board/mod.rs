@@ -25,16 +25,16 @@ pub use round::FILE_AFFINITY_MS;
 pub struct Scheduler {
     fleet: Fleet,
     queue: Queue,
-    /// The capacity in use on each agent, without attempts that were assigned so recently that the
-    /// command for this has not been applied yet.
+    /// The capacity in use on each agent, excluding placements whose command has not been applied
+    /// yet.
     settled: BTreeMap<String, Usage>,
-    /// The capacity in use on each agent by attempts that the scheduler has assigned, but for which
-    /// the command has not been applied yet.
+    /// The capacity on each agent taken by pending placements, whose command has not been applied
+    /// yet.
     pending: BTreeMap<String, Usage>,
     under_way: BTreeMap<AttemptId, PendingPlacement>,
-    /// The agent to which each PersistentVolumeClaim will move when the commands for recent
-    /// placements are applied, and the number of these placements. The key contains the ID of the
-    /// run that owns the claim, or the ID of a shared claim.
+    /// The PersistentVolumeClaims affected by placements that have not been applied yet. Each value
+    /// holds the destination agent and the number of such placements. The key contains the owning
+    /// run's ID, or the ID of a shared claim.
     homes: BTreeMap<(RunId, String), (String, usize)>,
     /// The agents that have the files of shared PersistentVolumeClaims, by the ID of the claim.
     claim_locations: BTreeMap<RunId, ClaimLocation>,
@@ -42,17 +42,16 @@ pub struct Scheduler {
     /// The requirements that no current agent can meet. No agent is reserved for attempts with
     /// these requirements.
     hopeless: BTreeSet<Arc<Requirements>>,
-    /// The namespace that had the last turn to place attempts.
+    /// The namespace that was served last in the round-robin scheduling.
     last: Option<Arc<str>>,
-    /// The last namespace for whose attempts the scheduler considered reserving an agent.
+    /// The namespace that was most recently considered for an agent reservation.
     last_reservation: Option<Arc<str>>,
-    /// The earliest time at which a waiting attempt no longer has to wait for the agent with its
-    /// files, and may run on another one.
+    /// The earliest time at which some attempt stops waiting for the agent that holds its files,
+    /// and may run elsewhere.
     elsewhere: Option<Time>,
 }
 
-/// An attempt that the scheduler has assigned to an agent, but for which the command has not been
-/// applied yet.
+/// An assignment of an attempt to an agent whose command has not been applied yet.
 #[derive(Clone, Debug)]
 struct PendingPlacement {
     agent: String,
@@ -132,8 +131,8 @@ impl Scheduler {
         self.queue.remove(attempt);
     }
 
-    /// Tells the scheduler that the command for one of its placements was applied or rejected. The
-    /// scheduler then no longer counts the capacity of the attempt itself.
+    /// Stops tracking a pending placement after its command was applied or rejected. The capacity
+    /// held for the placement is released.
     pub fn settle(&mut self, attempt: &AttemptId) {
         let Some(PendingPlacement { agent, usage, claims }) = self.under_way.remove(attempt) else {
             return;
@@ -164,8 +163,8 @@ impl Scheduler {
         };
     }
 
-    /// Returns the attempts of a run that the scheduler has assigned to agents, but for which the
-    /// commands have not been applied yet.
+    /// Returns a run's attempts that have been assigned to an agent, but whose placement command
+    /// has not been applied yet.
     pub fn under_way_of(&self, run: RunId) -> Vec<AttemptId> {
         let first = AttemptId { run, task_run: String::new(), attempt: 0, placement: 0 };
         let from_here = self.under_way.range(first..).map(|(attempt, _)| attempt);
@@ -230,8 +229,8 @@ impl Scheduler {
         self.queue.position(attempt)
     }
 
-    /// Adds to the requirements of an attempt which agents have the files of its
-    /// PersistentVolumeClaims, or will have them soon.
+    /// Extends an attempt's requirements with the agents that hold, or will soon hold, its
+    /// PersistentVolumeClaims.
     fn with_claim_locations(
         &self,
         attempt: &AttemptId,
@@ -272,9 +271,8 @@ impl Scheduler {
         })
     }
 
-    /// Adds to the requirements of an attempt the Kubernetes cluster to which its run has already
-    /// been sent. The agent that received the run is preferred, but another agent of the same
-    /// cluster can replace it.
+    /// Restricts an attempt to the Kubernetes cluster to which its run was already sent. The
+    /// original agent is preferred, but any agent of that cluster qualifies.
     fn with_cluster_label(
         &self,
         attempt: &AttemptId,

@@ -15,11 +15,11 @@ use crate::plan::{Agent, fit};
 use crate::work::Requirements;
 use crate::{AttemptId, Time};
 
-/// The waiting time after which an agent can be reserved for an attempt, in milliseconds.
+/// How long an attempt must wait before an agent can be reserved for it, in milliseconds.
 pub const RESERVATION_DELAY_MS: i64 = 60_000;
 
-/// One agent can be reserved at the same time for each group of this size, for example 2 of 16
-/// agents. In small clusters, it is still one.
+/// The number of agents per allowed reservation. For example, 2 of 16 agents can be reserved at
+/// once. Small clusters always allow one reservation.
 const AGENTS_PER_RESERVATION: usize = 8;
 /// The maximum number of waiting attempts for which each scheduling round considers reserving an
 /// agent.
@@ -72,8 +72,8 @@ impl Scheduler {
         served
     }
 
-    /// Reserves agents for attempts that have waited too long and cannot start now. An attempt that
-    /// could start now gets no reservation, but waits for the turn of its namespace.
+    /// Reserves agents for overdue attempts that do not fit anywhere yet. An attempt that already
+    /// fits gets no reservation and waits for its namespace's turn.
     pub(super) fn reserve_agents(&mut self, served: &BTreeSet<String>, wave: &mut SchedulingRound) {
         let most = (self.fleet.agents().len() / AGENTS_PER_RESERVATION).max(1);
         let mut looks = MAX_RESERVATION_CHECKS;
@@ -129,8 +129,8 @@ impl Scheduler {
         None
     }
 
-    /// Returns the agent to reserve for an attempt: the one that lacks the least capacity, because
-    /// it will probably have enough first.
+    /// Chooses the agent to reserve for an attempt. Picks the agent with the smallest capacity
+    /// shortfall, since it will probably be ready first.
     fn agent_to_reserve(
         &self,
         attempt: &AttemptId,

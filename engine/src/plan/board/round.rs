@@ -68,8 +68,8 @@ impl Scheduler {
         }
     }
 
-    /// Lets a namespace place attempts until its credits for this turn are used up. Returns whether
-    /// the namespace has more attempts to place.
+    /// Places attempts from one namespace until it has used up its credits (its fair share) for
+    /// this turn. Returns whether it has more attempts to place.
     fn place_from_namespace(
         &mut self,
         namespace: &Arc<str>,
@@ -146,8 +146,8 @@ impl Scheduler {
         !for_another && self.fleet.get(name).is_some_and(fits)
     }
 
-    /// Returns the time until which an attempt waits for the agent that has its files. `None` if
-    /// this time has passed, or if that agent cannot run the attempt in the near future.
+    /// Returns the deadline until which an attempt waits for the agent that holds its files.
+    /// Returns `None` if the deadline has passed or that agent cannot run the attempt soon.
     fn affinity_deadline(
         &self,
         attempt: &AttemptId,
@@ -166,9 +166,9 @@ impl Scheduler {
         (until > now).then_some(until)
     }
 
-    /// Returns the next time at which the leader must start a scheduling round, even if nothing
-    /// else changes. At this time, a waiting attempt may use another agent than the one with its
-    /// files, or has waited long enough after an infrastructure failure.
+    /// Returns when the next scheduling round is due, even if nothing else changes. A round is due
+    /// when an attempt stops waiting for the agent that holds its files, or when a backoff after an
+    /// infrastructure failure ends.
     pub fn next_round(&self) -> Option<Time> {
         self.elsewhere.into_iter().chain(self.queue.next_backoff_end()).min()
     }
@@ -189,8 +189,8 @@ impl Scheduler {
     }
 }
 
-/// Returns the agent that has the attempt's files. `None` if an infrastructure failure has already
-/// interrupted the attempt on this agent.
+/// Returns the agent that holds the attempt's files, or `None` if the attempt already had an
+/// infrastructure failure on that agent.
 fn agent_with_files(requirements: &Requirements) -> Option<&String> {
     requirements.near.as_ref().filter(|near| !requirements.lost_on.contains(*near))
 }
