@@ -7,12 +7,12 @@ use tenon_proto::agent::v1::{Prepared, Pull, report::What};
 
 use crate::clock::now_ms;
 
-/// The duration in milliseconds from which on the preparation of an attempt is reported, even if no
-/// image was pulled.
+/// The minimum preparation time that is reported for a task attempt, in milliseconds. Shorter
+/// preparations are only reported if they pulled an image.
 const MIN_REPORTED_MS: u64 = 1_000;
 
-/// Measures the time from the start of an attempt until its first step starts, including image
-/// pulls. Empty if an earlier process of the agent started the attempt.
+/// Measures how long a task attempt takes to reach its first step, including image pulls. Holds
+/// `None` if the attempt started before the agent was restarted.
 #[derive(Debug, Default)]
 pub(crate) struct PreparationTimer(Mutex<Option<Preparation>>);
 
@@ -43,9 +43,11 @@ impl PreparationTimer {
         }
     }
 
-    /// Returns the report about the preparation of the attempt if `what` is the first report after
-    /// the preparation. Returns `None` for later reports, or if the preparation was short and
-    /// pulled no image.
+    /// Returns the preparation report, which is sent once, when the task attempt has finished
+    /// preparing. `what` is the attempt's next report.
+    ///
+    /// Returns `None` if the report was already taken, or if the preparation was short and pulled
+    /// no image.
     pub(crate) fn take_report(&self, what: &What, time_ms: i64) -> Option<What> {
         let is_over = match what {
             What::StepStarted(_) | What::StepEnded(_) | What::Ended(_) => true,

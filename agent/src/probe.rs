@@ -19,16 +19,16 @@ use crate::backend::BoxFuture;
 use crate::pod::ContainerPlan;
 pub use protocols::Connection;
 
-/// The interval between the first probes of a sidecar that a step waits for. If `periodSeconds` is
-/// shorter, it is used instead.
+/// The initial probe interval while a step waits for a sidecar to become ready. Capped at the
+/// probe's `periodSeconds`.
 const SHORT_INTERVAL: Duration = Duration::from_millis(50);
-/// The interval between the later probes of a sidecar that a step waits for. If `periodSeconds` is
-/// shorter, it is used instead.
+/// The probe interval once a sidecar has failed its first readiness checks. Capped at the probe's
+/// `periodSeconds`.
 const LONG_INTERVAL: Duration = Duration::from_millis(500);
 /// The default time between SIGTERM and SIGKILL for an unhealthy sidecar, in seconds.
 const DEFAULT_GRACE_SECONDS: u32 = 30;
-/// The time that a sidecar without probes and hooks gets before the first step starts. Kubernetes
-/// needs about the same time, and some steps read files that a sidecar writes first.
+/// How long the first step waits for a sidecar that has no probes or hooks. Kubernetes has a
+/// similar delay, and some steps rely on it to read files that the sidecar writes.
 const DEFAULT_START_DELAY: Duration = Duration::from_secs(1);
 /// The number of probes at [`SHORT_INTERVAL`]. After that, [`LONG_INTERVAL`] is used.
 const SHORT_INTERVAL_PROBES: u32 = 20;
@@ -69,9 +69,11 @@ pub fn has_ready_signal(plan: &ContainerPlan) -> bool {
     hook.is_some() || plan.probes.startup.is_some() || plan.probes.readiness.is_some()
 }
 
-/// Waits until a sidecar is ready: runs its `postStart` hook, and then its startup and readiness
-/// probes. Returns false if the sidecar must be killed, because the hook has failed or the startup
-/// probe has failed too often.
+/// Waits until a sidecar is ready, by running its `postStart` hook, startup probe and readiness
+/// probe in order.
+///
+/// Returns `false` if the hook failed or the startup probe failed too often. The caller must then
+/// kill the sidecar.
 pub async fn wait_until_ready(plan: &ContainerPlan, sidecar: &dyn SidecarAccess) -> bool {
     if !has_ready_signal(plan) {
         tokio::time::sleep(DEFAULT_START_DELAY).await;
@@ -118,8 +120,7 @@ pub fn termination_grace_period(plan: &ContainerPlan) -> Duration {
     seconds(own.and_then(|own| i32::try_from(own).ok()).unwrap_or_default(), DEFAULT_GRACE_SECONDS)
 }
 
-/// Returns a number from the settings of a probe, or the default if the number is missing or not
-/// positive.
+/// Returns `value` if it is positive, and `default` otherwise.
 fn positive_or(value: i32, default: u32) -> u32 {
     u32::try_from(value).ok().filter(|&value| value > 0).unwrap_or(default)
 }

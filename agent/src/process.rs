@@ -10,15 +10,15 @@ use tokio::io::unix::AsyncFd;
 
 use crate::owner::{is_running, pid_and_start, unique_process_id};
 
-/// A handle of a running process. It remains valid if the process ends, and never refers to another
-/// process with the same PID.
+/// A handle to a process. It stays valid after the process exits, and is not affected by PID reuse.
 pub struct Process {
     pid: u32,
     /// The unique ID of the process, as returned by [`unique_process_id`].
     name: String,
-    /// The pidfd through which the kernel identifies the process. `None` if the kernel does not
-    /// support pidfds (before Linux 5.3). In this case, signals are sent to the PID. Callers that
-    /// cannot accept this risk check [`supports_pidfds`] first.
+    /// The process's pidfd, or `None` if the kernel has no pidfd support (before Linux 5.3).
+    ///
+    /// Without a pidfd, signals are sent by PID, which may have been reused. Callers that cannot
+    /// accept this risk must check [`supports_pidfds`] first.
     descriptor: Option<OwnedFd>,
 }
 
@@ -29,8 +29,8 @@ pub fn supports_pidfds() -> bool {
 }
 
 impl Process {
-    /// Returns a handle of a child process. The caller must not have waited for the end of the
-    /// child yet, because its PID could belong to another process after that.
+    /// Returns a handle to a child process. The child must not have been reaped yet, because its
+    /// PID could then be reused.
     pub fn of_child(pid: u32) -> Process {
         Process { pid, name: unique_process_id(pid), descriptor: open_pidfd(pid).flatten() }
     }
@@ -44,8 +44,8 @@ impl Process {
         is_running(name).then(|| Process { pid, name: name.to_owned(), descriptor })
     }
 
-    /// Returns a handle of the process with this PID. Returns `None` if the process does not exist,
-    /// or if `is_it` returns false because the PID belongs to another process by now.
+    /// Opens the process with the given PID. `is_it` must confirm that the PID has not been reused.
+    /// Returns `None` if that check fails or the process does not exist.
     pub fn open_if(pid: u32, is_it: impl Fn() -> bool) -> Option<Process> {
         let process = Process { pid, name: String::new(), descriptor: open_pidfd(pid)? };
         (is_it() && !process.has_ended()).then_some(process)

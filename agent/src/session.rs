@@ -32,17 +32,17 @@ const CERTIFICATE_EXPIRED: &str = "the certificate of this agent has expired: cr
 /// The capacity in messages of the queues between the connection to the coordinator and the agent's
 /// main loop.
 const QUEUE_CAPACITY: usize = 64;
-/// The maximum time between the agent's first message to a coordinator and the response.
+/// How long the agent waits for a coordinator to answer its first message.
 const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
-/// The maximum time until the coordinator answers a heartbeat. Then the agent closes the
-/// connection. The time is checked before each new heartbeat.
+/// How long the agent waits for a heartbeat response before closing the connection. Checked before
+/// each new heartbeat.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);
-/// The additional time for a coordinator whose answer to a heartbeat is late. If this process was
-/// suspended, the answer may have arrived in the meantime.
+/// The grace period for a late heartbeat response. If this process was suspended, the response may
+/// have arrived but not been read yet.
 const HEARTBEAT_GRACE: Duration = Duration::from_millis(100);
 
-/// The time between connection attempts if the agent's certificate has expired. They can only
-/// succeed if the expiry was an error of the clock.
+/// The interval between connection attempts after the agent's certificate has expired. A retry can
+/// only succeed if a wrong clock caused the expiry.
 const EXPIRED_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The configuration of the agent's connection to a cluster.
@@ -52,11 +52,11 @@ pub struct ServeOptions {
     pub servers: Vec<String>,
     /// The credentials with which the agent connects to the cluster, such as its certificate.
     pub access: Access,
-    /// The disks that need free space before the agent accepts new work. Each heartbeat contains
-    /// their state.
+    /// The disks that must have free space for the agent to accept new work. Their state is sent
+    /// with each heartbeat.
     pub floor: FreeSpaceLimit,
-    /// The health of the backend that runs the steps. Each heartbeat contains it, and each change
-    /// triggers a heartbeat.
+    /// The health of the backend that runs the steps. It is sent with each heartbeat, and a change
+    /// triggers a heartbeat immediately.
     pub health: Health,
 }
 
@@ -70,8 +70,7 @@ pub enum ConnectionChange {
         /// The name of the coordinator.
         node: String,
     },
-    /// No coordinator accepts the agent, and the agent keeps trying to connect. Not reported again
-    /// until the agent was connected in the meantime.
+    /// The agent cannot connect to any coordinator and keeps retrying. Reported once per outage.
     Alone {
         /// The error of the last connection attempt.
         why: String,

@@ -29,11 +29,11 @@ pub struct ShellRequest {
     pub terminal: Option<TerminalSize>,
     /// The value of the variable `TERM`, which names the type of the user's terminal.
     pub term: Option<String>,
-    /// The path and content of each file that the steps had written below `/tekton`. Used if the
-    /// directories of the attempt no longer exist.
+    /// The files that the steps wrote under `/tekton`, as pairs of path and content. Used if the
+    /// task attempt's directories no longer exist.
     pub left: Vec<(String, Vec<u8>)>,
-    /// The name of the directory with the copies of the run's claims for this shell. The directory
-    /// is deleted with the shell. `None` if the shell uses the original claims.
+    /// The name of the directory holding this shell's copies of the run's workspaces. It is deleted
+    /// when the shell closes. `None` if the shell uses the originals.
     pub claims: Option<String>,
     /// Allows the caller to stop the command, even before it has started.
     pub cancel: Cancel,
@@ -57,8 +57,8 @@ pub enum TerminalOutput {
     Error(Vec<u8>),
 }
 
-/// The channels that connect a command with the user. If the caller drops the sender of `typed`,
-/// the command is killed.
+/// The input and output channels between the user and a command. Dropping the sender of `typed`
+/// kills the command.
 pub struct Streams {
     /// Receives what the user types, and changes of the terminal.
     pub typed: mpsc::Receiver<TerminalInput>,

@@ -33,10 +33,9 @@ use crate::workspaces::Workspaces;
 const QUEUE_CAPACITY: usize = 64;
 /// The time without input and output after which a shell is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
-/// The maximum size in bytes of input from the user that is not a complete message yet.
+/// The maximum size of a partially received shell input message, in bytes.
 const MAX_FRAME_BYTES: usize = 8 << 20;
-/// The maximum time for which the agent waits, when it shuts down, until the coordinator has closed
-/// the connection of a shell.
+/// How long the agent waits during shutdown for the coordinator to close a shell connection.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The shells that users of the cluster have opened on this agent.
@@ -279,9 +278,8 @@ impl ShellSender {
         let _ = self.0.send(ShellOutput { what: Some(what) }).await;
     }
 
-    /// Sends a message from the agent to the user without waiting. If the queue is full, the
-    /// message is lost. This is unlikely, because these messages are sent before the command has
-    /// any output.
+    /// Sends an agent message to the user without blocking. The message is dropped if the queue is
+    /// full, which is unlikely because such messages precede any command output.
     fn try_send(&self, what: What) {
         let _ = self.0.try_send(ShellOutput { what: Some(what) });
     }

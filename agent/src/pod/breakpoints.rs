@@ -17,8 +17,8 @@ use tenon_tekton::pod::Pod;
 use super::dir::make_dir;
 use super::{PodDir, attempt_key};
 
-/// The name of the private file with the specification of the attempt, which a shell needs if a
-/// breakpoint holds a step.
+/// The name of the private file that stores the task attempt's specification. It is needed to open
+/// a shell while a step is paused at a breakpoint.
 const INVOCATION_FILE: &str = "asked";
 
 /// Creates the files for Tekton's debug commands, which a step finds in `/tekton/debug`. Returns
@@ -42,14 +42,16 @@ pub fn make(dir: &PodDir, step: usize) -> io::Result<[(String, PathBuf, bool); 2
     ])
 }
 
-/// Returns the text that Tekton's debug commands print when they let a step continue.
+/// Returns the message that Tekton's debug commands print when they resume a paused step.
 fn release_message(step: usize) -> String {
     format!("Executing step {step}...")
 }
 
-/// Stores the specification of an attempt, so that a shell can be opened while a breakpoint holds a
-/// step. It contains Secrets, so it is only stored in memory. Without a memory file system, such
-/// shells are not available.
+/// Saves the specification of a task attempt, so that a shell can be opened while a step is paused
+/// at a breakpoint.
+///
+/// The specification contains Secrets, so it is only stored on an in-memory file system. Without
+/// one, such shells are unavailable.
 pub fn save(dir: &PodDir, task: &TaskInvocation) -> io::Result<()> {
     if !dir.private_in_memory() {
         return Ok(());
@@ -87,15 +89,15 @@ impl HeldStep {
         Ok(held.map(|(held, index, step, run)| HeldStep { task, step, held, index, run }))
     }
 
-    /// Returns how a command ends a breakpoint if it is one of Tekton's debug commands, such as
-    /// `debug-continue`. Returns `None` for other commands.
+    /// Parses a Tekton debug command, such as `debug-continue`, into the action that resumes a
+    /// paused step. Returns `None` for any other command.
     pub fn release(command: &[String]) -> Option<Release> {
         let [word] = command else { return None };
         RELEASES.into_iter().find(|release| release.command == word)
     }
 
-    /// Ends the breakpoint, and returns the output of Tekton's debug command. If the debug command
-    /// does not fit the state of the step, the inner result is an error message for the user.
+    /// Resumes the paused step and returns the output of the Tekton debug command. The inner result
+    /// is an error message if the command is not valid in the step's current state.
     pub fn release_with(&self, release: Release) -> io::Result<Result<String, String>> {
         if !self.held.releases().contains(&release) {
             return Ok(Err(format!("{} does not apply to this step: {self}", release.command)));

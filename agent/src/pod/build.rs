@@ -22,12 +22,12 @@ pub struct MachineContext {
     /// The directory that contains the entrypoint, the program that runs the command in each
     /// container.
     pub entrypoint_dir: PathBuf,
-    /// The claims that are available to the attempt.
+    /// The persistent workspaces (claims) that the task attempt can mount.
     pub claims: Claims,
     /// Whether containers can access the agent's files, or only copies.
     pub visible_files: VisibleFiles,
-    /// The directories of the user that containers can access directly, even if the agent's own
-    /// files must be copied for them.
+    /// User-specified directories that containers can mount directly, even if they only get copies
+    /// of the agent's own files.
     pub user_directories: Vec<PathBuf>,
     /// The environment variables that containers get if the task does not set them itself.
     pub default_env: DefaultEnv,
@@ -36,8 +36,7 @@ pub struct MachineContext {
 }
 
 impl MachineContext {
-    /// Returns whether containers can access a directory of this machine that the user has
-    /// specified.
+    /// Returns whether the given user-specified host directory can be mounted in containers.
     pub(super) fn can_mount(&self, directory: &Path) -> bool {
         self.visible_files != VisibleFiles::Copies
             || self.user_directories.iter().any(|known| directory.starts_with(known))
@@ -61,7 +60,7 @@ impl fmt::Debug for DefaultEnv {
     }
 }
 
-/// The way in which containers can access files of the agent's machine.
+/// How containers access files on the agent's machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum VisibleFiles {
     /// Containers can access all files of the machine under their normal paths.
@@ -175,8 +174,8 @@ pub fn build(
     Ok(plan)
 }
 
-/// Adds the name of the failed step or sidecar to an error message of the kubelet, in the same
-/// words as Tekton.
+/// Prefixes a kubelet-style error message with the name of the failed step or sidecar, using
+/// Tekton's wording.
 fn add_step_context(error: BuildError, kind: &str, name: &str, attempt: &AttemptId) -> BuildError {
     let BuildError::Refused(refusal) = error else {
         return error;

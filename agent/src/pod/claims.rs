@@ -12,7 +12,8 @@ use tenon_proto::agent::v1::TaskInvocation;
 use super::build::BuildError;
 use super::volumes::safe_name;
 
-/// The claims that an attempt can use, and their directories on this machine.
+/// The persistent workspaces (claims) that a task attempt can use, and their directories on this
+/// machine.
 #[derive(Clone, Debug, Default)]
 pub struct Claims {
     runs: PathBuf,
@@ -33,7 +34,7 @@ impl Claims {
         }
     }
 
-    /// Returns whether the files of the claim are in a directory that the user has specified.
+    /// Returns whether the named volume claim is backed by a user-specified directory.
     pub(super) fn is_user_directory(&self, name: &str) -> bool {
         self.user_directories.contains_key(name)
     }

@@ -27,11 +27,11 @@ use super::{
 use crate::native::plan as native;
 use crate::policy::Rights;
 
-/// The data from which the plans of all containers in an attempt are created.
+/// The shared inputs for building the container plans of one task attempt.
 pub struct PlanContext<'a> {
     pub dir: &'a PodDir,
-    /// Whether the output of the containers can contain Secrets. The record files then contain them
-    /// too, because the output is only masked when the agent reads it.
+    /// Whether container output can contain Secrets. If so, the output files on this machine
+    /// contain them too, because masking only happens when the agent reads those files.
     pub has_secrets: bool,
     pub machine: &'a MachineContext,
     pub pod: &'a Pod,
@@ -212,8 +212,8 @@ pub fn sidecar_plan(
     })
 }
 
-/// Returns whether containers can see files of other users. This is the case if the agent does not
-/// run as root, if a directory of the user is mounted, or if native steps create files.
+/// Returns whether containers may encounter files owned by another user. This happens if the agent
+/// is not root, a user-specified directory is mounted, or the Pod has native steps.
 fn has_others_files(pod: &Pod) -> bool {
     let is_directory =
         |volume: &Volume| volume.csi.as_ref().is_some_and(|csi| csi.driver == DIRECTORY_DRIVER);
@@ -281,8 +281,8 @@ fn entry(
     Ok(ContainerCommand::Argv(argv))
 }
 
-/// Returns the error for a volume with a `subPath` if the volume is a directory on another machine.
-/// The agent cannot check where such a path leads.
+/// Returns the error for a `subPath` mount of a directory on another machine. Such mounts are
+/// rejected because the agent cannot check where the path leads.
 fn remote_sub_path_error(volume: &str) -> PodRefusal {
     PodRefusal {
         reason: "CreateContainerConfigError",
@@ -354,8 +354,8 @@ impl Mounts {
         self.binds.sort_by(|a, b| a.target.cmp(&b.target));
     }
 
-    /// Returns the mount in which a path of the container is, and the path relative to that mount.
-    /// Returns `None` if the path is not in a mount.
+    /// Finds the mount that contains a container path. Returns the mount and the path relative to
+    /// it, or `None` if no mount contains the path.
     fn find<'a>(&self, path: &'a str) -> Option<(&Bind, &'a str)> {
         let bind = self
             .binds
@@ -389,8 +389,8 @@ fn implicit_step_mounts(
     }
 }
 
-/// Mounts the directories that belong to only this container. Returns the path of its record file
-/// on this machine.
+/// Adds the mounts that are private to this container. Returns the host path of the file that
+/// records the container's output.
 fn own_mounts(
     context: &PlanContext<'_>,
     mounts: &mut Mounts,

@@ -52,8 +52,8 @@ pub fn credential_files(
     (files, warnings)
 }
 
-/// Returns the names of those Secrets that contain Git or registry credentials. Their values are
-/// also mounted as files.
+/// Filters the given Secret names down to the Secrets that hold Git or registry credentials. The
+/// values of these Secrets are also mounted as files.
 pub fn secrets_with_credentials<'a>(
     names: &'a [String],
     materials: &Materials,

@@ -24,13 +24,13 @@ use crate::owner::{OWNER_FILE, Owner, directories_of, reap_directories};
 
 /// The name of the directory that contains one subdirectory for each attempt.
 const ATTEMPTS_DIR: &str = "pods";
-/// The name of the file whose existence shows that the attempt was started. It contains the
+/// The name of the marker file that shows that a task attempt has started. It contains the
 /// attempt's ID.
 const STARTED_FILE: &str = "begun";
-/// The content that the agent writes to a file to let the first step start.
+/// The text that the agent writes to the ready file, which signals the first step to start.
 pub(crate) const READY_CONTENT: &[u8] = b"READY";
-/// The name of the file with the data that a restarted agent needs to continue the attempt. It is
-/// private, because the data contains Secrets.
+/// The name of the file that stores the state for resuming a task attempt after an agent restart.
+/// The file is private because it contains Secrets.
 const RESUME_FILE: &str = "adopt";
 
 /// Returns a name for an attempt that is unique on this machine, and valid in names of files and
@@ -50,8 +50,8 @@ pub(crate) fn runs_dir(data_dir: &Path) -> PathBuf {
     data_dir.join("runs")
 }
 
-/// The two directory trees with the files of one attempt: one on the disk, and a private one for
-/// Secrets, which is in memory if possible.
+/// The directories of one task attempt. Regular files are stored on disk. Secrets go into a
+/// separate private directory, which is in memory if possible.
 #[derive(Clone, Debug)]
 pub struct PodDir {
     root: PathBuf,
@@ -104,9 +104,10 @@ impl PodDir {
         Ok(())
     }
 
-    /// Stores the data that a restarted agent needs to continue the attempt. The data contains
-    /// Secrets, so it is only stored in memory. Without a memory file system, nothing is stored,
-    /// and the attempt cannot be continued.
+    /// Saves the state needed to resume the task attempt after an agent restart.
+    ///
+    /// The state contains Secrets, so it is only stored on an in-memory file system. Without one,
+    /// nothing is saved and the attempt cannot be resumed.
     pub fn save(&self, what: &impl Serialize) -> io::Result<()> {
         if self.private_in_memory {
             let file = self.private.join(RESUME_FILE);
@@ -122,9 +123,10 @@ impl PodDir {
         serde_json::from_slice(&fs::read(self.private.join(RESUME_FILE)).ok()?).ok()
     }
 
-    /// Returns the attempts and runs that an earlier process of the same owner has left behind.
-    /// Removes the files of attempts that were prepared but never started, because they can start
-    /// from the beginning.
+    /// Finds the task attempts and runs left behind by a previous process of the same owner.
+    ///
+    /// Attempts that were prepared but never started are deleted, because they can simply start
+    /// over.
     pub fn left(data_dir: &Path, me: &Owner) -> Result<RecoveredWork, BackendError> {
         let left = || {
             Ok(RecoveredWork {
@@ -156,7 +158,8 @@ impl PodDir {
         Ok(begun)
     }
 
-    /// Returns the keys of all attempts of an owner that still have a directory.
+    /// Returns the keys of the task attempts that belong to `me` and still have a directory on
+    /// disk.
     pub fn keys(data_dir: &Path, me: &Owner) -> BTreeSet<String> {
         let bases = [data_dir.join(ATTEMPTS_DIR), private_base(data_dir).0];
         let mine = |base: &PathBuf| directories_of(base, |owner| owner == me.name());
@@ -283,15 +286,17 @@ impl PodDir {
         fs::write(self.ready_file(), READY_CONTENT)
     }
 
-    /// Allows the step after the given one to continue, by marking the given step as failed. Does
-    /// nothing if the given step has already reported its result.
+    /// Marks `step` as failed, which unblocks the next step. Does nothing if `step` has already
+    /// reported its result.
     pub fn unblock_after(&self, step: usize) -> io::Result<()> {
         let [done, failed] = ["out", "out.err"].map(|name| self.run(step).join(name));
         if done.exists() || failed.exists() { Ok(()) } else { fs::write(failed, b"") }
     }
 
-    /// Returns the directory that is mounted at `/tekton/scripts`. Scripts can contain secret
-    /// results, so the directory is private, unless programs cannot be executed there.
+    /// Returns the directory mounted at `/tekton/scripts`.
+    ///
+    /// Scripts can contain secret results, so they are kept in the private directory if its file
+    /// system allows executing programs.
     pub fn scripts(&self) -> PathBuf {
         let tree = if self.private_is_executable { &self.private } else { &self.root };
         tree.join("scripts")
@@ -342,9 +347,10 @@ fn name_of(dir: &Path) -> String {
     dir.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
-/// Removes the empty subdirectories of `parent`, which remain if a process was killed while it
-/// created or removed a directory. Must only be called if no other process creates directories
-/// here.
+/// Removes the empty subdirectories of `parent`. They are left over when a process is killed while
+/// creating or removing a directory.
+///
+/// No other process may create directories in `parent` during this call.
 fn remove_empty(parent: &Path) {
     for entry in entries(parent).unwrap_or_default() {
         // Fails for directories that are not empty, as intended.
@@ -417,9 +423,10 @@ pub(crate) fn make_dir(path: &Path, mode: u32) -> io::Result<()> {
     fs::set_permissions(path, fs::Permissions::from_mode(mode))
 }
 
-/// Removes a directory tree if it exists. Adds missing permissions if necessary. The file with the
-/// owner's name is removed last, so that another process can complete the removal if this one is
-/// killed.
+/// Removes a directory tree if it exists, fixing permissions where necessary.
+///
+/// The file that names the owner is removed last. If this process is killed, another one can then
+/// finish the removal.
 pub(crate) fn remove_tree(path: &Path) -> io::Result<()> {
     match remove_owner_last(path) {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {

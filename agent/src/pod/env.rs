@@ -62,7 +62,7 @@ pub fn environment(
     Ok(built)
 }
 
-/// Returns the environment variables that tell a step to which attempt it belongs.
+/// Returns the environment variables that identify the current task attempt to a step.
 fn attempt_variables(attempt: &AttemptId) -> [(&'static str, String); 5] {
     [
         ("TENON_RUN_ID", attempt.run_id.clone()),
@@ -73,9 +73,11 @@ fn attempt_variables(attempt: &AttemptId) -> [(&'static str, String); 5] {
     ]
 }
 
-/// Returns a number that is higher for each later execution of a TaskRun, so that servers can
-/// reject requests of earlier ones. Its last six digits are the placement number, and the digits
-/// before them are the attempt number.
+/// Returns a fencing token: a number that increases with each execution of a TaskRun. Servers can
+/// use it to reject requests from stale executions.
+///
+/// The last six digits count the assignments to agents (placements). The leading digits are the
+/// attempt number.
 fn fencing_token(attempt: &AttemptId) -> u64 {
     u64::from(attempt.attempt) * 1_000_000 + u64::from(attempt.placement.min(999_999))
 }
@@ -221,8 +223,8 @@ pub fn container_resource_field(
     }
 }
 
-/// Returns a resource limit or request, such as `limits.cpu`, divided by the divisor and rounded
-/// up. If there is no limit, returns the capacity of this machine.
+/// Returns a container's resource limit or request, such as `limits.cpu`, in units of the
+/// selector's divisor, rounded up. A missing limit defaults to this machine's capacity.
 fn resource_field(
     resources: &ResourceRequirements,
     resource: &str,

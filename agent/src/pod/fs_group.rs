@@ -12,13 +12,13 @@ use tenon_tekton::pod::Pod;
 use super::Claims;
 use super::build::Volumes;
 
-/// The group that the files in a Pod's volumes must belong to (`fsGroup`), and when they are
-/// changed.
+/// A Pod's `fsGroup` setting: the group that must own its volume files, and the policy for changing
+/// their ownership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FsGroup {
     group: u32,
-    /// Whether the files of a claim are only changed if its root directory does not belong to the
-    /// group yet (`fsGroupChangePolicy: OnRootMismatch`).
+    /// Whether to skip the ownership change if a claim's root directory already has the right group
+    /// (`fsGroupChangePolicy: OnRootMismatch`).
     on_mismatch: bool,
 }
 
@@ -34,8 +34,8 @@ impl FsGroup {
         })
     }
 
-    /// Gives all files of a claim to the group. With `OnRootMismatch`, nothing is changed if the
-    /// root directory already belongs to the group.
+    /// Recursively changes the group of a persistent volume's files to the `fsGroup`. With
+    /// `OnRootMismatch`, does nothing if the root directory already has that group.
     pub fn apply_to_claim(self, root: &Path, read_only: bool) -> io::Result<()> {
         let kept = fs::metadata(root)?;
         let all = directory_mode(read_only);
@@ -45,7 +45,7 @@ impl FsGroup {
         self.apply(root, read_only)
     }
 
-    /// Gives all files of a volume that was created for this Pod to the group.
+    /// Recursively changes the group of the files in a Pod-local volume to the `fsGroup`.
     pub fn apply(self, root: &Path, read_only: bool) -> io::Result<()> {
         match give_to_group(root, self.group, read_only) {
             // An agent that is not root cannot change the group. The backend `containers` then
@@ -64,8 +64,8 @@ pub struct GroupedVolumes {
     pub volumes: Vec<(PathBuf, bool)>,
 }
 
-/// Gives the files in the volumes of a Pod to its `fsGroup`, and returns these volumes. Directories
-/// that the user has specified are not changed. Returns `None` if the Pod has no `fsGroup`.
+/// Changes the group of the files in a Pod's volumes to its `fsGroup`, skipping user-specified
+/// directories. Returns the affected volumes, or `None` if the Pod has no `fsGroup`.
 pub(super) fn apply(
     pod: &Pod,
     claims: &Claims,

@@ -8,8 +8,8 @@ use tenon_tekton::secrets;
 
 use super::PodRefusal;
 
-/// The data that the coordinator sends with an attempt for its containers: ConfigMaps, Secrets, and
-/// the identity of the attempt.
+/// The data that the coordinator supplies for a task attempt's containers: ConfigMaps, Secrets and
+/// the attempt's ID.
 #[derive(Default)]
 pub struct Materials {
     /// The values of the ConfigMaps, by the name of the ConfigMap.

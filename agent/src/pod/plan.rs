@@ -38,8 +38,8 @@ pub struct PodPlan {
     pub dns: Dns,
     /// Whether the containers use the network of the machine instead of their own.
     pub host_network: bool,
-    /// The volumes that belong to the `fsGroup` of the Pod. They are not stored for a restarted
-    /// agent, because they are only needed before the containers start.
+    /// The volumes whose files must be owned by the Pod's `fsGroup`. Not persisted across agent
+    /// restarts, because they are only needed before the containers start.
     #[serde(skip)]
     pub fs_group: Option<GroupedVolumes>,
     /// The secret values that are masked in the output of the containers.
@@ -51,9 +51,11 @@ pub struct PodPlan {
     pub test_reports: String,
     /// Problems that the user should know about, but that do not prevent the attempt from running.
     pub warnings: Vec<String>,
-    /// Set if the result of the task will be cached. Contains the image IDs of the result that is
-    /// already in the cache, by image name. If the current images have the same IDs, the cached
-    /// result is used and no container starts.
+    /// The image IDs that produced the task's cached result, keyed by image name. `None` if the
+    /// task's result is not cached.
+    ///
+    /// If the current images have the same IDs, the cached result is reused and no container
+    /// starts.
     #[serde(default)]
     pub remembering: Option<BTreeMap<String, String>>,
 }
@@ -87,29 +89,32 @@ pub struct ContainerPlan {
     /// The directories and files of the machine that are mounted in the container. Parent
     /// directories come before their children.
     pub binds: Vec<Bind>,
-    /// The file systems in memory that only this container uses.
+    /// The in-memory file systems (tmpfs) that are private to this container.
     pub tmpfs: Vec<Tmpfs>,
     /// The absolute working directory in the container, or `None` for the working directory of the
     /// image.
     pub working_dir: Option<String>,
     /// The user and the groups that the processes of the container run as.
     pub identity: Identity,
-    /// The permissions of the container. They are not stored for a restarted agent, because they
-    /// are only needed to create the container.
+    /// The container's security permissions. Not persisted across agent restarts, because they are
+    /// only needed to create the container.
     #[serde(skip)]
     pub rights: Rights,
     /// The resource limits of the container.
     pub resources: Resources,
     /// The probes and lifecycle hooks of a sidecar, and the ports that they can refer to by name.
     pub probes: Probes,
-    /// The instructions for the entrypoint, without the command: `argv` can depend on the image, so
-    /// [`ContainerPlan::write_spec`] adds it. Not stored for a restarted agent, because it is only
-    /// needed to create the container.
+    /// The instructions for the container's entrypoint. The command is added later by
+    /// [`ContainerPlan::write_spec`], because it can depend on the image.
+    ///
+    /// Not persisted across agent restarts, because it is only needed to create the container.
     #[serde(skip)]
     pub spec: Spec,
-    /// The directory on the machine that contains the spec file. It is in memory if possible, and
-    /// is mounted at [`crate::pod::SPEC_DIR`]. The container can write to it, because the
-    /// entrypoint deletes the spec file after reading it.
+    /// The host directory that holds the entrypoint's instructions (the spec file). It is in memory
+    /// if possible.
+    ///
+    /// It is mounted writable at [`crate::pod::SPEC_DIR`], because the entrypoint deletes the file
+    /// after reading it.
     pub spec_dir: PathBuf,
     /// The path on the machine of the file in which the entrypoint records the output and the
     /// result of the command. Its directory is mounted at [`crate::pod::RECORD_DIR`].
@@ -186,8 +191,8 @@ pub enum ContainerCommand {
         /// The arguments from the field `args` of the step or sidecar.
         args: Vec<String>,
     },
-    /// The `ENTRYPOINT` of the image, followed by these arguments instead of its `CMD`. Tekton
-    /// leaves the command of a sidecar to Kubernetes, which uses this rule.
+    /// Runs the image's `ENTRYPOINT` with `args` in place of its `CMD`. This is the Kubernetes
+    /// rule, which Tekton uses for sidecars.
     Entrypoint {
         /// The arguments from the field `args` of the sidecar.
         args: Vec<String>,
@@ -195,9 +200,10 @@ pub enum ContainerCommand {
 }
 
 impl ContainerCommand {
-    /// Returns the complete command of the container. If it comes from the image, `ENTRYPOINT` is
-    /// followed by `args`. As in Tekton, a step includes `CMD` if it has no `args` or if the image
-    /// has no `ENTRYPOINT`.
+    /// Returns the container's full command line.
+    ///
+    /// If the Task sets no command, this is the image's `ENTRYPOINT` followed by `args`. As in
+    /// Tekton, a step also includes the image's `CMD` if `args` or `ENTRYPOINT` is empty.
     pub fn resolve(&self, image_entrypoint: &[String], image_cmd: &[String]) -> Vec<String> {
         match self {
             ContainerCommand::Argv(argv) => argv.clone(),
@@ -257,8 +263,8 @@ pub struct Bind {
     pub target: String,
     /// Whether the container can read the files but not change them.
     pub read_only: bool,
-    /// Whether the user has specified `source` as a path of the machine on which the container
-    /// runs. This can be another machine than the agent's.
+    /// Whether `source` is a user-specified path on the container's host, which may not be the
+    /// agent's machine.
     #[serde(default)]
     pub on_host: bool,
     /// The maximum size in bytes of an `emptyDir` volume in memory, or `None` if the size is not

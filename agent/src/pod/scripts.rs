@@ -5,9 +5,10 @@ use tenon_proto::agent::v1::AttemptId;
 /// The characters that Kubernetes uses in the random parts of names.
 const NAME_CHARACTERS: &[u8; 27] = b"bcdfghjklmnpqrstvwxz2456789";
 
-/// Returns the content of the file for a step's script. A script without `#!` gets the header of a
-/// shell script that stops at the first error. As in Tekton, white space before `#!` is allowed,
-/// although the kernel does not accept it.
+/// Returns the contents of the script file for a step.
+///
+/// A script without a shebang gets a shell header that exits on the first error. As in Tekton,
+/// whitespace before `#!` is allowed, although the kernel does not accept it.
 pub fn text(script: &str) -> String {
     if script.trim().starts_with("#!") {
         script.to_owned()

@@ -20,15 +20,15 @@ use super::{Claims, Materials, PodDir, PodRefusal, paths, quantity};
 use crate::policy::Policy;
 use crate::test_reports;
 
-/// The file or directory of this machine that a volume consists of.
+/// The file or directory on this machine that backs a volume.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VolumeLocation {
     /// The path of the file or directory that is mounted in containers.
     pub source: PathBuf,
     /// Whether containers can read the volume but not change it.
     pub read_only: bool,
-    /// Whether the user has specified the path, so that it refers to the machine on which the
-    /// containers run. This can be another machine than the agent's.
+    /// Whether this is a user-specified path on the containers' host, which may not be the agent's
+    /// machine.
     pub on_host: bool,
     /// The maximum size in bytes of an `emptyDir` volume in memory, or `None` if the size is not
     /// limited.
@@ -176,9 +176,10 @@ fn make_one(
     Ok(VolumeLocation { size_limit, ..VolumeLocation::new(source, false) })
 }
 
-/// Returns the maximum size of an `emptyDir` volume in memory, or `None` if the size is not
-/// limited. It cannot be limited if the agent or another container must access single directories
-/// of the volume.
+/// Returns the size limit of an in-memory `emptyDir` volume in bytes, or `None` if it is unlimited.
+///
+/// The limit is ignored if a container mounts a `subPath` of the volume, or if the agent may need
+/// to read its files.
 fn size_limit(pod: &Pod, volume: &Volume) -> Option<u64> {
     let limit = volume.empty_dir.as_ref()?.size_limit.as_ref()?;
     let limit = quantity::units(&limit.0).and_then(|bytes| u64::try_from(bytes).ok());
@@ -221,8 +222,8 @@ fn cluster_only_type(volume: &Volume) -> Option<&'static str> {
     kinds.into_iter().find(|(_, there)| *there).map(|(kind, _)| kind)
 }
 
-/// Returns a name if it can be used as a file name, and an error if it contains, for example, a
-/// slash. Valid Kubernetes names can always be used.
+/// Checks that `name` is safe to use as a file name, for example that it has no slash. Valid
+/// Kubernetes names always pass.
 pub(super) fn safe_name(name: &str) -> Result<&str, BuildError> {
     if name.is_empty() || name.contains('/') || name == "." || name == ".." {
         return Err(BuildError::Refused(PodRefusal {
@@ -369,8 +370,8 @@ fn write_files(root: &Path, files: &[VolumeFile]) -> Result<(), BuildError> {
     Ok(())
 }
 
-/// Converts an error about a path that the Task has specified. If the path itself is invalid, the
-/// TaskRun is at fault, and otherwise the machine.
+/// Converts an I/O error on a Task-specified path to a `BuildError`. An invalid path is reported as
+/// an error in the TaskRun; anything else is reported as a machine error.
 pub fn path_error(path: &str, error: io::Error) -> BuildError {
     match error.kind() {
         io::ErrorKind::InvalidInput | io::ErrorKind::NotADirectory | io::ErrorKind::NotFound => {
@@ -420,8 +421,8 @@ fn absolute(volume: &Volume, host: &HostPathVolumeSource) -> Result<PathBuf, Bui
     Err(missing(volume, &format!("hostPath \"{}\" is not an absolute path", host.path)))
 }
 
-/// Returns the path of a `hostPath` volume without symbolic links, so that the path whose
-/// permission was checked is also the one that is mounted.
+/// Resolves the symbolic links in a `hostPath` volume's path. This ensures that the permission
+/// check and the mount use the same path.
 fn host_path(
     policy: &Policy,
     volume: &Volume,
@@ -450,7 +451,7 @@ fn host_path(
     Ok(path)
 }
 
-/// Resolves all symbolic links in a path. The last parts of the path do not need to exist.
+/// Resolves all symbolic links in a path. Trailing path components do not need to exist.
 fn real(path: &Path) -> io::Result<PathBuf> {
     let clean = PathBuf::from(paths::clean(&path.to_string_lossy()));
     let there =

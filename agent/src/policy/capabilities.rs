@@ -122,9 +122,8 @@ impl Capabilities {
         }
     }
 
-    /// Returns the set as a bit mask, in which the position of each bit is the kernel's number of
-    /// the capability. Unknown capabilities are only included if the set was derived from all
-    /// capabilities.
+    /// Returns the set as a bit mask, indexed by the kernel's capability numbers. The bits of
+    /// unknown capabilities are set only for the `AllBut` variant.
     pub fn bits(&self) -> u64 {
         let known = CAPABILITY_NAMES.iter().enumerate().filter(|(_, name)| self.has(name));
         let known = known.fold(0, |bits, (number, _)| bits | 1 << number);

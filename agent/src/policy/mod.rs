@@ -26,8 +26,8 @@ pub const DEFAULT_PIDS_LIMIT: u32 = 4096;
 /// The permissions that the owner of this machine grants to Pods.
 #[derive(Clone, Debug)]
 pub struct Policy {
-    /// The command with whose options the owner can grant more permissions, such as `tenon agent`.
-    /// It appears in error messages.
+    /// The command, such as `tenon agent`, that error messages suggest for granting more
+    /// permissions.
     pub command: &'static str,
     /// The permissions that Pods can have in addition to Kubernetes' baseline standard.
     pub grants: Vec<HostPermission>,
@@ -81,8 +81,8 @@ impl Policy {
         }
     }
 
-    /// Checks whether a Pod is allowed to access a path of this machine. The path must not contain
-    /// symbolic links, but the paths in the policy can contain them.
+    /// Checks whether a Pod may access a host path. `path` must have its symbolic links resolved;
+    /// the policy's own paths need not.
     pub fn check_path(&self, who: &str, path: &Path) -> Result<(), PodRefusal> {
         let grants: Vec<HostPermission> = self.grants.iter().flat_map(with_real_path).collect();
         let mut demands = path_demands(&path.to_string_lossy());
@@ -120,8 +120,7 @@ fn is_file(path: &Path) -> bool {
     !path.is_dir()
 }
 
-/// Returns a granted permission. If it is for a path with symbolic links, also returns the
-/// permission for the real path.
+/// Returns `grant`, plus a copy with symbolic links resolved if it is a host path permission.
 fn with_real_path(grant: &HostPermission) -> Vec<HostPermission> {
     let mut all = vec![grant.clone()];
     if let HostPermission::HostPath(path) = grant

@@ -31,17 +31,17 @@ const MAX_CHUNK_DELAY: Duration = Duration::from_millis(50);
 pub struct RecordFile {
     /// The path of the file, which must exist.
     pub path: PathBuf,
-    /// Whether the container is a sidecar. The output of sidecars is not delayed until earlier
-    /// steps have ended.
+    /// Whether the container is a sidecar. Sidecar output is read immediately, whereas step output
+    /// waits for earlier steps to end.
     pub sidecar: bool,
-    /// The position at which the reader starts. It is not the beginning if an earlier process has
-    /// already reported a part of the file.
+    /// The position at which to start reading. After an agent restart, this skips the output that
+    /// was already reported.
     pub from: Mark,
 }
 
 impl RecordFile {
-    /// Returns the record files of an attempt: first those of the steps, then those of the
-    /// sidecars. `marks` contains the position up to which each file was already reported.
+    /// Returns the output files of a task attempt's containers, steps first and then sidecars.
+    /// `marks` holds the position at which to resume reading each file.
     pub fn of_all<'a>(
         plans: impl Iterator<Item = &'a ContainerPlan>,
         marks: &BTreeMap<u32, Mark>,
@@ -55,9 +55,10 @@ impl RecordFile {
     }
 }
 
-/// An event that was read from the record file of a container. `index` identifies the file in the
-/// list that [`follow`] received. `marked` is the position from which a restarted agent continues
-/// after this event.
+/// An event read from a container's record file, which stores its output and result.
+///
+/// In each variant, `index` is the file's position in the list passed to [`follow`]. `marked` is
+/// where reading resumes if the agent restarts after this event.
 #[derive(Debug)]
 pub enum RecordEvent {
     /// The command of the container has started.
@@ -66,7 +67,7 @@ pub enum RecordEvent {
         index: usize,
         /// The time at which the command started, in milliseconds since the Unix epoch.
         time_ms: i64,
-        /// The position in the record file after the start of the command.
+        /// The position in the container's output file just after this start event.
         marked: PendingMark,
     },
     /// The container has printed lines.
@@ -90,7 +91,7 @@ pub enum RecordEvent {
         time_ms: i64,
         /// The result of the container, such as its exit code.
         ended: Ended,
-        /// The position in the record file after the end of the container.
+        /// The position in the container's output file just after this end event.
         marked: PendingMark,
     },
     /// The container could not write its output for several seconds, because the disk is full.
@@ -126,8 +127,8 @@ struct FollowerCommands {
 }
 
 impl RecordFollower {
-    /// Tells the thread that a container is dead. Its record file will not grow any more, even if
-    /// it contains no result.
+    /// Tells the reader thread that a container has died, so it should not wait for more output or
+    /// a result.
     pub fn mark_dead(&self, index: usize) {
         let mut commands = self.commands.lock().unwrap_or_else(PoisonError::into_inner);
         commands.dead.push_back(index);
@@ -212,8 +213,8 @@ impl FollowerThread {
         }
     }
 
-    /// Reads all record files whose turn it is, until none of them contains more data. The file of
-    /// a step is only read after the previous steps have ended.
+    /// Reads all currently available container output. A step's output is only read once the
+    /// previous steps have ended.
     fn read_all(&mut self) -> io::Result<Result<(), ReceiverDropped>> {
         let mut earlier_step_runs = false;
         for index in 0..self.tails.len() {
@@ -419,8 +420,8 @@ mod tests {
 
     type Line = (i64, Stream, bool, String);
 
-    /// Reads a finished record file until the end or until `most` events were received. Returns the
-    /// lines, the last position, and whether the end was reached.
+    /// Reads up to `most` events from a finished record file. Returns the lines, the final
+    /// position, and whether the end of the file was reached.
     fn take(path: &Path, from: Mark, masker: &Masker, most: usize) -> (Vec<Line>, Mark, bool) {
         let (out, mut followed) = mpsc::channel(1);
         let record = RecordFile { path: path.to_owned(), sidecar: false, from: from.clone() };

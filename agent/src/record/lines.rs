@@ -37,16 +37,15 @@ pub struct LineSplitter {
     /// The bytes after the last newline. They are not returned until the rest of the line has
     /// arrived.
     pending: Vec<u8>,
-    /// The positions in the record file from which the pending bytes were read, and the number of
-    /// bytes from each position.
+    /// Where the buffered bytes came from, as pairs of file position and byte count.
     places: VecDeque<(OutputPosition, usize)>,
-    /// The time at which the command has written the first pending byte.
+    /// The time at which the command wrote the first byte of the buffered line.
     pending_since: i64,
     /// Whether a part of the current line was already returned, because the line is too long or was
     /// interrupted.
     continued: bool,
-    /// The last byte of the current line that was already returned, if known. It shows whether a
-    /// word continues, which matters for masking Secrets.
+    /// The last byte of this line that was already emitted, if known. Secret masking uses it to
+    /// detect word boundaries.
     before: Option<u8>,
     masked: Vec<u8>,
 }
@@ -63,14 +62,14 @@ impl LineSplitter {
         }
     }
 
-    /// Continues where an earlier reader has stopped. If it has stopped within a line, the bytes of
-    /// this line must then be passed to [`LineSplitter::restore`].
+    /// Resumes from the state saved by a previous reader. If that reader stopped mid-line, the
+    /// caller must then pass the partial line to [`LineSplitter::restore`].
     pub fn resume(&mut self, pending: &IncompleteLine) {
         self.pending_since = pending.since_ms;
         self.continued = pending.continued;
     }
 
-    /// Adds the bytes of an incomplete line that an earlier reader has already read. Returns no
+    /// Refills the buffer with a partial line that a previous reader had already read. Emits no
     /// lines.
     pub fn restore(&mut self, at: OutputPosition, bytes: &[u8]) {
         if !bytes.is_empty() {
@@ -79,9 +78,10 @@ impl LineSplitter {
         }
     }
 
-    /// Adds new output, and calls `line` for each complete line with its time, whether only a part
-    /// of the line is passed, and the text. `time_ms` is the time of the output, and `at` its
-    /// position in the record file.
+    /// Appends output and calls `line` for each complete line. The callback receives the timestamp,
+    /// whether the line is partial, and the text.
+    ///
+    /// `time_ms` is when the output was written, and `at` is its position in the record file.
     pub fn push(
         &mut self,
         masker: &Masker,
@@ -121,8 +121,8 @@ impl LineSplitter {
         self.return_lines(self.pending_since, &mut line);
     }
 
-    /// Passes the incomplete line to `line` as a partial one, because the other output stream is
-    /// about to print. Bytes that could be the start of a Secret are kept back.
+    /// Flushes the buffered partial line to `line` before the other output stream prints. Bytes
+    /// that could be the start of a Secret stay buffered.
     pub fn interrupt(&mut self, masker: &Masker, mut line: impl FnMut(i64, bool, &str)) {
         let safe = masker.safe_length_after(self.before, &self.pending);
         let safe = char_boundary(&self.pending, safe);
@@ -134,7 +134,7 @@ impl LineSplitter {
         self.continued = true;
     }
 
-    /// Masks the Secrets in the first `length` pending bytes, and moves these bytes to `masked`.
+    /// Moves the first `length` buffered bytes to `self.masked`, masking any Secrets in them.
     fn mask_pending(&mut self, masker: &Masker, length: usize) {
         self.masked.clear();
         masker.mask_part(self.before, &self.pending, length, &mut self.masked);
@@ -184,8 +184,8 @@ impl LineSplitter {
         self.masked = masked;
     }
 
-    /// Passes the first parts of an incomplete line to `line` if the line is already too long.
-    /// Bytes that could be the start of a Secret are kept back.
+    /// Emits the leading parts of an unfinished line that exceeds the length limit. Bytes that
+    /// could be the start of a Secret stay buffered.
     fn return_parts(&mut self, masker: &Masker, line: &mut impl FnMut(i64, bool, &str)) {
         while self.pending.len() > LONGEST_LINE + masker.longest() {
             let safe = masker.safe_length_after(self.before, &self.pending).max(1);

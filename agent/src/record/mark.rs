@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The position up to which the output of one container was reported, so that a restarted agent can
-/// continue there.
+/// A read position in a container's output file. After a restart, the agent resumes reporting
+/// output from here.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Mark {
     /// The index of the container in its attempt: first the steps, then the sidecars.
@@ -25,16 +25,14 @@ pub struct Mark {
     /// The offset in the record file of the first frame that was not reported completely.
     #[prost(uint64, tag = "4")]
     pub next: u64,
-    /// The number of output lines at the start of the frame at `next` that were already reported.
-    /// Partial lines also count.
+    /// The number of lines to skip in the frame at `next` because they were already reported.
+    /// Includes partial lines.
     #[prost(uint32, tag = "5")]
     pub reported_lines: u32,
-    /// The line on standard output that was still incomplete before the frame at `next`, or `None`
-    /// if there was none.
+    /// The unterminated stdout line that continues in the frame at offset `next`, if any.
     #[prost(message, optional, tag = "6")]
     pub stdout: Option<IncompleteLine>,
-    /// The line on standard error that was still incomplete before the frame at `next`, or `None`
-    /// if there was none.
+    /// The unterminated stderr line that continues in the frame at offset `next`, if any.
     #[prost(message, optional, tag = "7")]
     pub stderr: Option<IncompleteLine>,
 }
@@ -42,8 +40,8 @@ pub struct Mark {
 /// An output line that has no newline yet.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct IncompleteLine {
-    /// The offset in the record file of the frame that contains the first unreported byte of the
-    /// line. `None` if there is no such byte.
+    /// The file offset of the frame in which the unreported part of this line begins. `None` if the
+    /// whole line so far has been reported.
     #[prost(uint64, optional, tag = "1")]
     pub frame: Option<u64>,
     /// The index of the first unreported byte in the output of its frame.
@@ -65,25 +63,26 @@ impl Mark {
     }
 }
 
-/// Returns the position up to which the container with this index was reported. This is the start
-/// of the record file if nothing was reported yet.
+/// Returns the position at which to resume reading the output of container `index`. Defaults to the
+/// start of its output file.
 pub fn of(marks: &BTreeMap<u32, Mark>, index: usize) -> Mark {
     let container = u32::try_from(index).unwrap_or(u32::MAX);
     let mark = marks.get(&container).cloned().unwrap_or_default();
     Mark { container, ..mark }
 }
 
-/// The position in a record file after a report that is not stored safely yet. When it is,
-/// [`PendingMark::keep`] allows the reader to delete the data before this position.
+/// A read position in a container's output file that has not been persisted yet. Once it is
+/// persisted, call [`PendingMark::keep`] to let the reader free the data before it.
 #[derive(Clone, Debug)]
 pub struct PendingMark {
-    /// The position in the record file from which a restarted agent continues.
+    /// The position in the container's output file at which the agent resumes reading after a
+    /// restart.
     pub mark: Mark,
     pub(super) kept: Arc<AtomicU64>,
 }
 
 impl PendingMark {
-    /// Creates a position for which no reader has to delete data.
+    /// Creates a `PendingMark` for tests that is not connected to any reader.
     #[cfg(test)]
     pub(crate) fn new(mark: Mark) -> PendingMark {
         PendingMark { mark, kept: Arc::default() }
@@ -95,8 +94,8 @@ impl PendingMark {
         self.kept.load(Ordering::Acquire)
     }
 
-    /// Records that the position is stored safely. The data before it can then be deleted from the
-    /// record file.
+    /// Confirms that this read position has been persisted, so the output before it can be deleted
+    /// from the file.
     pub fn keep(&self) {
         self.kept.fetch_max(self.mark.first_needed(), Ordering::Release);
     }

@@ -3,8 +3,8 @@
 use tenon_entrypoint::frame::{self, Ended};
 use tenon_proto::agent::v1::{Ending, Output, ResourceUsage, SidecarEnded, StepEnded, report};
 
-/// The message that is reported for a step that was killed before it could start. A step that
-/// received SIGTERM before its start writes this message itself.
+/// The message reported for a step that was killed before it started. A step that is stopped with
+/// SIGTERM before it starts writes the same message itself.
 pub const NEVER_STARTED: &str = "Stopped before it began";
 
 /// The details of an ended container that the container itself cannot record.

@@ -23,34 +23,34 @@ use super::mark::{IncompleteLine, Mark, PendingMark};
 const MAX_READ_BYTES: usize = 256 << 10;
 /// The time after which an attempt fails if the disk remains full.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// The maximum time between two signals of a container that the disk is full. Containers repeat the
-/// signal much more often, so a longer pause means that they have found space.
+/// The maximum gap between a container's "disk full" notifications. A blocked container sends them
+/// much more often, so a longer gap means that it can write again.
 const MAX_TOUCH_INTERVAL: Duration = Duration::from_secs(2);
-/// The size of the blocks in which the disk space of reported output is freed.
+/// The block size for freeing the disk space of output that has already been reported.
 const FREE_BLOCK_BYTES: u64 = 1 << 20;
-/// The size of the blocks in which the disk space of reported output is freed while the disk is
-/// full. It is smaller, so that space is available earlier.
+/// The block size for freeing already reported output while the disk is full. It is smaller than
+/// usual, so that space is freed sooner.
 const SMALL_FREE_BLOCK_BYTES: u64 = 4 << 10;
 
-/// The output lines that were read from a record file and will be sent together, and their position
-/// in the file.
+/// The batch of output lines being collected for the next report, and its position in the
+/// container's output file.
 pub(super) struct ChunkState {
     pub chunk: ChunkBuilder,
     pub first_line_ms: i64,
-    /// The position before the frame that is being read, and the number of lines in this frame that
-    /// were already added.
+    /// The current read position: the start of the current frame, plus the number of its lines
+    /// already collected.
     pub mark: Mark,
     /// The number of lines to skip at the start of the current frame, because an earlier reader has
     /// already reported them.
     pub skip: u32,
-    /// The offset up to which the record file was reported and stored safely, so that its disk
-    /// space can be freed.
+    /// The file offset up to which output has been reported and persisted. The disk space before it
+    /// can be freed.
     kept: Arc<AtomicU64>,
 }
 
 impl ChunkState {
-    /// Returns the position from which a reader must continue if it has received everything except
-    /// for the lines that are still being collected.
+    /// Returns the current read position, from which reading can resume after a restart. It does
+    /// not cover lines that are still being collected.
     pub fn marked(&self) -> PendingMark {
         PendingMark { mark: self.mark.clone(), kept: self.kept.clone() }
     }
@@ -59,7 +59,7 @@ impl ChunkState {
 /// The reader of a record file that is still growing.
 pub(super) struct RecordTail {
     file: File,
-    /// The number by which file events identify this file.
+    /// The inotify watch descriptor of this file.
     pub watch: i32,
     pub sidecar: bool,
     offset: u64,
@@ -76,8 +76,8 @@ pub(super) struct RecordTail {
     pub flush_at: Option<Instant>,
     pub dead: bool,
     pub has_ended: bool,
-    /// The times of the first and the latest signal that the disk is full, since data was last
-    /// read. `None` if there was no signal.
+    /// The times of the container's first and latest "disk full" notifications since the last
+    /// successful read. `None` if there were none.
     touched: Option<(Instant, Instant)>,
 }
 
@@ -119,9 +119,8 @@ impl RecordTail {
         self.offset - self.unread as u64
     }
 
-    /// Prepares for processing the frame at the offset `at` of the record file. Returns true if an
-    /// earlier reader has already reported the frame, so that only its incomplete last line is
-    /// needed.
+    /// Begins processing the frame at file offset `at`. Returns `true` if the frame was already
+    /// reported before a restart; only its unterminated last line is needed then.
     pub fn begin_frame(&mut self, at: u64) -> bool {
         if at < self.pack.mark.next {
             return true;
@@ -145,7 +144,7 @@ impl RecordTail {
         }
     }
 
-    /// Restores the incomplete last line of a frame that an earlier reader has already reported.
+    /// Restores the unterminated last line of a frame that was already reported before a restart.
     pub fn restore(&mut self, at: u64, stream: Stream, bytes: &[u8]) {
         let mark = &self.pack.mark;
         let (lines, pending) = match stream {

@@ -17,11 +17,12 @@ use crate::record::Mark;
 
 const CHECKPOINT_FILE: &str = "marks";
 
-/// The positions up to which the output of containers was reported, by attempt and container index.
+/// The position at which to resume reading each container's output, keyed by task attempt and
+/// container index.
 pub(crate) type Marks = HashMap<AttemptId, BTreeMap<u32, Mark>>;
 
-/// A report as it is stored on the disk, with the position in the record file from which a
-/// restarted agent continues after it.
+/// An agent report as stored on disk. It includes the position at which to resume reading container
+/// output after a restart.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct SpoolRecord {
     #[prost(message, optional, tag = "1")]
@@ -30,16 +31,16 @@ pub(super) struct SpoolRecord {
     pub mark: Option<Mark>,
 }
 
-/// The state that is stored before acknowledged reports are removed, because it can no longer be
-/// derived from the remaining ones.
+/// A checkpoint of the state derived from the agent's reports. It is written before acknowledged
+/// reports are deleted, because the state could not be rebuilt without them.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Checkpoint {
-    /// The number of the last report that this state includes.
+    /// The sequence number of the last report covered by this checkpoint.
     #[prost(uint64, tag = "1")]
     pub number: u64,
     #[prost(message, repeated, tag = "2")]
     marks: Vec<AttemptMarks>,
-    /// The amounts of output that were dropped, but that no log mentions yet.
+    /// Counts of dropped container output that have not been announced in the logs yet.
     #[prost(message, repeated, tag = "3")]
     dropped: Vec<DroppedOutput>,
 }

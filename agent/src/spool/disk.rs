@@ -24,20 +24,20 @@ use crate::record::{Mark, PendingMark};
 /// The maximum size in bytes of a file in which reports are stored. A file is deleted when all its
 /// reports are acknowledged.
 const SEGMENT_BYTES: u64 = 16 << 20;
-/// The name of the directory that contains the stored reports, in a subdirectory for the agent's
-/// incarnation.
+/// The name of the directory that stores unacknowledged reports. They are kept in a subdirectory
+/// named after the agent's instance ID (incarnation).
 const SPOOL_DIR: &str = "spool";
 /// The maximum number of bytes of reports that wait to be written to the disk. Above this limit, no
 /// more reports are accepted.
 const MAX_UNSYNCED_BYTES: u64 = 8 << 20;
-/// The maximum error of [`ReportSizes`] when it returns the total size of reports, in bytes.
+/// The precision of the size totals computed by [`ReportSizes`], in bytes.
 const SIZE_PRECISION: u64 = 256 << 10;
-/// The number of bytes of dropped output after which the positions in the record files are stored.
-/// Until then, the record files must keep the output.
+/// The amount of dropped output, in bytes, that triggers a checkpoint of the read positions.
+/// Dropped output cannot be deleted from disk until that checkpoint is written.
 const DROPPED_CHECKPOINT_BYTES: u64 = 16 << 20;
 
-/// The time for which a new agent process waits if an earlier one still holds the lock on the
-/// agent's directory.
+/// How long a new agent process waits for the previous one to release the lock on the data
+/// directory.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval at which a new agent process tries again to lock the agent's directory.
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -52,14 +52,14 @@ pub struct SpoolOptions {
     pub limit: u64,
 }
 
-/// The state that an earlier process of the agent has stored on the disk together with its reports.
+/// The state recovered from the on-disk report queue after an agent restart.
 #[derive(Debug, Default)]
 pub struct RecoveredSpool {
-    /// The ULID of the agent's incarnation, which the new process of the agent continues.
+    /// The agent's instance ID (a ULID), which the restarted process keeps using.
     pub incarnation: String,
-    /// The attempts whose end the earlier process has reported.
+    /// The task attempts that were reported as ended before the restart.
     pub(crate) ended: HashSet<AttemptId>,
-    /// The positions up to which the output of active attempts was reported.
+    /// The positions at which to resume reading the output of running task attempts.
     pub(crate) marks: Marks,
 }
 
@@ -75,36 +75,35 @@ pub struct DiskSpool {
     reader: Reader,
     /// The number of the next report to send.
     next: u64,
-    /// The positions up to which the output of active attempts was reported.
+    /// How far the output of each running task attempt has been reported.
     marks: Marks,
-    /// Positions in record files whose reports are not safely on the disk yet. Each entry starts
-    /// with the number of the report.
+    /// Output read positions that are waiting for their report to be synced to disk, each paired
+    /// with the report's number.
     waiting: VecDeque<(u64, PendingMark)>,
     sizes: ReportSizes,
     /// The total size of the reports that were already removed, in bytes.
     removed: u64,
     pub(super) dropped: DroppedOutputs,
-    /// The number of bytes of output that were dropped since the positions in the record files were
-    /// last stored.
+    /// The number of output bytes dropped since the last checkpoint.
     dropped_bytes: u64,
     /// The number of the latest checkpoint that the writer thread was asked to store.
     last_checkpoint: u64,
-    /// Positions in record files after dropped output. Each entry starts with the number of the
-    /// checkpoint that will store the position.
+    /// Read positions just past dropped output, each paired with the number of the checkpoint that
+    /// will persist it.
     waiting_for_checkpoint: VecDeque<(u64, PendingMark)>,
     /// The lock on the agent's directory, which is held until the agent exits.
     _lock: File,
 }
 
 impl DiskSpool {
-    /// Deletes the stored reports of an agent that the coordinators no longer accept. At its next
-    /// start, the agent gets a new incarnation number.
+    /// Deletes the stored reports of an agent that the coordinators no longer accept. The agent
+    /// gets a new instance ID (incarnation) at its next start.
     pub fn forget(data_dir: &Path, incarnation: &str) -> io::Result<()> {
         fs::remove_dir_all(data_dir.join(SPOOL_DIR).join(incarnation))
     }
 
-    /// Opens the reports that are stored in the agent's directory. If there are none, starts a new
-    /// incarnation of the agent with the ID that `new_incarnation` returns.
+    /// Opens the report queue in the agent's directory. If none exists, creates one with a new
+    /// agent instance ID from `new_incarnation`.
     pub fn open(
         options: &SpoolOptions,
         new_incarnation: impl FnOnce() -> String,
@@ -229,8 +228,8 @@ impl DiskSpool {
         self.last_number
     }
 
-    /// Tells the writer thread to store the current positions in the record files. After that, it
-    /// removes acknowledged reports.
+    /// Asks the writer thread to checkpoint the current output read positions and then delete the
+    /// acknowledged reports.
     fn order_checkpoint(&mut self) {
         self.dropped_bytes = 0;
         self.last_checkpoint += 1;
@@ -361,14 +360,13 @@ fn incarnations(parent: &Path) -> std::io::Result<Vec<String>> {
     Ok(lives)
 }
 
-/// The approximate total size of all reports up to a given one. The error is at most
+/// Tracks the approximate cumulative size of the stored reports, accurate to within
 /// [`SIZE_PRECISION`].
 #[derive(Default)]
 struct ReportSizes {
     bytes: u64,
     last: u64,
-    /// For some of the reports, the number of the report and the total size of all reports up to
-    /// it.
+    /// Sampled pairs of a report number and the cumulative size of all reports up to that number.
     pieces: VecDeque<(u64, u64)>,
 }
 

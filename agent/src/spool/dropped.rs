@@ -6,8 +6,7 @@ use tenon_proto::agent::v1::{AttemptId, Output, report};
 
 use crate::record::PendingMark;
 
-/// The amount of output that was dropped from one container, as long as the container's log does
-/// not mention it.
+/// A count of the output dropped from one container that has not been announced in its log yet.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(super) struct DroppedOutput {
     #[prost(message, optional, tag = "1")]
@@ -51,14 +50,14 @@ impl DroppedOutput {
     }
 }
 
-/// The dropped output of all containers that their logs do not mention yet. Each entry also
-/// contains the position in the record file after the dropped output.
+/// The counts of dropped output that have not been announced in the containers' logs yet. Each
+/// count is paired with the read position just past the dropped output.
 #[derive(Debug, Default)]
 pub(super) struct DroppedOutputs(Vec<(DroppedOutput, Option<PendingMark>)>);
 
 impl DroppedOutputs {
-    /// Restores the amounts of dropped output that an earlier process of the agent has stored. The
-    /// positions in the record files are stored separately.
+    /// Restores the counts of dropped output from a checkpoint. The matching read positions are
+    /// stored separately.
     pub(super) fn from_checkpoint(counts: Vec<DroppedOutput>) -> DroppedOutputs {
         DroppedOutputs(counts.into_iter().map(|count| (count, None)).collect())
     }
@@ -93,8 +92,8 @@ impl DroppedOutputs {
         *position = marked.or(position.take());
     }
 
-    /// Returns the log lines about dropped output that must come before this report of the attempt,
-    /// and removes their counts.
+    /// Returns the "output was dropped" log lines that must be sent before the given report, and
+    /// clears their counts.
     pub(super) fn take_before(
         &mut self,
         attempt: &AttemptId,

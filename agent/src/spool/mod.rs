@@ -60,7 +60,7 @@ impl SpoolError {
 /// The progress of the thread that writes the agent's reports to the disk.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SpoolProgress {
-    /// The number of the latest report that is safely on the disk, like all reports before it.
+    /// The sequence number up to which all reports have been synced to disk.
     pub number: u64,
     /// The number of the latest checkpoint that is safely on the disk.
     pub checkpoint: u64,
@@ -75,8 +75,8 @@ pub(crate) enum Spool {
 }
 
 impl Spool {
-    /// Assigns the next number to a report, stores the report, and returns the number. `marked` is
-    /// notified when the report is stored safely.
+    /// Appends a report to the queue and returns its sequence number. `marked` is notified once the
+    /// report has been persisted.
     pub(crate) fn push(
         &mut self,
         attempt: AttemptId,
@@ -91,8 +91,10 @@ impl Spool {
         }
     }
 
-    /// Drops output instead of reporting it, and counts the dropped lines. `marked` is notified
-    /// when the count is stored safely. Returns the number of the latest report.
+    /// Discards container output, keeping only a count of the dropped lines. Returns the sequence
+    /// number of the latest report.
+    ///
+    /// `marked` is notified once the count has been persisted.
     pub(crate) fn drop_output(
         &mut self,
         attempt: &AttemptId,
@@ -110,8 +112,8 @@ impl Spool {
         }
     }
 
-    /// Reports how much output of an attempt was dropped, if the log must mention this before the
-    /// report `before`.
+    /// Queues a log line that says how much output was dropped, if one is due before the report
+    /// `before`.
     pub(crate) fn note_dropped(
         &mut self,
         attempt: &AttemptId,
@@ -135,9 +137,8 @@ impl Spool {
         }
     }
 
-    /// Checks that this spool contains all reports that the coordinators have received from this
-    /// agent. If `number` is higher than that of the latest report, the spool is damaged or
-    /// outdated.
+    /// Checks the queue against `number`, the last report that the coordinators received. Fails if
+    /// the queue ends before that report, which means that it is damaged or outdated.
     pub(crate) fn check(&self, number: u64) -> Result<(), SpoolError> {
         match self {
             Spool::Memory(_) => Ok(()),
@@ -145,8 +146,8 @@ impl Spool {
         }
     }
 
-    /// Gives up the reports that are only in memory, because no coordinator will receive them.
-    /// Reports on the disk are kept for the next process of the agent.
+    /// Discards in-memory reports, because no coordinator will receive them. Reports on disk are
+    /// kept for the agent's next start.
     pub(crate) fn abandon(&mut self) {
         if let Spool::Memory(spool) = self {
             spool.acknowledge(u64::MAX);
@@ -205,8 +206,8 @@ impl Spool {
         }
     }
 
-    /// Allows record files to delete the data whose reports are stored safely by now. Returns the
-    /// number of the latest stored report.
+    /// Releases the container output whose reports have been persisted, so that it can be deleted
+    /// from disk. Returns the number of the latest persisted report.
     pub(crate) fn confirm_stored(&mut self) -> u64 {
         match self {
             Spool::Memory(_) => u64::MAX,

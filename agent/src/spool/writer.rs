@@ -22,8 +22,8 @@ const FULL_DISK_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) enum WriterRequest {
     /// Write the reports that were added since the last request to the disk.
     Sync,
-    /// Store the positions up to which the output of steps was reported, and then remove all
-    /// reports before `keep_from`.
+    /// Persist how far each step's output has been reported, then delete all reports before
+    /// `keep_from`.
     Checkpoint {
         /// The number of the checkpoint, starting at 1.
         number: u64,

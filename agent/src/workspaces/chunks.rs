@@ -23,7 +23,7 @@ const MAX_IDS_PER_REQUEST: usize = 4096;
 const MAX_UPLOAD_BYTES: usize = 4 << 20;
 /// The number of chunks that are downloaded with one request. Each chunk has at most 1 MiB.
 const CHUNKS_PER_DOWNLOAD: usize = 8;
-/// The maximum time until a coordinator responds. Then the next one is used.
+/// How long to wait for a coordinator's response before trying the next coordinator.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum size of a coordinator's response, in bytes.
 const MAX_RESPONSE_BYTES: usize = 20 << 20;
@@ -38,8 +38,8 @@ pub(crate) struct CoordinatorChunks {
 }
 
 impl CoordinatorChunks {
-    /// Creates the store for chunks. Its methods block and must not run on async threads. They use
-    /// the Tokio runtime in which this function is called.
+    /// Creates a chunk store that uses the current Tokio runtime. Its methods block, so they must
+    /// not be called from async threads.
     pub fn new(options: &ServeOptions) -> CoordinatorChunks {
         CoordinatorChunks {
             access: options.access.clone(),

@@ -15,9 +15,10 @@ use super::is_whole;
 use crate::owner::boot_id;
 use crate::pod::make_dir;
 
-/// Identifies the version of a claim that a directory contains: by the ID of the run that owns the
-/// claim, the number of times that the claim has moved to another agent, and the boot ID of the
-/// machine.
+/// Identifies which version of a persistent workspace (claim) a directory contains.
+///
+/// It consists of the owning run's ID, the number of times the workspace has moved between agents,
+/// and the machine's boot ID.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Marker {
     home: String,
@@ -30,9 +31,10 @@ impl Marker {
         Marker { home: format!("{} {}", claim_use.owner, claim_use.moves), boot: boot_id() }
     }
 
-    /// Returns whether a directory contains the expected version of a claim. Returns false after a
-    /// reboot if there is a snapshot of the claim, because files in the directory may have been
-    /// lost.
+    /// Returns whether `dir` contains the expected version of a workspace.
+    ///
+    /// A reboot may have lost files. After one, the directory is only trusted if there is no
+    /// snapshot to restore instead.
     pub fn matches(&self, dir: &Path, claim_use: &ClaimUse) -> bool {
         let found = fs::read_to_string(beside(dir, "home")).unwrap_or_default();
         let Some((home, boot)) = found.trim_end().rsplit_once(' ') else { return false };
@@ -40,8 +42,8 @@ impl Marker {
         home == self.home && (boot == self.boot || !has_copy) && is_whole(dir)
     }
 
-    /// Writes the marker file, which says that a directory contains this version of a claim. All
-    /// files of the directory must be safely on the disk.
+    /// Writes the marker file that records which workspace version `dir` contains. The directory's
+    /// files must already be synced to disk.
     pub fn write(&self, dir: &Path) -> io::Result<()> {
         write_durably(&beside(dir, "home"), format!("{} {}\n", self.home, self.boot).as_bytes())
     }
@@ -61,14 +63,14 @@ impl Marker {
     }
 }
 
-/// Returns the path of the file that lists the files in the last snapshot of a claim. The next
-/// snapshot skips those that have not changed.
+/// Returns the path of the index of a workspace's last snapshot. The next snapshot uses it to skip
+/// unchanged files.
 pub(super) fn index(dir: &Path) -> PathBuf {
     beside(dir, "index")
 }
 
-/// Returns the path of a file with information about the directory of a claim. `what` is the suffix
-/// of the file's name.
+/// Returns the path of a metadata file for the workspace directory `dir`. `what` is the file
+/// extension.
 pub(super) fn beside(dir: &Path, what: &str) -> PathBuf {
     let name = dir.file_name().unwrap_or_default().to_string_lossy();
     let run = dir.parent().and_then(Path::parent).unwrap_or(dir);

@@ -39,11 +39,11 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
 /// The delays between attempts to save or restore a workspace.
 const BACKOFF: Backoff = Backoff::from_millis(250, 5_000);
 
-/// Saves and restores the claims on this agent, so that tasks on different agents can use the same
-/// files.
+/// Saves and restores persistent workspaces (claims) on this agent, so that tasks on different
+/// agents can share files.
 #[derive(Clone, Default)]
 pub(crate) struct Workspaces {
-    /// The storage for the claims, or `None` if claims cannot move to other agents.
+    /// The snapshot store for workspaces, or `None` if workspaces cannot move between agents.
     store: Option<Arc<ClaimStore>>,
 }
 
@@ -54,7 +54,7 @@ struct ClaimStore {
     locks: Mutex<HashMap<PathBuf, DirectoryLocks>>,
 }
 
-/// The locks of the directory that contains one claim.
+/// The locks that protect the directory of one persistent workspace.
 #[derive(Clone, Default)]
 struct DirectoryLocks {
     /// Locked for reading while an attempt uses the directory, and for writing while the directory
@@ -65,8 +65,8 @@ struct DirectoryLocks {
     saved: Arc<tokio::sync::Mutex<()>>,
 }
 
-/// The claims that an attempt uses. No other version can replace their files until this value is
-/// dropped.
+/// A guard for the workspaces that a task attempt uses. Their files cannot be replaced by another
+/// version until it is dropped.
 #[derive(Default)]
 pub(crate) struct ClaimsInUse {
     claims: Vec<ClaimInUse>,
@@ -93,8 +93,7 @@ impl Workspaces {
         Workspaces { store: Some(Arc::new(store)) }
     }
 
-    /// Returns whether claims can move to other agents, by saving them here and restoring them
-    /// there.
+    /// Returns whether workspaces can be moved to other agents through snapshots.
     pub fn can_move(&self) -> bool {
         self.store.is_some()
     }
@@ -121,8 +120,8 @@ impl Workspaces {
         Ok(used)
     }
 
-    /// Returns the claims of an attempt that an earlier process of the agent has started. Also
-    /// returns the outcome of the attempt if it has already ended.
+    /// Recovers the workspaces of a task attempt that started before the agent was restarted. Also
+    /// returns the attempt's outcome if it has already ended.
     pub fn recall(&self, attempt: &AttemptId) -> (ClaimsInUse, Option<Outcome>) {
         let mut used = ClaimsInUse::default();
         let Some(store) = &self.store else { return (used, None) };
@@ -136,9 +135,10 @@ impl Workspaces {
         (used, outcome)
     }
 
-    /// Saves the claims of an attempt that has ended, and returns a report for each of them. The
-    /// caller must keep `used` until the coordinators have received the end of the attempt, because
-    /// no other agent can save the claims before that.
+    /// Saves the workspaces of a finished task attempt and returns one report per workspace.
+    ///
+    /// The caller must hold `used` until the coordinators know that the attempt has ended. Until
+    /// then, no other agent can save these workspaces.
     pub async fn save(
         &self,
         used: &mut ClaimsInUse,
@@ -186,8 +186,8 @@ impl Workspaces {
         reports
     }
 
-    /// Waits until no attempt uses the claims of a run. Attempts of other runs can use them too, so
-    /// they can be in use even after the run has ended.
+    /// Waits until no task attempt uses a run's workspaces. This can be after the run has ended,
+    /// because other runs can share them.
     pub async fn wait_until_unused(&self, run: &str) {
         let Some(store) = &self.store else { return };
         let claims = claims::of_run(&store.runs.join(run));
@@ -196,9 +196,8 @@ impl Workspaces {
         }
     }
 
-    /// Copies claims to a new directory that no run uses, and returns the name of this directory.
-    /// `snapshots` contains the snapshot ID of each claim. Returns `None` if claims cannot be
-    /// restored from snapshots.
+    /// Restores the given workspace snapshots into a new directory that no run uses. Returns the
+    /// directory's name, or `None` if this agent cannot restore snapshots.
     pub async fn copy(
         &self,
         run: &str,
@@ -228,16 +227,16 @@ impl Workspaces {
         Ok(Some(owner))
     }
 
-    /// Removes the notes with which an interrupted save of the attempt's claims could be completed.
-    /// Called when the end of the attempt was reported.
+    /// Deletes the crash recovery data for saving a task attempt's workspaces. Called once the
+    /// attempt's end has been reported.
     pub fn forget(&self, attempt: &AttemptId) {
         if let Some(store) = &self.store {
             store.notes.forget(attempt);
         }
     }
 
-    /// Removes the notes about interrupted saves of all attempts that are not in `attempts`,
-    /// because those attempts will not continue.
+    /// Deletes the crash recovery data of all task attempts except `attempts`, because the others
+    /// will not be resumed.
     pub fn keep_only(&self, attempts: &[AttemptId]) {
         if let Some(store) = &self.store {
             store.notes.keep_only(attempts);
@@ -312,8 +311,8 @@ impl ClaimStore {
         make_dir(dir, 0o777)
     }
 
-    /// Removes the directory of a claim. If it contains files that the agent cannot delete, it is
-    /// moved away, and deleted with the run.
+    /// Removes a workspace directory. If some files cannot be deleted, moves the directory aside to
+    /// be deleted with its run.
     fn remove_or_move(&self, dir: &Path) -> std::io::Result<()> {
         if !dir.exists() || remove_tree(dir).is_ok() {
             return Ok(());
@@ -378,8 +377,8 @@ impl ClaimStore {
     }
 }
 
-/// Repeats an operation after temporary errors, until it succeeds, `stop` fires, or
-/// [`RETRY_TIMEOUT`] expires. The timeout does not apply while the agent has no contact to the
+/// Retries an operation after transient errors until it succeeds, `stop` fires, or
+/// [`RETRY_TIMEOUT`] expires. The timeout is not enforced while the agent is disconnected from the
 /// cluster.
 async fn retry<T: Send + 'static>(
     stop: &CancellationToken,
@@ -467,7 +466,7 @@ impl ClaimError {
     }
 }
 
-/// Returns whether a path is the directory of a claim that was restored completely.
+/// Returns whether `dir` is a fully restored workspace directory.
 fn is_whole(dir: &Path) -> bool {
     dir.is_dir() && !is_unfinished(dir)
 }

@@ -59,7 +59,7 @@ impl Notes {
         }
     }
 
-    /// Removes what was stored about all attempts that are not in `attempts`.
+    /// Deletes the stored records of all task attempts except `attempts`.
     pub fn keep_only(&self, attempts: &[AttemptId]) {
         let kept: Vec<String> = attempts.iter().map(attempt_key).collect();
         for entry in fs::read_dir(&self.dir).into_iter().flatten().flatten() {

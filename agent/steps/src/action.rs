@@ -23,9 +23,10 @@ pub fn resolve_native_step(name: Option<&str>) -> Result<StepAction, String> {
     })
 }
 
-/// Creates the StepAction to which references to a native step resolve. Its params have empty
-/// defaults: the native step itself applies the real ones. Params are validated by
-/// [`crate::check`].
+/// Creates the Tekton StepAction for a built-in (native) step.
+///
+/// Its params have empty defaults, because the step applies the real defaults itself. Params are
+/// validated by [`crate::check`].
 pub fn step_action(definition: &Definition) -> StepAction {
     let schema = definition.schema();
     let required = definition.required();

@@ -20,8 +20,7 @@ use crate::files::{copy_file, create_symlink, read_entries, set_executable};
 use crate::sparse::{SparseFile, copy_with_holes};
 use crate::task_directories::{TaskDirectories, create_file, open_beneath};
 
-/// Archive and compression formats that the step `untar` cannot read. Each entry starts with the
-/// first bytes of such a file.
+/// The archive and compression formats that `untar` cannot read, keyed by their magic bytes.
 const UNSUPPORTED_FORMATS: [(&[u8], &str); 5] = [
     (b"PK\x03\x04", "a zip archive"),
     (b"7z\xbc\xaf", "a 7z archive"),
@@ -52,8 +51,8 @@ pub(crate) fn pack(place: &TaskDirectories, config: &Tar) -> Result<String> {
     Ok(format!("packed {in_path} into {out_path}"))
 }
 
-/// Writes a file, or the content of a directory, to an archive. `archive_id` is the device and
-/// inode of the archive itself, which is skipped if it is in the packed directory.
+/// Writes a file or a directory's contents to an archive. `archive_id` is the archive's own device
+/// and inode, which keeps the archive from including itself.
 fn write_archive<W: Write>(
     to: W,
     source: File,

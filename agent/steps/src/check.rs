@@ -12,7 +12,8 @@ use crate::values;
 
 const CODE: &str = "validate/native-step";
 
-/// Returns an error with its position in the file for each mistake in a native step.
+/// Validates the built-in (native) steps in `documents`. Returns one diagnostic per error, with its
+/// source location.
 pub fn check(documents: &[Document]) -> Vec<Diagnostic> {
     let mut found = Vec::new();
     for document in documents {

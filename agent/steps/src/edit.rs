@@ -70,8 +70,8 @@ pub fn update(
     Ok((text, said))
 }
 
-/// Returns `text` with a new value in place of `node`. Tries to write the value without and with
-/// quotes, and uses the first variant that `is_valid` accepts.
+/// Returns `text` with the value at `node` replaced. Tries the unquoted form first, then quoted
+/// forms, until `is_valid` accepts one.
 fn replace(
     text: &str,
     format: Format,
@@ -193,8 +193,8 @@ fn to_json(node: &Node) -> Json {
     }
 }
 
-/// Parses a YAML or JSON file, and returns the first document. If JSON would format a number
-/// differently, as with `1.10`, the number becomes a string with the original text.
+/// Parses the first document of a YAML or JSON file. Numbers that JSON would reformat, such as
+/// `1.10`, are kept as strings.
 pub fn parse(text: &str, format: Format) -> Result<Json> {
     Ok(read(text, format)?
         .first()

@@ -11,7 +11,7 @@ pub struct Error {
     pub code: &'static str,
     /// The message for users.
     pub message: String,
-    /// Whether the step can succeed if it is repeated.
+    /// Whether retrying the step might succeed.
     pub is_retryable: bool,
 }
 
@@ -21,8 +21,7 @@ impl Error {
         Error { code, message: message.into(), is_retryable: false }
     }
 
-    /// Creates an error after which the step is repeated, unless there were already too many errors
-    /// in a row.
+    /// Creates a retryable error. The step is retried unless it has failed too many times in a row.
     pub fn retryable(code: &'static str, message: impl Into<String>) -> Error {
         Error { is_retryable: true, ..Error::new(code, message) }
     }

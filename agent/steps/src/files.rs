@@ -102,8 +102,8 @@ pub(crate) fn copy_file(mut source: File, parent: &OwnedFd, name: &str) -> io::R
     set_executable(&target, std::os::unix::fs::MetadataExt::mode(&mode))
 }
 
-/// Makes `file` executable if `mode`, the permissions of another file, allow its owner to execute
-/// it. Everyone who can read the file can then execute it.
+/// Makes `file` executable if the owner's execute bit is set in `mode`. Execute permission is
+/// granted to everyone who can read the file.
 pub(crate) fn set_executable(file: &File, mode: u32) -> io::Result<()> {
     if mode & 0o100 != 0 {
         let own = std::os::unix::fs::MetadataExt::mode(&file.metadata()?) & 0o777;
@@ -211,8 +211,8 @@ impl TaskDirectories {
         }
     }
 
-    /// Opens an empty directory, and creates it if necessary. If the directory contains files, they
-    /// are deleted if `may_empty` is true; otherwise, the function fails.
+    /// Creates or opens a directory and ensures that it is empty. Existing files are deleted if
+    /// `may_empty` is true, and are an error otherwise.
     pub fn empty_directory(&self, path: &str, may_empty: bool) -> Result<OwnedFd> {
         let directory = self.directory(path)?;
         let failed = |error| Error::file(path, error);

@@ -6,8 +6,8 @@
 /// Maximum number of digits that every YAML parser preserves. Many parsers store all numbers as
 /// 64-bit floating point.
 const MAX_DIGITS: usize = 15;
-/// Maximum number of zeros after the decimal point of a number that Go writes without an exponent.
-/// Numbers below 0.000001 get one.
+/// The maximum number of leading zeros after the decimal point before Go switches to exponent
+/// notation (below 0.000001).
 const MAX_LEADING_ZEROS: usize = 5;
 
 /// Returns true if the text is a number that every YAML parser writes back unchanged, such as `3`

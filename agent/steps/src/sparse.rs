@@ -6,19 +6,19 @@ use std::io::{self, BufRead, BufReader, Read, Seek as _, SeekFrom, Write as _};
 
 use tar::Entry;
 
-/// Number of bytes that are checked at a time for zeros, which need no disk space.
+/// The block size for detecting runs of zeros, which can be stored as holes in a sparse file.
 const BLOCK_SIZE: usize = 64 << 10;
-/// Maximum number of parts with data in one sparse file.
+/// The maximum number of data regions in one sparse file.
 const MAX_DATA_SECTIONS: usize = 1 << 20;
 
-/// A file with holes, which need no disk space, as described in the headers of a tar archive.
+/// The layout of a sparse file, as described by its tar headers.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct SparseFile {
     /// The real path of the file in the archive. The normal header only contains a placeholder.
     pub name: Option<String>,
     size: u64,
-    /// The offset and length of each part of the file that contains data. Empty if the archive
-    /// stores this list at the beginning of the file's data.
+    /// The offset and length of each data region. Empty if the archive stores the region list in
+    /// front of the file's data instead of in the headers.
     sections: Vec<(u64, u64)>,
     has_list: bool,
 }
@@ -53,7 +53,7 @@ impl SparseFile {
         Ok(is_sparse.then_some(sparse))
     }
 
-    /// Writes the file to `to`. `from` contains only the parts with data; the parts between them
+    /// Writes the sparse file to `to`. `from` supplies only the data regions; the gaps between them
     /// become holes.
     pub fn copy(mut self, from: impl Read, to: &mut File) -> io::Result<()> {
         let mut from = BufReader::new(from);
@@ -70,8 +70,8 @@ impl SparseFile {
     }
 }
 
-/// Reads the list of the parts with data, which an archive can store at the beginning of a sparse
-/// file's data. It contains one decimal number per line, and is padded to a multiple of 512 bytes.
+/// Reads the list of data regions that precedes a sparse file's data in a tar archive. The list has
+/// one decimal number per line and is padded to a multiple of 512 bytes.
 fn read_list(from: &mut impl BufRead) -> io::Result<Vec<(u64, u64)>> {
     let mut length = 0;
     let mut next = || {

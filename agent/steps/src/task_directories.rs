@@ -20,10 +20,9 @@ const MAX_TEXT_BYTES: u64 = 16 << 20;
 /// rejected.
 #[derive(Debug)]
 pub struct TaskDirectories {
-    /// The path of each accessible directory and the open directory, starting with the longest
-    /// path.
+    /// The accessible directories, as pairs of path and file descriptor, longest path first.
     roots: Vec<(String, OwnedFd)>,
-    /// The path of the directory to which relative paths refer.
+    /// The directory against which relative paths are resolved.
     base: String,
 }
 
@@ -204,8 +203,10 @@ pub(crate) fn create_file(parent: &OwnedFd, name: &str) -> io::Result<File> {
     Ok(File::from(file))
 }
 
-/// Gives a new file or directory the owner of its parent directory, so that later steps can change
-/// it. Only root can do this. Other users already create files with the user ID of the steps.
+/// Changes the owner of a new file or directory to that of its parent, so that later steps can
+/// modify it.
+///
+/// Does nothing unless this process is root. A non-root process already runs as the steps' user.
 fn copy_owner(parent: &OwnedFd, made: &OwnedFd) {
     if rustix::process::geteuid().is_root()
         && let Ok(owner) = fs::fstat(parent)

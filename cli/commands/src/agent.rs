@@ -27,8 +27,8 @@ use crate::run::backend::{self, BackendConfig};
 use crate::signals::listen;
 use crate::{joining, log, machine, random, terminal};
 
-/// The error code of the cluster if another process uses the name of this agent. This process can
-/// then never connect again.
+/// The error code that the cluster returns when another process has taken over this agent's name.
+/// This process can never reconnect afterwards.
 const REPLACED_INCARNATION: &str = "conflict/agent-life-over";
 /// How long an agent waits before it exits after the cluster has rejected it. Otherwise, systemd
 /// would restart it immediately.
@@ -273,9 +273,8 @@ fn convert_expiry(choice: LeaseExpiry) -> OnExpiry {
     }
 }
 
-/// Executes the hidden command `tenon guard`, which each agent starts as a separate process. It
-/// freezes or kills the steps of the agent if the agent's lease expires, because it has lost
-/// contact to the cluster.
+/// Executes the hidden command `tenon guard`, a watchdog process that each agent starts. It freezes
+/// or kills the agent's steps when the agent loses contact with the cluster and its lease expires.
 pub fn guard(args: GuardArgs) -> Result<Exit, Failure> {
     let args = guard::GuardArgs {
         data_dir: args.data_dir,
@@ -314,7 +313,7 @@ const MACHINE_LABELS: [&str; 3] =
     ["kubernetes.io/os", "kubernetes.io/arch", "kubernetes.io/hostname"];
 const BACKEND_LABEL_PREFIX: &str = "tenon.dev/backend-";
 
-/// Returns whether an agent sets this label itself. Users cannot set it then.
+/// Returns whether a label is reserved for the agent, so that users cannot set it.
 pub fn is_set_by_agent(key: &str) -> bool {
     MACHINE_LABELS.contains(&key) || key.starts_with(BACKEND_LABEL_PREFIX)
 }

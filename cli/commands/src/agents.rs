@@ -87,8 +87,8 @@ fn format_agents(agents: &[Agent]) -> String {
     text
 }
 
-/// Formats the labels of an agent for a table. Labels that the operator has set come first, because
-/// the column may be cut.
+/// Formats an agent's labels for a table column. Operator-defined labels come first, because the
+/// column may be truncated.
 pub fn format_labels<'a>(labels: impl IntoIterator<Item = (&'a String, &'a String)>) -> String {
     let mut labels: Vec<_> = labels.into_iter().collect();
     labels.sort_by_key(|(key, _)| (is_set_by_agent(key), *key));
@@ -96,8 +96,8 @@ pub fn format_labels<'a>(labels: impl IntoIterator<Item = (&'a String, &'a Strin
     labels.collect::<Vec<_>>().join(",")
 }
 
-/// Formats how many CPUs the tasks of an agent have requested, and how many it has, such as
-/// `1.5/8`. Returns a dash if the agent does not report its CPUs.
+/// Formats an agent's requested and total CPUs, such as `1.5/8`. Returns a dash if the agent does
+/// not report its CPUs.
 fn format_cpus(agent: &Agent) -> String {
     let number = |millis: u64| {
         let text = format!("{}.{:03}", millis / 1000, millis % 1000);

@@ -34,8 +34,8 @@ pub fn audit(args: &AuditArgs, server: Option<&str>) -> Result<Exit, Failure> {
     })
 }
 
-/// Converts the value of a flag to an RFC 3339 time. The value can also be a duration, which counts
-/// back from now. Returns an empty text if the flag is not set.
+/// Parses a time flag into an RFC 3339 timestamp. A duration means that long ago. Returns an empty
+/// string if the flag is not set.
 fn parse_time(flag: &str, text: Option<&str>) -> Result<String, Failure> {
     let Some(text) = text else { return Ok(String::new()) };
     if let Ok(ago) = GoDuration::parse(text) {

@@ -23,8 +23,8 @@ use crate::kubeconfig::kubeconfig;
 use crate::remote::{self, Remote};
 use crate::terminal;
 
-/// The timeout for requests to the leader about details that other coordinators do not know.
-/// Without a response, the output omits these details.
+/// The timeout for fetching status details that only the leader knows. If it expires, the output
+/// omits those details.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Executes a subcommand of `tenon cluster`.
@@ -96,8 +96,8 @@ async fn execute(remote: &Remote, command: &ClusterCommand) -> Result<Exit, Fail
     Ok(Exit::Success)
 }
 
-/// Creates the error that explains why another coordinator has not become the leader. After a
-/// timeout, the other coordinator is probably not available.
+/// Creates the error for a failed leadership transfer. A timeout usually means that the target
+/// coordinator is unavailable.
 fn explain_failed_transfer(error: tenon_client::Error, to: Option<&str>) -> Failure {
     if !error.code().starts_with("deadline/") {
         return error.into();

@@ -6,8 +6,8 @@ use std::path::Path;
 use crate::args::{CoordinatorArgs, InitArgs, RecoverArgs, RestoreArgs};
 use crate::exit::{Exit, Failure};
 
-/// The functions that execute the commands which need the code of a coordinator. The main program
-/// passes them in, so that `tenon` can also be built without this code.
+/// The handlers of the commands that need the coordinator implementation. The main program injects
+/// them, so that `tenon` can be built without coordinator support.
 pub struct CoordinatorCommands {
     /// Executes `tenon coordinator`. The parameters are its arguments, the value of `--server`, and
     /// the state directory.
@@ -23,8 +23,7 @@ pub struct CoordinatorCommands {
     pub reset_admin: fn(&Path) -> Result<Exit, Failure>,
 }
 
-/// Returns the error for commands that need the code of a coordinator, if the program was built
-/// without it.
+/// Returns the error for a coordinator command in a build without coordinator support.
 pub fn unavailable() -> Failure {
     Failure::new(Exit::Usage, "this build of tenon cannot run coordinators")
         .hint("`cargo install --path cli` builds the complete program")

@@ -54,10 +54,10 @@ pub struct Failure {
     pub exit: Exit,
     /// The message for the user. Empty if the error has already been printed.
     pub message: String,
-    /// A suggestion how the user can solve the problem.
+    /// A suggestion for fixing the problem.
     pub hint: Option<String>,
-    /// Whether the message already begins with the word "error" and a position in a file, so that
-    /// neither is added.
+    /// Whether the message already has the "error" prefix and a source location, so they must not
+    /// be added again.
     pub located: bool,
 }
 
@@ -77,7 +77,7 @@ impl Failure {
         Failure::new(exit, "")
     }
 
-    /// Adds a suggestion how the user can solve the problem.
+    /// Adds a suggestion for fixing the problem.
     pub fn hint(mut self, hint: impl fmt::Display) -> Failure {
         self.hint = Some(hint.to_string());
         self

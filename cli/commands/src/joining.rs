@@ -15,15 +15,15 @@ use tenon_trust::{
 use crate::exit::{Exit, Failure};
 use crate::terminal;
 
-/// The delay before a failed request to become a member of the cluster is repeated. For certificate
-/// renewals, the delay is 30 times as long.
+/// The delay before retrying a failed request to join the cluster. Certificate renewals wait 30
+/// times as long.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// Timeout of the request that shows whether the cluster still accepts a certificate.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The hint for users whose agent has an expired or revoked certificate.
 const REJOIN_HINT: &str = "create a new token with `tenon tokens join`, and start the agent with --join TOKEN \
                           (TENON_AGENT_JOIN)";
-/// The interval between checks whether the certificate of an agent must be renewed.
+/// How often the agent checks whether its certificate needs renewal.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3600);
 
 impl From<tenon_trust::Error> for Failure {

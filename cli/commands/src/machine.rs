@@ -32,7 +32,7 @@ pub fn umask() -> u16 {
     octal.and_then(|octal| u16::from_str_radix(octal.trim(), 8).ok()).unwrap_or(0o022)
 }
 
-/// Allows this process to open as many files and connections as possible. Returns this number.
+/// Raises this process's open file limit as far as allowed, and returns the new limit.
 pub fn raise_open_file_limit() -> usize {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
     // SAFETY: getrlimit writes to the struct, and setrlimit reads from it.

@@ -1,8 +1,8 @@
 //! Suggests the right `tenon` command or flag to users who type one of another tool: tkn, kubectl,
 //! act, GitLab Runner, Woodpecker, Drone, Argo or Nomad.
 
-/// Returns the `tenon` command for a command of another tool, or `None` if the command is unknown.
-/// `next` contains the words after it.
+/// Suggests the `tenon` equivalent of a subcommand from another tool, such as `tkn`. `next` holds
+/// the remaining arguments. Returns `None` if the subcommand is not recognised.
 pub fn command(word: &str, next: &[String]) -> Option<String> {
     let is_start = next.first().is_some_and(|word| word == "start");
     let name = next.get(1).filter(|name| is_start && !name.starts_with('-'));
@@ -33,8 +33,7 @@ pub fn command(word: &str, next: &[String]) -> Option<String> {
     })
 }
 
-/// Returns what to use instead of a flag that belongs to another tool, and that `tenon run` does
-/// not have.
+/// Suggests the `tenon run` alternative to a flag from another tool, such as `--env`.
 pub fn flag(word: &str) -> Option<&'static str> {
     Some(match word {
         "--env" | "-e" | "--env-file" | "--var" => {

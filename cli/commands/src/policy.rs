@@ -8,8 +8,8 @@ use tenon_tekton::pod::HostPermission;
 use crate::args::PolicyArgs;
 use crate::exit::{Exit, Failure};
 
-/// Creates the policy that defines what tasks may access on this machine. `command` is the command
-/// whose flags can allow more, for error messages.
+/// Creates the policy for what tasks may access on this machine. Error messages suggest flags of
+/// `command` for granting more access.
 pub fn create_policy(args: &PolicyArgs, command: &'static str) -> Result<Policy, Failure> {
     let flags = [
         (args.allow_privileged, HostPermission::Privileged),

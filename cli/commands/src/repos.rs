@@ -140,8 +140,8 @@ async fn add_repository(client: &Client, args: &ReposAddArgs) -> Result<(), Fail
     Ok(())
 }
 
-/// Returns whether the server of a repository only supports Git. Servers such as GitHub also have
-/// an API, for example for commit statuses.
+/// Returns whether a repository is hosted on a plain Git server, without an API such as GitHub's
+/// for commit statuses.
 fn is_plain_git_server(it: &Repository) -> bool {
     it.forge == "git" || it.forge.is_empty() && it.api.is_empty() && !it.url.starts_with("http")
 }
@@ -208,8 +208,7 @@ fn format_repository(it: &Repository) -> String {
     text
 }
 
-/// Formats the events that repositories have sent. Below each event are the results of the runs
-/// that it has started.
+/// Formats a list of webhook deliveries, each followed by the results of the runs it triggered.
 fn format_deliveries(all: &[Delivery]) -> String {
     if all.is_empty() {
         return "there are no deliveries yet: set up the webhook from `tenon repos show`, or install the hook from `tenon repos hook`\n".to_owned();

@@ -127,8 +127,8 @@ pub fn store_fingerprint(data_dir: &Path, fingerprint: &str) -> Result<(), Failu
     })
 }
 
-/// Returns the existing secrets key. If there is none, creates a key if `new` is true, and
-/// otherwise returns `None`.
+/// Returns the existing secrets key. If there is none, creates one if `new` is true, or else
+/// returns `None`.
 fn find_or_create(
     args: &CoordinatorArgs,
     data_dir: &Path,

@@ -13,8 +13,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::exit::{Exit, Failure};
 
-/// Receives Ctrl-C and similar signals, and counts them. Each further signal ends the run more
-/// quickly.
+/// Listens for Ctrl-C and similar signals. Each additional signal escalates to a faster shutdown.
 pub struct Signals {
     interrupt: Signal,
     terminate: Signal,
@@ -68,7 +67,7 @@ impl Signals {
         })
     }
 
-    /// Waits for the next signal, and returns how quickly it ends the run.
+    /// Waits for the next signal and returns the shutdown mode that it requests.
     pub async fn next(&mut self) -> ShutdownMode {
         loop {
             let hang_up = async {
@@ -99,13 +98,13 @@ impl Signals {
     }
 }
 
-/// The number of signals so far. A SIGHUP without effect does not count.
+/// The number of signals received so far, excluding ignored SIGHUPs.
 #[derive(Debug, Default)]
 struct SignalCounter(u32);
 
 impl SignalCounter {
-    /// Counts a signal, and returns how quickly it ends the run. Returns `None` for a SIGHUP after
-    /// another signal, because it has no effect.
+    /// Counts a signal and returns the shutdown mode that it requests. Returns `None` for a SIGHUP
+    /// that follows another signal, because it is ignored.
     fn count(&mut self, is_hang_up: bool) -> Option<ShutdownMode> {
         if is_hang_up && self.0 > 0 {
             return None;
@@ -120,8 +119,7 @@ impl SignalCounter {
 }
 
 impl ShutdownMode {
-    /// Returns the message that tells the user what a signal has caused, and what the next one
-    /// would do.
+    /// Returns the message that describes this shutdown mode and what another signal would do.
     pub fn text(self) -> &'static str {
         match self {
             ShutdownMode::Stop => {

@@ -41,8 +41,8 @@ struct StepNames {
 }
 
 impl TaskNames {
-    /// Adds the names of the task and the step that an event is about. `line` is the event as JSON,
-    /// of which only these names are read.
+    /// Records the task and step names of an event. `line` is the event as JSON; its other fields
+    /// are ignored.
     pub fn add_event(&mut self, line: &[u8]) {
         self.seen.extend(serde_json::from_slice::<StepNames>(line));
     }

@@ -18,8 +18,8 @@ const WORDS: [&str; 10] = [
     "rollback",
 ];
 
-/// Programs that change other systems, each with the arguments that make it do so. An empty list
-/// means that every use counts.
+/// Commands that modify external systems, as pairs of a program and its modifying arguments. An
+/// empty argument list matches every invocation.
 const COMMANDS: [(&str, &[&str]); 34] = [
     ("ansible-playbook", &[]),
     ("aws", &[]),
@@ -57,7 +57,8 @@ const COMMANDS: [(&str, &[&str]); 34] = [
     ("vercel", &[]),
 ];
 
-/// Programs whose arguments are data, so that a word such as `release` has no special meaning.
+/// Programs whose arguments are plain data, so that a word such as `release` does not indicate a
+/// deployment.
 const HARMLESS_PROGRAMS: [&str; 22] = [
     "echo", "printf", "cd", "ls", "cat", "mkdir", "cp", "mv", "rm", "chmod", "test", "[", "[[",
     "grep", "sed", "tar", "cmake", "ctest", "meson", "pip", "apt-get", "git",

@@ -13,11 +13,10 @@ use crate::exit::{Exit, Failure};
 /// The agent label that identifies a Kubernetes cluster. If an agent fails, another agent with the
 /// same value can take over its runs.
 pub const CLUSTER_LABEL: &str = "tenon.dev/cluster";
-/// The agent label that shows support for local directories: the agent copies them to its
-/// Kubernetes cluster, and copies changed files back.
+/// The label of agents that can sync local directories to and from their Kubernetes cluster.
 pub const FILE_SUPPORT_LABEL: &str = "tenon.dev/cluster-files";
-/// The default number of slots of an agent for a Kubernetes cluster. It does not limit how many
-/// tasks of a run are executed at the same time.
+/// The default number of execution slots for an agent with the Kubernetes backend. This does not
+/// limit the parallelism of tasks within a run.
 pub const DEFAULT_SLOTS: usize = 100;
 
 /// The `kubectl` output format that prints the certificate authority and the URL of the current

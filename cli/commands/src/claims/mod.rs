@@ -128,7 +128,7 @@ async fn remove_claims(remote: &Remote, args: &ClaimsRemoveArgs) -> Result<(), F
     Ok(())
 }
 
-/// Returns the time that is as long ago as the duration in `text`, such as `12h`.
+/// Parses a duration such as `12h` and subtracts it from the current time.
 fn time_before(text: &str) -> Result<Time, Failure> {
     let age = GoDuration::parse(text).map_err(|message| {
         Failure::new(Exit::Usage, format!("--unused-for {text}: {message}"))

@@ -108,7 +108,8 @@ impl FleetDirectory {
         self.0.join("fleet.json")
     }
 
-    /// Reads the development cluster in `fleet.json`. It may have been stopped already.
+    /// Reads the development cluster's process list from `fleet.json`. The processes may no longer
+    /// be running.
     fn read_fleet(&self) -> Option<Fleet> {
         serde_json::from_slice(&fs::read(self.file()).ok()?).ok()
     }

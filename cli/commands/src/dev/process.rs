@@ -84,7 +84,7 @@ impl Process {
         }
     }
 
-    /// Waits until the process ends, and returns a message for the user about its end.
+    /// Waits for the process to exit, and returns a user-facing description of how it exited.
     pub async fn wait_for_end(&mut self) -> String {
         match self.child.wait().await {
             Ok(status) => format!("{} has ended ({status}); see {}", self.name, self.log.display()),

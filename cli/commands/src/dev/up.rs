@@ -23,9 +23,9 @@ use crate::terminal;
 
 /// Timeout for the whole development cluster to become ready.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(120);
-/// The time that a restarted agent has to stop the steps that continued after it was killed.
+/// How long a restarted agent gets to stop the steps that it left running when it was killed.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
-/// The environment variable that sets at which disk usage an agent removes images.
+/// The environment variable for the disk usage threshold at which an agent removes unused images.
 const IMAGE_GC_HIGH: &str = "TENON_AGENT_IMAGE_GC_HIGH";
 /// The interval between status requests while the development cluster starts.
 const STATUS_INTERVAL: Duration = Duration::from_millis(100);
@@ -61,8 +61,8 @@ pub async fn up(args: &DevUpArgs, directory: &FleetDirectory) -> Result<Exit, Fa
     Ok(Exit::Success)
 }
 
-/// Waits for a signal, and meanwhile reports processes that end unexpectedly. Returns these
-/// processes. `processes` then only contains those that still run.
+/// Monitors the processes until a shutdown signal arrives. Any that exit unexpectedly are reported,
+/// removed from `processes` and returned.
 async fn watch_processes(
     processes: &mut Vec<Process>,
     ended: impl Future<Output = ()>,
@@ -94,8 +94,8 @@ async fn watch_processes(
     }
 }
 
-/// Restarts agents that were killed while their steps were running. The steps have continued, and
-/// only their agent can stop them. Returns the restarted agents.
+/// Restarts killed agents so that they can stop the steps they left running, which no other process
+/// can do. Returns the restarted agents.
 async fn clean_up_after_agents(
     dead: Vec<Process>,
     directory: &FleetDirectory,
@@ -316,8 +316,9 @@ async fn start_processes(
     })
 }
 
-/// Returns the options that stop agents from removing unused images, unless the user has set a
-/// limit. The agents share one Docker daemon, and do not know which images the others need.
+/// Returns the agent flags that disable image garbage collection, unless the user has set a
+/// threshold. The agents share one Docker daemon, so one could otherwise delete images that another
+/// needs.
 fn image_options(said: bool) -> Vec<String> {
     if said { Vec::new() } else { ["--image-gc-high", "100"].map(str::to_owned).to_vec() }
 }
@@ -332,7 +333,7 @@ async fn connected_agents(client: &Client) -> Result<Vec<String>, Failure> {
     Ok(up.map(|agent| agent.name).collect())
 }
 
-/// Repeats a check until it returns true. Fails if this takes longer than `limit`.
+/// Polls a condition until it is true. Fails if this takes longer than `limit`.
 async fn wait_until(
     limit: Duration,
     mut holds: impl AsyncFnMut() -> Result<bool, Failure>,
@@ -389,8 +390,8 @@ fn take_agents(processes: &mut Vec<Process>) -> Vec<Process> {
     processes.extract_if(.., |process| process.name.starts_with('a')).collect()
 }
 
-/// Stops several processes at the same time. Returns those that did not end by themselves, but were
-/// killed.
+/// Stops several processes concurrently. Returns the processes that were killed instead of exiting
+/// on their own.
 async fn stop_together(processes: Vec<Process>) -> Vec<Process> {
     let mut ending = JoinSet::new();
     for mut process in processes {

@@ -48,8 +48,8 @@ pub fn draw(drawing: &PipelineGraph) -> String {
     out
 }
 
-/// Returns the name of a task as it appears in the drawing. Signs after the name show whether it
-/// has a matrix or `when` expressions.
+/// Returns a task's label in the graph: its name, followed by markers for a matrix or `when`
+/// expressions.
 fn task_label(node: &TaskNode) -> String {
     let matrix = if node.matrix { " ×" } else { "" };
     let when = if node.when { " ?" } else { "" };

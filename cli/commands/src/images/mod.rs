@@ -19,7 +19,7 @@ use crate::run::backend::read_image_map;
 use crate::{remote, terminal};
 use progress::ProgressLine;
 
-/// The time without use after which `tenon images prune` removes an image by default.
+/// How long an image must be unused before `tenon images prune` removes it by default.
 const DEFAULT_UNUSED_MS: i64 = 7 * 24 * 3600 * 1000;
 
 /// Executes a subcommand of `tenon images`.

@@ -88,7 +88,8 @@ fn table_rows(image: &ImageSummary) -> Vec<[String; 4]> {
     display_names(image).into_iter().map(row).collect()
 }
 
-/// Returns the short names of an image. Names with a digest are only included if it has no tag.
+/// Returns an image's short names for display. Digest references are only included if the image has
+/// no tag.
 fn display_names(image: &ImageSummary) -> Vec<&str> {
     let names = image.names.iter().map(|name| short_name(name));
     let (pinned, tagged): (Vec<&str>, Vec<&str>) = names.partition(|name| name.contains('@'));

@@ -9,7 +9,7 @@ use tenon_reporter::pretty::{format_size, truncate, width};
 
 use crate::terminal;
 
-/// The minimum time between two lines about the same phase if stderr is not a terminal.
+/// The minimum interval between progress lines for the same phase when stderr is not a terminal.
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
 /// The escape sequence that erases the current line of a terminal.
 const ERASE_LINE: &str = "\r\x1b[K";
@@ -18,7 +18,8 @@ const ERASE_LINE: &str = "\r\x1b[K";
 pub struct ProgressLine {
     subject: String,
     is_live: bool,
-    /// The phase and the time of the latest line, if stderr is not a terminal.
+    /// The phase and time of the last progress line printed. Only used when stderr is not a
+    /// terminal.
     logged: Mutex<Option<(Phase, Instant)>>,
 }
 

@@ -7,14 +7,15 @@ use super::project_config::directories_up_to_root;
 use super::source_files::contains_text;
 use crate::exit::{Exit, Failure};
 
-/// The paths that always contain pipeline files if they exist, in the order in which they are tried.
+/// The default locations of pipeline files, in search order. They are used whenever they exist,
+/// without checking their contents.
 const DEFAULT_PATHS: [&str; 3] = [".tekton", "pipeline.yaml", "pipeline.yml"];
-/// The directories that are tried next. Other tools also use these names, so a directory only counts
-/// if it contains a Pipeline or a run.
+/// Fallback directories to search for pipeline files. Other tools use these names too, so a
+/// directory is only used if it contains a Pipeline or a run.
 const COMMON_DIRECTORIES: [&str; 4] = ["tekton", "ci/tekton", "ci", "pipelines"];
 
-/// Returns the paths of the pipeline files in the working directory, or else in its nearest parent
-/// within the project. The paths are relative to the working directory.
+/// Finds the project's pipeline files, searching from the working directory up to the project root.
+/// Returns paths relative to the working directory.
 pub fn default_paths() -> Result<Vec<PathBuf>, Failure> {
     find_in_project().ok_or_else(missing_files_failure)
 }

@@ -19,8 +19,7 @@ use tenon_tekton::names::is_subdomain;
 use crate::args::SecretArgs;
 use crate::exit::{Exit, Failure};
 
-/// The beginning of the file names under which Secrets from `--secret` are added to the pipeline
-/// files.
+/// The prefix of the synthetic file names given to Secrets created with `--secret`.
 const FLAG_PREFIX: &str = "--secret ";
 
 /// A key of a Secret, and the environment variable or file that contains its value.
@@ -58,13 +57,13 @@ fn replace_secrets(sources: Vec<Source>, secrets: Vec<Source>) -> Vec<Source> {
     rest.chain(secrets).collect()
 }
 
-/// Returns whether `source` is the name of a pipeline file that was created from `--secret` flags.
+/// Returns whether `source` names a synthetic file generated from `--secret` flags.
 pub fn is_secret_flag(source: &str) -> bool {
     source.starts_with(FLAG_PREFIX)
 }
 
-/// Creates the Secrets of an earlier run again from its stored `--secret` flags, and adds them to
-/// the pipeline files. Their values are read again, because they are not stored.
+/// Recreates an earlier run's Secrets from its stored `--secret` flags and adds them to `sources`.
+/// Secret values are never stored, so they are read again.
 pub fn add_stored_secrets(sources: Vec<Source>, source: &str) -> Result<Vec<Source>, Failure> {
     let flags =
         source.strip_prefix(FLAG_PREFIX).into_iter().flat_map(|flags| flags.split(" --secret "));

@@ -103,7 +103,8 @@ fn is_url(path: &Path) -> bool {
     ["http://", "https://"].iter().any(|scheme| text.starts_with(scheme)) && !path.exists()
 }
 
-/// Returns whether a pipeline file at this path contains a text. Unreadable files are skipped.
+/// Returns whether any pipeline file at `path` contains the string `text`. Unreadable files are
+/// skipped.
 pub(super) fn contains_text(path: &Path, text: &str) -> bool {
     let mut found = DirectoryContent::default();
     match path.is_dir() {
@@ -151,8 +152,8 @@ impl DirectoryContent {
         }
     }
 
-    /// Reads one file. Skips it if it is unreadable, too large, or not a text. However, a file with
-    /// an invalid encoding is an error if it seems to contain Tekton objects.
+    /// Reads one file, skipping it if it is unreadable, too large or binary. An invalid encoding is
+    /// only an error if the file appears to contain Tekton objects.
     fn read_file(&mut self, path: &Path) {
         let name = path.display().to_string();
         let bytes = match File::open(path).and_then(read_bytes) {
@@ -184,8 +185,8 @@ fn read_from(name: &str, input: impl Read) -> Result<Source, Failure> {
     Source::from_bytes(name, &bytes).map_err(|fault| input::diagnostics_failure(&[*fault]))
 }
 
-/// Reads a file up to one byte more than the size limit. From this additional byte, the caller
-/// knows that the file is too large.
+/// Reads at most the size limit plus one byte. The extra byte lets the caller detect an oversized
+/// file.
 fn read_bytes(input: impl Read) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     input.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)?;

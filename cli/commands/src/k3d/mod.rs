@@ -52,7 +52,7 @@ struct ClusterReport {
     state: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     kubeconfig: Option<PathBuf>,
-    /// A message about what is missing until the cluster is ready. `None` if it is ready.
+    /// The reason why the cluster is not ready, or `None` if it is ready.
     #[serde(skip_serializing_if = "Option::is_none")]
     message: Option<String>,
 }

@@ -43,8 +43,8 @@ fn is_named(entry: &Value, name: &str) -> bool {
     entry["name"] == name
 }
 
-/// Adds an entry to the parsed kubeconfig. The edited text must later have the same content as this
-/// value.
+/// Inserts or replaces a named entry in the parsed kubeconfig. The result is the expected content
+/// against which the edited text is checked.
 fn put_entry(tree: &mut Value, list: &str, name: &str, entry: &Value) {
     let mut entries = tree[list].as_array().cloned().unwrap_or_default();
     match entries.iter_mut().find(|it| is_named(it, name)) {
@@ -77,8 +77,8 @@ fn put_entry_lines(lines: &mut Vec<String>, list: &str, name: &str, entry: &Valu
     lines.splice(place, format_entry(entry, &indent));
 }
 
-/// Returns which lines belong to each entry of the list that begins at line `start`. Empty lines
-/// and comments after an entry are not included.
+/// Returns the line range of each entry in the YAML list that begins at line `start`. Trailing
+/// blank lines and comments are excluded.
 fn find_entries(lines: &[String], start: usize) -> Vec<Range<usize>> {
     let mut items: Vec<Range<usize>> = Vec::new();
     for (at, line) in lines.iter().enumerate().skip(start) {

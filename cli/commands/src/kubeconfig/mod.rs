@@ -26,11 +26,11 @@ use crate::terminal;
 /// The data with which `kubectl` and other Kubernetes tools can reach a Tenon cluster.
 struct ClusterAccess {
     name: String,
-    /// The addresses of the cluster, each with the name of its kubeconfig context. The first name
-    /// stands for the whole cluster.
+    /// The cluster's addresses, each with its kubeconfig context name. The first context represents
+    /// the cluster as a whole.
     ///
-    /// Each coordinator has its own context, because Kubernetes tools support only one address for
-    /// each context.
+    /// Each coordinator gets its own context, because Kubernetes tools allow only one address per
+    /// context.
     clusters: Vec<(String, Value)>,
     /// The token of the user in the kubeconfig format. `None` if the cluster does not require a
     /// token.
@@ -40,8 +40,7 @@ struct ClusterAccess {
 }
 
 impl ClusterAccess {
-    /// Returns all entries for the kubeconfig, each with the name of the list to which it must be
-    /// added.
+    /// Returns the kubeconfig entries to add, each paired with the name of its top-level list.
     fn entries(&self) -> Vec<(&'static str, Value)> {
         let mut entries = Vec::new();
         for (name, cluster) in &self.clusters {
@@ -60,7 +59,7 @@ impl ClusterAccess {
         entries
     }
 
-    /// Returns a new kubeconfig that contains only the access to this cluster.
+    /// Returns a standalone kubeconfig for accessing only this cluster.
     fn to_kubeconfig(&self) -> Value {
         let mut whole = json!({"apiVersion": "v1", "kind": "Config", "current-context": self.name});
         for (list, entry) in self.entries() {

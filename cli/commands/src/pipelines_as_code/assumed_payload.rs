@@ -16,12 +16,11 @@ pub struct Commit {
     pub message: String,
 }
 
-/// The number that a simulated pull request gets, because it does not exist yet. Real pull requests
-/// begin with 1.
+/// The placeholder number of a simulated pull request. Real pull request numbers start at 1.
 pub const UNKNOWN_NUMBER: u32 = 0;
 
-/// The fields of a webhook request whose values come from Git. The other fields of a simulated
-/// request are guesses, which must not become part of a run.
+/// The webhook payload fields that can be derived from the local Git repository. All other fields
+/// of a simulated payload are guesses and must not be used in a run.
 const KNOWN_FIELDS: [&str; 20] = [
     "repository.full_name",
     "repository.name",
@@ -88,8 +87,8 @@ fn create_body(event: &TriggerEvent, commit: &Commit, sender: &str) -> Value {
     }
 }
 
-/// Returns the values of the placeholders for `body` and `headers` that are known without a real
-/// webhook request.
+/// Returns the values of the `body` and `headers` placeholders that can be determined without a
+/// real webhook request.
 pub fn known_values(event: &TriggerEvent, commit: &Commit, sender: &str) -> PlaceholderValues {
     let body = create_body(event, commit, sender);
     let field = |path: &str| {

@@ -36,8 +36,8 @@ pub struct Checkout {
     job: Option<CiJob>,
 }
 
-/// Shows which properties of a simulated push or pull request are unknown. They can decide which
-/// runs start, so the user should know.
+/// The properties of a simulated push or pull request that could not be determined. They are
+/// reported to the user, because they can affect which runs start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct UnknownProperties {
     /// Whether the target branch of the push or pull request is unknown.
@@ -192,7 +192,7 @@ impl Checkout {
         [DEFAULT_BRANCH, "master"].into_iter().find(is_there).map(str::to_owned)
     }
 
-    /// Returns the name of the Git remote to which events of this kind belong. For pull requests
+    /// Returns the name of the Git remote that an event of this kind targets. For pull requests
     /// from a fork, this is `upstream`.
     fn pull_request_remote(&self, kind: TriggerKind) -> Option<&str> {
         let upstream = || self.git(&["remote", "get-url", "upstream"]).is_some();
@@ -287,8 +287,8 @@ impl Checkout {
         }
     }
 
-    /// Returns the reason why a step that clones the repository from the remote gets other files
-    /// than this working tree, or `None` if it gets the same files.
+    /// Explains why a fresh clone of the remote would differ from this working tree. Returns `None`
+    /// if it would not differ.
     pub fn explain_outdated_remote(&self) -> Option<&'static str> {
         if self.git(&["branch", "--remotes", "--contains", "HEAD"]).is_none() {
             return Some("the remote does not have it yet, so push it first");

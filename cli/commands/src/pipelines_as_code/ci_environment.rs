@@ -88,13 +88,13 @@ pub struct CiJob {
     pub branch: String,
     /// The branch that the pull request targets. `None` if the job is not for a pull request.
     pub target: Option<String>,
-    /// Whether the CI system also names the commit. If so, its variables certainly describe this
-    /// checkout, and not another one.
+    /// Whether the CI system also provides the commit ID, which confirms that its variables
+    /// describe this checkout.
     pub names_commit: bool,
 }
 
-/// Returns the CI job in which this process runs, according to its environment variables. Returns
-/// `None` if they name another commit than `head`, because they describe a different checkout then.
+/// Detects the current CI job from environment variables. Returns `None` if they refer to a commit
+/// other than `head`, because they then describe a different checkout.
 pub fn find_job(variable: &dyn Fn(&str) -> Option<String>, head: &str) -> Option<CiJob> {
     let variable = |name: &&str| variable(name).filter(|value| !value.is_empty());
     CI_SYSTEMS.iter().find_map(|system| {

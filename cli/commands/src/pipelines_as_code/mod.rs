@@ -36,12 +36,12 @@ use crate::args::{ResolverArgs, RunArgs};
 use crate::exit::{Exit, Failure};
 use crate::{input, references, terminal};
 
-/// The name of the empty Secret that replaces the Git credentials if the pipeline files contain
-/// none. This is sufficient for public repositories.
+/// The name of the empty Secret used when the pipeline files provide no Git credentials. Public
+/// repositories need none.
 pub const NO_CREDENTIALS_SECRET: &str = "no-git-access";
 
-/// The pipeline files after all features of Pipelines-as-Code have been replaced, so that every
-/// cluster can run them.
+/// The pipeline files with all Pipelines-as-Code features expanded, so that any cluster can run
+/// them.
 #[derive(Default)]
 pub struct RunFiles {
     /// The files, in one group for each run, or in a single group for all runs.
@@ -60,8 +60,8 @@ pub struct RunGroup {
     pub run: Option<usize>,
 }
 
-/// Replaces the features of Pipelines-as-Code in the pipeline files, so that they can run anywhere.
-/// The result contains no files if no run matches the event that the user has selected.
+/// Expands the Pipelines-as-Code features in the pipeline files, so that they can run anywhere.
+/// Returns no files if no run matches the selected event.
 pub fn prepare_files(
     args: &RunArgs,
     flags: &FeatureFlags,
@@ -119,7 +119,7 @@ impl NotePrinter {
     }
 }
 
-/// The data that is needed to prepare the files of every run.
+/// The shared inputs for preparing each run's pipeline files.
 struct Preparation<'a> {
     args: &'a RunArgs,
     flags: &'a FeatureFlags,
@@ -227,8 +227,8 @@ fn require_one_run(different: ConflictingObjects) -> Failure {
     Failure::new(Exit::Usage, different.message).hint(hint)
 }
 
-/// Replaces placeholders such as `{{ revision }}` in files that are only displayed or validated, if
-/// their values are known.
+/// Fills in the known placeholders, such as `{{ revision }}`, in files that will be displayed or
+/// validated but not run.
 pub fn fill_placeholders(sources: Vec<Source>) -> Vec<Source> {
     if !is_for_pipelines_as_code(&sources) {
         return sources;
@@ -239,9 +239,8 @@ pub fn fill_placeholders(sources: Vec<Source>) -> Vec<Source> {
     sources.iter().map(|source| filler.fill(source)).collect()
 }
 
-/// Validates pipeline files together with the Tasks and Pipelines that their annotations refer to.
-/// If one of these is missing, this is only a warning, because the files may run in a place that
-/// has it.
+/// Validates pipeline files, including the Tasks and Pipelines referenced in their annotations. A
+/// missing reference is only a warning, because it may exist where the files will run.
 pub fn check_files(
     sources: Vec<Source>,
     flags: &FeatureFlags,
@@ -278,8 +277,8 @@ pub fn check_files(
     Ok(input)
 }
 
-/// Returns the object that replaces placeholders in files which are only displayed or validated.
-/// The files can be for any event, so it has the values of both a push and a pull request.
+/// Creates the placeholder filler for files that are only displayed or validated. The triggering
+/// event is unknown, so it has values for both a push and a pull request.
 fn display_filler(checkout: &Checkout) -> PlaceholderFiller {
     let event = checkout.event(TriggerKind::Push, None);
     let mut values = checkout.placeholder_values(&checkout.event(TriggerKind::PullRequest, None));

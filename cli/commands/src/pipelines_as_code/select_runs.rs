@@ -21,20 +21,21 @@ use crate::{input, terminal};
 
 /// The runs that `tenon run` starts, and the event for which it starts them.
 pub struct SelectedRuns {
-    /// The files for each selected run, without the other runs. They are separate, because
-    /// annotations of two runs can refer to different Tasks with the same name.
+    /// The pipeline files, with one set per selected run. The sets are separate because two runs
+    /// can refer to different Tasks with the same name.
     ///
-    /// Empty if no run was selected. The user has then already been told why.
+    /// Empty if no run was selected, in which case the reason has already been printed.
     pub files: Vec<Vec<Source>>,
     /// The push or pull request that is simulated for these runs. Placeholders get their values
     /// from it.
     pub event: TriggerEvent,
 }
 
-/// Selects the runs to start. Without a selection by the user, starts all runs if they are for the
-/// same event or for none, and otherwise asks the user.
+/// Selects the runs to start.
 ///
-/// With `--task` or `--pipeline`, the files stay as they are.
+/// If the user made no selection, all runs start, provided that they share a trigger event or have
+/// none. Otherwise, the user is prompted. With `--task` or `--pipeline`, the files are left
+/// unchanged.
 pub fn select_runs(
     args: &RunArgs,
     flags: &FeatureFlags,
@@ -140,9 +141,9 @@ fn find_by_name<'d>(
     })
 }
 
-/// Returns the runs that match an event. If none matches, tells the user the reason for each run.
+/// Returns the runs that an event triggers. If there are none, prints why each run did not match.
 ///
-/// Fails if some runs may or may not match, because Git does not know enough about the event.
+/// Fails if a match depends on event details that the local Git repository cannot provide.
 fn find_by_event<'d>(
     runs: &[&'d Document],
     event: &TriggerEvent,
@@ -206,8 +207,7 @@ fn print_diagnostic(found: &Diagnostic) {
     terminal::remark(&found.render(terminal::stderr_style().has_color()));
 }
 
-/// Asks the user which run to start. If there is no terminal for the question, fails with an
-/// explanation how to select a run.
+/// Prompts the user to choose a run. Without a terminal, fails with instructions for selecting one.
 fn ask_user<'d>(runs: &[&'d Document]) -> Result<Vec<&'d Document>, Failure> {
     let width = runs.iter().map(|run| name(run).chars().count()).max().unwrap_or_default();
     let room = terminal::stderr_columns().saturating_sub(width + 9).max(20);

@@ -10,8 +10,7 @@ use crate::exit::{Exit, Failure};
 /// A property of a push or pull request that can decide whether a run starts, such as the branch.
 struct EventProperty {
     annotations: &'static [&'static str],
-    /// Texts in the annotation `on-cel-expression` that show that the condition depends on this
-    /// property.
+    /// Substrings of an `on-cel-expression` annotation that indicate that it uses this property.
     expressions: &'static [&'static str],
     message: &'static str,
     hint: &'static str,
@@ -31,8 +30,8 @@ const FILES: EventProperty = EventProperty {
     hint: "fetch the history of the target branch, for example with git fetch --unshallow, or select a run with --run NAME",
 };
 
-/// Returns an error that lists the runs which may or may not start, because some properties of the
-/// event are unknown. Returns `None` if there are no such runs.
+/// Returns an error listing the runs whose trigger depends on unknown properties of the event, or
+/// `None` if there are no such runs.
 pub fn find_undecided_runs(
     waiting: &[&Document],
     event: &TriggerEvent,

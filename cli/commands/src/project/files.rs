@@ -19,8 +19,8 @@ pub const SETTINGS_PATH: &str = "tenon.toml";
 
 /// How many levels of subdirectories are searched for project files.
 const MAX_DEPTH: usize = 4;
-/// The number of files after which no further directories are listed. More files would hardly
-/// change which tools are detected.
+/// The file count at which the project scan stops. More files would rarely change which tools are
+/// detected.
 const MAX_FILES: usize = 5000;
 /// Maximum size in bytes of a project file that is read.
 const MAX_FILE_SIZE: u64 = 16 << 20;

@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use crate::terminal;
 
-/// The directories that contain the programs of steps, if these run without containers.
+/// The directories searched for programs when steps run without containers.
 const PROGRAM_DIRECTORIES: [&str; 6] =
     ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"];
 /// Timeout for the Docker daemon to respond. `tenon init` checks this to know whether steps will
 /// run in containers.
 const DOCKER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Tells the user if steps will run without containers, but some of the programs that they need are
-/// not installed.
+/// Warns about missing `programs` if steps will run directly on this machine instead of in
+/// containers.
 pub fn warn_about_missing_programs(programs: &[&str]) {
     let home = std::env::var("HOME").unwrap_or_default();
     // Steps cannot access the home directory, not even through a link.

@@ -23,7 +23,8 @@ use crate::{input, terminal};
 #[serde(rename_all = "camelCase")]
 struct InitReport<'a> {
     found: &'a [TaskOrigin],
-    /// The parts of the project's files that the pipeline omits or handles differently.
+    /// Notes about the parts of the project that the generated pipeline omits or handles
+    /// differently.
     notes: &'a [Note],
     /// The keys of the Secret `ci` that the tasks read.
     secrets: &'a [String],

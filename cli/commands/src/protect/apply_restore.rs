@@ -18,8 +18,8 @@ use super::scan::exclude_state_directory;
 use super::store::io_failure;
 use crate::exit::{Exit, Failure};
 
-/// The name of a temporary directory for former versions of files. They are restored into it, and
-/// then moved to their new names.
+/// The name of the staging directory into which old file versions are restored before being moved
+/// to their final names.
 const STAGING_DIRECTORY: &str = ".tenon-former-versions";
 
 /// A restore of one directory, with the plan that describes all changes.
@@ -37,8 +37,8 @@ pub struct Restoration<'a> {
 }
 
 impl Restoration<'_> {
-    /// Saves all files that the restore will replace or remove, so that it can be undone. If they
-    /// belong to a repository, saves the whole repository.
+    /// Backs up the files that the restore will replace or remove, so that it can be undone. If a
+    /// file is inside a repository, the whole repository is backed up.
     pub fn save_replaced(
         &self,
         state_dir: &Path,
@@ -74,7 +74,7 @@ impl Restoration<'_> {
         self.plan.restored.iter().filter(move |path| !is_directory(path))
     }
 
-    /// Fails if the restore would replace or remove a file that could not be saved before.
+    /// Fails if the restore would replace or remove a file that could not be backed up.
     fn check_saved(&self, saved: &SaveResult) -> Result<(), Failure> {
         let is_replaced = |unsaved: &&PathBuf| {
             let mut changed = self.plan.restored.iter().chain(&self.plan.removed);
@@ -94,8 +94,8 @@ impl Restoration<'_> {
         }
     }
 
-    /// Returns the state that all changed files have after [`Restoration::apply`]. An undo compares
-    /// it with the current state.
+    /// Returns the expected state of each changed file after [`Restoration::apply`]. An undo
+    /// compares these states with the current files.
     pub fn end(&self) -> EntryStates {
         let wanted = self.wanted;
         let mut end = EntryStates::default();
@@ -115,8 +115,8 @@ impl Restoration<'_> {
         end
     }
 
-    /// Removes and restores the files of the plan. Also stores the former versions of files that
-    /// are kept.
+    /// Applies the restore plan. For files that must not be overwritten, writes the old version
+    /// alongside the current one.
     pub fn apply(&self, index: Option<&SnapshotIndex>) -> Result<(), Failure> {
         self.put_former_versions()?;
         let only = self.plan.restored.clone();
@@ -130,17 +130,17 @@ impl Restoration<'_> {
             .map_err(|error| explain_denied(error, self.path))
     }
 
-    /// Returns the former versions of kept files that must still be stored. Each one has its path
-    /// in the snapshot, and the new path next to the kept file.
+    /// Returns the old file versions that still need to be written next to files that are not
+    /// overwritten. Each item is the path in the snapshot and the destination path.
     fn former_versions(&self) -> impl Iterator<Item = (&PathBuf, &PathBuf)> {
         let missing = self.plan.kept.iter().filter(|kept| !kept.is_there);
         missing.filter_map(|KeptEntry { path, former, .. }| Some((path, former.as_ref()?)))
     }
 
-    /// Stores the former versions of kept files next to these files.
+    /// Writes the old version of each file that is not overwritten next to that file.
     ///
-    /// A snapshot can only be restored under the original names. Therefore, the former versions are
-    /// first restored into a temporary directory, and then renamed.
+    /// A snapshot can only be restored under its original file names, so the old versions are
+    /// restored into a temporary directory and then renamed.
     fn put_former_versions(&self) -> Result<(), Failure> {
         let wanted: Vec<&PathBuf> = self.former_versions().map(|(from, _)| from).collect();
         if wanted.is_empty() {

@@ -11,8 +11,8 @@ use std::path::Path;
 /// (https://bford.info/cachedir/).
 const CACHE_TAG_SIGNATURE: &[u8] = b"Signature: 8a477f597d28d172789f06886806bc55";
 
-/// Directories with these names are build output if Git also ignores them. Other directories with
-/// these names can contain source files.
+/// Directory names that indicate build output, but only if Git ignores the directory. Otherwise, it
+/// may contain source files.
 const IGNORED_OUTPUT_NAMES: [&str; 33] = [
     ".angular",
     ".build",
@@ -49,12 +49,12 @@ const IGNORED_OUTPUT_NAMES: [&str; 33] = [
     "zig-out",
 ];
 
-/// A directory `target` is build output if one of these files is next to it, even if Git does not
-/// ignore the directory.
+/// Build files that mark a sibling `target` directory as build output, even if Git does not ignore
+/// it.
 const TARGET_SIBLINGS: [&str; 3] = ["Cargo.toml", "pom.xml", "build.sbt"];
 
-/// Returns whether a build can create all files of a directory again. `is_ignored` tells whether
-/// Git ignores the directory.
+/// Returns whether a directory contains only build output that can be regenerated. `is_ignored` is
+/// whether Git ignores the directory.
 pub fn is_build_output(directory: &Path, is_ignored: bool) -> bool {
     let has = |name: &str| directory.join(name).exists();
     let name = directory.file_name().and_then(|name| name.to_str()).unwrap_or_default();

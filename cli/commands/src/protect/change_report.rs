@@ -21,10 +21,10 @@ use crate::signals::Signals;
 use crate::terminal;
 
 impl SavedState {
-    /// Records which saved files the run has changed, and tells the user. Must be called when the
-    /// run has ended, or when this process no longer waits for it.
+    /// Records and prints which backed-up files the run changed. Call this when the run ends or
+    /// when this process stops waiting for it.
     ///
-    /// If a signal arrives, the directories are not compared now.
+    /// A signal skips the comparison for now.
     pub async fn finish(self, state_dir: &Path, signals: &mut Signals) {
         let is_running = self.store.is_running(self.run);
         if !is_running {
@@ -94,8 +94,8 @@ impl SavedState {
     }
 }
 
-/// Tells the user which files a completed run has removed or changed. If the process of the run was
-/// killed before it could determine this, compares the directories now.
+/// Prints which files a completed run removed or changed. If the run's process was killed before
+/// recording this, the changes are computed now.
 pub fn report_changes(state_dir: &Path, run: RunId) -> Result<(), Failure> {
     let store = ProtectionStore::new(state_dir);
     let Some(mut record) = store.read_record(run)? else { return Ok(()) };
@@ -107,8 +107,8 @@ pub fn report_changes(state_dir: &Path, run: RunId) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Counts the changes that a run has made in its saved directories, and stores the numbers. Skips
-/// directories for which they are already known.
+/// Counts and stores the changes that a run made in each backed-up directory. Skips directories
+/// that were already counted.
 pub fn count_changes(
     store: &ProtectionStore,
     packs: &LocalStore,
@@ -137,9 +137,10 @@ fn print_changes(record: &Record, command: &str) {
     }
 }
 
-/// Reports the changes during a run of `tenon run --watch`, which the user may have made by saving
-/// files. If the run was cancelled and no file is missing, this is the likely cause, and nothing is
-/// printed.
+/// Reports the files that changed during a `tenon run --watch` run.
+///
+/// Prints nothing if the run was cancelled and no file was deleted, because the changes are then
+/// probably the user's own edits.
 fn print_watched_changes(record: &Record, command: &str, signals: &Signals) {
     let changes = record.changes().unwrap_or_default();
     if !changes.has_no_notable_changes() && (!signals.any() || changes.removed > 0) {
@@ -149,8 +150,7 @@ fn print_watched_changes(record: &Record, command: &str, signals: &Signals) {
     }
 }
 
-/// Returns a text that names the directories in which the run has removed or changed files that the
-/// user should know about.
+/// Lists, as text, the directories in which the run made notable changes or deletions.
 fn describe_changed_directories(record: &Record) -> String {
     let is_remarkable =
         |it: &&SavedDirectory| it.changes.is_some_and(|it| !it.has_no_notable_changes());

@@ -11,8 +11,8 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use tenon_blobs::{Fingerprint, Inventory};
 
-/// The files and directories that a run or a restore has changed, each with its state afterwards.
-/// The state is `None` if it was removed.
+/// The resulting state of each path changed by a run or a restore. `None` means that the path was
+/// removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EntryStates(pub BTreeMap<PathBuf, Option<Fingerprint>>);
 
@@ -35,8 +35,8 @@ impl EntryStates {
         EntryStates(states)
     }
 
-    /// Returns the state of a file or directory after the changes. If it has not changed, this is
-    /// its state in `before`.
+    /// Returns the resulting state of `path`, falling back to its state in `before` if it did not
+    /// change.
     pub fn state(&self, path: &Path, before: &Inventory) -> Option<Fingerprint> {
         self.0.get(path).copied().unwrap_or_else(|| before.get(path))
     }
@@ -106,7 +106,7 @@ impl PathSet {
     }
 }
 
-/// Makes a type that can be converted to and from bytes serializable, as a Base64 text.
+/// Implements Base64 serialization for a type that converts to and from bytes.
 macro_rules! serialize_as_base64 {
     ($name:ident) => {
         impl Serialize for $name {

@@ -23,10 +23,10 @@ pub struct Heartbeat {
 }
 
 impl Heartbeat {
-    /// Creates the heartbeat file and starts to update it.
+    /// Creates the heartbeat file and starts updating it.
     ///
-    /// Returns `None` on errors. If the process is killed later, a restore then cannot tell which
-    /// changes came from the run, and keeps both versions of more files.
+    /// Returns `None` on failure. Without a heartbeat, changes cannot be attributed to a killed
+    /// run, so a restore keeps both versions of more files.
     pub fn start(file: PathBuf) -> Option<Heartbeat> {
         let opened = File::options().create(true).append(true).mode(0o600).open(&file).ok()?;
         let (stop, stopped) = channel::<()>();

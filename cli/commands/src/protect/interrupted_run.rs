@@ -63,8 +63,8 @@ pub fn record_interrupted_run(
     context.store.write_record(record)
 }
 
-/// Estimates which files the run has changed in each saved directory. If there is an earlier
-/// estimate, only updates the state of the files that it contains.
+/// Estimates which files an interrupted run changed in each backed-up directory. If an estimate
+/// already exists, only refreshes the state of the files it lists.
 fn estimate_ends(
     context: &RestoreContext<'_>,
     record: &Record,

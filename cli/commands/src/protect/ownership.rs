@@ -34,8 +34,8 @@ pub async fn reclaim_ownership(backend: &dyn Backend) {
     });
 }
 
-/// Stops the steps that continue although the process of their run was killed. Then makes the user
-/// the owner of the files that they have created.
+/// Stops the steps left running by a killed run. Then transfers ownership of the files they created
+/// to the user.
 pub async fn clean_up_and_reclaim(backend: &dyn Backend) {
     // `tenon run` and `tenon agent` report errors of this cleanup themselves.
     let _ = backend.reap().await;

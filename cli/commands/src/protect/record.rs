@@ -39,8 +39,8 @@ pub struct SavedDirectory {
     /// with its snapshot after the run.
     #[serde(default)]
     pub changes: Option<ChangeCounts>,
-    /// The entries that the run has changed, with their state at the end of the run. `None` if the
-    /// process of the run was killed, or if an older release wrote the record.
+    /// The final state of each path that the run changed. `None` if the run's process was killed,
+    /// or if an older release wrote the record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end: Option<EntryStates>,
     /// The restores of this directory that can be undone, oldest first.
@@ -69,16 +69,16 @@ pub struct ChangeCounts {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Restore {
-    /// The start time of the restore command. All directories that one command has restored have
-    /// the same time.
+    /// When the restore command started. All directories restored by the same command share this
+    /// time.
     pub time: Time,
-    /// The ID of the snapshot that contains the files that the restore has replaced or removed.
+    /// The ID of the backup snapshot of the files that this restore replaced or removed.
     pub before: String,
-    /// The ID of the snapshot that was restored, if `end` is `None`. Otherwise, this is the same ID
-    /// as in `before`.
+    /// The ID of the restored snapshot. Only meaningful if `end` is `None`; otherwise it equals
+    /// `before`.
     pub restored: String,
-    /// The entries that the restore has changed, with their state after it. `None` in records of
-    /// older releases, whose `before` snapshot contains the whole directory.
+    /// The resulting state of each path that the restore changed. `None` in records from older
+    /// releases, where the `before` snapshot covers the whole directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end: Option<EntryStates>,
 }
@@ -92,7 +92,7 @@ impl Record {
             .try_fold(ChangeCounts::default(), |sum, directory| Some(sum.plus(directory.changes?)))
     }
 
-    /// Returns the IDs of all snapshots that are needed for this record.
+    /// Returns the IDs of all snapshots that this record references.
     pub fn snapshots(&self) -> impl Iterator<Item = SnapshotId> {
         let ids = self.directories.iter().flat_map(|directory| {
             let restores = directory.restores.iter();

@@ -16,8 +16,8 @@ const REPOSITORY_NAMES: [&str; 5] = [".git", ".hg", ".svn", ".jj", ".bzr"];
 /// Files and directories that are in every Git repository, even in one without a working tree.
 const GIT_ENTRIES: [&str; 3] = ["HEAD", "objects", "refs"];
 
-/// The version control repositories in a directory. A repository inside another one is not listed,
-/// because it is a part of that one.
+/// The version control repositories in a directory. Nested repositories are treated as part of the
+/// outer one.
 #[derive(Debug, Default)]
 pub struct Repositories(Vec<PathBuf>);
 
@@ -58,8 +58,8 @@ impl Repositories {
         self.iter().find(|repository| path.starts_with(repository))
     }
 
-    /// Returns whether the entries in `end` include a change of the repository. Changes of Git's
-    /// index do not count, because `git status` also writes it.
+    /// Returns whether any of the changed paths in `end` is inside `repository`. Git's index is
+    /// ignored, because even `git status` rewrites it.
     pub fn is_changed(&self, repository: &Path, end: &EntryStates) -> bool {
         let inside = end
             .0

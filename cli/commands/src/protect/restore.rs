@@ -44,7 +44,7 @@ pub fn requires_local_run() -> Failure {
 /// everything inside it.
 pub type Selection = BTreeSet<PathBuf>;
 
-/// The saved directories and the settings that all functions for restores need.
+/// The backup store and settings shared by all restore operations.
 pub struct RestoreContext<'a> {
     pub store: ProtectionStore,
     pub packs: LocalStore,
@@ -94,8 +94,8 @@ fn restore_run(
 }
 
 impl RestoreContext<'_> {
-    /// Returns the record of the directories that were saved before a run, for a run that the user
-    /// has selected.
+    /// Loads the backup record of the given run, which lists the directories saved before it
+    /// started.
     pub fn record(&self, run: RunId) -> Result<Record, Failure> {
         let record = self.store.read_record(run)?.filter(|record| !record.directories.is_empty());
         record.ok_or_else(|| {
@@ -107,9 +107,8 @@ impl RestoreContext<'_> {
         })
     }
 
-    /// Returns the record of the newest run that has changed files of the current project. A saved
-    /// directory belongs to the project if it is the working directory, contains it, or is inside
-    /// it.
+    /// Returns the backup record of the latest run that changed files in the current project. This
+    /// covers backups of the working directory, its ancestors and its subdirectories.
     fn newest_change(&self) -> Result<Record, Failure> {
         let here = working_directory()?;
         let mut is_elsewhere = false;
@@ -137,8 +136,8 @@ impl RestoreContext<'_> {
         })
     }
 
-    /// Fails if a run in progress uses one of these directories, because its steps would continue
-    /// with the restored files.
+    /// Fails if a running pipeline uses any of the record's directories, because a restore would
+    /// change files under its steps.
     pub fn refuse_while_used(&self, record: &Record) -> Result<(), Failure> {
         for run in self.store.ids().into_iter().filter(|run| self.store.is_running(*run)) {
             let Some(other) = self.store.read_record(run)? else { continue };
@@ -177,16 +176,16 @@ pub fn parse_snapshot(id: &str) -> Result<SnapshotId, Failure> {
     id.parse().map_err(|error| Failure::new(Exit::Internal, format!("snapshot {id}: {error}")))
 }
 
-/// Returns the suffix for former versions of files, which are stored next to the current ones. It
-/// contains the beginning of the run's ID, so that users can find the run.
+/// Returns the file name suffix for an old version restored next to the current file. It includes a
+/// prefix of the run ID, so that users can find the run.
 pub fn former_version_suffix(what: &str, run: RunId) -> String {
     format!("before-{what}-{:.10}", run.to_string())
 }
 
-/// Selects which directories of a record are restored, given the paths from `--only`.
+/// Selects the directories to restore, based on the `--only` paths.
 ///
-/// Returns the position of each directory in the record, and its selected entries, or `None` if all
-/// are selected. Fails if a path from `--only` is in none of the snapshots.
+/// Returns each directory's index in the record and its selected paths (`None` means all). Fails if
+/// an `--only` path is not in any snapshot.
 pub fn select_directories<'a>(
     context: &RestoreContext<'_>,
     record: &'a Record,
@@ -223,8 +222,8 @@ pub fn select_directories<'a>(
     }
 }
 
-/// Finds the saved file or directory that the user means with a path from `--only`. The path can be
-/// relative to the working directory or to the saved directory.
+/// Resolves an `--only` path to a backed-up file or directory. The path can be relative to the
+/// working directory or to the backed-up directory.
 fn find_entry(directory: &Path, named: &Path, entries: &Inventory) -> Option<PathBuf> {
     let normalize = |path: &Path| {
         path.components().fold(PathBuf::new(), |mut plain, part| {
@@ -333,8 +332,8 @@ fn restore_in_place(
     Ok(outcome(plan))
 }
 
-/// Adds all files that did not exist before the run to those that the plan removes, as `--exact`
-/// requires. Files that are never saved are kept, such as build output and unreadable files.
+/// Extends the restore plan to remove all files that did not exist before the run, as `--exact`
+/// requires. Files that are never backed up, such as build output and unreadable files, are kept.
 fn add_new_entries(
     context: &RestoreContext<'_>,
     directory: &SavedDirectory,

@@ -18,16 +18,16 @@ use super::repositories::{Repositories, is_index};
 /// The maximum length of a file name in Linux, in bytes.
 const MAX_NAME_BYTES: usize = 255;
 
-/// Endings of the files that SQLite stores next to a database. They must not stay next to an older
-/// database, because SQLite could then not read it.
+/// The suffixes of SQLite's auxiliary files. They must be removed when an older database is
+/// restored, because SQLite could otherwise fail to read it.
 const SQLITE_SUFFIXES: [&[u8]; 3] = [b"-wal", b"-journal", b"-shm"];
 
 /// The states of a directory that are compared to decide what a restore changes.
 pub struct PlanInput<'a> {
     /// The files and directories of the snapshot that is restored.
     pub wanted: &'a Inventory,
-    /// The entries that the run has changed, with their state at the end of the run. To undo a
-    /// restore, these are the entries that the restore has changed.
+    /// The final state of each path that the run changed. For an undo, this describes the changes
+    /// of the restore being undone instead.
     pub end: &'a EntryStates,
     /// The current state of all files and directories that matter for the restore.
     pub current: &'a Inventory,
@@ -35,15 +35,15 @@ pub struct PlanInput<'a> {
     pub repositories: &'a Repositories,
     /// Whether files that did not exist before the run are removed.
     pub removes_added: bool,
-    /// The suffix for the names of former versions, which are stored next to files that are not
-    /// replaced.
+    /// The file name suffix for old versions that are written next to files that are not
+    /// overwritten.
     pub suffix: &'a str,
 }
 
 /// The changes that a restore makes in a directory.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// The files and directories that get their former state back.
+    /// The files and directories that are reverted to their state in the snapshot.
     pub restored: BTreeSet<PathBuf>,
     /// The files and directories that the restore removes.
     pub removed: BTreeSet<PathBuf>,
@@ -58,10 +58,10 @@ pub struct Plan {
 pub struct KeptEntry {
     /// The path of the file or directory that is not replaced.
     pub path: PathBuf,
-    /// The path at which the version from before the run is stored instead. `None` if there was
-    /// none.
+    /// The path to which the pre-run version is written instead. `None` if the file did not exist
+    /// before the run.
     pub former: Option<PathBuf>,
-    /// Whether this former version already exists there because of an earlier restore.
+    /// Whether an earlier restore already wrote the old version to `former`.
     pub is_there: bool,
 }
 
@@ -206,8 +206,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Marks an entry as not to be replaced. Its former version is stored next to it under another
-    /// name.
+    /// Marks `path` as not to be overwritten. Its old version is written next to it under a
+    /// different name.
     fn keep(&mut self, path: &Path) {
         if !self.kept.insert(path.to_owned()) {
             return;
@@ -236,8 +236,8 @@ impl Planner<'_> {
         self.plan.kept.push(KeptEntry { path: path.to_owned(), former: Some(name), is_there });
     }
 
-    /// Returns the file or link that now exists in place of a parent directory of `path`, if it was
-    /// created after the run.
+    /// Finds a file or symbolic link that has replaced one of the parent directories of `path`
+    /// since the run.
     fn file_above(&self, path: &Path) -> Option<PathBuf> {
         let PlanInput { wanted, end, current, .. } = *self.it;
         let above = path
@@ -247,8 +247,8 @@ impl Planner<'_> {
         (current.get(above) != end.state(above, wanted)).then(|| above.to_owned())
     }
 
-    /// Removes the files that the run has created next to a SQLite database if the database is
-    /// restored. They belong to its newer version.
+    /// Plans the removal of the auxiliary files that the run created for each restored SQLite
+    /// database. They would not match the older database.
     fn add_database_files(&mut self) {
         let PlanInput { wanted, end, current, .. } = *self.it;
         for (path, state) in end.0.iter().filter(|(path, _)| wanted.get(path).is_none()) {
@@ -271,7 +271,7 @@ impl Planner<'_> {
         self.plan.restored.extend(parents);
     }
 
-    /// Keeps directories that would be removed, but contain entries that stay.
+    /// Cancels the planned removal of directories that still contain files to keep.
     fn keep_used_directories(&mut self) {
         let current = self.it.current;
         let removed = &self.plan.removed;
@@ -284,7 +284,7 @@ impl Planner<'_> {
     }
 }
 
-/// Returns the database to which an additional file of SQLite belongs, such as `data.db` for
+/// Returns the database that a SQLite auxiliary file belongs to, such as `data.db` for
 /// `data.db-wal`. Returns `None` for all other files.
 pub fn database_of(path: &Path) -> Option<PathBuf> {
     let bytes = path.as_os_str().as_bytes();
@@ -292,8 +292,8 @@ pub fn database_of(path: &Path) -> Option<PathBuf> {
     Some(OsString::from_vec(database.to_vec()).into())
 }
 
-/// Returns the path for the former version of a file: in the same directory, with `suffix` and,
-/// from 2, `number` added to the name.
+/// Returns the path for an old version of a file by appending `.{suffix}` to its name. Also appends
+/// `.{number}` if `number` is greater than 1.
 fn former_path(path: &Path, suffix: &str, number: u32) -> PathBuf {
     let mut suffix = format!(".{suffix}");
     if number > 1 {

@@ -28,21 +28,22 @@ use crate::run::RunSettings;
 use crate::signals::Signals;
 use crate::terminal;
 
-/// The directories that were saved before a run, and the resources that are needed until it ends.
+/// The directory backups taken before a run, and the resources held until the run ends.
 pub struct SavedState {
     pub(super) store: ProtectionStore,
     pub(super) run: RunId,
     pub(super) saved: Vec<(PathBuf, SaveResult)>,
-    /// The workspaces that the run uses as a copy, each with the directory that contains the copy.
+    /// The workspaces that were copied for this run, as pairs of workspace name and path of the
+    /// copy.
     pub(super) copies: Vec<(String, PathBuf)>,
     pub(super) limits: ProtectArgs,
     /// The backend that executes the steps, and gives them access to the directories.
     pub(super) backend: Arc<dyn Backend>,
-    /// Updates a file during the run, which shows when this process was last alive. `None` if no
-    /// directories were saved.
+    /// The heartbeat that records when this process was last alive. `None` if no directories were
+    /// backed up.
     pub(super) heartbeat: Option<Heartbeat>,
-    /// The store with the contents of the saved files. No other process can open it before the run
-    /// is stored.
+    /// The store for the contents of the backed-up files. It stays locked against other processes
+    /// until the run has been persisted.
     packs: Option<LocalStore>,
 }
 
@@ -133,7 +134,7 @@ fn reject_parent_of_home(bound: &BoundDirectory, home: Option<&Path>) -> Result<
         .hint("bind a directory inside it, or disable the protection with --protect no"))
 }
 
-/// Returns the paths of the directories, without those that are inside another one of them.
+/// Returns the paths of the given directories, omitting any that are nested inside another.
 fn outermost(bound: Vec<BoundDirectory>) -> Vec<PathBuf> {
     let mut paths: Vec<PathBuf> = bound.into_iter().map(|it| it.path).collect();
     // A directory sorts immediately before its content.
@@ -142,16 +143,16 @@ fn outermost(bound: Vec<BoundDirectory>) -> Vec<PathBuf> {
     paths
 }
 
-/// The data that is needed to save the directories of a run. A separate thread does this, because
-/// it blocks.
+/// The inputs for backing up a run's directories. The backup blocks, so it runs on a separate
+/// thread.
 pub(super) struct SaveJob {
     store: ProtectionStore,
     run: RunId,
     pub directories: Vec<(PathBuf, Arc<Progress>)>,
     pub copied: Vec<(BoundDirectory, Arc<Progress>)>,
     state_dir: PathBuf,
-    /// The files that contain Secrets, if the workspace copies are sent to a Kubernetes cluster.
-    /// The copies do not include these files. `None` if the copies stay on this machine.
+    /// The files with Secrets to leave out of workspace copies that are sent to a Kubernetes
+    /// cluster. `None` if the copies stay on this machine.
     sent: Option<Vec<PathBuf>>,
     limits: ProtectArgs,
     backend: Arc<dyn Backend>,

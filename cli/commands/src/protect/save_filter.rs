@@ -10,8 +10,8 @@ use super::entry_states::PathSet;
 use super::git::IgnoreRules;
 use super::repositories::is_in_repository;
 
-/// The maximum size in bytes of an ignored file that is saved before a run. Small files that Git
-/// ignores may contain settings or a database that cannot be created again.
+/// The size limit in bytes for backing up a Git-ignored file. Smaller ignored files are backed up
+/// because they may hold irreplaceable settings or databases.
 const IGNORED_FILE_LIMIT: u64 = 100_000_000;
 
 /// Decides which files of a directory are saved before a run. Excludes build output, and large
@@ -34,14 +34,14 @@ impl SaveFilter {
         Arc::new(SaveFilter { directory: directory.to_owned(), choices: Mutex::default() })
     }
 
-    /// Returns this filter in the form that is needed to save a snapshot.
+    /// Converts this filter to the `Filter` type used for taking snapshots.
     pub fn to_filter(self: &Arc<SaveFilter>) -> Filter {
         let filter = Arc::clone(self);
         Filter::new(move |entry| filter.includes(entry))
     }
 
-    /// Returns two sets of files: those that were not saved, and those that were saved although Git
-    /// ignores them.
+    /// Returns the paths excluded from the backup, and the Git-ignored paths that were backed up
+    /// anyway.
     pub fn choices(&self) -> (PathSet, PathSet) {
         let choices = self.choices.lock().unwrap_or_else(PoisonError::into_inner);
         (choices.left_out.clone(), choices.ignored.clone())

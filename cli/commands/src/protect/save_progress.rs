@@ -15,7 +15,7 @@ use crate::exit::{Exit, Failure};
 use crate::signals::Signals;
 use crate::terminal;
 
-/// If saving the directories takes longer than this time, its progress is shown.
+/// How long a backup runs before its progress is shown.
 const FIRST_UPDATE: Duration = Duration::from_secs(1);
 /// The interval between updates of the line that shows the progress.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(200);

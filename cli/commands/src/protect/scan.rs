@@ -16,7 +16,7 @@ use crate::exit::Failure;
 /// A time stamp of a file, as seconds and nanoseconds since the Unix epoch.
 pub type FileTime = (i64, i64);
 
-/// Selects the files in a directory whose current state is needed for a restore.
+/// The set of files that must be scanned to plan a restore.
 #[derive(Clone)]
 pub struct ScanScope {
     /// The files and directories in the snapshot that may be restored.
@@ -25,8 +25,8 @@ pub struct ScanScope {
     pub end: Arc<EntryStates>,
     /// The version control repositories in the directory. All files in them are examined.
     pub repositories: Arc<Repositories>,
-    /// The suffix of the former versions of files that earlier restores have stored. These files
-    /// are also examined.
+    /// The file name suffix of old versions written by earlier restores. Files with this suffix are
+    /// also scanned.
     pub suffix: String,
 }
 
@@ -83,11 +83,10 @@ impl ScanScope {
     }
 }
 
-/// Estimates which files a run has changed, if its process was killed and could not record this.
+/// Estimates which files a run changed when its process was killed before recording them.
 ///
-/// Files that changed before `last_sign` were changed by the run, because its process was still
-/// alive then. The user may have made later changes. Such a file is treated as if the run had
-/// removed it and the user had created it again.
+/// Changes before `last_sign`, the last heartbeat, are attributed to the run. Later changes may be
+/// the user's, so such a file is treated as removed by the run and recreated by the user.
 pub fn estimate_end(
     directory: &Path,
     wanted: &Inventory,
@@ -107,8 +106,8 @@ pub fn estimate_end(
     EntryStates(changed.0.into_iter().map(estimate).collect())
 }
 
-/// Excludes Tenon's state directory from `directory`, if it is inside. Otherwise, the saved files
-/// would be saved again.
+/// Excludes Tenon's state directory from a backup of `directory`, so that existing backups are not
+/// backed up again.
 pub fn exclude_state_directory(ignore: Ignore, state_dir: &Path, directory: &Path) -> Ignore {
     let state_dir = state_dir.canonicalize().unwrap_or_else(|_| state_dir.to_owned());
     match state_dir.strip_prefix(directory) {

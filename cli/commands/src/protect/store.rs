@@ -180,8 +180,8 @@ impl ProtectionStore {
         Ok(packs.close()?)
     }
 
-    /// Returns for each of these runs how many bytes its removal frees, provided that all of them
-    /// are removed. A file that several runs share is only counted once.
+    /// Returns the bytes freed by removing each run, assuming that all `runs` are removed together.
+    /// Shared files are counted once.
     pub fn sizes(&self, runs: &[RunId]) -> Result<Vec<u64>, Failure> {
         let copies = |run: &RunId| disk_usage(&self.copies(*run)) + disk_usage(&self.file(*run));
         let mut sizes: Vec<u64> = runs.iter().map(copies).collect();
@@ -239,8 +239,7 @@ impl ProtectionStore {
         self.root.join("runs").join(format!("{run}.alive"))
     }
 
-    /// Returns the latest time at which the steps of a run were certainly still running, or `None`
-    /// if it is unknown.
+    /// Returns the last time a run's steps were known to be running, or `None` if unknown.
     pub fn last_sign_of(&self, run: RunId) -> Option<FileTime> {
         let modified = |file: &Path| {
             let meta = file.metadata().ok()?;
@@ -285,8 +284,8 @@ impl ProtectionStore {
     }
 }
 
-/// Returns how many bytes of a size limit are available for files that can still be restored. The
-/// rest is reserved for deleted data that still takes disk space.
+/// Returns the portion of the size limit that is available for live backups. The rest is reserved
+/// for deleted data that has not been reclaimed yet.
 pub fn usable_limit(limit: u64) -> u64 {
     limit - limit / 10
 }
@@ -299,7 +298,7 @@ struct NeededChunks {
 }
 
 impl NeededChunks {
-    /// Marks all chunks of a record as needed, and returns those that were not marked before.
+    /// Marks all chunks referenced by a backup record as live, and returns the newly marked chunks.
     fn add(&mut self, record: &Record, packs: &LocalStore) -> Result<Vec<ChunkId>, Failure> {
         let mut new = Vec::new();
         for snapshot in record.snapshots() {

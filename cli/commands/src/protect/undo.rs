@@ -40,7 +40,7 @@ pub fn undo_restore(
     Ok((record, outcomes))
 }
 
-/// Returns the IDs of the snapshots that contain the files changed by the restore at `time`.
+/// Returns the IDs of the snapshots needed to undo the restore that started at `time`.
 fn changed_snapshots(directory: &SavedDirectory, time: Time) -> Vec<&str> {
     let last = directory.restores.last().filter(|restore| restore.time == time);
     last.map_or(Vec::new(), |restore| vec![&directory.snapshot, &restore.before])
@@ -125,8 +125,8 @@ fn undo_directory(
     Ok(RestoreOutcome::new(&path, &path, plan, &current, &wanted))
 }
 
-/// Finds the version control repositories in a directory. These are the ones that existed before
-/// the restore, and the ones that the restore has brought back.
+/// Finds the version control repositories that either existed before a restore or were recreated by
+/// it.
 fn find_repositories(wanted: &Inventory, end: &EntryStates) -> Repositories {
     let mut all = wanted.clone();
     for (path, state) in &end.0 {
@@ -137,8 +137,8 @@ fn find_repositories(wanted: &Inventory, end: &EntryStates) -> Repositories {
     Repositories::find(&all)
 }
 
-/// Determines which files a restore has changed, if its record does not contain this. Records of
-/// older releases do not. Their restores changed all files that differed.
+/// Reconstructs which files a restore changed, for records from older releases that lack this
+/// information. Those releases restored every file that differed from the snapshot.
 fn reconstruct_end(
     context: &RestoreContext<'_>,
     path: &Path,

@@ -26,7 +26,7 @@ pub fn copies_directory(state_dir: &Path, run: RunId) -> PathBuf {
     ProtectionStore::new(state_dir).copies(run)
 }
 
-/// Lists the files of a workspace at the path `only`. If `to` is set, copies them to this new
+/// Lists the workspace files under the path `only`. If `to` is set, copies them into that new
 /// directory instead.
 pub fn read_files(
     state_dir: &Path,
@@ -93,8 +93,8 @@ struct DirectoryWalker<'a> {
 type Visitor<'a> = dyn FnMut(&Path, &Metadata) -> Result<(), Failure> + 'a;
 
 impl DirectoryWalker<'_> {
-    /// Visits the selected path and everything inside it, in alphabetical order. The parent
-    /// directories of the selected path are visited before.
+    /// Visits the selected path's parent directories, then the path itself and its contents in
+    /// alphabetical order.
     fn walk(&self, each: &mut Visitor<'_>) -> Result<(), Failure> {
         let absent = || {
             let message = format!("there is no {} in {}", self.only.display(), self.from.display());
@@ -160,8 +160,8 @@ struct DirectoryCopy<'a> {
     files: u64,
     bytes: u64,
     skipped: u64,
-    /// The paths of copied files that have several hard links, by device and inode. The copies are
-    /// linked in the same way.
+    /// The already copied files that have multiple hard links, keyed by device and inode. Used to
+    /// preserve hard links in the copy.
     linked: HashMap<(u64, u64), PathBuf>,
     /// The directories that have been copied. Their permissions and times are set at the end,
     /// because copying files into them would change the times.

@@ -5,8 +5,8 @@ use serde_json::json;
 use tenon_intake::StoredObjects;
 use tenon_tekton::load::Source;
 
-/// Acts as if the cluster had every Secret and ConfigMap that a workspace uses. The cluster itself
-/// checks later whether they exist.
+/// A stand-in that assumes that every Secret and ConfigMap used by a workspace exists. The cluster
+/// does the real check later.
 pub struct AssumedObjects;
 
 impl StoredObjects for AssumedObjects {

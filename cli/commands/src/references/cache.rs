@@ -21,8 +21,8 @@ use crate::{age, remote, terminal};
 
 /// Executes a subcommand of `tenon cache`.
 ///
-/// Remote references are always those that this machine has cached. Task results are those of the
-/// cluster at `server`, or those of this machine if there is none.
+/// The cache of remote references is always local. The cache of task results is that of the cluster
+/// at `server`, or the local one if no server is set.
 pub fn cache(
     command: &CacheCommand,
     state_dir: &Path,

@@ -16,8 +16,8 @@ use crate::exit::Failure;
 use crate::input::confirmation::{can_ask, confirm};
 use crate::terminal;
 
-/// Asks the user whether Tenon should download the Tasks that the selected runs need, but that are
-/// not in the files. Returns false without asking if no Task is missing, or if there is no terminal.
+/// Asks the user whether to download the Tasks that are missing from the pipeline files. Returns
+/// `false` without asking if none are missing or there is no terminal.
 pub fn offer_missing_tasks<'s>(
     args: &RunArgs,
     flags: &FeatureFlags,

@@ -31,7 +31,7 @@ use crate::terminal;
 
 pub use hub_tasks::{fetch_missing_tasks, offer_missing_tasks};
 
-/// If fetching takes longer than this time, the user is told which references are still missing.
+/// How long fetching may take before the pending references are shown to the user.
 const PROGRESS_DELAY: Duration = Duration::from_secs(2);
 
 /// Prints warnings and notes about runs, but each text only once.
@@ -56,12 +56,13 @@ impl RemarkPrinter {
     }
 }
 
-/// Creates the submissions of all runs in a request, and fetches the remote references that they
-/// contain.
+/// Builds the submission for each run in a request and fetches its remote references.
 ///
-/// If a reference cannot be resolved, prints a warning with its position. The run is still
-/// submitted, and then fails with Tekton's message. Runs for a cluster may use Secrets and
-/// ConfigMaps that are not in the files, because the cluster may have them.
+/// An unresolved reference only prints a warning with its location. The run is still submitted and
+/// then fails with Tekton's message.
+///
+/// Runs for a cluster may use Secrets and ConfigMaps that are not in the files, because the cluster
+/// may provide them.
 pub fn prepare_runs(
     request: &RunRequest,
     is_remote: bool,
@@ -154,8 +155,8 @@ struct FailedReference {
 }
 
 impl FailedReference {
-    /// Creates the error for a remote document that was fetched, but is not what the reference
-    /// needs.
+    /// Creates the error for a remote document that was fetched but cannot be used for its
+    /// reference.
     fn unusable(key: &str, what: &str, error: &str) -> FailedReference {
         let (_, resolver, params): (String, String, BTreeMap<String, Value>) =
             serde_json::from_str(key).unwrap_or_default();
@@ -257,7 +258,7 @@ impl ReferenceFetcher {
         self.answers.insert(key, FetchedReference { what, text, source, start, duration_ms });
     }
 
-    /// Adds errors for documents that were fetched, but are not what their references need.
+    /// Records an error for each fetched document that cannot be used for its reference.
     fn find_unusable<'a>(&mut self, submissions: impl Iterator<Item = &'a Submission>) {
         for (key, found) in submissions.flat_map(|submission| &submission.resolved) {
             if let (Some(error), None) = (&found.error, self.failed.get(key)) {
@@ -280,8 +281,8 @@ impl ReferenceFetcher {
     }
 }
 
-/// Finds an object in the user's files that can replace a remote object which cannot be fetched.
-/// Both have the same name.
+/// Finds a local object with the same name to use in place of a remote object that cannot be
+/// fetched.
 fn find_substitute(
     known: &Submission,
     reference: &Reference,
@@ -300,7 +301,7 @@ fn find_substitute(
     Some((name.to_owned(), object.ok()?))
 }
 
-/// Fetches remote documents that are not referenced in a run itself, but for example in its
+/// Fetches remote documents that are referenced outside a run's spec, for example in its
 /// annotations.
 pub fn fetch_texts(
     args: &ResolverArgs,

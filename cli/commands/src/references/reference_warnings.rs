@@ -5,10 +5,10 @@ use tenon_tekton::load::{Bundle, Diagnostic, Document, Node, Severity, Source, S
 
 use super::FailedReference;
 
-/// Returns a warning for each place in the files that contains a failed reference.
+/// Returns a warning for each source location of a reference that failed to resolve.
 ///
-/// References with variables only count if no other place matches exactly. If the reference is only
-/// in a document that was fetched, the warning has no position.
+/// References with variables are only considered if there is no exact match. A reference that
+/// appears only in a fetched document gets a warning without a location.
 pub fn find_warnings(bundle: &Bundle, failed: &FailedReference) -> Vec<Diagnostic> {
     let mut found = Vec::new();
     for exact in [true, false] {
@@ -59,8 +59,8 @@ fn find_positions(node: &Node, failed: &FailedReference, exact: bool, places: &m
     }
 }
 
-/// Returns whether the params in a document belong to the failed reference. Unless `exact` is true,
-/// they can contain variables.
+/// Returns whether `params` match the params of the failed reference. Unless `exact` is true,
+/// variables in `params` act as wildcards.
 fn has_same_params(params: Option<&Node>, failed: &FailedReference, exact: bool) -> bool {
     let params = params.and_then(Node::as_seq).unwrap_or_default();
     params.len() == failed.params.len()
@@ -76,7 +76,7 @@ fn has_same_params(params: Option<&Node>, failed: &FailedReference, exact: bool)
         })
 }
 
-/// Returns whether `written` can become `value` if its variables are replaced.
+/// Returns whether substituting the variables in `written` could produce `value`.
 fn can_expand_to(written: &str, value: &str) -> bool {
     let mut pieces = written.split("$(");
     let Some(mut rest) = value.strip_prefix(pieces.next().unwrap_or_default()) else {

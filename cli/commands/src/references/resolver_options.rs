@@ -59,7 +59,7 @@ fn parse_pairs(
 /// The sources from which resolvers may read credentials for container registries.
 #[derive(Clone, Copy)]
 pub enum CredentialSources {
-    /// In the Secrets of the run, and in the configuration of the user's Docker client.
+    /// Credentials are read from the run's Secrets and from the user's Docker configuration.
     UserAndRun,
     /// Credentials are only read from the Secrets of the run.
     RunOnly,

@@ -53,7 +53,8 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(300);
 /// Sends requests about runs to a cluster, one after the other.
 pub struct ClusterRuns {
     remote: Remote,
-    /// The async runtime. Its thread fetches further events while the first ones are being shown.
+    /// The async runtime, which prefetches events in the background while earlier ones are
+    /// displayed.
     runtime: Runtime,
 }
 
@@ -80,8 +81,8 @@ impl ClusterRuns {
 }
 
 impl ClusterRuns {
-    /// Tells the user that the workspaces of a repeated run contain the files of the original run.
-    /// The local directories may have changed since then.
+    /// Tells the user that a rerun uses the original run's workspace files, even if the local
+    /// directories have changed since.
     fn print_workspace_origins(
         &self,
         run: &Run,

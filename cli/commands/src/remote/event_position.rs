@@ -10,9 +10,10 @@ use tenon_client::{Client, Error};
 use tenon_engine::Time;
 use tenon_proto::control::v1::SubscribeRequest;
 
-/// The number of events that the first search reads, counted over all runs of the cluster.
+/// The initial size of the search window, in events. It counts the events of all runs in the
+/// cluster.
 const INITIAL_RANGE: u64 = 1000;
-/// The factor by which the searched range of events grows if it does not contain the position.
+/// The factor by which the search window grows when the wanted event is not in it.
 const RANGE_FACTOR: u64 = 8;
 
 #[derive(Deserialize)]
@@ -21,8 +22,8 @@ struct EventHead {
     time: Time,
 }
 
-/// Returns the `seq` of the event before the last `wanted` lines of a run. `newest` is the `seq` of
-/// the newest event of the run.
+/// Finds where the last `wanted` lines of a run begin. Returns the sequence number of the preceding
+/// event. `newest` is the run's latest sequence number.
 pub async fn find_last_lines(
     client: &Client,
     newest: u64,
@@ -53,8 +54,8 @@ pub async fn find_last_lines(
     }
 }
 
-/// Returns the `seq` of the event before those that occurred at or after `time`. `newest` is the
-/// `seq` of the newest event of the run.
+/// Finds the first event at or after `time`, and returns the sequence number just before it.
+/// `newest` is the run's latest sequence number.
 pub async fn find_time(
     client: &Client,
     newest: u64,
@@ -78,10 +79,10 @@ pub async fn find_time(
     }
 }
 
-/// Passes the events after the sequence number `since` to `take`, until it returns false.
+/// Calls `take` for each event after sequence number `since`, until `take` returns `false`.
 ///
-/// Returns false if the cluster has already deleted some of these events. The first event is then
-/// the oldest one that still exists.
+/// If the cluster has already deleted some of those events, starts at the oldest remaining one and
+/// returns `false`.
 async fn read_events(
     client: &Client,
     request: &SubscribeRequest,

@@ -16,8 +16,8 @@ use tokio::task::JoinSet;
 
 use super::summary_events;
 
-/// The maximum number of event batches that are fetched before the display needs them. A batch has
-/// at most one megabyte.
+/// The maximum number of event batches to prefetch for the display. Each batch is at most one
+/// megabyte.
 const MAX_BATCHES_AHEAD: usize = 4;
 
 /// Sends fetched events to the display, in batches.
@@ -40,8 +40,8 @@ pub struct EventStream {
 }
 
 impl EventStream {
-    /// Starts to fetch the events of several requests, one request after the other. With
-    /// `verbatim`, the JSON lines are returned unchanged.
+    /// Starts fetching the events of each request in turn. If `verbatim` is true, the JSON lines
+    /// are passed through unparsed.
     pub fn open(client: &Client, requests: Vec<SubscribeRequest>, verbatim: bool) -> EventStream {
         let client = client.clone();
         let request = requests.last().cloned().unwrap_or_default();
@@ -53,8 +53,8 @@ impl EventStream {
         })
     }
 
-    /// Starts to fetch the events that the summary at the end of a run needs, and continues until
-    /// the run ends.
+    /// Starts streaming the events needed for a run's final summary. The stream ends when the run
+    /// ends.
     pub fn open_summary(client: &Client, run: &str) -> EventStream {
         let (client, id) = (client.clone(), run.to_owned());
         EventStream::spawn(run, true, false, |batches| async move {

@@ -28,12 +28,11 @@ pub use notice_output::NoticeOutput;
 pub use submit_run::submit_runs;
 pub use upload::ignored_files;
 
-/// The name of the file that stores which coordinators have responded last, so that the next
+/// The name of the file that caches the most recently responsive coordinators, so that the next
 /// command tries them first.
 const NODES_FILE: &str = "nodes";
 
-/// Timeout for the first response of a cluster. It is short, so that a command that only requests
-/// data fails quickly.
+/// The timeout for a cluster's first response. It is short so that read-only commands fail fast.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A connection to a cluster.
@@ -74,8 +73,8 @@ fn connect<T>(
 }
 
 impl Remote {
-    /// Creates a connection that is opened by the first request. Must be called inside an async
-    /// runtime.
+    /// Creates a lazy connection, which connects on the first request. Must be called inside an
+    /// async runtime.
     fn new(servers: &str, patience: Duration, quiet: bool) -> Result<Remote, Failure> {
         let notices = Arc::new(NoticeOutput::default());
         let output = Arc::clone(&notices);

@@ -12,7 +12,7 @@ pub struct NoticeOutput {
 }
 
 impl NoticeOutput {
-    /// Prints a note for the user, at the place that is currently selected.
+    /// Prints a note to the live display if one is set, or else to stderr.
     pub fn print(&self, text: &str) {
         let display = self.display.lock().unwrap_or_else(PoisonError::into_inner);
         match &*display {

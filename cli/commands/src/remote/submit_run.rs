@@ -31,10 +31,10 @@ use crate::shell::find_shell_command;
 use crate::signals::{ShutdownMode, Signals};
 use crate::terminal;
 
-/// The first protocol generation in which coordinators support runs on Kubernetes clusters.
+/// The minimum protocol version that coordinators need to support runs on Kubernetes clusters.
 const KUBERNETES_GENERATION: u32 = 2;
 
-/// A request to cancel the run that has been sent, but has no response yet.
+/// An in-flight request to cancel the run.
 type PendingRequest<'a> = Pin<Box<dyn Future<Output = Result<(), Failure>> + 'a>>;
 
 /// Submits all runs to the cluster in order, and shows each one until it ends. Returns the exit
@@ -241,7 +241,7 @@ async fn show_run(
     }
 }
 
-/// Returns the message that tells the user what a signal such as Ctrl-C has caused.
+/// Returns the message shown to the user in response to a signal such as Ctrl-C.
 fn signal_message(shutdown_mode: ShutdownMode) -> &'static str {
     match shutdown_mode {
         ShutdownMode::Leave => "exiting; the cluster continues to stop the run",
@@ -277,7 +277,7 @@ async fn cancel_run(
     }
 }
 
-/// Prints what follows the events of a completed run, such as its final objects, and returns the
+/// Prints the closing output of a completed run, such as its final Tekton objects, and returns the
 /// exit code.
 async fn print_end(
     remote: &Remote,

@@ -12,7 +12,7 @@ use super::event_position;
 use super::event_stream::BatchSender;
 use crate::logs::EVENT_KINDS;
 
-/// The fields of a `step-end` event that show which log lines of the step must be fetched.
+/// The fields of a `step-end` event that determine which of the step's log lines to fetch.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct StepEnd {

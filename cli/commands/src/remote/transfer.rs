@@ -22,8 +22,8 @@ use crate::terminal;
 
 /// The maximum number of chunk IDs in one request. A chunk is a part of a file.
 const MAX_IDS_PER_REQUEST: usize = 4096;
-/// The size in bytes up to which chunks are uploaded in one request. It is small enough for slow
-/// connections. A larger chunk is sent alone.
+/// The maximum size of a batch of chunks in one upload request, in bytes. It is small enough for
+/// slow connections. A larger chunk is sent on its own.
 const UPLOAD_REQUEST_BYTES: usize = 1 << 20;
 /// The number of chunks that one request downloads. A chunk is a part of a file.
 const CHUNKS_PER_DOWNLOAD: usize = 4;
@@ -92,9 +92,11 @@ pub async fn transfer<T: Send + 'static>(
 }
 
 impl TransferError {
-    /// Converts the error to a message for users. `what` describes the affected workspace. If the
-    /// cluster is too old for this kind of transfer, `release` completes the sentence "the release
-    /// of this cluster ...".
+    /// Converts the transfer error to a user-facing failure. `what` describes the affected
+    /// workspace.
+    ///
+    /// `release` is used if the cluster is too old for this transfer. It completes the sentence
+    /// "the release of this cluster ...".
     pub fn into_failure(self, what: &str, release: &str) -> Failure {
         match self {
             TransferError::Cancelled => Failure::silent(Exit::Cancelled),

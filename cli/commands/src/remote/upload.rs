@@ -16,7 +16,7 @@ use crate::exit::{Exit, Failure};
 use crate::signals::Signals;
 use crate::{input, terminal};
 
-/// The name of the file in a workspace that lists which other files are not uploaded, as patterns.
+/// The name of the ignore file, whose patterns exclude workspace files from the upload.
 const IGNORE_FILE: &str = ".tenonignore";
 
 /// Uploads the local directories that the user has bound to workspaces, except the files in
@@ -54,7 +54,7 @@ pub async fn upload_directories(
     Ok(known)
 }
 
-/// Returns those of the `files` that are inside the directory `dir`, with paths relative to it.
+/// Returns the `files` that are inside `dir`, as paths relative to `dir`.
 fn files_inside(dir: &Path, files: &[PathBuf]) -> Vec<PathBuf> {
     let Ok(dir) = dir.canonicalize() else { return Vec::new() };
     // Values of Secrets may also come from environment variables, which have no path.
@@ -99,14 +99,14 @@ async fn upload_directory(
     })
 }
 
-/// Returns which files of a directory are not uploaded: those that `.tenonignore` lists, and those
-/// that contain Secrets.
+/// Returns the rules that exclude files in `dir` from the upload: the `.tenonignore` patterns and
+/// the files that contain Secrets.
 pub fn ignored_files(dir: &Path, secrets: &[PathBuf]) -> Result<Ignore, Failure> {
     let secrets = files_inside(dir, secrets);
     Ok(secrets.iter().fold(read_ignore_file(dir)?, |ignore, file| ignore.and(file)))
 }
 
-/// Reads from the `.tenonignore` file of a directory which files are not uploaded.
+/// Reads the upload exclusion patterns from a directory's `.tenonignore` file.
 fn read_ignore_file(dir: &Path) -> Result<Ignore, Failure> {
     let file = dir.join(IGNORE_FILE);
     match std::fs::read(&file) {

@@ -25,7 +25,7 @@ pub struct BackendConfig<'a> {
     /// Whether the containers and directories of steps are kept after a run, so that the user can
     /// inspect them.
     pub keep: bool,
-    /// A file that lists which images are replaced by others.
+    /// The path of a file that maps image names to their replacements.
     pub image_map: Option<&'a Path>,
     /// The kind of backend that the user has selected, such as Docker.
     pub backend: BackendChoice,
@@ -33,7 +33,7 @@ pub struct BackendConfig<'a> {
     pub kube: KubeArgs,
     /// Defines what tasks may access on this machine.
     pub policy: Policy,
-    /// When unused images and claims are removed from this machine.
+    /// The settings for cleaning up unused images and workspaces on this machine.
     pub house: HousekeepingOptions,
     /// Whether to tell the user which backend was chosen, and why.
     pub tell: bool,
@@ -67,8 +67,8 @@ pub async fn open_backend(config: &BackendConfig<'_>) -> Result<Arc<dyn Backend>
     Ok(backend)
 }
 
-/// Returns the directory of the image store. An agent has its own store. Local runs use the store
-/// of `tenon images` in the state directory, which is the parent of their `data_dir`.
+/// Returns the directory of the image store. Each agent has its own store. Local runs share the
+/// `tenon images` store in the parent of `data_dir`.
 fn images_dir(data_dir: &Path, owner: &Owner) -> PathBuf {
     let state_dir = data_dir.parent().filter(|_| !owner.is_agent());
     tenon_images::store_directory(state_dir.unwrap_or(data_dir))

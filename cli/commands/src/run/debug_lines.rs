@@ -13,8 +13,8 @@ use tenon_reporter::json::JsonLineWriter;
 use super::display::ProgressSource;
 use crate::terminal;
 
-/// An output line with the progress of a preparation, such as an image download. The order of the
-/// fields is part of the documented format.
+/// A JSON output line that reports the progress of setup work, such as an image download. The field
+/// order is part of the documented format.
 #[derive(Serialize)]
 struct DebugLine<'a> {
     kind: &'static str,

@@ -20,8 +20,8 @@ use super::terminal_lock::{PausableDisplay, TerminalLock};
 use crate::args::{Output, RunArgs};
 use crate::terminal;
 
-/// The progress of work before a task starts, such as an image download. Contains the name of the
-/// TaskRun, a description, the completed amount, and the total amount.
+/// The progress of a task's setup work, such as an image download, as `(TaskRun name, description,
+/// completed, total)`.
 pub type ProgressMessage = (String, String, u64, u64);
 
 /// A function that returns the latest progress of image downloads and similar preparations.

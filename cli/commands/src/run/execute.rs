@@ -44,7 +44,7 @@ use crate::shell::{FailureShells, shell_command};
 use crate::signals::{ShutdownMode, Signals};
 use crate::{machine, random, terminal};
 
-/// The maximum number of messages that wait between the coordinator and the agent in this process.
+/// The capacity of the message channels between the in-process coordinator and agent.
 const CHANNEL_CAPACITY: usize = 64;
 /// The time that a stopped step has between SIGTERM and SIGKILL, in milliseconds. Kubernetes uses
 /// the same default.
@@ -180,8 +180,8 @@ impl Session<'_> {
         Ok(exit)
     }
 
-    /// Executes one run. Saves the directories that its steps may change before it starts, and
-    /// reports the changes after it.
+    /// Executes one run. Backs up the directories that its steps may change beforehand, and reports
+    /// the changes afterwards.
     async fn run(&mut self, run: PreparedRun, is_last: bool) -> Result<Exit, Failure> {
         let backend = Arc::clone(&self.backend);
         watch::report_run(run.submission.run_id, writable_directories(&run.submission));
@@ -342,7 +342,7 @@ impl Session<'_> {
         self.local.cancel(run, mode, message).await.map_err(coordinator_failure)
     }
 
-    /// Prints what follows the events of a completed run, such as its final objects, and returns
+    /// Prints the closing output of a completed run, such as its final Tekton objects, and returns
     /// the exit code.
     fn report(
         &mut self,

@@ -16,8 +16,8 @@ use crate::signals::listen;
 /// Receives requests of other `tenon` processes to cancel a run or to approve a task.
 pub struct ExternalRequests {
     signal: Signal,
-    /// The requests that have already been processed. Requests stay in their files, so that each
-    /// one is read several times.
+    /// The requests already handled. Request files are not deleted, so this prevents handling a
+    /// request twice.
     processed: BTreeSet<String>,
 }
 

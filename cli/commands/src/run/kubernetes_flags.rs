@@ -27,8 +27,8 @@ pub fn check_flags(args: &RunArgs, server: Option<&str>) -> Result<(), Failure> 
     }
 }
 
-/// Returns whether the user has selected a Kubernetes cluster to execute the runs. Returns `None`
-/// if the command line does not decide this, because a label of the run or an agent does.
+/// Returns whether the command line selects a Kubernetes cluster to execute the runs. Returns
+/// `None` if the choice is left to a run label or to the agent.
 pub fn uses_kubernetes(args: &RunArgs, server: Option<&str>) -> Option<bool> {
     match (args.backend, server) {
         (BackendChoice::Cluster, _) => Some(true),

@@ -44,8 +44,8 @@ pub struct RunSettings {
     pub flags: FeatureFlags,
     /// The names of the Secrets in the pipeline files, and the file that contains each one.
     pub secrets: BTreeMap<String, String>,
-    /// The errors of remote references that have already been printed, so that the result of the
-    /// run does not repeat them.
+    /// The remote reference errors that were already printed, so that the run's result does not
+    /// repeat them.
     pub reported_errors: Vec<String>,
 }
 
@@ -120,10 +120,10 @@ pub fn execute_command(
     Ok(rejected.filter(|_| exit == Exit::Success).unwrap_or(exit))
 }
 
-/// Prints the errors of runs whose files are invalid, and returns the exit code of the last one.
+/// Prints the errors of invalid runs and returns the exit code of the last one.
 ///
-/// If the user has selected the runs by an event, the valid ones still start. Otherwise, or if none
-/// is valid, this function fails, so that no run starts.
+/// The valid runs only start if they were selected by an event. In all other cases, or if no run is
+/// valid, this function fails.
 fn report_invalid_runs(
     mut failures: Vec<Failure>,
     args: &RunArgs,
@@ -189,8 +189,8 @@ fn execute_requests(
     }
 }
 
-/// Returns whether the user wants to run a Pipeline or Task that is stored in the cluster. This is
-/// the case if the command line contains its name but no files, and the project does not define it.
+/// Returns whether the command refers to a Pipeline or Task stored in the cluster. This is true if
+/// it gives a name but no files, and the local project does not define that name.
 fn runs_stored_pipeline(args: &RunArgs) -> bool {
     let name = args.pipeline.as_ref().or(args.task.as_ref());
     args.files.file.is_empty() && name.is_some_and(|name| !input::may_define(name))

@@ -8,7 +8,7 @@ use super::watch::is_watched;
 use crate::exit::Exit;
 use crate::terminal;
 
-/// The commands that are printed at the very end of a run.
+/// The follow-up commands suggested to the user at the end of a run.
 #[derive(Default)]
 pub struct NextCommands {
     shell: Option<String>,
@@ -16,8 +16,8 @@ pub struct NextCommands {
 }
 
 impl NextCommands {
-    /// Selects the commands for a run that has not succeeded. `run` is its ID or name, and `flags`
-    /// is appended to the command that repeats it.
+    /// Chooses the follow-up commands to suggest after an unsuccessful run. `run` is the run's ID
+    /// or name. `flags` is appended to the suggested rerun command.
     pub fn new(exit: Exit, shell: Option<String>, run: &str, flags: &str) -> NextCommands {
         let has_failed = matches!(exit, Exit::TaskFailed | Exit::Timeout);
         // With --watch, saving a file repeats the run, and a cancelled run is already outdated.

@@ -19,7 +19,7 @@ use crate::terminal;
 
 /// The approximate amount of log output that one export request contains, in bytes.
 const BATCH_BYTES: usize = 256 << 10;
-/// The time to wait for new log lines, or before a failed export request is repeated.
+/// The delay before polling for new log lines or retrying a failed export.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Exports the log lines of a run to an OpenTelemetry backend in the background.
@@ -128,8 +128,8 @@ fn is_end(event: &StoredEvent) -> bool {
 }
 
 impl LogExport {
-    /// Waits a few seconds until all log lines are exported after the end of the run. If lines are
-    /// missing then, tells the user how many.
+    /// Waits up to a few seconds for the remaining log lines to be exported after the run. Then
+    /// reports how many were not exported, if any.
     pub async fn finish(self, state_dir: &Path) {
         let LogExport { run, state, done } = self;
         let is_done = tokio::time::timeout(EXPORT_TIMEOUT, done).await.is_ok();

@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 /// The interval at which the display checks whether a shell needs the terminal.
 const PAUSE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Decides whether the display of a run or a shell may use the terminal.
+/// A lock that hands the terminal over between a run's live display and an interactive shell.
 #[derive(Debug, Default)]
 pub struct TerminalLock {
     state: Mutex<LockState>,
@@ -76,7 +76,7 @@ impl Drop for TerminalGuard<'_> {
     }
 }
 
-/// Adds pauses to the display of a run, so that a shell can use the terminal.
+/// A run display that can be paused while a shell uses the terminal.
 pub struct PausableDisplay {
     show: Box<dyn EventDisplay + Send>,
     lock: Arc<TerminalLock>,

@@ -7,9 +7,10 @@ use tenon_intake::{PreparedRun, did_you_mean};
 use crate::exit::{Exit, Failure};
 use crate::terminal;
 
-/// Fails if no run uses a Secret from the command line, because its name is probably misspelt.
+/// Fails if a Secret given on the command line is not used by any run, because its name is probably
+/// misspelt.
 ///
-/// For Secrets from environment variables and config files, only prints a note, because they may be
+/// Unused Secrets from environment variables or config files only print a note, because they may be
 /// meant for other pipelines.
 pub fn check_unused_secrets(
     flags: &[String],
@@ -52,13 +53,13 @@ pub fn check_unused_secrets(
     Ok(())
 }
 
-/// The texts of a run in which the names of its Secrets can occur.
+/// The strings in a run's definition that may refer to a Secret by name.
 #[derive(Default)]
 struct SecretReferences {
     /// The values of fields that always contain the name of a Secret.
     secrets: Vec<String>,
-    /// All texts of the run. If it uses resolvers, any of their params can contain the name of a
-    /// Secret.
+    /// Every string in the run's definition. Needed if the run uses resolvers, because any resolver
+    /// param can name a Secret.
     texts: Vec<String>,
 }
 

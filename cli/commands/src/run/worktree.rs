@@ -7,8 +7,8 @@ use tenon_intake::directory;
 
 use crate::{input, terminal};
 
-/// If steps cannot access the Git repository of a workspace, tells the user after a failed run.
-/// Does nothing for the host backend, where steps can access more than their workspaces.
+/// After a failed run, prints a hint if a workspace's Git repository was inaccessible to the steps.
+/// Does nothing for the host backend, whose steps are not confined to their workspaces.
 pub fn explain_missing_repository(workspaces: &[String], backend: &str) {
     if backend == "host" {
         return;

@@ -19,12 +19,12 @@ use crate::exit::{Exit, Failure};
 use crate::inspect::print_output;
 use crate::{random, terminal};
 
-/// Timeout for the process that executes the run to accept or reject a decision.
+/// How long to wait for the run's process to respond to an approval decision.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The interval between checks whether that process has responded to the decision.
+/// The interval for polling the run's process for its response to an approval decision.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
-/// The roles of the user for runs of this machine. They include all permissions, because the user
-/// could also change the files directly.
+/// The roles granted to the user for local runs. They cover all permissions, because the user could
+/// edit the run's files directly anyway.
 const LOCAL_USER_ROLES: [&str; 4] = ["viewer", "submitter", "operator", "admin"];
 
 /// The decision of a user to approve or reject a task that waits for approval.
@@ -42,7 +42,7 @@ pub struct ApprovalDecision {
     time: Time,
 }
 
-/// The response to a decision, from the process that executes the run.
+/// The response of the run's process to an approval decision.
 #[derive(Debug, Serialize, Deserialize)]
 struct DecisionResponse {
     id: String,
@@ -69,8 +69,8 @@ impl ApprovalDecision {
         read_json_lines(store, run, RunFile::Words)
     }
 
-    /// Stores whether the decision was accepted, so that the `tenon` command of the user can report
-    /// it. `refused` is the reason if it was rejected.
+    /// Stores whether the approval decision was accepted, for the waiting `tenon` command to
+    /// report. `refused` is the rejection reason, if any.
     pub fn store_result(&self, store: &Store, run: RunId, refused: Option<String>) {
         let response = DecisionResponse { id: self.id.clone(), refused };
         // If this fails, the other process reports a timeout.

@@ -17,8 +17,8 @@ const ROOT_ENTRIES: [&str; 5] = [".git", ".hg", ".jj", ".tekton", "tenon.toml"];
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Project {
     directory: PathBuf,
-    /// Whether the directory contains one of the [`ROOT_ENTRIES`]. Otherwise, any directory can be
-    /// a project.
+    /// Whether the project root was identified by one of the [`ROOT_ENTRIES`], rather than being an
+    /// arbitrary directory.
     is_marked: bool,
 }
 
@@ -29,8 +29,8 @@ impl Project {
         std::env::current_dir().ok().map(|directory| Project::containing(&directory))
     }
 
-    /// Returns the project that contains a directory, which is the nearest parent with one of the
-    /// [`ROOT_ENTRIES`]. If there is none, the directory itself is the project.
+    /// Finds the project that contains `directory`. Its root is the nearest ancestor with one of
+    /// the [`ROOT_ENTRIES`], or else `directory` itself.
     pub fn containing(directory: &Path) -> Project {
         let is_root = |parent: &&Path| ROOT_ENTRIES.iter().any(|name| parent.join(name).exists());
         match directory.ancestors().find(is_root) {
@@ -44,8 +44,7 @@ impl Project {
         self.directory.display().to_string()
     }
 
-    /// Returns the root directory if a repository or a file of Tenon marks it. Otherwise returns
-    /// `None`.
+    /// Returns the project root if it contains a repository or a Tenon file, and `None` otherwise.
     pub fn marked_root(&self) -> Option<&Path> {
         self.is_marked.then_some(&self.directory)
     }

@@ -53,7 +53,7 @@ pub struct TaskState {
     pub status: Option<Status>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub matrix: Option<MatrixCell>,
-    /// The name of the step that has made the latest attempt of the task fail.
+    /// The name of the step that caused the task's latest attempt to fail.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failed_step: Option<String>,
     /// Details about the end of the failed step, such as the signal that has killed it.
@@ -249,8 +249,8 @@ impl TaskHistory {
         self.tasks
     }
 
-    /// Completes the explanations that a coordinator has returned with details from the events,
-    /// such as the status and the matrix row.
+    /// Enriches the coordinator's task explanations with details from the run's events, such as the
+    /// status and the matrix row.
     pub fn add_details(&self, tasks: Vec<TaskExplanation>) -> Vec<TaskState> {
         let complete = |explanation: TaskExplanation| {
             let known = self.by_name.get(&explanation.task_run).map(|index| &self.tasks[*index]);

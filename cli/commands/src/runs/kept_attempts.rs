@@ -19,7 +19,8 @@ use crate::protect::disk_usage;
 use crate::remote::runtime;
 use crate::run::backend::{self, BackendConfig};
 
-/// Returns how many bytes the directories take that `tenon run --keep` has kept for a run.
+/// Returns the disk usage, in bytes, of the directories that `tenon run --keep` preserved for a
+/// run.
 pub fn kept_bytes(state_dir: &Path, run: RunId) -> u64 {
     let data_dir = state_dir.join("agent");
     let prefix = format!("{}-", run.to_string().to_lowercase());
@@ -71,8 +72,8 @@ pub fn remove_kept(state_dir: &Path, store: &Store, run: RunId) -> Result<(), Fa
     })
 }
 
-/// Returns the number of the latest placement of a task attempt whose directory was kept, or 1 if
-/// there is none. An attempt gets a new placement if its agent is lost.
+/// Returns the highest placement number among a task attempt's preserved directories, or 1 if there
+/// are none. The placement number increases when an attempt is reassigned after losing its agent.
 pub fn latest_placement(state_dir: &Path, run: RunId, task_run: &str, attempt: u32) -> u32 {
     let left = find_attempts(&state_dir.join("agent"), run);
     let its = left.iter().filter(|it| it.task_run == task_run && it.attempt == attempt);

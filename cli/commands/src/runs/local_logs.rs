@@ -15,7 +15,7 @@ use tenon_reporter::logs::{Index, Records};
 
 use crate::exit::{Exit, Failure};
 
-/// The number of log records that are searched before the matches so far are printed.
+/// The number of log records to search before printing the matches found so far.
 const SEARCH_BATCH_SIZE: usize = 64;
 
 /// Reads the stored events of a run, which contain its log lines.
@@ -40,8 +40,8 @@ impl Records for RunRecords<'_> {
     }
 }
 
-/// Reads the logs of runs. Keeps the index of the log that was read last, so that further requests
-/// for it are fast.
+/// A reader for the logs of local runs. It caches the index of the most recently read log to speed
+/// up repeated requests.
 #[derive(Default)]
 pub struct LocalLogs(RefCell<Option<Index>>);
 

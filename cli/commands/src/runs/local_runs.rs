@@ -50,8 +50,8 @@ impl LocalRuns {
         StoredRequest::load(&self.store, parse_id(run)?)
     }
 
-    /// Sends a request to the process that executes a run, for example to cancel it. `put` stores
-    /// the request in a file. A signal then tells the process to read it.
+    /// Sends a request, such as a cancellation, to the process that executes a run. Calls `put` to
+    /// write the request file, then signals the process to read it.
     fn notify_process(
         &self,
         run: &Run,
@@ -128,7 +128,7 @@ impl LocalRuns {
         Ok(runs)
     }
 
-    /// Returns those of the runs that match a filter. Only reads the final objects of a run if the
+    /// Returns the runs that match `filter`. A run's final Tekton objects are only loaded if the
     /// filter needs them.
     fn admitted(&self, runs: Vec<Run>, filter: &Filter) -> Vec<Run> {
         let is_wanted = |run: &Run| {

@@ -77,8 +77,8 @@ pub trait RunSource {
     /// Returns the stored events of a run that match a query.
     fn events(&self, query: &EventQuery) -> Result<RunEvents, Failure>;
 
-    /// Changes a query so that it only returns the last `lines` lines that exist now, and all later
-    /// ones.
+    /// Restricts a query to start at the last `lines` existing lines, like `tail`. Lines added
+    /// later are still included.
     fn limit_to_last(&self, query: &mut EventQuery, lines: u64) -> Result<(), Failure>;
 
     /// Changes a query so that it only returns events at or after `time`.
@@ -127,8 +127,7 @@ pub trait RunSource {
     /// users. If it is `None`, the run is unpinned.
     fn pin(&self, run: &Run, why: Option<String>) -> Result<(), Failure>;
 
-    /// Returns the completed runs that are too old or too many according to the policy, newest
-    /// first.
+    /// Returns the completed runs that exceed the policy's age or count limit, newest first.
     fn find_removable(&self, policy: PrunePolicy) -> Result<Vec<RemovableRun>, Failure>;
 
     /// Returns the runs that [`RunSource::remove`] would remove without `force`, but removes
@@ -152,8 +151,8 @@ pub fn open(server: Option<&str>, state_dir: &Path) -> Result<Box<dyn RunSource>
 /// Selects which events of a run are read, and in which form.
 #[derive(Clone, Default)]
 pub struct EventQuery {
-    /// The run whose events are read. If it is `None`, a cluster returns the events of all runs,
-    /// and this machine those of the latest run.
+    /// The run whose events are read. `None` means all runs on a cluster, or the latest run
+    /// locally.
     pub run: Option<Run>,
     /// The namespace of the runs whose events are read. Only clusters have namespaces.
     pub namespace: String,
@@ -162,7 +161,7 @@ pub struct EventQuery {
     pub reader: EventRecipient,
 }
 
-/// Who reads the events. This determines which events a cluster sends, and in which form.
+/// The consumer of the events, which determines which events a cluster sends and in what format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum EventRecipient {
     /// A program, which needs the original JSON lines.

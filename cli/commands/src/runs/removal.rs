@@ -14,7 +14,7 @@ use crate::exit::{Exit, Failure};
 use crate::inspect::print_output;
 use crate::{age, terminal};
 
-/// A completed run that is removed, or that is only listed because it could be removed.
+/// A completed run that is a candidate for removal.
 pub struct RemovableRun {
     /// The run itself. If its stored data is unreadable, only its ID is set.
     pub run: Run,
@@ -22,8 +22,8 @@ pub struct RemovableRun {
     pub bytes: Option<u64>,
 }
 
-/// For compatibility with existing programs, the JSON object contains the data of the run twice: in
-/// its own fields, and in the field `run`.
+/// Serializes the run's fields twice, at the top level and under `run`, for compatibility with
+/// existing consumers.
 impl Serialize for RemovableRun {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         #[derive(Serialize)]

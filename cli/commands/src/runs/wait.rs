@@ -57,7 +57,7 @@ fn parse_deadline(timeout: &str) -> Result<Option<Instant>, Failure> {
     Ok(Instant::now().checked_add(Duration::from_millis(millis)))
 }
 
-/// Waits until a run ends, but at most until the time `until`. Returns the run in its latest state.
+/// Waits for a run to end or for the deadline `until` to pass. Returns the run's latest state.
 fn wait_for_end(runs: &dyn RunSource, run: &Run, until: Option<Instant>) -> Result<Run, Failure> {
     let filter = Filter { kinds: vec![Kind::RunEnd], ..Filter::default() };
     let mut events = runs.events(&EventQuery { filter, follow: true, ..EventQuery::of(run) })?;

@@ -33,8 +33,7 @@ pub use cluster_shell::find_shell_command;
 pub use on_failure::{FailureShells, check_terminal};
 pub use select_step::shell_command;
 
-/// The error code for a shell that has ended because of an error, and not because the user has
-/// closed it.
+/// The error code for a shell that ended unexpectedly rather than being closed by the user.
 const SHELL_LOST: &str = "shell/lost";
 
 /// Executes the command `tenon shell`.
@@ -65,8 +64,8 @@ pub fn execute_shell(
     std::process::exit(code)
 }
 
-/// Loads the data that is needed to create the environment of a step again. Fails if the run is
-/// still in progress.
+/// Loads the stored request of a finished run, from which a step's environment can be recreated.
+/// Fails if the run is still in progress.
 fn load_ended_run(store: &Store, run: &Summary) -> Result<StoredRequest, Failure> {
     let refuse = |why: &str| Failure::new(Exit::Usage, format!("run {} {why}", run.id));
     match run.status {

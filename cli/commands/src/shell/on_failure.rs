@@ -39,8 +39,8 @@ pub fn check_terminal(args: &OnFailureArgs, server: Option<&str>) -> Result<(), 
 pub struct FailureShells {
     /// Makes other output wait while a shell uses the terminal.
     pub terminal: Arc<TerminalLock>,
-    /// Is cancelled when the user cancels the run. An open shell is then closed, and no other one
-    /// is opened.
+    /// A token that is cancelled when the user cancels the run. This closes any open shell and
+    /// prevents new ones.
     pub cancelled: CancellationToken,
     turn: Mutex<()>,
 }

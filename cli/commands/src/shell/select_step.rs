@@ -20,7 +20,8 @@ pub struct SelectedStep<'a> {
     pub task_run: &'a TaskRun,
     /// The name of the task in its Pipeline.
     pub task: &'a str,
-    /// Which attempt of the task contains the step, starting with 1. Each retry is a new attempt.
+    /// The number of the task attempt that the step belongs to, starting at 1. Each retry is a new
+    /// attempt.
     pub attempt: u32,
     pub step: String,
     /// The exit code with which the step has ended. `None` if the step did not run.
@@ -28,11 +29,10 @@ pub struct SelectedStep<'a> {
 }
 
 impl<'a> SelectedStep<'a> {
-    /// Selects a TaskRun in progress that stops at breakpoints. Returns `None` if it has no
-    /// breakpoints.
+    /// Selects the latest attempt of a running TaskRun that has breakpoints. Returns `None` if it
+    /// has no breakpoints.
     ///
-    /// Selects the last attempt. The step can remain empty, because the agent knows which step has
-    /// stopped.
+    /// The step name may be left empty, because the agent knows which step is paused.
     pub fn at_breakpoint(objects: &'a [Object], args: &ShellArgs) -> Option<SelectedStep<'a>> {
         let task_run = task_runs(objects).next()?;
         task_run.spec.debug.as_ref()?;
@@ -68,7 +68,7 @@ impl fmt::Display for SelectedStep<'_> {
     }
 }
 
-/// Returns the name that a task has in its Pipeline. A TaskRun without a Pipeline has its own name.
+/// Returns a TaskRun's task name in its Pipeline, or its own name if it is a standalone TaskRun.
 fn task_name(task_run: &TaskRun) -> &str {
     let metadata = &task_run.metadata;
     metadata.labels.get(PIPELINE_TASK_LABEL).unwrap_or(&metadata.name)
@@ -81,8 +81,7 @@ fn step_exit_code(step: &StepState) -> Option<i32> {
     ran.then_some(terminated.exit_code)
 }
 
-/// Returns the step that has made an attempt of a task fail, or `None` if the attempt has not
-/// failed.
+/// Returns the step that caused a task attempt to fail, or `None` if the attempt did not fail.
 fn find_failed_step(status: &TaskRunStatus) -> Option<&StepState> {
     let counts = |step: &&StepState| {
         let is_other = matches!(&*step.termination_reason, "Continued" | "TaskRunCancelled");
@@ -92,7 +91,7 @@ fn find_failed_step(status: &TaskRunStatus) -> Option<&StepState> {
     status.steps.iter().find(counts).filter(|_| has_failed)
 }
 
-/// Returns the last step of an attempt that has run, or `None` if none has.
+/// Returns the last step that ran in a task attempt, or `None` if no step ran.
 fn find_last_step(status: &TaskRunStatus) -> Option<&StepState> {
     status.steps.iter().rfind(|step| step_exit_code(step).is_some())
 }

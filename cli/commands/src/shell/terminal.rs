@@ -14,10 +14,10 @@ use tokio::sync::mpsc;
 use crate::signals::listen;
 use crate::terminal;
 
-/// The maximum number of messages that wait in each direction between the terminal and the shell.
+/// The capacity of each channel between the terminal and the shell, in messages.
 const CHANNEL_CAPACITY: usize = 16;
 
-/// Returns whether a user types the input and reads the output, because both are terminals.
+/// Returns whether both stdin and stdout are terminals.
 pub fn is_interactive() -> bool {
     io::stdin().is_terminal() && io::stdout().is_terminal()
 }
@@ -134,8 +134,8 @@ fn wait_for_input(unwanted: &PipeReader) -> bool {
     }
 }
 
-/// Switches the terminal to raw mode, in which it forwards each key unchanged to the shell. The
-/// previous mode returns when this value is dropped.
+/// A guard that puts the terminal in raw mode, so that keys reach the shell unchanged. Dropping it
+/// restores the previous mode.
 struct RawMode(libc::termios);
 
 impl RawMode {

@@ -31,7 +31,8 @@ pub(super) fn detect_rust(project: &Project<'_>, _: &mut Vec<Note>) -> Option<Re
     Some(recipe)
 }
 
-/// Returns a command that installs a component which the official Rust image lacks.
+/// Returns a shell command that installs a rustup component if `command` is missing from the Rust
+/// image.
 pub(super) fn add_rust_component(command: &str, component: &str) -> String {
     format!("{command} --version >/dev/null 2>&1 || rustup component add {component}")
 }

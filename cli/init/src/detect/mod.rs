@@ -23,7 +23,7 @@ use task_runner::TaskRunner;
 /// The image and the commands that build and test the code of one language.
 #[derive(Default)]
 struct Recipe {
-    /// The file by which the language was detected.
+    /// The project file that identified the language.
     file: &'static str,
     language: Option<Language>,
     image: String,
@@ -32,14 +32,14 @@ struct Recipe {
     env: Vec<(&'static str, String)>,
     /// A step that fetches a tool from another image.
     first_step: Option<Step>,
-    /// Commands at the start of the steps `build`, `test` and `lint`.
+    /// Setup commands that are prepended to the `build`, `test` and `lint` steps.
     activate: Vec<String>,
     install: Vec<String>,
     build: Vec<String>,
     test: Vec<String>,
     lint: Vec<String>,
-    /// The steps whose commands the project defines itself, for example in `package.json`. A
-    /// Makefile does not replace them.
+    /// The steps whose commands the project defines explicitly, for example in `package.json`.
+    /// Makefile targets do not override them.
     declared: Vec<&'static str>,
 }
 
@@ -52,7 +52,7 @@ impl Recipe {
 
 type Detector = fn(&Project<'_>, &mut Vec<Note>) -> Option<Recipe>;
 
-/// The name of the task, the name for users, and the detector of each kind of project.
+/// The supported project types, as `(task name, display name, detection function)`.
 const DETECTORS: [(&str, &str, Detector); 9] = [
     ("rust", "Rust", compiled::detect_rust),
     ("python", "Python", python::detect),
@@ -65,8 +65,8 @@ const DETECTORS: [(&str, &str, Detector); 9] = [
     ("dockerfile", "a container image", dockerfile::detect),
 ];
 
-/// Creates a pipeline from the build files of a project. Subdirectories are searched only if the
-/// top directory has no build file of a language.
+/// Generates a pipeline from a project's build files. Subdirectories are only searched if the root
+/// has no language-specific build file.
 pub fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Pipeline {
     let mut pipeline = Pipeline::default();
     add_tasks(project, "", &mut pipeline, notes);
@@ -169,8 +169,8 @@ fn note_at(
     Note { file: project.full_path(file), line, code, message }
 }
 
-/// Returns the version that the project pins, or else a release that satisfies the constraint from
-/// `file`. Returns `None` if the default version applies.
+/// Selects the language version: the project's pinned version, or else a release that satisfies the
+/// constraint in `file`. Returns `None` to use the default version.
 fn select_version(
     project: &Project<'_>,
     language: Language,

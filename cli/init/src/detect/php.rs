@@ -10,7 +10,7 @@ const INCLUDED_EXTENSIONS: &str = "ctype curl date dom fileinfo filter hash icon
     mbstring mysqlnd openssl pcre pdo pdo_sqlite phar posix random readline reflection session \
     simplexml sodium spl sqlite3 tokenizer xml xmlreader xmlwriter zlib";
 
-/// Linters, each with its package, the start of the name of its configuration file, and a command.
+/// The supported PHP linters, as `(package, config file name prefix, command)`.
 const LINTERS: [(&str, &str, &str); 4] = [
     ("phpstan/phpstan", "phpstan.", "vendor/bin/phpstan analyse --no-progress"),
     ("vimeo/psalm", "psalm.xml", "vendor/bin/psalm"),

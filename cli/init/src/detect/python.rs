@@ -12,7 +12,7 @@ const VIRTUAL_ENV: &str = "/workspace/venv";
 /// The usual names of extras, dependency groups and requirements files for development.
 const DEVELOPMENT_NAMES: [&str; 8] =
     ["dev", "develop", "development", "test", "tests", "testing", "lint", "typing"];
-/// Tools that are installed from PyPI if a command starts them.
+/// The Python tools that are installed from PyPI when a command uses them.
 const TOOLS: [&str; 12] = [
     "pytest", "tox", "nox", "ruff", "flake8", "black", "isort", "mypy", "pylint", "coverage", "uv",
     "poetry",
@@ -84,7 +84,7 @@ fn lookup<'a>(settings: &'a Value, path: &str) -> Option<&'a Value> {
     path.split('.').try_fold(settings, |value, key| value.get(key))
 }
 
-/// Returns the keys of a table that are usual names for development dependencies.
+/// Returns the keys of `table` that conventionally name development dependencies.
 fn development_keys(settings: &Value, table: &str) -> Vec<&'static str> {
     let is_present = |name: &&str| lookup(settings, &format!("{table}.{name}")).is_some();
     DEVELOPMENT_NAMES.into_iter().filter(is_present).collect()

@@ -10,7 +10,8 @@ use crate::{Note, shell};
 
 pub const MAKEFILES: [&str; 3] = ["GNUmakefile", "Makefile", "makefile"];
 const JUSTFILES: [&str; 3] = ["justfile", "Justfile", ".justfile"];
-/// Programs that the images lack and that Debian's packages cannot provide to a step.
+/// Programs that are unavailable to steps: the images lack them, and Debian packages cannot provide
+/// them.
 const UNAVAILABLE_PROGRAMS: [&str; 7] =
     ["docker", "docker-compose", "podman", "golangci-lint", "staticcheck", "hadolint", "nix"];
 
@@ -64,7 +65,8 @@ impl TaskRunner {
         commands
     }
 
-    /// Replaces the default commands of a recipe with the targets of this file.
+    /// Replaces a language's default commands with the matching targets of this Makefile or
+    /// justfile.
     pub(super) fn apply(&self, recipe: &mut Recipe, notes: &mut Vec<Note>) {
         let steps: [(&str, &[&str], &mut Vec<String>); 3] = [
             ("build", &["build"], &mut recipe.build),

@@ -19,9 +19,9 @@ pub struct Job {
     pub location: Location,
     /// The jobs that must succeed first. If one of them is disabled, this job is disabled too.
     pub needs: Vec<String>,
-    /// The jobs that must end first if they run at all.
+    /// The jobs that must finish before this one, unless they are not run.
     pub after: Vec<String>,
-    /// The reason why the job must not run by default, as a clause that can follow "because".
+    /// Why the job is disabled by default, phrased to follow the word "because".
     pub disabled: Option<String>,
     /// One entry for each combination of the matrix. Empty if the job cannot be translated.
     pub variants: Vec<Variant>,
@@ -30,7 +30,8 @@ pub struct Job {
 /// The translation of a job for one combination of its matrix.
 #[derive(Debug)]
 pub struct Variant {
-    /// The values of the combination, from which the name of a separate task is derived.
+    /// The matrix values of this variant. They are used to name its task if it needs a separate
+    /// one.
     pub values: Vec<String>,
     /// The values of the params to which `task` refers.
     pub params: Params,
@@ -51,8 +52,10 @@ impl Variant {
     }
 }
 
-/// Returns a reference to a param for a value from a matrix, and adds the param to `params`. A
-/// value that needs quotes in a script is returned unchanged, and thus results in a separate task.
+/// Adds a matrix value to `params` and returns a reference to that param.
+///
+/// A value that would need shell quoting is returned unchanged instead, which gives its combination
+/// a separate task.
 pub fn to_param(name: &str, value: &str, params: &mut Params) -> String {
     let is_plain = value.chars().all(|c| c.is_ascii_alphanumeric() || " ._-+=:,/@".contains(c));
     let mut name = to_name(name, "value");
@@ -144,14 +147,15 @@ pub fn create_pipeline(files: &[Vec<Job>], notes: &mut Vec<Note>) -> Pipeline {
     pipeline
 }
 
-/// Returns the ancestors of a job that no other of its ancestors waits for.
+/// Returns a job's direct dependencies, omitting those already implied by another dependency.
 fn direct_ancestors(ancestors: &BTreeSet<String>, added: &[AddedJob<'_>]) -> Vec<String> {
     let jobs = added.iter().filter(|job| job.tasks.iter().any(|task| ancestors.contains(task)));
     let indirect: BTreeSet<&String> = jobs.flat_map(|job| &job.ancestors).collect();
     ancestors.iter().filter(|task| !indirect.contains(task)).cloned().collect()
 }
 
-/// Records the origin of a task, and disables the task if there is a reason.
+/// Records which CI job a task was imported from. If `disabled` holds a reason, also disables the
+/// task.
 fn describe_task(
     task: &mut Task,
     job: &Job,
@@ -176,7 +180,7 @@ fn describe_task(
     });
 }
 
-/// Returns the name of a job's task. It starts with the name of the file if another file has a job
+/// Returns the task name for a job. It is prefixed with the file name if another file has a job
 /// with the same ID.
 fn base_name(job: &Job, files: &[Vec<Job>]) -> String {
     let namesakes = files.iter().flatten().filter(|it| it.id == job.id && !it.variants.is_empty());
@@ -186,7 +190,8 @@ fn base_name(job: &Job, files: &[Vec<Job>]) -> String {
     to_name(&if is_ambiguous { format!("{stem} {}", job.id) } else { job.id.clone() }, "job")
 }
 
-/// Creates one task for each group of variants that differ only in their params and their image.
+/// Merges a job's matrix variants into tasks. Variants that differ only in params and image share
+/// one task.
 fn merge_variants(name: &str, variants: &[Variant]) -> Vec<Task> {
     let mut groups: Vec<(Task, Vec<&Variant>)> = Vec::new();
     for variant in variants {
@@ -219,7 +224,7 @@ fn merge_variants(name: &str, variants: &[Variant]) -> Vec<Task> {
     tasks.collect()
 }
 
-/// Replaces the params that have the same value in all combinations with that value.
+/// Inlines each param that has the same value in all matrix combinations.
 fn inline_constant_params(task: &mut Task) {
     for (name, value) in task.matrix.first().cloned().unwrap_or_default() {
         if task.matrix.iter().all(|params| params.get(&name) == Some(&value)) {

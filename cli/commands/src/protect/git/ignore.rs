@@ -10,8 +10,7 @@ use tenon_blobs::Ignore;
 
 use super::repository::Repository;
 
-/// The rules for ignored files in all directories that were queried so far, so that each directory
-/// is read only once.
+/// A cache of Git ignore rules by directory, so that each directory is read only once.
 #[derive(Default)]
 pub struct IgnoreRules(HashMap<PathBuf, Arc<DirectoryRules>>);
 
@@ -44,8 +43,8 @@ impl IgnoreRules {
         path.parent().is_some_and(|parent| self.rules_for(parent).tracks(path))
     }
 
-    /// Makes the `.gitignore` files in a directory decide which of its files are ignored, even if
-    /// the directory is outside a repository, or if Git ignores the whole directory.
+    /// Treats `path` as a root for ignore rules. Its `.gitignore` files then apply even if it is
+    /// outside a repository or is itself ignored by Git.
     pub fn add_top_directory(&mut self, path: &Path) {
         let rules = self.rules_for(path);
         if rules.repository.is_some() && !rules.is_ignored {

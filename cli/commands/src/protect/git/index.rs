@@ -6,7 +6,7 @@
 /// device, inode, mode, owner and size of a file.
 const METADATA_BYTES: usize = 40;
 
-/// The bit in the flags of an index entry which shows that two more bytes of flags follow.
+/// The flag bit of a Git index entry that indicates two additional bytes of flags.
 const EXTENDED_FLAG: u16 = 0x4000;
 
 /// Returns the paths of all files that Git tracks, sorted by bytes. `index` is the content of

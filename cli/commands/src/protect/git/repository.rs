@@ -13,8 +13,8 @@ use super::index::tracked_paths;
 pub struct Repository {
     /// The top directory of the working tree, which contains `.git`.
     pub root: PathBuf,
-    /// The patterns of ignored files that apply to the whole repository, from each file that
-    /// defines them. The first file with a matching pattern decides.
+    /// The repository-wide ignore patterns, with one set per file that defines them. The first set
+    /// with a match takes precedence.
     pub excludes: Vec<Ignore>,
     /// The paths of all files that Git tracks, relative to `root`, sorted.
     tracked: Vec<Vec<u8>>,
@@ -66,8 +66,8 @@ impl Repository {
     }
 }
 
-/// Returns the path of the user's own file with patterns of ignored files. This is the setting
-/// `core.excludesFile`, or Git's default path.
+/// Returns the path of the user's global Git ignore file: `core.excludesFile` if set, or else Git's
+/// default.
 fn find_excludes_file(repository: &Path) -> Option<PathBuf> {
     let home = std::env::var_os("HOME").map(PathBuf::from);
     let config = std::env::var_os("XDG_CONFIG_HOME").filter(|it| !it.is_empty()).map(PathBuf::from);

@@ -11,21 +11,22 @@ use std::time::Duration;
 
 use super::file_state::FileChange;
 
-/// The maximum number of consecutive runs that changes of unknown origin can start.
+/// The maximum number of consecutive runs triggered by file changes that may have come from the
+/// steps rather than the user.
 const MAX_CONSECUTIVE_RUNS: u32 = 50;
-/// The maximum number of consecutive runs that files with the origin [`FileOrigin::Unknown`] can
-/// cancel. A build may write many such files, one after the other.
+/// The maximum number of consecutive runs cancelled by changes to [`FileOrigin::Unknown`] files.
+/// This is limited because a build may write many such files in sequence.
 const MAX_UNKNOWN_CANCELS: u32 = 2;
-/// Two changes happen at the same point of their runs if their times since the start differ by at
-/// most one third plus this duration.
+/// The fixed tolerance for deciding that a file changed at the same point in two runs. One third of
+/// the longer elapsed time is added to it.
 const TIME_TOLERANCE: Duration = Duration::from_millis(500);
 
-/// The evidence about who writes a file.
+/// The best guess at whether the user or a step writes a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FileOrigin {
     /// The user has saved the file while no step could write it.
     Edited,
-    /// Git tracks the file, or a complete run has not written it.
+    /// A probable source file: Git tracks it, or a run has completed without writing it.
     Source,
     /// The file existed before the first run, and no run has completed yet.
     Unknown,
@@ -34,8 +35,10 @@ enum FileOrigin {
 }
 
 impl FileOrigin {
-    /// Returns how many consecutive runs are cancelled when a file with this origin changes. The next
-    /// change lets its run finish before a new one starts. After that, the file counts as an output.
+    /// Returns how many runs in a row a file with this origin may cancel by changing.
+    ///
+    /// The next change waits for the run to finish before starting a new one. After that, the file
+    /// is treated as build output.
     fn cancel_limit(self) -> u32 {
         match self {
             FileOrigin::Edited => 8,
@@ -49,14 +52,15 @@ impl FileOrigin {
 /// The changes of one file during the recent runs.
 struct ChangeHistory {
     origin: FileOrigin,
-    /// The number of consecutive runs during which the file has changed at about the same point.
+    /// The number of consecutive runs in which the file changed at about the same time after the
+    /// start.
     repeats: u32,
     /// The number of the latest run during which the file has changed.
     last_run: u64,
-    /// The time between the start of that run and the first change of the file.
+    /// How long after the start of run `last_run` the file first changed.
     elapsed: Duration,
     is_binary: bool,
-    /// Whether changes of the file during a run are ignored.
+    /// Whether the file is treated as build output, so that its changes during a run are ignored.
     is_output: bool,
 }
 
@@ -76,9 +80,10 @@ pub enum RunEnd {
 pub struct ChangeSummary {
     /// The files whose changes require a new run.
     pub changed: BTreeSet<PathBuf>,
-    /// The files that count as outputs of the steps from now on.
+    /// The files newly classified as build output.
     pub new_outputs: BTreeSet<PathBuf>,
-    /// Whether so many runs have followed each other that no further one should start.
+    /// Whether the runs appear to be triggering each other in a loop, so that no new run should
+    /// start.
     pub is_looping: bool,
 }
 
@@ -87,7 +92,8 @@ pub struct ChangeSummary {
 pub struct ChangeClassifier {
     /// The number of the current run.
     run: u64,
-    /// The number of consecutive runs that changes of unknown origin have started.
+    /// The number of consecutive runs triggered by changes that may have come from the steps rather
+    /// than the user.
     consecutive_runs: u32,
     has_completed_run: bool,
     /// The directories in which the steps of the current run can write.
@@ -95,9 +101,10 @@ pub struct ChangeClassifier {
     edited: HashSet<PathBuf>,
     /// The files that have appeared during a run.
     created: HashSet<PathBuf>,
-    /// The histories of files, by the result of [`ChangeClassifier::history_key`].
+    /// The change history of each file, keyed by [`ChangeClassifier::history_key`].
     histories: HashMap<PathBuf, ChangeHistory>,
-    /// The changes that start a new run after the current one, unless they are reverted until then.
+    /// The changes that will trigger a new run once the current one ends, unless they are reverted
+    /// first.
     deferred: BTreeMap<PathBuf, FileChange>,
     summary: ChangeSummary,
 }
@@ -114,7 +121,7 @@ impl ChangeClassifier {
         self.writable.extend(directories);
     }
 
-    /// Records a change that no step can have made.
+    /// Records a file change that was certainly made by the user and not by a step.
     pub fn record_edit(&mut self, change: &FileChange) {
         self.consecutive_runs = 0;
         // Users also delete outputs, or create them by running a build themselves.
@@ -142,7 +149,7 @@ impl ChangeClassifier {
         !self.summary.changed.is_empty()
     }
 
-    /// Records a change that either the user or a step has made.
+    /// Records a file change that could have been made by either the user or a step.
     fn record_uncertain(&mut self, change: FileChange, elapsed: Duration) {
         let origin = self.find_origin(&change);
         if change.before.is_none() && origin == FileOrigin::Generated {
@@ -202,8 +209,10 @@ impl ChangeClassifier {
         }
     }
 
-    /// Returns the key for the history of a file. Steps often put a time or a random number into the
-    /// names of new files. Therefore, the key of such a file has a `*` for each word with a digit.
+    /// Returns the key under which a file's change history is stored.
+    ///
+    /// For files created during a run, each word with a digit becomes `*`, because steps often put
+    /// timestamps or random numbers in file names.
     fn history_key(&self, path: &Path) -> PathBuf {
         if self.created.contains(path) { mask_numbers(path) } else { path.to_owned() }
     }
@@ -233,7 +242,7 @@ impl ChangeClassifier {
     }
 }
 
-/// Replaces each word of a path that contains a digit by `*`.
+/// Replaces every word that contains a digit with `*` in a path.
 fn mask_numbers(path: &Path) -> PathBuf {
     let text = path.to_string_lossy();
     let words = text.split_inclusive(|c: char| !c.is_alphanumeric());
@@ -249,7 +258,8 @@ mod tests {
     use super::super::file_state::FileState;
     use super::*;
 
-    /// A project in which steps and the user write files. Each write has a new content.
+    /// A simulated project in which steps and the user write files. Every write has different
+    /// content.
     #[derive(Default)]
     struct Project {
         classifier: ChangeClassifier,

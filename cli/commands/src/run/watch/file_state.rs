@@ -49,7 +49,7 @@ impl FileState {
         FileState { hash: Some(ChunkId::of(&content)), is_binary: content.contains(&0), ..state }
     }
 
-    /// Returns whether two states describe the same content and the same permission to execute it.
+    /// Returns whether two file states have the same content and executable bit.
     pub fn is_same(&self, other: &FileState) -> bool {
         self.is_executable == other.is_executable
             && match (self.hash, other.hash) {
@@ -72,7 +72,8 @@ pub struct FileChange {
 }
 
 impl FileChange {
-    /// Returns false if the file was only written again with the same content.
+    /// Returns whether the file really changed, as opposed to being rewritten with the same
+    /// content.
     pub fn is_modified(&self) -> bool {
         match (&self.before, &self.after) {
             (Some(before), Some(after)) => !before.is_same(after),

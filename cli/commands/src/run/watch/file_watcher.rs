@@ -18,9 +18,10 @@ use super::file_state::{FileChange, FileState};
 use super::watched_paths::{WatchedPaths, affects_rules};
 use crate::exit::{Exit, Failure};
 
-/// Changes are reported after this time without further events, so that a burst causes only one run.
+/// The debounce period. Changes are reported once no event has arrived for this long, so that a
+/// burst triggers only one run.
 const QUIET_PERIOD: Duration = Duration::from_millis(50);
-/// The maximum time between an event and the report of its change, if events keep arriving.
+/// The maximum delay before a change is reported, even if new events keep arriving.
 const MAX_DELAY: Duration = Duration::from_secs(2);
 /// The maximum number of bytes that are read to compute hashes in one scan. Further files are compared
 /// by their size and modification time.
@@ -37,7 +38,8 @@ const WATCHED_EVENTS: WatchMask = WatchMask::CLOSE_WRITE
 pub struct FileWatcher {
     inotify: AsyncFd<Inotify>,
     paths: WatchedPaths,
-    /// The directories that are watched because they contain an input.
+    /// The parent directories that are watched to detect when an input of the run is created or
+    /// replaced.
     parents: BTreeSet<PathBuf>,
     watches: BTreeMap<PathBuf, WatchDescriptor>,
     directories: HashMap<WatchDescriptor, PathBuf>,
@@ -46,9 +48,9 @@ pub struct FileWatcher {
     marked: BTreeSet<PathBuf>,
     /// Whether all files must be examined, because events were lost or the ignore rules have changed.
     needs_rescan: bool,
-    /// The times of the first and the last event that have not been examined yet.
+    /// The times of the first and last file events in the current, unprocessed burst.
     burst: Option<(Instant, Instant)>,
-    /// The number of bytes that the current scan may still read.
+    /// The remaining budget for hashing file contents in the current scan, in bytes.
     bytes_left: u64,
 }
 
@@ -89,7 +91,8 @@ impl FileWatcher {
         self.paths.reload_rules();
     }
 
-    /// Watches further files and directories. Their current files do not count as changes.
+    /// Adds files and directories to the watch list. Files that already exist there are not
+    /// reported as changes.
     pub fn add_paths(&mut self, roots: &[PathBuf]) -> Result<(), Failure> {
         let known = self.paths.roots();
         if self.paths.add_roots(roots.to_vec()) {
@@ -148,7 +151,7 @@ impl FileWatcher {
         Ok(changes)
     }
 
-    /// Reads all queued events, and marks their paths.
+    /// Reads all queued inotify events and marks the affected paths for checking.
     fn read_events(&mut self) -> Result<(), Failure> {
         let mut buffer = [0; 16 << 10];
         loop {
@@ -224,8 +227,10 @@ impl FileWatcher {
         Ok(())
     }
 
-    /// Updates the known state of a file. Returns a change if the file was written, even with the
-    /// same content. If the file `has_event`, it is read even if its modification time is the same.
+    /// Updates the known state of a file. Returns a change if the file was written, even with
+    /// identical content.
+    ///
+    /// If `has_event` is true, the file is read even if its modification time is unchanged.
     fn compare_file(
         &mut self,
         path: &Path,

@@ -13,13 +13,14 @@ use crate::terminal;
 
 /// The number of recent runs that are always kept.
 const KEPT_RUNS: usize = 10;
-/// The number of older runs that are kept because files were changed or deleted during them. The
-/// user may need these runs to restore the files.
+/// The number of older runs to keep if files changed during them. The user may need their backups
+/// to restore those files.
 const KEPT_RUNS_WITH_CHANGES: usize = 100;
-/// The number of runs that are removed together, because each removal compacts the saved files.
+/// The batch size for removing old runs. Removals are batched because each one compacts the backup
+/// store.
 const BATCH_SIZE: usize = 5;
 
-/// The runs that this command has started on this machine, and that still exist.
+/// Tracks the local runs started by `tenon run --watch`, so that old ones can be removed.
 pub struct HistoryLimit {
     state_dir: PathBuf,
     /// The most recent runs, oldest first.

@@ -63,8 +63,8 @@ pub fn watch_files(
     })
 }
 
-/// Returns the note that a run shows when it receives a signal. With `--watch`, the first signal
-/// usually comes from a changed file, and not from Ctrl-C.
+/// Returns the message that a run prints when it receives a signal in `--watch` mode. There, the
+/// first signal usually means that a file changed, not that the user pressed Ctrl-C.
 pub fn signal_note(mode: ShutdownMode) -> &'static str {
     match mode {
         ShutdownMode::Cancel if is_watched() => "cancelling the run; its finally tasks still run",

@@ -18,7 +18,7 @@ pub struct RunProcess {
     child: Child,
     started: Instant,
     reports: UnixStream,
-    /// The bytes of a report whose line is not complete yet.
+    /// The buffer for a partially received report line.
     received: Vec<u8>,
     /// The number of signals that were sent to the process.
     signals: u8,
@@ -63,7 +63,8 @@ impl RunProcess {
         self.started.elapsed()
     }
 
-    /// Asks the process to end its run. Does nothing if this mode has already been requested.
+    /// Asks the child process to shut down in the given mode. Does nothing if that mode was already
+    /// requested.
     pub fn shut_down(&mut self, mode: ShutdownMode) {
         let needed = match mode {
             ShutdownMode::Cancel => 1,

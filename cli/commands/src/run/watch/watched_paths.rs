@@ -12,9 +12,9 @@ use crate::runs::Project;
 
 /// The directories in which version control systems store their data.
 const REPOSITORY_NAMES: [&str; 4] = [".git", ".hg", ".jj", ".svn"];
-/// The beginnings of the names of lock files and temporary files of editors.
+/// The file name prefixes of editors' lock files and temporary files.
 const EDITOR_PREFIXES: [&str; 3] = [".#", ".goutputstream-", ".~lock."];
-/// The endings of the names of backup files, swap files and temporary files of editors.
+/// The file name suffixes of editors' backup, swap and temporary files.
 const EDITOR_SUFFIXES: [&str; 9] =
     ["~", "#", ".swp", ".swo", ".swx", ".kate-swp", "___jb_tmp___", "___jb_old___", ".DS_Store"];
 
@@ -45,7 +45,8 @@ pub fn find_inputs(args: &RunArgs) -> Vec<PathBuf> {
     paths.iter().filter_map(|path| resolve(path)).collect()
 }
 
-/// Converts a path to an absolute path without symbolic links. Its last parts do not need to exist.
+/// Makes a path absolute and resolves its symbolic links. Trailing path components do not need to
+/// exist.
 fn resolve(path: &Path) -> Option<PathBuf> {
     let path = std::path::absolute(path).ok()?;
     path.canonicalize().ok().or_else(|| Some(resolve(path.parent()?)?.join(path.file_name()?)))
@@ -86,8 +87,8 @@ impl WatchedPaths {
         self.roots.iter().cloned().collect()
     }
 
-    /// Returns the directories that must be watched to notice that an input is created or replaced:
-    /// the parent of each input, and the further parents inside the working directory.
+    /// Returns the directories to watch in order to detect when an input is created or replaced.
+    /// These are each input's parent and any further ancestors inside the working directory.
     pub fn parents(&self) -> BTreeSet<PathBuf> {
         let here = std::env::current_dir().unwrap_or_default();
         let parents = self.roots.iter().flat_map(|root| {
@@ -105,7 +106,7 @@ impl WatchedPaths {
         }
     }
 
-    /// Returns whether a file or directory is watched, provided that its parent directory is.
+    /// Returns whether `path` should be watched, assuming that its parent directory is watched.
     pub fn includes(&mut self, path: &Path, is_directory: bool) -> bool {
         if self.roots.contains(path) {
             return true;

@@ -8,13 +8,13 @@ use crate::import::yaml::Node;
 use crate::project::is_inside;
 use crate::shell;
 
-/// Directories of package managers whose downloads are already in the workspace `cache`.
+/// Package manager cache directories that the `cache` workspace already covers.
 const CACHED_DIRECTORIES: [&str; 7] =
     ["~/.npm", "~/.cache", "~/.cargo", "~/.m2", "~/.gradle", "~/go/pkg", "~/.composer"];
 
-/// The translation of a step with `uses`.
+/// The result of translating a GitHub Actions `uses` step.
 pub enum Action {
-    /// Commands, each in a single line, that prepare later steps or store their files.
+    /// Single-line shell commands that set up later steps or store their files.
     Setup(Vec<String>),
     /// A command that checks or builds the project.
     Run(String),

@@ -13,10 +13,10 @@ use crate::import::yaml::Node;
 use crate::pipeline::EnvValue;
 use crate::{Note, shell};
 
-/// The kind of text into which the results of expressions are inserted.
+/// The context into which a GitHub Actions expression is expanded.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Target {
-    /// A value that the translation itself needs, such as a version.
+    /// A value that must be known at import time, such as a version.
     Constant,
     /// A text that can refer to params, but not to shell variables.
     Text,
@@ -30,7 +30,7 @@ pub enum Target {
 pub struct UnknownExpression(pub String);
 
 impl UnknownExpression {
-    /// Returns the problem as a clause that can follow "because".
+    /// Describes why the expression cannot be translated, phrased to follow the word "because".
     pub fn reason(&self) -> String {
         let expression = self.0.trim().trim_start_matches("${{").trim_end_matches("}}");
         let words: Vec<&str> = expression.split_whitespace().collect();
@@ -38,7 +38,7 @@ impl UnknownExpression {
     }
 }
 
-/// The translation of a job for one combination of its matrix.
+/// The state for translating a GitHub Actions job for one matrix combination.
 pub struct JobContext<'a> {
     pub workflow: &'a Workflow<'a>,
     pub id: &'a str,
@@ -46,13 +46,15 @@ pub struct JobContext<'a> {
     pub matrix: Json,
     pub script: JobScript,
     pub notes: Vec<Note>,
-    /// The environment variables whose values are known. All others are read when the script runs.
+    /// The environment variables whose values are known at import time. All others are read when
+    /// the script runs.
     pub env: BTreeMap<String, String>,
     /// The IDs of the translated steps whose outputs are available as shell variables.
     pub steps: Vec<String>,
     /// Commands that run after the last step.
     pub final_commands: Vec<String>,
-    /// While a condition is evaluated: whether an earlier step is assumed to have failed.
+    /// Whether to assume that an earlier step failed. Only set while an `if` condition is being
+    /// evaluated.
     has_failed: Option<bool>,
 }
 
@@ -76,7 +78,7 @@ impl<'a> JobContext<'a> {
         self.notes.push(node.location.note(code, message));
     }
 
-    /// Evaluates the value of `if`, for the case that an earlier step has or has not failed.
+    /// Evaluates an `if` condition. `has_failed` is whether to assume that an earlier step failed.
     pub fn condition(&mut self, condition: &str, has_failed: bool) -> Value {
         let expression = match split_template(condition.trim()) {
             Some(("", expression, "")) => expression,
@@ -92,7 +94,8 @@ impl<'a> JobContext<'a> {
         value
     }
 
-    /// Returns the value of a key with its expressions replaced, if all of them are constant.
+    /// Returns the value of `key` with its expressions expanded, or `None` if any of them is not
+    /// constant.
     pub fn constant(&mut self, node: &Node, key: &str) -> Option<String> {
         self.expand(node.text_of(key)?, Target::Constant).ok()
     }
@@ -129,14 +132,14 @@ impl<'a> JobContext<'a> {
         Ok(result + &literal(rest))
     }
 
-    /// Returns a shell word for a text with expressions.
+    /// Converts text with `${{ … }}` expressions to a single shell word.
     pub fn word(&mut self, text: &str) -> Result<String, UnknownExpression> {
         let escaped = self.expand(text, Target::Quoted)?;
         Ok(if shell::quote(&escaped) == escaped { escaped } else { format!("\"{escaped}\"") })
     }
 
-    /// Returns commands that export the variables in the field `env` of a workflow, job or step.
-    /// With `is_global`, variables with simple values are added to the task instead.
+    /// Returns shell commands that export the `env` variables of a workflow, job or step. If
+    /// `is_global` is true, variables with simple values are set on the task instead.
     pub fn export_env(&mut self, owner: &Node, is_global: bool) -> Vec<String> {
         let mut commands = Vec::new();
         if let Some(node) = owner.get("env").filter(|node| node.text().is_some()) {
@@ -175,7 +178,8 @@ impl<'a> JobContext<'a> {
         commands
     }
 
-    /// Returns whether the script already exports a variable, and thus overrides that of the task.
+    /// Returns whether the script already exports the variable `name`, which overrides the task's
+    /// value.
     fn is_exported(&self, name: &str) -> bool {
         self.script.lines.iter().any(|line| line.starts_with(&format!("export {name}=")))
     }

@@ -15,9 +15,9 @@ const MAX_TEXT_LENGTH: usize = 1 << 16;
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
     Known(Json),
-    /// The value of this shell variable when the script runs.
+    /// A value that is read from the named shell variable at run time.
     Variable(String),
-    /// True if this shell command succeeds.
+    /// A boolean that is true if the given shell command succeeds at run time.
     Condition(String),
     /// The value exists only on GitHub, or the expression is invalid.
     Unknown,
@@ -28,7 +28,7 @@ impl Value {
         Value::Known(text.into())
     }
 
-    /// Returns whether the value counts as true, or `None` if this is not known yet.
+    /// Returns whether the value is truthy, or `None` if this cannot be determined at import time.
     pub fn truth(&self) -> Option<bool> {
         let Value::Known(value) = self else { return None };
         Some(match value {
@@ -59,8 +59,8 @@ impl Value {
     }
 }
 
-/// Provides the values of properties such as `matrix.os`. A function without arguments, such as
-/// `success()`, is requested as the single name `success()`.
+/// A callback that resolves property paths such as `matrix.os`. A call without arguments, such as
+/// `success()`, is looked up as a one-element path.
 pub type Lookup<'a> = &'a mut dyn FnMut(&[String]) -> Value;
 
 pub fn evaluate(expression: &str, lookup: Lookup<'_>) -> Value {
@@ -193,7 +193,7 @@ impl<'a> Parser<'a, '_> {
         })
     }
 
-    /// Appends the keys in `.key` and `['key']` to a path.
+    /// Parses any `.key` and `['key']` accessors and appends their keys to `path`.
     fn parse_path(&mut self, mut path: Vec<String>) -> Option<Vec<String>> {
         while let Some(token) = self.accept(&[".", "["]) {
             if token == "." {

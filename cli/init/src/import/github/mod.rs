@@ -40,8 +40,8 @@ impl Workflow<'_> {
     }
 }
 
-/// Translates a workflow. Unless the user has selected it, a workflow that does not check pushes to
-/// branches or pull requests results in no jobs.
+/// Translates a GitHub Actions workflow into jobs. A workflow that is not triggered by branch
+/// pushes or pull requests yields no jobs, unless the user selected it explicitly.
 pub fn translate(
     project: &Project<'_>,
     root: &Node,
@@ -67,8 +67,8 @@ pub fn translate(
     Ok(jobs.iter().map(|(id, job)| translate_job(&workflow, id, job, notes)).collect())
 }
 
-/// Returns whether an event starts the workflow for ordinary changes, and not only for tags or for
-/// closed pull requests.
+/// Returns whether `event` triggers the workflow for ordinary code changes, rather than only for
+/// tags or closed pull requests.
 fn checks_changes(root: &Node, event: &str, events: &[&str]) -> bool {
     let Some(filter) = root.get("on").and_then(|on| on.get(event)) else {
         return events.contains(&event);
@@ -144,7 +144,7 @@ fn translate_job(workflow: &Workflow<'_>, id: &str, node: &Node, notes: &mut Vec
     job
 }
 
-/// Returns the reason why a job as a whole counts as a deployment.
+/// Returns why the whole job is considered a deployment, or `None` if it is not one.
 fn deployment_reason(workflow: &Workflow<'_>, id: &str, job: &Node) -> Option<String> {
     let file = job.location.file.rsplit('/').next().unwrap_or_default();
     let is_job_name =
@@ -176,7 +176,7 @@ fn deployment_reason(workflow: &Workflow<'_>, id: &str, job: &Node) -> Option<St
     }
 }
 
-/// Returns the reason why the condition of a job disables it.
+/// Evaluates a job's `if` condition. Returns the reason if it disables the job.
 fn check_condition(context: &mut JobContext<'_>) -> Option<String> {
     let node = context.job.get("if")?;
     let condition = node.text()?;
@@ -200,7 +200,8 @@ fn check_condition(context: &mut JobContext<'_>) -> Option<String> {
     None
 }
 
-/// Fills the script of `context`. Returns the reason if the combination cannot be translated.
+/// Translates a job for one matrix combination, writing the script into `context`. The error is the
+/// reason why it cannot be translated.
 fn translate_combination(context: &mut JobContext<'_>, is_deployment: bool) -> Result<(), String> {
     let job = context.job;
     let runner = job

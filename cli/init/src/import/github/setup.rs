@@ -182,7 +182,7 @@ fn select_image(language: Language, version: &str) -> Option<String> {
     Some(language.image(tag.as_deref()))
 }
 
-/// Returns commands that install a Rust channel, components and targets which the image lacks.
+/// Returns commands that install the Rust toolchain, components and targets missing from the image.
 fn rustup_commands(
     context: &mut JobContext<'_>,
     version: &str,

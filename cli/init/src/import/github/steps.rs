@@ -23,17 +23,19 @@ struct Section {
     code: String,
     /// True if the code changes the environment of later steps, so that it must not be in a subshell.
     is_setup: bool,
-    /// Commands that read the files to which the step has written variables.
+    /// Shell commands that run after the step to load the variables it wrote to files such as
+    /// `$GITHUB_ENV`.
     epilogue: Vec<String>,
     may_fail: bool,
-    /// The shell conditions for running the step while all steps have succeeded, and after one has
-    /// failed.
+    /// The shell condition for running the step when no earlier step has failed.
     on_success: String,
     on_failure: String,
 }
 
-/// Appends the steps of a job to its script. `is_deployment` is true if the task is disabled as a
-/// deployment; in all other tasks, steps that deploy become comments.
+/// Translates a job's steps and appends them to its script.
+///
+/// Steps that deploy are commented out unless `is_deployment` is true, which means that the whole
+/// task is already disabled as a deployment.
 pub fn translate(context: &mut JobContext<'_>, is_deployment: bool) -> Result<(), String> {
     let mut sections = Vec::new();
     let mut has_commands = false;
@@ -88,7 +90,7 @@ pub fn translate(context: &mut JobContext<'_>, is_deployment: bool) -> Result<()
     Ok(())
 }
 
-/// The code of a note and the reason why a step is omitted.
+/// The diagnostic code and the reason for omitting a step.
 type Omission = (&'static str, String);
 
 fn unknown(error: &UnknownExpression) -> Omission {
@@ -109,7 +111,8 @@ fn title(step: &Node) -> String {
     line.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(MAX_TITLE_LENGTH).collect()
 }
 
-/// Returns a section that only reports in the log that a step is missing, and shows its script.
+/// Returns a placeholder for an untranslated step. It only logs that the step was omitted and shows
+/// the step's script.
 fn omitted_section(step: &Node, title: &str) -> Section {
     let script = step.text_of("run").unwrap_or_default().replace("${{", "${ {");
     Section {
@@ -122,7 +125,8 @@ fn omitted_section(step: &Node, title: &str) -> Section {
     }
 }
 
-/// Translates a step with `uses`. The outer error omits the whole combination of the matrix.
+/// Translates a `uses` step. An outer `Err` means that the job must be omitted for this matrix
+/// combination.
 fn translate_action(
     context: &mut JobContext<'_>,
     step: &Node,
@@ -271,10 +275,10 @@ fn write_sections(context: &mut JobContext<'_>, sections: &[Section]) {
     script.lines.append(&mut context.final_commands);
 }
 
-/// Returns the commands that run a section and handle its failure.
+/// Returns the shell commands that run one translated step and handle its failure.
 ///
-/// A subshell is never followed by `||`, because the shell would then ignore `set -e` inside it.
-/// Its lines are not indented, because that would change here-documents and strings.
+/// A subshell is never followed by `||`, because that would disable `set -e` inside it. Its lines
+/// are not indented, because that would alter here-documents and strings.
 fn section_code(section: &Section, continues: bool) -> Vec<String> {
     let Section { code, may_fail, .. } = section;
     let on_error = match (may_fail, continues) {

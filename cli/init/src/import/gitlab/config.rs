@@ -7,7 +7,7 @@ use crate::project::{Project, is_inside};
 
 /// The keys at the top of the file that are not jobs.
 const GLOBAL_KEYS: [&str; 6] = ["default", "include", "stages", "variables", "workflow", "spec"];
-/// The keys that jobs inherit from `default`. Older files have them at the top of the file.
+/// The keys that jobs inherit from `default`. Older GitLab CI files define them at the top level.
 const DEFAULT_KEYS: [&str; 9] = [
     "image",
     "services",
@@ -155,7 +155,8 @@ pub fn inherits(job: &Node, section: &str, key: &str) -> bool {
     inherit.text_of(section) == Some("true") || inherit.texts_of(section).contains(&key)
 }
 
-/// Merges mappings recursively. All other values of `update` replace those of `base`.
+/// Deep-merges `update` into `base`. Mappings are merged recursively; all other values are
+/// replaced.
 fn merge(base: &mut Node, update: Node) {
     base.location = update.location;
     match (&mut base.value, update.value) {
@@ -171,7 +172,8 @@ fn merge(base: &mut Node, update: Node) {
     }
 }
 
-/// Merges a file into the local files that it includes. Each file is included only once.
+/// Resolves the local `include` entries of a GitLab CI file and merges the file on top of them.
+/// Each file is included only once.
 fn add_includes(
     project: &Project<'_>,
     root: Node,

@@ -17,9 +17,9 @@ use config::Config;
 use variables::{Combination, Variables, replace_references, to_shell_word};
 
 const DEFAULT_STAGES: [&str; 3] = ["build", "test", "deploy"];
-/// Keywords of jobs that have no equivalent, and whose absence can change the result.
+/// GitLab job keywords that cannot be translated, although ignoring them can change the result.
 const IGNORED_KEYS: [&str; 5] = ["secrets", "id_tokens", "hooks", "resource_group", "start_in"];
-/// Words in the names of variables that are usually secrets in the settings of a project.
+/// Words in a variable name that suggest that it is a secret from the GitLab project settings.
 const SECRET_WORDS: [&str; 6] = ["TOKEN", "PASSWORD", "PASS", "SECRET", "KEY", "CREDENTIALS"];
 
 pub fn translate(
@@ -85,7 +85,8 @@ fn commands(job: &Node, keys: &[&str]) -> String {
     lines.map(str::trim_end).collect::<Vec<_>>().join("\n")
 }
 
-/// Translates each instance of a job. `sources` are the jobs whose artifacts it receives.
+/// Translates each parallel or matrix instance of a GitLab job. `sources` are the jobs whose
+/// artifacts it receives.
 fn add_variants(
     job: &mut Job,
     node: &Node,
@@ -131,7 +132,7 @@ fn add_variants(
     Ok(())
 }
 
-/// Returns the reason why a job cannot become a task.
+/// Checks whether a GitLab job can be converted to a task. The error is the reason why not.
 fn check_supported(job: &Node) -> Result<(), &'static str> {
     let tags = job.texts_of("tags").join(" ").to_lowercase();
     let lines = ["before_script", "script", "after_script"].map(|key| job.items_of(key)).concat();
@@ -180,7 +181,7 @@ fn deployment_reason(id: &str, job: &Node, variables: &Variables) -> Option<Stri
 /// The variables of one instance of a job.
 struct InstanceVariables {
     constants: Variables,
-    /// The same variables, with references to params for the values from the matrix.
+    /// The job instance's variables, with matrix values replaced by references to Tekton params.
     with_params: Variables,
 }
 
@@ -257,7 +258,7 @@ fn add_services(job: &Node, variables: &Variables, script: &mut JobScript, notes
     }
 }
 
-/// Returns shell code that identifies an instance of a job by the variables of its combination.
+/// Returns shell code that identifies a job instance by its matrix variables.
 fn instance_id(combination: &Combination) -> String {
     let names =
         combination.iter().map(|(name, _)| name).filter(|name| shell::is_variable_name(name));
@@ -330,8 +331,8 @@ fn add_commands(
     script.lines.extend(epilogue);
 }
 
-/// Lets the task read variables that look like secrets, and that the job does not define, from the
-/// Secret `ci`.
+/// Binds variables to the Secret `ci` if their names look like secrets and the job uses them
+/// without defining them.
 fn add_secrets(script: &mut JobScript) {
     let text = script.lines.join("\n");
     for name in shell::variables(&text) {

@@ -25,8 +25,8 @@ const PIPELINES: [&[(&str, &str)]; 2] = [
 
 type Variables<'a> = BTreeMap<&'a str, &'a str>;
 
-/// Returns the rule that starts a job, or the job itself if it has no rules. If the job does not
-/// start automatically, returns the reason.
+/// Returns the rule that triggers a GitLab job, or the job itself if it has no rules. The error
+/// explains why the job does not start automatically.
 pub fn find_active_rule<'a>(job: &'a Node, own: &Variables<'_>) -> Result<&'a Node, &'static str> {
     let mut reason =
         "its rules exclude merge requests and pushes to branches other than the default one";

@@ -8,7 +8,7 @@ use crate::import::yaml::Node;
 use crate::pipeline::EnvValue;
 use crate::shell;
 
-/// Maximum number of variables through which a value can refer to another one.
+/// The maximum depth of nested variable references.
 const MAX_INDIRECTION: usize = 8;
 /// Maximum length in bytes of a value with its variables expanded.
 const MAX_VALUE_LENGTH: usize = 1 << 16;
@@ -43,7 +43,8 @@ impl Variables {
         self.0.iter().map(|it| (it.name.as_str(), it.value.as_str())).collect()
     }
 
-    /// Replaces the references to these variables in a text. Other references stay unchanged.
+    /// Expands references to the known variables in `text`. References to unknown variables are
+    /// left unchanged.
     pub fn expand(&self, text: &str) -> String {
         let values = self.to_map();
         let mut text = text.to_owned();
@@ -59,7 +60,7 @@ impl Variables {
         text
     }
 
-    /// Returns the variables whose values are complete without a shell, for sidecars.
+    /// Returns the variables that need no shell expansion, for use as a sidecar's environment.
     pub fn to_env(&self) -> Vec<(String, EnvValue)> {
         let value =
             |it: &Variable| if it.is_expanded { self.expand(&it.value) } else { it.value.clone() };
@@ -67,8 +68,8 @@ impl Variables {
         variables.map(|it| (it.name.clone(), EnvValue::Text(value(it)))).collect()
     }
 
-    /// Adds the variables to a task. Those that refer to others are exported by the script, each
-    /// after the variables that it refers to.
+    /// Adds the variables to a task. Variables that refer to other variables are exported in the
+    /// script instead, in dependency order.
     pub fn apply(&self, script: &mut JobScript) {
         let valid = self.0.iter().filter(|it| shell::is_variable_name(&it.name));
         let (mut pending, simple): (Vec<_>, Vec<_>) = valid.partition(|it| it.value.contains('$'));
@@ -89,13 +90,13 @@ impl Variables {
     }
 }
 
-/// Returns a shell word in which only the references to variables are expanded, as on GitLab.
+/// Quotes `text` as a shell word that expands variable references and nothing else, as GitLab does.
 pub fn to_shell_word(text: &str) -> String {
     format!("\"{}\"", replace_references(text, shell::escape, |name| format!("${{{name}}}")))
 }
 
-/// Converts the references `$NAME` and `${NAME}` in a text, and the literal parts between them.
-/// `$$` stands for a literal dollar sign.
+/// Rewrites `text` by mapping its variable references (`$NAME`, `${NAME}`) and its literal parts
+/// separately. `$$` is a literal dollar sign.
 pub fn replace_references(
     text: &str,
     literal: impl Fn(&str) -> String,
