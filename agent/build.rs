@@ -29,8 +29,8 @@ fn main() -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns the 64-bit FNV-1a hash of the entrypoint program. The hash identifies the build. It is
-/// computed at build time, because it would delay each start of `tenon`.
+/// Returns the 64-bit FNV-1a hash of the entrypoint program, which serves as its build ID. The hash
+/// is computed at build time to keep `tenon` fast to start.
 fn hash(program: &[u8]) -> u64 {
     program.iter().fold(0xcbf2_9ce4_8422_2325, |hash, &byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)

@@ -28,8 +28,8 @@ pub struct AgentOptions {
     pub name: String,
     /// The number of attempts that the agent can execute at the same time.
     pub slots: usize,
-    /// The ULID of this incarnation of the agent. A restarted agent keeps it as long as its stored
-    /// reports exist. Report numbers start at 1 in each incarnation.
+    /// The ULID of this agent instance (its incarnation). It survives restarts as long as the
+    /// agent's stored reports do. Report numbers restart at 1 for each new incarnation.
     pub incarnation: String,
     /// Labels of the agent, which a Pod's `nodeSelector` can match.
     pub labels: HashMap<String, String>,
@@ -71,8 +71,8 @@ impl Agent {
         Agent { options, backend, spool: None, guard: None }
     }
 
-    /// Makes the agent store its reports on the disk, so that it can continue its attempts after a
-    /// restart. `found` is the state that an earlier process has stored.
+    /// Makes the agent persist its reports on disk, so that it can resume running tasks after a
+    /// restart. `found` is the state saved by the previous agent process.
     pub fn with_spool(self, spool: DiskSpool, found: RecoveredSpool) -> Agent {
         Agent { spool: Some((spool, found)), ..self }
     }
@@ -83,10 +83,11 @@ impl Agent {
         Agent { guard: Some(guard), ..self }
     }
 
-    /// Works for a coordinator in the same process until `inbox` is closed or `shutdown` fires.
+    /// Runs the agent for a coordinator in the same process, until `inbox` is closed or `shutdown`
+    /// fires.
     ///
-    /// If `inbox` is closed, the agent kills and removes all attempts. On `shutdown`, it stops them
-    /// with a grace period. In both cases it returns only when nothing runs any more.
+    /// Closing `inbox` kills and removes all attempts. `shutdown` stops them with a grace period.
+    /// Either way, this function returns only after all attempts have stopped.
     pub async fn run(
         self,
         inbox: mpsc::Receiver<CoordinatorMessage>,

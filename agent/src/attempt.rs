@@ -23,7 +23,7 @@ pub(crate) enum AttemptMessage {
     Flush(oneshot::Sender<()>),
 }
 
-/// A report of an attempt to which the main loop has not assigned a number yet.
+/// A status report from a task attempt, before the main loop assigns it a sequence number.
 pub(crate) struct UnnumberedReport {
     pub(crate) attempt: AttemptId,
     pub(crate) time_ms: i64,
@@ -127,7 +127,7 @@ pub(crate) async fn adopt(
     end(backend, workspaces, used, outcome, sink, cancel).await;
 }
 
-/// Kills an attempt when the time `grace` has passed, unless it was already killed.
+/// Kills an attempt after the grace period, unless it was already killed.
 pub(crate) async fn kill_after(cancel: Cancel, grace: Duration) {
     tokio::select! {
         () = tokio::time::sleep(grace) => cancel.kill.cancel(),
@@ -165,8 +165,8 @@ impl AttemptSink {
         self.wait_until_stored(is_safe).await;
     }
 
-    /// Reports how long the preparation of the attempt has taken. Does nothing unless `what`, the
-    /// next report, shows that the preparation has ended.
+    /// Reports how long the attempt's preparation took. Does nothing unless the upcoming report
+    /// `what` marks the end of the preparation.
     async fn report_preparation(&self, what: &report::What, time_ms: i64) {
         if let Some(what) = self.preparing.take_report(what, time_ms) {
             let attempt = self.attempt.clone();

@@ -36,17 +36,18 @@ pub trait Backend: Send + Sync {
         None
     }
 
-    /// Creates what all attempts of a run share, such as its directory on this machine. The agent
-    /// calls this before each attempt of the run; repeated calls have no effect.
+    /// Creates the resources shared by all attempts of a run, such as the run's directory. The
+    /// agent calls this before each attempt, so it is idempotent.
     fn prepare<'a>(&'a self, run: &'a RunSpec) -> BoxFuture<'a, Result<(), BackendError>>;
 
-    /// Runs one attempt until it has ended.
+    /// Runs one attempt of a task to completion. Returns once none of its processes can run any
+    /// more.
     ///
-    /// The agent itself reports `Started` before this call and `Ended` after it. The backend
-    /// reports all events in between. `cancel` requests SIGTERM, and SIGKILL after the grace
-    /// period. The call returns when no process of the attempt can run any more. The directory of
-    /// the attempt remains until [`Backend::forget`], as a record that the attempt was started
-    /// here.
+    /// The agent reports `Started` before this call and `Ended` after it. The backend reports all
+    /// events in between. `cancel` requests SIGTERM, then SIGKILL after the grace period.
+    ///
+    /// The attempt's directory is kept until [`Backend::forget`], as evidence that the attempt was
+    /// started here.
     fn run_task<'a>(
         &'a self,
         task: &'a TaskInvocation,
@@ -60,11 +61,11 @@ pub trait Backend: Send + Sync {
         Box::pin(async { Ok(RecoveredWork::default()) })
     }
 
-    /// Continues an attempt that an earlier process of this agent has started, and returns its
-    /// outcome like [`Backend::run_task`].
+    /// Resumes an attempt after an agent restart, and returns its outcome like
+    /// [`Backend::run_task`].
     ///
-    /// `marks` contains the position up to which the output of each container was already reported.
-    /// If the attempt cannot be continued, this function stops all its processes before it returns.
+    /// `marks` records how much of each container's output was already reported. If the attempt
+    /// cannot be resumed, its processes are stopped before this function returns.
     fn adopt<'a>(
         &'a self,
         attempt: &'a AttemptId,
@@ -95,8 +96,8 @@ pub trait Backend: Send + Sync {
         Box::pin(async { Ok(()) })
     }
 
-    /// Makes the current user the owner of all files that steps have created in the directories
-    /// that [`Backend::lend`] made accessible. Repeated calls have no effect.
+    /// Reverses [`Backend::lend`]: transfers the files that steps created in the shared directories
+    /// to the current user. Idempotent.
     fn take_back(&self) -> BoxFuture<'_, Result<(), BackendError>> {
         Box::pin(async { Ok(()) })
     }
@@ -107,9 +108,8 @@ pub trait Backend: Send + Sync {
         Box::pin(async { Vec::new() })
     }
 
-    /// Runs a command for the user in the environment of a step whose attempt has ended, and
-    /// returns the exit code. The environment is restored as far as possible, and removed
-    /// afterwards.
+    /// Runs a user's command in the environment of a step from a finished attempt, and returns the
+    /// exit code. The environment is recreated as closely as possible, and removed afterwards.
     fn shell<'a>(
         &'a self,
         _task: &'a TaskInvocation,
@@ -127,9 +127,9 @@ pub trait Backend: Send + Sync {
         Box::pin(async {})
     }
 
-    /// Removes what a run has left on the backend after its last attempt, such as claims and
-    /// networks. If `keep_claims` is true, the claims remain for a run that continues this one.
-    /// Repeated calls have no effect.
+    /// Removes a finished run's remaining resources, such as workspace volumes (claims) and
+    /// networks. If `keep_claims` is true, the claims are kept for a later run that resumes this
+    /// one. Idempotent.
     fn cleanup<'a>(
         &'a self,
         run_id: &'a str,
@@ -153,13 +153,13 @@ pub trait Backend: Send + Sync {
         Box::pin(async { Vec::new() })
     }
 
-    /// Returns whether the backend can run new attempts, and otherwise the reason.
+    /// Returns the backend's health: whether it can run new attempts, and if not, why.
     fn health(&self) -> Health {
         Health::default()
     }
 
-    /// Ends a run early that a Kubernetes cluster executes, by setting its `spec.status`. Returns
-    /// immediately and retries in the background. Repeated calls have no effect.
+    /// Asks the Kubernetes cluster to stop a run early, by setting the run's `spec.status`. Returns
+    /// immediately and retries in the background. Idempotent.
     fn set_run_status(&self, _run_id: &str, _status: &str) {}
 }
 
@@ -168,10 +168,11 @@ pub trait Backend: Send + Sync {
 /// If the coordinator is slow, [`Sink::report`] waits. This slows down steps that produce much
 /// output, but no output is lost.
 pub trait Sink: Send + Sync {
-    /// Sends an event of the attempt to the coordinators. Waits if necessary, so that no event is
-    /// lost. `time_ms` is the time of the event in milliseconds since the Unix epoch. `marked` is
-    /// the position in a container's record file from which a restarted agent continues after this
-    /// event.
+    /// Sends an event of the attempt to the coordinators, waiting if necessary so that no event is
+    /// lost.
+    ///
+    /// `time_ms` is the event time in milliseconds since the Unix epoch. `marked` is the position
+    /// in the container's output file at which a restarted agent resumes reading after this event.
     fn report(
         &self,
         time_ms: i64,
@@ -193,17 +194,17 @@ pub trait Sink: Send + Sync {
 /// Tells an attempt when to stop, and whether the agent's lease allows it to run.
 #[derive(Clone, Debug, Default)]
 pub struct Cancel {
-    /// Fires when the attempt must stop. The backend then sends SIGTERM to the containers, or
-    /// SIGKILL if `kill` has fired too.
+    /// A token that is cancelled when the attempt must stop. The backend then sends SIGTERM to the
+    /// containers, or SIGKILL if `kill` is cancelled too.
     pub stop: CancellationToken,
-    /// Fires when the containers must be killed, because the grace period after `stop` is over. If
-    /// there is no grace period, it fires before `stop`.
+    /// A token that is cancelled when the grace period has expired and the containers must be
+    /// killed. Without a grace period, it is cancelled before `stop`.
     pub kill: CancellationToken,
-    /// Fires when the result of the attempt is no longer needed, for example because the attempt
-    /// was placed on another agent.
+    /// A token that is cancelled when the attempt's result is no longer needed, for example because
+    /// the attempt was moved to another agent.
     pub unwanted: CancellationToken,
-    /// Fires before `stop` if the attempt only stops because the agent shuts down or has lost its
-    /// lease. Work in an external system, such as a Kubernetes cluster, then continues.
+    /// A token that is cancelled, before `stop`, when the agent shuts down or loses its lease. In
+    /// that case, work in an external system such as a Kubernetes cluster keeps running.
     pub leaving: CancellationToken,
     /// The agent's lease. While it is not valid, the attempt must not start any containers.
     pub lease: LeaseView,
@@ -233,7 +234,7 @@ pub struct BackendOptions {
     /// Whether containers and directories are kept after the end of an attempt, so that the user
     /// can inspect them.
     pub keep: bool,
-    /// Rules that replace images by others, such as copies on a mirror.
+    /// The rules for substituting images, for example to pull from a mirror.
     pub image_map: crate::ImageMap,
     /// The permissions that tasks can have on this machine.
     pub policy: Policy,

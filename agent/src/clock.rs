@@ -9,10 +9,10 @@ pub fn now_ms() -> i64 {
         .map_or(0, |elapsed| i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX))
 }
 
-/// Returns the time since the machine was booted, including the time in which it was suspended.
+/// Returns the time since boot, including time spent suspended.
 ///
-/// Leases use this clock. With another clock, a machine that was suspended could use a lease that
-/// has already expired for the coordinators.
+/// Leases use this clock. Otherwise, a machine waking from suspend could keep using a lease that
+/// the coordinators consider expired.
 pub fn since_boot() -> Duration {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: `CLOCK_BOOTTIME` exists on every Linux system, and `time` is a valid pointer.

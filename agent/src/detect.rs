@@ -9,7 +9,8 @@ use crate::docker::DockerBackend;
 use crate::docker::endpoint::{self, DaemonSetting};
 use crate::host::{HostBackend, probe_containers};
 
-/// The name of the backend `containers` in the message that explains the selection.
+/// The display name of the `containers` backend, used when telling the user which backend was
+/// selected.
 const OWN_CONTAINERS: &str = "Tenon's own containers";
 
 /// The backend that should run the steps, as requested by the user.
@@ -94,9 +95,9 @@ fn without_docker(
     }
 }
 
-/// Uses another backend because Docker has failed. Returns the Docker error instead if the user
-/// has configured a Docker daemon (`selected_daemon`), because steps for that daemon must not run
-/// on this machine.
+/// Falls back to another backend after Docker has failed. If the user explicitly configured a
+/// daemon (`selected_daemon`), returns the Docker error instead, because steps meant for that
+/// daemon must not run locally.
 fn fall_back<T>(
     docker: BackendError,
     named: Option<&DaemonSetting>,

@@ -17,8 +17,8 @@ pub struct Check {
     pub name: &'static str,
     /// Whether the check was successful.
     pub ok: bool,
-    /// Whether the Docker backend cannot work if this check fails. Otherwise, a failure only causes
-    /// a disadvantage.
+    /// Whether the Docker backend needs this check to pass. If false, the backend still works after
+    /// a failure, with limitations.
     pub required: bool,
     /// The details that the check has found, such as the version of Docker.
     pub detail: String,

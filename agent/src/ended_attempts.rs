@@ -13,8 +13,8 @@ use tenon_proto::agent::v1::AttemptId;
 /// again.
 const MAX_ATTEMPTS: usize = 100_000;
 
-/// The attempts that have ended on this agent, by run, so that they are not started again. Run IDs
-/// start with a timestamp, so the first key is the oldest run.
+/// The attempts that have finished on this agent, grouped by run. They are remembered to avoid
+/// starting them again. Run IDs begin with a timestamp, so the oldest run sorts first.
 #[derive(Debug, Default)]
 pub(crate) struct EndedAttempts {
     runs: BTreeMap<String, HashSet<AttemptId>>,

@@ -29,7 +29,7 @@ pub enum Failure {
     Files(std::io::Error),
     /// The attempt was cancelled before it had a result.
     Stopped,
-    /// The attempt does not need to run, because there is a cached result for the same images.
+    /// The attempt is skipped because a cached result exists for the same task and images.
     Known,
 }
 

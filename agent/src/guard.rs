@@ -23,14 +23,13 @@ use crate::clock::since_boot;
 use crate::owner::{boot_id, is_dead, owner};
 use crate::{docker, host};
 
-/// The maximum time between two checks by the guard whether the agent's lease has expired. Also the
-/// delay before a retry after an error.
+/// The maximum interval at which the guard process checks whether the agent's lease has expired.
+/// Also used as the retry delay after an error.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The delay before the guard searches for running steps again after it has frozen some. Other
-/// processes may have started in the meantime.
+/// The delay before the guard process rescans for running steps after freezing some. The rescan
+/// catches processes that started in the meantime.
 const REPEAT_DELAY: Duration = Duration::from_millis(10);
-/// The delay before the guard searches for running steps again if it has found none that it had to
-/// freeze.
+/// The delay before the guard process rescans for running steps after finding nothing to freeze.
 const IDLE_DELAY: Duration = Duration::from_secs(5);
 /// The minimum time between two starts of a guard process.
 const MIN_RESTART_INTERVAL: Duration = Duration::from_millis(100);
@@ -60,8 +59,8 @@ impl OnExpiry {
 /// The content of the file in which the agent tells its guard process when the lease expires.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct LeaseRecord {
-    /// The boot ID of the machine at the time of writing. After a reboot the ID is different, so
-    /// the other values are ignored.
+    /// The machine's boot ID when the file was written. If it differs from the current boot ID, the
+    /// other fields are ignored.
     boot: String,
     /// The ID of the current guard process, or an empty string if there is no guard.
     guard: String,
@@ -138,7 +137,7 @@ pub struct GuardOptions {
 pub struct GuardArgs {
     /// The directory of the agent, which contains the lease file.
     pub data_dir: PathBuf,
-    /// The ID of this guard process. The guard exits when the lease file contains another one.
+    /// The ID of this guard process. The guard exits if the lease file names a different guard.
     pub id: String,
     /// The unique ID of the agent process that this guard belongs to, as returned by [`owner`].
     pub agent: String,
@@ -154,14 +153,14 @@ pub struct GuardArgs {
 /// expires. If the process dies, it is restarted.
 pub struct Guard {
     args: GuardArgs,
-    /// The guard process is restarted whenever it dies, until this sender is dropped.
+    /// A sender that keeps the supervisor restarting the guard process. Dropping it stops the
+    /// restarts.
     keep_running: mpsc::Sender<()>,
     supervisor: JoinHandle<()>,
 }
 
 impl Guard {
-    /// Starts the guard process. If an earlier process of the agent had received a lease, it
-    /// remains valid.
+    /// Starts the guard process. A lease granted before the agent restarted remains valid.
     pub fn start(options: GuardOptions) -> io::Result<Guard> {
         let id = owner();
         let mut shared = LockedLeaseFile::open(&options.data_dir)?;
@@ -184,9 +183,11 @@ impl Guard {
         Ok(Guard { args, keep_running, supervisor })
     }
 
-    /// Extends the agent's lease. `until` is the time since the boot at which it expires, or `None`
-    /// if it never expires. Returns whether the guard has frozen or killed steps since the last
-    /// call. Blocks while the guard is freezing steps.
+    /// Extends the agent's lease to `until`, measured since boot. `None` means that it never
+    /// expires.
+    ///
+    /// Returns whether the guard has frozen or killed steps since the last call. Blocks while the
+    /// guard is freezing steps.
     pub fn renew(&self, until: Option<Duration>) -> io::Result<bool> {
         let mut shared = LockedLeaseFile::open(&self.args.data_dir)?;
         let nanos =

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-/// Whether the backend can run steps, and otherwise the reason. All clones of this value share the
-/// same state.
+/// The health of the backend: whether it can run steps, and if not, why. Clones share the same
+/// state.
 #[derive(Clone, Debug)]
 pub struct Health(Arc<watch::Sender<String>>);
 
@@ -23,8 +23,8 @@ impl Health {
         self.0.borrow().clone()
     }
 
-    /// Stores whether the backend can run steps, and logs changes. `trouble` is the reason why it
-    /// cannot, or empty if it can.
+    /// Updates the backend's health and logs any change. `trouble` is the reason why the backend
+    /// cannot run steps, or empty if it is healthy.
     pub fn set(&self, trouble: &str) {
         let is_new = self.0.send_if_modified(|known| {
             let is_new = known != trouble;

@@ -10,14 +10,13 @@
 //! is compared with the image as it is written, and with its full name
 //! (`docker.io/library/busybox:latest`), including the tag or digest.
 
-/// The rules of the option `--image-map`, which replace images by others. The first matching rule
-/// is used.
+/// The image substitution rules from `--image-map`. The first matching rule wins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ImageMap {
     rules: Vec<(String, String)>,
 }
 
-/// An invalid line in the file that replaces images by others (`--image-map`).
+/// An invalid line in an `--image-map` file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "line {line}: {problem}; use the form `PATTERN REPLACEMENT`, such as `docker.io/library/* \
@@ -31,7 +30,7 @@ pub struct ImageMapError {
 }
 
 impl ImageMap {
-    /// Parses the content of a file that replaces images by others (`--image-map`).
+    /// Parses the image substitution rules in an `--image-map` file.
     pub fn parse(text: &str) -> Result<ImageMap, ImageMapError> {
         let mut rules = Vec::new();
         for (index, line) in text.lines().enumerate() {
@@ -115,11 +114,11 @@ pub fn has_tag(image: &str) -> bool {
     name.rsplit('/').next().unwrap_or_default().contains(':')
 }
 
-/// Returns the part of `text` that each `*` of the pattern matched, or `None` if the pattern does
-/// not match.
+/// Matches `text` against a glob pattern, and returns the substring captured by each `*`. Returns
+/// `None` if there is no match.
 ///
-/// The last `*` matches the rest of the text, and all others match as little as possible. The
-/// running time is at most proportional to the length of the text times the number of `*`.
+/// The last `*` matches the rest of the text, and the others match as little as possible. The
+/// running time is O(text length × number of `*`).
 fn match_glob<'a>(pattern: &str, text: &'a str) -> Option<Vec<&'a str>> {
     let mut literals = pattern.split('*');
     let mut rest = text.strip_prefix(literals.next()?)?;

@@ -18,8 +18,8 @@ use crate::clock::since_boot;
 /// extend the lease.
 const MAX_HEARTBEATS: usize = 64;
 
-/// The numbers and send times of the latest heartbeats of a session. The lease is calculated from
-/// the time at which a heartbeat was sent, not from that of the answer.
+/// The sequence numbers and send times of a session's latest heartbeats. The lease is measured from
+/// when a heartbeat was sent, not from when it was answered.
 #[derive(Debug, Default)]
 pub(crate) struct SentHeartbeats(Mutex<VecDeque<(u64, Duration)>>);
 
@@ -71,7 +71,7 @@ impl Lease {
         LeaseView(Some(self.announced.subscribe()))
     }
 
-    /// Returns whether the attempts of the agent currently assume that the lease is valid.
+    /// Returns whether the running attempts were last told that the lease is valid.
     pub(crate) fn is_announced(&self) -> bool {
         *self.announced.borrow()
     }
@@ -112,8 +112,7 @@ impl LeaseView {
         self.change(false).await;
     }
 
-    /// Waits until the lease becomes valid or invalid, compared with the state `known`. Returns the
-    /// new state.
+    /// Waits until the lease's validity differs from `known`, and returns the new validity.
     pub async fn change(&self, known: bool) -> bool {
         if let Some(announced) = &self.0 {
             let mut announced = announced.clone();

@@ -20,7 +20,8 @@ use crate::backend::{BackendError, BackendOptions, Sink};
 use crate::owner::{Owner, is_dead};
 use crate::pod::{ContainerPlan, entries, make_dir, unique_number, user};
 
-/// The usual reason why the helper cannot change all files of a directory.
+/// The error message for the usual reason why the helper cannot change the ownership or permissions
+/// of all files in a directory.
 const UNSUPPORTED: &str = "the file system does not support all owners and access control lists";
 
 /// A backend that can run the entrypoint program as the root user of its containers.
@@ -28,9 +29,9 @@ pub trait OwnershipHelper: Sync {
     /// The code of errors that occur while the helper changes a directory.
     const ERROR_CODE: &'static str;
 
-    /// Runs the subcommand `what` (`lend` or `take-back`) for the directory `path`. `record` is the
-    /// file with the original state. Returns whether the subcommand has succeeded, or the reason
-    /// why it could not be started.
+    /// Runs the helper subcommand `what` (`lend` or `take-back`) on the directory `path`. `record`
+    /// is the file with the directory's original state. Returns whether the subcommand succeeded,
+    /// or an error if it could not be started.
     fn run_helper(
         &self,
         what: &str,
@@ -48,7 +49,7 @@ pub struct LentDirectories {
 }
 
 impl LentDirectories {
-    /// Creates an empty list for a backend.
+    /// Creates an empty list of directories shared with steps.
     pub fn new(options: &BackendOptions) -> LentDirectories {
         let records_dir = options.data_dir.join("lent");
         LentDirectories { records_dir, borrower: options.owner.clone(), lent: Mutex::default() }
@@ -83,8 +84,8 @@ impl LentDirectories {
         Ok(())
     }
 
-    /// Allows a container of another user to write to the user's directories that it mounts.
-    /// Returns whether it mounts such a directory. The container then needs the group
+    /// Grants a container that runs as another user write access to the user directories it mounts.
+    /// Returns true if it mounts any. The container must then be added to the group
     /// [`tenon_entrypoint::lent::GROUP`].
     pub async fn grant_access(
         &self,
@@ -116,9 +117,10 @@ impl LentDirectories {
         needs_group
     }
 
-    /// Makes the user the owner of all files that steps have created in the user's directories.
-    /// This includes directories that dead processes have left behind, and those of this process if
-    /// `is_over` is true. Directories that another process still uses are skipped.
+    /// Transfers the files that steps created in the user's directories back to the user.
+    /// Directories left behind by dead processes are always restored. This process's directories
+    /// are restored only if `is_over` is true. Directories that another process still uses are
+    /// skipped.
     pub async fn restore_ownership<H: OwnershipHelper>(
         &self,
         helper: &H,
@@ -180,16 +182,15 @@ async fn blocking<T: Send + 'static>(
     })
 }
 
-/// Locks the records of the original state of directories, so that no other process changes them.
-/// The lock ends when the returned file is closed.
+/// Locks the files that record the directories' original state against changes by other processes.
+/// Closing the returned file releases the lock.
 fn lock_records(records_dir: &Path) -> io::Result<File> {
     let lock = File::create(records_dir.join("lock"))?;
     lock.lock()?;
     Ok(lock)
 }
 
-/// Replaces the record of a directory's original state. If the process is killed, either the old or
-/// the new record exists.
+/// Atomically replaces the record of a directory's original state.
 fn write_record(record_path: &Path, lent: &LentDirectory) -> io::Result<()> {
     let draft = record_path.with_extension("draft");
     fs::write(&draft, lent.encode())?;

@@ -42,21 +42,19 @@ use lease_manager::{DeferredCommand, LeaseManager};
 const PROTOCOL_VERSION: u32 = 2;
 /// The version of the protocol for agents whose workspaces cannot move to other agents.
 const PROTOCOL_WITHOUT_TRANSFERS: u32 = 1;
-/// The capacity in events of the channel through which attempts report to the main loop.
+/// The capacity of the channel that carries events from the attempts to the main loop.
 const EVENT_QUEUE_CAPACITY: usize = 64;
 /// The time that running steps get between SIGTERM and SIGKILL when the agent shuts down.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(30);
-/// The maximum time for which an agent waits on shutdown until the coordinators have acknowledged
-/// its last reports.
+/// How long the agent waits at shutdown for the coordinators to acknowledge its last reports.
 const GOODBYE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The channels through which the main loop exchanges messages with a coordinator.
 pub(crate) struct Session {
     pub(crate) inbox: mpsc::Receiver<CoordinatorMessage>,
     pub(crate) outbox: mpsc::Sender<AgentMessage>,
-    /// The times at which heartbeats were sent to the coordinator. `None` if the coordinator is in
-    /// the same process. In this case there is no lease, and the coordinator does not send a
-    /// welcome message.
+    /// The send times of the heartbeats to the coordinator. `None` for an in-process coordinator,
+    /// which uses neither a lease nor a welcome message.
     pub(crate) heartbeats: Option<Arc<SentHeartbeats>>,
 }
 
@@ -82,8 +80,8 @@ pub(crate) struct MainLoop {
     heartbeats: Option<Arc<SentHeartbeats>>,
     /// The number of the latest report that an attempt has sent.
     last_report: u64,
-    /// The attempts that wait until a report is stored safely. Each entry starts with the number of
-    /// the report.
+    /// The pending flush requests. Each holds a report number, and a channel to notify once that
+    /// report is durably stored.
     waiting_flushes: VecDeque<(u64, oneshot::Sender<()>)>,
     stopping: bool,
     /// Whether the cluster knows that this agent has shut down.
@@ -176,9 +174,10 @@ impl MainLoop {
         }
     }
 
-    /// Works for one coordinator after another, until there are no more sessions or `shutdown`
-    /// fires, and nothing runs any more. If reports can no longer be stored, the function returns
-    /// immediately, and the running steps continue.
+    /// Runs the main loop, serving one coordinator session after another. Returns once the sessions
+    /// have ended or `shutdown` has fired, and all attempts have stopped.
+    ///
+    /// If reports can no longer be stored, returns immediately and leaves the steps running.
     pub(crate) async fn run(
         mut self,
         mut sessions: mpsc::Receiver<Session>,
@@ -278,8 +277,8 @@ impl MainLoop {
         }
     }
 
-    /// Stops the guard process, unless the next process of this agent will continue running
-    /// attempts.
+    /// Stops the guard process, unless running attempts are being left for the restarted agent to
+    /// resume.
     fn end(self) -> Result<(), SpoolError> {
         let guard = self.lease_manager.guard.filter(|_| self.lease_manager.recovered.is_empty());
         if let Some(guard) = guard.and_then(Arc::into_inner) {
@@ -411,7 +410,7 @@ impl MainLoop {
         self.notify_stored();
     }
 
-    /// Notifies the attempts that were waiting for reports which are stored safely by now.
+    /// Notifies the waiting attempts whose reports are now durably stored.
     fn notify_stored(&mut self) {
         let safe = self.outgoing.spool.confirm_stored();
         while let Some((number, _)) = self.waiting_flushes.front()

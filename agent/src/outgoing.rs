@@ -20,8 +20,8 @@ use crate::spool::{Spool, SpoolError};
 const MAX_BATCH_REPORTS: usize = 128;
 /// The maximum total size of the reports in one message, in bytes. A single report can be larger.
 const MAX_BATCH_BYTES: usize = 256 << 10;
-/// The maximum number of reports in one message if their output was dropped. It is higher than for
-/// other messages, because such reports are small.
+/// The batch size for reports whose output was dropped. It is larger than the normal batch size,
+/// because these reports are small.
 const MAX_DROPPED_BATCH_REPORTS: usize = 1024;
 /// The maximum number of notes for the user that are kept while the agent is not connected. After
 /// that, each new note replaces the oldest one.
@@ -32,7 +32,7 @@ const MAX_NOTES: usize = 256;
 pub(crate) struct Outgoing {
     /// The message that starts the current session, or `None` if it was already sent.
     hello: Option<Hello>,
-    /// Whether the coordinator has accepted the session. Until then, only the first message is
+    /// Whether the coordinator has accepted the session. Until then, only the `hello` message is
     /// sent.
     is_accepted: bool,
     /// Whether the coordinator accepts several reports in one message.
@@ -43,8 +43,8 @@ pub(crate) struct Outgoing {
     pub(crate) output_orders: OutputOrders,
 }
 
-/// The orders of the coordinators to drop the output of steps instead of sending it. They only
-/// apply to the current session.
+/// The coordinators' instructions to discard step output instead of sending it. They apply only to
+/// the current session.
 #[derive(Default)]
 pub(crate) struct OutputOrders {
     /// The reason why output is dropped, by run ID. The empty ID stands for all runs.
@@ -52,8 +52,8 @@ pub(crate) struct OutputOrders {
 }
 
 impl OutputOrders {
-    /// Stores the order to drop the output of a run, or of all runs if `run` is empty. An empty
-    /// reason cancels the order.
+    /// Starts discarding the output of a run, or of all runs if `run` is empty. An empty `reason`
+    /// stops discarding.
     pub(crate) fn set(&mut self, run: String, reason: String) {
         match reason.is_empty() {
             true => drop(self.reasons.remove(&run)),
@@ -61,7 +61,7 @@ impl OutputOrders {
         }
     }
 
-    /// Removes the order to drop the output of a run. Called when the run has ended.
+    /// Clears the instruction to discard a run's output. Called when the run has finished.
     pub(crate) fn forget(&mut self, run: &str) {
         self.reasons.remove(run);
     }
@@ -73,8 +73,8 @@ impl OutputOrders {
         self.reasons.get(run).or_else(|| self.reasons.get("")).map(String::as_str)
     }
 
-    /// Replaces output that must be dropped by short notes with the number of dropped lines.
-    /// Returns whether all reports were replaced.
+    /// Replaces output that must be discarded with a short note giving the number of dropped lines.
+    /// Returns whether every report was replaced.
     fn drop_ordered(&self, reports: &mut [Report]) -> bool {
         let mut all = !reports.is_empty();
         for report in reports {
@@ -106,9 +106,8 @@ impl Outgoing {
         Outgoing { spool, ..Outgoing::default() }
     }
 
-    /// Assigns the next number to a report and stores the report for sending. If it contains output
-    /// that must be dropped, only the number of lines is stored. Returns the number of the latest
-    /// report.
+    /// Assigns the next sequence number to a report and queues it for sending. Output that must be
+    /// discarded is reduced to a line count. Returns the number of the latest report.
     pub(crate) fn report(
         &mut self,
         attempt: AttemptId,
@@ -145,8 +144,8 @@ impl Outgoing {
         self.spool.rewind();
     }
 
-    /// Sends a goodbye message after all other messages, which tells the coordinator that the agent
-    /// shuts down. It is sent at most once in each session.
+    /// Queues a goodbye message, which tells the coordinator that the agent is shutting down. It is
+    /// sent after all other messages, at most once per session.
     pub(crate) fn queue_goodbye(&mut self) {
         if self.is_accepted && self.goodbye == GoodbyeState::No {
             self.goodbye = GoodbyeState::Due;

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use crate::backend::BackendError;
 use crate::pod::{entries, make_dir};
 
-/// The name of the file that records the owner of the directory in which it is.
+/// The name of the file that records the owner of its parent directory.
 pub const OWNER_FILE: &str = "owner";
 
 /// The prefix of owner names that refer to an agent of a cluster, not to a process.
@@ -26,11 +26,11 @@ pub enum Owner {
     /// ended.
     #[default]
     Process,
-    /// The containers and directories belong to an agent of a cluster, and remain when its process
-    /// ends. They can be removed when the agent's spool was deleted.
+    /// The containers and directories belong to a cluster agent, and survive its restarts. They can
+    /// be removed once the agent's spool (its on-disk report queue) has been deleted.
     Agent {
-        /// The ULID of the agent's current incarnation. Another incarnation of the same agent is
-        /// another owner.
+        /// The ULID of the agent's current instance (its incarnation). Each incarnation counts as a
+        /// separate owner.
         incarnation: String,
         /// The directory of the agent.
         data_dir: String,
@@ -93,8 +93,8 @@ pub(crate) fn is_running(name: &str) -> bool {
         .is_some_and(|(pid, started)| !started.is_empty() && unique_process_id(pid) == name)
 }
 
-/// Returns whether a process is certainly dead. `owner` is its unique ID. For processes in other
-/// PID namespaces the result is false, because they are not visible.
+/// Returns whether the process with the unique ID `owner` is known to be dead. Returns false for
+/// processes in other PID namespaces, which are not visible.
 pub fn is_dead(owner: &str) -> bool {
     if owner.starts_with(AGENT_PREFIX) {
         return false;
@@ -115,8 +115,8 @@ pub fn is_dead(owner: &str) -> bool {
     started.is_none_or(|started| started != start)
 }
 
-/// Returns whether the owner is an agent, or a process that was started on this machine since its
-/// last boot. Containers on a remote Docker daemon can also belong to other machines.
+/// Returns whether the owner is an agent, or a process started on this machine since the last boot.
+/// The check is needed because a remote Docker daemon can also hold containers of other machines.
 pub fn is_of_this_machine(owner: &str) -> bool {
     owner.starts_with(AGENT_PREFIX) || owner.split('/').next() == Some(&boot_id())
 }

@@ -11,15 +11,15 @@ pub const HELD: &str = "held";
 /// The reason why a step waits at a breakpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BreakpointKind {
-    /// The breakpoint is before the command of the step, which has not started yet.
+    /// The step is paused before its command starts.
     Before,
-    /// The breakpoint is after the command of the step, which has failed with this exit code.
+    /// The step is paused after its command failed with this exit code.
     Failed(i32),
 }
 
 impl BreakpointKind {
-    /// Returns the reason why the step with this directory waits at a breakpoint. Returns `None` if
-    /// it does not wait.
+    /// Reads why a step is paused at a breakpoint, given the step's directory. Returns `None` if
+    /// the step is not paused.
     #[must_use]
     pub fn read(directory: &Path) -> Option<Self> {
         let text = std::fs::read_to_string(directory.join(HELD)).ok()?;
@@ -29,16 +29,16 @@ impl BreakpointKind {
         }
     }
 
-    /// Returns the two commands with which the user can end the breakpoint. The first one continues
-    /// normally, and the second one lets the step fail.
+    /// Returns the two debug commands that resume a step from this breakpoint. The first continues
+    /// normally, and the second fails the step.
     #[must_use]
     pub fn releases(self) -> [Release; 2] {
         let [go_on, fail, go_on_before, fail_before] = RELEASES;
         if self == Self::Before { [go_on_before, fail_before] } else { [go_on, fail] }
     }
 
-    /// Returns the suffix of the file that ends the breakpoint. The rest of the file's name is that
-    /// of the step's post file.
+    /// Returns the file name suffix of the marker file that resumes the step. The suffix is
+    /// appended to the name of the step's post file, which signals that the step has finished.
     #[must_use]
     pub fn suffix(self) -> &'static str {
         match self {
@@ -57,19 +57,19 @@ impl fmt::Display for BreakpointKind {
     }
 }
 
-/// A debug command of Tekton with which the user ends a breakpoint.
+/// A Tekton debug command that resumes a step paused at a breakpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Release {
     /// The name of the command, as the user enters it.
     pub command: &'static str,
-    /// Whether the command ends breakpoints before a step. Otherwise, it ends breakpoints after a
-    /// failure.
+    /// `true` if the command applies to breakpoints before a step, `false` if it applies to
+    /// breakpoints after a failure.
     pub before: bool,
-    /// Whether the step fails when the command has ended the breakpoint.
+    /// Whether this command marks the paused step as failed.
     pub fails: bool,
 }
 
-/// All debug commands of Tekton that end breakpoints.
+/// All Tekton debug commands that resume a step from a breakpoint.
 pub const RELEASES: [Release; 4] = [
     Release { command: "debug-continue", before: false, fails: false },
     Release { command: "debug-fail-continue", before: false, fails: true },
@@ -78,8 +78,8 @@ pub const RELEASES: [Release; 4] = [
 ];
 
 impl Release {
-    /// Returns the path and the content of the file with which this command ends the breakpoint.
-    /// `post_file` is the path of the step's post file.
+    /// Returns the path and content of the marker file that this command writes to resume the step.
+    /// `post_file` is the path of the file that signals that the step has finished.
     #[must_use]
     pub fn file(self, post_file: &str) -> (String, &'static str) {
         let suffix =

@@ -14,8 +14,8 @@ use crate::wire::{DecodeError, Decoder, Encoder};
 /// payload (4 bytes), the kind (1 byte), three zero bytes, and the time (8 bytes).
 pub const HEADER_SIZE: usize = 16;
 
-/// Maximum size of a frame's payload in bytes. Output frames contain up to 64 KiB. The last frame
-/// of a record can be larger, because it contains the results.
+/// Maximum size of a frame's payload in bytes. Output frames hold at most 64 KiB, but the final
+/// frame can be larger because it holds the step's results.
 pub const MAX_PAYLOAD: usize = 16 << 20;
 
 const STARTED: u8 = 1;
@@ -23,8 +23,8 @@ const STDOUT: u8 = 2;
 const STDERR: u8 = 3;
 const ENDED: u8 = 4;
 
-/// An entry in the record file of a container. Times are in milliseconds since the Unix epoch,
-/// according to the clock of the container.
+/// An entry in a container's record file, which logs its start, output and exit. Times are in
+/// milliseconds since the Unix epoch, by the container's clock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Frame<'a> {
     /// The command is about to start. This frame is missing if the command never started.
@@ -53,10 +53,12 @@ pub enum Stream {
 /// The result of a step or sidecar that has ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ended {
-    /// The exit code that Tekton shows for the step. If the failure is ignored
-    /// ([`Ending::Continued`]), it is the exit code of the command, or -1 if a signal killed it.
-    /// Otherwise, it is the exit code of the container. If a signal killed the command, this is 255
-    /// for steps, and 128 plus the number of the signal for sidecars.
+    /// The exit code that Tekton shows for the step. This is normally the container's exit code. If
+    /// a signal killed the command, it is 255 for a step and 128 plus the signal number for a
+    /// sidecar.
+    ///
+    /// If the failure is ignored ([`Ending::Continued`]), this is the command's own exit code, or
+    /// -1 if a signal killed it.
     pub exit_code: i32,
     /// The reason why the container ended.
     pub ending: Ending,
@@ -110,8 +112,8 @@ pub enum Ending {
     Skipped,
     /// The command was killed because the step's timeout expired.
     TimeoutExceeded,
-    /// The command was killed because the step was cancelled (exit code 9), or the step was stopped
-    /// before its command started (exit code 143).
+    /// The step was cancelled. The exit code is 9 if its command was killed, or 143 if the command
+    /// had not started yet.
     Cancelled,
 }
 
@@ -195,14 +197,14 @@ pub struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Creates a reader for a part of a record file. The part must begin with a frame.
+    /// Creates a reader for a slice of a record file. The slice must start at a frame boundary.
     #[must_use]
     pub fn new(bytes: &'a [u8]) -> Self {
         Self { bytes, used: 0 }
     }
 
-    /// Returns the total size in bytes of the frames that were returned so far. A caller that wants
-    /// to continue later adds it to the file offset.
+    /// Returns the number of bytes consumed by the frames decoded so far. Add it to the file offset
+    /// to resume reading later.
     #[must_use]
     pub fn used(&self) -> usize {
         self.used

@@ -13,11 +13,11 @@ use std::path::{Path, PathBuf};
 const WRITABLE_FILE_MODE: u32 = 0o660;
 /// The permission bits that the group gets for the files of a read-only volume.
 const READ_ONLY_FILE_MODE: u32 = 0o440;
-/// The permission bits that directories get in addition to those for files. The setgid bit makes
-/// new files belong to the same group.
+/// The extra permission bits for directories, on top of the bits for files. The setgid bit makes
+/// new files inherit the directory's group.
 const DIRECTORY_MODE: u32 = 0o2110;
-/// The maximum depth of subdirectories whose group is changed. The search keeps one file open for
-/// each level.
+/// The maximum directory depth for the recursive group change. The traversal keeps one file
+/// descriptor open per level.
 const MAX_DEPTH: usize = 100;
 
 /// Gives all files in a directory to a group, as the kubelet does for the `fsGroup` of a Pod.

@@ -14,7 +14,8 @@ pub struct ImageLaunch {
     pub layers_dir: String,
     /// The names of the image's layers in `layers_dir`, starting with the top layer.
     pub layers: Vec<String>,
-    /// A directory with the changes of another container, which is mounted on top of the image.
+    /// A directory with the file system changes saved from another container. It is mounted as an
+    /// extra layer on top of the image.
     pub saved_changes: Option<String>,
     /// The directory on the host in which the container stores its changes to the image. With
     /// `None`, the changes are stored in memory.
@@ -31,8 +32,8 @@ pub struct ImageLaunch {
     pub masks_kernel_files: bool,
     /// Whether the container gets a network of its own that only has a loopback interface.
     pub no_network: bool,
-    /// Whether the user and group of the container are mapped to those of the agent. This is
-    /// necessary if the user namespace of the task does not contain their IDs.
+    /// Whether the container's user and group are mapped to the agent's user and group. This is
+    /// needed if the container's IDs do not exist in the task's user namespace.
     pub maps_user: bool,
     /// The seccomp filters of the container, as BPF programs in the kernel's format.
     pub seccomp_filters: Vec<Vec<u8>>,
@@ -49,8 +50,8 @@ pub struct ControlGroup {
     pub path: String,
     /// The name of the controller for cgroup v1, such as `memory`. Empty for cgroup v2.
     pub controller: String,
-    /// The names of the files in the control group that are written, and their values. Files that
-    /// the kernel does not offer are skipped.
+    /// The cgroup settings to write, as pairs of file name and value. Files that the kernel does
+    /// not provide are skipped.
     pub settings: Vec<(String, String)>,
 }
 
@@ -119,8 +120,8 @@ pub struct Sandbox {
     /// The command that connects a new network namespace to the host's network. The path of the
     /// namespace is appended to it. If the command is empty, the task uses the host's network.
     pub network_command: Vec<String>,
-    /// The interface that the sandbox creates for `network_command`. With `None`, the command
-    /// creates the interface itself.
+    /// The tap interface to create before `network_command` runs. If `None`, the command creates
+    /// the interface itself.
     pub tap: Option<TapInterface>,
     /// The directories on the host that the containers see as tmpfs, each with its mount options.
     pub memory_volumes: Vec<(String, String)>,
@@ -128,7 +129,7 @@ pub struct Sandbox {
     pub outlives: bool,
 }
 
-/// A tap interface in the network of a task. The length of its network prefix is 24 bits.
+/// A tap interface in a task's network namespace, with a /24 address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TapInterface {
     pub name: String,
@@ -137,8 +138,8 @@ pub struct TapInterface {
 }
 
 impl Sandbox {
-    /// The second line that a sandbox prints if its network command has succeeded. Otherwise, this
-    /// line contains the error message.
+    /// The status that the sandbox process prints on its second output line once the network is
+    /// connected. On failure, it prints the error message instead.
     pub const CONNECTED: &str = "connected";
 
     /// Encodes the request for the launcher's standard input, preceded by its length.

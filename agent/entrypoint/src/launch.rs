@@ -37,18 +37,18 @@ pub struct Launch {
     /// The capabilities that the processes can have, as a bit mask. The positions of the bits are
     /// the kernel's capability numbers.
     pub capabilities: u64,
-    /// The paths in the container that become read-only after everything was mounted. Other mounts
-    /// below these paths remain writable.
+    /// The container paths to remount read-only once all mounts are in place. Nested mounts below
+    /// them stay writable.
     pub sealed: Vec<String>,
     /// Whether the processes are prevented from gaining privileges by executing programs
     /// (`no_new_privs`).
     pub no_new_privileges: bool,
     /// The path of the program that runs in the container, and its arguments.
     pub argv: Vec<String>,
-    /// The environment variables of the program. It gets no others.
+    /// The complete environment of the program. No other variables are inherited.
     pub env: Vec<(String, String)>,
-    /// If set, the container keeps running when the agent ends. The launcher writes the exit code
-    /// to this file on the host, so that a restarted agent can read it.
+    /// The host path of a file that receives the container's exit code, so that a restarted agent
+    /// can read it. If set, the container keeps running after the agent exits.
     pub outlives: Option<String>,
     /// The image of the container. With `None`, the container sees the files of the host.
     pub image: Option<ImageLaunch>,
@@ -59,11 +59,11 @@ pub struct Launch {
 pub struct Mount {
     /// The absolute path of the mount in the container. It is created if it does not exist.
     pub target: String,
-    /// The files that are mounted.
+    /// The source of the mount: a host path or a tmpfs.
     pub source: Source,
 }
 
-/// The files that a mount makes available in the container.
+/// The source of a container mount: a host path or a tmpfs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
     /// A file or directory of the host.

@@ -17,27 +17,27 @@ use tenon_entrypoint::lent::{GROUP, GROUP_VARIABLE, LentDirectory, is_owned_by, 
 
 use crate::sys;
 
-/// Allows steps of other users to work in a directory, by giving the user's permissions to their
-/// group. `note` is the file that describes the directory.
+/// Lets steps that run as other users work in a directory, by granting their group the owner's
+/// permissions. `note` is the file that records the directory's original state.
 pub fn lend(directory: &Path, note: &Path) -> ExitCode {
     report_result(directory, read(note).and_then(|(lent, user)| grant_all(directory, &lent, &user)))
 }
 
-/// Ends the access of other users to a directory, and makes the user the owner of all files that
-/// the steps have created. `note` is the file that describes the directory.
+/// Revokes the steps' access to a directory, and transfers all files they created to the host user.
+/// `note` is the file that records the directory's original state.
 pub fn take_back(directory: &Path, note: &Path) -> ExitCode {
     let taken = read(note).and_then(|(lent, user)| TakeBack::new(directory, &lent, &user)?.run());
     report_result(directory, taken)
 }
 
-/// Reads the description of the directory from a file. Also returns the metadata of the file, whose
-/// owner is the user with the ID that is valid in this container.
+/// Reads the recorded state of a shared directory from the file `note`. Also returns the file's
+/// metadata, whose owner is the host user's ID as seen in this container.
 fn read(note: &Path) -> io::Result<(LentDirectory, Metadata)> {
     let lent = LentDirectory::decode(&fs::read(note)?).map_err(io::Error::other)?;
     Ok((lent, fs::metadata(note)?))
 }
 
-/// Returns the ID that the group of the steps has in this container.
+/// Returns the ID of the steps' shared group, as seen in this container.
 fn steps_group() -> u32 {
     std::env::var(GROUP_VARIABLE).ok().and_then(|id| id.parse().ok()).unwrap_or(GROUP)
 }
@@ -85,8 +85,8 @@ struct TakeBack<'a> {
     lent: &'a LentDirectory,
     top: Metadata,
     user: &'a Metadata,
-    /// Files with several names (hard links) whose owner must change. This is only done if all
-    /// names are in the directory. The first number is the number of names that were not found yet.
+    /// Hard-linked files that need a new owner, each with the number of links not found yet. The
+    /// owner is changed only if all links are inside the directory.
     linked: HashMap<u64, (u64, PathBuf)>,
     first_error: Option<io::Error>,
 }
@@ -136,8 +136,8 @@ impl<'a> TakeBack<'a> {
         self.change_owner(path)
     }
 
-    /// Makes the user the owner of a file. If the file is the directory itself, its group does not
-    /// change, because the user has chosen it.
+    /// Transfers ownership of a file to the host user. The top-level directory keeps its group,
+    /// because the user chose that group.
     fn change_owner(&self, path: &Path) -> io::Result<()> {
         let Some(entry) = OpenFile::open(path)? else { return Ok(()) };
         let group = entry.meta.gid();
@@ -154,7 +154,8 @@ fn revoke_access(path: &Path) -> io::Result<()> {
     }
 }
 
-/// An open file. Changes apply to this file, even if another file gets its path in the meantime.
+/// An open file handle. Changes through it always affect the same file, even if its path is
+/// replaced in the meantime.
 struct OpenFile {
     file: File,
     meta: Metadata,
@@ -178,8 +179,7 @@ impl OpenFile {
         PathBuf::from(format!("/proc/self/fd/{}", self.file.as_raw_fd()))
     }
 
-    /// Returns the access control list of the file, or `None` if the file mode contains all
-    /// permissions.
+    /// Returns the file's access control list, or `None` if the file has only ordinary mode bits.
     fn list(&self) -> io::Result<Option<AccessList>> {
         let bytes = sys::access_list(&self.path())?;
         Ok(bytes.map(|bytes| AccessList::decode(&bytes).unwrap_or(AccessList(Vec::new()))))
@@ -204,8 +204,8 @@ const TYPE_OTHERS: u16 = 0x20;
 const NO_ID: u32 = u32::MAX;
 
 impl AccessList {
-    /// Converts the permissions of a file mode to an access control list in which the group
-    /// [`GROUP`] also has the permissions of the owner.
+    /// Builds an access control list from a file mode, with an extra entry that grants [`GROUP`]
+    /// the owner's permissions.
     fn lent(mode: u32) -> Self {
         let [owner, group, others] = [6, 3, 0].map(|shift| (mode >> shift & 7) as u16);
         Self(vec![
@@ -225,9 +225,10 @@ impl AccessList {
         self.0.iter().any(|entry| entry.0 == TYPE_GROUP && entry.2 == steps_group())
     }
 
-    /// Returns the permissions that the file had before [`AccessList::lent`], or `None` if this
-    /// function did not create the list. If `chmod` was called in the meantime, it changed the mask
-    /// instead of the permissions of the owning group.
+    /// Reverses [`AccessList::lent`], returning the file's original permissions. Returns `None` if
+    /// the list was not created by that function.
+    ///
+    /// Note that a `chmod` in the meantime changes the ACL mask, not the owning group's entry.
     fn original(&self) -> Option<Self> {
         if !self.has_group() {
             return None;

@@ -18,31 +18,29 @@ const MAGIC: &[u8; 8] = b"TENLENT1";
 /// Maximum depth of subdirectories that are searched for files. All parent directories remain open
 /// during the search.
 const MAX_DEPTH: usize = 500;
-/// The ID of the group through which steps of other users get the user's permissions in a
-/// directory. Debian and systemd do not assign this ID, and it exists in the user namespaces of
-/// users.
+/// The group ID used to give steps that run as other users access to the host user's directories.
+/// Debian and systemd never assign this ID, and it is available in unprivileged user namespaces.
 pub const GROUP: u32 = 65_530;
-/// The environment variable with the ID that [`GROUP`] has outside of the steps' user namespace.
+/// The environment variable that holds the ID of [`GROUP`] as seen outside the steps' user
+/// namespace.
 pub const GROUP_VARIABLE: &str = "TENON_LENT_GROUP";
 
-/// A directory of the user in which steps can work although they run as other users.
+/// A directory of the host user that is temporarily shared with steps running as other users.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LentDirectory {
     /// The name of the process or agent whose steps currently use the directory. Empty if the steps
     /// have ended.
     pub borrower: String,
     pub path: PathBuf,
-    /// Whether the permissions of the files may have been changed already, so that they must be
-    /// restored.
+    /// Whether file permissions may have been changed, and therefore need to be restored.
     pub open: bool,
     /// The files that belonged to other users before the steps started. Their owner must not
     /// change.
     pub others: FilesOfOthers,
 }
 
-/// Files that belong to other users. The key is the inode number, and the value is the creation
-/// time in nanoseconds. The creation time is necessary because the number of a deleted file can be
-/// assigned to a new one.
+/// A set of files owned by other users, as a map from inode number to creation time in nanoseconds.
+/// The creation time tells files apart when an inode number is reused.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FilesOfOthers(HashMap<u64, u64>);
 
@@ -122,7 +120,7 @@ impl LentDirectory {
 }
 
 impl FilesOfOthers {
-    /// Returns whether the list contains the file to which this metadata belongs.
+    /// Returns whether the file with this metadata is in the set.
     #[must_use]
     pub fn has(&self, meta: &Metadata) -> bool {
         // Not all file systems store creation times, and some containers cannot read them. The
@@ -133,7 +131,7 @@ impl FilesOfOthers {
     }
 }
 
-/// Returns whether a file belongs to the user, or to the owner of the top directory.
+/// Returns whether a file is owned by `user` or by the owner of the top-level directory `top`.
 #[must_use]
 pub fn is_owned_by(meta: &Metadata, top: &Metadata, user: u32) -> bool {
     meta.uid() == user || meta.uid() == top.uid()

@@ -96,8 +96,8 @@ fn fs_group(directory: &Path, group: u32, read_only: bool) -> ExitCode {
     }
 }
 
-/// Kills all processes of the container except this one and process 1, which only its parent can
-/// kill.
+/// Kills every process in the container except the current process and PID 1. Only its parent can
+/// kill PID 1.
 fn kill_all() -> ExitCode {
     // Outside of a container, this would kill all processes of the machine.
     let own = std::fs::read_link("/proc/self/ns/pid");

@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 use crate::sys::{self, PollEntry, Signals};
 
-/// The signal that tells `pause SECONDS` that its container is still needed, so that its timeout
-/// starts again.
+/// The keep-alive signal for the `pause SECONDS` command. It resets the idle timeout of the
+/// container.
 pub const KEEP_ALIVE_SIGNAL: libc::c_int = libc::SIGUSR1;
 
-/// Keeps the container running until it receives SIGTERM, SIGINT or SIGHUP. If `idle` is set, also
-/// ends if no [`KEEP_ALIVE_SIGNAL`] arrives for this time.
+/// Keeps the container running until it receives SIGTERM, SIGINT or SIGHUP. If `idle` is set, it
+/// also exits after that long without a [`KEEP_ALIVE_SIGNAL`].
 pub fn pause(idle: Option<Duration>) -> ExitCode {
     let signals = match Signals::take_over() {
         Ok(signals) => signals,

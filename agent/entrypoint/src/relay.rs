@@ -8,16 +8,15 @@
 
 use crate::wire::{DecodeError, Decoder, Encoder};
 
-/// The environment variable with the ID of the process that keeps the relay's container running.
-/// The relay sends a signal to this process for each order, so that the container does not exit as
-/// idle.
+/// The environment variable that holds the PID of the process keeping the relay's container alive.
+/// The relay signals this process on every request to reset its idle timeout.
 pub const HOLDER: &str = "TENON_HOLDER";
 
 /// Maximum size of a message between the agent and the relay in bytes.
 const MAX_MESSAGE_SIZE: usize = 64 << 20;
 
-/// An order from the agent to the relay, which accesses files next to a remote Docker daemon. All
-/// paths refer to the file system of the relay.
+/// A request from the agent to the relay, a helper that performs file operations on a remote Docker
+/// host. All paths are in the relay's file system.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RelayRequest {
     /// Create a directory with its parents, and set its permissions.
@@ -26,8 +25,8 @@ pub enum RelayRequest {
         /// The permission bits of the directory.
         mode: u32,
     },
-    /// Create a directory to which every user can write, unless it exists. Symbolic links are not
-    /// followed, because a step may have created them.
+    /// Create a world-writable directory if it does not exist. Symbolic links are not followed,
+    /// because a step may have created them.
     Share { path: String },
     /// Write a file.
     File {
@@ -44,21 +43,21 @@ pub enum RelayRequest {
         /// The target of the link.
         target: String,
     },
-    /// Copy the program that the relay runs to a directory, unless it is already there.
+    /// Copy the relay's own executable to a directory, unless it is already there.
     Program {
         /// The path of the directory.
         path: String,
     },
-    /// Create the file `out.err` in the directory of a step, unless `out` or `out.err` exists. The
-    /// next step, which waits for one of these files, is then skipped.
+    /// Mark a step as failed by creating `out.err` in its directory, unless `out` or `out.err`
+    /// already exists. The next step waits for one of these files, and is then skipped.
     Unblock {
         /// The path of the directory.
         path: String,
     },
     /// Remove a directory with its content, if it exists.
     Remove { path: String },
-    /// Send the content of a file to the agent, starting at an offset. Also send what is appended
-    /// to the file later.
+    /// Stream a file to the agent from a given offset, including data appended later (like `tail
+    /// -f`).
     Follow {
         /// A number that the agent has chosen to identify the file in later messages.
         file: u32,
@@ -74,15 +73,15 @@ pub enum RelayRequest {
         /// The offset of the first byte that the agent still needs.
         upto: u64,
     },
-    /// Answer with this number when all earlier orders were executed and the current content of all
-    /// followed files was sent.
+    /// Request an acknowledgement that carries `number`. The relay sends it after executing all
+    /// earlier requests and sending the current content of all streamed files.
     Report { number: u64 },
 }
 
 /// A message from the relay to the agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RelayResponse {
-    /// The next bytes of a file that the agent follows.
+    /// The next chunk of a file that is being streamed to the agent.
     Bytes {
         /// The number that identifies the file.
         file: u32,
@@ -90,24 +89,25 @@ pub enum RelayResponse {
         at: u64,
         bytes: Vec<u8>,
     },
-    /// A container cannot write to a file that the agent follows, because the disk is full.
+    /// The disk is full, so a container cannot write to a file that is being streamed to the agent.
     Touched {
         /// The number that identifies the file.
         file: u32,
     },
-    /// The answer to [`RelayRequest::Report`]: all earlier orders were executed.
+    /// The response to [`RelayRequest::Report`], confirming that all earlier requests were
+    /// executed.
     Done {
-        /// The number from the order that is answered.
+        /// The number of the request being acknowledged.
         number: u64,
     },
-    /// An order could not be executed.
+    /// A request failed.
     Failed {
         /// The error message, which says what failed and why.
         message: String,
     },
 }
 
-/// Encodes a message, preceded by its length.
+/// Encodes a message with a length prefix.
 fn encode_message(encode: impl FnOnce(&mut Encoder)) -> Vec<u8> {
     let mut e = Encoder::default();
     e.u32(0);
@@ -130,7 +130,7 @@ fn first_message(buffer: &[u8]) -> Result<Option<&[u8]>, DecodeError> {
 }
 
 impl RelayRequest {
-    /// Encodes the order, preceded by its length.
+    /// Encodes the request with a length prefix.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         encode_message(|e| match self {
@@ -213,7 +213,7 @@ impl RelayRequest {
 }
 
 impl RelayResponse {
-    /// Encodes the answer, preceded by its length.
+    /// Encodes the response with a length prefix.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         encode_message(|e| match self {

@@ -37,7 +37,7 @@ struct Relay {
     buffer: Vec<u8>,
 }
 
-/// Executes the agent's orders, which are read from standard input, until the input is closed.
+/// Reads the agent's requests from standard input and executes them, until the input is closed.
 pub fn relay() -> ExitCode {
     match serve() {
         Ok(()) => ExitCode::SUCCESS,
@@ -95,7 +95,7 @@ fn send_answer(answer: &RelayResponse) -> io::Result<()> {
     stdout.flush()
 }
 
-/// Returns a short description of an order, for error messages.
+/// Returns a short description of a request, for error messages.
 fn describe_order(order: &RelayRequest) -> String {
     match order {
         RelayRequest::Directory { path, .. } | RelayRequest::Share { path } => {
@@ -163,8 +163,8 @@ impl Relay {
         }
     }
 
-    /// Sends the next part of each file that has grown to the agent. Returns false if no file has
-    /// grown.
+    /// Sends the agent the next chunk of every streamed file that has grown. Returns false if no
+    /// file has grown.
     fn send_new_content(&mut self) -> io::Result<bool> {
         let mut has_more = false;
         for followed in &mut self.followed {
@@ -180,7 +180,7 @@ impl Relay {
         Ok(has_more)
     }
 
-    /// Sends everything that the followed files currently contain to the agent.
+    /// Sends the agent all unsent data of the streamed files.
     fn send_current_content(&mut self) -> io::Result<()> {
         let lengths: io::Result<Vec<u64>> =
             self.followed.iter().map(|one| Ok(one.file.metadata()?.len())).collect();
@@ -191,8 +191,8 @@ impl Relay {
         Ok(())
     }
 
-    /// Reports to the agent if a container cannot write its output because the disk is full. The
-    /// container signals this by changing the times of its record file.
+    /// Notifies the agent if a container cannot write its output because the disk is full. The
+    /// container signals this by updating the timestamps of its output file.
     fn report_full_disk(&mut self) -> io::Result<()> {
         for watch in self.watch.touched() {
             for followed in self.followed.iter().filter(|one| one.watch == watch) {
@@ -255,8 +255,8 @@ fn create_error_file(directory: &Path) -> io::Result<()> {
     }
 }
 
-/// Connects to a port and sends the request from standard input, which begins with its length.
-/// Prints the first bytes of the response. If the request is empty, only the connection is tested.
+/// Connects to a port, sends the length-prefixed request from standard input, and prints the start
+/// of the response. An empty request only tests the connection.
 pub fn ask(host: &str, port: &str) -> ExitCode {
     let asked = || -> io::Result<()> {
         let port = port.parse().map_err(io::Error::other)?;
@@ -300,8 +300,8 @@ pub fn connect(host: &str, port: &str) -> ExitCode {
     }
 }
 
-/// Copies data as soon as it arrives. `io::copy` uses the system call `splice`, which can wait for
-/// more than a few bytes.
+/// Copies data as soon as it arrives. This avoids `io::copy`, whose `splice` system call can hold
+/// back small amounts of data.
 fn copy_immediately(from: &mut impl Read, to: &mut impl Write) -> io::Result<()> {
     let mut buffer = [0; 8192];
     loop {

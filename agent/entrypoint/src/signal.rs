@@ -35,9 +35,10 @@ const SIGNALS: [(&str, i32); 31] = [
     ("SIGSYS", 31),
 ];
 
-/// The numbers of the first and last real-time signal that container engines use. Some C libraries
-/// reserve the first ones, and therefore start with a higher number.
+/// The number of the first real-time signal, as used by container engines. Some C libraries reserve
+/// the lowest ones and start at a higher number.
 const RTMIN: i32 = 34;
+/// The number of the last real-time signal, as used by container engines.
 const RTMAX: i32 = 64;
 
 /// Returns a description of a signal for messages, such as `signal 11 (SIGSEGV)`.

@@ -10,14 +10,16 @@ use crate::wire::{DecodeError, Decoder, Encoder};
 
 const MAGIC: &[u8; 8] = b"TENSPEC2";
 
-/// The instructions that the entrypoint follows in a container. By default, it runs a step without
-/// a command and accesses no files.
+/// The configuration that tells the entrypoint what to run in a container. The default value
+/// describes a step that has no command and accesses no files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Spec {
     pub mode: Mode,
-    /// The command and its arguments. All variables were replaced, except `$(steps.S.results.R)`,
-    /// because the results of earlier steps are not known yet. If `argv[0]` contains no slash, it
-    /// is searched in `PATH`. If the list is empty, the step succeeds without running a command.
+    /// The command and its arguments. If `argv[0]` contains no slash, it is looked up in `PATH`. If
+    /// the list is empty, the step succeeds without running anything.
+    ///
+    /// All variables are already substituted, except `$(steps.S.results.R)`, whose values are not
+    /// known in advance.
     pub argv: Vec<String>,
     /// The environment variables, which are added to those of the image. If a name occurs twice,
     /// the last value is used.
@@ -43,7 +45,7 @@ pub struct Spec {
     /// The names of the step results that are read from `<metadata_dir>/results` after the command
     /// has ended.
     pub step_results: Vec<String>,
-    /// Maximum size of a single result in bytes. 0 if only the size of all results together is
+    /// Maximum size of a single result in bytes. 0 means that only the total size of all results is
     /// limited.
     pub max_result_size: u32,
     /// The directory in which the artifacts of the TaskRun are described (`/tekton/artifacts`).
@@ -67,8 +69,8 @@ pub struct Spec {
     /// Whether the files in `/sys/fs/cgroup` describe only this container, so that its resource
     /// usage can be read there.
     pub own_cgroup: bool,
-    /// Whether files in the workspaces can belong to another user than the command's. Git would
-    /// reject such repositories, so it is configured to accept them, unless the environment already
+    /// Whether workspace files may be owned by a different user than the one running the command.
+    /// If so, Git is configured to trust such repositories, unless the environment already
     /// configures Git.
     pub others_files: bool,
     /// Whether the command runs in a new network namespace without any connection.
@@ -85,13 +87,13 @@ pub struct Spec {
     pub stderr_path: Option<String>,
     /// The file that cancels the step: when it exists and is not empty, the command is killed.
     pub cancel_file: Option<String>,
-    /// The number of the signal that the command receives instead of SIGTERM. The image can specify
-    /// it with `STOPSIGNAL`; otherwise it is 0.
+    /// The signal to send to the command instead of SIGTERM, from the image's `STOPSIGNAL`. 0 if
+    /// the image does not set one.
     pub stop_signal: i32,
     /// Whether the step waits for the user before it runs its command (see [`crate::breakpoint`]).
     pub breaks_before: bool,
-    /// Whether the step waits for the user after its command has failed. The command then also runs
-    /// if an earlier step has failed.
+    /// Whether the step pauses at a breakpoint if its command fails. With this set, the command
+    /// runs even if an earlier step has failed.
     pub breaks_on_failure: bool,
 }
 

@@ -25,9 +25,9 @@ pub fn chown(file: &File, user: u32, group: u32) -> io::Result<()> {
 /// The name of the extended attribute that contains the access control list of a file.
 const ACCESS_LIST: &std::ffi::CStr = c"system.posix_acl_access";
 
-/// Reads the access control list of a file in the kernel's format. Returns `None` if the file has
-/// no list or the file system does not support lists. Returns an empty list if it is so long that
-/// `lend` cannot have created it.
+/// Reads a file's access control list (ACL) in the kernel's format. Returns `None` if the file has
+/// no ACL or the file system does not support ACLs. Returns an empty list if the ACL is too long to
+/// have been created by `lend`.
 pub fn access_list(path: &Path) -> io::Result<Option<Vec<u8>>> {
     let path = CString::new(path.as_os_str().as_bytes())?;
     let mut value = [0u8; 256];
@@ -69,8 +69,8 @@ pub struct Signals {
 }
 
 impl Signals {
-    /// Blocks all signals, so that they can only be read from the returned object. This also works
-    /// for process 1, for which the kernel otherwise ignores signals without a handler.
+    /// Blocks all signals, so that they are delivered only through the returned value. This works
+    /// even for PID 1, where the kernel normally ignores signals that have no handler.
     pub fn take_over() -> io::Result<Self> {
         // SAFETY: sigfillset initialises `all`, and the new descriptor has no other owner.
         unsafe {
@@ -102,9 +102,9 @@ impl Signals {
     }
 }
 
-/// Configures a command to execute the file with the given arguments and environment, and without
-/// blocked signals. The standard library would run files in an unknown format with a shell, but
-/// Tekton reports an error for them.
+/// Configures a command to execute a file directly, with the given arguments and environment and
+/// with all signals unblocked. The standard library falls back to a shell for unknown file formats,
+/// whereas Tekton reports an error.
 pub fn execute_in(
     command: &mut std::process::Command,
     file: CString,
@@ -142,8 +142,8 @@ impl PollEntry {
         Self { poll: libc::pollfd { fd, events: libc::POLLIN, revents: 0 } }
     }
 
-    /// Creates an entry that is ready when the descriptor can be read. With `None`, the entry is
-    /// never ready and only fills its position in the list.
+    /// Creates a poll entry that is ready when the descriptor is readable. `None` creates a
+    /// placeholder that is never ready.
     pub fn optional(fd: Option<RawFd>) -> Self {
         Self::new(fd.unwrap_or(-1))
     }
@@ -180,8 +180,7 @@ pub fn wait(entries: &mut [PollEntry], timeout: Option<Duration>) {
 
 const _: () = assert!(size_of::<PollEntry>() == size_of::<libc::pollfd>());
 
-/// Waits for a fixed time. Only for conditions that must be checked repeatedly, because no event
-/// announces a change.
+/// Sleeps for a fixed time. Use this only to poll for conditions that have no change notification.
 pub fn sleep(time: Duration) {
     wait(&mut [], Some(time));
 }
@@ -233,12 +232,11 @@ pub fn signal_process(process: i32, signal: i32) {
 /// for users without privileges.
 const WIDE_PIPE_SIZE: libc::c_int = 1 << 20;
 
-/// Creates a pipe. Child processes inherit neither end, and reading never blocks.
+/// Creates a pipe with a non-blocking read end. Child processes inherit neither end.
 ///
-/// The pipe is in packet mode: each read returns the data of one write, up to 4 KiB. The pipe is
-/// also small: it only holds one packet. A process can therefore only be one write ahead of the
-/// reader. If two pipes are read in turn, the reader sees the writes almost in their original
-/// order.
+/// The pipe is in packet mode, so each read returns the data of one write, up to 4 KiB. It holds
+/// only one packet, which keeps the writer at most one write ahead of the reader. Reading two such
+/// pipes in turn therefore nearly preserves the order of the writes.
 pub fn pipe() -> io::Result<(File, OwnedFd)> {
     let mut ends = [0; 2];
     // SAFETY: `ends` has space for two descriptors, which have no other owner.
@@ -253,9 +251,9 @@ pub fn pipe() -> io::Result<(File, OwnedFd)> {
     }
 }
 
-/// Increases the capacity of a pipe from [`pipe`], and disables packet mode, so that a process with
-/// much output is not slowed down by the reader. If the user's limit for pipes is reached, the
-/// capacity does not change.
+/// Enlarges a pipe created by [`pipe`] and disables packet mode, so that the reader does not slow
+/// down a process with heavy output. The capacity stays unchanged if the user's pipe limit is
+/// reached.
 pub fn widen(pipe: &File, writing_end: &OwnedFd) {
     // SAFETY: fcntl does not access memory here.
     unsafe { libc::fcntl(pipe.as_raw_fd(), libc::F_SETPIPE_SZ, WIDE_PIPE_SIZE) };
@@ -295,8 +293,8 @@ pub fn readable_bytes(pipe: &File) -> usize {
     if result < 0 { 0 } else { usize::try_from(count).unwrap_or(0) }
 }
 
-/// Sets the times of a file to the current time, as a signal for processes that watch the file.
-/// Errors are ignored.
+/// Sets a file's timestamps to the current time, to notify processes that watch the file. Errors
+/// are ignored.
 pub fn touch(file: &File) {
     // SAFETY: the descriptor is open, and a null pointer stands for the current time.
     unsafe { libc::futimens(file.as_raw_fd(), std::ptr::null()) };
@@ -312,7 +310,7 @@ pub fn is_in_memory(file: &File) -> bool {
     }
 }
 
-/// Returns whether the file system can free the disk space of a part of this file.
+/// Returns whether the file system supports punching holes in this file to free disk space.
 pub fn can_free_ranges(file: &File) -> bool {
     let mode = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
     // Try it at an offset without data.
@@ -350,10 +348,10 @@ const DN_CREATE: libc::c_ulong = 0x4;
 const DN_RENAME: libc::c_ulong = 0x10;
 const DN_MULTISHOT: libc::c_ulong = 0x8000_0000;
 
-/// Sends `SIGIO` to this process whenever a file in a directory is created or changed.
+/// A directory watcher that sends `SIGIO` to this process whenever a file is created or changed.
 ///
-/// This uses the older interface `F_NOTIFY`. The newer interface inotify is limited to as few as
-/// 128 instances for all containers of a user.
+/// It uses `F_NOTIFY` rather than the newer inotify, which may be limited to 128 instances across
+/// all of a user's containers.
 pub struct DirectoryWatch {
     _directory: File,
 }
@@ -396,8 +394,8 @@ impl FileWatch {
         })
     }
 
-    /// Reads all pending events. Returns the numbers of the files that were touched, which means
-    /// that their times were changed but not their content.
+    /// Reads all pending events, and returns the watch IDs of the touched files. A file is touched
+    /// if its timestamps changed but its content did not.
     pub fn touched(&self) -> Vec<i32> {
         let mut touched = Vec::new();
         let mut buffer = [0u8; 4096];

@@ -29,8 +29,8 @@ pub fn set_nonblocking(end: &OwnedFd) -> io::Result<()> {
     check(unsafe { libc::fcntl(end.as_raw_fd(), libc::F_SETFL, libc::O_NONBLOCK) })
 }
 
-/// Opens a new pseudoterminal of the given size. Returns the end for the program that displays it,
-/// and the end for the programs that run in it.
+/// Opens a pseudoterminal of the given size. Returns the master end and the slave end, in that
+/// order.
 pub fn open_terminal(size: TerminalSize) -> io::Result<(OwnedFd, OwnedFd)> {
     let (mut ours, mut theirs) = (0, 0);
     let size = winsize(size);

@@ -52,7 +52,7 @@ impl TerminalInput {
     }
 }
 
-/// Decodes the user's input for a shell from data that arrives in parts of any size.
+/// An incremental decoder for the user's input to a shell. It accepts data in chunks of any size.
 #[derive(Debug, Default)]
 pub struct TypedReader {
     received: Vec<u8>,

@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-/// The error that data does not have the expected format.
+/// The error returned when data does not have the expected format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DecodeError(pub &'static str);
 

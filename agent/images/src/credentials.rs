@@ -155,9 +155,9 @@ fn normalize_key(key: &str) -> String {
     if path.is_empty() { host.to_owned() } else { format!("{host}/{path}") }
 }
 
-/// Returns whether the kubelet would use the credentials for the registry address `key` to pull an
-/// image. `*` in the address matches any text between two dots of the host name. The port must be
-/// equal, and the image's path must start with the path of the address.
+/// Returns whether the registry address `key` matches an image, by the kubelet's rules for
+/// credentials. A `*` matches any text within one label of the host name. The ports must be equal,
+/// and the path in `key` must be a prefix of the image's path.
 fn matches_image(key: &str, full: &str) -> bool {
     let (host, path) = key.split_once('/').unwrap_or((key, ""));
     let (registry, name) = full.split_once('/').unwrap_or((full, ""));

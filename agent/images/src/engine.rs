@@ -21,7 +21,7 @@ use crate::{Error, ErrorKind, Image, ImageStore, Phase, Progress, Result, short_
 
 /// The timeout for asking a container engine whether it has an image.
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The interval in which the size of an exported archive is measured for the progress.
+/// The interval at which the size of an exported archive is polled to report progress.
 const MEASURE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A container engine from which images can be copied.
@@ -106,8 +106,8 @@ impl Engine {
 }
 
 impl ImageStore {
-    /// Copies an image from a container engine. The name then refers to this image, even if the
-    /// store had another image with the same name.
+    /// Imports an image from a container engine. It takes over the name from any stored image of
+    /// the same name.
     pub async fn import(
         &self,
         engine: Engine,

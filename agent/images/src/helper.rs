@@ -17,12 +17,12 @@ use crate::layer::{self, UnpackRequest};
 use crate::progress::ByteCounter;
 use crate::{Error, ErrorKind, Result, UserNamespace};
 
-/// The hidden subcommand with which the program must call [`run_helper`].
+/// The name of the hidden subcommand that the executable must dispatch to [`run_helper`].
 pub const HELPER_COMMAND: &str = "image-helper";
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
-/// An operation on files that can belong to subordinate IDs.
+/// A file operation that may involve files owned by subordinate user IDs (see `/etc/subuid`).
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Job {
     Unpack(UnpackRequest),

@@ -30,8 +30,8 @@ pub struct Image {
     /// The names of the layers in `layers_dir`, starting with the top layer. The list is never
     /// empty. Mount the layers with the overlayfs option `userxattr`.
     pub layers: Vec<String>,
-    /// Another process can protect the image from removal by holding a shared `flock` on these
-    /// files. Keep this value until that process has the locks.
+    /// The lock files that protect the image from removal while another process holds a shared
+    /// `flock` on them. Keep this `Image` alive until that process has taken the locks.
     pub lock_files: Vec<PathBuf>,
     pub(crate) _lock: Arc<File>,
 }

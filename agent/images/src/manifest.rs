@@ -11,7 +11,7 @@ use crate::{Error, ErrorKind, ImageConfig, Result};
 
 /// Maximum size of a manifest, an image index or an image configuration in bytes.
 pub(crate) const MAX_DOCUMENT_SIZE: u64 = 8 << 20;
-/// Maximum number of manifests on the way from an image name to an image. Indexes can be nested.
+/// Maximum number of manifests to follow when resolving an image name through nested indexes.
 pub(crate) const MAX_INDEX_DEPTH: usize = 4;
 /// Maximum number of layers in an image. The names of all layers must fit into the options of one
 /// `mount` call. Docker has almost the same limit.

@@ -22,7 +22,8 @@ pub enum Ownership {
     Root,
     /// All files belong to the current user.
     SingleId,
-    /// Files of root belong to the current user, and all other files to subordinate IDs.
+    /// Files owned by root in the image belong to the current user. All other files belong to the
+    /// user's subordinate IDs.
     Subordinate(SubordinateIds),
 }
 
@@ -132,7 +133,8 @@ impl SubordinateIds {
     }
 }
 
-/// A user namespace with subordinate IDs. It exists as long as this value or a process in it.
+/// A user namespace with subordinate IDs mapped. It lives until this value is dropped and all
+/// processes in it have exited.
 #[derive(Clone, Debug)]
 pub struct UserNamespace(Arc<File>);
 
@@ -156,8 +158,8 @@ impl AsFd for UserNamespace {
     }
 }
 
-/// A child process that has created a user namespace, and waits until this value is dropped. A
-/// process with several threads cannot create a user namespace itself.
+/// A child process that creates a user namespace and keeps it alive until this value is dropped.
+/// The child is needed because a multithreaded process cannot create a user namespace.
 struct NamespaceOwner(libc::pid_t);
 
 impl NamespaceOwner {

@@ -48,7 +48,8 @@ impl fmt::Display for Phase {
     }
 }
 
-/// The number of bytes that one activity has processed. Clones share the number.
+/// A counter of the bytes processed by one activity, such as a download. Clones share the same
+/// count.
 #[derive(Clone, Default)]
 pub(crate) struct ByteCounter(Arc<AtomicU64>);
 
@@ -83,7 +84,7 @@ impl ProgressTracker {
         done
     }
 
-    /// Forgets all activities, because the work starts again or continues with another image.
+    /// Clears all tracked progress, before a retry or before the next image.
     pub(crate) fn reset(&self) {
         self.activities().clear();
     }

@@ -157,8 +157,8 @@ impl Api {
             .map_err(|error| unavailable(&format!("the response is not a JSON object: {error}")))
     }
 
-    /// Sends a request to the API server. Repeats it after temporary errors, until it succeeds or
-    /// fails permanently.
+    /// Sends a request to the API server, retrying on temporary errors until it succeeds or fails
+    /// permanently.
     pub async fn send_with_retries(
         &self,
         method: Method,
@@ -236,9 +236,8 @@ impl LineChunks {
         LineChunks { answer, unread: Vec::new() }
     }
 
-    /// Returns the next chunk, which contains one or more complete lines, or `None` at the end of
-    /// the response. If a line is longer than `longest` bytes, its first part is returned without
-    /// waiting for the end of the line.
+    /// Returns the next chunk of complete lines, or `None` at the end of the response. A line
+    /// longer than `longest` bytes is returned in parts, without waiting for its end.
     pub async fn next(&mut self, longest: usize) -> Result<Option<Vec<u8>>, ApiError> {
         loop {
             let frame = match self.answer.body.frame().await {
@@ -263,8 +262,7 @@ impl LineChunks {
         }
     }
 
-    /// Returns the text after the last newline, if the response does not end with one. Called at
-    /// the end of the response.
+    /// Returns any unterminated last line. Call this at the end of the response.
     pub fn take_rest(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.unread)
     }

@@ -50,8 +50,8 @@ impl Write for LimitedBuffer {
     }
 }
 
-/// Changes directories as described by an archive: writes the changed files and removes the deleted
-/// ones. Files outside of these directories are never changed, even if the archive is malicious.
+/// Applies an archive of changes to `directories`, writing changed files and removing deleted ones.
+/// Even a malicious archive cannot modify files outside these directories.
 pub(super) fn unpack(packed: &[u8], directories: &[PathBuf]) -> io::Result<()> {
     let mut gone = Vec::new();
     for entry in open_archive(packed).entries()? {

@@ -39,16 +39,17 @@ use crate::mask::Masker;
 use crate::pod::{Materials, PodDir};
 use crate::record::{self, ContainerDetails, Mark, RecordEvent, RecordFile, RecordFollower, mark};
 
-/// The capacity in events of the channel from the thread that reads the output to the reports.
+/// The capacity of the channel that carries events from the output reader thread to the reporting
+/// task.
 const EVENT_QUEUE_CAPACITY: usize = 64;
-/// The delay before the agent cancels a TaskRun itself. Usually this is unnecessary, because Tekton
-/// ends the TaskRun in the same situation and at nearly the same time.
+/// How long the agent waits before cancelling a TaskRun itself. Tekton usually stops the TaskRun on
+/// its own at about the same time, which makes cancelling unnecessary.
 const CANCEL_DELAY: Duration = Duration::from_secs(10);
 /// The maximum time for which the agent waits for the end of a cancelled TaskRun.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The data with which a restarted agent can continue to report the progress of an attempt. It
-/// contains Secrets, so it is only stored in memory.
+/// The state that a restarted agent needs to resume reporting an attempt's progress. It contains
+/// Secrets, so it is kept only in memory.
 #[derive(Serialize, Deserialize)]
 pub(super) struct FollowPlan {
     wanted: AttemptSelector,
@@ -181,16 +182,16 @@ pub(super) struct FollowedAttempt<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum StopProgress {
     NotRequested,
-    /// The attempt must stop. If Tekton has not ended it at this time, the agent cancels the
-    /// TaskRun.
+    /// The attempt must stop. The agent cancels the TaskRun at this deadline, unless Tekton has
+    /// stopped it by then.
     Due(Instant),
-    /// The agent has cancelled the TaskRun. It stops waiting for the end at this time.
+    /// The agent has cancelled the TaskRun, and waits until this deadline for it to finish.
     Cancelled(Instant),
 }
 
 impl<'a> FollowedAttempt<'a> {
-    /// Starts to report the progress of an attempt. `marks` contains the position up to which an
-    /// earlier process has reported the output of each container.
+    /// Starts reporting the progress of an attempt. `marks` records how much of each container's
+    /// output was reported before the agent restarted.
     pub fn new(
         api: Arc<Api>,
         run: RunView,

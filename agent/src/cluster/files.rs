@@ -28,8 +28,8 @@ use crate::backend::BackendError;
 /// The number of bytes of an archive that are stored in one Secret. Kubernetes limits Secrets to 1
 /// MiB.
 const SECRET_PART_BYTES: usize = 512 << 10;
-/// The number of bytes of an archive that one step prints to its log. A node starts a new log file
-/// after 10 MiB, and only returns the new one. The limit leaves room for the base64 encoding.
+/// The maximum number of archive bytes that one step prints to its log. Kubernetes nodes rotate
+/// logs at 10 MiB and serve only the newest file. The limit leaves room for base64 encoding.
 const LOG_PART_BYTES: usize = 7 << 20;
 /// The requested size of the volume that contains the copied directories of a run.
 const VOLUME_SIZE: &str = "10Gi";
@@ -38,10 +38,10 @@ const HELPER_IMAGE: &str = "busybox";
 /// The timeout for copying the files that a run has changed back to this machine.
 const COPY_BACK_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// The script that unpacks the copied directories of a run into the volume.
+/// The script that unpacks a run's uploaded directories into the volume.
 ///
-/// The directories have the names `0`, `1` and so on. The file `.was` lists their original files
-/// with the time of the last change, size, type with permissions, and name.
+/// The directories are named `0`, `1` and so on. The file `.was` lists the modification time, size,
+/// mode and name of each original file.
 const UNPACK_SCRIPT: &str = r#"set -e
 export LC_ALL=C
 cd "$(workspaces.files.path)"
@@ -78,8 +78,8 @@ fn script(text: &str) -> String {
         .replace("LARGEST", &MAX_ARCHIVE_BYTES.to_string())
 }
 
-/// Returns the scripts for the steps of a TaskRun that returns the changed files. The first step
-/// packs the files, and each step prints one part of the archive.
+/// Returns the step scripts of the TaskRun that sends changed files back from the cluster. The
+/// first step packs the files into an archive, and each step prints one part of it.
 fn pack_scripts() -> Vec<String> {
     let print = |from: usize| {
         let text = PRINT_SCRIPT.replace("FROM", &(from + 1).to_string());
@@ -133,8 +133,8 @@ impl RunLocation {
     }
 }
 
-/// Makes a run use the copies in the volume for all workspaces that refer to directories of this
-/// machine.
+/// Rewrites a run's workspaces that refer to local directories, so that they use the copies in the
+/// cluster volume.
 pub(super) fn use_volume(object: &mut Value, place: &RunLocation) {
     for binding in object["spec"]["workspaces"].as_array_mut().into_iter().flatten() {
         let Some(path) = super::run::workspace_directory(binding) else { continue };
@@ -359,8 +359,8 @@ async fn exists(api: &Api, path: &str) -> Result<bool, ApiError> {
     }
 }
 
-/// Removes the Secrets that contain the parts of an archive. Starts with the last one, so that
-/// [`remove`] finds all remaining parts after an interruption.
+/// Removes the Secrets that hold the parts of an archive. They are removed in reverse order, so
+/// that [`remove`] can still find the rest after an interruption.
 async fn remove_parts(api: &Api, place: &RunLocation, count: usize) -> Result<(), ApiError> {
     for number in (0..count).rev() {
         api.delete(&place.part(number), &json!({})).await?;

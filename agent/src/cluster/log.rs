@@ -16,10 +16,11 @@ use super::state::{ContainerResult, parse_time};
 
 /// The maximum time that the agent waits for the rest of a log after the container has ended.
 const LOG_GRACE_PERIOD: Duration = Duration::from_secs(5);
-/// The maximum time that the agent waits for the end of a container whose log has ended. Then it
-/// requests the log again.
+/// How long to wait for a container to exit after its log stream has closed. After this time, the
+/// log is requested again.
 const RESULT_WAIT: Duration = Duration::from_secs(1);
-/// The length in bytes from which on a log line is copied in parts, before its end has arrived.
+/// The maximum number of bytes to buffer for an incomplete log line. Longer lines are copied in
+/// parts.
 const MAX_BUFFERED_BYTES: usize = 256 << 10;
 
 /// A container in the cluster whose log is copied to a record file.
@@ -112,8 +113,8 @@ impl ContainerLog {
         }
     }
 
-    /// Requests the log from the cluster, and copies the lines that are not in the record file yet.
-    /// The outer error is an error of this machine, and the inner one an error of the cluster.
+    /// Fetches the log from the cluster, and appends the new lines to the record file. The outer
+    /// `Result` holds local I/O errors, and the inner one holds cluster errors.
     async fn read(&mut self, follow: bool) -> io::Result<Result<(), super::error::ApiError>> {
         let since = self
             .record
@@ -155,8 +156,8 @@ impl ContainerLog {
     }
 }
 
-/// Waits until the container has ended, and then for the time in which the rest of its log can
-/// arrive ([`LOG_GRACE_PERIOD`]).
+/// Waits for the container to exit, and then for [`LOG_GRACE_PERIOD`] so that the rest of its log
+/// can arrive.
 async fn wait_for_log_end(
     result: &mut watch::Receiver<Option<ContainerResult>>,
     until: &mut Option<tokio::time::Instant>,
@@ -176,8 +177,8 @@ async fn wait_for_log_end(
 /// to the record file.
 struct LogParser {
     known_lines: KnownLines,
-    /// The timestamp of an incomplete log line, and the number of its next bytes that are already
-    /// in the record file. `None` at the start of a line.
+    /// The state of a partially read log line: its timestamp, and how many upcoming bytes were
+    /// already copied. `None` at the start of a line.
     line: Option<(i64, u64)>,
 }
 

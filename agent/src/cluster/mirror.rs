@@ -16,12 +16,12 @@ use tokio::sync::watch;
 use super::api::{API_BACKOFF, Api, LineChunks, encode};
 use super::error::{ApiError, ApiErrorKind};
 
-/// The duration in seconds of one request that watches objects in the cluster for changes. It
-/// limits the time until a broken connection is noticed.
+/// The duration of one Kubernetes watch request, in seconds. It bounds how long a broken connection
+/// can go unnoticed.
 const WATCH_SECONDS: u64 = 240;
-/// The additional time after [`WATCH_SECONDS`] in which the API server should end the request.
+/// The extra time that the API server gets to close a watch request after [`WATCH_SECONDS`].
 const WATCH_END_DELAY: Duration = Duration::from_secs(30);
-/// The minimum time between the starts of two requests that watch objects in the cluster.
+/// The minimum interval between the starts of two Kubernetes watch requests.
 const MIN_WATCH_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum size in bytes of an object in the cluster that is watched for changes.
 const MAX_OBJECT_BYTES: usize = 64 << 20;

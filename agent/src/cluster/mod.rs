@@ -138,8 +138,8 @@ pub struct ClusterBackend {
 /// A run that the Kubernetes cluster executes for this agent, or will execute.
 #[derive(Default)]
 struct HandedOverRun {
-    /// The specification of the run. It is incomplete if an earlier process of the agent received
-    /// it.
+    /// The specification of the run. It is incomplete if the run was received before the agent
+    /// restarted.
     spec: Mutex<RunSpec>,
     /// The paths on this machine of the directories that the user sent with the run, by claim name.
     claims: Mutex<BTreeMap<String, PathBuf>>,
@@ -148,8 +148,8 @@ struct HandedOverRun {
     /// The value of `spec.status` that tells Tekton to end the run early, or `None` if the run
     /// should continue.
     requested_status: watch::Sender<Option<String>>,
-    /// Set when the files that the run has changed were copied back to this machine, or when this
-    /// has failed.
+    /// Set once the run's changed files have been copied back to this machine, or the copy has
+    /// failed.
     copied_back: OnceCell<()>,
 }
 
@@ -187,9 +187,8 @@ impl ClusterBackend {
         })
     }
 
-    /// Returns the directory that contains one subdirectory for each run that may still exist in a
-    /// cluster. It is separate from those of other backends, because they cannot remove runs from
-    /// the cluster.
+    /// Returns the directory with one subdirectory per run that may still exist in a cluster. Other
+    /// backends use a different directory, because they cannot remove runs from the cluster.
     fn runs_dir(&self) -> PathBuf {
         self.options.data_dir.join("clusters")
     }
@@ -318,8 +317,8 @@ impl ClusterBackend {
         ended
     }
 
-    /// Copies the files that an ended run has changed back to the directories of this machine.
-    /// Later calls for the same run do nothing.
+    /// Copies a finished run's changed files back to the local directories. Later calls for the
+    /// same run do nothing.
     async fn copy_back(&self, known: &HandedOverRun) {
         let place = known.run.get().map(|run| &run.view.place);
         let Some(place) = place.filter(|place| !place.directories.is_empty()) else { return };
@@ -336,9 +335,8 @@ impl ClusterBackend {
         runs.values().map(Arc::clone).collect()
     }
 
-    /// Removes a run and everything that was created for it from the cluster. If the cluster is
-    /// unavailable, the run's directory on this machine remains, so that the removal can be
-    /// repeated later.
+    /// Removes a run and all its resources from the cluster. If the cluster is unavailable, the
+    /// run's local directory is kept so that the removal can be retried.
     async fn remove(&self, run_dir: &Path) -> Result<(), BackendError> {
         if let Some(place) = self.read_location(run_dir) {
             let removed =
@@ -359,8 +357,8 @@ impl ClusterBackend {
     }
 }
 
-/// Periodically sends a request to an unavailable cluster, in order to notice when it is available
-/// again. An unavailable cluster receives no runs, so there are no other requests.
+/// Polls an unavailable cluster to detect when it recovers. No other request would detect this,
+/// because an unavailable cluster receives no runs.
 async fn poll_health(api: Arc<Api>, health: Health) {
     loop {
         health.until_trouble().await;

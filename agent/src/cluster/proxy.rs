@@ -27,12 +27,12 @@ use crate::process::Process;
 /// The name of the file that identifies the running `kubectl proxy`, so that a later process of the
 /// agent can stop it.
 const PROCESS_FILE: &str = "process";
-/// The maximum time that `kubectl proxy` needs to open its socket.
+/// The timeout for `kubectl proxy` to open its socket.
 const START_TIMEOUT: Duration = Duration::from_secs(15);
 /// The interval between checks whether `kubectl proxy` has opened its socket.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// The age from which on a kubeconfig file is considered complete. A newer file may still be being
-/// written.
+/// The minimum age of a kubeconfig file before it is considered complete. A newer file may still be
+/// being written.
 const MIN_KUBECONFIG_AGE: Duration = Duration::from_secs(1);
 
 /// The connection to a Kubernetes cluster through `kubectl proxy`.
@@ -47,8 +47,8 @@ pub(super) struct KubectlProxy {
 
 struct RunningProxy {
     child: Child,
-    /// The times at which the kubeconfig files had last been changed when the proxy was started.
-    /// They show whether the proxy must be restarted.
+    /// The modification times of the kubeconfig files when the proxy started. If they change, the
+    /// proxy must be restarted.
     kubeconfig_times: Vec<Option<SystemTime>>,
     /// The last error message of `kubectl proxy`.
     last_error_line: Arc<Mutex<String>>,
@@ -143,7 +143,7 @@ impl KubectlProxy {
 }
 
 impl ClusterOptions {
-    /// Returns the times at which the kubeconfig files that `kubectl` uses were last changed.
+    /// Returns the modification times of the kubeconfig files that `kubectl` uses.
     fn kubeconfig_times(&self) -> Vec<Option<SystemTime>> {
         let named = env::var_os("KUBECONFIG").filter(|named| !named.is_empty());
         let files: Vec<PathBuf> = match (&self.kubeconfig, named) {

@@ -14,19 +14,18 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use tenon_entrypoint::frame::{Frame, Reader, Stream};
 
-/// The position in the log of a container up to which the lines were copied to the record file.
+/// A cursor into a container's log that marks how much has been copied to the record file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct LogPosition {
-    /// The latest second in which a copied line was written, as Unix time.
+    /// The latest timestamp of a copied line, in whole seconds since the Unix epoch.
     second: i64,
-    /// The number of copied lines from the second before `second`.
+    /// The number of copied lines whose timestamp is one second earlier than `second`.
     before: u64,
-    /// The number of copied lines from the second `second`.
+    /// The number of copied lines whose timestamp falls within `second`.
     now: u64,
     /// The latest timestamp of a copied line, in milliseconds since the Unix epoch.
     latest: i64,
-    /// The number of copied bytes of the last line if only a part of it was copied, and 0
-    /// otherwise.
+    /// The number of bytes copied from an incomplete last line, or 0 if the last line is complete.
     part: u64,
     /// The length that the record file had at this position, in bytes.
     length: u64,
@@ -38,8 +37,8 @@ pub(super) struct LogPosition {
 }
 
 impl LogPosition {
-    /// Returns the second from which the log must be requested to continue, or `None` if the whole
-    /// log is needed.
+    /// Returns the Unix time in seconds from which to request the log when resuming, or `None` to
+    /// request the whole log.
     pub fn request_since(&self) -> Option<i64> {
         (self.latest > 0).then_some(self.second - 1)
     }
@@ -114,8 +113,8 @@ pub(super) struct RecordWriter {
 }
 
 impl RecordWriter {
-    /// Opens a record file to continue it. If lines were written after the position was last
-    /// stored, the position is corrected.
+    /// Opens a record file for appending. The saved log position is advanced past any lines written
+    /// since it was saved.
     pub fn open(path: &Path) -> io::Result<RecordWriter> {
         let record = OpenOptions::new().read(true).append(true).open(path)?;
         let position_file = path.with_extension("position");
@@ -183,7 +182,7 @@ impl RecordWriter {
 mod tests {
     use super::*;
 
-    /// Copies at most `most` lines of a log that is requested again from the current position.
+    /// Simulates a new log request from the current position, and copies at most `most` lines.
     fn read(written: &mut RecordWriter, log: &[(i64, &str)], most: usize) {
         let (since, mut again) =
             (written.position.request_since(), written.position.lines_to_skip());

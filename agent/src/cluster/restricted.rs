@@ -6,14 +6,14 @@ use serde_json::{Value, json};
 /// The user ID of the steps that copy files, if the run does not specify a user.
 const DEFAULT_USER: u64 = 65_532;
 
-/// Returns whether a run is written for a namespace that only accepts Pods without privileges.
-/// There, each step needs `runAsNonRoot`.
+/// Returns whether a run targets a namespace that forbids privileged Pods. Such a namespace
+/// requires `runAsNonRoot` on every step.
 pub(super) fn is_unprivileged(run: &Value) -> bool {
     find_field(&run["spec"], "runAsNonRoot", &|value| *value == true).is_some()
 }
 
-/// Removes all privileges from the steps of a TaskRun that copies files for a run. They get the
-/// same user as the run's own steps, so that both can change the files.
+/// Drops all privileges from the helper TaskRun that copies a run's files. Its steps run as the
+/// same user as the run's own steps, so that both can modify the files.
 pub(super) fn remove_privileges(task_run: &mut Value, run: &Value) {
     let is_unprivileged = |user: &Value| user.as_u64().is_some_and(|user| user > 0);
     let user = find_field(&run["spec"], "runAsUser", &is_unprivileged);

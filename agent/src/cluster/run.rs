@@ -24,7 +24,7 @@ use super::{files, run_objects};
 /// The label with the run ID. All objects that are created in the cluster for a run have this
 /// label.
 pub(super) const RUN_LABEL: &str = "tenon.dev/run";
-/// The annotation with the original name of the run, which has another name in the cluster.
+/// The annotation that preserves the run's original name, since the run is renamed in the cluster.
 const NAME_ANNOTATION: &str = "tenon.dev/run-name";
 /// The maximum length of a run's name in the Kubernetes cluster, in characters.
 const MAX_NAME_LENGTH: usize = 63;
@@ -95,8 +95,7 @@ impl RunLocation {
     }
 }
 
-/// Replaces the directories that the user sent with the run by the paths at which they are stored
-/// on this machine.
+/// Replaces references to the directories uploaded with a run by their local paths on this machine.
 pub(super) fn with_local_directories(
     delegation: &Delegation,
     claims: &BTreeMap<String, PathBuf>,
@@ -124,7 +123,7 @@ pub(super) fn workspace_directory(binding: &Value) -> Option<PathBuf> {
     (csi["driver"] == DIRECTORY_DRIVER).then(|| path.into())
 }
 
-/// A run in the Kubernetes cluster whose changes the agent receives.
+/// A run in the Kubernetes cluster that the agent watches for changes.
 pub(super) struct WatchedRun {
     pub view: RunView,
     /// The background tasks that receive the changes. They end when this value is dropped.
@@ -140,8 +139,8 @@ pub(super) struct RunView {
 }
 
 impl WatchedRun {
-    /// Starts to receive the changes of a run in the cluster. If `requested_status` contains a
-    /// value, it is written to `spec.status`, so that Tekton ends the run early.
+    /// Starts watching a run in the cluster. Any value sent on `requested_status` is written to the
+    /// run's `spec.status`, which makes Tekton stop the run early.
     pub fn follow(
         api: &Arc<Api>,
         place: RunLocation,
@@ -185,8 +184,8 @@ impl RunView {
     }
 }
 
-/// Returns whether a run has ended with the attempt that has just ended. Waits until Tekton has
-/// either ended the run or created the next TaskRun.
+/// Returns whether the attempt that just finished was the run's last. To find out, waits until
+/// Tekton either completes the run or creates the next TaskRun.
 pub(super) async fn is_last(view: &mut RunView) -> bool {
     loop {
         let name = &view.place.name;
@@ -372,8 +371,8 @@ pub(super) fn removed_run_error(place: &RunLocation) -> ApiError {
     ApiError::new(ApiErrorKind::Removed, message)
 }
 
-/// Removes a run and everything that was created for it from the cluster. The ConfigMap that lists
-/// the other objects is removed last, so that an interrupted removal can be repeated.
+/// Removes a run and all its resources from the cluster. The ConfigMap that lists the resources is
+/// removed last, so that an interrupted removal can be retried.
 pub(super) async fn remove(api: &Api, place: &RunLocation) -> Result<(), ApiError> {
     let run = place.path();
     match api.get(&run).await {

@@ -193,8 +193,8 @@ fn owner(place: &RunLocation, uid: &str) -> Value {
     })
 }
 
-/// Returns the patch that changes the owners of an object in the cluster. It fails with a conflict
-/// if the object was changed in the meantime.
+/// Returns a patch that sets the owner references of a Kubernetes object. Applying it fails with a
+/// conflict if the object has changed since it was read.
 fn owners_patch(there: &Value, owners: &[&Value]) -> Value {
     let version = &there["metadata"]["resourceVersion"];
     json!({ "metadata": { "resourceVersion": version, "ownerReferences": owners } })

@@ -12,8 +12,8 @@ use super::{CLAIMS_DIR, ClusterBackend};
 use crate::backend::{Cancel, Sink};
 use crate::pod::claims;
 
-/// The maximum time for which the report about the end of an attempt is delayed in order to copy
-/// files back from the cluster.
+/// The timeout for copying files back from the cluster. The attempt's final report is held back for
+/// at most this long.
 const COPY_BACK_TIMEOUT: Duration = Duration::from_secs(360);
 
 impl ClusterBackend {
@@ -29,9 +29,9 @@ impl ClusterBackend {
         *known.claims.lock().unwrap_or_else(PoisonError::into_inner) = places.collect();
     }
 
-    /// Copies the files that the run has changed in the cluster back to this machine, if this was
-    /// its last attempt. This must happen before the end of the attempt is reported, because the
-    /// report contains the snapshot of the files.
+    /// Copies the run's changed files back from the cluster if this was its last attempt. Must be
+    /// called before the attempt's final report is sent, because that report includes a snapshot of
+    /// the files.
     pub(super) async fn copy_files_back(
         &self,
         attempt: &AttemptId,

@@ -8,7 +8,8 @@ use std::path::Path;
 /// The directory in which a Pod finds the credentials of its ServiceAccount.
 const DIRECTORY: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
-/// The Kubernetes API server to which the ServiceAccount of the agent's Pod gives access.
+/// The connection details for the Kubernetes API server, taken from the ServiceAccount of the
+/// agent's Pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceAccount {
     /// The URL of the Kubernetes API server.
@@ -18,8 +19,8 @@ pub struct ServiceAccount {
 }
 
 impl ServiceAccount {
-    /// Returns the access that this process has as a Pod in a Kubernetes cluster. Returns `None` if
-    /// it does not run in a Pod, or if the Pod has no credentials.
+    /// Loads the ServiceAccount of the Pod that this process runs in. Returns `None` outside a Pod,
+    /// or if the Pod has no credentials.
     pub fn find() -> Option<ServiceAccount> {
         ServiceAccount::read(Path::new(DIRECTORY), |name| env::var(name).ok())
     }

@@ -21,7 +21,7 @@ use tenon_tekton::v1::{
 use super::mirror::Objects;
 use super::run::{RunLocation, is_over, removed_run_error};
 
-/// Identifies an attempt in the status of a run, and names the steps of its task.
+/// The key for finding a task attempt in a run's status, plus the task's step names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct AttemptSelector {
     /// The name of the task in the pipeline. `None` if the run is a single TaskRun.
@@ -36,7 +36,7 @@ pub(super) struct AttemptSelector {
     pub sidecars: Vec<String>,
 }
 
-/// The state of an attempt, as far as the objects in the cluster show it.
+/// The state of an attempt, derived from the Kubernetes objects.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct AttemptState {
     /// The name of the TaskRun that the attempt belongs to.
@@ -51,8 +51,8 @@ pub(super) struct AttemptState {
     pub waits_for: String,
     /// The time at which the attempt ended, in milliseconds since the Unix epoch.
     pub time_ms: i64,
-    /// The outcome of the attempt, or `None` while it has not ended. When it is set, steps without
-    /// a start time will never start.
+    /// The outcome of the attempt, or `None` if it has not finished. Once this is set, steps that
+    /// have not started never will.
     pub end: Option<AttemptEnd>,
 }
 
@@ -88,9 +88,8 @@ pub(super) enum AttemptEnd {
     Removed { message: String },
 }
 
-/// Combines the previously known state of an attempt with the latest one. The latest state contains
-/// less information if the Pod was deleted. Containers that had started are then considered
-/// cancelled.
+/// Merges the latest state of an attempt with the previous one, to keep information that is lost
+/// when its Pod is deleted. In that case, containers that had started are marked as cancelled.
 pub(super) fn merge_states(old: &AttemptState, mut new: AttemptState) -> AttemptState {
     new.containers
         .resize_with(old.containers.len().max(new.containers.len()), ContainerState::default);
@@ -329,9 +328,9 @@ fn step_state(state: &StepState, turn: Option<i64>, created: Option<i64>) -> Con
     ContainerState { started_ms, result: Some(result) }
 }
 
-/// Returns whether a step only has a result because Tekton has deleted the Pod. Tekton then sets
-/// its own reason for all steps, even for those that never started. If the container really ended,
-/// the reason comes from the node.
+/// Returns whether a step was marked as terminated only because Tekton deleted the Pod. Tekton then
+/// sets its own termination reason on every step, even steps that never started. For a real
+/// container exit, the node sets the reason.
 fn was_deleted_with_pod(terminated: &ContainerStateTerminated) -> bool {
     if ["TaskRunCancelled", "TaskRunTimeout"].contains(&terminated.reason.as_str()) {
         return true;

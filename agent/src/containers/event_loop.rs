@@ -19,18 +19,19 @@ use crate::record::{self, Mark, RecordEvent, RecordFile, RecordFollower};
 
 /// The maximum number of containers of an attempt that are started in parallel.
 const MAX_PARALLEL_STARTS: usize = 4;
-/// The capacity in events of the channel from the thread that reads the output to the event loop.
+/// The capacity of the channel that carries events from the output reader thread to the event loop.
 const EVENT_QUEUE_CAPACITY: usize = 64;
 /// The interval at which a signal is sent again if the container may have missed it.
 const SIGNAL_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// The time between SIGTERM and SIGKILL for sidecars, as in Kubernetes.
 const SIDECAR_GRACE_PERIOD: Duration = Duration::from_secs(30);
-/// The time for which the agent waits until sidecars have ended after SIGKILL.
+/// How long the agent waits for sidecars to exit after SIGKILL.
 const SIDECAR_KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Runs the containers of an attempt until all have ended, and reports their events. `started` says
-/// which containers are already running. `marks` contains the position up to which an earlier
-/// process has reported the output of each container.
+/// Runs an attempt's containers until all have exited, and reports their events.
+///
+/// `started` indicates which containers are already running. `marks` records how much of each
+/// container's output was reported before the agent restarted.
 pub(super) async fn run_containers<C: Containers>(
     containers: &C,
     plan: &PodPlan,
@@ -57,17 +58,15 @@ pub(super) struct ContainerState<'a> {
     pub command_started: bool,
     /// Whether the container has reported its end. Its process may still exist for a moment.
     pub end_reported: bool,
-    /// `None` while the container is running, and then its exit code. `Some(None)` means that the
-    /// container has exited but the code is unknown.
+    /// The container's exit status: `None` while it runs, `Some(Some(code))` after it exits, or
+    /// `Some(None)` if the exit code is unknown.
     pub exit: Option<Option<i32>>,
     /// Whether the container exited while the agent was not running, so that its exit code is
     /// unknown.
     pub vanished: bool,
-    /// Whether the first step no longer needs to wait for this container. Only relevant for
-    /// sidecars.
+    /// Whether this sidecar is ready, so that it no longer blocks the first step. Unused for steps.
     ready: bool,
-    /// A signal that only this container must receive, for example because its liveness probe has
-    /// failed. `None` if there is none.
+    /// A signal meant for this container only, for example after a failed liveness probe.
     own_signal: Option<Signal>,
 }
 
@@ -88,8 +87,9 @@ pub(super) struct ContainerLoop<'a, C> {
     lease_valid: bool,
     pub stopping: bool,
     pub killing: bool,
-    /// The time at which running sidecars are killed, or, if they were already killed, at which the
-    /// agent stops waiting for them. `None` until the last step has ended.
+    /// The current deadline for sidecar shutdown, or `None` until the last step has finished. At
+    /// the first deadline, running sidecars are killed. At the second, the agent stops waiting for
+    /// them.
     pub sidecars_until: Option<Instant>,
 }
 
@@ -190,7 +190,7 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
         self.steps..self.containers.len()
     }
 
-    /// Returns the indexes of those containers in the given range that are running.
+    /// Returns the indexes of the running containers within the given range.
     fn running(&self, indexes: Range<usize>) -> Vec<usize> {
         let runs = |index: &usize| {
             self.containers[*index].started && !self.containers[*index].end_reported
@@ -322,8 +322,7 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
         Ok(())
     }
 
-    /// Returns the signal that a running container should have received by now, or `None` if there
-    /// is none.
+    /// Returns the stop signal that is currently due for a running container, if any.
     fn current_signal(&self, index: usize) -> Option<Signal> {
         let container = &self.containers[index];
         match container.started && !container.end_reported {
@@ -348,8 +347,7 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
         self.send_signals((0..self.containers.len()).collect())
     }
 
-    /// Sends to each of the given containers the signal that it should have received by now, if
-    /// any.
+    /// Sends each of the given containers the stop signal that is currently due for it, if any.
     pub(super) fn send_signals(&self, indexes: Vec<usize>) -> BoxFuture<'a, ()> {
         let backend = self.backend;
         let mut signals = Vec::new();

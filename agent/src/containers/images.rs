@@ -6,8 +6,8 @@ use super::Attempt;
 use crate::failure::Failure;
 use crate::pod::{ContainerPlan, PodPlan};
 
-/// Writes the spec file of a container, which tells the entrypoint what to run: the command of the
-/// step, or that of the image. The other arguments come from the configuration of the image.
+/// Writes a container's spec file, which tells the entrypoint to run the step's command or the
+/// image's default command. The other arguments come from the image configuration.
 pub fn write_spec(
     plan: &ContainerPlan,
     entrypoint: &[String],
@@ -29,8 +29,8 @@ pub fn write_spec(
     Ok(plan.write_spec(argv, true)?)
 }
 
-/// Returns whether the cache has a result of the task for the same images. `image_ids` contains the
-/// image ID of each container.
+/// Returns whether the task has a cached result that was produced with the same images. `image_ids`
+/// holds the image ID of each container.
 pub fn has_cached_result<'a>(plan: &PodPlan, image_ids: impl Iterator<Item = &'a String>) -> bool {
     let cached = plan.remembering.as_ref().filter(|cached| !cached.is_empty());
     cached.is_some_and(|cached| {

@@ -48,8 +48,7 @@ pub struct Attempt<'a> {
     pub dir: PodDir,
     pub sink: &'a dyn Sink,
     pub cancel: &'a Cancel,
-    /// Whether an earlier process of the agent has started the attempt, and this process continues
-    /// it.
+    /// Whether the attempt was started before an agent restart and is now being resumed.
     pub adopted: bool,
     /// The index and exit code of the first step that has failed. Empty if none has failed yet.
     pub failed: OnceLock<(usize, i32)>,
@@ -82,11 +81,11 @@ pub enum ContainerEvent {
 /// The containers of one attempt, as managed by a backend. Each container has an index: first the
 /// steps, then the sidecars.
 pub trait Containers: Send + Sync {
-    /// The data by which a restarted agent finds the containers again. It is stored together with
-    /// the plan of the attempt.
+    /// The state that a restarted agent needs to find the containers again. It is saved with the
+    /// attempt's plan.
     type Saved: Serialize + DeserializeOwned + Send + Sync;
-    /// Whether a signal is lost if a container receives it before its command has started. The
-    /// agent then repeats signals.
+    /// Whether signals sent before a container's command has started can be lost. If so, the agent
+    /// resends them.
     const LOSES_SIGNALS: bool;
 
     /// Returns the attempt that the containers belong to.
@@ -94,8 +93,8 @@ pub trait Containers: Send + Sync {
     /// Returns whether the containers can access the files of this machine, or only copies.
     fn visible_files(&self) -> VisibleFiles;
 
-    /// Returns those of the user's directories that containers can access directly, even if the
-    /// agent's own files must be copied for them ([`VisibleFiles::Copies`]).
+    /// Returns the user directories that containers can access directly, even when the agent's own
+    /// files have to be copied ([`VisibleFiles::Copies`]).
     fn find_user_directories(
         &self,
         _wanted: Vec<PathBuf>,
@@ -119,8 +118,8 @@ pub trait Containers: Send + Sync {
         plan: &PodPlan,
         saved: Self::Saved,
     ) -> impl Future<Output = Result<(), Failure>> + Send;
-    /// Finds the containers that an earlier process of the agent has created for the attempt.
-    /// Returns for each container whether it was started.
+    /// Finds the attempt's existing containers after an agent restart. Returns, for each container,
+    /// whether it was started.
     fn find(
         &mut self,
         plan: &PodPlan,
@@ -145,8 +144,8 @@ pub trait Containers: Send + Sync {
     }
     /// Returns an object through which probes and lifecycle hooks can access a running sidecar.
     fn sidecar_access(&self, index: usize) -> BoxFuture<'_, Box<dyn SidecarAccess + '_>>;
-    /// Returns details of an ended container for the reports, such as its ID. `may` is true if the
-    /// container may have run out of memory.
+    /// Returns details about an exited container for reporting, such as its ID. `may` indicates
+    /// that the container may have run out of memory.
     fn exit_details(
         &self,
         index: usize,
@@ -162,8 +161,8 @@ pub trait Containers: Send + Sync {
     fn open_gate(&self) -> io::Result<()> {
         self.attempt().dir.open_gate()
     }
-    /// Allows the step after the given one to start. Called when the given step has exited, because
-    /// a killed step cannot do this itself.
+    /// Lets the next step start after `step` has exited. This is needed because a killed step
+    /// cannot signal its successor itself.
     fn unblock_after(&self, step: usize) -> io::Result<()> {
         self.attempt().dir.unblock_after(step)
     }
@@ -171,9 +170,8 @@ pub trait Containers: Send + Sync {
     /// Kills all containers after an error of the backend, and fetches the rest of their output.
     /// Returns the index and exit code of each container whose end was observed.
     fn abort(&self) -> impl Future<Output = Vec<(usize, Option<i32>)>> + Send;
-    /// Removes all containers of the attempt, and returns when none of them can run any more. If
-    /// the user wants to inspect the containers, they are kept, and the function returns their
-    /// names.
+    /// Removes all containers of the attempt, and waits until none of them can run any more. If the
+    /// user asked to keep them for inspection, returns their names instead of removing them.
     fn end(
         &mut self,
         plan: &PodPlan,
@@ -214,8 +212,8 @@ pub async fn run<'a, C: InteractiveContainers + 'a>(
     end(containers, &plan, ran).await
 }
 
-/// Continues an attempt after a restart of the agent. `marks` contains the position up to which the
-/// output of each container was already reported.
+/// Resumes an attempt after an agent restart. `marks` records how much of each container's output
+/// was already reported.
 pub async fn adopt<'a, C: Containers + 'a>(
     options: &'a BackendOptions,
     id: &AttemptId,
@@ -275,7 +273,7 @@ async fn begin<C: Containers>(
     event_loop::run_containers(containers, plan, masker, &BTreeMap::new(), started).await
 }
 
-/// Returns the properties of this machine that the plans of an attempt depend on.
+/// Returns the properties of this machine that are needed to plan an attempt's containers.
 async fn machine_context<C: Containers>(
     containers: &C,
     task: &TaskInvocation,

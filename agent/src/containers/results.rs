@@ -64,8 +64,8 @@ impl<C: Containers> ContainerLoop<'_, C> {
         if plan.is_sidecar() { self.start_probes(index) } else { Ok(()) }
     }
 
-    /// Creates the result of a container that died before it could write its result to the record
-    /// file. `damage` describes the damage if the file is corrupted.
+    /// Builds a substitute result for a container that died before recording its own. `damage`
+    /// describes the problem if the record file is corrupt.
     fn missing_result(&self, index: usize, damage: Option<String>) -> Ended {
         let container = &self.containers[index];
         if !container.started {

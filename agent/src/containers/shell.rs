@@ -22,17 +22,17 @@ use crate::pod::{
 };
 use crate::shell::{FailedStep, ShellRequest, StepShells, Streams, TerminalOutput, TerminalSize};
 
-/// The directories that each shell gets for itself, instead of using those of the attempt.
+/// The directories that are private to each debug shell rather than shared with the attempt.
 const SHELL_OWNED_DIRS: [&str; 3] = ["scripts", "spec", "record"];
 
 /// A backend that can open shells for users in the environment of a step.
 pub trait InteractiveContainers: Containers + Sized {
-    /// Returns a new manager for the containers of the same attempt, through which a shell can be
-    /// started. Creates no containers yet.
+    /// Returns a new container manager for the same attempt, used to start a debug shell. No
+    /// containers are created yet.
     fn new_for_same_attempt(&self) -> Self;
-    /// Saves the file system of a step's container, so that a shell can start with the same files.
-    /// Returns `None` if this is not possible. If the step is held by a breakpoint (`is_held`), the
-    /// shell also shares its network.
+    /// Saves the file system of a step's container, so that a debug shell can start with the same
+    /// files. Returns `None` if it cannot be saved. If the step is paused at a breakpoint
+    /// (`is_held`), the shell also joins the step's network.
     fn save_file_system(
         &mut self,
         key: &str,
@@ -77,7 +77,7 @@ async fn converse<C: InteractiveContainers>(
     code
 }
 
-/// Creates a plan with a single container, which is like that of the step but runs the user's
+/// Creates a plan for a single container that copies the step's configuration but runs the user's
 /// command.
 fn plan_command(plan: &PodPlan, step: &ContainerPlan, order: &ShellRequest) -> PodPlan {
     let mut shell = step.clone();
@@ -111,8 +111,8 @@ pub(super) async fn show_failure<C: InteractiveContainers>(containers: &C, plan:
     attempt.sink.progress("", 0, 0);
 }
 
-/// Returns the path of the step's script, or `None` if the step does not run a single file without
-/// arguments. Arguments are excluded because they can contain Secrets.
+/// Returns the path of the step's script if its command is a single file with no arguments, or
+/// `None` otherwise. Commands with arguments are excluded because arguments can contain Secrets.
 fn script(step: &ContainerPlan) -> Option<String> {
     match &step.entry {
         ContainerCommand::Argv(argv) if argv.len() == 1 => Some(argv[0].clone()),
@@ -144,12 +144,12 @@ impl<C: InteractiveContainers> StepShells for RunningAttemptDoor<'_, C> {
     }
 }
 
-/// Runs a command for the user in the environment of a step whose attempt has ended, or of a step
-/// that is held by a breakpoint.
+/// Runs a user's command in the environment of a finished or paused step. Returns the directories
+/// that the caller must remove, and the exit code.
 ///
-/// If `task` contains only the ID of the attempt, the attempt is still running, and the held step
-/// is used. Otherwise, the environment is created again as far as possible. Returns the directories
-/// that the caller must remove, and the exit code. `options` must come from [`shell_options`].
+/// If `task` contains only an attempt ID, the attempt is still running, and the step paused at a
+/// breakpoint is used. Otherwise, the environment is recreated as closely as possible. `options`
+/// must come from [`shell_options`].
 pub async fn open_shell<'a, C: InteractiveContainers + 'a>(
     options: &'a BackendOptions,
     task: &TaskInvocation,
@@ -163,8 +163,8 @@ pub async fn open_shell<'a, C: InteractiveContainers + 'a>(
     Ok((again, code.map_err(|failure| failure.into_shell_error(&options.data_dir))))
 }
 
-/// Converts the options of a backend to those for shells. The containers of a shell always end with
-/// the current process, even if attempts survive it.
+/// Derives the backend options for debug shells. Unlike the containers of an attempt, a shell's
+/// containers never outlive the current process.
 pub fn shell_options(options: &BackendOptions) -> BackendOptions {
     BackendOptions { owner: Owner::Process, ..options.clone() }
 }
@@ -173,8 +173,8 @@ pub fn shell_options(options: &BackendOptions) -> BackendOptions {
 pub struct ShellDirs {
     /// The directory with the shell's own files.
     pub dir: PodDir,
-    /// The directory with the copies of the claims for the shell, or `None` if the shell uses the
-    /// claims of the run.
+    /// The directory with the shell's private copies of the workspace volumes (claims). `None` if
+    /// the shell uses the run's originals.
     pub claims: Option<PathBuf>,
     key: String,
     task: TaskInvocation,
@@ -277,8 +277,7 @@ impl ShellDirs {
         converse(&mut containers, &earlier, &plan, of, order, streams).await
     }
 
-    /// Lets the shell use the directories that the attempt has left, if they still exist, instead
-    /// of new ones.
+    /// Makes the shell reuse the attempt's leftover directories, if they still exist.
     fn use_kept_files(&self, kept: &PodDir, step: &mut ContainerPlan) {
         let trees = [(self.dir.root(), kept.root()), (self.dir.private(), kept.private())];
         for bind in step.binds.iter_mut().filter(|bind| !bind.on_host) {
@@ -306,8 +305,8 @@ impl ShellDirs {
     }
 }
 
-/// Returns the step that is held by a breakpoint. Fails if no step is held, or if the user has
-/// requested another step.
+/// Returns the step that is paused at a breakpoint. Fails if no step is paused, or if the user
+/// asked for a different step.
 fn find_held_step(
     options: &BackendOptions,
     id: &AttemptId,

@@ -42,41 +42,41 @@ mod termination;
 
 use termination::wait_until_unavailable;
 
-/// The name of the pause container. It runs no task, and only keeps the network of the attempt's
-/// other containers.
+/// The name of the pause container, which does nothing but hold the network namespace shared by the
+/// attempt's containers.
 const PAUSE_CONTAINER: &str = "pause";
-/// The value of the label [`labels::CONTAINER`] of Docker volumes that are kept in memory.
+/// The value of the [`labels::CONTAINER`] label on in-memory Docker volumes.
 const MEMORY_VOLUMES: &str = "memory";
 /// The timeout for requests to a Docker daemon that has probably failed.
 const DAEMON_TIMEOUT: Duration = Duration::from_secs(10);
-/// The maximum time that the Docker daemon needs to report that a step ran out of memory.
+/// The maximum time to wait for the Docker daemon to report that a step ran out of memory.
 const OOM_REPORT_DELAY: Duration = Duration::from_secs(1);
 
 /// The Docker containers of one attempt.
 pub struct DockerContainers<'a> {
     backend: &'a DockerBackend,
     attempt: Attempt<'a>,
-    /// The time from which on the Docker daemon's events concern this attempt, in milliseconds
-    /// since the Unix epoch.
+    /// The start of the time range in which Docker events are relevant to this attempt, in
+    /// milliseconds since the Unix epoch.
     events_since_ms: i64,
     containers: Vec<DockerContainer>,
     /// Whether the Docker daemon was asked to create containers. If so, they must be removed at the
     /// end.
     created: bool,
-    /// The name of the pause container, which only keeps the network of the attempt. `None` if the
+    /// The name of the pause container, which holds the attempt's network namespace. `None` if the
     /// attempt does not need one.
     pause: Option<String>,
     pause_runs: OnceCell<()>,
     /// The index of the step whose network the other containers join. `None` if no step owns the
     /// network.
     network: Option<usize>,
-    /// The Docker volumes that replace directories in memory whose size is limited.
+    /// The tmpfs Docker volumes that back the attempt's size-limited in-memory directories.
     memory_volumes: MemoryVolumes,
-    /// The index of the container that keeps the volumes in memory in use, if no container owns the
-    /// network.
+    /// The index of the container that keeps the in-memory volumes mounted, so that their content
+    /// survives between steps. Only used if no container owns the network.
     volume_holder: Option<usize>,
-    /// The container whose network a user's shell joins, if the shell runs in the place of a step
-    /// that is held by a breakpoint.
+    /// The container whose network a debug shell joins. Only set if the shell is for a step paused
+    /// at a breakpoint.
     joined_network: Option<String>,
     /// The index and exit code of each container that had already ended when a restarted agent
     /// found it.
@@ -92,7 +92,7 @@ pub struct DockerContainers<'a> {
 #[derive(Clone, Copy)]
 struct InteractiveSettings {
     terminal: Option<TerminalSize>,
-    /// Whether the shell starts with the saved file system of the step, instead of that of the
+    /// Whether the shell starts from the step's saved file system rather than a fresh copy of the
     /// image.
     is_kept: bool,
 }
@@ -116,7 +116,7 @@ pub struct SavedImages {
 }
 
 impl<'a> DockerContainers<'a> {
-    /// Prepares the management of an attempt's containers, but does not create them yet.
+    /// Creates the manager for an attempt's containers. No containers are created yet.
     pub fn new(backend: &'a DockerBackend, attempt: Attempt<'a>) -> DockerContainers<'a> {
         DockerContainers {
             backend,
@@ -146,9 +146,9 @@ impl<'a> DockerContainers<'a> {
         labels::container_name(&self.attempt.key, container)
     }
 
-    /// Decides which container owns the network that all containers of the attempt share. Without
-    /// sidecars it is the last step, because this container ends last. Otherwise it is a pause
-    /// container, because sidecars run longer than the steps.
+    /// Chooses the container that owns the attempt's shared network namespace. Without sidecars,
+    /// this is the last step, which exits last. With sidecars, it is a pause container, because
+    /// sidecars outlive the steps.
     fn choose_network(&mut self, plan: &PodPlan) {
         let options = self.attempt.options;
         // The user may want to look at the files after the containers have ended.
@@ -166,8 +166,8 @@ impl<'a> DockerContainers<'a> {
         }
     }
 
-    /// Tells the relay program on the Docker daemon's machine to change a file, if the containers
-    /// share no files with the agent.
+    /// Sends a file operation to the relay, the helper on a remote Docker host. Only applies if the
+    /// containers cannot access the agent's files.
     fn send_order(
         &self,
         file: &Path,
@@ -184,9 +184,9 @@ impl<'a> DockerContainers<'a> {
         started.map_err(|error| Failure::from_docker(&format!("cannot start {name}"), &error))
     }
 
-    /// Returns whether a container ran out of memory. Docker may learn this only after the
-    /// container has ended. If the container has a memory limit, the request is therefore repeated
-    /// for up to [`OOM_REPORT_DELAY`].
+    /// Returns whether a container ran out of memory. Docker may detect this only after the
+    /// container has exited. For containers with a memory limit, the check is therefore retried for
+    /// up to [`OOM_REPORT_DELAY`].
     async fn is_oom_killed(&self, container: &DockerContainer) -> bool {
         let patience = if container.has_memory_limit { OOM_REPORT_DELAY } else { Duration::ZERO };
         let until = Instant::now() + patience;
@@ -250,8 +250,7 @@ impl Containers for DockerContainers<'_> {
         }
     }
 
-    /// Finds the containers that an earlier process of the agent has created for the attempt, by
-    /// their names.
+    /// Finds the attempt's existing containers by name after an agent restart.
     async fn find(&mut self, plan: &PodPlan, saved: SavedImages) -> Result<Vec<bool>, Failure> {
         self.created = true;
         self.choose_network(plan);
@@ -289,8 +288,8 @@ impl Containers for DockerContainers<'_> {
         Ok(started)
     }
 
-    /// Returns the container that must start first, because it owns the network or keeps volumes in
-    /// memory. It is the last step, because this container ends last.
+    /// Returns the container that must start first, because it holds the shared network or the
+    /// in-memory volumes. This is the last step, since it exits last.
     fn first_container(&self) -> Option<usize> {
         self.network.or(self.volume_holder)
     }

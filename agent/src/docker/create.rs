@@ -8,8 +8,8 @@ use crate::pod::{Bind, ContainerPlan, ENTRYPOINT, PodPlan, SPEC_DIR, SPEC_FILE};
 use crate::policy::{Capabilities, Rights};
 use crate::shell::TerminalSize;
 
-/// The directory in which a container mounts volumes that it does not use itself, but keeps in use
-/// for other containers.
+/// The mount point for volumes that a container mounts only to keep their content alive for other
+/// containers.
 const HELD_VOLUMES_DIR: &str = "/tekton/.volumes";
 
 /// The network that a container uses.
@@ -24,10 +24,9 @@ pub enum Network {
     Host,
 }
 
-/// The length in microseconds of the periods for which the kernel limits the CPU time of a
-/// container.
+/// The length of the kernel's CPU quota period, in microseconds.
 const CPU_PERIOD: i64 = 100_000;
-/// The smallest limit for the CPU time in one period that the kernel accepts, in microseconds.
+/// The smallest CPU quota per period that the kernel accepts, in microseconds.
 const MIN_CPU_QUOTA: i64 = 1_000;
 
 /// Returns the Docker request that creates the container of a step or sidecar.
@@ -63,8 +62,8 @@ pub fn step_container(
     body
 }
 
-/// Returns the Docker request that creates the pause container. It runs no task, and only keeps the
-/// network of an attempt with sidecars.
+/// Returns the Docker request that creates the pause container. This container only holds the
+/// network namespace of an attempt with sidecars.
 pub fn pause_container(
     pod: &PodPlan,
     image: &str,
@@ -88,7 +87,7 @@ pub fn limit_processes(body: &mut ContainerCreateBody, pids: u32) {
     }
 }
 
-/// Lets a container use the same user IDs as the machine, even if the Docker daemon maps the IDs of
+/// Runs a container in the host's user namespace, even if the Docker daemon remaps user IDs for
 /// other containers.
 pub fn use_host_users(body: &mut ContainerCreateBody) {
     body.host_config.get_or_insert_default().userns_mode = Some("host".to_owned());
@@ -191,8 +190,8 @@ fn base(
     }
 }
 
-/// Returns `None` for an empty list, so that the Docker daemon uses its default values. It would
-/// interpret an empty list as "no values".
+/// Returns `None` for an empty list, so that the Docker daemon applies its defaults. Sending an
+/// empty list would override them.
 fn unless_empty(is_owner: bool, list: &[String]) -> Option<Vec<String>> {
     (is_owner && !list.is_empty()).then(|| list.to_vec())
 }

@@ -17,11 +17,10 @@ use crate::backend::BackendError;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
 /// The timeout for the first response of a Docker daemon on this machine.
 const LOCAL_PING_TIMEOUT: Duration = Duration::from_secs(5);
-/// The timeout for the response with the daemon's version, which is the first response of a daemon
-/// on another machine.
+/// The timeout for the version request, which is the first request sent to a remote daemon.
 const VERSION_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The error code for a Docker daemon that the user has no permission to use.
+/// The error code for "permission denied" when connecting to the Docker daemon.
 pub const ACCESS_DENIED: &str = "docker/denied";
 
 /// The default socket of Docker.
@@ -84,7 +83,7 @@ pub enum DaemonSetting {
 }
 
 impl DaemonSetting {
-    /// Returns a text for the user that names the setting and says how to return to the default
+    /// Returns a message that names this setting and explains how to switch back to the default
     /// daemon.
     pub fn describe(&self) -> String {
         match self {

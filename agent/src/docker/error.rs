@@ -51,16 +51,16 @@ impl Failure {
         }
     }
 
-    /// Returns the failure of an attempt that has lost the connection to its files on the Docker
-    /// daemon's machine.
+    /// Converts a lost connection to the file relay on a remote Docker host into a failure of the
+    /// attempt.
     pub fn from_relay(error: BackendError) -> Failure {
         Failure::Infra { reason: "infra/docker-relay", message: error.message }
     }
 }
 
-/// Returns whether an error message says that an image does not exist any more. The spelling
-/// differs between Docker and Podman. Docker uses the same text for invalid image names, which are
-/// excluded here.
+/// Returns whether an error message means that an image no longer exists. Handles the wording of
+/// both Docker and Podman. Errors about invalid image names do not count, although Docker uses the
+/// same text for them.
 fn is_image_gone(text: &str) -> bool {
     text.to_lowercase().contains("no such image") && !text.contains("invalid reference format")
 }

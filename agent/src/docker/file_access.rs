@@ -29,9 +29,8 @@ use crate::pod::private_base;
 pub enum FileAccess {
     /// The Docker daemon finds the files under the same paths as the agent.
     Same,
-    /// The Docker daemon finds the files under other paths, because the agent itself runs in a
-    /// container. Contains pairs of a directory in the agent's container and the same directory on
-    /// the machine, starting with the longest path.
+    /// The agent runs in a container, so the Docker daemon sees its files under different paths.
+    /// Holds pairs of container path and host path, longest first.
     Mapped(Vec<(PathBuf, PathBuf)>),
     /// The Docker daemon cannot access the agent's files, so they must be copied.
     Apart,
@@ -56,8 +55,8 @@ impl FileAccess {
         }
     }
 
-    /// Converts a path of the agent to the path of the same file for the Docker daemon. They are
-    /// different if the agent runs in a container.
+    /// Translates a path as seen by the agent to the path seen by the Docker daemon. The two differ
+    /// if the agent runs in a container.
     pub fn map(&self, path: &Path) -> PathBuf {
         match self {
             FileAccess::Mapped(pairs) => map_path(pairs, path).unwrap_or_else(|| path.to_owned()),
@@ -102,9 +101,9 @@ async fn inspect(docker: &Docker, id: &str) -> Option<ContainerInspectResponse> 
     docker.inspect_container(id, None::<InspectContainerOptions>).await.ok()
 }
 
-/// The directories of the user that the Docker daemon can access although it cannot access the
-/// agent's own files. An example is a CI job in a container: its project is in a volume, but the
-/// agent's files are in the container.
+/// The user directories that the Docker daemon can access even though it cannot access the agent's
+/// own files. For example, a containerized CI job keeps its project in a volume, while the agent's
+/// files exist only inside the container.
 #[derive(Default)]
 pub struct UserDirectories {
     /// The path under which the Docker daemon finds each directory, or `None` if it cannot access
@@ -117,7 +116,7 @@ impl UserDirectories {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns those of the given directories that the Docker daemon can access.
+    /// Filters `wanted` down to the directories that the Docker daemon can access.
     pub async fn find(&self, docker: &Docker, wanted: Vec<PathBuf>) -> Vec<PathBuf> {
         let mut found = Vec::new();
         for directory in wanted {
@@ -214,10 +213,10 @@ async fn can_mount_all(
     Ok(true)
 }
 
-/// Returns whether the Docker daemon can mount a file of the agent.
+/// Returns whether the Docker daemon can mount one of the agent's files.
 ///
-/// The request uses an image that does not exist. Docker checks the mounts first, and then reports
-/// which of the two is missing. Therefore no container is created.
+/// The check asks for a container with a nonexistent image, so nothing is created. Docker validates
+/// mounts first, so its error shows whether the file or only the image is missing.
 async fn can_mount(docker: &Docker, path: &Path) -> Result<bool, BackendError> {
     let absent = path.with_extension("absent");
     let (there, not_there) = tokio::join!(
@@ -290,8 +289,8 @@ fn own_container_ids() -> Vec<String> {
     ids
 }
 
-/// Returns the container IDs in a text from the kernel, such as the list of mounts. The paths of
-/// the hosts file, the host name file and the cgroup contain the ID.
+/// Extracts container IDs from kernel output such as the mount table. The ID appears in the paths
+/// of the hosts file, the hostname file and the cgroup.
 fn parse_container_ids(text: &str) -> Vec<String> {
     let lines = text.lines().filter(|line| {
         ["/containers/", "-containers/", "docker", "libpod"].iter().any(|word| line.contains(word))

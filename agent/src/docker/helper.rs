@@ -17,14 +17,14 @@ use super::labels;
 use crate::owner::Owner;
 use crate::pod::ENTRYPOINT;
 
-/// The value of the label [`labels::CONTAINER`] for helper containers, which execute tasks of the
-/// agent instead of steps.
+/// The value of the [`labels::CONTAINER`] label on helper containers, which do maintenance work for
+/// the agent instead of running steps.
 pub const HELPER_NAME: &str = "helper";
 
 const CAPABILITIES: [&str; 5] = ["CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL"];
 
-/// A task of the agent that runs in a short-lived container, such as deleting files that belong to
-/// root.
+/// A maintenance job that the agent runs in a short-lived container, such as deleting files owned
+/// by root.
 #[derive(Default)]
 pub struct HelperTask<'a> {
     /// The image for the helper container. Any image that the Docker daemon has is suitable,
@@ -36,8 +36,7 @@ pub struct HelperTask<'a> {
     pub env: Vec<String>,
     /// The mounts of the helper container, in addition to the entrypoint program.
     pub mounts: Vec<Mount>,
-    /// The container whose processes the helper container can see, or `None` if it only sees its
-    /// own.
+    /// The container whose PID namespace the helper joins, or `None` for a private PID namespace.
     pub inside: Option<&'a str>,
 }
 

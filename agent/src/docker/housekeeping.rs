@@ -22,8 +22,8 @@ use crate::housekeeping::images::{LocalImage, removable_images};
 use crate::pod::PodDir;
 
 /// The value of
-/// [`HousekeepingOptions::image_high`](crate::housekeeping::HousekeepingOptions::image_high) with
-/// which images are never deleted, even if the disk is full.
+/// [`HousekeepingOptions::image_high`](crate::housekeeping::HousekeepingOptions::image_high) that
+/// disables image cleanup, even on a full disk.
 const CLEANUP_DISABLED: u8 = 100;
 
 impl DockerBackend {
@@ -173,8 +173,8 @@ impl DockerBackend {
         Ok(known.collect())
     }
 
-    /// Removes an image by each of its names, because the Docker daemon does not remove an image
-    /// with several names by its ID.
+    /// Removes an image by deleting each of its names. Docker refuses to remove an image by ID if
+    /// it has several names.
     async fn remove_image(&self, image: &LocalImage) -> bool {
         let names = match image.names.is_empty() {
             true => vec![image.id.clone()],

@@ -23,7 +23,7 @@ use crate::housekeeping::images::ImageUsage;
 use crate::image_map::has_tag;
 use crate::pod::PullPolicy;
 
-/// The waiting times between attempts to pull an image after temporary errors of the registry.
+/// The backoff for retrying an image pull after a temporary registry error.
 const PULL_BACKOFF: Backoff = Backoff::from_millis(1_000, 9_000).growing_by(200);
 /// The maximum number of retries of a pull after temporary errors of the registry.
 const MAX_PULL_RETRIES: u32 = 3;
@@ -59,20 +59,18 @@ pub struct Images {
     // Cached images by reference. Inspecting an image takes milliseconds, and a run needs the same
     // image many times. Outdated entries are detected when a container is created.
     known: Mutex<HashMap<String, Image>>,
-    /// The time at which a task has last used each image.
+    /// The last-use time of each image.
     used: Mutex<ImageUsage>,
 }
 
 impl Images {
-    /// Creates an empty cache of images. Reads from the agent's directory when tasks have last used
-    /// each image.
+    /// Creates an empty image cache, and loads the images' last-use times from `data_dir`.
     pub fn new(docker: Docker, map: ImageMap, data_dir: &Path) -> Images {
         let used = Mutex::new(ImageUsage::open(data_dir));
         Images { docker, map, known: Mutex::default(), used }
     }
 
-    /// Returns the times at which tasks have last used each image. They remain locked until the
-    /// returned guard is dropped.
+    /// Locks and returns the last-use times of the images.
     pub fn usage(&self) -> MutexGuard<'_, ImageUsage> {
         self.used.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -149,7 +147,8 @@ impl Images {
         }
     }
 
-    /// Returns the image in which native steps run, and creates it if necessary.
+    /// Returns the image for native steps (Tenon's built-in steps, such as `git-clone`), creating
+    /// it if necessary.
     async fn native_step_image(&self, name: &str) -> Result<Image, bollard::errors::Error> {
         let reference = native::ensure(&self.docker).await?;
         match self.cached(&reference, name) {
@@ -161,8 +160,8 @@ impl Images {
         }
     }
 
-    /// Removes the image with this name from the cache, so that the name is looked up again. It may
-    /// refer to another image by now.
+    /// Evicts an image name from the cache to force a new lookup, since the name may now refer to a
+    /// different image.
     pub fn refresh(&self, name: &str) {
         self.forget(&self.map.replace(name).unwrap_or_else(|| name.to_owned()));
     }

@@ -16,8 +16,8 @@ pub const TASK_RUN: &str = "tenon.taskrun";
 /// The label with the number of the attempt and the number of its placement on an agent, such as
 /// `1.1`.
 pub const ATTEMPT: &str = "tenon.attempt";
-/// The label with the key of the attempt, which identifies the attempt completely. The agent only
-/// receives Docker events of containers with this label.
+/// The label with the attempt's unique key. The agent subscribes only to Docker events of
+/// containers with this label.
 pub const KEY: &str = "tenon.key";
 /// The label with the name of the container in its Pod, such as `step-build`, `sidecar-db` or
 /// `pause`.

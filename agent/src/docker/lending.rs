@@ -15,9 +15,10 @@ use crate::backend::{BackendError, Sink};
 use crate::lending::OwnershipHelper;
 use crate::pod::{ContainerPlan, PodPlan, user};
 
-/// The path in the helper container of the directory whose owner it changes.
+/// The mount point, inside the helper container, of the directory whose ownership is being changed.
 const DIRECTORY_MOUNT: &str = "/tekton/lent";
-/// The path in the helper container of the file that records the original state of the directory.
+/// The mount point, inside the helper container, of the file that records the directory's original
+/// state.
 const RECORD_MOUNT: &str = "/tekton/note";
 
 impl DockerBackend {
@@ -33,9 +34,9 @@ impl DockerBackend {
         self.lending.record_directories(self, directories).await
     }
 
-    /// Allows containers to write to the user's directories if they could not do so otherwise.
-    /// Called before the containers are created. `bodies` contains the request for each container,
-    /// in the order of the plan.
+    /// Grants containers write access to the user's directories where they would otherwise lack it.
+    /// Call this before creating the containers. `bodies` holds each container's creation request,
+    /// in plan order.
     pub(super) async fn grant_access<'a>(
         &self,
         plan: &PodPlan,

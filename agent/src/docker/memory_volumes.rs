@@ -17,14 +17,14 @@ use super::remote::remove_volume;
 use crate::failure::Failure;
 use crate::pod::{ContainerPlan, PodPlan};
 
-/// The Docker volumes in memory of an attempt. The keys are the directories on this machine that
-/// the volumes replace, and the values are the names of the volumes.
+/// An attempt's in-memory Docker volumes, as a map from the local directory being replaced to the
+/// volume name.
 #[derive(Debug, Default)]
 pub struct MemoryVolumes(BTreeMap<PathBuf, String>);
 
 impl MemoryVolumes {
-    /// Finds the directories of an attempt that need a volume in memory because their size is
-    /// limited, and chooses the names of the volumes. `key` identifies the attempt.
+    /// Finds the attempt's size-limited directories that need an in-memory volume, and assigns each
+    /// a volume name. `key` identifies the attempt.
     pub fn find(plan: &PodPlan, key: &str) -> MemoryVolumes {
         let binds = plan.containers().flat_map(|container| &container.binds);
         let limited = binds.filter(|bind| bind.size_limit.is_some());

@@ -75,7 +75,7 @@ pub struct DockerBackend {
     tree_remover: tree::TreeRemover,
     lending: crate::lending::LentDirectories,
     file_access: FileAccess,
-    /// The directories of the user that the Docker daemon can access although it cannot access the
+    /// The user directories that the Docker daemon can access even though it cannot access the
     /// agent's own files.
     user_directories: UserDirectories,
     /// The proxy settings that the user has configured for containers.
@@ -154,16 +154,16 @@ impl DockerBackend {
         }
     }
 
-    /// Returns whether the containers of an attempt must use the same user IDs as the machine. The
-    /// Docker daemon can map user IDs, but not for privileged containers and for those in the
-    /// network of the machine. As in Kubernetes, all containers of a Pod have the same user IDs.
+    /// Returns whether an attempt's containers must run in the host's user namespace. Docker cannot
+    /// remap user IDs for privileged or host-network containers. As in Kubernetes, the choice
+    /// applies to all containers of a Pod.
     fn must_use_host_users(&self, plan: &PodPlan) -> bool {
         self.user_mapping.is_remapped()
             && (plan.host_network || plan.containers().any(|it| it.rights.privileged))
     }
 
-    /// Returns whether the networks of containers can be on the agent's machine. If not, the address
-    /// of a container can belong to an unrelated container of another daemon.
+    /// Returns whether the container networks may be local to the agent's machine. If they are not,
+    /// connecting to a container's IP address could reach an unrelated container of another daemon.
     fn may_share_network(&self) -> bool {
         self.remote_files.is_none() && self.user_mapping != UserMapping::Rootless
     }
@@ -176,9 +176,9 @@ impl DockerBackend {
         self.runs_dir().join(run_id)
     }
 
-    /// Removes the containers that have the given label and satisfy a condition. The condition
-    /// receives the name of the container's owner, and whether it is a helper container. Returns
-    /// the number of removed containers.
+    /// Removes the containers that have the given label and match a predicate. Returns the number
+    /// removed. The predicate receives the container's owner name and whether it is a helper
+    /// container.
     async fn remove_containers(
         &self,
         label: String,
@@ -219,9 +219,9 @@ impl DockerBackend {
 }
 
 impl DockerBackend {
-    /// Removes the data of agents that no longer use this shared Docker daemon. Returns the number
-    /// of removed items. The data can include claims, so it is kept for as long as other unused
-    /// claims.
+    /// Removes the data of agents that no longer use this shared Docker daemon, and returns the
+    /// number of items removed. The data can include workspace volumes (claims), so it has the same
+    /// retention period as other unused claims.
     async fn remove_abandoned(&self) -> Result<usize, BackendError> {
         if self.remote_files.is_none() {
             return Ok(0);
@@ -258,13 +258,12 @@ impl DockerBackend {
         let _ = self.docker.kill_container(id, Some(options)).await;
     }
 
-    /// Kills all processes in a container that is frozen, for example because the agent's lease has
-    /// expired.
+    /// Kills all processes in a frozen container, for example after the agent's lease has expired.
     ///
-    /// Docker resumes a frozen container before it kills the first process. The other processes
-    /// would then run for a moment, although the attempt may already run on another agent. A helper
-    /// container therefore sends SIGKILL to all processes first, which takes effect as soon as they
-    /// resume.
+    /// Docker unfreezes a container before killing its init process. The other processes would then
+    /// run briefly, even though another agent may have taken over the attempt. To prevent this, a
+    /// helper container first sends SIGKILL to every process, which takes effect the moment they
+    /// are unfrozen.
     async fn kill_frozen_processes(&self, id: &str) {
         let none = None::<InspectContainerOptions>;
         // A container that does not exist is not frozen.

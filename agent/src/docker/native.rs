@@ -17,17 +17,18 @@ use tokio_util::bytes::Bytes;
 use super::error;
 use crate::native::programs::NativeImageFiles;
 
-/// The name of the image in which native steps run, without the tag.
+/// The untagged name of the image that runs native steps (Tenon's built-in steps, such as
+/// `git-clone`).
 const IMAGE_NAME: &str = "tenon-native-step";
 /// The size of the blocks in which the image is sent to the Docker daemon, in bytes.
 const BLOCK_BYTES: usize = 1 << 20;
 /// The maximum number of blocks of the image that wait to be sent to the Docker daemon.
 const BLOCK_QUEUE_CAPACITY: usize = 4;
-/// The age from which on an outdated image for native steps can be removed. Another agent that has
-/// just started may need a newer one.
+/// The minimum age at which an outdated image for native steps can be removed. A younger image may
+/// be needed by another agent that has just started.
 const MIN_REMOVAL_AGE: Duration = Duration::from_secs(3600);
 
-/// Locked while the image for native steps is created, so that it is not created twice.
+/// A lock that prevents the image for native steps from being built twice concurrently.
 static IMAGE_LOCK: Mutex<()> = Mutex::const_new(());
 /// The files of the image for native steps, and their hash. They are determined when the image is
 /// first needed.

@@ -93,8 +93,8 @@ impl Drop for TemporaryDirectory {
     }
 }
 
-/// Starts the SSH session that all connections to the Docker daemon share. An error is ignored
-/// here, because the first connection will report it.
+/// Starts the SSH session shared by all connections to the Docker daemon. Errors are ignored here,
+/// because the first connection reports them.
 fn start_login(command: &[String]) -> Option<Child> {
     let host = command.iter().position(|word| word == "--")?;
     Command::new(&command[0])
@@ -245,8 +245,7 @@ mod tests {
 
     use super::*;
 
-    /// Runs in its own process, because it exhausts the number of open files, which is limited per
-    /// process.
+    /// This test runs in its own process, because it exhausts the per-process limit on open files.
     #[test]
     fn connections_are_accepted_after_running_out_of_files() {
         let name = "docker::ssh::tests::connections_are_accepted_after_running_out_of_files";

@@ -2,18 +2,18 @@
 
 use bollard::models::SystemInfo;
 
-/// The relation between the user and group IDs in containers and those of the daemon's machine.
+/// How user and group IDs in containers map to IDs on the Docker host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UserMapping {
     /// Containers use the IDs of the machine.
     Identical,
-    /// The daemon itself runs in a user namespace and has its own network. The user root in a
-    /// container is the user who has started the daemon.
+    /// The daemon runs rootless, in its own user and network namespaces. Root in a container maps
+    /// to the user who started the daemon.
     Rootless,
     /// The daemon has the option `userns-remap`, which moves all IDs of containers to another
     /// range.
     Remapped {
-        /// The ID that the group 0 of a container has on the machine.
+        /// The host group ID that group 0 in a container maps to.
         first_group: u32,
     },
 }
@@ -41,8 +41,8 @@ impl UserMapping {
         matches!(self, UserMapping::Remapped { .. })
     }
 
-    /// Converts the ID of a group in a normal container to its ID in a container that uses the user
-    /// namespace of the daemon.
+    /// Translates a group ID as seen in an ordinary container to the ID seen in the daemon's user
+    /// namespace.
     pub fn daemon_group(self, group: u32) -> u32 {
         match self {
             UserMapping::Remapped { first_group } => first_group.saturating_add(group),

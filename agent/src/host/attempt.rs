@@ -32,19 +32,20 @@ use crate::record::ContainerDetails;
 /// The exit code with which a launcher reports that it could not create its container.
 const LAUNCH_FAILED: i32 = 125;
 
-/// The containers of one attempt that launchers create.
+/// The containers of one attempt, each created by a launcher process instead of a container engine.
 pub struct HostContainers<'a> {
     pub(super) backend: &'a HostBackend,
     pub(super) attempt: Attempt<'a>,
     launch_plan: LaunchPlan,
     image_locks: ImageLocks,
-    /// The sandbox that the containers share if they run in images. It starts with the first one.
+    /// The sandbox (shared namespaces) for containers that run from images. It is started together
+    /// with the first container.
     sandbox: OnceCell<Sandbox>,
-    /// The sandbox of the step in whose environment a shell runs, if it still exists.
+    /// For a debug shell: the sandbox of the step being debugged, if it still exists.
     pub(super) step_sandbox: Option<Sandbox>,
     containers: Vec<HostContainer>,
-    /// The ends of containers that had already ended when a restarted agent found them. They are
-    /// reported first.
+    /// The exit events of containers that had already exited when the restarted agent found them.
+    /// These events are reported first.
     recovered_events: Mutex<Vec<Result<ContainerEvent, Failure>>>,
     exits: Mutex<JoinSet<Result<ContainerEvent, Failure>>>,
 }
@@ -66,11 +67,11 @@ struct ContainerFiles {
 }
 
 impl ContainerFiles {
-    /// Converts the result of a launcher to the event that its container has ended.
+    /// Converts a launcher's result into a container exit event.
     ///
-    /// `is_recovered` is true if an earlier process of the agent has started the launcher. Then the
-    /// agent may have died before it sent the launch request. `seen` is false if no agent observed
-    /// the end; then the exit code is only known if the launcher wrote it to a file.
+    /// `is_recovered` means that the launcher was started before an agent restart, so it may never
+    /// have received its launch request. `seen` is false if no agent observed the exit. In that
+    /// case, the exit code is known only if the launcher wrote it to a file.
     fn to_event(
         &self,
         index: usize,
@@ -91,7 +92,7 @@ impl ContainerFiles {
     }
 }
 
-/// The data with which any process of the agent can start the containers of the attempt.
+/// Everything needed to start an attempt's containers, even after an agent restart.
 #[derive(Default, Serialize, Deserialize)]
 pub struct LaunchPlan {
     /// The path of the launcher program. It must have the same version as the encoded requests.
@@ -107,7 +108,7 @@ pub struct LaunchPlan {
 }
 
 impl<'a> HostContainers<'a> {
-    /// Prepares the management of an attempt's containers, but does not start them yet.
+    /// Creates the manager for an attempt's containers. No containers are started yet.
     pub fn new(backend: &'a HostBackend, attempt: Attempt<'a>) -> HostContainers<'a> {
         HostContainers {
             backend,
@@ -130,7 +131,7 @@ impl<'a> HostContainers<'a> {
         self.exits.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the request to start each container with the programs of this machine.
+    /// Returns a launch request for each container, using the host's programs instead of an image.
     pub(super) fn host_requests(&self, plan: &PodPlan) -> Result<Vec<Launch>, Failure> {
         let (dir, data_dir) = (&self.attempt.dir, &self.attempt.options.data_dir);
         let hosts = write_hosts_file(plan, dir.root())?;
@@ -272,8 +273,8 @@ impl Containers for HostContainers<'_> {
         Ok(())
     }
 
-    /// Finds the containers that an earlier process of the agent has started, through the files
-    /// that record their launchers.
+    /// Finds the attempt's containers after an agent restart, using the files that list their
+    /// launcher processes.
     async fn find(&mut self, plan: &PodPlan, saved: LaunchPlan) -> Result<Vec<bool>, Failure> {
         if saved.images.is_some() != self.backend.runtime.is_some() {
             return Err(Failure::lost_after_restart("now uses another backend"));

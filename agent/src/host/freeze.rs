@@ -50,8 +50,8 @@ fn pid_namespaces(launchers: &[Process]) -> (Vec<PathBuf>, usize) {
     (spaces, unborn)
 }
 
-/// Sends a signal to all processes in the given PID namespaces that satisfy the condition. Repeats
-/// this until there are no such processes, and returns the number of signals.
+/// Signals every process in the given PID namespaces that matches `which`, repeating until none
+/// match. Returns the number of signals sent.
 fn signal_all(spaces: &[PathBuf], signal: i32, which: impl Fn(&ProcessState) -> bool) -> usize {
     let mut count = 0;
     loop {
@@ -99,11 +99,11 @@ impl ProcessState {
         Some(ProcessState { letter: field("State:")?.trim().chars().next()?, stops })
     }
 
-    /// Returns whether the process can still do something.
+    /// Returns whether the process can still execute code.
     ///
-    /// A process in an uninterruptible sleep with a pending SIGSTOP does nothing before it stops.
-    /// It can stay in this state forever, for example a shell that has called `vfork` and waits for
-    /// a stopped child.
+    /// A process in uninterruptible sleep with a pending SIGSTOP counts as inactive, because it
+    /// stops as soon as it wakes. It may never wake: for example, a shell that called `vfork` waits
+    /// forever for a stopped child.
     fn is_active(&self) -> bool {
         match self.letter {
             'T' | 'Z' | 'X' => false,

@@ -145,8 +145,8 @@ pub fn own_program() -> io::Result<String> {
     Ok(path.trim_end_matches(" (deleted)").to_owned())
 }
 
-/// Returns the home directory of root in a container. It has the same path as the home directory of
-/// the agent's user, but is empty.
+/// Returns root's home directory inside a container. It is an empty directory at the same path as
+/// the home directory of the agent's user.
 fn home_directory() -> String {
     let home = std::env::var("HOME").unwrap_or_default();
     let usable = home.starts_with('/') && home != "/" && Path::new(&home).is_dir();

@@ -18,8 +18,8 @@ use crate::process::Process;
 /// A handle of a launcher, the process that creates one container and waits for its end.
 pub struct Launcher {
     process: Process,
-    /// The standard input of the launcher. If it is closed, the launcher kills the container,
-    /// unless the container may outlive the agent.
+    /// The launcher's standard input. Closing it makes the launcher kill the container, unless the
+    /// container is allowed to outlive the agent.
     _stdin: Option<ChildStdin>,
 }
 
@@ -33,7 +33,7 @@ pub struct LauncherResult {
     pub error: String,
 }
 
-/// A launcher that an earlier process of the agent has started, and its state.
+/// The state of a launcher process found after an agent restart.
 pub enum RecoveredLauncher {
     /// The launcher is still running. The future returns its result when it ends.
     Alive(Launcher, BoxFuture<'static, LauncherResult>),
@@ -42,13 +42,13 @@ pub enum RecoveredLauncher {
 }
 
 impl Launcher {
-    /// Starts a launcher, which creates a container. The returned future waits until the launcher
-    /// has ended.
+    /// Starts a launcher process, which creates a container. The returned future resolves when the
+    /// launcher exits.
     ///
-    /// `command` runs the launcher, and `order` is the encoded request. `place` contains the
-    /// attempt's directory and the container's index, if the launcher must be recorded there for
-    /// other processes of the agent. If `outlives` is true, the container continues to run without
-    /// the agent.
+    /// `command` runs the launcher, and `order` is the encoded launch request. If `place` is set,
+    /// the launcher is recorded under that attempt directory and container index, so that other
+    /// agent processes can find it. If `outlives` is true, the container keeps running after the
+    /// agent exits.
     pub async fn launch(
         mut command: Command,
         order: &[u8],
@@ -89,9 +89,8 @@ impl Launcher {
         Ok((Launcher { process, _stdin: life }, Box::pin(ended)))
     }
 
-    /// Finds the launcher that an earlier process of the agent has started for a container. `root`
-    /// is the directory of the attempt, and `index` that of the container. Returns `None` if there
-    /// is none.
+    /// Finds a container's launcher process after an agent restart, or returns `None` if there is
+    /// none. `root` is the attempt's directory, and `index` is the container's index.
     pub fn find(root: &Path, index: usize) -> Option<RecoveredLauncher> {
         let names = launcher_files::recorded(root);
         let (_, name) = names.into_iter().rev().find(|(place, _)| *place == index)?;

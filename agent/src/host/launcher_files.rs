@@ -20,7 +20,8 @@ const LAUNCHERS_FILE: &str = "launchers";
 /// The name of the directory in which the launchers of an attempt write their exit codes and error
 /// messages.
 const RESULTS_DIR: &str = "launched";
-/// The index under which the sandbox of an attempt is recorded. It is not that of any container.
+/// The reserved index under which an attempt's sandbox is recorded. It never collides with a
+/// container index.
 pub const SANDBOX_INDEX: usize = 1_000_000;
 
 /// Returns the path of the file to which the launcher of a container writes its exit code. `root`
@@ -54,8 +55,8 @@ pub fn record(root: &Path, index: usize, launcher: &Process) -> io::Result<()> {
     file.write_all(format!("{index} {}\n", launcher.name()).as_bytes())
 }
 
-/// Returns the launchers that were recorded for an attempt: the index of the container and the
-/// unique process ID. If an index occurs repeatedly, the last entry is valid.
+/// Returns an attempt's recorded launchers, as pairs of container index and unique process ID. If
+/// an index appears more than once, the last entry wins.
 pub fn recorded(root: &Path) -> Vec<(usize, String)> {
     let text = fs::read_to_string(root.join(LAUNCHERS_FILE)).unwrap_or_default();
     let each = text.lines().filter_map(|line| line.split_once(' '));

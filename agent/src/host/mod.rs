@@ -113,7 +113,8 @@ impl HostBackend {
         self.remove_tree(dir.private()).and_then(|()| self.remove_tree(dir.root()))
     }
 
-    /// Returns the runtime if steps can create files as other users than the agent's.
+    /// Returns the container runtime, but only if its steps can create files owned by users other
+    /// than the agent's user.
     fn runtime_with_users(&self) -> Option<&Runtime> {
         self.runtime.as_ref().filter(|runtime| runtime.has_other_users())
     }

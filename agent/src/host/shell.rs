@@ -26,8 +26,8 @@ impl InteractiveContainers for HostContainers<'_> {
         HostContainers::new(self.backend, self.attempt.clone())
     }
 
-    /// Returns the directory with the changes that a step has made to its image. On the host
-    /// backend, the file system of a container is deleted as soon as the container ends.
+    /// Returns the directory with a step's changes to its image. The host backend has no such
+    /// directory, because it deletes a container's file system as soon as the container exits.
     async fn save_file_system(
         &mut self,
         key: &str,

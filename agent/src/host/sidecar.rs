@@ -23,9 +23,10 @@ pub struct HostSidecar<'a> {
     pub launcher: &'a Path,
     /// The PID and the start time of the process that has created the sidecar's container.
     pub launcher_id: String,
-    /// The encoded request that has created the container. It contains the user and its permissions.
+    /// The encoded launch request of the container, which specifies its user and permissions.
     pub request: &'a [u8],
-    /// Whether the sidecar runs in an image. Its commands then get no variables of the agent.
+    /// Whether the sidecar runs in an image. If so, its commands do not inherit the agent's
+    /// environment variables.
     pub has_image: bool,
     /// Whether the sidecar has another network than the agent.
     pub has_own_network: bool,
@@ -86,7 +87,7 @@ impl HostSidecar<'_> {
     }
 }
 
-/// The standard output of a process, which is killed when the value is dropped.
+/// A reader for a child process's standard output. Dropping it kills the process.
 struct ChildOutput(Child);
 
 impl AsyncRead for ChildOutput {

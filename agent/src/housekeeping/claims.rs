@@ -7,8 +7,8 @@ use std::time::{Duration, SystemTime};
 use super::DataInUse;
 use crate::owner::OWNER_FILE;
 
-/// Returns the directories of failed runs whose claims were kept for at least the time `keep` but
-/// never used again. They can be deleted.
+/// Returns the directories of failed runs whose workspace volumes (claims) have gone unused for at
+/// least `keep`. These directories can be deleted.
 pub fn expired_claims(
     runs: &Path,
     needed: &DataInUse,

@@ -14,9 +14,9 @@ const SYSTEM_CONTAINERD: ([&str; 2], &str) = (
 
 /// Returns the directory in which a Docker daemon stores images.
 ///
-/// This is the daemon's root directory, or a directory of containerd, as in new installations of
-/// Docker 29. If the daemon has started containerd itself, containerd's directory is below the
-/// daemon's root directory.
+/// This is either the daemon's root directory or a containerd directory, as in new Docker 29
+/// installations. If the daemon started containerd itself, the containerd directory is under the
+/// daemon's root.
 pub fn images_below(root: &Path, driver: &[Vec<String>], containerd: Option<&str>) -> PathBuf {
     let is_with_containerd = driver.iter().any(|pair| {
         matches!(&pair[..], [name, kind] if name == "driver-type" && kind.contains("containerd"))
@@ -39,7 +39,7 @@ pub struct FreeSpaceLimit {
 }
 
 impl FreeSpaceLimit {
-    /// Returns the free space in bytes of the disk that has the least of it. Returns `None` if the
+    /// Returns the smallest amount of free space across the disks, in bytes. Returns `None` if the
     /// check is disabled or no disk can be read.
     pub fn free(&self) -> Option<u64> {
         if self.bytes == 0 {

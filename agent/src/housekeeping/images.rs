@@ -18,8 +18,7 @@ pub const MIN_UNUSED_MS: i64 = 10 * 60 * 1000;
 /// part of an image that is being built.
 pub const MIN_UNNAMED_AGE_MS: i64 = 60 * 60 * 1000;
 
-/// The minimum interval at which the time of an image's last use is written to the disk, in
-/// milliseconds.
+/// The minimum interval between writes of an image's last-use time to disk, in milliseconds.
 const WRITE_INTERVAL_MS: i64 = 60 * 1000;
 
 /// A container image on this machine.
@@ -35,9 +34,8 @@ pub struct LocalImage {
     pub in_use: bool,
 }
 
-/// Returns the images that can be deleted to free disk space, in the order of deletion. `used`
-/// contains the time at which a task has last used each image, by image ID. Images that match a
-/// pattern in `keep` are never returned.
+/// Returns the images that can be deleted to free disk space, in deletion order. `used` maps image
+/// IDs to their last-use times. Images that match a pattern in `keep` are excluded.
 pub fn removable_images(
     images: Vec<LocalImage>,
     used: &BTreeMap<String, i64>,
@@ -65,8 +63,8 @@ pub fn removable_images(
     ranked.into_iter().map(|(_, image)| image).collect()
 }
 
-/// The time at which tasks have last used each image. It is also stored in a file, but not more
-/// often than once per [`WRITE_INTERVAL_MS`] for each image.
+/// The last-use time of each image. The times are saved to a file at most once per
+/// [`WRITE_INTERVAL_MS`] per image.
 #[derive(Debug, Default)]
 pub struct ImageUsage {
     path: PathBuf,
@@ -75,8 +73,8 @@ pub struct ImageUsage {
 }
 
 impl ImageUsage {
-    /// Reads the times of the last use from the agent's directory. If the file is unreadable, the
-    /// times are unknown, and some images may be deleted and pulled again.
+    /// Loads the images' last-use times from the agent's directory. If the file is unreadable, the
+    /// times are lost, so some images may be deleted and pulled again.
     pub fn open(data_dir: &Path) -> ImageUsage {
         let path = data_dir.join("images.json");
         let used = fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
@@ -84,8 +82,8 @@ impl ImageUsage {
         ImageUsage { path, written: used.clone(), used }
     }
 
-    /// Records that a task uses an image. The time is only written to the file if the last write is
-    /// long enough ago.
+    /// Records that a task is using an image. Writes to the file are throttled to one per
+    /// [`WRITE_INTERVAL_MS`] for each image.
     pub fn record_use(&mut self, id: &str, now_ms: i64) -> io::Result<()> {
         self.used.insert(id.to_owned(), now_ms);
         match self.written.get(id) {

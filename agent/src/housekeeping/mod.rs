@@ -19,10 +19,9 @@ use crate::pod::attempt_key;
 /// The settings for deleting unused images and claims on this machine.
 #[derive(Clone, Debug)]
 pub struct HousekeepingOptions {
-    /// The disk usage in percent from which on unused images are deleted. 100 disables the
-    /// deletion.
+    /// The disk usage percentage at which deletion of unused images starts. 100 disables deletion.
     pub image_high: u8,
-    /// The disk usage in percent at which enough images have been deleted.
+    /// The disk usage percentage at which deletion of unused images stops.
     pub image_low: u8,
     /// Patterns of images that are never deleted, with `*` as wildcard.
     pub keep_images: Vec<String>,
@@ -44,10 +43,11 @@ impl Default for HousekeepingOptions {
 /// The attempts and runs whose data must not be deleted, because it is still needed.
 #[derive(Clone, Debug, Default)]
 pub struct DataInUse {
-    /// The keys of all attempts that are running, or that an earlier process has left behind and
-    /// this process has not handled yet.
+    /// The keys of all running attempts, and of attempts from before an agent restart that have not
+    /// been handled yet.
     pub attempts: BTreeSet<String>,
-    /// The IDs of all runs that have not ended, and of earlier runs whose claims they use.
+    /// The IDs of all unfinished runs, and of earlier runs whose workspace volumes (claims) they
+    /// reuse.
     pub runs: BTreeSet<String>,
 }
 

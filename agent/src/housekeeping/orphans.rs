@@ -6,16 +6,17 @@
 
 use std::collections::BTreeSet;
 
-/// The attempts that the agent does not know but whose data still exists, as found by the last
-/// housekeeping pass. If the next pass finds them again, their data is deleted.
+/// The orphaned attempts found by the last housekeeping pass: their data exists, but the agent does
+/// not know them. Their data is deleted if the next pass finds them again.
 #[derive(Debug, Default)]
 pub struct Orphans {
     suspects: BTreeSet<String>,
 }
 
 impl Orphans {
-    /// Returns the attempts in `there` whose data can be deleted, because they were needed neither
-    /// now nor in the last housekeeping pass. `needed` must be determined before `there`.
+    /// Returns the attempts in `there` that were unneeded in both this and the previous
+    /// housekeeping pass, so their data can be deleted. The caller must compute `needed` before
+    /// `there`.
     pub fn find(
         &mut self,
         there: impl IntoIterator<Item = String>,

@@ -20,8 +20,8 @@ use crate::guard::{Guard, OnExpiry};
 use crate::lease::Lease;
 use crate::record::Mark;
 
-/// The reason that the coordinator gives for stopping an attempt that was placed on another agent.
-/// The agent kills such an attempt without a grace period.
+/// The stop reason that the coordinator sends when an attempt has been moved to another agent. The
+/// agent kills such an attempt without a grace period.
 const SUPERSEDED: &str = "superseded";
 
 /// A command from the coordinator that waits until the agent has a valid lease.
@@ -53,17 +53,17 @@ pub(super) struct LeaseManager {
     pub guard: Option<Arc<Guard>>,
     pub on_expiry: OnExpiry,
     pub deferred: Vec<DeferredCommand>,
-    /// The attempts that an earlier process has started and this process has not continued yet,
-    /// with the positions up to which their output was reported.
+    /// The attempts from before an agent restart that have not been resumed yet. Each maps to how
+    /// much of its output was already reported.
     pub recovered: HashMap<AttemptId, BTreeMap<u32, Mark>>,
     /// Attempts that were killed because the lease has expired.
     pub killed_on_expiry: HashSet<AttemptId>,
-    /// Whether the agent must tell the coordinators before it exits that it shuts down.
+    /// Whether the agent must notify the coordinators of its shutdown before it exits.
     pub owes_goodbye: bool,
     /// The background task that extends the lease, if it is running. There is never more than one.
     pub renewal: JoinSet<Result<RenewedLease, String>>,
-    /// The time to which the lease will be extended when the current extension is complete. `None`
-    /// if there is no further extension; `Some(None)` stands for a lease that never expires.
+    /// The lease expiry to apply once the renewal in progress completes. `None` if no further
+    /// renewal is queued. `Some(None)` means that the lease never expires.
     pub next_renewal: Option<Option<Duration>>,
 }
 
@@ -84,8 +84,8 @@ impl LeaseManager {
 }
 
 impl MainLoop {
-    /// Returns whether the agent must tell the coordinators before it exits that it shuts down.
-    /// Without a valid lease this is unnecessary, because they already consider the agent lost.
+    /// Returns whether the agent must notify the coordinators of its shutdown before it exits. This
+    /// is unnecessary without a valid lease, because they already consider the agent lost.
     pub(super) fn needs_goodbye(&self) -> bool {
         let LeaseManager { owes_goodbye, recovered, lease, .. } = &self.lease_manager;
         *owes_goodbye && recovered.is_empty() && lease.is_announced()
@@ -226,9 +226,8 @@ impl MainLoop {
         }
     }
 
-    /// Executes the coordinator's command to stop an attempt, or stores the command until the agent
-    /// has a valid lease. An attempt that was placed on another agent is killed immediately, even
-    /// without a lease.
+    /// Handles the coordinator's command to stop an attempt, deferring it if the agent has no valid
+    /// lease. An attempt that was moved to another agent is always killed immediately.
     pub(super) fn stop_or_hold(&mut self, stop: Stop) {
         let Some(attempt) = &stop.attempt else { return };
         if stop.reason == SUPERSEDED {
@@ -247,8 +246,8 @@ impl MainLoop {
         }
     }
 
-    /// Continues an attempt that an earlier process of this agent has started. `marks` contains the
-    /// position up to which the output of each container was already reported.
+    /// Resumes an attempt after an agent restart. `marks` records how much of each container's
+    /// output was already reported.
     fn adopt(&mut self, attempt: AttemptId, marks: BTreeMap<u32, Mark>) {
         let cancel = self.cancel();
         self.active.insert(attempt.clone(), cancel.clone());

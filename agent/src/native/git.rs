@@ -22,8 +22,8 @@ const MAX_PUSHES: u32 = 10;
 /// The maximum size of a Git command's output, in bytes.
 const MAX_OUTPUT_BYTES: usize = 4 << 20;
 
-/// Returns a path that leads to an open directory, even if the directory is renamed or symbolic
-/// links change.
+/// Returns a path to an open directory that stays valid even if the directory is renamed or
+/// symbolic links change.
 pub(super) fn directory_path(directory: &OwnedFd) -> PathBuf {
     PathBuf::from(format!("/proc/{}/fd/{}", std::process::id(), directory.as_raw_fd()))
 }
@@ -308,8 +308,7 @@ async fn find(
     }
 }
 
-/// Sets the umask of this process, so that all users can write to new files if they can write to
-/// the given directory.
+/// Sets the process umask so that new files are world-writable if `directory` is world-writable.
 fn set_umask(directory: &OwnedFd) {
     let mask = if tenon_steps::is_world_writable(directory) { 0o000 } else { 0o022 };
     // SAFETY: `umask` only changes a number of this process, which has no other threads that create

@@ -8,15 +8,15 @@ use tenon_steps::config::{Http, Texts};
 use tenon_steps::{Error, Outcome, Result, look_up, parse_json, to_result_text};
 use tenon_webclient::{Client, HttpResponse, Options, RedirectPolicy, Request, Url, server_of};
 
-/// The maximum time until the web server answers a request of the step `http`.
+/// The response timeout for requests of the built-in `http` step.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum size of a web server's response to the step `http`, in bytes.
 const MAX_RESPONSE_BYTES: usize = 4 << 20;
 /// The time between two requests of the step `http`, if the task does not specify it.
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Runs the step `http`: sends requests until the response contains the expected values, or values
-/// that mean a failure.
+/// Runs the built-in `http` step. Repeats the request until the response matches the expected
+/// values or a failure condition.
 pub(super) async fn request_until_expected(config: &Http) -> Result<Outcome> {
     let client = Client::new(&Options::default()).map_err(client_error)?;
     let interval = config.interval.map_or(DEFAULT_INTERVAL, |interval| interval.0);

@@ -27,13 +27,13 @@ use tenon_tekton::pod::restore_native_params;
 const ROOTS_VARIABLE: &str = "TENON_STEP_ROOTS";
 /// The environment variable with the directory to which a native step writes its results.
 const RESULTS_VARIABLE: &str = "TENON_STEP_RESULTS";
-/// The directory to which relative paths in the params of native steps refer.
+/// The base directory for relative paths in the params of native (built-in) steps.
 const BASE_DIR: &str = "/workspace";
 /// A writable directory that only the native step itself can access. It also contains the
 /// credentials.
 const PRIVATE_DIR: &str = "/tekton/creds";
 
-/// The delays between attempts to execute a native step.
+/// The backoff between retries of a native (built-in) step.
 const BACKOFF: Backoff = Backoff::from_millis(2_000, 30_000);
 
 /// Runs the native step with this name, and returns its exit code.
@@ -98,8 +98,8 @@ struct Limits {
 }
 
 impl Limits {
-    /// Removes the params that limit the execution, such as `timeout`, from the params of the step.
-    /// Missing ones get the default values of the step.
+    /// Extracts the execution limits, such as `timeout`, from a step's params and removes them
+    /// there. Missing limits use the step's defaults.
     fn take(definition: &Definition, params: &mut Map<String, Value>) -> Result<Limits> {
         let mut text = |name: &str| {
             let value = params.remove(name);
@@ -118,8 +118,8 @@ impl Limits {
     }
 }
 
-/// Runs a native step, and repeats it until it succeeds, fails permanently, or has had too many
-/// temporary errors in a row.
+/// Runs a native (built-in) step, retrying until it succeeds, fails permanently, or hits too many
+/// consecutive temporary errors.
 async fn run_with_retries(
     definition: &Definition,
     params: &Value,

@@ -7,8 +7,8 @@ use tenon_tekton::v1::Step;
 use super::{RESULTS_VARIABLE, ROOTS_VARIABLE};
 use crate::pod::Env;
 
-/// Returns whether a step can read the credentials of the ServiceAccount. Native steps can only do
-/// this if they need them.
+/// Returns whether a step can read the ServiceAccount's credentials. Native (built-in) steps get
+/// access only if they need it.
 pub(crate) fn sees_credentials(step: &Step) -> bool {
     let needs = step.command.last().and_then(|name| definition(name)).map(|found| found.needs);
     step.image != NATIVE_IMAGE || needs.is_some_and(|needs| needs.contains(&Need::GitCredentials))

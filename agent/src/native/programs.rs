@@ -12,7 +12,7 @@ use std::process::Command;
 use tar::{Builder, EntryType, Header};
 use tenon_tekton::pod::NATIVE_PROGRAM;
 
-/// The programs that `git` executes, so that the image for native steps must contain them too.
+/// The helper programs that `git` runs, which must also be included in the image for native steps.
 const GIT_HELPERS: [&str; 5] = [
     "git-remote-http",
     "git-remote-https",
@@ -87,8 +87,8 @@ impl NativeImageFiles {
         self.add(at, from);
     }
 
-    /// Returns a hash of the paths, sizes and modification times of all files. The image is created
-    /// again when it changes.
+    /// Returns a hash of the paths, sizes and modification times of all files. The image is rebuilt
+    /// when this hash changes.
     pub(crate) fn key(&self) -> String {
         let mut hash = 0xcbf2_9ce4_8422_2325_u64;
         let mut add = |bytes: &[u8]| {
@@ -167,8 +167,8 @@ fn libraries(program: &Path) -> Vec<PathBuf> {
     all
 }
 
-/// A minimal parser for programs in ELF format. It finds the dynamic loader, and the end of the
-/// data that is needed to run the program. Debug information after that can be omitted.
+/// A minimal ELF parser. It finds a program's dynamic loader, and the offset at which the data
+/// needed at run time ends. Debug information after that offset can be stripped.
 mod elf {
     use std::fs::File;
     use std::io;
@@ -179,7 +179,7 @@ mod elf {
     const INTERPRETER: u32 = 3;
 
     pub struct Program {
-        /// The first bytes of the program, without references to the data after `end`.
+        /// The first bytes of the program, patched to remove references to data beyond `end`.
         pub start: Vec<u8>,
         /// The offset in the program after which no data is needed to run it.
         pub end: u64,

@@ -101,11 +101,11 @@ fn parse(settings: &str) -> Vec<Submodule> {
     submodules.filter(|it| !it.path.is_empty() && !it.url.is_empty()).collect()
 }
 
-/// Returns the URL from which a Git submodule is fetched. `url` is the URL in `.gitmodules`.
+/// Resolves the `url` from `.gitmodules` to the URL from which the submodule is fetched.
 ///
-/// Relative URLs refer to the URL of the parent repository. If the parent was fetched through HTTP,
-/// SSH URLs on the same server are converted to HTTP. Returns `None` for local paths, unless the
-/// parent has one too.
+/// Relative URLs are resolved against the parent repository's URL. If the parent was fetched over
+/// HTTP, SSH URLs on the same server are converted to HTTP. Returns `None` for a local path, unless
+/// the parent's URL is a local path too.
 fn resolve(parent: &str, url: &str) -> Option<String> {
     let is_local = |url: &str| url.starts_with('/') || url.starts_with("file://");
     if !url.starts_with("./") && !url.starts_with("../") {

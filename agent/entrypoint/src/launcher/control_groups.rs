@@ -8,7 +8,7 @@ use tenon_entrypoint::{ControlGroup, ImageLaunch};
 /// The control groups of a container. They are removed when the value is dropped.
 pub struct ControlGroups<'a> {
     image: &'a ImageLaunch,
-    /// The open file of each group through which a process joins the group.
+    /// One open file per control group. A process joins the group by writing to this file.
     member_files: Vec<File>,
 }
 

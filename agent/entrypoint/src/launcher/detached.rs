@@ -17,8 +17,8 @@ const MOVE_MOUNT_T_SYMLINKS: libc::c_int = 0x10;
 pub struct DetachedMount(File);
 
 impl DetachedMount {
-    /// Copies the mount at `path`, and all mounts below it. `attributes` contains the
-    /// `MOUNT_ATTR_*` flags that the copies get in addition.
+    /// Recursively clones the mount at `path`. `attributes` holds extra `MOUNT_ATTR_*` flags to set
+    /// on the clones.
     pub fn copy(path: &str, attributes: u64) -> io::Result<Self> {
         let path = CString::new(path)?;
         let flags = OPEN_TREE_CLONE | libc::O_CLOEXEC | libc::AT_RECURSIVE;
@@ -40,8 +40,8 @@ impl DetachedMount {
         self.0.metadata().is_ok_and(|found| found.is_dir())
     }
 
-    /// Attaches the mount to an existing path. If the path is a symbolic link, `follows_link`
-    /// selects between the target of the link and the link itself.
+    /// Attaches the mount to the existing path `target`. If `target` is a symbolic link, it is
+    /// followed only when `follows_link` is true.
     pub fn attach(self, target: &str, follows_link: bool) -> io::Result<()> {
         let target = CString::new(target)?;
         let flags = MOVE_MOUNT_F_EMPTY_PATH | if follows_link { MOVE_MOUNT_T_SYMLINKS } else { 0 };

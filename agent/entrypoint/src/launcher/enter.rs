@@ -15,9 +15,9 @@ use super::{identity, namespaces, read_request};
 
 /// Runs a command in an existing container with the current environment, and returns its exit code.
 ///
-/// `launcher` identifies the launcher of the container, and consists of the process ID, a colon and
-/// the start time. Standard input must start with the request that has created the container. The
-/// command receives the rest of the input.
+/// `launcher` identifies the container's launcher process, in the form `PID:START_TIME`. Standard
+/// input must begin with the container's original launch request. The remaining input is passed to
+/// the command.
 pub fn enter(
     launcher: &OsStr,
     program: OsString,

@@ -4,10 +4,10 @@ use std::io;
 
 use tenon_entrypoint::Launch;
 
-/// A number that is greater than the number of Linux capabilities in any kernel.
+/// An upper bound on the number of Linux capabilities, valid for any kernel.
 const MAX_CAPABILITIES: u32 = 64;
 
-/// Permanently removes all Linux capabilities from this process whose bit in `bits` is not set.
+/// Permanently drops all Linux capabilities of this process except those set in the mask `bits`.
 fn drop_other_capabilities(bits: u64) {
     for capability in (0..MAX_CAPABILITIES).filter(|capability| bits >> capability & 1 == 0) {
         // SAFETY: prctl does not access memory here. The kernel ignores unknown numbers, which is

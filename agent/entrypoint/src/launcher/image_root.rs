@@ -17,12 +17,13 @@ use super::detached::DetachedMount;
 use super::kernel_files;
 use super::mounts::{self, describe_failure, mount, pivot, set_attributes, unmount};
 
-/// The directory in memory that contains the mount points of the container. It is the lowest layer
-/// of the overlay. Creating the mount points in the overlay would write them to the disk.
+/// The name of the in-memory directory that holds the container's mount points. It forms the bottom
+/// layer of the overlay, so that creating mount points causes no disk writes.
 const SKELETON: &str = "skeleton";
 /// The directory on which the overlay is mounted before it becomes the root.
 const MERGED: &str = "merged";
-/// The suffix that turns the path of an overlay's upper directory into that of its work directory.
+/// The suffix appended to the path of an overlayfs upper directory to get the path of its work
+/// directory.
 const WORK_SUFFIX: &str = ".work";
 
 /// Creates the root file system of the container, makes it the root of this process, and changes to
@@ -72,7 +73,7 @@ pub fn make(launch: &Launch, image: &ImageLaunch) -> Result<(), String> {
     Ok(())
 }
 
-/// Opens the files of the host that a bind mount makes available. Returns `None` for a tmpfs.
+/// Opens the host path that is the source of a bind mount. Returns `None` for a tmpfs mount.
 fn open_source(one: &Mount, image: &ImageLaunch) -> io::Result<Option<DetachedMount>> {
     let Source::Bind { path, read_only } = &one.source else { return Ok(None) };
     let read_only = if *read_only { MOUNT_ATTR_RDONLY } else { 0 };
@@ -144,9 +145,9 @@ fn mount_layers(staging: &str, image: &ImageLaunch) -> io::Result<()> {
     mount(Some("overlay"), &format!("{staging}/{MERGED}"), Some("overlay"), flags, Some(&options))
 }
 
-/// Removes the work directory of a container's overlay, which is useless when the container has
-/// ended. Removing directories is slow on some disks, so each launcher does this in parallel to the
-/// later steps. If it fails, the agent removes the directory with the attempt.
+/// Removes the overlayfs work directory of a container that has exited. This is slow on some disks,
+/// so the launcher does it while later steps already run. If it fails, the agent removes the
+/// directory when it cleans up the attempt.
 pub fn remove_work_directory(image: &ImageLaunch) {
     if let Some(upper) = &image.changes {
         let _ = fs::remove_dir_all(format!("{upper}{WORK_SUFFIX}"));

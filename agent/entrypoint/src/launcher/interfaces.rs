@@ -9,9 +9,11 @@ use tenon_entrypoint::TapInterface;
 
 use super::mounts::check;
 
-/// The maximum packet size of the tap interface in bytes. It is the default of pasta.
+/// The MTU of the tap interface in bytes. It matches the default of `pasta`, the user-mode
+/// networking tool.
 const TAP_MTU: libc::c_int = 65_520;
-/// The ARP settings of the tap interface: the kernel asks every 20 ms, for up to 10 seconds.
+/// The ARP settings of the tap interface. The kernel retries an ARP request every 20 ms, for up to
+/// 10 seconds.
 const ARP_SETTINGS: [(&str, &str); 3] =
     [("retrans_time_ms", "20"), ("mcast_solicit", "500"), ("ucast_solicit", "500")];
 

@@ -40,13 +40,14 @@ use crate::sys::{self, Exit, PollEntry, Signals};
 /// standard error.
 const EXIT_LAUNCH_FAILED: u8 = 125;
 
-/// Creates the container that is described on standard input, waits until it has ended, and returns
-/// its exit code. `sandbox` identifies the process whose namespaces the container shares.
+/// Creates the container described on standard input, waits for it to exit, and returns its exit
+/// code. `sandbox` identifies the process whose namespaces the container joins.
 pub fn launch(sandbox: Option<&OsStr>) -> ExitCode {
     exit_code(try_launch(sandbox))
 }
 
-/// Creates the namespaces that the containers of a task share, and keeps them until it is ended.
+/// Creates the namespaces shared by a task's containers, and keeps them alive until this process is
+/// stopped.
 pub fn sandbox() -> ExitCode {
     exit_code(sandbox::run())
 }
@@ -95,8 +96,8 @@ fn try_launch(sandbox: Option<&OsStr>) -> Result<u8, String> {
     Ok(code)
 }
 
-/// Starts a new session, and returns standard input. Ctrl-C in the agent's terminal must only
-/// affect the agent, and the end of its session must not end a container that outlives it.
+/// Detaches this process into a new session, and returns its standard input. This shields the
+/// container from Ctrl-C in the agent's terminal and from the end of the agent's session.
 fn start_session() -> File {
     // SAFETY: setsid does not access memory, and no other code of this program uses descriptor 0.
     unsafe {
@@ -124,13 +125,13 @@ fn lock_image(image: &ImageLaunch) -> Result<Vec<File>, String> {
     image.lock_files.iter().map(lock).collect()
 }
 
-/// Creates the file in which the exit code of a container is stored, if the container can run
-/// longer than the agent.
+/// Creates the file that will hold the container's exit code. Used for containers that can outlive
+/// the agent.
 fn create_exit_code_file(path: &str) -> Result<File, String> {
     File::create(path).map_err(|e| format!("cannot write {path}: {e}"))
 }
 
-/// Reads a request of the agent, which is preceded by its length.
+/// Reads a length-prefixed request from the agent.
 fn read_request<T>(
     input: &mut File,
     decode: fn(&[u8]) -> Result<T, DecodeError>,
@@ -144,7 +145,8 @@ fn read_request<T>(
     decode(&bytes).map_err(|e| format!("cannot read the description of the container: {e}"))
 }
 
-/// Gives the current process the namespaces, files and user of the container.
+/// Isolates the current process by switching to the container's namespaces, root file system and
+/// user.
 fn isolate(launch: &Launch, control_groups: Option<&ControlGroups<'_>>) -> Result<(), String> {
     identity::end_with_parent()?;
     control_groups.map_or(Ok(()), ControlGroups::join)?;
@@ -169,8 +171,8 @@ fn isolate(launch: &Launch, control_groups: Option<&ControlGroups<'_>>) -> Resul
     identity::become_user(launch)
 }
 
-/// Prevents the container from inheriting files that the caller of the agent has left open. A pipe
-/// with descriptor 3 remains open, because it is the input of a shell.
+/// Keeps file descriptors inherited from the agent's parent from leaking into the container.
+/// Descriptor 3 stays open if it is a pipe, because it carries the input of an interactive shell.
 fn close_inherited_files() {
     let is_pipe = std::fs::metadata("/proc/self/fd/3").is_ok_and(|it| it.file_type().is_fifo());
     let first: libc::c_uint = if is_pipe { 4 } else { 3 };
@@ -178,8 +180,8 @@ fn close_inherited_files() {
     unsafe { libc::syscall(libc::SYS_close_range, first, u32::MAX, libc::CLOSE_RANGE_CLOEXEC) };
 }
 
-/// Turns the current process into the first process of the container. Only returns if this fails,
-/// with the error message.
+/// Turns the current process into the container's init process. Never returns on success. On
+/// failure, returns the error message.
 fn become_container(launch: &Launch, control_groups: Option<&ControlGroups<'_>>) -> String {
     if let Err(why) = isolate(launch, control_groups) {
         return why;

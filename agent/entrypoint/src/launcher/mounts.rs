@@ -76,7 +76,8 @@ pub fn seal(targets: &[String]) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns a function that converts an error to a message with the failed action and a solution.
+/// Returns a closure that formats an I/O error as a message naming the failed action and a
+/// suggested fix.
 pub fn describe_failure(what: &'static str) -> impl Fn(io::Error) -> String {
     move |error| format!("cannot {what}: {error}{}", describe_solution(&error))
 }

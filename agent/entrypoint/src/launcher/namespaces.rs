@@ -7,7 +7,8 @@ use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd};
 use super::interfaces::enable_loopback;
 use super::mounts::check;
 
-/// The name in `/proc/<pid>/ns` and the flag of each kind of namespace that can be joined.
+/// The kinds of namespace that a process can join, as pairs of the name in `/proc/<pid>/ns` and the
+/// `CLONE_*` flag.
 const NAMESPACES: [(&str, libc::c_int); 7] = [
     ("user", libc::CLONE_NEWUSER),
     ("mnt", libc::CLONE_NEWNS),
@@ -38,7 +39,7 @@ pub fn enter_user(inner_uid: u32, inner_gid: u32) -> Result<(), String> {
     write("gid_map", format!("{inner_gid} {gid} 1"))
 }
 
-/// The kernel's number of the capability that is necessary to create namespaces and mounts.
+/// The number of `CAP_SYS_ADMIN`, the Linux capability required to create namespaces and mounts.
 const CAP_SYS_ADMIN: u32 = 21;
 
 /// Returns whether this process is root but lacks the usual capabilities of root, because it runs
@@ -125,15 +126,15 @@ pub fn create_network() -> Result<(), String> {
     Ok(())
 }
 
-/// Moves this process to the namespaces of a task's sandbox. `sandbox` consists of the process ID,
-/// a colon and the start time.
+/// Joins the namespaces shared by a task's containers. `sandbox` identifies the process that holds
+/// them, in the form `PID:START_TIME`.
 pub fn join_sandbox(sandbox: &str) -> io::Result<()> {
     let (pid, started) = sandbox.split_once(':').ok_or(io::ErrorKind::InvalidInput)?;
     join(pid, || has_start_time(pid, started))
 }
 
-/// Moves this process to the namespaces of a container. `launcher` consists of the process ID of
-/// the container's launcher, a colon and its start time.
+/// Joins the namespaces of a container. `launcher` identifies the container's launcher process, in
+/// the form `PID:START_TIME`.
 pub fn join_container(launcher: &str) -> io::Result<()> {
     let (pid, started) = launcher.split_once(':').ok_or(io::ErrorKind::InvalidInput)?;
     // The only child of the launcher is process 1 of the container.
@@ -170,8 +171,10 @@ fn join(pid: &str, is_same_process: impl Fn() -> bool) -> io::Result<()> {
     check(unsafe { libc::setns(process.as_raw_fd(), kinds) }.into())
 }
 
-/// Returns whether a process exists and has this start time. The time is field 22 of
-/// `/proc/<pid>/stat`. The name of the process comes before it and can contain parentheses.
+/// Returns whether the process `pid` exists and has the given start time.
+///
+/// The start time is field 22 of `/proc/<pid>/stat`. Parsing must allow for parentheses in the
+/// process name, which comes earlier in the line.
 fn has_start_time(pid: &str, started: &str) -> bool {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     stat.rsplit_once(')').and_then(|(_, rest)| rest.split_whitespace().nth(19)) == Some(started)

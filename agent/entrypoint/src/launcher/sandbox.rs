@@ -15,7 +15,8 @@ use super::mounts::{describe_failure, mount};
 use super::{fork, identity, interfaces, namespaces, read_request, start_session, supervise};
 use crate::sys::{self, Signals};
 
-/// Creates the sandbox that is described on standard input, and waits until it is ended.
+/// Creates the sandbox (the namespaces shared by a task's containers) from the request on standard
+/// input. Blocks until the sandbox is stopped.
 pub fn run() -> Result<u8, String> {
     let mut input = start_session();
     let sandbox = read_request(&mut input, Sandbox::decode)?;
@@ -70,8 +71,8 @@ fn mount_memory_volumes(volumes: &[(String, String)]) -> Result<(), String> {
     Ok(())
 }
 
-/// Runs the command that connects the network namespace. The command exits when the network works,
-/// and leaves a background process.
+/// Runs the command that connects the network namespace to the host's network. The command exits
+/// once the network is up, leaving a background process running.
 fn connect_network(command: &[String], namespace_path: &str) -> Result<(), String> {
     let Some((program, arguments)) = command.split_first() else { return Ok(()) };
     let output =

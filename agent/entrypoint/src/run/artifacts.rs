@@ -26,7 +26,8 @@ pub fn has_references(text: &str) -> bool {
     references(text).next().is_some()
 }
 
-/// Returns the references to artifacts of earlier steps in a text, including `$(` and `)`.
+/// Finds all references to artifacts of earlier steps in `text`. Each match includes the
+/// surrounding `$(` and `)`.
 fn references(text: &str) -> impl Iterator<Item = &str> {
     const START: &str = "$(steps.";
     text.match_indices(START).filter_map(|(start, _)| {

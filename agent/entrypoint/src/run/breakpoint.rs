@@ -12,14 +12,14 @@ use super::gate::{self, Gate, directory_of};
 use super::outcome::{CommandResult, Outcome};
 use crate::sys::{self, Exit};
 
-/// Waits before the command of a step until the user lets it continue. The result says whether the
-/// step can start.
+/// Pauses a step before its command runs, until the user resumes it. Returns whether the step may
+/// start.
 pub fn before(spec: &Spec, context: &mut Context) -> Result<Gate, String> {
     wait_for_decision(spec, context, BreakpointKind::Before)
 }
 
-/// Waits after the command of a step has failed until the user decides how to continue. Returns the
-/// outcome of the step. The decision takes precedence over the settings for failures in the spec.
+/// Pauses a step after its command has failed, until the user decides how to continue. Returns the
+/// step's outcome. The user's decision overrides the step's configured failure handling.
 pub fn after_failure(
     spec: &Spec,
     context: &mut Context,

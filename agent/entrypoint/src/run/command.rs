@@ -23,7 +23,7 @@ const TRUST_ALL_DIRECTORIES: [(&str, &str); 3] = [
     ("GIT_CONFIG_VALUE_0", "*"),
 ];
 
-/// Maximum number of bytes of a failed script that are searched for the names of other scripts.
+/// Maximum number of bytes of a failed script to scan for the names of other scripts.
 const MAX_SEARCHED_SCRIPT: u64 = 64 << 10;
 
 /// The command of a step, in which all variables were replaced.
@@ -33,8 +33,8 @@ pub struct Command {
 }
 
 impl Command {
-    /// Returns the environment variables of a command: those of the container, overridden by those
-    /// of the spec.
+    /// Builds the command's environment from the container's variables and the variables in `spec`,
+    /// which take precedence.
     pub fn environment(spec: &Spec) -> BTreeMap<OsString, OsString> {
         let mut env: BTreeMap<OsString, OsString> = std::env::vars_os().collect();
         for (name, value) in &spec.env {
@@ -61,8 +61,8 @@ impl Command {
         })
     }
 
-    /// Starts the command, and returns its process ID. `configure` sets its standard input and
-    /// output. The passed files are closed in this process.
+    /// Spawns the command and returns its process ID. `configure` sets up its standard streams.
+    /// This process closes its own copies of the descriptors passed to the command.
     pub fn start_with(
         &self,
         configure: impl FnOnce(&mut std::process::Command),
@@ -84,9 +84,8 @@ impl Command {
         i32::try_from(child.id()).map_err(|_| "the process id is out of range".to_owned())
     }
 
-    /// Returns an explanation if the exit code of a command means that a program was not found. The
-    /// reason can be a script with Windows line endings, whose interpreter has a name that ends
-    /// with a carriage return.
+    /// Returns a hint for the user if the exit code means "program not found". A possible cause is
+    /// a script with Windows line endings, which add a carriage return to the interpreter's name.
     pub fn explain_exit(&self, exit: Exit) -> Option<String> {
         if !matches!(exit, Exit::Code(126 | 127)) {
             return None;
@@ -164,7 +163,8 @@ fn describe_start_error(program: &Path, error: &io::Error) -> String {
     message + &hint
 }
 
-/// Returns the interpreter line of a script without `#!`, or `None` if the file is not a script.
+/// Returns a script's shebang line with the leading `#!` removed, or `None` if the file is not a
+/// script.
 fn first_line(program: &Path) -> Option<String> {
     // Opening a pipe would block.
     if !program.is_file() {

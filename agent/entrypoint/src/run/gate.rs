@@ -11,8 +11,8 @@ use tenon_entrypoint::WaitFile;
 
 use crate::sys::{self, DirectoryWatch, PollEntry, Signals};
 
-/// Interval at which a step checks whether it can start, if the kernel cannot report new files in
-/// the directory. This is the case if the directory does not exist yet.
+/// The polling interval for checking whether a step can start. Used when the directory cannot be
+/// watched for new files, such as when it does not exist yet.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub enum Gate {
     Stopped,
 }
 
-/// Waits until all files exist that the step needs to start. Returns early if the step must not
+/// Waits until all files that signal the step to start exist. Returns early if the step must not
 /// run.
 pub fn wait_for_all(files: &[WaitFile], signals: &Signals) -> Result<Gate, String> {
     for file in files {

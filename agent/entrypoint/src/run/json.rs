@@ -81,7 +81,8 @@ impl<'a> Parser<'a> {
         Some(values)
     }
 
-    /// Parses a JSON object. Calls `field` with the key of each field; it must parse the value.
+    /// Parses a JSON object, calling `field` with each key. The callback must parse the
+    /// corresponding value.
     pub fn fields(&mut self, mut field: impl FnMut(&mut Self, &str) -> Option<()>) -> Option<()> {
         self.token("{")?;
         if self.token("}").is_some() {
@@ -98,8 +99,8 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Parses a JSON array. Calls `item` for each item, which it must parse. Null is treated as an
-    /// empty array.
+    /// Parses a JSON array, calling `item` to parse each element. `null` is treated as an empty
+    /// array.
     pub fn items(&mut self, mut item: impl FnMut(&mut Self) -> Option<()>) -> Option<()> {
         if self.token("null").is_some() {
             return Some(());
@@ -195,9 +196,8 @@ impl<'a> Parser<'a> {
         u32::from_str_radix(digits, 16).ok()
     }
 
-    /// Returns the character for an escape sequence with the value `first`. If two sequences form
-    /// one character (a surrogate pair), the second one is read here. An incomplete pair becomes
-    /// U+FFFD.
+    /// Decodes a `\u` escape with the code unit `first`. If it starts a surrogate pair, the second
+    /// escape is consumed too. An incomplete pair becomes U+FFFD.
     fn second_half(&mut self, first: u32) -> char {
         if let Some(letter) = char::from_u32(first) {
             return letter;

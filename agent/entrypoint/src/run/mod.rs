@@ -30,7 +30,7 @@ pub use self::shell::shell;
 use self::record::Record;
 use crate::sys::Signals;
 
-/// The access to the signals and the record file of this container.
+/// The container's signal source and its record file, which receives the output and the result.
 struct Context {
     signals: Signals,
     record: Record,

@@ -18,7 +18,7 @@ pub enum CommandResult {
     NotStarted,
 }
 
-/// The outcome of a step, for users and for the next steps.
+/// The outcome of a step: its exit codes, and whether later steps may run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
     pub ending: Ending,

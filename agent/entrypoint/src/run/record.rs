@@ -27,16 +27,17 @@ const MAX_PACKET_SIZE: usize = 4 << 10;
 /// becomes available.
 pub const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Maximum size of a record file in memory and on a disk, and the number of written bytes after
-/// which the size is checked again.
+/// Maximum size in bytes of a record file that is stored in memory.
 const MAX_SIZE_IN_MEMORY: u64 = 8 << 20;
+/// Maximum size in bytes of a record file that is stored on a disk.
 const MAX_SIZE_ON_DISK: u64 = 256 << 20;
+/// The number of bytes written between two checks of the record file's size.
 const SIZE_CHECK_INTERVAL: u64 = 1 << 20;
 
 pub struct Record {
     file: File,
-    /// Maximum size of the record file in bytes. `None` if the file system cannot free parts of a
-    /// file, so that the size cannot be limited.
+    /// Maximum size of the record file in bytes. `None` (no limit) if the file system cannot punch
+    /// holes in files.
     max_size: Option<u64>,
     /// The number of bytes that were written to the record file since its size was last checked.
     written_since_check: u64,
@@ -72,7 +73,7 @@ impl Record {
         self.written < self.buffer.len()
     }
 
-    /// Writes the buffered data to the record file, as far as there is space for it.
+    /// Writes as much of the buffered data to the record file as there is space for.
     pub fn flush(&mut self) {
         while self.is_behind() {
             if !self.can_grow() {
@@ -115,7 +116,7 @@ impl Record {
         true
     }
 
-    /// Signals to the agent that the disk is full, by changing the times of the record file.
+    /// Updates the record file's timestamps to tell the agent that the disk is full.
     pub fn touch(&self) {
         sys::touch(&self.file);
     }
@@ -152,10 +153,11 @@ impl Record {
         });
     }
 
-    /// Reads output from `pipe` once and writes it to the record file. If `all` is set, reads
-    /// everything that the pipe contains. Also passes the output to `also`. Returns the number of
-    /// bytes, or 0 at the end of the pipe. Must not be called while [`Record::is_behind`] returns
-    /// true.
+    /// Copies output from `pipe` to the record file, and also passes it to the callback `also`.
+    /// Reads once, or drains the pipe if `all` is set. Returns the number of bytes read, or 0 at
+    /// end of file.
+    ///
+    /// Must not be called while [`Record::is_behind`] returns true.
     pub fn copy_from(
         &mut self,
         pipe: &mut File,

@@ -10,12 +10,11 @@ use tenon_entrypoint::Spec;
 use super::artifacts::FILE_NAME;
 use crate::sys;
 
-/// Maximum size in bytes of the results that are read if the spec has no limit. The record file
-/// cannot store more.
+/// The default size limit for reading results, in bytes. It applies if the step has no limit of its
+/// own. The record file cannot store more.
 const MAX_READ_SIZE: usize = 4 << 20;
 
-/// The numbers that Tekton uses for the types of entries in a termination message, which contains
-/// the results of a step.
+/// Tekton's type codes for the entries of a termination message, which holds a step's results.
 const TYPE_TASK_RESULT: u8 = 1;
 const TYPE_INTERNAL: u8 = 3;
 const TYPE_STEP_RESULT: u8 = 4;
@@ -55,9 +54,10 @@ impl ResultsError {
 }
 
 impl Results {
-    /// Reads the results that the command has written, if their names are in the spec. `internal`
-    /// contains Tekton's own entries, which also count for the size. If there is an error, the
-    /// results that were read before it are returned too.
+    /// Reads the result files that the command wrote for the results declared in `spec`. On error,
+    /// also returns the results read so far.
+    ///
+    /// `internal` holds Tekton's own entries, which count towards the size limit.
     pub fn read(spec: &Spec, internal: &[(&str, &str)]) -> (Self, Option<ResultsError>) {
         let mut results = Self::default();
         let mut message = MessageSize {
@@ -137,7 +137,7 @@ fn read(path: &Path, limit: usize) -> io::Result<Option<String>> {
 struct MessageSize {
     length: usize,
     max: u32,
-    /// The maximum size of a single result that must be read, in bytes. 0 stands for no limit.
+    /// The size limit for reading a single result, in bytes. 0 means no limit.
     max_result_size: u32,
 }
 
@@ -175,8 +175,8 @@ impl MessageSize {
     }
 }
 
-/// Returns the length of a text in JSON as Go encodes it. Go also escapes characters with a meaning
-/// in HTML.
+/// Returns the length of `text` when JSON-encoded by Go, which also escapes HTML special
+/// characters.
 fn escaped_length(text: &str) -> usize {
     text.chars()
         .map(|letter| match letter {

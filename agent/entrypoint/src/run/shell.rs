@@ -23,16 +23,17 @@ use super::{credentials, read};
 use crate::sys::{self, Exit, PollEntry, Signals};
 use crate::tty;
 
-/// Exit codes of a shell: the command cannot be run, or the user has disconnected (128 + SIGHUP).
+/// The exit code of a shell whose command cannot be run.
 const EXIT_CANNOT_RUN: u8 = 126;
+/// The exit code of a shell whose user has disconnected (128 + SIGHUP).
 const EXIT_DISCONNECTED: u8 = 129;
-/// Maximum number of bytes of user input that wait until the command reads them.
+/// Maximum number of bytes of user input to buffer until the command reads them.
 const MAX_PENDING_INPUT: usize = 64 << 10;
 /// Maximum number of reads from the terminal after the command has ended. This is sufficient to
 /// read all output that the terminal still contains.
 const MAX_FINAL_READS: usize = 64;
-/// Interval at which a terminal is checked again when no program has it open. A program can open it
-/// later.
+/// The polling interval for a terminal that no program has open. Polling continues because a
+/// program may open the terminal later.
 const TERMINAL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Runs the interactive command in a spec file, and returns its exit code. `input` is the number of
@@ -146,7 +147,7 @@ fn prepare(spec: &mut Spec) -> Result<Command, String> {
 /// Connects this program with the interactive command, through a terminal or a pipe to the
 /// command's standard input.
 struct CommandChannel {
-    /// This program's end of the terminal or pipe. `None` after the end of the input.
+    /// This process's end of the terminal or pipe. `None` once the input is closed.
     end: Option<File>,
     terminal: bool,
     /// Whether no program had the terminal open when it was last read.

@@ -26,11 +26,11 @@ use super::supervise::{self, Limits};
 use super::usage;
 use crate::sys::{self, Exit};
 
-/// An example of a start time in Tekton's format. Only its length is used, to calculate the size of
-/// the termination message.
+/// A sample start time in Tekton's format. It is a placeholder for calculating the size of the
+/// termination message, so only its length matters.
 const STARTED_AT: &str = "2006-01-02T15:04:05.000Z";
-/// The error message of a step if the user decides at a breakpoint that the step fails without
-/// running its command.
+/// The error message for a step that the user chose to fail at a breakpoint, before its command
+/// ran.
 const BREAKPOINT_FAIL_MESSAGE: &str =
     "Skipping execute step script because before step breakpoint fail-continue";
 /// Maximum time for which an ended step waits for free disk space to write its results.
@@ -258,8 +258,8 @@ fn stopped(spec: &Spec, context: &mut Context) -> i32 {
     never_ran(spec, context, Ending::Cancelled, 128 + libc::SIGTERM, message)
 }
 
-/// Ends a step whose command was never started. It has no results, and the reason is only in the
-/// last frame of the record file.
+/// Finishes a step whose command never started. No results are written. The reason is stored only
+/// in the final frame of the record file.
 fn never_ran(spec: &Spec, context: &mut Context, ending: Ending, exit_code: i32, why: &str) -> i32 {
     let runs_next_steps = exit_code == 0;
     let now = sys::now_ms();
@@ -351,8 +351,8 @@ fn write_post_file(spec: &Spec, runs_next_steps: bool, record: &Record) -> Resul
     }
 }
 
-/// Writes a file about the end of the step. If the disk is full, waits for free space. The wait has
-/// a timeout, because a step that has ended cannot be cancelled.
+/// Writes one of the files that record how the step finished. If the disk is full, waits for free
+/// space. The wait has a timeout, because a finished step can no longer be cancelled.
 fn write_file(path: &Path, contents: &str, record: &Record) -> Result<(), String> {
     let until = Instant::now() + FULL_DISK_TIMEOUT;
     let write = || -> io::Result<()> {

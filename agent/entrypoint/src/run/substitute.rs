@@ -19,7 +19,7 @@ pub struct StepResults<'a> {
     pub steps_dir: &'a Path,
 }
 
-/// The text that replaces a reference, or all items if the reference stands for an array.
+/// The value substituted for a reference: a string, or the items of an array.
 #[derive(Debug, PartialEq, Eq)]
 enum Replacement {
     Text(String),
@@ -27,8 +27,8 @@ enum Replacement {
 }
 
 impl StepResults<'_> {
-    /// Replaces the references to results of earlier steps. The order is that of Tekton:
-    /// environment, `when` expressions, command.
+    /// Substitutes references to results of earlier steps. Like Tekton, it processes the
+    /// environment first, then the `when` expressions, then the command.
     pub fn apply(
         &self,
         env: &mut BTreeMap<OsString, OsString>,
@@ -63,8 +63,8 @@ impl StepResults<'_> {
         Ok(replaced)
     }
 
-    /// Replaces the references to results of earlier steps in a list of texts. If an item only
-    /// consists of a reference to an array, it is replaced by all items of the array.
+    /// Substitutes references to results of earlier steps in a list of strings. An element that is
+    /// just an array reference expands to all items of that array.
     fn replace_in_list(&self, texts: &[String]) -> Result<Vec<String>, String> {
         let mut replaced = Vec::with_capacity(texts.len());
         for text in texts {
@@ -141,7 +141,8 @@ fn split_index(result: &str) -> Option<(&str, &str)> {
     (index == "*" || digits).then_some((name, index))
 }
 
-/// Returns the references to results of earlier steps in a text, including `$(` and `)`.
+/// Finds all references to results of earlier steps in `text`. Each match includes the surrounding
+/// `$(` and `)`.
 fn references(text: &str) -> Vec<&str> {
     let mut found = Vec::new();
     let mut from = 0;
@@ -162,8 +163,8 @@ fn references(text: &str) -> Vec<&str> {
     found
 }
 
-/// Returns whether a text can contain references to results of earlier steps. This check is fast,
-/// because most steps have none.
+/// Returns whether `text` might refer to results of earlier steps. This is a cheap pre-check, since
+/// most steps have no such references.
 pub fn mentions_step_results(text: &OsStr) -> bool {
     text.as_bytes().windows(8).any(|window| window == b"$(steps.")
 }

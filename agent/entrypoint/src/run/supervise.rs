@@ -34,29 +34,32 @@ pub struct Finished {
     pub copy_error: Option<String>,
 }
 
-/// The reasons to end a step early. Sidecars have none.
+/// The conditions that stop a step early. They do not apply to sidecars.
 #[derive(Default)]
 pub struct Limits<'a> {
     pub timeout: Option<Duration>,
     pub cancel_file: Option<&'a Path>,
 }
 
-/// Number of successive reads of one output stream after which it is read less often, but in larger
-/// pieces. This increases the throughput, but the order of both streams is less exact. Reads only
-/// count if they follow each other quickly, without output of the other stream in between.
+/// The number of consecutive reads after which an output stream switches to bulk mode, with fewer
+/// but larger reads. Bulk mode raises throughput, but interleaves stdout and stderr less precisely.
+///
+/// Reads are consecutive if they follow each other quickly, with no output on the other stream in
+/// between.
 const BULK_MODE_READS: u32 = 256;
-/// Maximum time between two reads of an output stream that count as successive.
+/// Maximum gap between two reads of an output stream for them to count as consecutive.
 const MAX_READ_GAP: Duration = Duration::from_millis(5);
-/// Interval between two reads of an output stream that is read in larger pieces.
+/// The interval between reads of an output stream in bulk mode (fewer, larger reads).
 const BULK_READ_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Maximum interval between two checks whether the timeout of a step has expired.
 const TIMEOUT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// If a check of the timeout is later than this, the container was frozen in the meantime.
+/// The threshold for detecting that the container was frozen. A timeout check that is delayed by
+/// more than this indicates a freeze.
 const FROZEN_THRESHOLD: Duration = Duration::from_secs(3);
 
-/// The time that a step has left before its timeout. Time during which the container was frozen
-/// does not count, because an agent freezes its steps when it has no contact to the coordinators.
+/// A countdown to a step's timeout, excluding time during which the container was frozen. An agent
+/// freezes its steps when it loses contact with the coordinators.
 struct Countdown {
     left: Duration,
     last: Instant,
@@ -67,8 +70,8 @@ impl Countdown {
         Self { left, last: Instant::now() }
     }
 
-    /// Returns the time that the step has left. Must be called at least once per
-    /// [`TIMEOUT_CHECK_INTERVAL`], because longer pauses are considered time in the frozen state.
+    /// Returns the time left until the step's timeout. Must be called at least once per
+    /// [`TIMEOUT_CHECK_INTERVAL`], because a longer gap is treated as time spent frozen.
     fn left(&mut self, now: Instant) -> Duration {
         let passed = now.saturating_duration_since(self.last);
         self.last = now;
@@ -85,14 +88,15 @@ impl Countdown {
 struct Output {
     stream: Stream,
     pipe: Option<File>,
-    /// The command's end of the pipe, and whether the capacity of the pipe was increased.
+    /// The write end of the pipe, which the command prints to.
     writing_end: Option<OwnedFd>,
+    /// Whether the capacity of the pipe was increased.
     is_wide: bool,
     copy: Option<OutputCopy>,
     /// Whether the last output ended in the middle of a line.
     inside_line: bool,
-    /// The number of reads of this stream that followed each other quickly, without output of the
-    /// other stream in between.
+    /// The number of reads of this stream in quick succession, with no output on the other stream
+    /// in between.
     successive_reads: u32,
     last_read: Instant,
     /// Whether the pipe may contain more data than the last read has returned.
@@ -212,9 +216,9 @@ impl Supervised {
         }
     }
 
-    /// Returns the order in which standard output and standard error are read if both have data. If
-    /// one of them is in the middle of a line, the other one is read first, because its output
-    /// probably came before the rest of the line.
+    /// Returns the order in which to read stdout and stderr when both have data. A stream that
+    /// stopped mid-line is read last, because the other stream's output was probably written before
+    /// the rest of that line.
     fn reading_order(&self) -> [usize; 2] {
         if self.outputs[0].inside_line { [1, 0] } else { [0, 1] }
     }
@@ -295,7 +299,7 @@ impl Output {
         self.successive_reads >= BULK_MODE_READS
     }
 
-    /// Returns whether the next read can be delayed, so that more output is recorded at once.
+    /// Returns whether the next read can be postponed to batch up more output.
     fn can_delay_read(&self) -> bool {
         self.is_bulk() && !self.has_more && self.pipe.is_some()
     }

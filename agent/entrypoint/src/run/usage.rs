@@ -57,7 +57,7 @@ fn parse_io(text: &str) -> (Option<u64>, Option<u64>) {
     (parse_field(text, "read_bytes: "), parse_field(text, "\nwrite_bytes: "))
 }
 
-/// Returns the number that follows a name in a text, as in the kernel's statistics.
+/// Parses the number after the key `name` in a kernel statistics file.
 fn parse_field(text: &str, name: &str) -> Option<u64> {
     let rest = &text[text.find(name)? + name.len()..];
     rest.split_whitespace().next()?.parse().ok()

@@ -31,15 +31,15 @@ pub(super) enum Member {
     Link(PathBuf),
 }
 
-/// The files that describe one or more images.
+/// The contents of an image archive or directory, which holds one or more images.
 pub(super) enum Contents {
     Directory(PathBuf),
     Archive { path: PathBuf, members: HashMap<PathBuf, Member> },
 }
 
 impl Contents {
-    /// Opens a directory or an archive. Pipes and compressed archives are first copied to the file
-    /// `spool`, because their members cannot be read in any order. The path `-` stands for stdin.
+    /// Opens a directory or an archive. The path `-` means stdin. Pipes and compressed archives are
+    /// first copied to the file `spool`, because they do not allow random access.
     pub(super) fn open(
         path: &Path,
         spool: &Path,
@@ -105,8 +105,8 @@ impl Contents {
         Ok(Contents::Archive { path: path.to_owned(), members })
     }
 
-    /// Returns the location of a regular file, or `None` if it does not exist or a link to it leads
-    /// outside.
+    /// Returns the location of a regular file in the archive. Returns `None` if the file is missing
+    /// or is a link that points outside the archive.
     pub(super) fn find(&self, name: &str) -> Option<FileSection> {
         let name = normalize_path(name.as_bytes())?;
         match self {

@@ -13,11 +13,11 @@ use crate::{Error, ErrorKind, Image, ImageStore, Phase, Progress, Result};
 use contents::Contents;
 
 impl ImageStore {
-    /// Adds all images in an archive or in the directory of an OCI layout. The archive can be
-    /// compressed with gzip or zstd. The path `-` stands for stdin.
+    /// Loads all images from an archive or an OCI layout directory into the store. The archive can
+    /// be compressed with gzip or zstd. The path `-` means stdin.
     ///
-    /// `name` replaces the names in the archive, which must then contain only one image. The result
-    /// has one element for each name, and one for each image without a name.
+    /// If `name` is given, it overrides the stored names, and the archive must contain exactly one
+    /// image. Returns one entry per image name, plus one per unnamed image.
     pub async fn load(
         &self,
         path: &Path,

@@ -27,7 +27,7 @@ pub(super) struct Attributes {
 pub(super) type ExtendedAttributes = Vec<(String, Vec<u8>)>;
 
 impl Attributes {
-    /// The attributes of a directory for which no layer has an entry.
+    /// The default attributes for a directory that no layer lists explicitly.
     pub(super) const DEFAULT_DIRECTORY: Attributes =
         Attributes { uid: 0, gid: 0, mode: 0o755, modified: 0 };
 
@@ -50,8 +50,8 @@ impl Attributes {
         }
     }
 
-    /// Applies the attributes to the entry `name` in `parent`. Without `keep_owners`, the entry
-    /// continues to belong to the current user, who can always read it.
+    /// Applies the attributes to the entry `name` in `parent`. If `keep_owners` is false, the entry
+    /// stays owned by the current user and is always readable by that user.
     pub(super) fn apply(
         self,
         parent: impl AsFd,
@@ -79,8 +79,8 @@ impl Attributes {
         Ok(fs::utimensat(&parent, name, &times, AtFlags::SYMLINK_NOFOLLOW)?)
     }
 
-    /// Returns `false` if the owner does not exist in the current user namespace. The entry then
-    /// belongs to root.
+    /// Sets the owner of an entry. If that owner does not exist in the current user namespace, the
+    /// entry belongs to root and `false` is returned.
     fn set_owner(self, parent: impl AsFd, name: &OsStr) -> io::Result<bool> {
         let valid = |id: u64| u32::try_from(id).ok().filter(|id| *id != u32::MAX);
         let Some((uid, gid)) = valid(self.uid).zip(valid(self.gid)) else { return Ok(false) };

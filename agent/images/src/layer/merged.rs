@@ -30,8 +30,8 @@ fn is_opaque(directory: &Path) -> bool {
     rustix::fs::lgetxattr(directory, OPAQUE_ATTRIBUTE, &mut value[..]).is_ok() && value == *b"y"
 }
 
-/// Finds a relative path without `..` in `layers`, which start with the top layer. Symbolic links
-/// are not followed.
+/// Looks up a path in the merged `layers` (top layer first), without following symbolic links. The
+/// path must be relative and must not contain `..`.
 pub(crate) fn lookup(layers: &[PathBuf], path: &Path) -> io::Result<Option<VisibleEntry>> {
     let mut directories = layers.to_vec();
     let mut found = None;
@@ -88,7 +88,7 @@ pub(crate) fn resolve(
     lookup(layers, &resolved)
 }
 
-/// Returns the names and `..` components of a path, starting with the last one.
+/// Returns the components of a path in reverse order, keeping only names and `..`.
 pub(crate) fn reversed_names(path: &Path) -> impl Iterator<Item = OsString> {
     let parts = path.components().rev();
     let names = parts.filter(|part| matches!(part, Component::Normal(_) | Component::ParentDir));

@@ -29,9 +29,10 @@ use tree::{Directory, LayerTree};
 
 pub(crate) use remove::remove_tree;
 
-/// The prefix of an entry that deletes a file of the lower layers.
+/// The file name prefix of a whiteout, a layer entry that deletes a file from the lower layers.
 const WHITEOUT_PREFIX: &[u8] = b".wh.";
-/// The name of an entry that deletes the content of its directory in the lower layers.
+/// The file name of an opaque whiteout, which hides everything the lower layers have in the same
+/// directory.
 const OPAQUE_MARKER: &str = ".wh..wh..opq";
 
 /// The input for unpacking one layer.
@@ -45,7 +46,8 @@ pub(crate) struct UnpackRequest {
     pub(crate) target: PathBuf,
     /// The directories of the layers below this one, starting with the highest.
     pub(crate) lower_layers: Vec<PathBuf>,
-    /// Whether files get the owners in the archive. Otherwise, they belong to the current user.
+    /// Whether to preserve the file owners recorded in the archive. If false, the current user owns
+    /// all files.
     pub(crate) keep_owners: bool,
     pub(crate) limits: Limits,
 }

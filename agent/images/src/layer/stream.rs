@@ -80,7 +80,8 @@ pub(crate) fn read_error(error: io::Error) -> Error {
     })
 }
 
-/// A reader that reports its progress, and fails after a cancellation or above the size limit.
+/// A reader that reports progress. It fails if the operation is cancelled or the size limit is
+/// exceeded.
 pub(crate) struct MeteredReader<'a, R> {
     input: R,
     bytes: u64,
@@ -146,7 +147,8 @@ impl HeaderBudget {
         HeaderBudget(Cell::new(MAX_HEADER_SIZE))
     }
 
-    /// Allows reading `content_size` bytes of the current entry, and the headers of the next entry.
+    /// Resets the read budget to cover the current entry's `content_size` bytes plus the next
+    /// entry's headers.
     pub(crate) fn renew(&self, content_size: u64) {
         self.0.set(content_size.saturating_add(MAX_HEADER_SIZE));
     }

@@ -86,7 +86,8 @@ impl LayerTree {
         }
     }
 
-    /// Opens a directory one name at a time. The kernel never follows a link here.
+    /// Opens a directory one path component at a time, never letting the kernel follow a symbolic
+    /// link.
     fn walk_to_directory(&mut self, path: &Path) -> Result<Directory> {
         // Each name has a flag that says whether it comes from the target of a link.
         let mut pending: Vec<(OsString, bool)> =
@@ -191,7 +192,8 @@ impl LayerTree {
         remove_tree(&self.layers[0].join(path)).map_err(Error::io("replace", path))
     }
 
-    /// Hides the entry `name` of the lower layers. An entry of this layer stays visible.
+    /// Creates a whiteout that hides `name` in the lower layers. An entry of the same name in this
+    /// layer stays visible.
     pub(super) fn create_whiteout(&mut self, parent: &Directory, name: &OsStr) -> Result<()> {
         let path = parent.path.join(name);
         self.count_entry(0)?;
@@ -260,7 +262,7 @@ fn open_child(parent: &Directory, name: &OsStr) -> Result<Directory> {
     Ok(Directory { fd: fd.map_err(Error::io("open", &path))?, path })
 }
 
-/// Converts an error that occurred while a deletion was recorded in the format of overlayfs.
+/// Converts an OS error from creating an overlayfs deletion marker into an [`Error`].
 fn overlay_error(path: &Path, errno: Errno) -> Error {
     let error = Error::io("record the deletion of", path)(errno);
     match errno {

@@ -19,7 +19,8 @@ use crate::{Error, ErrorKind, Result};
 const WRITE_SIZE: usize = 256 << 10;
 
 impl Repository<'_> {
-    /// Downloads a blob to `path` and checks its digest. If the file exists, it is continued.
+    /// Downloads a blob to `path` and verifies its digest. Resumes the download if the file already
+    /// exists.
     pub(crate) async fn download(
         &self,
         blob: &Descriptor,

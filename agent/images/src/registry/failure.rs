@@ -18,7 +18,7 @@ pub(super) struct RequestFailure {
 }
 
 impl RequestFailure {
-    /// Creates a failure after which the request should be repeated.
+    /// Creates a temporary failure, meaning that the request should be retried.
     pub(super) fn temporary(message: impl std::fmt::Display) -> RequestFailure {
         let error = Error::new(ErrorKind::Unavailable, message).with_help("try again later");
         RequestFailure { error, retry_after: Some(Duration::ZERO) }

@@ -87,8 +87,9 @@ impl Pull<'_> {
         result.map_err(|error| Error { message: error.message + &mirror_errors, ..error })
     }
 
-    /// Pulls from one server. `api` is the URL of its registry API, or `None` for the registry in
-    /// the name of the image. `credential_name` is the image name for which credentials are found.
+    /// Pulls the image from one server, trying each set of credentials in turn. `api` is the URL of
+    /// the server's registry API, or `None` to use the registry in the image name.
+    /// `credential_name` is the image name used to look up credentials.
     async fn try_all_credentials(
         &self,
         api: Option<Url>,

@@ -93,8 +93,8 @@ impl Repository<'_> {
         Err(RequestFailure::from_response(&server_of(&response.url), &response.head))
     }
 
-    /// Waits before the next try and counts it. Returns the error of the failure if it is permanent,
-    /// or if there were too many retries.
+    /// Waits for the backoff delay and increments the retry count. Returns an error instead if the
+    /// failure is permanent or the retries are exhausted.
     pub(super) async fn wait_before_retry(
         &self,
         failure: RequestFailure,

@@ -96,8 +96,8 @@ impl ImageStore {
         })
     }
 
-    /// Removes the image with this name, ID or beginning of an ID. If the image has further tags,
-    /// a name only removes that tag.
+    /// Removes an image by name, ID or ID prefix. Removing by name only untags the image if it has
+    /// other tags.
     pub fn remove(&self, reference: &str) -> Result<PruneResult> {
         let store_lock = self.0.files.lock()?;
         let inventory = self.read_inventory(&store_lock)?;
@@ -185,7 +185,8 @@ impl ImageStore {
         remove_file(&path).map(|()| true)
     }
 
-    /// Moves all layers that are not in `needed` to `tmp`, and removes their other files.
+    /// Moves all layers not listed in `needed` to the `tmp` directory, and deletes the other files
+    /// that belong to them.
     fn retire_layers(&self, needed: &BTreeSet<&str>) -> Result<()> {
         let files = &self.0.files;
         for directory in [&files.downloads, &files.sizes] {

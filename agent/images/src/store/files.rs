@@ -29,7 +29,7 @@ use crate::{Error, ErrorKind, ImageConfig, Result};
 /// The interval between attempts to take a lock that another process holds.
 const LOCK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The content of a file in `names`.
+/// The stored record of an image name, kept as a file in the `names` directory.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct NameRecord {
     /// The full name, with a tag or a digest.
@@ -39,7 +39,7 @@ pub(crate) struct NameRecord {
     pub(crate) manifest: Option<Digest>,
 }
 
-/// The content of a file in `images`.
+/// The stored record of an image, kept as a file in the `images` directory.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct ImageRecord {
     pub(crate) config: ImageConfig,

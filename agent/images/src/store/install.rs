@@ -32,10 +32,11 @@ pub(crate) enum LayerSource<'a> {
     Registry(&'a Repository<'a>, Descriptor),
 }
 
-/// Returns the directory names for layers with these digests, starting with the bottom layer.
+/// Returns the directory name of each layer, given the layer digests, bottom layer first.
 ///
-/// A name is the beginning of the OCI chain ID, which also covers all lower layers. The lower
-/// layers affect the unpacked files through hard links and implicit parent directories.
+/// Each name is a prefix of the OCI chain ID, so it also depends on all lower layers. This is
+/// needed because lower layers affect the unpacked files through hard links and implicit parent
+/// directories.
 fn layer_names(diff_ids: &[Digest]) -> Vec<String> {
     let mut chain_id: Option<Digest> = None;
     let name_layer = |diff_id: &Digest| {
@@ -105,8 +106,8 @@ impl ImageStore {
         .await
     }
 
-    /// Makes a name refer to an image. If the image has a manifest in a registry, the name with the
-    /// digest of that manifest also refers to it.
+    /// Assigns a name to an image. If the image has a registry manifest, the digest form of the
+    /// name (`name@digest`) is assigned too.
     pub(crate) async fn assign_name(
         &self,
         image: Image,
@@ -204,8 +205,8 @@ impl Installation<'_> {
         let _ = self.finished_layers.subscribe().wait_for(|finished| *finished >= index).await;
     }
 
-    /// Unpacks the layer at `position`, counted from the top, and moves it into the store. `lock` is
-    /// the locked file for the size of the layer.
+    /// Unpacks the layer at `position` (counted from the top) and moves it into the store. `lock`
+    /// is the locked file that records the layer's size.
     async fn unpack(
         &self,
         position: usize,

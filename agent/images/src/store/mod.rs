@@ -124,7 +124,7 @@ impl ImageStore {
         Ok(found.map(|(lock, record)| self.use_image(id, lock, record)))
     }
 
-    /// Records that a locked image is used now, and returns it without a name.
+    /// Updates the last-use time of a locked image, and returns it as an unnamed [`Image`].
     fn use_image(&self, id: &Digest, lock: File, record: files::ImageRecord) -> Image {
         // The time only determines the order of eviction, so the image is usable without it.
         let _ = lock.set_modified(SystemTime::now());
@@ -181,8 +181,8 @@ impl ImageStore {
         Ok(ScratchDirectory { store: self.clone(), path, _lock: lock })
     }
 
-    /// Waits until no other process copies the image with this ID from a container engine. Other
-    /// processes then wait until the returned file is closed.
+    /// Takes the cross-process lock for exporting this image from a container engine, waiting if
+    /// necessary. Closing the returned file releases the lock.
     pub(crate) async fn lock_export(&self, id: &Digest) -> Result<File> {
         files::wait_for_lock(&self.0.files.tmp.join(format!("{}.lock", id.hex())), || {}).await
     }

@@ -32,8 +32,8 @@ impl DockerContainer {
     }
 }
 
-/// Writes the spec file of each container, which tells the entrypoint what to run: the command of
-/// the step, or that of the image.
+/// Writes each container's spec file, which tells the entrypoint to run the step's command or the
+/// image's default command.
 pub(super) fn write_specs(plan: &PodPlan, images: &[Image]) -> Result<(), Failure> {
     for (plan, image) in plan.containers().zip(images) {
         write_spec(plan, &image.entrypoint, &image.cmd, &image.stop_signal)?;
@@ -122,8 +122,8 @@ impl DockerContainers<'_> {
         Ok(Some(helper))
     }
 
-    /// Converts a path of the agent to the path of the same file for the Docker daemon. They are
-    /// different if the agent runs in a container, or the daemon on another machine.
+    /// Translates a path as seen by the agent to the path seen by the Docker daemon. The two differ
+    /// if the agent runs in a container or the daemon is remote.
     fn daemon_path(&self, helper: Option<&Helper>, path: &Path) -> PathBuf {
         match (&self.backend.remote_files, helper) {
             (Some(remote_files), Some(helper)) => remote_files
@@ -133,9 +133,8 @@ impl DockerContainers<'_> {
         }
     }
 
-    /// Converts the mounts in the plan of a container to the paths that the Docker daemon uses. The
-    /// daemon sees other paths than the agent if the agent itself runs in a container, or the
-    /// daemon on another machine.
+    /// Translates a container's mount paths to the paths seen by the Docker daemon. The paths
+    /// differ if the agent runs in a container or the daemon is remote.
     fn with_daemon_paths(&self, helper: Option<&Helper>, plan: &ContainerPlan) -> ContainerPlan {
         let mut plan = plan.clone();
         self.memory_volumes.apply(&mut plan);

@@ -8,8 +8,8 @@ use crate::docker::{error, labels};
 use crate::pod::PodPlan;
 
 impl DockerContainers<'_> {
-    /// Removes all containers of the attempt, or keeps them if the user wants to inspect them.
-    /// Returns whether the Docker daemon has confirmed this, and a text with the names of the kept
+    /// Removes all containers of the attempt, unless the user asked to keep them for inspection.
+    /// Returns whether the Docker daemon confirmed the operation, and a string that lists the kept
     /// containers.
     pub(super) async fn remove(&self, plan: &PodPlan) -> (bool, String) {
         let mut names = Vec::new();

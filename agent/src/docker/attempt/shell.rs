@@ -127,8 +127,8 @@ impl DockerBackend {
         removed.is_ok()
     }
 
-    /// Removes the temporary images of file systems that were saved for shells, if their owner
-    /// satisfies the condition. Returns the number of removed images.
+    /// Removes the temporary images created for debug shells, if their owner matches the predicate.
+    /// Returns the number of images removed.
     pub(in crate::docker) async fn delete_file_systems(
         &self,
         which: impl Fn(&str) -> bool,

@@ -22,9 +22,9 @@ use crate::pod::{PodPlan, SPEC_FILE};
 /// The interval at which the agent checks whether the containers of an attempt have ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Waits until a Docker daemon on this machine is considered unavailable, and returns this failure.
-/// For a daemon on another machine, the [`RelayConnection`](crate::docker::remote::RelayConnection)
-/// detects failures, so this function never returns.
+/// Waits until the local Docker daemon becomes unavailable, and returns the resulting failure.
+/// Never returns for a remote daemon, whose failures are detected by
+/// [`RelayConnection`](crate::docker::remote::RelayConnection).
 pub(super) async fn wait_until_unavailable(backend: &DockerBackend) -> Failure {
     match backend.remote_files {
         Some(_) => std::future::pending().await,
@@ -56,8 +56,8 @@ impl DockerContainers<'_> {
         }
     }
 
-    /// Kills all processes of the attempt that the agent can see, without the Docker daemon.
-    /// Returns true only if there are certainly no more of them.
+    /// Kills all visible processes of the attempt directly, bypassing the Docker daemon. Returns
+    /// true only if it is certain that none remain.
     pub(super) fn kill_processes(&self) -> bool {
         let ids: Vec<&str> = self.may_live().collect();
         let sees_processes =

@@ -21,8 +21,8 @@ use super::HELPER_NAME_PREFIX;
 use crate::clock::now_ms;
 use crate::docker::{error, labels};
 
-/// Returns the owners that no longer use a shared Docker daemon, because their helper container
-/// ended at least `longer_than` ago.
+/// Returns the owners that have abandoned a shared Docker daemon, meaning that their helper
+/// container exited at least `longer_than` ago.
 pub async fn abandoned_owners(docker: &Docker, longer_than: Duration) -> BTreeSet<String> {
     let filters = HashMap::from([
         ("label", vec![labels::OWNER.to_owned()]),

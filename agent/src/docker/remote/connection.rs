@@ -22,8 +22,8 @@ use crate::backend::BackendError;
 /// The maximum time without a connection to a Docker daemon on another machine. After that, the
 /// attempt fails.
 pub const RECONNECT_TIMEOUT: Duration = Duration::from_secs(60);
-/// The interval at which the agent contacts an idle relay. Without a message for an hour, the
-/// relay's container exits.
+/// The keep-alive interval for an idle relay (the file helper on a remote Docker host). The relay's
+/// container exits after an hour without messages.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(600);
 /// The time between two attempts to reconnect to the Docker daemon's machine.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(500);
@@ -60,8 +60,8 @@ impl RelayConnection {
         RelayConnection { requests, failure, _work: tasks }
     }
 
-    /// Sends orders to the relay. Waits until they are executed, and until all record files that
-    /// the relay sends are up to date.
+    /// Sends requests to the relay. Waits until they have been executed and the local copies of all
+    /// streamed output files are up to date.
     pub async fn order(&self, orders: Vec<RelayRequest>) -> Result<(), BackendError> {
         let done = self.begin(orders);
         tokio::select! {
@@ -71,8 +71,8 @@ impl RelayConnection {
         Err(self.why())
     }
 
-    /// Sends orders to the relay without waiting. The returned receiver is notified when they are
-    /// executed.
+    /// Sends requests to the relay without waiting. The returned receiver is notified once they
+    /// have been executed.
     pub fn begin(&self, orders: Vec<RelayRequest>) -> oneshot::Receiver<()> {
         let (done, is_done) = oneshot::channel();
         // If the background task has ended, it has stored the reason.
@@ -80,9 +80,8 @@ impl RelayConnection {
         is_done
     }
 
-    /// Starts to copy record files from the Docker daemon's machine while they grow. Each entry
-    /// contains the path on that machine, the path on this machine, and the offset at which the
-    /// copy starts.
+    /// Starts streaming container output files from the remote Docker host. Each entry holds the
+    /// remote path, the local path and the start offset.
     pub fn follow(&self, records: Vec<(String, PathBuf, u64)>) -> std::io::Result<()> {
         let mirrors: std::io::Result<Vec<RecordMirror>> = records
             .into_iter()
@@ -118,7 +117,7 @@ enum ConnectionEnd {
     Unneeded,
     /// The connection was interrupted, and can be opened again.
     Broken(String),
-    /// The relay could not execute an order of the agent.
+    /// The relay failed to execute a request.
     Failed(String),
 }
 
@@ -126,8 +125,8 @@ struct RelayWorker {
     remote_files: Arc<RemoteFiles>,
     requests: mpsc::UnboundedReceiver<ConnectionRequest>,
     mirrors: Vec<RecordMirror>,
-    /// The orders that the relay has not confirmed yet. Each entry contains their number, the
-    /// orders, and the channel to notify.
+    /// The request batches that the relay has not acknowledged yet. Each entry holds the sequence
+    /// number, the requests, and the channel to notify.
     pending: VecDeque<(u64, Vec<RelayRequest>, oneshot::Sender<()>)>,
     last: u64,
     /// The time at which the connection to the relay broke, or `None` if data has arrived since
@@ -252,8 +251,7 @@ impl RelayWorker {
         }
     }
 
-    /// Handles a message from the relay. Returns the order that must be sent to the relay in
-    /// response, if any.
+    /// Handles a message from the relay. Returns the follow-up request to send, if any.
     fn take(&mut self, answer: RelayResponse) -> Result<Option<RelayRequest>, String> {
         match answer {
             RelayResponse::Done { number } => {

@@ -10,8 +10,8 @@ use std::time::SystemTime;
 
 use tenon_entrypoint::relay::RelayRequest;
 
-/// The number of bytes that must have been freed in the local copy before the disk space of the
-/// original is freed too.
+/// The threshold for reclaiming disk space in the remote file. Space is reclaimed once this many
+/// bytes have been freed in the local copy.
 const MIN_FREED_BYTES: u64 = 1 << 20;
 
 /// Writes the local copy of a record file whose original is on the Docker daemon's machine.
@@ -25,9 +25,9 @@ pub struct RecordMirror {
 }
 
 impl RecordMirror {
-    /// Creates the local copy of a record file, which starts at the offset `from` of the original.
-    /// Existing content is deleted: data before the offset is no longer needed, and data after it
-    /// may be damaged by a crash.
+    /// Creates the local copy of a remote record file, starting at offset `from`. Any existing
+    /// local content is discarded: data before the offset is no longer needed, and data after it
+    /// may have been damaged by a crash.
     pub fn open(remote_path: String, here: &Path, from: u64) -> io::Result<RecordMirror> {
         let file =
             OpenOptions::new().read(true).write(true).create(true).truncate(true).open(here)?;
@@ -35,16 +35,15 @@ impl RecordMirror {
         Ok(RecordMirror { remote_path, file, offset: from, freed_to: from })
     }
 
-    /// Returns the order that makes the other machine send the rest of the record file. `number`
-    /// identifies the file in its messages.
+    /// Returns the request that makes the remote host stream the rest of the record file. `number`
+    /// identifies the file in the responses.
     pub fn follow(&self, number: usize) -> RelayRequest {
         let file = u32::try_from(number).unwrap_or(u32::MAX);
         RelayRequest::Follow { file, path: self.remote_path.clone(), from: self.offset }
     }
 
-    /// Appends data from the original file, which starts there at the offset `at`. Returns the
-    /// offset up to which the original is no longer needed, or `None` if little was freed since the
-    /// last call.
+    /// Appends data read from the remote file at offset `at`. Returns the offset up to which the
+    /// remote file can be freed, or `None` if too little can be freed since the last call.
     pub fn append(&mut self, at: u64, bytes: &[u8]) -> io::Result<Option<u64>> {
         // After a reconnect, data can arrive twice. Missing data would never arrive.
         let Some(skip) = self.offset.checked_sub(at) else {
@@ -58,8 +57,8 @@ impl RecordMirror {
         self.take_freed_offset(MIN_FREED_BYTES)
     }
 
-    /// Handles the message that the disk of the other machine is full. Returns the offset up to
-    /// which the original file is no longer needed, so that its disk space can be freed.
+    /// Handles a "disk full" notification from the remote host. Returns the offset up to which the
+    /// remote file can be freed.
     pub fn handle_full_disk(&mut self) -> io::Result<Option<u64>> {
         self.file.set_modified(SystemTime::now())?;
         self.take_freed_offset(1)

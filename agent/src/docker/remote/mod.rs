@@ -46,19 +46,18 @@ pub use abandoned::{abandoned_owners, reap_volumes, remove_volume};
 pub use connection::{RECONNECT_TIMEOUT, RelayConnection};
 pub use upload::upload_orders;
 
-/// The path in the helper container of the volume that is stored on the disk.
+/// The mount point of the on-disk volume in the helper container.
 const DISK_VOLUME_PATH: &str = "/tenon/disk";
-/// The path in the helper container of the volume that is kept in memory, for files that can
-/// contain Secrets.
+/// The mount point of the in-memory volume in the helper container. This volume holds files that
+/// can contain Secrets.
 const MEMORY_VOLUME_PATH: &str = "/tenon/memory";
-/// The prefix of the names of helper containers, which give agents access to files next to a remote
-/// Docker daemon.
+/// The name prefix of helper containers, which give agents file access on a remote Docker host.
 const HELPER_NAME_PREFIX: &str = "tenon-relay-";
 /// The process ID of the helper container's main process, as seen inside of the container.
 const HELPER_PID: u32 = 1;
-/// The time without contact to the agent after which the helper container exits. It is much longer
-/// than any interruption after which the agent continues its work. The stopped container still
-/// protects its volumes from `docker volume prune`.
+/// The idle timeout of the helper container: it exits after this long without contact from the
+/// agent. This far exceeds any outage that the agent recovers from. Even when stopped, the
+/// container protects its volumes from `docker volume prune`.
 const HELPER_IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// The copies of the agent's files on the machine of a remote Docker daemon.

@@ -13,14 +13,13 @@ use super::RemoteFiles;
 use crate::entrypoint_binary;
 use crate::pod::{PodDir, PodPlan, SPEC_FILE};
 
-/// The files in an attempt's directory that are not copied to the Docker daemon's machine, because
-/// only the agent needs them. They identify the attempt, and allow a restarted agent to continue
-/// it.
+/// The files in an attempt's directory that are not uploaded to the remote Docker host. Only the
+/// agent needs them, to identify the attempt and to resume it after a restart.
 const AGENT_FILES: [&str; 3] = [crate::owner::OWNER_FILE, "begun", "adopt"];
 
-/// Returns the orders that create the files of an attempt on the Docker daemon's machine. Deletes
-/// the local spec files, because they can contain Secrets. The entrypoint deletes their copies on
-/// the other machine.
+/// Returns the requests that create an attempt's files on the remote Docker host. Also deletes the
+/// local spec files, because they can contain Secrets. The entrypoint later deletes the remote
+/// copies.
 pub fn upload_orders(
     remote_files: &RemoteFiles,
     dir: &PodDir,
@@ -78,8 +77,8 @@ fn copy(
     Ok(())
 }
 
-/// Creates the directories of a claim on the Docker daemon's machine, where its files are stored.
-/// On this machine, the claim remains empty.
+/// Creates the directories of a workspace volume (claim) on the remote Docker host. The files are
+/// stored there, and the local directory stays empty.
 fn share(
     remote_files: &RemoteFiles,
     directory: &Path,

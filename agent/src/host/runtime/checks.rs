@@ -67,7 +67,7 @@ pub fn checks(data_dir: &Path) -> Vec<Check> {
     vec![mode, feature("container limits", limits), feature("container network", network)]
 }
 
-/// Returns the limitation of a machine on which containers have only one user ID.
+/// Returns a description of the limitation if containers on this machine can use only one user ID.
 pub(super) fn user_limitation(ownership: &Ownership) -> Option<Limitation> {
     if *ownership != Ownership::SingleId {
         return None;

@@ -17,12 +17,12 @@ const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 /// The prefix of the names of the control groups that launchers create.
 const NAME_PREFIX: &str = "tenon-container-";
-/// The length in microseconds of the periods for which the kernel limits CPU time.
+/// The length of the kernel's CPU quota period, in microseconds.
 const CPU_PERIOD: i64 = 100_000;
 /// The smallest CPU time per period that the kernel accepts, in microseconds.
 const MIN_CPU_QUOTA: i64 = 1_000;
-/// The age from which an empty control group is removed. A younger one can belong to a container
-/// that is about to start.
+/// The minimum age at which an empty control group is removed. A younger group may belong to a
+/// container that is about to start.
 const MIN_REMOVAL_AGE: Duration = Duration::from_secs(60);
 
 /// The cgroup hierarchies in which the agent can create control groups.
@@ -58,7 +58,8 @@ impl Hierarchies {
             && (resources.nano_cpus.is_none() || self.has("cpu"))
     }
 
-    /// Returns the limitation of a machine that cannot enforce all kinds of limits.
+    /// Returns a description of the limitation if this machine cannot enforce all kinds of resource
+    /// limits.
     pub fn limitation(&self) -> Option<Limitation> {
         let missing: Vec<&str> = CONTROLLERS.into_iter().filter(|it| !self.has(it)).collect();
         let remedy = match (user(), Path::new(CGROUP_ROOT).join("cgroup.controllers").exists()) {
@@ -119,7 +120,8 @@ fn own_group<'a>(membership: &'a str, controller: &str) -> Option<&'a str> {
     })
 }
 
-/// In cgroup v1, the control groups of containers are children of the agent's own group.
+/// Finds the cgroup v1 hierarchy of a controller. Container groups are created under the agent's
+/// own group.
 fn find_v1(root: &Path, membership: &str, controller: &'static str) -> Option<Hierarchy> {
     let top = root.join(controller);
     let own = top.join(own_group(membership, controller)?);
@@ -128,8 +130,8 @@ fn find_v1(root: &Path, membership: &str, controller: &'static str) -> Option<Hi
     is_writable(&parent).then(|| Hierarchy { parent, controllers: vec![controller], is_v2: false })
 }
 
-/// In cgroup v2, a group with processes cannot have children with limits. Therefore the control
-/// groups of containers are children of the nearest ancestor that can enable the controllers.
+/// Finds the cgroup v2 hierarchy. Container groups are created under the nearest ancestor that can
+/// enable the controllers, because a group with processes cannot have children with limits.
 fn find_v2(root: &Path, membership: &str) -> Option<Hierarchy> {
     let own = root.join(own_group(membership, "")?);
     let ancestors = own.ancestors().skip(usize::from(own != root));
@@ -156,7 +158,7 @@ fn is_writable(directory: &Path) -> bool {
     unsafe { libc::access(path.as_ptr(), libc::W_OK) == 0 }
 }
 
-/// Returns the files of one controller that must be written, with their values.
+/// Returns the cgroup files to write for one controller, with their values.
 fn settings(
     controller: &str,
     is_v2: bool,

@@ -33,8 +33,8 @@ pub struct ContainerImage {
     pub users: ImageUsers,
     /// The unpacked image, or `None` for a native step.
     pub unpacked: Option<Image>,
-    /// The files that a native step gets instead of an image. Each entry contains the path in the
-    /// container, and the path on this machine.
+    /// The host files mounted for a native (built-in) step in place of an image, as pairs of
+    /// container path and host path.
     pub native_files: Vec<(PathBuf, PathBuf)>,
 }
 

@@ -38,8 +38,8 @@ pub struct Runtime {
     /// The user namespace with the subordinate IDs of the current user, if the user has such IDs.
     user_namespace: Option<UserNamespace>,
     control_groups: Hierarchies,
-    /// The method that connects the networks of tasks, or the reason why tasks cannot have their
-    /// own network.
+    /// The method used to connect task networks to the host, or the reason why tasks cannot have
+    /// their own network.
     connector: Result<Connector, Limitation>,
     /// Whether the user was already told that the resource limits of a task have no effect.
     has_warned_of_limits: AtomicBool,
@@ -104,8 +104,9 @@ impl Runtime {
         Ok(())
     }
 
-    /// Gives the volumes of a Pod to its `fsGroup` as containers see this group. This is only
-    /// necessary if the agent is not root. If the volumes cannot be changed, the user is warned.
+    /// Changes the group of a Pod's volumes to its `fsGroup`, as mapped in the containers' user
+    /// namespace. This is only needed if the agent is not root. Warns the user if the volumes
+    /// cannot be changed.
     async fn apply_fs_group(&self, grouped: &GroupedVolumes, sink: &dyn Sink) -> io::Result<()> {
         let group = match self.ownership {
             Ownership::Root => return Ok(()),

@@ -15,7 +15,7 @@ use super::Limitation;
 use crate::native::programs::in_path;
 use crate::pod::{PodPlan, user};
 
-/// The IPv4 address of each task whose network pasta connects.
+/// The IPv4 address assigned to every task that uses `pasta` for networking.
 const TASK_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 0, 2, 100);
 /// The address of the default gateway that pasta provides.
 const GATEWAY_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 0, 2, 2);
@@ -25,9 +25,10 @@ const DNS_ADDRESS: &str = "10.0.2.3";
 const INTERFACE: &str = "eth0";
 /// The device through which pasta exchanges packets with the network of a task.
 const TUN_DEVICE: &str = "/dev/net/tun";
-/// The names of the files in `/etc` that each task gets instead of those of its images.
+/// The files in `/etc` that are generated for each task, overriding the versions in its images.
 pub const FILE_NAMES: [&str; 3] = ["hostname", "hosts", "resolv.conf"];
-/// The number of bytes at the end of a container's output that are searched for a port collision.
+/// The number of bytes at the end of a container's output to scan for a "port already in use"
+/// error.
 const SEARCHED_OUTPUT_BYTES: u64 = 16 << 10;
 
 /// The method by which the network of a task is connected to the network of the machine.
@@ -46,7 +47,8 @@ impl Connector {
         find_pasta().map(Connector::Pasta).or_else(veth)
     }
 
-    /// Returns the interface that the sandbox must create before it runs the command, if any.
+    /// Returns the tap interface, if any, that the sandbox must create before it runs the network
+    /// setup command.
     pub fn tap(&self) -> Option<TapInterface> {
         let name = INTERFACE.to_owned();
         let tap = TapInterface { name, address: TASK_ADDRESS, gateway: GATEWAY_ADDRESS };
@@ -64,7 +66,7 @@ impl Connector {
     }
 }
 
-/// Returns whether tasks would reach other machines and a DNS server through veth interfaces.
+/// Returns whether veth interfaces would give tasks access to other machines and to a DNS server.
 fn can_use_veth() -> bool {
     user() == 0
         && ["sh", "ip", "iptables", "nsenter"].into_iter().all(|name| in_path(name).is_some())
@@ -73,8 +75,8 @@ fn can_use_veth() -> bool {
         && !NameSettings::default().resolv_conf(&read_resolv_conf(true), true).contains(DNS_ADDRESS)
 }
 
-/// Returns the resolver configuration of the machine. For a task with its own network, the address
-/// of systemd's local resolver is replaced by the servers that this resolver uses.
+/// Returns the host's `resolv.conf`. If the task has its own network, systemd's local stub resolver
+/// is replaced by its upstream servers.
 fn read_resolv_conf(has_own_network: bool) -> String {
     let own = fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
     match has_own_network && own.contains("nameserver 127.0.0.53") {
@@ -101,7 +103,7 @@ fn find_pasta() -> Result<PathBuf, Limitation> {
     }
 }
 
-/// Returns the limitation of a machine on which tasks cannot have their own network.
+/// Builds the limitation notice for a machine where tasks must share the host's network.
 pub fn shared_network(reason: &str, remedy: &str) -> Limitation {
     Limitation {
         feature: "network",
@@ -156,8 +158,8 @@ impl NameSettings {
         Ok(())
     }
 
-    /// Returns the content of `/etc/hosts`. `of_machine` is the machine's file, if the task uses
-    /// the machine's network.
+    /// Returns the content of `/etc/hosts`. `of_machine` is the content of the host's file, and is
+    /// set if the task uses the host's network.
     fn hosts(&self, of_machine: Option<&str>) -> String {
         let mut hosts =
             "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n".to_owned();

@@ -93,8 +93,8 @@ impl Runtime {
     }
 }
 
-/// Returns the environment variables of a container, without those of the Task. Later entries
-/// replace earlier ones.
+/// Returns a container's base environment, excluding variables set by the Task. Later entries
+/// override earlier ones.
 fn environment(hostname: &str, home: &str, of_image: &[String]) -> Vec<(String, String)> {
     let defaults = [("PATH", DEFAULT_PATH), ("HOSTNAME", hostname), ("HOME", home)];
     let all = defaults.into_iter().chain(of_image.iter().filter_map(|it| it.split_once('=')));

@@ -23,11 +23,12 @@ use crate::host::launcher::{Launcher, LauncherResult, RecoveredLauncher};
 use crate::host::launcher_files::SANDBOX_INDEX;
 use crate::pod::PodPlan;
 
-/// The name of a file in the agent's directory that exists if pasta has worked for the last task.
-/// Containers then start without waiting for pasta.
+/// The name of a marker file in the agent's directory, which records that `pasta` networking worked
+/// for the previous task. If it exists, containers start without waiting for `pasta`.
 const PASTA_WORKS_FILE: &str = "pasta-works";
 
-/// The data with which any process of the agent can start the sandbox of an attempt.
+/// Everything needed to start an attempt's sandbox (its shared namespaces), even after an agent
+/// restart.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct SandboxPlan {
     uses_host_network: bool,
@@ -65,7 +66,8 @@ impl SandboxPlan {
 pub struct Sandbox {
     launcher: Launcher,
     ended: Mutex<BoxFuture<'static, LauncherResult>>,
-    /// The output of the sandbox, if the agent has not read the result of its network command yet.
+    /// The standard output of the sandbox process. `None` once the result of the network setup has
+    /// been read from it.
     output: Option<Lines<BufReader<pipe::Receiver>>>,
 }
 
@@ -91,20 +93,21 @@ impl Sandbox {
         namespace(&self.launcher.pid().to_string()) != namespace("self")
     }
 
-    /// Writes the files with which containers in this sandbox resolve names.
+    /// Writes the name resolution files, such as `hosts` and `resolv.conf`, for the containers in
+    /// this sandbox.
     pub fn write_name_files(&self, attempt: &Attempt<'_>, plan: &SandboxPlan) -> io::Result<()> {
         plan.names.write_files(attempt.dir.private(), self.has_own_network())
     }
 
-    /// Waits for the result of the network command, and returns its error message. Returns `None`
-    /// if the command has succeeded, or if the sandbox has ended before the command.
+    /// Waits for the network setup command, and returns its error message if it failed. Returns
+    /// `None` if it succeeded or the sandbox exited first.
     async fn network_failure(&mut self) -> Option<String> {
         let line = self.output.take()?.next_line().await.ok()??;
         (line != tenon_entrypoint::Sandbox::CONNECTED).then_some(line)
     }
 
-    /// Ends the sandbox, and waits until its processes have ended. Returns the error message of the
-    /// network command if it has failed unnoticed.
+    /// Stops the sandbox and waits for its processes to exit. Returns the error message of the
+    /// network setup command, if it failed and the failure has not been seen yet.
     async fn stop(mut self) -> Option<String> {
         self.launcher.kill();
         self.ended.get_mut().await;

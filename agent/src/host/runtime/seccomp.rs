@@ -27,7 +27,7 @@ const PERSONALITIES: [u64; 5] = [0, 0x8, 0x2_0000, 0x2_0008, 0xffff_ffff];
 /// ENOSYS, so that C libraries use an older call instead.
 const RECENT_NUMBERS: RangeInclusive<i64> = 451..=500;
 
-/// The rules for each system call. A call without rules matches with all arguments.
+/// The seccomp rules for each system call number. An empty rule list matches any arguments.
 type Rules = BTreeMap<i64, Vec<SeccompRule>>;
 
 /// Returns the seccomp filters of a container in the kernel's format. The list is empty if the

@@ -27,7 +27,7 @@ pub struct ImagePlan {
     pub containers: Vec<ContainerInfo>,
 }
 
-/// The data from which the agent reports the end of a container.
+/// The details that the agent needs to report a container's exit.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct ContainerInfo {
     pub image_id: String,
@@ -80,8 +80,8 @@ impl Runtime {
         self.prepare_containers(attempt, plan, images).await
     }
 
-    /// Prepares the container of a shell. If `step_changes` is set, the shell starts with the image
-    /// of that step, and with the changes that the step has made to it.
+    /// Prepares the container for a debug shell. If `step_changes` is set, the shell starts from
+    /// the step's image plus the step's file system changes.
     pub(in crate::host) async fn prepare_shell(
         &self,
         attempt: &Attempt<'_>,
@@ -163,8 +163,8 @@ impl Runtime {
         }
     }
 
-    /// Explains the error of a container that could not listen on a port, because the attempt
-    /// shares the network of the machine.
+    /// Tells the user if a container failed to listen on a port because the attempt shares the
+    /// host's network.
     pub(super) async fn explain_port_collision(&self, attempt: &Attempt<'_>, plan: &PodPlan) {
         let mut containers = plan.containers().filter(|_| !plan.host_network);
         let Some(container) = containers.find(|it| network::reports_port_collision(&it.record))
@@ -192,7 +192,8 @@ pub fn find_changes(dir: &PodDir, container: &str) -> Option<String> {
     changes.to_str().filter(|_| changes.is_dir()).map(str::to_owned)
 }
 
-/// Returns the file with the ID of the image that a container's changes belong to.
+/// Returns the path of the file that records which image a container's file system changes are
+/// based on.
 fn image_id_file(changes: &Path) -> PathBuf {
     changes.with_added_extension("image")
 }
