@@ -118,9 +118,8 @@ impl LentDirectories {
     }
 
     /// Transfers the files that steps created in the user's directories back to the user.
-    /// Directories left behind by dead processes are always restored. This process's directories
-    /// are restored only if `is_over` is true. Directories that another process still uses are
-    /// skipped.
+    /// This covers directories left behind by dead processes, and this process's directories if
+    /// `is_over` is true. Directories that another process still uses are skipped.
     pub async fn restore_ownership<H: OwnershipHelper>(
         &self,
         helper: &H,
