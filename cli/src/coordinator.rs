@@ -30,13 +30,11 @@ use crate::options::node_options;
 use crate::owner::find_foreign_files;
 use crate::preflight::{check_complete, check_join};
 
-/// Timeout for creating a cluster, and for getting the certificate of this coordinator at its
-/// start.
+/// Timeout for cluster creation and for obtaining this coordinator's certificate at startup.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
-/// Interval between checks whether the certificates of this coordinator expire soon and must be
-/// renewed.
+/// How often to check whether this coordinator's certificates are due for renewal.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
-/// Interval between checks whether the coordinator is ready to serve requests after its start.
+/// How often to poll at startup until the coordinator is ready to serve requests.
 const READINESS_INTERVAL: Duration = Duration::from_millis(200);
 /// Timeout for transferring the leadership to another coordinator at shutdown.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -113,7 +111,7 @@ pub fn coordinator(
     result.and_then(|exit| stopped.map(|()| exit))
 }
 
-/// The arguments of the starting coordinator, and what is known about its cluster.
+/// The command-line arguments and cluster security settings used during coordinator startup.
 struct Startup<'a> {
     args: &'a CoordinatorArgs,
     data_dir: &'a Path,
@@ -264,8 +262,8 @@ fn create_exporter<E>(
     destination.map(make).transpose().map_err(failed)
 }
 
-/// Reads the certificate that browsers get, from `--web-certificate` and `--web-key`. Returns
-/// `None` without these flags. Browsers then get the certificate of the cluster.
+/// Loads the TLS certificate for browser connections from `--web-certificate` and `--web-key`.
+/// Returns `None` if these flags are not set, in which case the cluster's certificate is used.
 fn read_web_certificate(
     args: &CoordinatorArgs,
     has_tls: bool,
@@ -283,8 +281,8 @@ fn read_web_certificate(
     read.map(|read| Some(Arc::new(read))).map_err(|error| Failure::new(Exit::Usage, error))
 }
 
-/// Adds a new coordinator, which has joined with a token, to the members of the cluster. Then
-/// renews its certificates for as long as the process runs.
+/// Adds this coordinator to the cluster's members after it has joined with a token. Then keeps
+/// renewing its certificates until the process exits.
 async fn join_and_renew_certificates(
     startup: &Startup<'_>,
     handle: &Handle,
@@ -311,11 +309,10 @@ async fn join_and_renew_certificates(
     }
 }
 
-/// Returns the certificate of this coordinator, for a cluster with TLS.
+/// Returns this coordinator's TLS certificate, waiting up to [`STARTUP_TIMEOUT`] for it.
 ///
-/// If the certificate is missing, the coordinator issues itself a new one. It can only do this
-/// after it has read the certificate authority from its log, so this function waits for up to
-/// [`STARTUP_TIMEOUT`].
+/// If the certificate is missing, the coordinator issues itself a new one. To do so, it must first
+/// read the certificate authority from its log.
 async fn wait_for_identity(handle: &Handle) -> Result<SharedIdentity, Failure> {
     let deadline = tokio::time::Instant::now() + STARTUP_TIMEOUT;
     loop {
@@ -344,11 +341,11 @@ fn check_secrets_key(startup: &Startup<'_>, handle: &Handle) -> Result<(), Failu
         .map_err(|_| secrets_key::wrong_key(startup.args, startup.data_dir, key))
 }
 
-/// Waits until the coordinator is ready, and then checks whether its secrets key can decrypt the
-/// data of the cluster.
+/// Verifies that the secrets key can decrypt the cluster's data once the coordinator is ready. This
+/// function returns only if the key is wrong.
 ///
-/// Returns only if the key is wrong. If it is correct, stores its fingerprint, so that the next
-/// start detects a wrong key immediately. Also tells the other coordinators the URL of this one.
+/// If the key is correct, its fingerprint is stored so that the next start detects a wrong key
+/// immediately. This coordinator's URL is also announced to the other coordinators.
 async fn check_key_when_ready(startup: &Startup<'_>, handle: &Handle) -> Failure {
     while handle.readiness() != Readiness::Ready {
         tokio::time::sleep(READINESS_INTERVAL).await;
@@ -381,8 +378,7 @@ async fn wait_for_failure(handle: &Handle) {
     }
 }
 
-/// Returns the settings with which the coordinator resolves the remote references of submitted
-/// runs.
+/// Returns the settings for resolving the remote references of submitted runs.
 fn reference_settings(args: &CoordinatorArgs) -> Result<ReferenceSettings, Failure> {
     Ok(ReferenceSettings {
         settings: settings(&args.resolver_setting)?,

@@ -16,11 +16,10 @@ struct Owner {
     group: u32,
 }
 
-/// Executes `work`, and then gives the files that it has created in a data directory to the owner
-/// of this directory.
+/// Calls `work`, then transfers ownership of the files it created in `dir` to the directory's
+/// owner.
 ///
-/// If the directory did not exist before, the new files get the owner of its closest existing
-/// parent.
+/// If `dir` did not exist before, the owner of its nearest existing ancestor is used.
 pub fn keep_owner<T>(dir: &Path, work: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
     let failed = |error: io::Error| {
         let message = format!("cannot change the owner of the files in {}: {error}", dir.display());
@@ -33,8 +32,8 @@ pub fn keep_owner<T>(dir: &Path, work: impl FnOnce() -> Result<T, Failure>) -> R
     result.and_then(|done| changed.map(|()| done))
 }
 
-/// Returns a hint for the user if a data directory contains files of another user, because the
-/// coordinator cannot use them.
+/// Checks the data directory for files owned by another user, which the coordinator cannot use.
+/// Returns a hint for the user if it finds any.
 pub fn find_foreign_files(dir: &Path) -> Option<String> {
     let me = current_user().ok()?;
     let owner = fs::metadata(dir).ok()?;
@@ -77,10 +76,10 @@ fn change_owner(dir: &Path, owner: Owner) -> io::Result<()> {
     }
 }
 
-/// Gives all files in a directory that belong to the user `me` to a new owner.
+/// Changes the owner of all files in `dir` that currently belong to the user `me`.
 ///
-/// The new owner could replace a directory by a symbolic link during this call. Therefore, each
-/// entry is opened through the descriptor of its parent, and skipped if it has changed.
+/// The new owner could swap a directory for a symbolic link during this call. To guard against
+/// this, each entry is opened through its parent's descriptor and skipped if it has changed.
 fn change_owner_of_content(dir: &File, me: u32, owner: Owner) -> io::Result<()> {
     let here = PathBuf::from(format!("/proc/self/fd/{}", dir.as_raw_fd()));
     for entry in fs::read_dir(&here)? {

@@ -21,10 +21,11 @@ pub fn check_complete(data_dir: &Path) -> Result<(), Failure> {
         .hint("delete the content of the directory, and restore the backup or start the coordinator again"))
 }
 
-/// Fails if the coordinator already belongs to another cluster than the one that has issued the
-/// join token.
+/// Fails if the join token was issued by a different cluster than the one this coordinator already
+/// belongs to.
 ///
-/// The token with which the coordinator has joined its cluster can remain in its settings.
+/// A token from the same cluster is accepted, so it can stay in the coordinator's settings after
+/// joining.
 pub fn check_join(data_dir: &Path, token: &str) -> Result<(), Failure> {
     let own = files::authority_fingerprint(&data_dir.join(TLS_DIR)).ok();
     let is_same = match (own, Token::parse(TokenKind::Join, token)) {

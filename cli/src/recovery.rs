@@ -17,8 +17,8 @@ use tenon_trust::AdminReset;
 
 use crate::owner::keep_owner;
 
-/// Files that may already be in a data directory when a backup is restored into it: the secrets
-/// key, saved workspaces, and the directory that every new ext4 file system contains.
+/// Entries that may already exist in a data directory when a backup is restored into it. These are
+/// the secrets key, the saved workspaces and ext4's `lost+found`.
 const FILES_KEPT_BY_RESTORE: [&str; 3] = ["secrets.key", "blobs", "lost+found"];
 /// How long `tenon cluster reset-admin` waits for a running coordinator to accept the new token.
 const RESET_TIMEOUT: Duration = Duration::from_secs(5);
@@ -63,8 +63,8 @@ pub fn restore(args: &RestoreArgs) -> Result<Exit, Failure> {
     Ok(Exit::Success)
 }
 
-/// Returns the files in a data directory that prevent the restore of a backup into it, sorted by
-/// name. These are all files except [`FILES_KEPT_BY_RESTORE`].
+/// Lists the files in `dir` that would block restoring a backup, sorted by name. Only
+/// [`FILES_KEPT_BY_RESTORE`] may be present.
 fn find_unexpected_files(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
     let entries = match fs::read_dir(dir) {
         Ok(entries) => entries,

@@ -70,8 +70,8 @@ impl Access {
         }
     }
 
-    /// Creates the credentials of a new machine that only has a join token. With it, the machine
-    /// can verify the coordinators, but not authenticate itself.
+    /// Creates credentials for a new machine that only has a join token. The machine can verify the
+    /// coordinators' identity, but cannot authenticate itself yet.
     pub fn of_newcomer(token: &Token) -> Access {
         Access { anchor: Some(TrustAnchor::Pinned(token.authority)), ..Access::default() }
     }
@@ -197,8 +197,8 @@ impl Access {
 pub struct Authority {
     /// The CA certificate in DER format.
     pub certificate: Vec<u8>,
-    /// The host name that programs must expect in the certificates of all coordinators. `None` if
-    /// the URL leads to a proxy that has its own certificate.
+    /// The host name to expect in every coordinator's TLS certificate. `None` if the URL points to
+    /// a proxy with its own certificate.
     pub server_name: Option<&'static str>,
 }
 

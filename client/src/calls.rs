@@ -54,7 +54,7 @@ use crate::connect::{MAX_MESSAGE, connect, random};
 use crate::error::{Error, Result};
 use crate::notice::Notice;
 
-/// Timeout for each coordinator when the client asks the other coordinators for the cluster status.
+/// Per-coordinator timeout when querying the other coordinators for the cluster status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn control(channel: Channel) -> ControlClient<Channel> {
@@ -97,8 +97,8 @@ fn trust(channel: Channel) -> TrustClient<Channel> {
     TrustClient::new(channel)
 }
 
-/// Defines a method of [`Client`] for each listed request. The method tries one coordinator after
-/// the other until one responds. `$repeat` says whether it is safe to send the request twice.
+/// Defines a [`Client`] method for each listed request. Each method tries the coordinators in turn
+/// until one responds. `$repeat` specifies whether the request is safe to retry.
 macro_rules! calls {
     ($($(#[$doc:meta])* $name:ident: $request:ty => $response:ty, $service:ident, $repeat:ident;)*) => {
         impl Client {
@@ -124,12 +124,12 @@ calls! {
     cancel_run: CancelRunRequest => Run, control, Always;
     /// Approves or rejects a custom task that waits for approval.
     decide_run: DecideRunRequest => Run, control, Always;
-    /// Starts a run that was submitted as pending, and therefore waits for this request.
+    /// Starts a run that was submitted in the pending state.
     release_run: ReleaseRunRequest => Run, control, IfRefused;
     /// Removes a run from the history.
     ///
-    /// Returns an error if the run does not exist. This can also happen if the first response was
-    /// lost, and the client has repeated the request.
+    /// Returns an error if the run does not exist. This can also happen when the client retries
+    /// after a lost response.
     remove_run: RemoveRunRequest => Run, control, Always;
     /// Explains the state of each task of a run: what it does, what it waits for, or how it ended.
     explain_run: ExplainRunRequest => ExplainRunResponse, control, Always;
@@ -142,12 +142,12 @@ calls! {
     list_cached_tasks: ListCachedTasksRequest => ListCachedTasksResponse, control, Always;
     /// Deletes cached task results, so that these tasks run again.
     clear_cached_tasks: ClearCachedTasksRequest => ClearCachedTasksResponse, control, Always;
-    /// Returns which of the given chunks the cluster does not have. The client only needs to upload
-    /// these.
+    /// Returns the IDs of the given file chunks that the cluster does not store yet. Only these
+    /// chunks need to be uploaded.
     missing_chunks: ChunkIds => ChunkIds, files, Always;
-    /// Uploads parts of the files in a local directory, which a run will use as a workspace.
+    /// Uploads file chunks of a local directory that a run will use as a workspace.
     put_chunks: Chunks => Kept, files, Always;
-    /// Downloads parts of the files that a run has left in its workspaces.
+    /// Downloads file chunks from a run's workspaces.
     get_chunks: ChunkIds => Chunks, files, Always;
     /// Lists the connected executors, which are external programs that run custom tasks.
     list_executors: ListExecutorsRequest => ListExecutorsResponse, fleet, Always;
@@ -208,8 +208,8 @@ calls! {
     list_deliveries: ListDeliveriesRequest => ListDeliveriesResponse, repositories, Always;
     /// Processes an earlier event of a Git repository again, such as a webhook delivery.
     repeat_delivery: RepeatDeliveryRequest => Delivery, repositories, IfRefused;
-    /// Creates a new cluster with the coordinator that receives the request, and adds the other
-    /// coordinators that the request lists.
+    /// Initialises a new cluster on the coordinator that receives the request. The other
+    /// coordinators listed in the request are added as members.
     init: InitRequest => ClusterStatus, cluster, IfRefused;
     /// Adds a coordinator to the cluster. It must be running, and must not belong to a cluster yet.
     add: AddMemberRequest => ClusterStatus, cluster, Always;
@@ -237,8 +237,7 @@ calls! {
     list_certificates: ListCertificatesRequest => ListCertificatesResponse, trust, Always;
     /// Revokes the certificates of an agent.
     revoke_certificate: RevokeCertificateRequest => RevokeCertificateResponse, trust, Always;
-    /// Writes a test entry without effect to the replicated log, to check whether the cluster
-    /// works.
+    /// Checks that the cluster works by writing a no-op entry to the replicated log.
     probe: ProbeRequest => ProbeResponse, cluster, Always;
 }
 
@@ -255,8 +254,8 @@ impl Client {
         .await
     }
 
-    /// Starts a new run with the documents of an earlier run. If the request is repeated after a
-    /// lost response, the cluster still starts only one new run.
+    /// Starts a new run from the documents of an earlier run. Retrying after a lost response does
+    /// not start a duplicate.
     pub async fn rerun_run(&self, mut message: RerunRunRequest) -> Result<RerunRunResponse> {
         message.idempotency_key.get_or_insert_with(random_idempotency_key);
         self.call(Repeat::Always, message, |channel, request| async move {
@@ -265,11 +264,11 @@ impl Client {
         .await
     }
 
-    /// Returns the status of the cluster, as the responding coordinator knows it.
+    /// Returns the cluster status as seen by the responding coordinator. The client remembers the
+    /// members' addresses for later requests.
     ///
-    /// If this coordinator has no contact to a leader and [`Client::seek_leader`] was called, the
-    /// client also asks the other members. It remembers the addresses of all members for later
-    /// requests.
+    /// After [`Client::seek_leader`], the other members are also queried if that coordinator cannot
+    /// reach a leader.
     pub async fn status(&self) -> Result<ClusterStatus> {
         let status: ClusterStatus = self
             .call(Repeat::Always, StatusRequest {}, |channel, request| async move {
@@ -355,7 +354,7 @@ pub enum BackupError {
     Write(#[from] std::io::Error),
 }
 
-/// Creates a random idempotency key, by which the cluster recognises a repeated request.
+/// Generates a random idempotency key, which lets the cluster detect a retried request.
 fn random_idempotency_key() -> String {
     format!("client-{:016x}{:016x}", random(), random())
 }

@@ -21,16 +21,16 @@ use crate::route::Route;
 pub struct Options {
     /// The maximum time for a request, including all retries.
     pub deadline: Duration,
-    /// The maximum time for a request if no coordinator has responded to this client before. A
-    /// short value reports a wrong address quickly. Each coordinator is tried at least once, even
-    /// if this takes longer.
+    /// The request timeout that applies until any coordinator has responded to this client. A short
+    /// timeout reveals a wrong address quickly. Every coordinator is still tried at least once,
+    /// even if that takes longer.
     pub patience: Duration,
-    /// The maximum time for sending a request to one coordinator. After it, the client tries
-    /// another one.
+    /// The timeout for a single attempt with one coordinator. When it expires, the client tries the
+    /// next coordinator.
     pub attempt: Duration,
     /// The credentials of the client, and the certificate authority that it trusts.
     pub access: Access,
-    /// Called when the user should know that no coordinator responds, or that one responds again.
+    /// A callback that notifies the user when the cluster becomes unreachable or reachable again.
     pub on_notice: Arc<dyn Fn(Notice) + Send + Sync>,
 }
 
@@ -67,10 +67,11 @@ struct State {
     /// The URL and the latest error of each coordinator that has failed since the last successful
     /// request.
     errors: Vec<(String, String)>,
-    /// The file that remembers the last working coordinator for later commands, and the URL in this
-    /// file.
+    /// The cache file that records the last working coordinator, paired with the URL it currently
+    /// contains.
     last_node_file: Option<(LastNodeFile, Option<String>)>,
-    /// Whether [`Client::status`] also asks other coordinators if the first one knows no leader.
+    /// Whether [`Client::status`] queries the other coordinators when the first one does not know
+    /// the leader.
     seeks_leader: bool,
 }
 
@@ -81,12 +82,12 @@ pub(crate) struct Node {
     pub(crate) channel: Channel,
 }
 
-/// Whether the client may repeat a request if the cluster has possibly executed it already.
+/// The retry policy for a request that the cluster may already have executed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Repeat {
-    /// Always repeat the request, because executing it twice has the same effect as once.
+    /// Always retry, because the request is idempotent.
     Always,
-    /// Repeat the request only if the cluster has certainly not executed it. Otherwise, return the
+    /// Retry only if the cluster definitely did not execute the request. Otherwise, return the
     /// error.
     IfRefused,
 }
@@ -161,13 +162,13 @@ impl Client {
         &self.shared.options
     }
 
-    /// Adds coordinators to the list of those that the client can try.
+    /// Adds URLs to the client's list of known coordinators.
     pub(crate) fn add_nodes(&self, urls: impl IntoIterator<Item = String>) {
         self.state().route.learn(urls);
     }
 
-    /// Sends a request to one coordinator after the other, until one returns a result or an error
-    /// that a retry cannot solve.
+    /// Sends a request to each coordinator in turn until one returns a result or a non-retryable
+    /// error.
     pub(crate) async fn call<Q, A, F>(
         &self,
         repeat: Repeat,
@@ -221,8 +222,8 @@ impl Client {
         }
     }
 
-    /// Returns the open connection to a coordinator, or opens a new one. `began` is the time when
-    /// the request started, from which its timeouts are counted.
+    /// Returns the current coordinator connection, opening one if necessary. Timeouts are measured
+    /// from `began`, the start of the request.
     pub(crate) async fn connect_node(&self, began: Instant) -> Result<Node> {
         let deadline = began + self.options().deadline;
         let mut last = None;
@@ -266,8 +267,8 @@ impl Client {
         }
     }
 
-    /// Records that a coordinator has responded. If the user was told that the cluster does not
-    /// respond, the user is now told that it responds again.
+    /// Records that a coordinator has responded. If the user was warned that the cluster is
+    /// unreachable, also reports the recovery.
     pub(crate) fn record_success(&self, url: &str) {
         let (was_unavailable, outdated_file) = {
             let mut state = self.state();
@@ -327,9 +328,8 @@ impl Client {
         }
     }
 
-    /// Returns the error for a request that has failed until its timeout expired. It lists the
-    /// latest error of each coordinator. If a retry could not have solved the `last` error, returns
-    /// that error itself.
+    /// Builds the error for a request that timed out, listing each coordinator's latest error. If
+    /// `last` is not retryable, it is returned unchanged instead.
     pub(crate) fn timeout_error(&self, began: Instant, last: Error) -> Error {
         if !last.is_passing() {
             return last;

@@ -16,11 +16,11 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// within about three seconds that a coordinator hangs.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
-/// Interval between TCP keepalive packets. They are used for agents, whose own heartbeats detect a
-/// coordinator that hangs.
+/// The TCP keepalive interval for agent connections. Agents detect an unresponsive coordinator with
+/// their own heartbeats.
 const TCP_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(60);
-/// The number of bytes that a coordinator may send for one request before the client has processed
-/// them. `CONNECTION_WINDOW` is the limit for all requests of a connection.
+/// The HTTP/2 flow control window for a single request, in bytes. `CONNECTION_WINDOW` is the window
+/// for the whole connection.
 const STREAM_WINDOW: u32 = 2 << 20;
 const CONNECTION_WINDOW: u32 = 8 << 20;
 
@@ -103,8 +103,8 @@ pub fn random() -> u64 {
     RandomState::new().hash_one(std::process::id())
 }
 
-/// Returns the time in milliseconds since the Unix epoch that an agent sends when it connects.
-/// Within a process, the time never decreases, even if the clock of the machine is set back.
+/// Returns the timestamp that an agent sends when it connects, in milliseconds since the Unix
+/// epoch. The value never decreases within a process, even if the system clock is set back.
 pub fn said_at_ms() -> u64 {
     static START: LazyLock<(Instant, SystemTime)> =
         LazyLock::new(|| (Instant::now(), SystemTime::now()));

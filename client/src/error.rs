@@ -8,7 +8,7 @@ use tenon_proto::status::from_status;
 /// The result type of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// The message with which the library tonic reports that the timeout of a request has expired.
+/// The error message that `tonic` uses for a request timeout.
 const TONIC_TIMEOUT_MESSAGE: &str = "Timeout expired";
 
 /// The reason why a request to a cluster failed.
@@ -61,8 +61,8 @@ pub enum Error {
 }
 
 impl Error {
-    /// Returns a stable error code for programs. For an error of the cluster, this is the code in
-    /// its response.
+    /// Returns a stable, machine-readable error code. If the cluster rejected the request, this is
+    /// the code from its response.
     pub fn code(&self) -> &str {
         match self {
             Error::NoServer | Error::Server { .. } => "invalid/server",
@@ -74,7 +74,7 @@ impl Error {
         }
     }
 
-    /// Returns a suggestion for the user how to fix the problem, or `None` if there is none.
+    /// Returns a hint on how to fix the problem, if there is one.
     pub fn hint(&self) -> Option<&str> {
         match self {
             Error::NoServer => Some(
@@ -106,8 +106,8 @@ impl Error {
         }
     }
 
-    /// Returns whether the request can succeed if the client sends it again, to the same or another
-    /// coordinator.
+    /// Returns whether the error is transient, so that a retry with the same or another coordinator
+    /// may succeed.
     pub fn is_passing(&self) -> bool {
         match self {
             Error::Unreachable { .. } => true,
@@ -125,8 +125,7 @@ impl Error {
         }
     }
 
-    /// Creates the error for a gRPC status with which the coordinator at `url` has rejected a
-    /// request.
+    /// Converts a gRPC error status from the coordinator at `url` to an error.
     pub fn of_status(url: &str, status: &tonic::Status) -> Error {
         let error = from_status(status);
         if status.message() == TONIC_TIMEOUT_MESSAGE {

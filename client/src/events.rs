@@ -15,12 +15,12 @@ use crate::client::{Client, Node};
 use crate::connect::MAX_MESSAGE;
 use crate::error::{Error, Result};
 
-/// Timeout for starting to receive events. A coordinator that cannot provide them usually reports
-/// this earlier.
+/// Timeout for opening an event subscription. A coordinator that cannot serve events usually
+/// reports an error sooner.
 const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The time after which a connection counts as successful, even without events. If it fails later,
-/// the client has the full time again to reconnect.
+/// How long a connection must stay open to count as healthy, even without events. If a healthy
+/// connection fails, the reconnect timeout starts afresh.
 const STABLE_AFTER: Duration = Duration::from_secs(5);
 
 /// A stream of events from a cluster, which [`Client::events`] returns. It reconnects after errors.
@@ -28,8 +28,8 @@ pub struct Events {
     client: Client,
     request: SubscribeRequest,
     subscription: Option<Subscription>,
-    /// The time since which no coordinator has responded, or `None` if the last attempt was
-    /// successful.
+    /// The time at which the coordinators stopped responding, or `None` if the last attempt
+    /// succeeded.
     failing_since: Option<Instant>,
     ended: bool,
 }
@@ -70,8 +70,8 @@ impl Client {
 }
 
 impl Events {
-    /// Returns the sequence number of the last event that the stream has covered. A later request
-    /// can continue from there, with this number in `since`.
+    /// Returns the stream's current position as an event sequence number. Pass it as `since` to
+    /// resume from this point.
     pub fn seq(&self) -> u64 {
         self.request.since
     }
@@ -169,8 +169,8 @@ impl Events {
     }
 }
 
-/// Returns the sequence number of an event from its JSON line. Only the keys `kind` and `time` come
-/// before it.
+/// Extracts the sequence number from an event's JSON line. Only the keys `kind` and `time` may
+/// precede `seq`.
 fn parse_seq(line: &[u8]) -> Option<u64> {
     const KEY: &[u8] = b",\"seq\":";
     let head = &line[..line.len().min(128)];

@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 /// The maximum number of lines in the file. Each line is for one cluster.
 const MAX_LINES: usize = 50;
 
-/// The file that remembers for each cluster which coordinator has responded last. A cluster is
-/// identified by the list of coordinators that the user has specified.
+/// A cache file that records which coordinator of each cluster responded last. Clusters are
+/// identified by the coordinator list that the user specified.
 ///
-/// Several processes can use the file at the same time, because it is always replaced as a whole.
-/// If the file is damaged or missing, commands can become slower, but their results do not change.
+/// The file is always replaced as a whole, so several processes can share it. A damaged or missing
+/// file may slow commands down, but never changes their results.
 #[derive(Clone, Debug)]
 pub struct LastNodeFile {
     file: PathBuf,
@@ -22,9 +22,10 @@ pub struct LastNodeFile {
 }
 
 impl LastNodeFile {
-    /// Opens the file for a cluster with these coordinators. Returns `None` if the file is not
-    /// needed, because there is only one coordinator, or if a URL contains a user name or password,
-    /// which must not be stored.
+    /// Opens the cache file for the cluster with these coordinator URLs.
+    ///
+    /// Returns `None` if there is only one coordinator, since no cache is needed. Also returns
+    /// `None` if a URL contains credentials, which must not be stored.
     pub fn open(file: &Path, urls: &[String]) -> Option<LastNodeFile> {
         let has_choice = urls.len() > 1 && urls.iter().all(|url| !url.contains('@'));
         has_choice.then(|| LastNodeFile { file: file.to_owned(), list: urls.join(",") })
@@ -38,8 +39,8 @@ impl LastNodeFile {
         self.list.split(',').find(|url| *url == node).map(str::to_owned)
     }
 
-    /// Stores the URL of a coordinator that has responded. Does nothing if the user has not
-    /// specified this coordinator.
+    /// Records `url` as the last coordinator that responded. URLs that are not in the user's
+    /// coordinator list are ignored.
     pub fn store(&self, url: &str) {
         if self.list.split(',').any(|known| known == url) && self.read().as_deref() != Some(url) {
             // If the file cannot be written, the next command starts with the first coordinator.

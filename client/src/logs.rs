@@ -24,8 +24,8 @@ impl Client {
         .await
     }
 
-    /// Returns which lines in the log of a step are errors, which ones begin a group, and which
-    /// ones show why the step has failed.
+    /// Finds the notable lines in a step's log: errors, group headers and lines that explain the
+    /// step's failure.
     pub async fn mark_log(&self, message: LogMarksRequest) -> Result<LogMarks> {
         self.call(Repeat::Always, message, |channel, request| async move {
             logs(channel).marks(request).await
@@ -33,11 +33,11 @@ impl Client {
         .await
     }
 
-    /// Searches the logs of a run for a text. Calls `on_result` for each result until it returns
-    /// `false`. The last result says whether the search is complete.
+    /// Searches a run's logs for a string. Calls `on_result` for each result until it returns
+    /// `false`. The last result indicates whether the search is complete.
     ///
-    /// If the connection fails, the search also fails. The client does not repeat it, because
-    /// `on_result` has already received some results.
+    /// The search is not retried after a connection error, because `on_result` has already received
+    /// some results.
     pub async fn search_logs(
         &self,
         message: SearchLogsRequest,

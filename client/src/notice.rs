@@ -1,12 +1,12 @@
 //! Messages to the user while a client repeats a request.
 
-/// A message for a user whose request takes longer, because coordinators do not respond.
+/// A notice that tells the user why a request is delayed, or that the cluster responds again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
     /// A coordinator has failed. The client sends the request again, to the same or another
     /// coordinator.
     Retrying {
-        /// The error because of which the request is sent again.
+        /// The error that caused the retry.
         why: String,
     },
     /// A coordinator responds again after earlier failures.

@@ -5,30 +5,29 @@ use std::time::Duration;
 
 use tenon_backoff::{Backoff, Delays};
 
-/// The time that a client waits after all coordinators have failed for the first time.
+/// The initial backoff delay, used after every coordinator has failed once.
 const MIN_DELAY: Duration = Duration::from_millis(50);
 /// The maximum time that a client waits between two attempts to reach the coordinators.
 const MAX_DELAY: Duration = Duration::from_secs(2);
-/// The delays after all coordinators have failed. They grow slowly, because an election takes only
-/// a few tenths of a second.
+/// The backoff policy for when all coordinators have failed. The delay grows slowly, because a
+/// leader election takes only a few tenths of a second.
 const BACKOFF: Backoff = Backoff::new(MIN_DELAY, MAX_DELAY).growing_by(30);
 
-/// The coordinators of a cluster, in the order in which a client tries them.
+/// Decides which coordinator a client tries next.
 ///
-/// The client continues to use a coordinator that works. If it fails, the client tries the leader
-/// if the coordinator has named it, and otherwise the next coordinator in the list. After all have
-/// failed, the client waits. This delay contains random jitter, and increases each time.
+/// The client stays with a coordinator until it fails. If that coordinator names the leader, the
+/// client tries the leader next. Otherwise, it moves on to the next coordinator in the list. Once
+/// all have failed, the client backs off with increasing delays and random jitter.
 #[derive(Clone, Debug)]
 pub struct Route {
     urls: Vec<String>,
     /// The index in `urls` of the coordinator that the client tries next.
     next_index: usize,
-    /// The number of coordinators that have failed since the client last waited between two
-    /// attempts.
+    /// The number of coordinators that have failed since the last backoff delay.
     failed_count: usize,
-    /// The URL of the leader, if a coordinator has named it and the client has not tried it yet.
+    /// The leader URL suggested by a coordinator, if the client has not tried it yet.
     named_leader: Option<String>,
-    /// Whether the last request was sent to a leader that another coordinator has named.
+    /// Whether the last request followed a coordinator's redirect to the leader.
     is_named_leader: bool,
     delays: Delays,
     /// The state of the random number generator for the jitter of the delays.
@@ -67,13 +66,13 @@ impl Route {
         &self.urls
     }
 
-    /// Returns the URL of the coordinator that is next in the list, or `None` if the list is empty.
-    /// A leader that a coordinator has named is tried before it.
+    /// Returns the URL of the next coordinator in the list, or `None` if the list is empty. This
+    /// ignores any pending redirect to the leader, which would be tried first.
     pub fn current(&self) -> Option<&str> {
         self.urls.get(self.next_index).map(String::as_str)
     }
 
-    /// Returns which coordinator the client must try next, and how long it must wait before.
+    /// Returns the coordinator to try next and the delay before that attempt.
     pub fn next_try(&mut self) -> Try {
         if let Some(url) = self.named_leader.take() {
             self.is_named_leader = true;
@@ -114,7 +113,7 @@ impl Route {
         }
     }
 
-    /// Adds coordinators to the list, except those that it already contains.
+    /// Adds coordinator URLs to the list, skipping duplicates.
     pub fn learn(&mut self, urls: impl IntoIterator<Item = String>) {
         for url in urls {
             if !url.is_empty() && !self.urls.contains(&url) {

@@ -10,7 +10,7 @@ use tonic::Streaming;
 use crate::client::{Client, Repeat};
 use crate::error::Result;
 
-/// The maximum number of input messages for a shell that wait to be sent.
+/// Capacity of the queue for outgoing shell input, in messages.
 const INPUT_QUEUE_SIZE: usize = 16;
 
 /// An open shell on an agent of the cluster. The shell is closed when this value is dropped.

@@ -25,11 +25,11 @@ pub use project::{Project, is_generated_directory};
 /// Selects the files from which the pipeline is created.
 #[derive(Clone, Copy, Debug)]
 pub enum Origin<'a> {
-    /// The CI files of the project if they contain a job that can run, or else its build files.
+    /// Uses the project's CI files if they contain a runnable job. Otherwise, uses its build files.
     Automatic,
     /// The build files of the project, such as `Cargo.toml`.
     BuildFiles,
-    /// These CI files, regardless of the events that start them.
+    /// Uses the given CI files, ignoring their trigger conditions.
     CiFiles(&'a [String]),
 }
 
@@ -39,7 +39,8 @@ pub struct Plan {
     /// The Pipeline as YAML.
     pub pipeline: String,
     pub found: Vec<TaskOrigin>,
-    /// The parts of the project's files that the pipeline omits or handles differently.
+    /// Notes about anything in the project's files that the generated pipeline omits or handles
+    /// differently.
     pub notes: Vec<Note>,
     /// The keys of the Secret `ci` that the tasks read.
     pub secrets: Vec<String>,
@@ -56,7 +57,7 @@ pub struct TaskOrigin {
     pub what: String,
     pub file: String,
     pub task: String,
-    /// False if the task runs only with `-p enable=TASK`.
+    /// Whether the task runs by default. A disabled task runs only with `-p enable=TASK`.
     pub enabled: bool,
 }
 
@@ -100,7 +101,8 @@ pub fn plan(project: &Project<'_>, origin: Origin<'_>) -> Result<Plan, Vec<Note>
     Ok(Plan { pipeline: text, found, notes, secrets, programs, uses_cache })
 }
 
-/// Returns the name of the claim that caches the packages of the project in this directory.
+/// Returns the name of the volume claim used as the package cache of the project in
+/// `directory_name`.
 pub fn cache_claim_name(directory_name: &str) -> String {
     format!("{}-cache", pipeline::to_name(directory_name, "project"))
 }

@@ -4,15 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::TaskOrigin;
 
-/// Replaces the `$` of Tekton variables until the pipeline is rendered. Text from users never
-/// contains this character, so the renderer can escape all other text that looks like a variable.
+/// A placeholder for the `$` in generated Tekton variables, replaced when the pipeline is rendered.
+///
+/// User text never contains this character. The renderer can therefore tell generated variables
+/// from user text that must be escaped.
 pub const VARIABLE_MARK: char = '\0';
 /// The path of the workspace with the project directory.
 pub const SOURCE: &str = "\0(workspaces.source.path)";
 /// The mount path of the workspace `cache`. If a run does not bind the workspace, this path is an
 /// ordinary directory of the container.
 pub const CACHE: &str = "/cache";
-/// Maximum length of a generated name. Tekton permits 63 characters, and suffixes need the rest.
+/// Maximum length of a generated name. It is below Tekton's limit of 63 characters to leave room
+/// for suffixes.
 const MAX_NAME_LENGTH: usize = 50;
 
 #[derive(Debug, Default)]
@@ -58,7 +61,7 @@ pub enum EnvValue {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Step {
     pub name: &'static str,
-    /// The image, if it differs from that of the task.
+    /// The step's image, or `None` to use the task's image.
     pub image: Option<&'static str>,
     pub script: String,
 }
@@ -164,7 +167,8 @@ pub fn to_name(text: &str, fallback: &str) -> String {
     if name.is_empty() { fallback.to_owned() } else { name.trim_end_matches('-').to_owned() }
 }
 
-/// Adds a name to `used` and returns it. If the name is already in use, a number is appended.
+/// Makes `name` unique by appending a number if necessary. Adds the result to `used` and returns
+/// it.
 pub fn reserve_name(name: &str, used: &mut BTreeSet<String>) -> String {
     let mut candidate = name.to_owned();
     let mut number = 1;

@@ -2,15 +2,18 @@
 
 /// The files in a directory of a project and in its subdirectories.
 pub struct Project<'a> {
-    /// The path of this directory in the project, with a slash at the end. Empty for the top.
+    /// The path of this directory relative to the project root, with a trailing slash. Empty for
+    /// the root itself.
     prefix: String,
     paths: Vec<String>,
     read: &'a dyn Fn(&str) -> Result<String, String>,
 }
 
 impl<'a> Project<'a> {
-    /// Creates a project from the relative paths of its files. `read` returns the text of a file,
-    /// or the reason why it is unreadable. It is also called for files that are not in `paths`.
+    /// Creates a project from the relative paths of its files.
+    ///
+    /// The `read` callback returns a file's content or an error message. It may also be called for
+    /// files that are not in `paths`.
     pub fn new(mut paths: Vec<String>, read: &'a dyn Fn(&str) -> Result<String, String>) -> Self {
         paths.sort();
         Project { prefix: String::new(), paths, read }
@@ -27,7 +30,7 @@ impl<'a> Project<'a> {
         self.paths.iter().map(String::as_str)
     }
 
-    /// Returns the path of a file of this directory, relative to the top of the project.
+    /// Converts a file name in this directory to a path relative to the project root.
     pub(crate) fn full_path(&self, name: &str) -> String {
         format!("{}{name}", self.prefix)
     }
@@ -58,8 +61,8 @@ pub(crate) fn is_inside(path: &str) -> bool {
     !path.starts_with(['/', '~']) && path.split('/').all(|part| part != "..")
 }
 
-/// Returns whether a directory with this name is hidden, or contains build output or downloaded
-/// packages. The files of such a directory do not need to be listed in a [`Project`].
+/// Returns whether `name` is a hidden directory, a build output directory or a directory of
+/// downloaded packages. A [`Project`] does not need to list the files in such directories.
 pub fn is_generated_directory(name: &str) -> bool {
     let generated = ["node_modules", "target", "vendor", "venv", "build", "dist", "__pycache__"];
     name.starts_with('.') || generated.contains(&name)

@@ -229,7 +229,7 @@ fn escape_expansion(text: &str) -> String {
     }
 }
 
-/// Returns whether Tekton would treat a part of this text from a user as one of its variables.
+/// Returns whether user-provided text contains something that Tekton would interpret as a variable.
 pub fn has_tekton_variable(text: &str) -> bool {
     text.split("$(").skip(1).any(starts_with_variable_name)
 }
@@ -239,8 +239,11 @@ fn starts_with_variable_name(text: &str) -> bool {
     rests.any(|rest| rest.starts_with(['.', '[']))
 }
 
-/// Writes out the generated Tekton variables, and inserts a space into all other text that looks
-/// like one. Tekton has no escape syntax, but for a shell `$( a.b)` means the same as `$(a.b)`.
+/// Converts the placeholders in `text` to Tekton variables, and escapes user text that looks like a
+/// variable.
+///
+/// Tekton has no escape syntax, so `$(a.b)` is rewritten as `$( a.b)`. A shell treats both the
+/// same.
 fn to_tekton_text(text: &str) -> String {
     let mut parts = text.split("$(");
     let mut escaped = parts.next().unwrap_or_default().to_owned();
@@ -255,7 +258,7 @@ fn is_printable(c: char) -> bool {
     !c.is_control() && !matches!(c, '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
 }
 
-/// Formats a string as a YAML scalar, with quotes if a parser could read it as anything else.
+/// Formats a string as a YAML scalar. Adds quotes if a parser might otherwise misread it.
 fn quote(text: &str) -> String {
     let text = to_tekton_text(text);
     let keywords = ["y", "n", "yes", "no", "on", "off", "true", "false", "null"];

@@ -2,7 +2,7 @@
 
 use crate::render::has_tekton_variable;
 
-/// Returns a shell word whose value is exactly this text.
+/// Quotes `text` so that a shell reads it as a single literal word.
 pub fn quote(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-=:,+@".contains(c);
     if !text.is_empty() && text.chars().all(is_plain) {
@@ -71,7 +71,7 @@ pub fn runs(script: &str, programs: &[&str]) -> bool {
     commands(script).iter().any(|words| programs.contains(&words[0].as_str()))
 }
 
-/// Returns whether the end of a script is inside single quotes.
+/// Returns whether the script ends inside an unclosed single-quoted string.
 pub fn ends_in_single_quotes(script: &str) -> bool {
     let (mut open, mut previous) = (None, '\n');
     let mut characters = script.chars();

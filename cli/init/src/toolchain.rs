@@ -50,7 +50,8 @@ impl Language {
     pub const ALL: [Language; 7] =
         [Self::Rust, Self::Python, Self::Node, Self::Go, Self::Java, Self::Php, Self::Ruby];
 
-    /// Returns the programs that indicate this language in a script. The first is the main one.
+    /// Returns the programs whose use in a script indicates this language. The main program comes
+    /// first.
     pub fn programs(self) -> &'static [&'static str] {
         match self {
             Self::Rust => &["cargo", "rustc", "rustup"],
@@ -63,7 +64,8 @@ impl Language {
         }
     }
 
-    /// Returns the tags that can satisfy a version constraint. The default is first.
+    /// Returns the image tags to choose from when resolving a version constraint. The default tag
+    /// comes first.
     pub fn releases(self) -> &'static [&'static str] {
         match self {
             Self::Rust | Self::Go => &["1"],
@@ -159,18 +161,19 @@ pub fn composer_step() -> Step {
     Step { image: Some("composer:2"), ..Step::new("get-composer", &[copy]) }
 }
 
-/// A command that makes the programs from [`install_npm_tool`] available.
+/// A shell command that adds the tools installed by [`install_npm_tool`] to `PATH`.
 pub const USE_NPM_TOOLS: &str = "export PATH=\"/workspace/tools/node_modules/.bin:$PATH\"";
 
-/// Returns a command that installs a program from npm outside of the project. With the option
-/// `--prefix`, npm would ignore its global configuration file.
+/// Returns a shell command that installs an npm tool outside the project directory. It avoids
+/// `--prefix`, which would make npm ignore its global configuration file.
 pub fn install_npm_tool(package: &str) -> String {
     let package = shell::quote(package);
     format!("(mkdir -p /workspace/tools && cd /workspace/tools && npm install {package})")
 }
 
-/// Returns the npm package with the version of `yarn` or `pnpm` that a project needs. Corepack is
-/// not used, because newer images lack it, and because it fails with many registry mirrors.
+/// Returns the npm package spec for the `yarn` or `pnpm` version that the project needs.
+///
+/// Corepack is not used because newer images lack it and it fails with many registry mirrors.
 pub fn package_manager_package(project: &Project<'_>, manager: &str) -> String {
     let package: serde_json::Value =
         serde_json::from_str(&project.text("package.json")).unwrap_or_default();
@@ -199,7 +202,7 @@ pub fn install_if_missing(program: &str, packages: &str) -> String {
     )
 }
 
-/// Returns commands that install the programs that a script starts and that the image may lack.
+/// Returns shell commands that install any programs the script needs but the image may lack.
 pub fn install_missing_programs(script: &str, image: &str) -> Vec<String> {
     let is_included = |program: &str| match program {
         "make" => !image.starts_with("maven:") && !image.starts_with("gradle:"),

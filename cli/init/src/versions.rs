@@ -20,7 +20,8 @@ pub fn numbers(version: &str) -> Vec<u32> {
     digits.unwrap_or_default().split('.').map_while(|part| part.parse().ok()).collect()
 }
 
-/// Returns at most `count` numbers of a version, or `None` if it does not start with a number.
+/// Truncates a version to its first `count` numeric components. Returns `None` if it does not start
+/// with a number.
 pub fn truncate(version: &str, count: usize) -> Option<String> {
     let parts: Vec<String> = numbers(version).iter().take(count).map(u32::to_string).collect();
     (!parts.is_empty()).then(|| parts.join("."))

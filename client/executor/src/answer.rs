@@ -41,9 +41,8 @@ impl Answer {
         }
     }
 
-    /// Reports that the attempt cannot start yet, because something that it needs is not available
-    /// at the moment. The coordinator calls `start` again later, without using up a retry of the
-    /// task.
+    /// Reports that the attempt cannot start yet because a prerequisite is temporarily unavailable.
+    /// The coordinator calls `start` again later. This does not count as a retry of the task.
     pub fn not_ready(message: impl Into<String>) -> Answer {
         Answer::new(Phase::NotReady, "NotReady", message)
     }
@@ -70,7 +69,7 @@ impl Answer {
         Answer::new(Phase::FailedForGood, "Failed", message)
     }
 
-    /// Sets the reason for the status as a CamelCase word, for programs.
+    /// Sets a machine-readable reason for the status, as a CamelCase word.
     pub fn reason(mut self, reason: impl Into<String>) -> Answer {
         self.reason = reason.into();
         self
@@ -82,8 +81,8 @@ impl Answer {
         self
     }
 
-    /// Stores data with the attempt, at most 64 KiB. The coordinator passes the data to the
-    /// executor in each later call. Without this method, the stored data does not change.
+    /// Stores up to 64 KiB of executor state with the attempt. The coordinator passes this state
+    /// back in every later call. If this method is not called, the previous state is kept.
     pub fn state(mut self, state: impl Into<Vec<u8>>) -> Answer {
         self.state = Some(state.into());
         self
@@ -105,8 +104,8 @@ impl Answer {
         self
     }
 
-    /// Adds lines to the log of the run. They follow the first [`crate::Task::lines`] lines of this
-    /// attempt.
+    /// Appends lines to the attempt's log, after the [`crate::Task::lines`] lines that are already
+    /// stored.
     pub fn lines(mut self, lines: impl IntoIterator<Item = String>) -> Answer {
         self.lines = lines.into_iter().collect();
         self
@@ -116,9 +115,10 @@ impl Answer {
         self.lines.len() as u64
     }
 
-    /// Converts the status to a protobuf message. Its version number, by which the coordinator
-    /// recognises newer messages, increases by `newer_by`, or by 1 if the phase or the state has
-    /// changed.
+    /// Converts this answer to its protobuf message.
+    ///
+    /// The coordinator uses the message's version to recognise newer answers. The version increases
+    /// by `newer_by`, and by at least 1 if the phase or state has changed.
     pub(crate) fn into_message(self, attempt: &v1::Attempt, newer_by: u64) -> v1::Answer {
         let state = self.state.unwrap_or_else(|| attempt.state.clone());
         if state.len() > MAX_STATE_SIZE {
@@ -150,24 +150,23 @@ fn millis(time: Duration) -> u64 {
     millis.max(u64::from(!time.is_zero()))
 }
 
-/// Whether an attempt has been stopped, or whether its remaining resources have been removed.
+/// The result of a request to stop an attempt or to clean up its resources.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ended {
-    /// The attempt does not run, and all of its resources were removed.
+    /// The attempt is no longer running, and all its resources have been removed.
     Gone,
-    /// The work is not finished yet. The coordinator makes the same call again later.
+    /// Stopping or cleaning up is still in progress. The coordinator retries the call later.
     NotYet {
         /// A message for users about the work that still has to be done.
         message: String,
-        /// The time until the coordinator makes the call again. If it is zero, the coordinator
-        /// chooses the time.
+        /// The delay before the coordinator retries the call. Zero lets the coordinator choose.
         check_after: Duration,
     },
 }
 
 impl Ended {
-    /// Reports that the work is not finished yet. The coordinator chooses when it makes the call
-    /// again.
+    /// Reports that stopping or cleaning up is still in progress. The coordinator chooses when to
+    /// retry the call.
     pub fn not_yet(message: impl Into<String>) -> Ended {
         Ended::NotYet { message: message.into(), check_after: Duration::ZERO }
     }
@@ -187,10 +186,10 @@ impl Ended {
     }
 }
 
-/// An error of the executor, or of a system that it depends on.
+/// An error in the executor or in a system it depends on.
 ///
-/// The task does not fail because of such an error. Instead, the coordinator repeats the call. The
-/// operator `?` converts every error to this type.
+/// Such an error does not fail the task. Instead, the coordinator retries the call. The `?`
+/// operator converts any error to this type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Trouble(String);
 

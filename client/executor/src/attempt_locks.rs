@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use tokio::sync::Mutex as AttemptLock;
 
-/// The locks of all attempts with running calls. The keys are those of the attempts.
+/// Per-attempt locks, indexed by attempt key. An attempt has a lock while calls for it are in
+/// progress.
 #[derive(Debug, Default)]
 pub(crate) struct AttemptLocks(Mutex<HashMap<String, Weak<AttemptLock<()>>>>);
 

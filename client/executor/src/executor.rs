@@ -8,14 +8,12 @@ use crate::task::Task;
 
 /// Runs custom tasks of one kind.
 ///
-/// The coordinator can make the same call several times for an attempt, for example because a
-/// response was lost, or because another executor was called before. A repeated call must not have
-/// an additional effect. Create all resources under the name [`Task::key`], so that later calls can
-/// find them.
+/// All methods must be idempotent. The coordinator may repeat a call, for example after a lost
+/// response or after calling another executor. Name all resources after [`Task::key`] so that later
+/// calls can find them.
 ///
-/// Calls for the same attempt never run at the same time in one process. If a call takes longer
-/// than [`Task::answer_within`], it is cancelled. For longer work, start it in one call, and check
-/// it in the following calls.
+/// Within one process, calls for the same attempt never overlap. A call is cancelled if it takes
+/// longer than [`Task::answer_within`]. Start longer work in one call and poll it in later calls.
 pub trait Executor: Send + Sync + 'static {
     /// Starts an attempt to run the task, and returns its status. If an earlier call has already
     /// started the attempt, only returns its status.

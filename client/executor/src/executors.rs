@@ -34,8 +34,8 @@ pub struct Executors {
 }
 
 impl Executors {
-    /// Creates an empty set of executors. Its name must be unique in the cluster. If another
-    /// process connects with the same name, the coordinator closes the connection of this one.
+    /// Creates an empty set of executors. `name` must be unique in the cluster. If another process
+    /// connects with the same name, the coordinator disconnects this process.
     pub fn new(name: impl Into<String>) -> Executors {
         Executors {
             name: name.into(),
@@ -55,7 +55,8 @@ impl Executors {
         self
     }
 
-    /// Sets how many calls of the coordinator are executed at the same time. The default is 16.
+    /// Sets the maximum number of coordinator calls that are handled concurrently. The default is
+    /// 16.
     #[must_use]
     pub fn parallel(mut self, calls: u32) -> Executors {
         self.parallel = calls;
@@ -78,10 +79,11 @@ impl Executors {
         }
     }
 
-    /// Executes the calls of a coordinator until one of the channels is closed. Running calls are
-    /// then cancelled, because another executor can repeat them.
+    /// Handles calls from a coordinator until either channel is closed. Calls still in progress are
+    /// then cancelled, because another executor can retry them.
     ///
-    /// If `over` is cancelled, the executors accept no further calls, but finish the running ones.
+    /// Cancelling `over` starts a graceful shutdown: running calls finish, but no new calls are
+    /// accepted.
     pub async fn converse(
         self: &Arc<Self>,
         mut inbox: mpsc::Receiver<CoordinatorMessage>,

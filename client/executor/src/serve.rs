@@ -18,18 +18,16 @@ use tokio_util::sync::CancellationToken;
 use crate::cluster::Cluster;
 use crate::executors::Executors;
 
-/// The maximum number of messages that wait in each direction between the executors and a
-/// coordinator.
+/// Capacity of each message channel between the executors and a coordinator.
 const CHANNEL_CAPACITY: usize = 64;
-/// Timeout for the first message of a coordinator after a connection was opened.
+/// Timeout for receiving the coordinator's first message on a new connection.
 const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
-/// The time that running calls have to finish when the process ends.
+/// The grace period for calls that are still in progress at shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
-/// The time for sending the last responses to the coordinator when the process ends.
+/// Timeout for flushing the remaining responses to the coordinator at shutdown.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A change of the connection between the executors and the cluster. It can be printed as a message
-/// for users.
+/// A change in the state of the executors' connection to the cluster. It can be displayed to users.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// The executors are connected to a coordinator.
@@ -39,8 +37,8 @@ pub enum Change {
         /// The name of the coordinator.
         node: String,
     },
-    /// No coordinator accepts the connection, and the library continues to try. After this message,
-    /// there is no other until a connection succeeds.
+    /// No coordinator accepts the connection, and the library keeps retrying. This is reported only
+    /// once until a connection succeeds.
     Alone {
         /// The reason why the last coordinator did not accept the connection.
         why: String,
@@ -223,8 +221,8 @@ fn unreachable(url: &str, message: &str) -> Error {
     Error::Unreachable { url: url.to_owned(), message: message.to_owned() }
 }
 
-/// Returns whether the error would also occur with another coordinator or after a delay, so that a
-/// retry is useless.
+/// Returns whether the error is permanent, meaning that retrying later or with another coordinator
+/// cannot help.
 fn is_permanent(error: &Error) -> bool {
     match error {
         Error::Unreachable { .. } | Error::Deadline { .. } | Error::Answer { .. } => false,

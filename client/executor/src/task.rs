@@ -31,16 +31,15 @@ pub struct Task {
     /// The state that the executor has set with [`Answer::state`] in an earlier call. Empty if
     /// there is none.
     pub state: Vec<u8>,
-    /// Whether the coordinator already knows that the attempt is running, because it has stored
-    /// such a response.
+    /// Whether the coordinator has already recorded the attempt as running.
     pub has_begun: bool,
     /// The time when the attempt started, in milliseconds since the Unix epoch.
     pub started_ms: i64,
     /// The time when the attempt times out, in milliseconds since the Unix epoch. `None` if there
     /// is no timeout.
     pub deadline_ms: Option<i64>,
-    /// The number of log lines of this attempt that the coordinator has already stored. The lines
-    /// from [`Answer::lines`] are added after them.
+    /// The number of log lines the coordinator has already stored for this attempt.
+    /// [`Answer::lines`] appends after them.
     pub lines: u64,
     /// The decisions of users who have approved or rejected the task with `tenon runs approve` or
     /// `tenon runs reject`, oldest first.
@@ -122,8 +121,8 @@ impl Task {
         }
     }
 
-    /// Returns a handle with which the executor can report changes of the attempt at any time,
-    /// without waiting for the next call of the coordinator.
+    /// Returns a handle for pushing status updates to the coordinator without waiting for its next
+    /// call.
     pub fn news(&self) -> News {
         self.news.clone()
     }
@@ -147,7 +146,8 @@ impl CurrentOutbox {
     }
 }
 
-/// Reports changes of an attempt to the coordinator without waiting for the next call.
+/// A handle for pushing an attempt's status updates to the coordinator without waiting to be
+/// polled.
 #[derive(Clone, Debug)]
 pub struct News {
     /// The data that identifies the attempt. The large fields are empty, because the coordinator

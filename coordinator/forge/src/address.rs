@@ -25,8 +25,8 @@ pub fn to_web_url(url: &str) -> String {
     }
 }
 
-/// Returns whether two repositories are on the same server and use the same protocol. A token for
-/// HTTPS must not be sent over plain HTTP, where others could read it.
+/// Returns whether two repository URLs have the same server and protocol. The protocol matters
+/// because an HTTPS token must never be sent over plain HTTP.
 pub fn is_same_server(one: &str, other: &str) -> bool {
     let server = |url: &str| -> Vec<String> {
         to_web_url(url).split('/').take(3).map(str::to_owned).collect()
@@ -34,8 +34,8 @@ pub fn is_same_server(one: &str, other: &str) -> bool {
     server(one) == server(other)
 }
 
-/// Returns the owner and the name of a repository in lower case. `None` if the URL has no path with
-/// two parts.
+/// Extracts the lowercase owner and name from a repository URL. Returns `None` if the path does not
+/// have these two parts.
 pub fn split_owner_and_name(url: &str) -> Option<(String, String)> {
     let path = match url.split_once("://") {
         Some(("http" | "https", rest)) => rest.split_once('/')?.1,

@@ -9,7 +9,8 @@ use crate::address::{split_owner_and_name, to_web_url};
 use crate::forge::Forge;
 use crate::json::text;
 
-/// An HTTP request to the API of a forge. The caller sends it.
+/// A prepared HTTP request to the API of a forge (a Git host such as GitHub). The caller is
+/// responsible for sending it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ApiCall {
     /// The HTTP method: `GET`, `POST` or `PATCH`.
@@ -56,8 +57,10 @@ pub enum CallOutcome {
 }
 
 impl<'a> RepositoryApi<'a> {
-    /// Returns the API for a repository. `None` if the forge has no API, or if its URL is not
-    /// known. `api` is the URL of the API if it cannot be derived from the URL of the repository.
+    /// Creates the API handle for a repository. Returns `None` if the forge has no API or the API
+    /// URL is unknown.
+    ///
+    /// Pass `api` if the API URL cannot be derived from the repository URL.
     pub fn new(
         forge: Forge,
         url: &str,
@@ -131,7 +134,8 @@ impl<'a> RepositoryApi<'a> {
         ApiCall { method, url, headers, body }
     }
 
-    /// Returns the API call for the repository itself. It shows whether the token is valid.
+    /// Builds the API request that fetches the repository's details. It is used to check that the
+    /// token is valid.
     pub fn build_repository_call(&self) -> ApiCall {
         self.build_call("GET", self.repository_url.clone(), None)
     }
@@ -139,15 +143,15 @@ impl<'a> RepositoryApi<'a> {
 
 /// The path in the URL of a repository, split into its parts.
 struct RepositoryPath {
-    /// The path below which the forge runs on its host, such as `/gitlab`. Usually empty.
+    /// The path prefix under which the forge is hosted, such as `/gitlab`. Usually empty.
     base: String,
     owner: String,
     name: String,
 }
 
 impl RepositoryPath {
-    /// Splits the path of a repository's URL. `api` is the URL of the API. With GitLab, it is
-    /// needed to tell the path of the forge from the groups of the repository.
+    /// Parses the path of a repository URL. For GitLab, the API URL in `api` is needed to
+    /// distinguish the server's path prefix from the repository's groups.
     fn parse(forge: Forge, path: &str, api: Option<&str>) -> Option<RepositoryPath> {
         let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
         let base = |parts: &[&str]| parts.iter().map(|part| format!("/{part}")).collect();
@@ -190,7 +194,8 @@ impl RepositoryPath {
     }
 }
 
-/// Returns what a response of the forge's API means for the call. `now` is in seconds since 1970.
+/// Classifies a forge's API response as a success, a retryable failure or a permanent failure.
+/// `now` is the Unix time in seconds.
 pub fn interpret_response(
     status: u16,
     header: &dyn Fn(&str) -> Option<String>,
@@ -217,11 +222,10 @@ pub fn interpret_response(
     }
 }
 
-/// Phrases in GitHub's response if there were too many requests in a short time. This can happen
-/// before the hourly rate limit is reached.
+/// Phrases that identify GitHub's secondary rate limit in an error response. A burst of requests
+/// can trigger this limit before the hourly limit is reached.
 const RATE_LIMIT_PHRASES: [&str; 2] = ["secondary rate limit", "abuse detection"];
-/// The minimum time to wait after GitHub has rejected a request because of its rate limits, as
-/// required by GitHub.
+/// The minimum delay that GitHub requires before retrying a rate-limited request.
 const MIN_RATE_LIMIT_DELAY_SECONDS: u64 = 60;
 
 /// Describes why the forge rejected an API call, for the user.

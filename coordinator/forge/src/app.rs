@@ -23,8 +23,7 @@ pub struct App {
     pub key: String,
 }
 
-/// The number of seconds by which the issue time of a JSON Web Token is in the past. Our clock may
-/// be ahead of GitHub's clock by this much.
+/// How many seconds a JSON Web Token is backdated, in case the local clock is ahead of GitHub's.
 const CLOCK_SKEW_SECONDS: u64 = 60;
 /// The lifetime of a JSON Web Token in seconds. GitHub accepts at most ten minutes.
 const TOKEN_LIFETIME_SECONDS: u64 = 540;
@@ -67,15 +66,17 @@ impl App {
     }
 }
 
-/// Returns the API call for the App's installation on a repository. `api` must authenticate with
-/// the App's JSON Web Token.
+/// Builds the API request that looks up the GitHub App's installation on a repository. `api` must
+/// use the App's JSON Web Token.
 pub fn build_installation_call(api: &RepositoryApi<'_>) -> ApiCall {
     api.build_call("GET", format!("{}/installation", api.repository_url), None)
 }
 
-/// Returns the API call for an access token that is valid for this repository only. `installation`
-/// is the response to [`build_installation_call`], and `path` is the path of the URL that returned
-/// it. GitHub redirects the old URL of a renamed repository to `/repositories/ID/installation`.
+/// Builds the API request for an access token scoped to this repository.
+///
+/// `installation` is the response to [`build_installation_call`], and `path` is that response's
+/// final URL path. If the repository was renamed, GitHub redirects to
+/// `/repositories/ID/installation`, and that ID is used instead of the name.
 pub fn build_access_token_call(
     api: &RepositoryApi<'_>,
     installation: &str,

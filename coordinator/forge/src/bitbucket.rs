@@ -7,7 +7,7 @@ use crate::event::{AuthorTrust, Event, EventKind};
 use crate::json::{has_skip_marker, list, number, text, title, value_at};
 use crate::webhook::WebhookContent;
 
-/// Converts a webhook event of Bitbucket Cloud.
+/// Parses a Bitbucket Cloud webhook payload into events.
 pub fn parse_cloud_webhook(name: &str, body: &Value) -> WebhookContent {
     let kind = match name {
         "repo:push" => {
@@ -83,7 +83,7 @@ fn parse_push(body: &Value, change: &Value) -> Result<Event, String> {
     })
 }
 
-/// Converts a webhook event of Bitbucket Data Center.
+/// Parses a Bitbucket Data Center webhook payload into events.
 pub fn parse_server_webhook(name: &str, body: &Value) -> WebhookContent {
     let kind = match name {
         "diagnostics:ping" => {

@@ -1,7 +1,7 @@
 //! Commands in comments on pull requests and commits, such as `/retest`.
 
-/// A command in a comment. The optional name selects one PipelineRun from the files in the
-/// repository.
+/// A slash command in a comment, such as `/test`. The optional argument names one of the
+/// PipelineRuns defined in the repository.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CommentCommand {
     /// `/test`: starts all PipelineRuns that match the pull request. With a name, starts this
@@ -28,16 +28,16 @@ impl CommentCommand {
         })
     }
 
-    /// Returns the values of template variables in a command, such as `level=3` in `/test unit
-    /// level=3`.
+    /// Parses the template variable assignments in a comment command, such as `level=3` in `/test
+    /// unit level=3`.
     pub fn parse_params(comment: &str) -> Vec<(String, String)> {
         let words = find_command(comment).into_iter().flat_map(|(_, words)| words);
         let pairs = words.filter_map(|word| word.split_once('='));
         pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     }
 
-    /// Returns the branch (or `refs/tags/…`) whose latest commit is to be tested, for a command
-    /// like `/test branch:next` or `/test tag:v1`. `None` if the command names no branch.
+    /// Parses the branch or tag from a command such as `/test branch:next` or `/test tag:v1`. Tags
+    /// are returned as `refs/tags/…`. Returns `None` if the command names neither.
     pub fn parse_branch(comment: &str) -> Option<String> {
         let (_, mut words) = find_command(comment)?;
         words.find_map(|word| match word.split_once(':')? {

@@ -17,15 +17,15 @@ use crate::repository::Repository;
 use crate::status::CommitState;
 use crate::webhook::{WebhookContent, WebhookRequest, hash};
 
-/// The maximum size in bytes of a webhook request's body. Longer bodies are not stored, so template
-/// variables that refer to them have no value.
+/// Maximum size in bytes of a stored webhook body. Larger bodies are discarded, so template
+/// variables that refer to the body have no value.
 const MAX_PAYLOAD_BYTES: usize = 1 << 20;
 
-/// The progress of a delivery.
+/// The processing stage of a webhook delivery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Stage {
-    /// The runs that the delivery triggers have not been determined yet.
+    /// The delivery is waiting to be matched against the repository's PipelineRuns.
     #[default]
     Waiting,
     /// All runs have started. Their commit statuses still have to be sent.
@@ -51,8 +51,8 @@ pub struct Delivery {
     pub payload: Option<String>,
     /// How many times users have requested that the delivery be processed again.
     pub again: u32,
-    /// Whether the push was found by comparing branches, although the repository has a webhook that
-    /// should have reported it.
+    /// Whether the repository's webhook missed this push, so that it was only detected by polling
+    /// the branches.
     pub missed: bool,
     /// The progress of the delivery.
     pub stage: Stage,
@@ -62,14 +62,15 @@ pub struct Delivery {
     pub next_ms: i64,
     /// The reason why no run has started, or why the delivery is still waiting.
     pub message: String,
-    /// For each PipelineRun in the repository's files: the run that was started, or the reason why
-    /// none was started.
+    /// The outcome for each PipelineRun defined in the repository: the run it started, or why it
+    /// started none.
     pub findings: Vec<TriggerResult>,
     /// The commit statuses that are sent to the forge.
     pub reports: Vec<StatusReport>,
 }
 
-/// Whether an event started a run of one PipelineRun in the repository's files, and if not, why.
+/// The result of matching an event against one PipelineRun definition: the run that started, or why
+/// none did.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct TriggerResult {
@@ -83,7 +84,7 @@ pub struct TriggerResult {
     pub failed: bool,
 }
 
-/// A commit status on the forge: the state that it should have, and the state that was last sent.
+/// Tracks a commit status on the forge: its desired state and the state that was last sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct StatusReport {
@@ -91,21 +92,21 @@ pub struct StatusReport {
     pub name: String,
     /// The commit that has the status.
     pub commit: String,
-    /// The branch of the commit, in the repository that the commit comes from.
+    /// The commit's branch in the source repository, which may be a fork.
     pub branch: String,
     /// The number of the pull request that contains the commit.
     pub request: Option<u64>,
     /// The project ID of the fork that the commit comes from. Only used for GitLab.
     pub source_project: String,
-    /// The run whose progress the status shows. `None` if the status does not change anymore.
+    /// The run that this commit status tracks, or `None` if the status is final.
     pub run: Option<String>,
-    /// The number of ended runs of the same PipelineRun to keep. Older ones are deleted when this
-    /// run has ended.
+    /// How many finished runs of this PipelineRun to retain. Older runs are deleted when this run
+    /// ends.
     pub keep: Option<u32>,
-    /// The state of the commit status if no run determines it, for example because the run could
+    /// The state to report when the status does not track a run, for example because the run could
     /// not start.
     pub verdict: Option<CommitState>,
-    /// The description in the commit status if no run determines it.
+    /// The description to report when the status does not track a run.
     pub text: String,
     /// The state that was last sent to the forge. `None` if none was sent.
     pub told: Option<CommitState>,
@@ -117,7 +118,7 @@ pub struct StatusReport {
 }
 
 impl StatusReport {
-    /// Creates the report of a commit status for an event.
+    /// Creates a record that tracks the commit status `name` for an event.
     pub fn new(event: &Event, commit: &str, name: String) -> StatusReport {
         StatusReport {
             name,
@@ -162,8 +163,8 @@ impl Delivery {
         self.events.iter().any(|it| it.kind != EventKind::Deleted)
     }
 
-    /// Marks the delivery as done if it cannot start runs because it only reports deleted branches
-    /// or tags.
+    /// Marks the delivery as done if it only reports deleted branches or tags, which never start
+    /// runs.
     fn with_initial_stage(mut self) -> Delivery {
         if !self.can_start() {
             self.stage = Stage::Done;
@@ -176,8 +177,8 @@ impl Delivery {
         self
     }
 
-    /// Creates a delivery for a push that was found by comparing two snapshots of the branches.
-    /// `snapshot` is the version of the older one.
+    /// Creates a delivery for a push that was detected by polling. `snapshot` is the version of the
+    /// older of the two branch snapshots that were compared.
     pub fn from_comparison(event: Event, snapshot: u64, now_ms: i64) -> Delivery {
         let Event { target_branch, commit, .. } = &event;
         let id = hash(format!("{target_branch} {commit} {snapshot}").as_bytes());
@@ -199,8 +200,8 @@ impl Delivery {
         all.join(", ")
     }
 
-    /// Returns the idempotency key for the run of an event. If the event is processed again, or if
-    /// another delivery reports the same event, the key is the same and no second run starts.
+    /// Returns the idempotency key for a run triggered by `event`. Reprocessed and duplicate
+    /// deliveries produce the same key, so the run starts only once.
     pub fn idempotency_key(&self, repository: &Repository, event: &Event, run: &str) -> String {
         let mut key = format!("{}\n{}\n{run}\n", repository.name, repository.created_ms);
         let kind = if event.kind == EventKind::Push { "push" } else { "request" };
@@ -230,8 +231,8 @@ impl Delivery {
         };
     }
 
-    /// Lets the commit status of the run `of` show the progress of its repetition `rerun` instead,
-    /// if this delivery started the run `of`. Returns whether the delivery has changed.
+    /// Makes the commit status that tracks the run `of` track `rerun` instead. Does nothing unless
+    /// this delivery started `of`. Returns whether the delivery was changed.
     pub fn add_rerun(&mut self, of: &str, rerun: &str) -> bool {
         let has = |id: &str| self.findings.iter().find(|it| it.run.as_deref() == Some(id));
         let Some(name) = has(of).filter(|_| has(rerun).is_none()).map(|it| it.name.clone()) else {
@@ -254,15 +255,15 @@ impl Delivery {
         true
     }
 
-    /// Returns whether a PipelineRun of the delivery failed to start. If the sender then repeats
-    /// the request, it is worth trying to start the run again.
+    /// Returns whether any of the delivery's PipelineRuns failed to start. If so, a redelivery of
+    /// the webhook should try again.
     pub fn has_failed(&self) -> bool {
         self.stage != Stage::Waiting && self.findings.iter().any(|it| it.failed)
     }
 }
 
-/// Returns the headers and the body of a webhook request without tokens and signatures. `None` if
-/// the body is too long.
+/// Formats a webhook request's headers and body for storage, omitting tokens and signatures.
+/// Returns `None` if the body is too large.
 fn format_payload(sent: &WebhookRequest<'_>) -> Option<String> {
     let body =
         std::str::from_utf8(sent.body).ok().filter(|body| body.len() <= MAX_PAYLOAD_BYTES)?;

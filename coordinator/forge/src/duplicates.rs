@@ -8,8 +8,10 @@ use crate::delivery::{Delivery, Stage};
 use crate::event::{Event, EventKind};
 use crate::json::is_zero_commit;
 
-/// Returns the ID of the first delivery that reported the same push, or the same change of a pull
-/// request, as `event` of the delivery `now`. `all` contains the known deliveries, sorted by time.
+/// Returns the ID of the delivery that first reported `event`, in order to detect duplicates.
+///
+/// `event` is a push or pull request change from the current delivery, `now`. `all` lists the known
+/// deliveries in chronological order.
 pub fn find_first_delivery(now: &Delivery, event: &Event, all: &[Delivery]) -> String {
     // A delivery may have started runs although it is still waiting.
     let is_answered = |reported: &ReportedChange<'_>| {
@@ -27,14 +29,15 @@ pub fn find_first_delivery(now: &Delivery, event: &Event, all: &[Delivery]) -> S
     }
 }
 
-/// Returns whether one of the deliveries in `all`, which are sorted by time, reported the same push
-/// as `event`.
+/// Returns whether another delivery has already reported the push in `event`. `all` must be in
+/// chronological order.
 pub fn is_push_reported(now: &Delivery, event: &Event, all: &[Delivery]) -> bool {
     let reported: Vec<ReportedChange<'_>> = find_changes_of_branch(now, event, all).collect();
     find_earlier_report(now, event, &reported).is_some()
 }
 
-/// Returns the changes of the event's branch or pull request that other deliveries reported.
+/// Returns the changes that other deliveries reported for the same branch or pull request as
+/// `event`.
 fn find_changes_of_branch<'d>(
     now: &'d Delivery,
     event: &Event,
@@ -58,8 +61,8 @@ fn find_changes_of_branch<'d>(
         .filter(move |reported| is_move(reported.event) && place(reported.event) == here)
 }
 
-/// Returns the latest of the reported changes that are the same as `event` of the delivery `now`.
-/// `None` if nothing has reported it before.
+/// Finds the most recent entry in `reported` that `event` duplicates, or `None` if the event is
+/// new. `now` is the delivery that contains `event`.
 fn find_earlier_report<'t, 'd>(
     now: &Delivery,
     event: &Event,
@@ -86,13 +89,13 @@ fn find_earlier_report<'t, 'd>(
     same.map(|(_, reported)| reported)
 }
 
-/// Returns whether two commit IDs are equal. For a branch that does not exist, forges send zeros or
-/// an empty text.
+/// Returns whether two commit IDs are equal. An empty ID and an all-zero ID both denote a
+/// nonexistent branch.
 fn is_same_commit(one: &str, other: &str) -> bool {
     one == other || is_zero_commit(one) && is_zero_commit(other)
 }
 
-/// The prefix of the IDs of deliveries that were created by comparing branches.
+/// The ID prefix of deliveries that come from polling branches rather than from a webhook.
 pub const COMPARISON_ID_PREFIX: &str = "seen-";
 
 /// A change of a branch or pull request, and the delivery that reported it.
@@ -102,18 +105,18 @@ struct ReportedChange<'d> {
 }
 
 impl ReportedChange<'_> {
-    /// Returns whether the previous commit is known exactly. A comparison of branches may have
-    /// missed changes, and some senders do not send the previous commit.
+    /// Returns whether the commit before this change is known for certain. Polling can miss
+    /// intermediate pushes, and some webhooks omit the previous commit.
     fn is_exact(&self) -> bool {
         !self.event.before.is_empty() && !self.delivery.id.starts_with(COMPARISON_ID_PREFIX)
     }
 
-    /// Returns whether an earlier delivery reported the same change.
+    /// Returns whether this change is a duplicate of one from an earlier webhook delivery.
     fn is_repeated(&self) -> bool {
         !self.event.first.is_empty() && self.event.first != self.delivery.id
     }
 
-    /// Returns whether the branch was changed from `commit` to another commit.
+    /// Returns whether this change moved the branch away from `commit`.
     fn leaves(&self, commit: &str) -> bool {
         match self.is_exact() {
             true => is_same_commit(&self.event.before, commit),
@@ -126,8 +129,8 @@ impl ReportedChange<'_> {
 mod tests {
     use super::*;
 
-    /// Processes deliveries in order, and returns the first delivery for each. Each item of `moves`
-    /// consists of the delivery ID, the previous commit and the new commit.
+    /// Processes deliveries in order and returns, for each, the ID of the delivery that first
+    /// reported its change. `moves` contains `(delivery ID, old commit, new commit)` tuples.
     fn first_deliveries(kind: EventKind, moves: &[(&str, &str, &str)]) -> Vec<String> {
         let mut all: Vec<Delivery> = Vec::new();
         for (received_ms, (id, before, commit)) in (0..).zip(moves) {

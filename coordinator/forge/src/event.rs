@@ -22,7 +22,7 @@ pub enum EventKind {
     Deleted,
 }
 
-/// Whether an event proves that its author may start runs.
+/// Whether the webhook event alone shows that its author is allowed to start runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum AuthorTrust {
@@ -48,9 +48,10 @@ pub struct Event {
     pub commit: String,
     /// The latest commit of the branch or pull request before the event.
     pub before: String,
-    /// The branch that receives the commits, or `refs/tags/…` for a tag.
+    /// The branch that was pushed to, or the base branch of a pull request. Tags have the form
+    /// `refs/tags/…`.
     pub target_branch: String,
-    /// The branch that contains the commits.
+    /// The branch that the commits come from, such as the head branch of a pull request.
     pub source_branch: String,
     /// The number of the pull request.
     pub number: Option<u64>,
@@ -64,34 +65,34 @@ pub struct Event {
     pub author: String,
     /// The login name of the author. Empty if the event does not contain it.
     pub author_name: String,
-    /// The ID (in the forge's API) of the user who pushed to the pull request of another user.
-    /// `sender` is the login name of this user.
+    /// The forge's ID of the user who pushed to someone else's pull request. `sender` holds this
+    /// user's login name.
     pub pusher: String,
     /// The current labels of the pull request.
     pub labels: Vec<String>,
-    /// The web page of the repository that receives the commits.
+    /// The web URL of the target repository, which receives the push or pull request.
     pub target_url: String,
-    /// The web page of the repository that contains the commits. Differs from `target_url` for a
+    /// The web URL of the source repository. It differs from `target_url` for a pull request from a
     /// fork.
     pub source_url: String,
     /// The project ID of the fork that contains the commits. Only used for GitLab.
     pub source_project: String,
     /// Whether the event proves that the author may start runs.
     pub standing: AuthorTrust,
-    /// Whether the commits of a pull request are on a branch of the target repository. In this
-    /// case, a user with write permission pushed them.
+    /// Whether the pull request's branch is in the target repository rather than a fork. If so, the
+    /// commits were pushed by a user with write permission.
     pub is_on_own_branch: bool,
     /// The text of the comment.
     pub comment: String,
     /// Whether the commit message contains `[skip ci]`. `false` if the event does not contain the
     /// message.
     pub skipped: bool,
-    /// Whether a user clicked the button that repeats a check on GitHub.
+    /// Whether the event was triggered by the "Re-run" button of a GitHub check.
     pub is_rerun: bool,
     /// Whether new runs start even if there are already runs for the same commit.
     pub anew: bool,
-    /// The name of the only PipelineRun to start, even if it does not match the event. If empty,
-    /// all PipelineRuns that match the event are started.
+    /// Restricts the event to the PipelineRun with this name, which starts even if its triggers do
+    /// not match. If empty, all matching PipelineRuns start.
     pub only: String,
     /// The ID of the first delivery that reported this event. Later deliveries of the same event
     /// start no second run.
@@ -131,9 +132,10 @@ impl Event {
         self.kind == EventKind::Comment || !self.comment.is_empty()
     }
 
-    /// Returns the users who need write permission before the event may start runs: the author,
-    /// unless the event proves the permission, and the user who pushed to the author's pull
-    /// request.
+    /// Returns the users whose write permission must be verified before the event may start runs.
+    ///
+    /// This includes the author, unless the event already shows that they are trusted. It also
+    /// includes anyone else who pushed to the pull request.
     pub fn users_to_check(&self) -> Vec<ForgeUser<'_>> {
         let author = ForgeUser { id: &self.author, name: &self.author_name };
         let pusher = ForgeUser { id: &self.pusher, name: &self.sender };
@@ -142,8 +144,8 @@ impl Event {
         author.into_iter().chain(pusher).collect()
     }
 
-    /// Returns whether a commit message such as `[skip ci]` prevents runs. Comments and repeated
-    /// checks ignore it.
+    /// Returns whether a marker such as `[skip ci]` in the commit message suppresses runs for this
+    /// event. Comments and reruns of checks are never suppressed.
     pub fn is_skipped_by_message(&self, message: &str) -> bool {
         has_skip_marker(message) && !self.is_comment() && !self.is_rerun
     }

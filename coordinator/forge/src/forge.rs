@@ -48,8 +48,8 @@ impl Forge {
         }
     }
 
-    /// Returns the type of the Git server if its host name shows it, as with `github.com` or
-    /// `gitlab.example.com`.
+    /// Infers the type of Git server from a host name such as `github.com` or `gitlab.example.com`,
+    /// if possible.
     pub fn of_host(host: &str) -> Option<Forge> {
         let host = host.to_ascii_lowercase();
         let first = host.split('.').next().unwrap_or_default();

@@ -10,8 +10,8 @@ use crate::webhook::WebhookContent;
 /// The maximum number of branches and tags that one push may change.
 const MAX_CHANGED_REFS: usize = 1_000;
 
-/// Converts the input of a `post-receive` hook. Git writes one line `OLD NEW REF` for each changed
-/// branch or tag.
+/// Parses the input of a `post-receive` hook into events. Git writes one `OLD NEW REF` line for
+/// each changed branch or tag.
 pub fn parse_post_receive(body: &[u8]) -> Result<WebhookContent, String> {
     let text = std::str::from_utf8(body).map_err(|_| "the body is not valid UTF-8")?;
     let mut events = Vec::new();

@@ -68,7 +68,7 @@ fn parse_push(body: &Value) -> Result<Event, String> {
     })
 }
 
-/// Converts a `delete` event. Gitea reports a deleted branch only with this event.
+/// Parses a `delete` webhook event. This is the only way in which Gitea reports a deleted branch.
 fn parse_deletion(body: &Value) -> Result<Event, String> {
     let name = text(body, "ref");
     match &*text(body, "ref_type") {
@@ -135,7 +135,7 @@ fn parse_comment(forge: Forge, body: &Value) -> Result<Event, String> {
     Ok(event)
 }
 
-/// Converts a comment on a commit. The comment can start runs for the latest commit of a branch.
+/// Parses a commit comment event. Such a comment can start runs for the latest commit of a branch.
 fn parse_commit_comment(body: &Value) -> Result<Event, String> {
     let comment = text(body, "comment.body");
     if CommentCommand::parse(&comment).is_none() {
@@ -168,8 +168,8 @@ fn parse_commit_comment(body: &Value) -> Result<Event, String> {
     })
 }
 
-/// Converts the request to repeat one check, or all checks of a commit. On GitHub, only users with
-/// write permission can do this.
+/// Parses a request to re-run one check or all checks of a commit. GitHub only lets users with
+/// write permission do this.
 fn parse_check_request(name: &str, body: &Value) -> Result<Event, String> {
     let action = text(body, "action");
     if action != "rerequested" {
@@ -209,7 +209,7 @@ fn parse_check_request(name: &str, body: &Value) -> Result<Event, String> {
     })
 }
 
-/// Converts the description of a pull request, from an event or from a response of the API.
+/// Parses a pull request object from a webhook payload or an API response.
 pub fn parse_pull_request(request: &Value) -> Event {
     let of = |side: &str| text(request, &format!("{side}.repo.html_url"));
     let (source_url, target_url) = (of("head"), of("base"));

@@ -112,7 +112,7 @@ fn parse_comment(body: &Value) -> Result<Event, String> {
     })
 }
 
-/// Converts a comment on a commit. The comment can start runs for the latest commit of a branch.
+/// Parses a commit comment event. Such a comment can start runs for the latest commit of a branch.
 fn parse_commit_comment(body: &Value) -> Result<Event, String> {
     let comment = text(body, "object_attributes.note");
     let commit = text(body, "commit.id");
@@ -142,8 +142,8 @@ fn parse_commit_comment(body: &Value) -> Result<Event, String> {
     })
 }
 
-/// Converts the merge request in an event. The author of the result is the user who triggered the
-/// event.
+/// Parses the merge request in a webhook payload. The user who triggered the webhook is recorded as
+/// the event's author.
 fn parse_merge_request(body: &Value, of: &str) -> Event {
     let part = |name: &str| text(body, &format!("{of}.{name}"));
     let (source, target) = (part("source_project_id"), part("target_project_id"));

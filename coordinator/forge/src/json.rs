@@ -2,8 +2,8 @@
 
 use serde_json::Value;
 
-/// Returns the text at a path such as `a.b.0.c`. Numbers are converted to text. Empty if there is
-/// neither.
+/// Returns the string or number at a path such as `a.b.0.c`, as a string. Returns an empty string
+/// for any other or missing value.
 pub fn text(value: &Value, path: &str) -> String {
     match value_at(value, path) {
         Some(Value::String(text)) => text.clone(),

@@ -10,8 +10,8 @@ use crate::duplicates::is_push_reported;
 use crate::event::{Event, EventKind};
 use crate::git_hook::compare_refs;
 
-/// The maximum difference in milliseconds between the clocks of two coordinators. One of them may
-/// take a snapshot, and the other may receive the delivery.
+/// Maximum clock skew between coordinators, in milliseconds. It matters because one coordinator may
+/// take a branch snapshot while another receives the webhook delivery.
 const CLOCK_SKEW_MS: i64 = 60_000;
 
 /// The branches and tags of a repository at a certain time.
@@ -20,14 +20,16 @@ const CLOCK_SKEW_MS: i64 = 60_000;
 pub struct BranchSnapshot {
     /// The commit of each branch and tag. The names of tags begin with `refs/tags/`.
     pub branches: BTreeMap<String, String>,
-    /// The time of the snapshot, in milliseconds since 1970. 0 if a release without this field took
-    /// the snapshot.
+    /// The time of the snapshot, in milliseconds since the Unix epoch. 0 if it was taken by an
+    /// older release that did not record the time.
     pub taken_ms: i64,
 }
 
 impl BranchSnapshot {
-    /// Returns the pushes between this snapshot and a later one that are in none of `deliveries`,
-    /// which are sorted by time. `version` identifies this snapshot among those of the repository.
+    /// Finds the pushes between this snapshot and a later one that no webhook reported.
+    ///
+    /// `deliveries` must be in chronological order. `version` identifies this snapshot within the
+    /// repository.
     pub fn find_missed_pushes_until(
         &self,
         later: &BranchSnapshot,
@@ -51,8 +53,8 @@ impl BranchSnapshot {
     }
 }
 
-/// Returns the commit of the last reported push to a branch. Runs for the files that changed before
-/// this commit were already considered.
+/// Returns the commit of the last reported push to a branch. File changes up to this commit have
+/// already been checked for triggers.
 fn find_latest_reported_commit(branch: &str, deliveries: &[Delivery]) -> Option<String> {
     let is_push =
         |it: &&Event| it.kind == EventKind::Push && !it.is_comment() && it.target_branch == branch;
@@ -77,8 +79,7 @@ mod tests {
         BranchSnapshot { branches: branches.iter().map(pair).collect(), taken_ms }
     }
 
-    /// Creates webhook deliveries from the minute, the branch, the previous commit and the new
-    /// commit.
+    /// Creates test webhook deliveries from `(minute, branch, old commit, new commit)` tuples.
     fn reported(pushes: &[(i64, &str, &str, &str)]) -> Vec<Delivery> {
         let delivery = |(minute, branch, before, commit): &(i64, &str, &str, &str)| Delivery {
             id: format!("webhook-{minute}"),

@@ -17,9 +17,10 @@ pub enum Permission {
     Write,
     /// The user may not push.
     Read,
-    /// The forge does not know the user as a member, for example because it is an app.
+    /// The user is not a member of the repository, for example because the account belongs to an
+    /// app.
     NoMember,
-    /// The permission is not known, because the token lacks the right to ask for it.
+    /// The permission is unknown, because the access token is not allowed to query it.
     Unknown,
 }
 
@@ -92,8 +93,8 @@ pub fn parse_permission(forge: Forge, user: &str, status: u16, body: &str) -> Pe
     if may_write { Permission::Write } else { Permission::Read }
 }
 
-/// Returns the API call that shows whether the token may ask for the permissions of users. `None`
-/// if every token that can write commit statuses may do this.
+/// Builds the API request that checks whether the token may query user permissions. Returns `None`
+/// if the check is unnecessary, because any token that can write commit statuses may do so.
 pub fn build_token_rights_call(api: &RepositoryApi<'_>) -> Option<ApiCall> {
     match api.forge {
         Forge::Gitea => Some(api.build_repository_call()),
@@ -105,8 +106,8 @@ pub fn build_token_rights_call(api: &RepositoryApi<'_>) -> Option<ApiCall> {
     }
 }
 
-/// Returns a description of the missing right if the token may not ask for the permissions of
-/// users, according to the forge's response to [`build_token_rights_call`].
+/// Interprets the response to [`build_token_rights_call`]. If the token may not query user
+/// permissions, returns a description of the right it lacks.
 pub fn find_missing_token_rights(forge: Forge, status: u16, body: &str) -> Option<&'static str> {
     let body: Value = serde_json::from_str(body).unwrap_or_default();
     match forge {
@@ -121,8 +122,8 @@ pub fn find_missing_token_rights(forge: Forge, status: u16, body: &str) -> Optio
     }
 }
 
-/// Returns the API call for the pull request that was commented on. `None` if the event already
-/// contains the commit and the target branch.
+/// Builds the API request that fetches the pull request a comment belongs to. Returns `None` if the
+/// event already contains the commit and the target branch.
 pub fn build_pull_request_call(api: &RepositoryApi<'_>, event: &Event) -> Option<ApiCall> {
     let is_known = !event.commit.is_empty() && !event.target_branch.is_empty();
     let has_any = matches!(api.forge, Forge::GitHub | Forge::Gitea);
@@ -146,8 +147,8 @@ pub fn add_pull_request_details(event: &mut Event, body: &str) {
     };
 }
 
-/// Returns the API call for the pull requests that contain the commit of a push. `None` for tags,
-/// and for all forges except GitHub.
+/// Builds the API request that lists the pull requests containing a pushed commit. Returns `None`
+/// for tags and for forges other than GitHub.
 pub fn build_commit_pull_requests_call(api: &RepositoryApi<'_>, event: &Event) -> Option<ApiCall> {
     let is_tag = event.target_branch.starts_with("refs/tags/");
     let is_asked = api.forge == Forge::GitHub && !is_tag;

@@ -19,25 +19,25 @@ pub struct Repository {
     pub namespace: String,
     /// The URL for `git clone`.
     pub url: String,
-    /// The type of the Git server. `None` until the first event, if the host name does not show the
-    /// type.
+    /// The type of Git server. If it cannot be inferred from the host name, it is `None` until the
+    /// first event arrives.
     pub forge: Option<Forge>,
     /// The URL of the forge's API, if it cannot be derived from `url`.
     pub api: Option<String>,
     /// GitHub's ID of the repository, which does not change when the repository is renamed or
     /// transferred. `None` until the first event.
     pub github_id: Option<u64>,
-    /// The secret that proves the origin of a webhook request.
+    /// The shared secret that authenticates webhook requests.
     pub secret: String,
     /// The access token for Git and for the forge's API.
     pub token: Option<String>,
     /// The GitHub App that creates access tokens for the repository. Each token is valid for one
     /// hour.
     pub app: Option<App>,
-    /// The interval in milliseconds between checks for pushes that the webhook did not report.
-    /// `None` for the default.
+    /// The interval in milliseconds for polling the repository for pushes that the webhook missed.
+    /// `None` selects the default.
     pub poll_ms: Option<u64>,
-    /// Whether the regular check for pushes that the webhook did not report is turned off.
+    /// Whether polling for pushes that the webhook missed is disabled.
     pub is_polling_off: bool,
     /// The prefix for the names of commit statuses. `None` for the default.
     pub status_name: Option<String>,
@@ -63,16 +63,16 @@ impl Repository {
         (!self.is_polling_off).then_some(interval)
     }
 
-    /// Returns the API of the repository's forge. `None` if the forge is unknown or has no API.
-    /// `forge` is used if the repository has no stored type.
+    /// Returns the API handle for this repository, or `None` if its forge is unknown or has no API.
+    /// `forge` is the fallback if no forge type is stored.
     pub fn forge_api(&self, forge: Option<Forge>) -> Option<RepositoryApi<'_>> {
         let forge = self.forge.or(forge)?;
         let api = RepositoryApi::new(forge, &self.url, self.api.as_deref(), self.token.as_deref())?;
         Some(if self.app.is_some() { api.for_github_app() } else { api })
     }
 
-    /// Returns the name of the commit status for a PipelineRun. With `None`, returns the name of
-    /// the status for all PipelineRuns together, such as a pending approval.
+    /// Returns the commit status name for the PipelineRun `run`. If `run` is `None`, returns the
+    /// name of the overall status, which is used for a pending approval, for example.
     pub fn commit_status_name(&self, run: Option<&str>) -> String {
         let prefix = self.status_name.as_deref().unwrap_or(DEFAULT_STATUS_NAME);
         run.map_or_else(|| prefix.to_owned(), |run| format!("{prefix} / {run}"))

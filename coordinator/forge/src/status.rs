@@ -34,7 +34,7 @@ pub struct CommitStatus<'a> {
     pub name: &'a str,
     /// The state of the run.
     pub verdict: CommitState,
-    /// The description for users. Only check runs of GitHub show more than the first line.
+    /// The human-readable description. Only the first line is shown, except in GitHub check runs.
     pub text: &'a str,
     /// The URL of a web page with more information.
     pub page: &'a str,
@@ -45,7 +45,8 @@ pub struct CommitStatus<'a> {
     pub request: Option<u64>,
     /// GitLab's project ID of the fork that contains the commit. Otherwise empty.
     pub source_project: &'a str,
-    /// The ID of GitHub's check run to update, see [`parse_check_run_id`]. Empty for a new one.
+    /// The ID of the GitHub check run to update, or empty to create a new one. See
+    /// [`parse_check_run_id`].
     pub known: &'a str,
 }
 
@@ -85,11 +86,11 @@ fn build_status_call(api: &RepositoryApi<'_>, status: &CommitStatus<'_>) -> ApiC
     api.build_call("POST", url, Some(body))
 }
 
-/// Returns the API calls for GitLab.
+/// Builds the API requests that set a commit status on GitLab, in order of preference.
 ///
-/// GitLab shows a status for one branch. Without `ref`, this is any branch that contains the
-/// commit. For a merge request, GitLab only shows statuses of the source project, for which the
-/// token may lack permission. The last call therefore writes the result as a comment.
+/// GitLab attaches a status to one branch. Without `ref`, it picks any branch that contains the
+/// commit. Merge requests only show statuses from the source project, which the token may be unable
+/// to write to. The last request therefore falls back to posting a comment.
 fn build_gitlab_calls(api: &RepositoryApi<'_>, status: &CommitStatus<'_>) -> Vec<ApiCall> {
     let CommitStatus { commit, name, verdict, text, page, branch, request, source_project, .. } =
         *status;
@@ -123,8 +124,8 @@ fn build_gitlab_calls(api: &RepositoryApi<'_>, status: &CommitStatus<'_>) -> Vec
     calls
 }
 
-/// Returns the API call that creates or updates a check run on GitHub. Only a GitHub App can do
-/// this. A check run has a button to repeat it, and space for a long text.
+/// Builds the API request that creates or updates a GitHub check run. Check runs offer a re-run
+/// button and a long description, but require a GitHub App.
 fn build_check_run_call(api: &RepositoryApi<'_>, status: &CommitStatus<'_>) -> ApiCall {
     let CommitStatus { commit, name, verdict, text, page, known, .. } = *status;
     let (state, conclusion) = match verdict {
@@ -177,7 +178,7 @@ fn state_name(forge: Forge, verdict: CommitState) -> &'static str {
     }
 }
 
-/// Returns the first line of a description that is not empty.
+/// Returns the first non-empty line of a description.
 fn title(text: &str) -> &str {
     text.lines().find(|line| !line.trim().is_empty()).unwrap_or_default()
 }

@@ -81,8 +81,8 @@ impl<'a> WebhookRequest<'a> {
         Some(if is_valid_id(&id) { id.to_owned() } else { hash(id.as_bytes()) })
     }
 
-    /// Returns whether the forge may have sent the event only because Tenon has set a commit
-    /// status. Such an event is only stored if it starts runs.
+    /// Returns whether this webhook may merely be an echo of a commit status that Tenon set. Such
+    /// an event is only stored if it starts runs.
     pub fn is_echo(&self) -> bool {
         let name = self.header("x-github-event").unwrap_or_default();
         ["check_run", "check_suite", "status", "workflow_run", "workflow_job"].contains(&name)
@@ -94,9 +94,10 @@ impl<'a> WebhookRequest<'a> {
         self.header("x-event-key") == Some("diagnostics:ping")
     }
 
-    /// Returns the URL of the API if the request comes from a GitLab server below a path, such as
-    /// `https://example.com/gitlab`. The URL of a repository does not show which part of it is this
-    /// path, but the events of the server do.
+    /// Returns the API URL if the sender is a GitLab server hosted under a path prefix, such as
+    /// `https://example.com/gitlab`.
+    ///
+    /// The prefix cannot be derived from a repository URL alone, but webhook events reveal it.
     pub fn api_below_path(&self) -> Option<String> {
         if self.forge() != Some(Forge::GitLab) {
             return None;
@@ -115,7 +116,7 @@ impl<'a> WebhookRequest<'a> {
         self.header("x-github-hook-installation-target-type") == Some("integration")
     }
 
-    /// Returns the web page and the ID of the repository that an event from GitHub is about.
+    /// Returns the web URL and ID of the repository in a GitHub event.
     pub fn github_repository(&self) -> Option<(String, Option<u64>)> {
         if self.forge() != Some(Forge::GitHub) {
             return None;
@@ -148,7 +149,7 @@ impl<'a> WebhookRequest<'a> {
         !secret.is_empty() && start_hmac(secret, b"").verify_slice(&shown).is_ok()
     }
 
-    /// Converts the request to events. The error describes what is wrong with the request.
+    /// Parses the webhook request into events. Returns an error message if the request is invalid.
     pub fn meaning(&self) -> Result<WebhookContent, String> {
         let forge = self.forge().ok_or("the headers do not match any supported forge")?;
         if forge == Forge::Git {

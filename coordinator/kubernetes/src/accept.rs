@@ -20,14 +20,16 @@ pub enum ResponseFormat {
 /// The format of a response to `/api` or `/apis`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiscoveryFormat {
-    /// The groups and their versions. The client requests the kinds of each version separately.
+    /// Lists only the API groups and their versions. The client fetches the resource kinds of each
+    /// version separately.
     Plain,
     /// All groups, versions and kinds in one document, in this version of `apidiscovery.k8s.io`
     /// (`v2` or `v2beta1`).
     Aggregated(&'static str),
 }
 
-/// Selects the format of a response with objects. `accept` is the header's value and may be empty.
+/// Negotiates the response format for objects. `accept` is the value of the `Accept` header and may
+/// be empty.
 pub fn objects(accept: &str, include: IncludedObject) -> Result<ResponseFormat, Status> {
     select_format(accept, |parameters| {
         let version = ["v1", "v1beta1"].into_iter().find(|known| *known == parameters.version);
@@ -44,7 +46,8 @@ pub fn objects(accept: &str, include: IncludedObject) -> Result<ResponseFormat, 
     })
 }
 
-/// Selects the format of a discovery response. `accept` is the header's value and may be empty.
+/// Negotiates the format of a discovery response. `accept` is the value of the `Accept` header and
+/// may be empty.
 pub fn discovery(accept: &str) -> Result<DiscoveryFormat, Status> {
     select_format(accept, |parameters| {
         match (parameters.form, parameters.group, parameters.version) {

@@ -21,7 +21,7 @@ const TASK_RUN_SPECS_FIELDS: &FieldNames = &[
     ("stepSpecs", "stepOverrides"),
     ("sidecarSpecs", "sidecarOverrides"),
 ];
-/// Fields of a v1 `taskRunTemplate` that v1beta1 has directly in the `spec` of a PipelineRun.
+/// Fields that are in `taskRunTemplate` in v1, but directly in the PipelineRun's `spec` in v1beta1.
 const TASK_RUN_TEMPLATE_FIELDS: [&str; 2] = ["serviceAccountName", "podTemplate"];
 
 /// Converts a stored object to the API version of `kind`.
@@ -112,7 +112,7 @@ impl Direction {
         }
     }
 
-    /// Renames fields in the settings of a run for single steps and sidecars.
+    /// Renames the version-specific fields in a run's step and sidecar overrides.
     fn convert_overrides(self, spec: &mut Fields) {
         for containers in ["stepSpecs", "stepOverrides", "sidecarSpecs", "sidecarOverrides"] {
             change_list_items(spec, containers, |container| {

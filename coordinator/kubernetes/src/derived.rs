@@ -14,7 +14,7 @@ pub fn list<'a>(object: &'a Value, pointer: &str) -> &'a [Value] {
     object.pointer(pointer).and_then(Value::as_array).map_or(&[], Vec::as_slice)
 }
 
-/// Computes a UID from the hash of `parts`. The same parts always have the same UID.
+/// Derives a deterministic UID by hashing `parts`.
 pub fn uid(parts: &[&str]) -> String {
     let digest = Sha256::digest(parts.join("\0"));
     let mut bytes = [0; 16];

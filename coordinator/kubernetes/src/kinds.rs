@@ -2,7 +2,7 @@
 
 use crate::table::columns::{self, TableColumn};
 
-/// The origin of the objects of a kind.
+/// Where the objects of a resource kind come from: the engine, clients, or on-demand computation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ObjectOrigin {
     /// Runs, which the engine creates and changes.
@@ -28,7 +28,7 @@ pub struct ResourceKind {
     pub kind: &'static str,
     /// Short names that `kubectl` accepts in commands, for example `po`.
     pub short_names: &'static [&'static str],
-    /// Categories that contain the kind. `kubectl get CATEGORY` lists all of their kinds.
+    /// The categories that this kind belongs to, as used by `kubectl get CATEGORY`.
     pub categories: &'static [&'static str],
     /// Whether the objects belong to namespaces.
     pub namespaced: bool,
@@ -38,10 +38,10 @@ pub struct ResourceKind {
     pub subresources: &'static [Subresource],
     /// The columns that `kubectl get` shows.
     pub columns: &'static [TableColumn],
-    /// The origin of the objects.
+    /// Where objects of this kind come from: the engine, clients, or on-demand computation.
     pub home: ObjectOrigin,
-    /// Whether Tenon stores the objects but does not use them. Manifests for Tekton often contain
-    /// such objects, so a client can apply a complete directory.
+    /// Whether Tenon stores objects of this kind but otherwise ignores them. They are accepted so
+    /// that clients can apply whole directories of Tekton manifests, which often contain them.
     pub is_ignored: bool,
 }
 
@@ -50,8 +50,8 @@ pub struct ResourceKind {
 pub struct Subresource {
     /// The last part of the path.
     pub name: &'static str,
-    /// The verbs that the server supports for the subresource. Empty if every request gets an error
-    /// message that names the alternative in Tenon.
+    /// The verbs supported for this subresource. If empty, every request fails with an error that
+    /// suggests an alternative in Tenon.
     pub verbs: &'static [&'static str],
 }
 
@@ -358,7 +358,7 @@ impl ResourceKind {
         }
     }
 
-    /// Whether `kubectl` knows the type of the kind, and therefore sends strategic merge patches.
+    /// Whether this kind is built into `kubectl`, which then sends strategic merge patches for it.
     pub fn is_built_in(&self) -> bool {
         self.group.is_empty() || self.group.ends_with(".k8s.io")
     }
@@ -378,7 +378,7 @@ impl ResourceKind {
         self.subresources.iter().find(|it| it.name == name)
     }
 
-    /// The kind in the version in which its objects are stored. This is also the preferred version.
+    /// Returns this kind in its storage version, which is also the preferred API version.
     pub fn stored_version(&self) -> &'static ResourceKind {
         let stored = ALL.iter().find(|it| it.group == self.group && it.plural == self.plural);
         stored.expect("every kind is found by its own group and plural")

@@ -19,14 +19,14 @@ pub struct ListOptions {
     pub labels: LabelSelector,
     /// Selects objects by their fields.
     pub fields: FieldSelector,
-    /// The minimum version of a list, or the version after which a watch begins. `None` allows any
-    /// version; a watch then begins with the existing objects.
+    /// For a list, the minimum resource version. For a watch, the version to start after. If
+    /// `None`, any version is allowed, and a watch starts by sending the existing objects.
     pub resource_version: Option<ResourceVersion>,
-    /// Whether a list must have exactly the requested version. Only the latest version is
-    /// available.
+    /// Whether a list must match the requested resource version exactly. The server can only serve
+    /// the latest version.
     pub is_exact: bool,
-    /// Whether a watch first sends the existing objects. A bookmark with an annotation marks their
-    /// end.
+    /// Whether a watch starts by sending the existing objects, followed by an annotated bookmark
+    /// event.
     pub send_initial_events: bool,
     /// Whether a watch sends bookmarks, which are events that only contain the current version.
     pub bookmarks: bool,
@@ -197,7 +197,7 @@ pub struct LogOptions {
     pub timestamps: bool,
     /// The maximum age of the lines in seconds.
     pub since_seconds: Option<u64>,
-    /// The earliest time of the lines.
+    /// Only log lines from this time onwards are returned.
     pub since: Option<Timestamp>,
     /// The maximum number of lines, counted from the end.
     pub tail_lines: Option<u64>,

@@ -23,7 +23,7 @@ pub enum ApiResource {
     Objects(ObjectPath),
 }
 
-/// The objects to which a path refers.
+/// The parsed URL path of a Kubernetes object or collection.
 #[derive(Clone, Debug)]
 pub struct ObjectPath {
     pub kind: &'static ResourceKind,

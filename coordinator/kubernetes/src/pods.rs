@@ -116,8 +116,8 @@ fn create_pod(task_run: &Value, status: &Value, attempt: usize) -> Value {
     })
 }
 
-/// The volumes of the task, and one volume for each workspace. The name of a workspace volume is
-/// the value of `$(workspaces.NAME.volume)`.
+/// Returns the Pod's volumes: the task's own volumes plus one per workspace. Workspace volumes are
+/// named as in `$(workspaces.NAME.volume)`.
 fn volumes(task_run: &Value, status: &Value) -> Vec<Value> {
     let mut volumes = list(status, "/taskSpec/volumes").to_vec();
     let mut used = Vec::new();
@@ -134,8 +134,8 @@ fn volumes(task_run: &Value, status: &Value) -> Vec<Value> {
     volumes
 }
 
-/// The phase of the Pod. It is `Running` as soon as a container does not wait anymore, because
-/// clients request output only after that.
+/// Returns the Pod's phase. The phase becomes `Running` as soon as any container stops waiting,
+/// because clients only request logs after that.
 fn phase(status: &Value, containers: &[Value]) -> &'static str {
     let conditions = list(status, "/conditions");
     let succeeded = conditions.iter().find(|it| it["type"] == "Succeeded");
@@ -147,7 +147,7 @@ fn phase(status: &Value, containers: &[Value]) -> &'static str {
     }
 }
 
-/// The entries for `spec` and `status` of each step or sidecar of an attempt.
+/// Returns the container `spec` and `status` for each step or sidecar of an attempt.
 fn containers<'a>(
     status: &'a Value,
     list_name: &'a str,
@@ -186,7 +186,7 @@ fn containers<'a>(
     })
 }
 
-/// The states of all containers of an attempt before an agent has started it.
+/// Returns the container states for an attempt that no agent has started yet.
 fn waiting_states(declarations: &[Value], list_name: &str) -> Vec<Value> {
     let prefix = list_name.trim_end_matches('s');
     let states = declarations.iter().enumerate().map(|(index, container)| {

@@ -63,7 +63,7 @@ impl FieldSelector {
         Ok(FieldSelector(requirements))
     }
 
-    /// Fails if the selector contains a field that objects of `kind` cannot be selected by.
+    /// Fails if the selector uses a field that is not selectable for `kind`.
     pub fn check(&self, kind: &ResourceKind) -> Result<(), Status> {
         let kind_fields: &[&str] = match (kind.group, kind.plural) {
             ("", "pods") => &[
@@ -112,7 +112,7 @@ impl FieldSelector {
         })
     }
 
-    /// The only object name that the selector can match, if it requires a name.
+    /// Returns the object name that the selector requires, if any.
     pub fn name(&self) -> Option<&str> {
         let requirement = self
             .0

@@ -5,8 +5,8 @@ use serde_json::{Map, Value, json};
 
 use crate::kinds::ResourceKind;
 
-/// The outcome of a request without an object. Error messages have the same text as in Kubernetes,
-/// because clients parse them.
+/// A Kubernetes `Status` response, returned when a request fails or has no object to return. Error
+/// messages match Kubernetes' wording, because clients parse them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
     /// The HTTP status code.
@@ -26,8 +26,8 @@ pub struct StatusDetails {
     pub name: String,
     /// The API group of the object.
     pub group: &'static str,
-    /// The plural name of the kind, or its name in singular (such as `PipelineRun`) if the object
-    /// is invalid.
+    /// The plural resource name. For validation errors, this is the kind instead, such as
+    /// `PipelineRun`.
     pub kind: &'static str,
     /// The UID of the object.
     pub uid: String,

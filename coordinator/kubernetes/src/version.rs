@@ -14,7 +14,7 @@ use std::fmt;
 
 use crate::status::Status;
 
-/// Number of resource versions that are reserved for the changes of each Raft log entry.
+/// The number of Kubernetes resource versions reserved for each Raft log entry.
 const VERSIONS_PER_INDEX: u64 = 1024;
 
 /// A resource version. It consists of the index of a Raft log entry, and the position of a change
@@ -23,16 +23,19 @@ const VERSIONS_PER_INDEX: u64 = 1024;
 pub struct ResourceVersion(u64);
 
 impl ResourceVersion {
-    /// The version after all changes of a Raft log entry. Lists and bookmarks have this version.
+    /// Returns the resource version that follows all changes of a Raft log entry. It is used for
+    /// lists and bookmarks.
     pub fn complete(index: u64) -> Self {
         ResourceVersion(
             index.saturating_mul(VERSIONS_PER_INDEX).saturating_add(VERSIONS_PER_INDEX - 1),
         )
     }
 
-    /// The version of a single change. `position` is the number of the change, from 0, among the
-    /// `count` changes of the log entry. The order must be the same on every coordinator. If an
-    /// entry has more than 1024 changes, some of them share a version.
+    /// Returns the resource version of one change within a Raft log entry.
+    ///
+    /// `position` is the change's zero-based index among the entry's `count` changes. This order
+    /// must be the same on every coordinator. If there are more than 1024 changes, some share a
+    /// version.
     pub fn of_change(index: u64, position: usize, count: usize) -> Self {
         if position + 1 >= count {
             return ResourceVersion::complete(index);
@@ -46,8 +49,8 @@ impl ResourceVersion {
         self.0 / VERSIONS_PER_INDEX
     }
 
-    /// The index of the last Raft log entry whose changes a client with this version has seen
-    /// completely. A watch from this version sends all changes after that entry.
+    /// Returns the index of the last Raft log entry that this version fully covers. A watch from
+    /// this version resumes after that entry.
     pub fn seen(self) -> u64 {
         if self.0 % VERSIONS_PER_INDEX == VERSIONS_PER_INDEX - 1 {
             self.index()

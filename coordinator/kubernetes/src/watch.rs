@@ -12,7 +12,7 @@ use crate::version::ResourceVersion;
 /// The type of a watch event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WatchEventType {
-    /// The object was created, or matches the selector as a result of a change.
+    /// The object was created, or has started to match the selector.
     Added,
     /// The object was changed.
     Modified,
@@ -26,7 +26,7 @@ pub enum WatchEventType {
 pub struct WatchEventWriter {
     kind: &'static ResourceKind,
     format: ResponseFormat,
-    /// Whether an event has already contained the column definitions of the table.
+    /// Whether the table's column definitions were already sent in an earlier watch event.
     has_sent_columns: bool,
 }
 
@@ -54,9 +54,11 @@ impl WatchEventWriter {
         json!({"type": name, "object": object})
     }
 
-    /// Creates a bookmark, which tells the client that it has received all changes up to `version`.
-    /// `ends_initial` marks the end of the initial objects. A client that requested the initial
-    /// objects waits for this mark.
+    /// Creates a bookmark event, which tells the client that it has received all changes up to
+    /// `version`.
+    ///
+    /// Set `ends_initial` to mark the end of the initial objects. Clients that requested them wait
+    /// for this marker.
     pub fn bookmark(&mut self, version: ResourceVersion, ends_initial: bool) -> Value {
         let mut metadata = json!({"resourceVersion": version.to_string()});
         if ends_initial {

@@ -18,17 +18,17 @@ use tokio::sync::oneshot::error::TryRecvError;
 use crate::children;
 use crate::local::{FinishedRun, RunHandle, RunSubmitter};
 
-/// Runs that can start other runs, and the runs that they have started.
+/// Tracks parent runs and the child runs that their tasks have started.
 #[derive(Clone, Default)]
 pub(crate) struct ChildRuns(Arc<Mutex<ChildRunsState>>);
 
 #[derive(Default)]
 struct ChildRunsState {
     parents: BTreeMap<RunId, (Submission, RunMaterials)>,
-    /// The runs that tasks have started, by the names of their PipelineRuns.
+    /// The child runs that tasks have started, keyed by PipelineRun name.
     children: BTreeMap<String, StartedRun>,
-    /// Prepared runs by name. If the submission of a run is interrupted, the next attempt submits
-    /// the same run again.
+    /// Prepared child runs, keyed by name. They are kept so that an interrupted submission is
+    /// retried with the same run.
     drafts: BTreeMap<String, PreparedRun>,
 }
 
@@ -43,8 +43,8 @@ impl ChildRuns {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Stores the submission of a new run if its tasks can start other runs, because these use its
-    /// documents.
+    /// Remembers a new run's submission if its tasks can start child runs. The child runs reuse the
+    /// parent's documents.
     pub(crate) fn register_parent(&self, run: &PreparedRun) {
         if children::starts_runs(&run.submission) {
             let parent_data = (run.submission.clone(), run.materials.clone());
@@ -53,7 +53,7 @@ impl ChildRuns {
     }
 }
 
-/// Starts runs for the tasks of other runs in this process.
+/// Starts child runs in this process on behalf of a parent run's tasks.
 pub(crate) struct LocalRuns {
     pub(crate) runner: RunSubmitter,
     pub(crate) child_runs: ChildRuns,

@@ -35,8 +35,8 @@ fn has_run_task(spec: &PipelineSpec) -> bool {
     })
 }
 
-/// Prepares the run of a PipelineRun that a task starts. Returns the submission, and a draft with
-/// which its remaining references can be fetched. The error is a message for users.
+/// Prepares a child run that a task starts. Returns its submission and a draft request for fetching
+/// any unresolved references. On failure, returns a message for users.
 pub fn prepare(
     (parent, materials): (&Submission, &RunMaterials),
     run: &Value,

@@ -12,8 +12,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use tenon_engine::task_cache::CachedResult;
 use tenon_member::{Error, Result};
 
-/// Waits for the lock that is required to create, remove or recover directories. It is released
-/// when the returned file is dropped.
+/// Acquires the global lock for creating, removing or recovering Raft log directories, blocking if
+/// necessary. Dropping the returned file releases the lock.
 pub(crate) fn lock_all(state_dir: &Path) -> Result<File> {
     let local = state_dir.join("local");
     fs::create_dir_all(&local).map_err(Error::io("create", &local))?;
@@ -23,7 +23,7 @@ pub(crate) fn lock_all(state_dir: &Path) -> Result<File> {
     Ok(file)
 }
 
-/// The directory with the Raft log of a `tenon run` process, which this process has locked.
+/// A locked directory that contains the Raft log of one `tenon run` process.
 pub(crate) struct LocalDir {
     state_dir: PathBuf,
     dir: PathBuf,
@@ -71,8 +71,8 @@ impl LocalDir {
         self.dir.join("remembered.json")
     }
 
-    /// Stores the results of cached tasks that this process knew when it started. They are needed
-    /// to apply the Raft log again after a crash.
+    /// Saves the contents of the task cache as of process startup. They are needed to replay the
+    /// Raft log after a crash.
     pub(crate) fn save_cached_tasks(&self, cached_tasks: &[CachedResult]) -> Result<()> {
         if cached_tasks.is_empty() {
             return Ok(());
@@ -87,7 +87,7 @@ impl LocalDir {
         written.map_err(Error::io("write", &path))
     }
 
-    /// Reads the stored results of the cached tasks that a crashed process knew when it started.
+    /// Loads the task cache contents that a crashed process saved at startup.
     pub(crate) fn load_cached_tasks(&self) -> Vec<CachedResult> {
         let json = fs::read(self.cached_tasks_file()).ok();
         json.and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default()

@@ -24,8 +24,8 @@ pub struct EndedRun {
     objects: Vec<Object>,
 }
 
-/// The data from which an agent can restore the environment of a task's attempt, for example to
-/// open a shell in it.
+/// The data an agent needs to recreate the environment of a task attempt, for example to open a
+/// shell in it.
 pub struct AttemptEnvironment {
     /// The task as it was originally sent to the agent.
     pub task: TaskInvocation,
@@ -34,9 +34,10 @@ pub struct AttemptEnvironment {
 }
 
 impl EndedRun {
-    /// Creates the run from its stored data. `stored` are the final objects as JSON, which exist
-    /// only if the run failed. Otherwise, `shown` is used, which contains the same objects as YAML
-    /// without confidential values.
+    /// Reconstructs a finished run from its stored data.
+    ///
+    /// `stored` holds the final objects as JSON, and exists only for failed runs. The fallback,
+    /// `shown`, holds the same objects as YAML with confidential values removed.
     pub fn new(
         original: StoredRunInput,
         stored: Option<&[u8]>,
@@ -49,7 +50,7 @@ impl EndedRun {
         Ok(EndedRun { original, objects })
     }
 
-    /// The names of the run's Secrets, and the file that contained each Secret.
+    /// Maps the name of each of the run's Secrets to the file that defined it.
     pub fn secrets(&self) -> &BTreeMap<String, String> {
         &self.original.secrets
     }
@@ -59,9 +60,10 @@ impl EndedRun {
         &self.objects
     }
 
-    /// Creates the data to restore the environment of an attempt. Attempts are numbered from 1.
-    /// `secrets` are the run's Secrets, and `claims` are the directories of persistent claims by
-    /// `namespace/name`.
+    /// Returns the data needed to recreate an attempt's environment. Attempts are numbered from 1.
+    ///
+    /// `secrets` contains the run's Secrets. `claims` maps each persistent claim's `namespace/name`
+    /// to its directory.
     pub fn attempt(
         &self,
         task_run: &TaskRun,
@@ -156,8 +158,8 @@ fn object_uid(object: &Object) -> Option<String> {
     }
 }
 
-/// Replaces the placeholders in a stored TaskRun with the values of Secrets. Params contain
-/// placeholders if they use the results of other tasks.
+/// Restores the secret values in a stored TaskRun by replacing their placeholders. Placeholders
+/// occur in params that use the results of other tasks.
 fn restore_secrets(task_run: &TaskRun, values: &[String]) -> TaskRun {
     let json = serde_json::to_string(task_run)
         .expect("a Kubernetes object has only string keys, so it is always valid JSON");

@@ -74,8 +74,8 @@ pub async fn first_hello(from_executor: &mut mpsc::Receiver<ExecutorMessage>) ->
     }
 }
 
-/// Runs the session of an executor with the only member of a cluster, until either side is closed.
-/// At first, the session is retried until the coordinator has elected itself as the leader.
+/// Runs an executor's session with the local coordinator until either side closes it. Opening the
+/// session is retried until the coordinator has become the leader.
 pub async fn session(node: mpsc::Sender<ApplyInput>, mut link: ExecutorLink) {
     let Some(hello) = first_hello(&mut link.from_executor).await else { return };
     loop {

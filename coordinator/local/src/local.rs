@@ -64,7 +64,7 @@ pub struct LocalOptions {
     pub state_dir: PathBuf,
     /// The time between SIGTERM and SIGKILL when a step is stopped, in milliseconds.
     pub grace_ms: u64,
-    /// The directories of persistent claims by `namespace/name`.
+    /// Maps each persistent volume claim's `namespace/name` to its directory.
     pub claims: BTreeMap<String, String>,
 }
 
@@ -93,8 +93,7 @@ pub struct RunHandle {
     pub finished: oneshot::Receiver<FinishedRun>,
 }
 
-/// For each active run, the channel through which its outcome is sent to the caller that submitted
-/// it.
+/// Maps each active run to the channel that delivers its outcome to the submitter.
 type OutcomeSenders = Arc<Mutex<BTreeMap<RunId, oneshot::Sender<FinishedRun>>>>;
 
 fn lock(
@@ -119,7 +118,7 @@ pub struct LocalCoordinator {
     progress: broadcast::Sender<Progress>,
     notes: mpsc::UnboundedReceiver<String>,
     recovered: Vec<RunId>,
-    /// Signals each time that a run has ended.
+    /// A watch channel that is notified whenever a run ends.
     ends: watch::Receiver<u64>,
     running: RunningThreads,
     /// The sessions of the agent and of executors.
@@ -128,9 +127,10 @@ pub struct LocalCoordinator {
 }
 
 impl LocalCoordinator {
-    /// Starts a local coordinator, and ends the runs that crashed processes have left behind. Must
-    /// be called inside a tokio runtime, which also runs the sessions of the agent and the
-    /// executors.
+    /// Starts a local coordinator and ends any runs left behind by crashed processes.
+    ///
+    /// Must be called from within a Tokio runtime. The agent and executor sessions are spawned on
+    /// that runtime.
     pub fn open(options: &LocalOptions, link: AgentLink) -> Result<LocalCoordinator> {
         LocalCoordinator::open_for_project(options, link, None)
     }
@@ -243,7 +243,8 @@ impl LocalCoordinator {
         })
     }
 
-    /// The runs of crashed processes that were ended when the coordinator started.
+    /// Returns the runs that crashed processes left unfinished and that this coordinator ended at
+    /// startup.
     pub fn recovered(&self) -> &[RunId] {
         &self.recovered
     }
@@ -311,7 +312,7 @@ impl LocalCoordinator {
         self.notes.recv().await
     }
 
-    /// Returns the next note for the user if there already is one.
+    /// Returns the next note for the user if one is available, without waiting.
     pub fn note_now(&mut self) -> Option<String> {
         self.notes.try_recv().ok()
     }
@@ -387,7 +388,7 @@ fn send_outcome(outcome_senders: &OutcomeSenders, ends: &watch::Sender<u64>, ret
 }
 
 /// Waits for the coordinator's response to a request. Returns `None` if the coordinator has
-/// stopped, even if the request is still in its channel and was never processed.
+/// stopped, even if the request is still queued.
 pub async fn answer_of<T>(
     node: &mpsc::Sender<ApplyInput>,
     answer: oneshot::Receiver<T>,
@@ -399,8 +400,8 @@ pub async fn answer_of<T>(
     }
 }
 
-/// Runs the session of the agent until the coordinator or the agent closes it. At first, the
-/// session is retried until the coordinator has elected itself as the leader.
+/// Runs the agent's session until either side closes it. Opening the session is retried until the
+/// coordinator has become the leader.
 async fn agent_session(users: mpsc::Sender<ApplyInput>, link: AgentLink) {
     let AgentLink { mut from_agent, to_agent } = link;
     let Some(hello) = first_hello(&mut from_agent).await else { return };

@@ -28,8 +28,8 @@ use crate::local;
 /// The error message of runs that were in progress when their process crashed.
 const RECOVERED_MESSAGE: &str = "the tenon process of this run was killed before the run had ended; \
                        its containers and processes were removed";
-/// Maximum number of Raft ticks to wait until the only member has elected itself as the leader. It
-/// usually needs fewer.
+/// Maximum number of Raft ticks to wait for the single-member cluster to elect its leader. It
+/// usually takes fewer.
 const MAX_ELECTION_TICKS: usize = 100;
 
 /// Ends the runs of all crashed processes, and returns their IDs.
@@ -50,7 +50,7 @@ pub(crate) fn recover(state_dir: &Path, store: &Store) -> Result<Vec<RunId>> {
     Ok(recovered)
 }
 
-/// Applies the log of a crashed process again, and ends its active runs.
+/// Replays the Raft log of a crashed process and ends its active runs.
 fn end_runs(dir: &LocalDir, store: &Store) -> Result<Vec<RunId>> {
     let (mut log, view, recovered) = LogWriter::open(&dir.log(), LogOptions::default())?;
     if recovered.is_empty() {

@@ -15,17 +15,17 @@ use tenon_tekton::Object;
 use tenon_tekton::k8s::{ConfigMap, Secret};
 use tenon_tekton::v1::TaskRun;
 
-/// Tekton's label of a TaskRun with the name of the task in the Pipeline.
+/// The Tekton label that holds a TaskRun's task name within its Pipeline.
 const PIPELINE_TASK: &str = "tekton.dev/pipelineTask";
 
-/// The input of a run, which is stored so that the run can be repeated.
+/// The input of a run, stored so that the run can be rerun later.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct StoredRunInput {
     /// The submission of the run.
     pub submission: Submission,
     pub(crate) config_maps: BTreeMap<String, ConfigMap>,
-    /// The names of the run's Secrets, and the file that contained each Secret.
+    /// Maps the name of each of the run's Secrets to the file that defined it.
     pub secrets: BTreeMap<String, String>,
     /// The names of the volume claims that still exist. The files of all other claims were deleted
     /// with the run.
@@ -33,11 +33,11 @@ pub struct StoredRunInput {
     pub claims: BTreeSet<String>,
 }
 
-/// A repeated run that can be submitted.
+/// A rerun that is ready to be submitted.
 pub struct PreparedRerun {
     pub prepared: PreparedRun,
-    /// Tasks that succeeded in the original run, but run again, because their volume was deleted or
-    /// one of their results contains a Secret.
+    /// Tasks that must run again even though they succeeded originally. Either their volume was
+    /// deleted, or one of their results contains a Secret.
     pub not_kept: BTreeSet<String>,
 }
 

@@ -24,14 +24,14 @@ const COMPRESSION_LEVEL: i32 = 3;
 /// A folder of the archive that contains parts of the event log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchiveFolder {
-    /// The name of the folder, which is part of the names of its objects in the object store.
+    /// The folder name, used in the keys of its objects in the object store.
     pub name: String,
-    /// The index after the last event log record in this folder. Records that are also in an
-    /// earlier folder are read from there.
+    /// The exclusive end index of the event log records in this folder. If folders overlap, records
+    /// are read from the earlier folder.
     pub until: u64,
 }
 
-/// Read access to the archived parts of the event log. The calls block.
+/// Blocking read access to the archived parts of the event log.
 pub trait Archive: Send + Sync {
     /// Returns the part with this number from a folder of the archive. If the part is missing or
     /// damaged, returns a description of the error.

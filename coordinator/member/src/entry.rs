@@ -91,9 +91,10 @@ pub fn decode(entry: &[u8]) -> Result<Vec<(RequestId, Command)>, EntryError> {
     decode_with_known(entry, |_| None)
 }
 
-/// Decodes all commands of a log entry, like [`decode`]. The function `known` returns the commands
-/// that this coordinator has proposed itself. They are not decoded again, because decoding JSON
-/// takes much of the time.
+/// Decodes all commands of a log entry, like [`decode`].
+///
+/// The `known` callback supplies commands that this coordinator proposed itself. This avoids the
+/// cost of decoding their JSON again.
 pub fn decode_with_known(
     entry: &[u8],
     mut known: impl FnMut(RequestId) -> Option<Command>,

@@ -48,16 +48,16 @@ pub enum Error {
         /// The reason why the entry cannot be decoded.
         reason: crate::entry::EntryError,
     },
-    /// The events or the state of this coordinator differ from those of the other coordinators, or
-    /// from what this coordinator had stored before. The value describes the difference.
+    /// This coordinator's events or state have diverged from the other coordinators or from its own
+    /// stored data. Contains a description of the difference.
     #[error(
         "this coordinator's data is inconsistent with its own log or with the other coordinators: {0}. It \
          has stopped to protect the cluster. Remove it from the cluster, empty its data directory \
          and add it again. Please report this as a bug"
     )]
     Diverged(String),
-    /// Entries are missing from the Raft log, although this coordinator had confirmed to the leader
-    /// that it has stored them. The value describes them.
+    /// The Raft log is missing entries that this coordinator had already acknowledged to the
+    /// leader. Contains a description of the missing entries.
     #[error(
         "this coordinator has lost entries of the Raft log that it had acknowledged ({0}). Its \
          disk does not store data reliably. Remove the coordinator from the cluster, empty its \

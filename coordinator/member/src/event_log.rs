@@ -27,16 +27,16 @@ use crate::error::{Error, Result};
 use crate::pack::pack;
 use archived::ArchivedRecords;
 
-/// Maximum size in bytes of the latest event log records that are kept in memory, so that readers
-/// rarely need the disk.
+/// Size limit in bytes of the in-memory cache of recent event log records. The cache spares most
+/// readers a disk access.
 const MAX_RECENT_BYTES: usize = 4 << 20;
-/// Size in bytes at which a file of the event log is full and the next one starts. Full files are
-/// not compressed, because step output and documents already are.
+/// The size in bytes at which the event log rolls over to a new segment file. Segments are not
+/// compressed, because step output and documents are compressed already.
 pub const SEGMENT_BYTES: u64 = 32 << 20;
 /// Approximate number of bytes that are read at once while searching for the next event.
 const SCAN_CHUNK_BYTES: usize = 256 << 10;
-/// The first four bytes of a document record, before the kind is added. An event starts with the
-/// length of its header instead, which is always a smaller number.
+/// The four-byte marker at the start of a document record, to which the document kind is added. It
+/// cannot be confused with an event record, which starts with a much smaller header length.
 const DOCUMENT_HEADER: u32 = 0xFFFF_FF00;
 
 /// The kinds of documents that the event log contains for each run.
@@ -92,8 +92,8 @@ pub struct EventLog {
     journal: Journal,
     /// The index that the next record will get.
     next: u64,
-    /// Existing records with their indexes. When commands are applied again after a restart, their
-    /// new records are compared with these.
+    /// Records that are already on disk, with their indexes. When commands are replayed after a
+    /// restart, the records they produce are checked against these.
     existing: VecDeque<(u64, Vec<u8>)>,
     /// The index of the first record that readers can see. Earlier records may still be on the
     /// disk.
@@ -103,8 +103,8 @@ pub struct EventLog {
     visible: watch::Sender<u64>,
 }
 
-/// A handle with which another thread can write the event log to the disk durably, while more
-/// records are appended.
+/// A handle that lets another thread sync the event log to disk while records are still being
+/// appended.
 pub struct EventLogSyncer {
     journal: Journal,
 }
@@ -217,8 +217,8 @@ impl EventLog {
         Ok(index)
     }
 
-    /// Returns the existing record with this index, when a command is applied again after a
-    /// restart. Fails if this record differs from the new one.
+    /// Returns the record already stored at `index` while commands are replayed after a restart.
+    /// Fails if it differs from `new`.
     fn read_existing(&mut self, index: u64, new: &[u8]) -> Result<Vec<u8>> {
         if self.existing.front().is_none_or(|(at, _)| *at != index) {
             self.existing = self.journal.read_range(index, MAX_RECENT_BYTES)?.into();
@@ -244,7 +244,7 @@ impl EventLog {
         self.syncer().sync()
     }
 
-    /// Returns a handle with which another thread can write the log to the disk durably.
+    /// Returns a handle that lets another thread sync the log to disk.
     pub fn syncer(&self) -> EventLogSyncer {
         EventLogSyncer { journal: self.journal.clone() }
     }
@@ -259,15 +259,17 @@ impl EventLog {
         first_visible_index(&self.journal, &self.begin)
     }
 
-    /// Returns the index of the last record on the disk. If records were received from another
-    /// coordinator, the commands that created them may not be applied here yet.
+    /// Returns the index of the last record on disk. This can be ahead of the applied commands if
+    /// records were received from another coordinator.
     pub fn last_index(&self) -> u64 {
         self.journal.last_index()
     }
 
-    /// Adds records that another coordinator has sent, starting with index `first`. Existing
-    /// records are not replaced. If there is a gap before `first`, the other coordinator has
-    /// deleted older records, and they are deleted here too.
+    /// Appends records received from another coordinator, starting at index `first`. Existing
+    /// records are not replaced.
+    ///
+    /// A gap before `first` means that the sender has deleted its older records, so the local ones
+    /// are deleted too.
     pub fn receive(&mut self, first: u64, records: &[bytes::Bytes]) -> Result<()> {
         if first > self.journal.last_index() + 1 {
             self.journal.reset(first)?;
@@ -280,8 +282,8 @@ impl EventLog {
         Ok(())
     }
 
-    /// Continues the log after the state of a Raft snapshot was loaded. `next` is the index of the
-    /// next record according to this state.
+    /// Repositions the event log after a Raft snapshot was installed. `next` is the index of the
+    /// next record according to the snapshot.
     pub fn installed(&mut self, next: u64) {
         self.next = next;
         self.existing.clear();
@@ -299,9 +301,10 @@ impl EventLog {
         self.shelved.set_shelves(shelves);
     }
 
-    /// Ensures that the next record gets at least the index `next`. If the log ends earlier, all
-    /// its records are deleted, because the other coordinators have already deleted the missing
-    /// ones.
+    /// Advances the log so that the next record's index is at least `next`.
+    ///
+    /// If the log ends earlier, all its records are deleted. The gap cannot be filled, because the
+    /// other coordinators have already deleted those records.
     pub fn reach(&mut self, next: u64) -> Result<()> {
         if self.journal.last_index() + 1 < next {
             self.journal.reset(next)?;
@@ -311,7 +314,7 @@ impl EventLog {
 }
 
 impl EventLogSyncer {
-    /// Writes all records that were appended before this call to the disk durably.
+    /// Syncs all previously appended records to disk.
     pub fn sync(&self) -> Result<()> {
         if !bugs::is_on(bugs::Bug::SkipHistorySync) {
             self.journal.sync()?;
@@ -355,9 +358,8 @@ impl EventLogReader {
         self.visible.clone()
     }
 
-    /// Returns the index of the first record that readers can see. It is the same on all
-    /// coordinators that have applied the same commands, even if some still have older records on
-    /// their disks.
+    /// Returns the index of the first record visible to readers. Coordinators that have applied the
+    /// same commands return the same index, even if some still have older records on disk.
     pub fn first_index(&self) -> u64 {
         match self.journal.first_index() <= self.shelved_until() {
             true => self.begin.load(Ordering::Acquire).max(1),
@@ -415,8 +417,10 @@ impl EventLogReader {
         Some(records)
     }
 
-    /// Returns the index of the first record that can contain an event after the sequence number
-    /// `seq`. A chunk of step output has several sequence numbers, of which the last one counts.
+    /// Finds where to resume reading after the event sequence number `seq`, and returns that
+    /// record's index.
+    ///
+    /// A chunk of step output spans several sequence numbers, and is compared by its last one.
     pub fn after(&self, seq: u64) -> Result<u64> {
         let (mut low, mut high) = (self.first_index(), self.visible() + 1);
         // Search only the records on the disk if possible, because the archive is slow.

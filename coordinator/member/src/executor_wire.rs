@@ -19,8 +19,8 @@ const MAX_TEXT_BYTES: (usize, usize) = (128, 4 << 10);
 /// Maximum size in bytes of a log line from an executor. Longer lines are split.
 const MAX_LINE_BYTES: usize = 64 << 10;
 
-/// Returns the time in milliseconds before an executor is called again after this number of
-/// failures.
+/// Returns the delay in milliseconds before retrying an executor call that has failed `failures`
+/// times.
 pub(crate) fn retry_delay_ms(failures: u32) -> u64 {
     Backoff::from_millis(1_000, 300_000).delay_ms(failures).unsigned_abs()
 }
@@ -35,7 +35,7 @@ pub(crate) fn attempt_from_wire(attempt: &proto::Attempt) -> Option<AttemptId> {
     })
 }
 
-/// Creates the message that tells an executor everything that is stored about an attempt.
+/// Converts the stored state of an attempt to the protobuf message that is sent to an executor.
 pub(crate) fn attempt_to_wire(
     attempt: &AttemptId,
     brief: &ExecutorRequest<'_>,
@@ -146,8 +146,8 @@ fn truncate_text(text: &mut String, most: usize) {
     text.truncate(end.unwrap_or(0));
 }
 
-/// Compresses those log lines in an executor's answer that are not stored yet. `known` is the
-/// number of lines that are already stored.
+/// Compresses the new log lines in an executor's response. `known` is the number of lines that are
+/// already stored, which are skipped.
 fn pack_new_lines(output: &proto::Output, known: u64, now: Time) -> Option<OutputChunk> {
     let known_of_these = usize::try_from(known.saturating_sub(output.from)).unwrap_or(usize::MAX);
     let from = output.from.max(known);

@@ -184,7 +184,8 @@ impl From<intake::Error> for Fault {
     }
 }
 
-/// Converts an error in a YAML document, including its position, into a part of the response.
+/// Converts a YAML diagnostic, including its source position, to an error detail for the API
+/// response.
 pub fn detail(found: &Diagnostic) -> Detail {
     Detail {
         file: found.source.name.clone(),

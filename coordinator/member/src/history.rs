@@ -16,15 +16,15 @@ use crate::command::MetadataChanges;
 use crate::error::{Error, Result};
 use crate::masking;
 
-/// Number of bytes at the start of a stored object within which its kind can always be found.
+/// The number of leading bytes of a stored object that is guaranteed to contain its kind.
 const KIND_PREFIX_BYTES: usize = 64;
 
 /// Annotation of a run in which Pipelines-as-Code stores the title of the commit.
 const TITLE_ANNOTATION: &str = "pipelinesascode.tekton.dev/sha-title";
 /// Maximum number of characters of the commit title that are kept in the summary of a run.
 const MAX_TITLE_CHARS: usize = 200;
-/// Annotation in which Tekton Results stores the name of the result that a run belongs to. Names
-/// are shorter than `MAX_RESULT_BYTES`.
+/// The annotation in which Tekton Results records the name of a run's result. The name is shorter
+/// than `MAX_RESULT_BYTES`.
 const RESULT_ANNOTATION: &str = "results.tekton.dev/result";
 const MAX_RESULT_BYTES: usize = 200;
 
@@ -75,7 +75,7 @@ pub fn branch_of(submission: &Submission) -> Option<String> {
     })
 }
 
-/// Updates the metadata of a run's objects with the changes that clients have made later.
+/// Applies clients' metadata edits to a run's objects.
 pub fn change_metadata(objects: &mut [Object], changes: &MetadataChanges) {
     for object in objects {
         let kind = object.kind().to_owned();
@@ -106,8 +106,8 @@ pub fn change_json_metadata(objects: &mut [Value], changes: &MetadataChanges) {
 /// Replaces the placeholders for Secrets in a run's objects with `***`, so that users can see the
 /// objects.
 pub fn shown(objects: Vec<Object>) -> Vec<Object> {
-    /// Masks the placeholders in an object. The object is converted to JSON and back, because all
-    /// strings can be visited in JSON.
+    /// Masks the secret placeholders in an object. The object is round-tripped through JSON, which
+    /// makes it easy to visit every string.
     fn mask_object<T: Serialize + DeserializeOwned>(object: &T) -> T {
         let mut json = serde_json::to_value(object)
             .expect("a Kubernetes object has only string keys, so it is always valid JSON");

@@ -20,25 +20,25 @@ use tenon_tekton::v1::ParamValue;
 
 /// Text that users see instead of a Secret.
 const MASK: &str = "***";
-/// Minimum length in bytes of a secret value that placeholders can refer to by a fixed number.
+/// Minimum length in bytes for a secret value to be assigned a stable placeholder number.
 const MIN_NUMBERED_BYTES: usize = 4;
-/// First character of the placeholder that replaces a secret value in stored text. This and the
-/// last character are private-use characters, which have no meaning in YAML files or program
+/// The opening delimiter of a placeholder, which replaces a secret value in stored text. Both
+/// delimiters are Unicode private-use characters, so they have no meaning in YAML or program
 /// output.
 ///
-/// The text between them is a key: the number of a secret value or of one of its encoded forms, or
-/// a description of the escaped characters in a value.
+/// The key between the delimiters is usually the number of a secret value or of one of its
+/// encodings. It can also describe the escaped characters in a value.
 const PLACEHOLDER_START: char = tenon_engine::task_cache::HIDDEN_SECRET_MARK;
 const PLACEHOLDER_END: char = '\u{F7E1}';
 
 /// The secret values of a run, which must not be stored or shown in plain text.
 #[derive(Clone, Default)]
 pub(crate) struct SecretValues {
-    /// The secret values to which the lowest numbers in placeholders refer. Placeholders are
-    /// stored, so these values and their order must never change.
+    /// The secret values, indexed by placeholder number. Encoded forms use higher numbers.
+    /// Placeholders are persisted, so these values and their order must never change.
     numbered: Vec<String>,
-    /// Finds the secret values in a text, including encoded forms such as Base64. The higher
-    /// numbers in placeholders refer to these forms.
+    /// Finds secret values in text, including encoded forms such as Base64. Encoded forms use the
+    /// placeholder numbers after those in `numbered`.
     masker: Masker,
 }
 
@@ -57,9 +57,9 @@ impl SecretValues {
 
     /// Replaces the secret values in an agent's report with placeholders.
     ///
-    /// The function `is_compared` returns true for values with which the run compares results, for
-    /// example in a `when` expression. These values stay in results, because a placeholder would
-    /// never be equal to them. They are also visible in the definition of the run.
+    /// `is_compared` identifies values that the run compares task results against, for example in a
+    /// `when` expression. These values are left in results, because a placeholder would break the
+    /// comparison. They are already visible in the run's definition.
     pub(crate) fn hide(&self, report: &mut Report, is_compared: impl Fn(&str) -> bool) {
         match report {
             Report::StepEnded { end, .. } => {
@@ -173,8 +173,8 @@ fn placeholder(key: &str) -> String {
     format!("{PLACEHOLDER_START}{key}{PLACEHOLDER_END}")
 }
 
-/// Replaces each placeholder in a text with the result of the function `with` for its key. If the
-/// result is `None`, the placeholder stays.
+/// Replaces each placeholder in `text` with the result of calling `with` on its key. If `with`
+/// returns `None`, the placeholder is left unchanged.
 fn replace_placeholders(text: &str, with: impl Fn(&str) -> Option<String>) -> String {
     let mut replaced = String::with_capacity(text.len());
     let mut rest = text;

@@ -40,7 +40,7 @@ pub struct Metrics {
     pub persist: Histogram<f64>,
     /// Number of commands that this coordinator has proposed for the Raft log.
     pub proposals: Counter<u64>,
-    /// Number of commands that this coordinator has proposed but not applied before their deadline.
+    /// Number of this coordinator's proposals that timed out before they were applied.
     pub proposals_failed: Counter<u64>,
     /// Number of events that were created by applied commands.
     pub events: Counter<u64>,
@@ -48,15 +48,15 @@ pub struct Metrics {
     pub elections: Counter<u64>,
     /// Number of tracing spans that the tracing backend has accepted.
     pub spans: Counter<u64>,
-    /// Number of tracing spans that the backend has rejected, plus the number of event log records
-    /// that were deleted before their spans were sent.
+    /// Number of lost tracing spans. Counts spans that the backend rejected, plus event log records
+    /// deleted before their spans were exported.
     pub spans_lost: Counter<u64>,
     /// Number of failed requests to the tracing backend.
     pub span_failures: Counter<u64>,
     /// Number of log lines that the OpenTelemetry backend has accepted.
     pub lines: Counter<u64>,
-    /// Number of log lines that the OpenTelemetry backend has rejected, plus the number of event
-    /// log records that were deleted before their log lines were sent.
+    /// Number of lost log lines. Counts lines that the OpenTelemetry backend rejected, plus event
+    /// log records deleted before their lines were exported.
     pub lines_lost: Counter<u64>,
     /// Number of failed requests to send log lines to the OpenTelemetry backend.
     pub line_failures: Counter<u64>,
@@ -76,8 +76,8 @@ pub struct Metrics {
     /// The values of all gauges at the latest read.
     gauges: Arc<Mutex<Gauges>>,
     reader: MetricsReader,
-    /// The provider of the data that the metrics reader collects. It must exist as long as the
-    /// reader.
+    /// The meter provider that feeds the metrics reader. It is only held to keep it alive as long
+    /// as the reader.
     _provider: SdkMeterProvider,
 }
 
@@ -118,8 +118,8 @@ impl MetricReader for MetricsReader {
     }
 }
 
-/// Creates a counter and sets it to 0. If it appeared only with its first increase, Prometheus
-/// would miss this increase.
+/// Creates a counter initialised to 0. Without this initial sample, Prometheus would miss the first
+/// increment.
 fn counter(meter: &Meter, name: &'static str, help: &'static str) -> Counter<u64> {
     let counter = meter.u64_counter(name).with_description(help).build();
     counter.add(0, &[]);
@@ -273,8 +273,7 @@ impl Metrics {
         }
     }
 
-    /// Counts a snapshot of the replicated state. `outcome` says what happened to it: `made`,
-    /// `installed` or `failed`.
+    /// Increments the counter of Raft snapshots. `outcome` is `made`, `installed` or `failed`.
     pub fn snapshot(&self, outcome: &'static str) {
         self.snapshots.add(1, &[outcome_label(outcome)]);
     }

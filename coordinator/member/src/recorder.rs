@@ -16,8 +16,8 @@ use crate::error::{Error, Result};
 use crate::event_log::{DocumentKind, EventLog, EventLogSyncer};
 use crate::history;
 
-/// The storage for the events and documents of runs. The methods return the index of the new record
-/// in the event log, or 0 if there is no event log.
+/// Stores the events and documents of runs. Methods that store a record return its index in the
+/// event log, or 0 if there is no event log.
 pub enum Recorder {
     /// One event log that contains all runs of a cluster.
     Log(EventLog),
@@ -77,8 +77,8 @@ impl Recorder {
         }
     }
 
-    /// Stores new results of cached tasks, so that later processes of `tenon run` can use them. In
-    /// a cluster, these results are part of the replicated state instead.
+    /// Saves new task cache entries for later `tenon run` invocations. A cluster keeps these
+    /// entries in its replicated state instead.
     pub(crate) fn remember<'a>(&self, known: impl Iterator<Item = &'a CachedResult>, now: Time) {
         let Recorder::Directories(runs) = self else { return };
         let is_new = |known: &&CachedResult| runs.since.is_some_and(|since| known.used >= since);
@@ -104,8 +104,7 @@ impl Recorder {
         }
     }
 
-    /// Returns a handle that writes all events to the disk durably. `None` if this is not
-    /// necessary.
+    /// Returns a handle that syncs the stored events to disk, or `None` if no sync is needed.
     pub(crate) fn syncer(&self) -> Option<EventLogSyncer> {
         match self {
             Recorder::Log(log) => Some(log.syncer()),
@@ -149,8 +148,8 @@ pub struct RunDirectories {
     store: Store,
     writers: BTreeMap<RunId, RunWriter>,
     touched: Vec<RunId>,
-    /// True if a previous process has crashed. The events of its runs are then continued, and
-    /// events that are already stored are skipped.
+    /// Whether the runs of a crashed process are being recovered. If so, new events are appended to
+    /// the existing ones, and events that are already stored are skipped.
     resume: bool,
     /// All runs for which this process has stored events.
     written: Vec<RunId>,

@@ -42,8 +42,10 @@ impl Location {
     }
 }
 
-/// Translates the CI files of a project. Returns `None` if they have no job that runs by default.
-/// GitLab's file is only used if the workflows of GitHub Actions have no such job.
+/// Translates the CI files of a project into a pipeline. Returns `None` if no job runs by default.
+///
+/// GitHub Actions workflows take precedence. The GitLab file is only used if they have no job that
+/// runs by default.
 pub fn import_project(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Pipeline> {
     let is_workflow = |path: &&str| {
         let is_yaml = path.ends_with(".yml") || path.ends_with(".yaml");
@@ -100,8 +102,8 @@ pub fn import_files(
     Ok(pipeline)
 }
 
-/// Returns the jobs of a file, each after the jobs that it depends on. `is_selected` is true if the
-/// user has named the file.
+/// Translates the jobs of a CI file and returns them in dependency order. `is_selected` is true if
+/// the user selected the file explicitly.
 fn translate_file(
     project: &Project<'_>,
     file: &str,

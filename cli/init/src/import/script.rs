@@ -13,7 +13,7 @@ use crate::toolchain::{
 
 /// The directory in which a job runs. It is not shared with other tasks.
 pub const PROJECT_DIRECTORY: &str = "/workspace/project";
-/// The directory in the project through which tasks pass artifacts to each other.
+/// The project subdirectory that tasks use to exchange artifacts.
 const ARTIFACTS_DIRECTORY: &str = ".tenon-artifacts";
 /// The official images that contain Bash, except for their Alpine variants.
 const IMAGES_WITH_BASH: &str =
@@ -21,7 +21,8 @@ const IMAGES_WITH_BASH: &str =
 /// The prefixes of the variables that CI systems define.
 const PREDEFINED_PREFIXES: [&str; 4] = ["GITHUB_", "RUNNER_", "CI_", "GITLAB_"];
 
-/// Shell words for the variables that CI systems define, if they have a meaning on any machine.
+/// Local substitutes for predefined CI variables such as `GITHUB_SHA`. Each entry maps variable
+/// names to a shell expression. Only variables that are meaningful on any machine are listed.
 const PREDEFINED_VARIABLES: [(&[&str], &str); 9] = [
     (&["GITHUB_WORKSPACE", "CI_PROJECT_DIR"], PROJECT_DIRECTORY),
     (&["GITHUB_SHA", "CI_COMMIT_SHA"], "$(git rev-parse HEAD 2>/dev/null || echo unknown)"),
@@ -34,7 +35,8 @@ const PREDEFINED_VARIABLES: [(&[&str], &str); 9] = [
     (&["RUNNER_OS"], "Linux"),
 ];
 
-/// Shell functions, each with its name. A script contains those that it calls.
+/// Helper shell functions as `(name, definition)` pairs. A generated script includes only the
+/// helpers it calls.
 const FUNCTIONS: [(&str, &str); 6] = [
     (
         "sudo",
@@ -52,11 +54,14 @@ const FUNCTIONS: [(&str, &str); 6] = [
 pub struct JobScript {
     pub task: Task,
     pub params: Params,
-    /// The image that the job names itself. Nothing is installed in such an image.
+    /// The container image that the CI job specifies explicitly. No additional tools are installed
+    /// in it.
     pub own_image: Option<String>,
-    /// The languages that the job sets up, each with its image. The first one selects the image.
+    /// The languages that the job sets up, as `(language, image)` pairs. The first entry determines
+    /// the task's image.
     pub toolchains: Vec<(Language, String)>,
-    /// The directory for the copy of the project, or `None` if the job needs no copy.
+    /// The directory to copy the project into, or `None` if the job does not need the project's
+    /// files.
     pub checkout: Option<String>,
     pub lines: Vec<String>,
 }
@@ -66,7 +71,7 @@ impl JobScript {
         self.lines.push(line.into());
     }
 
-    /// Returns a text with the values of the params in place of their references.
+    /// Substitutes param values for the param references in `text`.
     pub fn resolve(&self, text: &str) -> String {
         let replace = |text: String, (name, value): (&String, &String)| {
             text.replace(&param_reference(name), value)
@@ -154,7 +159,7 @@ impl JobScript {
         }
     }
 
-    /// Returns commands that set the predefined variables which the script reads.
+    /// Returns shell commands that define the predefined CI variables used by the script.
     fn predefined_variables(
         &self,
         script: &str,
@@ -181,7 +186,8 @@ impl JobScript {
         commands
     }
 
-    /// Returns commands that install what a hosted runner has, and what an official image lacks.
+    /// Returns shell commands that install tools which hosted CI runners provide but the official
+    /// image lacks.
     fn prepare_image(&mut self, image: &str, languages: &[Language], script: &str) -> Vec<String> {
         let mut commands = Vec::new();
         if shell::runs(script, &["apt", "apt-get"]) {

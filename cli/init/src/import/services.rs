@@ -3,7 +3,7 @@
 use crate::pipeline::{Probe, Sidecar, Task, reserve_name, to_name};
 use crate::shell;
 
-/// Words in the names of common service images, each with the port on which the service listens.
+/// The default ports of common services, keyed by a word in the service's image name.
 const DEFAULT_PORTS: [(&str, u16); 10] = [
     ("postgres", 5432),
     ("postgis", 5432),
@@ -17,8 +17,8 @@ const DEFAULT_PORTS: [(&str, u16); 10] = [
     ("elasticsearch", 9200),
 ];
 
-/// Adds a sidecar to a task. Without a probe of its own, a known service is ready as soon as its
-/// port is open.
+/// Adds a sidecar to a task. If a well-known service has no readiness probe, it is considered ready
+/// once its port is open.
 pub fn add_sidecar(task: &mut Task, mut sidecar: Sidecar) {
     let mut names = task.sidecars.iter().map(|other| other.name.clone()).collect();
     sidecar.name = reserve_name(&to_name(&sidecar.name, "service"), &mut names);

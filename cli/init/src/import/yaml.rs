@@ -16,14 +16,16 @@ use crate::project::Project;
 const MAX_FILE_SIZE: usize = 1 << 20;
 /// Maximum nesting depth of a tree.
 pub const MAX_DEPTH: usize = 64;
-/// Maximum total [`Node::size`] of the copies that aliases or references create.
+/// Limit on the total [`Node::size`] of the nodes copied while expanding YAML aliases and
+/// references.
 pub const MAX_COPIED_SIZE: usize = 32 << 20;
-/// The code of all errors that prevent the translation of a whole file.
+/// The error code reported when a whole CI file cannot be translated.
 pub const INVALID_FILE: &str = "init/invalid-file";
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Node {
-    /// The position of the value, or of its key if the value is in a mapping.
+    /// The source location of this value. For a value in a mapping, this is the location of its
+    /// key.
     pub location: Location,
     pub value: Value,
 }
@@ -49,7 +51,7 @@ impl Node {
         (node.value != Value::Null).then_some(node)
     }
 
-    /// Returns whether this is a mapping that has the key, even with the value null.
+    /// Returns whether this node is a mapping that contains `key`, even if its value is null.
     pub fn has(&self, key: &str) -> bool {
         self.entries().iter().any(|(name, _)| name == key)
     }
@@ -87,7 +89,7 @@ impl Node {
         }
     }
 
-    /// Returns the items of the list at a key, with the items of nested lists in their place.
+    /// Returns the items of the list under `key`, flattening nested lists.
     pub fn items_of(&self, key: &str) -> Vec<&Node> {
         let mut items = Vec::new();
         let mut pending: Vec<&Node> = self.get(key).into_iter().collect();
@@ -125,7 +127,8 @@ impl Node {
     }
 }
 
-/// Reads a CI file, and returns the mapping in its last document. GitLab permits a header document.
+/// Reads a CI file and returns its top-level mapping. Only the last YAML document is used, because
+/// GitLab allows a header document before it.
 pub fn read(project: &Project<'_>, file: &str) -> Result<Node, Note> {
     let start = Location::start_of(file);
     let invalid = |message: String| start.note(INVALID_FILE, message);
@@ -160,7 +163,7 @@ struct TreeBuilder {
     root: Option<Node>,
 }
 
-/// A list or mapping whose end the parser has not reached yet.
+/// A YAML list or mapping that is still being parsed.
 struct OpenCollection {
     location: Location,
     anchor: usize,
@@ -232,8 +235,8 @@ impl TreeBuilder {
     }
 }
 
-/// Creates a mapping from alternating keys and values. A repeated key replaces the earlier one, and
-/// the merge key `<<` adds the entries that the mapping does not have itself.
+/// Builds a mapping from alternating keys and values. If a key occurs twice, the last value wins.
+/// Entries from the merge key `<<` never override explicit entries.
 fn create_map(children: Vec<Node>) -> Value {
     let (mut entries, mut merged) = (Vec::<(String, Node)>::new(), Vec::new());
     let mut indexes = HashMap::new();

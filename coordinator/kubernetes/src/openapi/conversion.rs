@@ -7,8 +7,8 @@ pub const REFERENCE_PREFIX: &str = "#/components/schemas/";
 /// Keys of a schema whose values are the same in JSON Schema and in OpenAPI 3.0.
 const COMMON_KEYS: [&str; 2] = ["description", "pattern"];
 
-/// Converts a JSON schema to an OpenAPI schema, in which a field has one type and cannot be `null`.
-/// Keys that describe which fields must occur together are omitted.
+/// Converts a JSON Schema to an OpenAPI schema. In the result, each field has a single type and is
+/// not nullable. Constraints on which fields must occur together are dropped.
 pub fn to_openapi(schema: Value) -> Value {
     let Value::Object(mut fields) = schema else { return any_value() };
     let mut converted = Map::new();

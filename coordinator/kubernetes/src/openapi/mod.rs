@@ -14,16 +14,16 @@ use tenon_tekton::load::definitions;
 use crate::kinds::{ALL, ResourceKind};
 use conversion::{REFERENCE_PREFIX, to_openapi};
 
-/// The content type of `/openapi/v2`. The body of that response is empty, which tells the client
-/// not to validate objects before sending them.
+/// The content type of the `/openapi/v2` response. Its body is empty, which disables client-side
+/// validation.
 pub const V2_CONTENT_TYPE: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
 
-/// Descriptions of kinds and fields for `kubectl explain`, and fields that the types of the loader
-/// do not contain. The first line of the file explains its format.
+/// Descriptions of kinds and fields for `kubectl explain`. The file also declares fields that the
+/// YAML loader's types lack. Its first line explains the format.
 const FIELDS: &str = include_str!("fields.txt");
 
-/// The schemas of all kinds by name. The names of v1beta1 schemas have the prefix `v1beta1.` if the
-/// kind also exists in v1.
+/// The schemas of all kinds, by name. If a kind exists in both versions, its v1beta1 schema name
+/// has the prefix `v1beta1.`.
 static SCHEMAS: LazyLock<Map<String, Value>> = LazyLock::new(|| {
     let known = definitions().into_iter();
     let mut schemas: Map<String, Value> =
@@ -39,7 +39,7 @@ static SCHEMAS: LazyLock<Map<String, Value>> = LazyLock::new(|| {
     schemas
 });
 
-/// Creates the schema of a kind that the loader does not know.
+/// Creates the schema for a kind that the YAML loader has no type for.
 fn schema_with_metadata(kind: &ResourceKind) -> Value {
     let description = match kind.is_ignored {
         true => "Tenon stores objects of this kind, but they have no effect.",
@@ -59,8 +59,8 @@ fn schema_with_metadata(kind: &ResourceKind) -> Value {
     })
 }
 
-/// Describes a kind or a field, and adds the field if it does not exist. `field` has the format of
-/// `fields.txt`, for example `Pod.spec.containers[].name string`.
+/// Sets the description of a kind or field in `schemas`, adding the field if it is missing. `field`
+/// uses the format of `fields.txt`, such as `Pod.spec.containers[].name string`.
 fn describe(schemas: &mut Map<String, Value>, field: &str, description: &str) {
     let (path, r#type) = field.split_once(' ').unwrap_or((field, "object"));
     let (kind, path) = path.split_once('.').unwrap_or((path, ""));
@@ -142,8 +142,8 @@ fn document_path(kind: &ResourceKind) -> String {
     format!("{root}/{}", kind.api_version())
 }
 
-/// Describes an operation. `kubectl` reads from its parameters that the server validates fields and
-/// supports dry runs.
+/// Builds the OpenAPI description of an operation. Its parameters tell `kubectl` that the server
+/// supports field validation and dry runs.
 fn operation(action: &str, identity: &Value) -> Value {
     let parameter = |name: &str| json!({"name": name, "in": "query", "schema": {"type": "string"}});
     json!({
@@ -154,7 +154,7 @@ fn operation(action: &str, identity: &Value) -> Value {
     })
 }
 
-/// Returns the schema of a kind, and adds all schemas that it refers to to `schemas`.
+/// Returns the schema of a kind. Every schema it references is added to `schemas`.
 fn collect_schemas(name: &str, schemas: &mut Map<String, Value>) -> Value {
     let Some(schema) = SCHEMAS.get(name) else { return json!({"type": "object"}) };
     let mut missing = vec![schema];

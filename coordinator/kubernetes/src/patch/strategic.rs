@@ -5,8 +5,8 @@ use serde_json::{Map, Value};
 
 use crate::status::Status;
 
-/// Lists that are merged item by item, each with the field that identifies an item. The field is
-/// empty for lists of strings.
+/// The lists that a strategic merge patch merges item by item, as `(list name, merge key)` pairs.
+/// The merge key is empty for lists of strings.
 const MERGED_LISTS: [(&str, &str); 4] = [
     ("ownerReferences", "uid"),
     ("finalizers", ""),

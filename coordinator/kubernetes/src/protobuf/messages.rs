@@ -30,7 +30,7 @@ fn base64_map(map: BTreeMap<String, Vec<u8>>) -> Value {
     entries.collect::<Map<_, _>>().into()
 }
 
-/// The outer message of every body, which contains the object in `raw`.
+/// The protobuf envelope around every request body. The `raw` field contains the encoded object.
 #[derive(Message)]
 pub struct Envelope {
     #[prost(message, optional, tag = "1")]

@@ -20,7 +20,7 @@ use messages::{
 /// The media type of Kubernetes' protobuf format.
 pub const CONTENT_TYPE: &str = "application/vnd.kubernetes.protobuf";
 
-/// The first bytes of every body.
+/// The magic bytes at the start of every Kubernetes protobuf body.
 const MAGIC: &[u8] = b"k8s\0";
 
 /// Converts a protobuf body to the equivalent JSON object.

@@ -115,7 +115,8 @@ fn count(object: &Value, pointer: &str) -> usize {
     object.pointer(pointer).and_then(Value::as_object).map_or(0, serde_json::Map::len)
 }
 
-/// The age of the time at a JSON pointer, or null if there is no time.
+/// Returns the time elapsed since the timestamp at a JSON pointer, or null if there is no
+/// timestamp.
 fn time_since(object: &Value, pointer: &str, now: Timestamp) -> Value {
     match text(object, pointer) {
         "" => Value::Null,
@@ -123,7 +124,7 @@ fn time_since(object: &Value, pointer: &str, now: Timestamp) -> Value {
     }
 }
 
-/// A field of the condition `Succeeded`.
+/// Returns a field of the run's `Succeeded` condition.
 fn succeeded(run: &Value, field: &str) -> Value {
     let mut conditions = list(run, "/status/conditions").iter();
     let condition = conditions.find(|it| it["type"] == "Succeeded");

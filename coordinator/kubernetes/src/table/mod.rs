@@ -14,19 +14,19 @@ use crate::status::Status;
 pub struct TableFormat {
     /// The API version of `meta.k8s.io`: `v1` or `v1beta1`.
     pub version: &'static str,
-    /// The part of each object that its row contains.
+    /// How much of each object to include in its table row.
     pub include: IncludedObject,
 }
 
-/// The part of an object that its table row contains.
+/// How much of an object to include in its table row.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum IncludedObject {
     /// The rows of the table contain only their cells, and no objects.
     None,
-    /// The columns and the metadata.
+    /// Each row contains its cells and the object's metadata.
     #[default]
     Metadata,
-    /// The columns and the complete object.
+    /// Each row contains its cells and the complete object.
     Object,
 }
 

@@ -13,13 +13,12 @@ use crate::kinds::ResourceKind;
 use crate::options::FieldValidation;
 use crate::status::Status;
 
-/// Maximum number of attempts to load an object. Each attempt finds up to 100 unknown fields, which
-/// are removed before the next attempt. An object with more unknown fields probably has the wrong
-/// kind.
+/// Maximum number of passes for decoding an object. Each pass finds and removes up to 100 unknown
+/// fields. An object with even more unknown fields probably has the wrong kind.
 const MAX_LOAD_ATTEMPTS: usize = 5;
 
-/// Decodes an object, converts it to the stored version, sets default values and validates it.
-/// Objects of kinds that the loader does not know only get the stored version.
+/// Decodes an object, converts it to the storage version, applies defaults and validates it. Kinds
+/// unknown to the YAML loader are only converted.
 pub fn admit(
     kind: &ResourceKind,
     mut object: Value,
@@ -73,8 +72,8 @@ pub fn admit(
     Err(decoding_error(kind, "too many unknown fields"))
 }
 
-/// Returns the `spec` of a run in the stored version with all default values. If the object cannot
-/// be decoded, its `spec` is returned unchanged.
+/// Returns a run's `spec`, converted to the storage version and with defaults applied. If the run
+/// cannot be decoded, its `spec` is returned unchanged.
 pub fn spec_with_defaults(run: &Value, flags: &FeatureFlags) -> Value {
     let mut object = run.clone();
     if let Some(fields) = object.as_object_mut() {

@@ -29,8 +29,8 @@ pub struct NewObjectValues {
     pub random: [u8; 16],
 }
 
-/// A validated object that can be stored. Objects of Tekton's kinds have the stored version and all
-/// default values. The object has no `resourceVersion`.
+/// A validated object that is ready to be stored. It has no `resourceVersion` yet. Tekton objects
+/// are converted to the storage version and have their defaults applied.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ValidatedObject {
     pub object: Value,
@@ -49,8 +49,8 @@ const SERVER_FIELDS: [&str; 7] = [
     "managedFields",
 ];
 
-/// Prepares a new object for storing. If its name was generated and already exists, the caller
-/// should retry with other random bytes, up to 8 times.
+/// Prepares a new object for storage. If a generated name collides with an existing one, the caller
+/// should retry with new random bytes, up to 8 times.
 pub fn create(
     at: &ObjectPath,
     body: Value,
@@ -92,9 +92,10 @@ pub fn create(
     Ok(ValidatedObject { object, warnings })
 }
 
-/// Prepares the new version of an existing object. `body` comes from a PUT request or is the result
-/// of a patch. `stored` is the existing object in the stored version, with its `resourceVersion`.
-/// The status does not change.
+/// Prepares an update of an existing object, leaving its status unchanged.
+///
+/// `body` is the body of a PUT request or the result of a patch. `stored` is the current object in
+/// the storage version, including its `resourceVersion`.
 pub fn update(
     at: &ObjectPath,
     stored: &Value,
@@ -244,7 +245,8 @@ fn admit_and_check(
     Ok(written)
 }
 
-/// For a kind whose objects Tenon ignores, explains what to use instead or what applies anyway.
+/// Returns advice for users who create an object of a kind that Tenon ignores, such as which
+/// feature to use instead.
 fn ignored(kind: &ResourceKind) -> &'static str {
     match kind.group {
         "rbac.authorization.k8s.io" => "the role of an API token determines its permissions",
@@ -256,8 +258,8 @@ fn ignored(kind: &ResourceKind) -> &'static str {
     }
 }
 
-/// Fails if a new Secret is a copy of one that the server has returned without its values. Returns
-/// a warning for any other Secret with empty values.
+/// Rejects a new Secret that was copied from a server response in which the values were redacted.
+/// Any other Secret with empty values only produces a warning.
 fn check_secret_values(kind: &ResourceKind, body: &Value) -> Result<Option<String>, Status> {
     let values = body["data"].as_object().filter(|_| kind.kind == "Secret");
     let is_missing = |(key, value): &(&String, &Value)| {
@@ -284,7 +286,7 @@ fn check_secret_values(kind: &ResourceKind, body: &Value) -> Result<Option<Strin
     )))
 }
 
-/// Moves the texts in `stringData`, a write-only field, to `data`, where values are encoded in
+/// Moves a Secret's values from the write-only `stringData` field to `data`, encoding them as
 /// Base64.
 fn encode_string_data(secret: &mut Value) {
     let Some(fields) = secret.as_object_mut() else { return };
@@ -338,7 +340,7 @@ fn check_immutable(
     if causes.is_empty() { Ok(()) } else { Err(Status::invalid(kind, name, causes)) }
 }
 
-/// Whether two versions of a run differ in a part of the metadata that clients can change.
+/// Returns whether the client-editable metadata differs between two versions of a run.
 fn has_changed_metadata(old: &Value, new: &Value) -> bool {
     ["labels", "annotations"].iter().any(|field| old["metadata"][field] != new["metadata"][field])
 }

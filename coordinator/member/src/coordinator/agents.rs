@@ -85,8 +85,11 @@ impl Coordinator {
         }
     }
 
-    /// Confirms a session to the agent, which can then get work. At this point, all coordinators
-    /// know the agent, and this coordinator was still the leader after the agent had connected.
+    /// Sends the welcome message that confirms an agent's session, after which the agent can
+    /// receive work.
+    ///
+    /// By this point, the agent's registration is replicated, and this coordinator's leadership has
+    /// been confirmed since the agent connected.
     pub(super) fn welcome_agent(&mut self, session: SessionId) -> Result<()> {
         let Some((hello, terms)) = self.duties.unwelcomed_agent(session) else { return Ok(()) };
         let hello = hello.clone();
@@ -144,8 +147,8 @@ impl Coordinator {
         self.duties.executors.detach(session, self.steady);
     }
 
-    /// Answers agents after a majority has confirmed that this coordinator was still the leader
-    /// when their messages arrived.
+    /// Replies to waiting agents once a majority has confirmed this coordinator's leadership as of
+    /// the arrival of their messages.
     pub(super) fn answer_confirmed_agents(&mut self, agents: WaitingAgents) -> Result<()> {
         for session in agents.hellos {
             let Some((hello, _)) = self.duties.unwelcomed_agent(session) else { continue };
@@ -205,8 +208,8 @@ impl Coordinator {
         }
     }
 
-    /// Starts the leases of all agents when this coordinator becomes the leader. Every agent that
-    /// is not known to be lost may be executing steps.
+    /// Starts a lease for every agent when this coordinator becomes the leader. Any agent not known
+    /// to be lost may still be running steps.
     pub(super) fn start_leases(&mut self) {
         let least = self.options.leases.lease_ms;
         let agents = self.replica.meta().agents.iter().filter(|(_, agent)| agent.is_up());
@@ -214,7 +217,7 @@ impl Coordinator {
         self.leases.restart_all(agents, self.steady);
     }
 
-    /// Declares those agents lost that have been silent for longer than their lease and the safety
+    /// Declares an agent lost if it has been silent for longer than its lease plus the safety
     /// margin.
     fn declare_silent_agents_lost(&mut self) {
         let duties = &self.duties;
@@ -233,11 +236,11 @@ impl Coordinator {
         }
     }
 
-    /// Handles an agent's message that it is shutting down and that none of its steps are running.
+    /// Handles an agent's announcement that it is shutting down with no steps running.
     ///
-    /// The agent is declared lost immediately, without waiting for its lease. It gets a
-    /// confirmation when all coordinators know this, and no other messages. If the agent starts
-    /// again, it is therefore always registered after its shutdown.
+    /// The agent is declared lost immediately, without waiting for its lease to expire. It then
+    /// receives only one more message: a confirmation once the loss is replicated. This ensures
+    /// that a restarted agent is always registered after its shutdown.
     fn process_agent_shutdown(&mut self, session: SessionId, agent: String, incarnation: String) {
         if self.duties.unwelcomed_agent(session).is_some() {
             return;
@@ -255,7 +258,8 @@ impl Coordinator {
         self.propose(lost, OwnProposal::Goodbye(session, agent));
     }
 
-    /// Returns true if another run may still use the storage claims of this run, which has ended.
+    /// Returns true if a finished run's storage claims must be kept because another run may still
+    /// use them.
     pub(super) fn must_keep_claims(&self, run: RunId) -> Result<bool> {
         let Some(record) = self.replica.index().get(run)? else { return Ok(false) };
         let clock = self.age_clock()?;
@@ -400,7 +404,7 @@ impl Coordinator {
     }
 }
 
-/// Returns the attempts that an agent is still executing, according to its first message.
+/// Returns the attempts that an agent reports as still running in its hello message.
 fn running_attempts(hello: &Hello) -> Vec<AttemptId> {
     let running = hello.running.iter();
     running.filter_map(|attempt| wire::attempt_from_wire(Some(attempt.clone())).ok()).collect()

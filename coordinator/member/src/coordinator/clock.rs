@@ -11,20 +11,19 @@ use tenon_journal::bugs::{self, Bug};
 
 use super::Clocks;
 
-/// Maximum difference in milliseconds at which the clocks of two coordinators are considered equal.
+/// The tolerance in milliseconds within which two coordinators' clocks are considered to agree.
 pub const CLOCK_TOLERANCE_MS: i64 = 10_000;
 
-/// Time in milliseconds for which a wall clock must stay ahead after a jump before a coordinator
-/// accepts the new time. In the meantime, the clock is compared with those of the other
-/// coordinators at least once.
+/// How long a forward jump of the wall clock must persist before the new time is accepted, in
+/// milliseconds. This allows for at least one comparison with the other coordinators' clocks.
 const JUMP_CONFIRMATION_MS: u64 = 15_000;
 
-/// Maximum time in milliseconds between two commands in the log. An idle leader then proposes a
-/// command, so that the time of the latest command always shows when the cluster was last working.
+/// The interval in milliseconds at which an idle leader proposes a command. This ensures that the
+/// latest command's timestamp shows when the cluster was last running.
 pub(super) const IDLE_TICK_MS: i64 = 10 * 60 * 1000;
 
-/// If the latest command is older than this number of milliseconds, the cluster was not working in
-/// the meantime, or a clock has jumped.
+/// The longest expected gap between two commands, in milliseconds. A longer gap means that the
+/// cluster was down or a clock jumped.
 pub(super) const MAX_SILENCE_MS: i64 = 2 * IDLE_TICK_MS;
 
 /// The result of comparing the wall clock of this coordinator with those of the other coordinators.
@@ -36,16 +35,16 @@ pub enum ClockComparison {
     Undecided,
     /// This coordinator's clock agrees with the clocks of a majority.
     Agrees,
-    /// The clocks of a majority agree with each other, but not with the clock of this coordinator.
-    /// The value is the difference in milliseconds, which is positive if the majority's time is
-    /// later.
+    /// A majority of the coordinators agrees on a different time than this one. Contains the offset
+    /// in milliseconds, which is positive if the majority is ahead.
     Differs(i64),
 }
 
 impl ClockComparison {
-    /// Compares the clock of this coordinator with those of the others. `members` is the number of
-    /// coordinators in the cluster. `others` contains the difference to each clock that could be
-    /// read, in milliseconds. It is positive for clocks that are ahead of this one.
+    /// Compares this coordinator's clock with the other coordinators' clocks.
+    ///
+    /// `members` is the cluster size. `others` contains the offset in milliseconds of each clock
+    /// that could be read. A positive offset means that the other clock is ahead.
     pub fn of(members: usize, others: &[i64]) -> ClockComparison {
         let mut clocks: Vec<i64> = others.iter().copied().chain([0]).collect();
         clocks.sort_unstable();
@@ -65,11 +64,10 @@ impl ClockComparison {
     }
 }
 
-/// The clock that determines the cluster time on this coordinator. If the wall clock jumps, the
-/// cluster time does not.
+/// This coordinator's source of cluster time, which is shielded from jumps of the wall clock.
 #[derive(Default)]
 pub(super) struct ClusterClock {
-    /// The cluster time at the last call of `read`, and the monotonic time of this call.
+    /// The result of the last `read` call, paired with the monotonic time of that call.
     latest: Option<(Time, u64)>,
     /// The time of the latest applied command, and the monotonic time at which this command was
     /// first seen.
@@ -91,8 +89,8 @@ impl ClusterClock {
         self.comparison
     }
 
-    /// Returns the current cluster time. `newest` is the time of the latest applied command. The
-    /// result is never earlier, even if the wall clock is.
+    /// Returns the current cluster time. The result is never earlier than `newest`, the timestamp
+    /// of the latest applied command, even if the wall clock is behind.
     pub(super) fn read(&mut self, clocks: Clocks, newest: Time) -> Time {
         let steady = clocks.steady;
         if newest != self.newest.0 {
@@ -123,18 +121,18 @@ impl ClusterClock {
         time
     }
 
-    /// Returns the time of the latest command, `newest`, plus the time that has passed since this
-    /// command was first seen.
+    /// Estimates the current time by adding the elapsed monotonic time to `newest`, the timestamp
+    /// of the latest command.
     pub(super) fn expected_time(&self, newest: Time, steady: u64) -> Time {
         let then = if newest == self.newest.0 { self.newest.1 } else { steady };
         newest.plus_millis(millis_since(then, steady))
     }
 
-    /// Accepts the time of a wall clock that has jumped forward, and returns it. Only the leader
-    /// calls this method, because it must record the skipped time.
+    /// Adopts the wall clock's time after a forward jump and returns it. Only the leader calls
+    /// this, because it must record the skipped period.
     ///
-    /// Returns `None` unless the clock has stayed ahead for a while, a majority of the coordinators
-    /// agrees, and the jump skips no deadline. `due` is the next deadline.
+    /// Returns `None` unless the jump has persisted for a while and a majority of the coordinators
+    /// agrees. Also returns `None` if the jump would skip `due`, the next deadline.
     pub(super) fn follow_jump(&mut self, clocks: Clocks, due: Option<Time>) -> Option<Time> {
         let wall = self.correct_wall_clock(clocks.wall);
         let is_harmless = due.is_none_or(|due| due > wall);
@@ -147,8 +145,8 @@ impl ClusterClock {
         Some(wall)
     }
 
-    /// Returns the given time of the wall clock. If the clocks of a majority agree on another time,
-    /// returns that time instead.
+    /// Returns the time that a majority of the coordinators agrees on if it differs from `wall`.
+    /// Otherwise, returns `wall`.
     pub(super) fn correct_wall_clock(&self, wall: Time) -> Time {
         match self.comparison {
             ClockComparison::Differs(by) => wall.plus_millis(by),

@@ -10,9 +10,11 @@ use crate::command::{
     ClearCache, Command, Decide, Deliver, Forget, Release, ReportDisk, Resolve, Retain, Submit,
 };
 
-/// Replaces the time of a client's command if it differs much from the cluster time `now`.
-/// Deadlines and expiry times in the command are moved by the same amount, so that a join token,
-/// for example, is still valid for the requested duration.
+/// Resets the timestamp of a client's command to the cluster time `now` if the two differ
+/// significantly.
+///
+/// Deadlines and expiry times in the command are shifted by the same amount. For example, a join
+/// token keeps its requested lifetime.
 pub(super) fn correct_command_time(command: &mut Command, now: Time) {
     let offset = now.0 - command.time().0;
     let Some(time) = request_time(command).filter(|_| offset.abs() > CLOCK_TOLERANCE_MS) else {
@@ -38,8 +40,8 @@ pub(super) fn correct_command_time(command: &mut Command, now: Time) {
     }
 }
 
-/// Returns the time in a client's command, so that it can be changed. Returns `None` for commands
-/// that only the leader proposes, because they already have the cluster time.
+/// Returns a mutable reference to the timestamp of a client's command. Returns `None` for commands
+/// that only the leader proposes, since they already use the cluster time.
 fn request_time(command: &mut Command) -> Option<&mut Time> {
     match command {
         Command::Submit(Submit { time, .. })

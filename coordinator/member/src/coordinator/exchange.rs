@@ -23,8 +23,8 @@ use crate::waiting::Token;
 pub enum Request {
     /// Proposes a command for the Raft log, and waits until it is applied.
     Apply(Command),
-    /// Waits until this coordinator has applied all commands that were committed when the request
-    /// arrived. The client can then read a state that is up to date.
+    /// A read barrier: waits until this coordinator has applied every command committed before the
+    /// request. The client can then read up-to-date state.
     Read,
 }
 
@@ -40,8 +40,7 @@ pub type RequestResult = Result<Reply, RequestError>;
 /// The reason why a [`Request`] failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    /// The cluster had no leader, or too few running coordinators, until the deadline of the
-    /// request.
+    /// The request timed out because the cluster had no leader or no quorum.
     #[error(
         "the cluster has no leader: more than half of its coordinators must be running and \
          connected. No data is lost, and you can repeat the request"
@@ -123,7 +122,7 @@ pub enum CommittedEntry {
     },
 }
 
-/// The current times of the two clocks that a coordinator uses.
+/// The current readings of a coordinator's wall clock and monotonic clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Clocks {
     /// The time of the wall clock, which is used for events and deadlines. This clock may jump.
@@ -133,7 +132,7 @@ pub struct Clocks {
     pub steady: u64,
 }
 
-/// Something that has happened and that the coordinator must process, such as a request or a timer.
+/// An input to the coordinator's state machine, such as a request or an expired timer.
 pub enum Input {
     /// These entries of the Raft log were committed and stored on the local disk, and must now be
     /// applied.
@@ -222,11 +221,10 @@ pub enum Input {
     /// The applied state must be written to the store immediately. The coordinator waits until it
     /// is written.
     Persist,
-    /// The caller has finished [`Output::WriteState`] for the state at this log index. Writing may
-    /// also have failed.
+    /// The write requested by [`Output::WriteState`] for this log index has finished, successfully
+    /// or not.
     StateWritten(u64),
-    /// The time at which the coordinator wanted to be called again has come; see
-    /// [`super::Coordinator::next_wakeup`].
+    /// The wakeup time requested by [`super::Coordinator::next_wakeup`] has been reached.
     Wake,
 }
 
@@ -234,7 +232,7 @@ pub enum Input {
 pub enum Output {
     /// Proposes commands for the Raft log.
     Propose {
-        /// The ID of the proposal, with which the coordinator recognises it in the log.
+        /// The proposal ID, which lets the coordinator recognise its own proposal in the log.
         id: RequestId,
         /// The encoded command; [`crate::entry`] describes the format.
         proposal: Vec<u8>,
@@ -244,9 +242,8 @@ pub enum Output {
     ReadIndex(RequestId),
     /// Reports that this coordinator has applied the Raft log up to this index.
     Applied(u64),
-    /// Writes the state to the store with [`PersistPoint::write`]. The coordinator can process
-    /// further inputs in the meantime. After the write, the caller must pass
-    /// [`Input::StateWritten`].
+    /// Asks the caller to persist the state with [`PersistPoint::write`] and then pass
+    /// [`Input::StateWritten`]. The coordinator can keep processing inputs during the write.
     WriteState(PersistPoint),
     /// Reports that the state at this log index is stored on the disk. This coordinator no longer
     /// needs the Raft log up to this index.
@@ -277,8 +274,8 @@ pub enum Output {
     FetchFailed(SnapshotDescriptor),
     /// Reports that this coordinator has loaded the state of the fetched snapshot.
     Installed,
-    /// Reports that an agent has sent a report about an attempt that belongs to another agent. The
-    /// report was ignored.
+    /// Signals that an agent's report was ignored, because the attempt is assigned to a different
+    /// agent.
     Forged {
         /// The name of the agent that sent the report.
         agent: String,
@@ -288,7 +285,7 @@ pub enum Output {
     /// Reports the result of a finished run or task, which is counted in the metrics. Only the
     /// leader does this.
     FinishedRunResult(FinishedRunResult),
-    /// Reports the coordinators of the cluster by Raft ID, after they have changed.
+    /// Reports the cluster's new membership after a change, keyed by Raft ID.
     Members(BTreeMap<u64, Member>),
 }
 
@@ -299,14 +296,12 @@ pub enum CloseReason {
     NotLeader,
     /// The session has ended, because the same agent or executor has opened a newer one.
     Superseded,
-    /// The request to open this session was delayed, and the same agent or executor has already
-    /// opened a newer session.
+    /// The session request is stale: the same agent or executor has already opened a newer session.
     Late,
-    /// The session belongs to an old process of the agent. A newer process was registered in the
-    /// meantime, and has already ended.
+    /// The session belongs to an obsolete agent process. A newer process of the same agent has
+    /// since registered and exited.
     LifeOver,
-    /// The agent or executor has to open a new session. Possible reasons: some of its reports must
-    /// be sent again, the agent was declared lost, or the heartbeat interval is too short for the
-    /// current number of agents.
+    /// The agent or executor must reconnect. This happens if reports must be resent, if the agent
+    /// was declared lost, or if its heartbeat interval is too short for the cluster's size.
     Again,
 }

@@ -16,7 +16,8 @@ use crate::duties::executors::{ExecutorAction, RESPONSE_TIMEOUT_MS};
 use crate::executor_wire::{answer_from_wire, attempt_from_wire, attempt_to_wire, retry_delay_ms};
 
 impl Coordinator {
-    /// Returns the executors that are connected to this coordinator. Only the leader has any.
+    /// Returns the executors connected to this coordinator. The list is empty unless this
+    /// coordinator is the leader.
     pub fn executors(&self) -> Vec<Executor> {
         self.duties.executors.list()
     }

@@ -15,15 +15,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::duties::SessionId;
 use crate::entry::RequestId;
 
-/// Time in milliseconds after which the request to confirm the leadership (Raft's ReadIndex) is
-/// repeated if it has no response.
+/// The retry interval in milliseconds for an unanswered leadership check (Raft's ReadIndex).
 const RETRY_INTERVAL_MS: u64 = 300;
 
-/// Time in milliseconds for which heartbeats are collected, so that one confirmation of the
-/// leadership covers all of them. This is much shorter than any lease.
+/// The batching window for heartbeats in milliseconds, so that one leadership check covers many of
+/// them. It is much shorter than any lease.
 const COLLECTION_MS: u64 = 20;
 
-/// Messages of agents that can be answered after the same confirmation of the leadership.
+/// A batch of agent messages whose replies are waiting for the same leadership check.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct WaitingAgents {
     /// Sessions of agents that have just connected and wait for a response.
@@ -34,22 +33,23 @@ pub(crate) struct WaitingAgents {
 
 struct PendingCheck {
     id: RequestId,
-    /// The time at which the ReadIndex request is repeated if it has no response.
+    /// The time at which the ReadIndex request is retried if it is still unanswered.
     again: u64,
-    /// The log index that a majority has confirmed, or `None` before that. The messages can be
-    /// answered when the log is applied up to this index.
+    /// The log index confirmed by a majority, or `None` while confirmation is pending. The waiting
+    /// messages are answered once the log is applied up to this index.
     index: Option<u64>,
     agents: WaitingAgents,
 }
 
-/// Confirms that this coordinator is still the leader, before it answers agents. Contains the
-/// request in progress, and the messages for the next one. All times are milliseconds of the
-/// monotonic clock.
+/// Holds back replies to agents until a majority confirms that this coordinator is still the
+/// leader.
+///
+/// It tracks the check in progress and the messages queued for the next check. All times are
+/// monotonic, in milliseconds.
 #[derive(Default)]
 pub(crate) struct LeadershipChecks {
     collected: WaitingAgents,
-    /// The time at which the first heartbeat for the next request arrived, or `None` if there is
-    /// none.
+    /// The arrival time of the oldest heartbeat queued for the next leadership check, if any.
     since: Option<u64>,
     pending: Option<PendingCheck>,
 }
@@ -71,8 +71,8 @@ impl LeadershipChecks {
         self.next_start().is_some_and(|due| due <= now)
     }
 
-    /// Returns the time at which the next request to confirm the leadership should be sent. If an
-    /// agent has just connected, the result is 0, so that the request is sent immediately.
+    /// Returns when the next leadership check should start. Returns 0 (immediately) if an agent has
+    /// just connected.
     fn next_start(&self) -> Option<u64> {
         match &self.pending {
             Some(_) => None,
@@ -81,8 +81,7 @@ impl LeadershipChecks {
         }
     }
 
-    /// Starts a request to confirm the leadership for all messages that were collected. `id` is the
-    /// ID of the request.
+    /// Starts a leadership check with the request ID `id`, covering all queued agent messages.
     pub(crate) fn start(&mut self, id: RequestId, now: u64) {
         let agents = std::mem::take(&mut self.collected);
         self.since = None;
@@ -98,15 +97,15 @@ impl LeadershipChecks {
         }
     }
 
-    /// Returns the messages of agents that can be answered now, because a majority has confirmed
-    /// the leadership and the log is applied up to the confirmed index.
+    /// Takes the agent messages that are ready to be answered. They are ready once leadership is
+    /// confirmed and the log is applied up to the confirmed index.
     pub(crate) fn take_confirmed(&mut self, applied: u64) -> Option<WaitingAgents> {
         let is_over =
             |pending: &mut PendingCheck| pending.index.is_some_and(|index| index <= applied);
         self.pending.take_if(is_over).map(|pending| pending.agents)
     }
 
-    /// If the request in progress must be repeated now, returns its ID.
+    /// Returns the request ID of the pending leadership check if it is due for a retry.
     pub(crate) fn take_repetition(&mut self, now: u64) -> Option<RequestId> {
         let pending = self.pending.as_mut()?;
         if pending.index.is_some() || pending.again > now {

@@ -17,13 +17,13 @@ use tenon_journal::bugs::{self, Bug};
 
 use super::options::LeaseTimes;
 
-/// Maximum number of heartbeats per second that the leader receives from all agents together.
+/// Maximum total rate of agent heartbeats at the leader, per second.
 ///
-/// A lower limit would need longer leases in large clusters, and thus longer delays before the
-/// tasks of a lost agent start again. `docs/performance.md` has the cost of heartbeats.
+/// A lower limit would require longer leases in large clusters, which delays restarting the tasks
+/// of a lost agent. See `docs/performance.md` for the cost of heartbeats.
 const MAX_HEARTBEATS_PER_SECOND: u64 = 1000;
-/// The heartbeat interval of an agent is computed for this percentage of the current number of
-/// agents. With this reserve, the interval stays valid when more agents join.
+/// The agent count assumed when computing heartbeat intervals, as a percentage of the actual count.
+/// The headroom keeps the interval valid as more agents join.
 const PLANNED_AGENTS_PERCENT: u64 = 125;
 /// Minimum number of heartbeats that an agent sends during one lease.
 const MIN_HEARTBEATS_PER_LEASE: u64 = 3;
@@ -49,8 +49,7 @@ impl LeaseTerms {
         LeaseTerms { lease_ms, heartbeat_ms }
     }
 
-    /// Returns true if the agent sends heartbeats too often, because the cluster now has `agents`
-    /// agents.
+    /// Returns true if this heartbeat interval is too short for a cluster with `agents` agents.
     pub(crate) fn are_heartbeats_too_frequent(&self, agents: usize) -> bool {
         self.heartbeat_ms < agents as u64 * 1000 / MAX_HEARTBEATS_PER_SECOND
     }
@@ -67,8 +66,8 @@ struct Lease {
 pub(crate) struct Leases {
     times: LeaseTimes,
     leases: BTreeMap<String, Lease>,
-    /// Agents that the leader has already proposed to declare lost. They stay here until the
-    /// proposal is applied.
+    /// Agents with a pending proposal to declare them lost. An agent is removed from this set when
+    /// the proposal is applied.
     marked_lost: BTreeSet<String>,
     /// The monotonic time at which the leases must be checked next. No lease can expire earlier.
     next_check: Option<u64>,
@@ -127,12 +126,13 @@ impl Leases {
         self.leases.remove(agent);
     }
 
-    /// Marks an agent as lost although its lease has not expired, for example after its shutdown.
+    /// Marks an agent as lost before its lease expires, for example because it has shut down.
     pub(crate) fn mark_lost(&mut self, agent: &str) {
         self.marked_lost.insert(agent.to_owned());
     }
 
-    /// Records that the proposal to declare an agent lost was dropped, so that it is made again.
+    /// Clears an agent's lost mark after the proposal to declare it lost was dropped, so that the
+    /// proposal is retried.
     pub(crate) fn unmark_lost(&mut self, agent: &str, now: u64) {
         if self.marked_lost.remove(agent) {
             self.next_check = Some(now);

@@ -50,8 +50,8 @@ use leadership_checks::LeadershipChecks;
 use leases::Leases;
 use skipped_times::UnrecordedTimes;
 
-/// Interval in milliseconds after which the coordinator tries again to write its state to the
-/// store, if this was not possible.
+/// The retry interval in milliseconds for persisting the state when a write is not currently
+/// possible.
 const PERSIST_RETRY_MS: u64 = 100;
 /// Interval in milliseconds after which the fetch of a snapshot is retried, if the other
 /// coordinator is unreachable.
@@ -71,19 +71,20 @@ pub struct Coordinator {
     next_request: u64,
     leader: Option<u64>,
     term: u64,
-    /// The Raft term in which this coordinator became the leader and started the leader's work.
-    /// `None` if it is not the leader.
+    /// The Raft term in which this coordinator took up its leader duties, or `None` if it is not
+    /// the leader.
     leading: Option<u64>,
-    /// Commands that this coordinator has proposed and not applied yet. Small commands are kept
-    /// here, so that they do not need to be decoded again when they are applied.
+    /// This coordinator's proposals that have not been applied yet. Small commands are cached here
+    /// to avoid decoding them again when they are applied.
     own: BTreeMap<RequestId, (OwnProposal, Option<Box<Command>>)>,
-    /// The ID of the latest proposed `Tick` command. It is not applied yet if `own` contains it.
+    /// The ID of the most recently proposed `Tick` command. The command is still pending if `own`
+    /// contains this ID.
     ticking: Option<RequestId>,
     fetch: Option<(u64, SnapshotFetch)>,
     /// The monotonic time at which the fetch of a snapshot is retried, or `None` if no retry is
     /// planned.
     fetch_again: Option<u64>,
-    /// The monotonic time until which the leader proposes no commands on its own initiative.
+    /// The monotonic time until which the leader's own proposals are paused.
     paused_until: Option<u64>,
     /// The monotonic time at which the state must be written to the store. `None` while it is being
     /// written.
@@ -94,7 +95,7 @@ pub struct Coordinator {
     clock: ClusterClock,
     unrecorded: UnrecordedTimes,
     comparison: Cell<ClockComparison>,
-    /// The cluster time, which becomes the time of proposed commands.
+    /// The current cluster time, used to timestamp proposed commands.
     now: Time,
     /// The time of the wall clock when the latest input was processed.
     wall: Time,
@@ -102,12 +103,12 @@ pub struct Coordinator {
     steady: u64,
 }
 
-/// A client's read request that cannot be answered yet: a majority must confirm it, or this
-/// coordinator must apply more log entries. All times refer to the monotonic clock.
+/// A client's read request that is waiting for a majority's confirmation or for more log entries to
+/// be applied. All times are monotonic.
 struct PendingRead {
     token: Token,
     deadline: u64,
-    /// The time at which the request for confirmation (Raft's ReadIndex) is repeated.
+    /// The time at which the Raft ReadIndex request is retried.
     again: u64,
     /// The log index that must be applied before the read is answered. `None` until a majority has
     /// confirmed the read.
@@ -117,11 +118,11 @@ struct PendingRead {
 /// The reason why this coordinator has proposed a command on its own initiative.
 enum OwnProposal {
     Place(AttemptId),
-    /// An agent has sent a message in this session. If the proposal is dropped, the agent has to
-    /// send the message again.
+    /// The command stems from an agent's message in this session. If the proposal is dropped, the
+    /// agent must resend the message.
     Session(SessionId),
-    /// An agent has opened this session and must be registered. The agent is welcomed when the
-    /// proposal is applied.
+    /// The command registers the agent that opened this session. The agent receives a welcome
+    /// message once the command is applied.
     Hello(SessionId),
     /// This agent must be declared lost, because it was silent for too long.
     Lost(String),
@@ -180,7 +181,7 @@ impl Coordinator {
         &self.replica
     }
 
-    /// Returns the replicated state for changes before the coordinator starts.
+    /// Returns mutable access to the replicated state, for use before the coordinator starts.
     pub fn replica_mut(&mut self) -> &mut Replica {
         &mut self.replica
     }
@@ -190,7 +191,7 @@ impl Coordinator {
         self.duties.agents()
     }
 
-    /// Explains for each waiting attempt of a run why it is not placed on an agent.
+    /// Explains why each of a run's waiting attempts has not been assigned to an agent.
     pub fn explain_waiting(&self, run: RunId) -> Vec<tenon_engine::plan::WaitExplanation> {
         self.duties.explain_waiting(run)
     }
@@ -201,7 +202,7 @@ impl Coordinator {
         self.duties.waiting_count()
     }
 
-    /// Returns true if this coordinator is the leader and has started the leader's work.
+    /// Returns true if this coordinator is the leader and has taken up its leader duties.
     pub fn is_leading(&self) -> bool {
         self.leading.is_some()
     }
@@ -222,8 +223,8 @@ impl Coordinator {
         self.clock.comparison()
     }
 
-    /// Stores the result of comparing this coordinator's clock with those of the other
-    /// coordinators. It is used from the next input on.
+    /// Stores the result of comparing this coordinator's clock with the other coordinators' clocks.
+    /// It takes effect with the next input.
     pub fn set_clock_comparison(&self, comparison: ClockComparison) {
         self.comparison.set(comparison);
     }
@@ -232,8 +233,8 @@ impl Coordinator {
         self.ticking.is_some_and(|tick| self.own.contains_key(&tick))
     }
 
-    /// Processes inputs at the time `clocks`. Returns the actions that the caller must carry out,
-    /// in this order. After an error, the coordinator must stop.
+    /// Processes a batch of inputs, using `clocks` as the current time. Returns the actions that
+    /// the caller must perform, in order. If this fails, the coordinator must stop.
     pub fn handle(
         &mut self,
         clocks: Clocks,
@@ -414,8 +415,8 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Starts writing the state to the store. The caller of the coordinator does the actual work,
-    /// and then passes [`Input::StateWritten`].
+    /// Starts persisting the state. The caller performs the actual write and reports completion
+    /// with [`Input::StateWritten`].
     fn begin_persist(&mut self) {
         if self.may_persist()
             && let Some(point) = self.replica.begin_persist()

@@ -12,11 +12,11 @@ pub const KEEP_CLAIMS_MS: i64 = 24 * 3600 * 1000;
 /// run: one hour.
 pub const KEEP_FILES_MS: i64 = 3600 * 1000;
 
-/// The conditions for writing the state to the disk. After a restart, a coordinator only has to
-/// apply the log entries after the last write.
+/// The thresholds that trigger writing the state to disk. After a restart, a coordinator only
+/// replays the log entries since the last write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PersistPoints {
-    /// The size in bytes of applied log entries after which the state is written to the disk.
+    /// The state is written to disk after this many bytes of log entries have been applied.
     pub bytes: u64,
     /// The maximum time in milliseconds between applying a log entry and writing the state to the
     /// disk.
@@ -33,12 +33,13 @@ impl Default for PersistPoints {
 /// should use the same values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseTimes {
-    /// The time in milliseconds for which an agent may continue its work after it has sent a
-    /// heartbeat that the leader answers. In clusters with many agents, this lease is longer. With
-    /// 0, agents have no lease and are never declared lost.
+    /// The lease duration in milliseconds: how long an agent may keep working after sending a
+    /// heartbeat that the leader acknowledges.
+    ///
+    /// Large clusters use a longer lease. 0 disables leases, so agents are never declared lost.
     pub lease_ms: u64,
-    /// The safety margin in milliseconds after the end of a lease. Only then does the leader
-    /// declare the agent lost, because clocks can run at different speeds.
+    /// The extra time in milliseconds that the leader waits after a lease expires before declaring
+    /// the agent lost. It allows for clock drift.
     pub margin_ms: u64,
     /// The interval in milliseconds between two heartbeats of an agent. It is longer in clusters
     /// with many agents. It also determines how soon an agent notices that a coordinator does not
@@ -65,8 +66,8 @@ pub struct Options {
     pub node: u64,
     /// The name of the coordinator, which is unique in the cluster.
     pub name: String,
-    /// The number after which the IDs of requests start. It must be higher than all numbers that
-    /// earlier processes of this coordinator have used, so that the IDs are unique.
+    /// The starting point for this process's request IDs. To keep IDs unique, it must exceed every
+    /// number used by earlier processes of this coordinator.
     pub request_base: u64,
     /// The time in milliseconds between SIGTERM and SIGKILL when a step is stopped.
     pub grace_ms: u64,
@@ -76,26 +77,25 @@ pub struct Options {
     /// The key that encrypts and decrypts Secrets. Without a key, submissions with Secrets are
     /// refused.
     pub key: Option<SealKey>,
-    /// The conditions for writing the state to the disk, or `None` to never write it. `tenon run`
-    /// uses `None`, because its log exists only for a short time.
+    /// When to write the state to disk, or `None` to never write it. `tenon run` uses `None`
+    /// because its log is short-lived.
     pub persist: Option<PersistPoints>,
     /// The time limits for agents that lose contact with the leader.
     pub leases: LeaseTimes,
-    /// The time in milliseconds for which the storage claims of a failed run are kept, so that
-    /// another run can continue with them. An agent deletes older ones when it starts its next
-    /// session.
+    /// How long a failed run's storage claims are kept for reuse by another run, in milliseconds.
+    /// An agent deletes expired claims when it starts its next session.
     pub keep_claims_ms: i64,
     /// The strategy for choosing one of several agents that can execute an attempt.
     pub packing: Packing,
-    /// True if agents save a storage claim whenever a task that could write to it has ended, so
-    /// that the next task can run on another agent. A run can override this setting.
+    /// Whether agents snapshot a storage claim after each task with write access to it. This lets
+    /// the next task run on a different agent. A run can override this setting.
     pub saves_claims: bool,
-    /// The directories of the storage claims that several runs can use, by `namespace/name`. Only
-    /// `tenon run` uses this field. In a cluster, these claims are part of the replicated state.
+    /// Maps each shared storage claim's `namespace/name` to its directory. Only `tenon run` uses
+    /// this field. A cluster tracks shared claims in its replicated state.
     pub claims: BTreeMap<String, String>,
     /// The maximum size in bytes of a command that is proposed for the Raft log.
     pub max_proposal_bytes: usize,
-    /// The time in milliseconds after which [`super::Output::Resolve`] is repeated, if the remote
-    /// references of a run are still missing.
+    /// The interval in milliseconds at which [`super::Output::Resolve`] is retried while a run's
+    /// remote references are unresolved.
     pub follow_again_ms: u64,
 }

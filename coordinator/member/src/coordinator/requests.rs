@@ -9,11 +9,10 @@ use crate::command::Command;
 use crate::entry::{RequestId, encode_proposal};
 use crate::waiting::Token;
 
-/// Time in milliseconds for which the leader proposes nothing on its own initiative after one of
-/// its proposals was dropped.
+/// How long the leader pauses its own proposals after one of them is dropped, in milliseconds.
 const PROPOSAL_PAUSE_MS: u64 = 30;
-/// Maximum time in milliseconds between a request and its deadline. If the deadline is later, the
-/// wall clock has jumped back after the deadline was computed.
+/// The longest possible request timeout, in milliseconds. A deadline further in the future means
+/// that the wall clock has jumped back since it was computed.
 const MAX_REQUEST_MS: i64 = 600_000;
 
 impl Coordinator {
@@ -79,7 +78,7 @@ impl Coordinator {
         self.paused_until = Some(self.steady + PROPOSAL_PAUSE_MS);
     }
 
-    /// If the proposal to start the work of the leader was dropped, makes it again.
+    /// Retries the proposal that starts this coordinator's leader duties if it was dropped.
     pub(super) fn repeat_lead_proposal(&mut self) {
         let leads = self.leader == Some(self.options.node) && self.leading.is_none();
         if leads && !self.own.values().any(|(own, _)| matches!(own, OwnProposal::Lead)) {

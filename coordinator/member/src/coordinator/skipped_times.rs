@@ -7,22 +7,24 @@ use super::{ClockComparison, Clocks, Coordinator, OwnProposal};
 use crate::error::Result;
 use crate::retention::skipped::{AgeClock, SkippedTime, unconfirmed};
 
-/// Maximum time in milliseconds for which a coordinator does not write its state to the disk,
-/// because the leader has not recorded a skipped time yet. If the coordinator restarts in the
-/// meantime, it finds the skipped time in the log again.
+/// How long persisting the state may be delayed while waiting for the leader to record a time gap,
+/// in milliseconds.
+///
+/// The delay ensures that a restarted coordinator detects the gap again when it replays the log.
 const RECORD_TIMEOUT_MS: u64 = 10_000;
 
-/// Skipped times that the leader may not have recorded in the replicated state yet.
+/// Gaps in the cluster time, caused by downtime or clock jumps, that the leader may not have
+/// recorded yet.
 #[derive(Default)]
 pub(super) struct UnrecordedTimes {
     times: Vec<SkippedTime>,
-    /// The monotonic time until which the state is not written to the disk.
+    /// The monotonic time until which writing the state to disk is postponed.
     delay_persist_until: u64,
 }
 
 impl Coordinator {
-    /// Updates the current time from the given clocks. If the wall clock has jumped forward, the
-    /// leader accepts the new time only if no deadline passes because of it.
+    /// Updates the current time from `clocks`. The leader follows a forward jump of the wall clock
+    /// only if this would not expire any deadline.
     pub(super) fn read_clocks(&mut self, clocks: Clocks) {
         self.wall = clocks.wall;
         self.steady = self.steady.max(clocks.steady);
@@ -39,11 +41,11 @@ impl Coordinator {
         }
     }
 
-    /// Checks for skipped time after a command was applied. `before` is the time of the previous
-    /// command.
+    /// Checks for a gap in the cluster time after a command was applied. `before` is the previous
+    /// command's timestamp.
     ///
-    /// If the difference between both commands is much longer than the time that has passed on this
-    /// coordinator, the cluster was not working, or a clock has jumped.
+    /// A gap exists if the two timestamps are much further apart than the time that elapsed
+    /// locally. This indicates downtime or a clock jump.
     pub(super) fn detect_skipped_time(&mut self, before: Time) {
         let to = self.replica.meta().last_time;
         // `tenon run` does not keep finished runs in the replicated state.
@@ -57,8 +59,8 @@ impl Coordinator {
         }
     }
 
-    /// Removes skipped times that are recorded in the replicated state from the list. The leader
-    /// proposes to record the remaining ones.
+    /// Discards the time gaps that are already recorded in the replicated state. On the leader,
+    /// proposes to record the remaining gaps.
     pub(super) fn record_skipped_times(&mut self) -> Result<()> {
         if self.unrecorded.times.is_empty() {
             return Ok(());
@@ -79,14 +81,14 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Returns true if the state must not be written to the disk yet, because a skipped time is not
+    /// Returns true if persisting the state must wait until a gap in the cluster time has been
     /// recorded.
     pub(super) fn must_delay_persist(&self) -> bool {
         !self.unrecorded.times.is_empty() && self.steady < self.unrecorded.delay_persist_until
     }
 
-    /// Returns a clock that determines the age of finished runs. It stands still unless a majority
-    /// of the coordinators agrees on the time.
+    /// Returns the clock used to measure the age of finished runs. It only advances while a
+    /// majority of the coordinators agrees on the time.
     pub fn age_clock(&self) -> Result<AgeClock> {
         if !self.clock.comparison().is_confirmed() {
             return Ok(AgeClock::stopped());

@@ -6,18 +6,16 @@ use super::clock::IDLE_TICK_MS;
 use super::{Coordinator, Output, PendingRead};
 use crate::error::Result;
 
-/// Time in milliseconds after which the request to confirm a read (Raft's ReadIndex) is repeated if
-/// it has no response.
+/// The retry interval in milliseconds for an unanswered Raft ReadIndex request.
 pub(super) const READ_RETRY_MS: u64 = 300;
 
-/// While the state is being written to the disk, further log entries are applied. If they reach
-/// this multiple of the size after which the next write is due, the coordinator waits for the
-/// current write.
+/// Limits the backlog of applied but unpersisted log entries, as a multiple of the size that
+/// triggers a write. At this limit, the coordinator blocks until the current write finishes.
 const MAX_POINTS_BEHIND: u64 = 8;
 
 impl Coordinator {
-    /// Returns the time at which the caller must pass [`Input::Wake`], or `None` if there is
-    /// nothing to wait for. The time refers to the wall clock of the latest input.
+    /// Returns when the caller must next pass [`Input::Wake`], or `None` if no timer is pending.
+    /// The time is based on the wall clock reading of the latest input.
     pub fn next_wakeup(&self) -> Option<Time> {
         let free = self.leading.is_some() && self.paused_until.is_none();
         let tick = match free && !self.is_ticking() {
@@ -58,9 +56,8 @@ impl Coordinator {
         left.map(|left| self.wall.plus_millis(left))
     }
 
-    /// Returns the time at which the leader must propose the next [`Command::Tick`]. This is the
-    /// next deadline of a run, or an earlier time if there would otherwise be no command for too
-    /// long.
+    /// Returns when the leader must propose the next [`Command::Tick`]. This is normally the next
+    /// deadline of a run, but is earlier if the log would otherwise be idle for too long.
     pub(super) fn next_tick(&self) -> Option<Time> {
         let newest = self.replica.meta().last_time;
         let idle = newest.plus_millis(IDLE_TICK_MS);

@@ -15,9 +15,10 @@ impl LeaderDuties {
         drains.filter_map(|drain| drain.deadline).min()
     }
 
-    /// Stops all attempts on agents whose drain deadline has passed. If an attempt is placed there
-    /// later, it is stopped too, because [`LeaderDuties::update_agent`] then checks the agent
-    /// again.
+    /// Stops all attempts on agents whose drain deadline has passed.
+    ///
+    /// Attempts placed on such an agent later are also stopped, because
+    /// [`LeaderDuties::update_agent`] checks the agent again.
     pub(crate) fn stop_drained_attempts(
         &mut self,
         engine: &Engine,

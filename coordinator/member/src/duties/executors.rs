@@ -20,40 +20,39 @@ use super::SessionId;
 
 /// Time in milliseconds within which an executor of custom tasks must answer a call.
 pub(crate) const RESPONSE_TIMEOUT_MS: u64 = 10_000;
-/// Time in milliseconds after which an unanswered call can no longer start a task. It is longer
-/// than [`RESPONSE_TIMEOUT_MS`], because messages can be delayed and clocks differ.
+/// The time in milliseconds after which an unanswered executor call is assumed unable to start a
+/// task. It exceeds [`RESPONSE_TIMEOUT_MS`] to allow for message delays and clock skew.
 const CALL_EXPIRY_MS: u64 = 15_000;
-/// Maximum time in milliseconds between assigning a task to an executor and starting it. After this
-/// time, the assignment is repeated, because another coordinator may have become the leader.
+/// Maximum delay in milliseconds between assigning a task to an executor and starting it. An older
+/// assignment is renewed first, because the leader may have changed.
 const MAX_ASSIGNMENT_AGE_MS: u64 = 2_000;
-/// Time in milliseconds for which a custom task waits for a suitable executor before an event
-/// reports that there is none.
+/// How long a custom task waits for a suitable executor before an event reports that none is
+/// available, in milliseconds.
 const WAIT_EVENT_DELAY_MS: u64 = 2_000;
 /// Maximum number of parallel calls to an executor that does not specify its own limit.
 const DEFAULT_PARALLEL_CALLS: u32 = 16;
-/// The growing interval between two calls for a custom task, if the executor does not request an
-/// interval.
+/// The backoff for polling a custom task, used when the executor does not request an interval.
 const CALL_INTERVAL: Backoff = Backoff::from_millis(1_000, 30_000);
 
 fn call_interval_ms(unchanged_calls: u32) -> u64 {
     CALL_INTERVAL.delay_ms(unchanged_calls).unsigned_abs()
 }
 
-/// The connected executors, and the custom tasks for which they must be called. All times refer to
-/// the monotonic clock.
+/// Tracks the connected executors and schedules calls to them for custom tasks. All times are
+/// monotonic.
 #[derive(Default)]
 pub(crate) struct Executors {
     sessions: BTreeMap<SessionId, ExecutorSession>,
     tasks: BTreeMap<AttemptId, CustomTask>,
-    /// The custom task attempts that must be processed, sorted by the time at which this is due.
+    /// The custom task attempts that need processing, ordered by due time.
     schedule: BTreeSet<(u64, AttemptId)>,
     /// Attempts that wait for a suitable executor with free capacity.
     waiting_for_capacity: BTreeSet<AttemptId>,
     last_call: u64,
-    /// The time until which a call of the previous leader could still start a task. Tasks that it
-    /// assigned are not ended before.
+    /// The time until which a call from the previous leader could still start a task. Tasks
+    /// assigned by that leader are not ended until then.
     previous_leader_until: u64,
-    /// True if all coordinators support custom tasks. Before that, the leader must not propose
+    /// Whether all coordinators support custom tasks. Until they do, the leader must not propose
     /// events about waiting tasks.
     are_supported: bool,
 }
@@ -83,13 +82,13 @@ struct CustomTask {
     proposed: Option<PendingProposal>,
     /// The session of the executor to which the task was assigned, and the time of the assignment.
     assignment: Option<(SessionId, u64)>,
-    /// The time until which an unanswered call could still start the task. The task is not ended
-    /// before.
+    /// The time until which an unanswered executor call could still start the task. The task is not
+    /// ended until then.
     may_begin_until: u64,
     /// The session of the executor that was called last, and whether this executor failed to
     /// answer.
     last: Option<(SessionId, bool)>,
-    /// The number of calls since the last change of the task. It determines the next interval.
+    /// The number of executor calls since the task last changed. It determines the polling backoff.
     unchanged_calls: u32,
     since: u64,
     is_reported: bool,
@@ -106,8 +105,8 @@ struct PendingCall {
 
 #[derive(Clone, Copy)]
 struct PendingProposal {
-    /// The call whose answer was proposed, or `None` if the proposal assigns the task to an
-    /// executor.
+    /// The executor call whose response is being proposed, or `None` if the proposal is an
+    /// assignment to an executor.
     asked: Option<ExecutorCall>,
     /// The time in milliseconds to wait before the next call for the task.
     after: u64,
@@ -132,8 +131,8 @@ pub(crate) struct CustomTaskWork {
 }
 
 impl Executors {
-    /// Prepares for the work of a new leader. `is_first` is true if the cluster never had a leader
-    /// before.
+    /// Initialises executor scheduling when this coordinator becomes the leader. `is_first` is true
+    /// for the cluster's first leader.
     pub(crate) fn start(&mut self, now: u64, is_first: bool) {
         self.previous_leader_until = if is_first { 0 } else { now + CALL_EXPIRY_MS };
         self.are_supported = is_first;
@@ -144,8 +143,8 @@ impl Executors {
         self.sessions.keys().copied()
     }
 
-    /// Returns true if the request to open this session was delayed, and the executor already has a
-    /// newer session.
+    /// Returns true if this hello message is stale, because the executor has already opened a newer
+    /// session.
     pub(crate) fn is_late(&self, hello: &Hello) -> bool {
         let mut sessions = self.sessions.values();
         let there = sessions.find(|it| it.name == hello.name);
@@ -183,7 +182,7 @@ impl Executors {
         before
     }
 
-    /// Removes the session of an executor. Its unanswered calls are repeated with other executors.
+    /// Removes an executor's session. Its unanswered calls are retried with other executors.
     pub(crate) fn detach(&mut self, id: SessionId, now: u64) {
         let Some(session) = self.sessions.remove(&id) else { return };
         for attempt in session.calls.into_values() {
@@ -196,8 +195,8 @@ impl Executors {
         }
     }
 
-    /// Sets the custom tasks of a run for which executors must be called. Other tasks of the run
-    /// are removed from the schedule.
+    /// Replaces the set of a run's custom tasks that need executor calls. Any other tasks of the
+    /// run are unscheduled.
     pub(crate) fn set_work(
         &mut self,
         run: RunId,
@@ -266,8 +265,8 @@ impl Executors {
         self.schedule.insert((at, attempt.clone()));
     }
 
-    /// Processes all attempts again that wait for an executor, because there may be free capacity
-    /// now.
+    /// Reschedules all attempts that are waiting for an executor, since capacity may have become
+    /// available.
     fn schedule_waiting(&mut self, now: u64) {
         for attempt in std::mem::take(&mut self.waiting_for_capacity) {
             self.schedule(&attempt, now);
@@ -344,8 +343,8 @@ impl Executors {
         }
     }
 
-    /// Marks an attempt as waiting for an executor. If no connected executor supports the task and
-    /// this was not reported yet, returns the action that reports it.
+    /// Marks an attempt as waiting for an executor. If no connected executor supports the task,
+    /// returns an action that reports this, but only once.
     fn wait_for_capacity(&mut self, attempt: &AttemptId, now: u64) -> Option<ExecutorAction> {
         let task = self.tasks.get_mut(attempt)?;
         let has_any = self.sessions.values().any(|session| session.runs(task));
@@ -366,8 +365,8 @@ impl Executors {
         Some(ExecutorAction::ReportMissing(attempt.clone(), task.kind.clone()))
     }
 
-    /// Chooses the executor for the next call about an attempt. The previous executor is preferred
-    /// if it answered its last call; otherwise the one with the fewest calls in progress is chosen.
+    /// Chooses the executor for an attempt's next call. Prefers the previous executor if it
+    /// answered its last call. Otherwise, picks the executor with the fewest calls in progress.
     fn choose_executor(&self, attempt: &AttemptId) -> Option<SessionId> {
         let task = self.tasks.get(attempt)?;
         let fit = self.sessions.iter().filter(|(_, it)| it.runs(task) && it.has_room());
@@ -422,8 +421,8 @@ impl Executors {
         self.sessions.get(&session).map(|session| session.name.as_str())
     }
 
-    /// Schedules the next call about an attempt after an answer without news. `after` is the
-    /// interval in milliseconds that the executor requested.
+    /// Schedules the next poll of an attempt whose status has not changed. `after` is the delay
+    /// requested by the executor, in milliseconds.
     pub(crate) fn schedule_next_call(
         &mut self,
         attempt: &AttemptId,
@@ -441,8 +440,8 @@ impl Executors {
         self.schedule(attempt, now + after);
     }
 
-    /// Records that a change of this attempt was proposed: an answer of the executor, or an
-    /// assignment.
+    /// Records that a change to this attempt was proposed. The change is either an executor's
+    /// response or an assignment to an executor.
     pub(crate) fn record_proposal(
         &mut self,
         attempt: &AttemptId,
@@ -456,8 +455,8 @@ impl Executors {
         }
     }
 
-    /// Records that the proposed change of this attempt was applied. `is_taken` is false if the
-    /// proposal was dropped.
+    /// Records the outcome of an attempt's pending proposal. `is_taken` is true if it was applied,
+    /// and false if it was dropped.
     pub(crate) fn finish_proposal(&mut self, attempt: &AttemptId, is_taken: bool, now: u64) {
         let Some(task) = self.tasks.get_mut(attempt) else { return };
         let Some(proposed) = task.proposed.take() else { return };
@@ -504,8 +503,7 @@ impl ExecutorSession {
     }
 }
 
-/// Returns the lowest possible attempt ID of a run, with which a search for all its attempts
-/// starts.
+/// Returns the lowest possible attempt ID of a run, for use as the lower bound of a range query.
 fn lowest_attempt_of(run: RunId) -> AttemptId {
     AttemptId { run, task_run: String::new(), attempt: 0, placement: 0 }
 }

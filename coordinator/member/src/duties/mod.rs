@@ -41,15 +41,16 @@ use references::UnresolvedRuns;
 use sessions::Session;
 use tenon_intake::RunMaterials;
 
-/// The ID of a session with an agent or an executor of custom tasks. The code that owns the
-/// connections assigns it.
+/// The ID of a session with an agent or a custom task executor. It is assigned by the connection
+/// layer.
 pub type SessionId = u64;
 /// The replicated records of all agents, by agent name.
 type Agents = BTreeMap<String, AgentRecord>;
 /// Messages for agents, each with the ID of the session through which it is sent.
 type Messages = Vec<(SessionId, Box<CoordinatorMessage>)>;
 
-/// The leader's own data for its work, which is not replicated. A new leader starts without it.
+/// The in-memory state that only the leader maintains. It is not replicated, so each new leader
+/// starts from scratch.
 #[derive(Default)]
 pub(crate) struct LeaderDuties {
     grace_ms: u64,
@@ -57,18 +58,18 @@ pub(crate) struct LeaderDuties {
     /// for `tenon run`, which has only one agent.
     any_agent: bool,
     packing: Packing,
-    /// True if agents save the storage claims of an attempt after it has ended, unless the run says
-    /// otherwise.
+    /// Whether agents snapshot an attempt's storage claims when it ends. A run can override this
+    /// setting.
     saves_claims: bool,
-    /// The directories of the storage claims that several runs can use, by `namespace/name`. Only
-    /// `tenon run` uses this field.
+    /// Maps each shared storage claim's `namespace/name` to its directory. Only `tenon run` uses
+    /// this field.
     directories: Arc<BTreeMap<String, String>>,
     /// The sessions of the connected agents, by agent name.
     sessions: BTreeMap<String, Session>,
     /// The name of the agent in each session, by session ID.
     names: BTreeMap<SessionId, String>,
-    /// The names of the agents that were sent messages about each run. They must be told when the
-    /// run has ended.
+    /// For each run, the agents that have received messages about it. They must be notified when
+    /// the run ends.
     informed_agents: BTreeMap<RunId, BTreeSet<String>>,
     loaded: BTreeMap<RunId, LoadedMaterials>,
     without_grace_period: BTreeSet<RunId>,
@@ -78,13 +79,13 @@ pub(crate) struct LeaderDuties {
     board: Scheduler,
     /// The attempts of each run that are waiting for an agent.
     waiting: BTreeMap<RunId, BTreeSet<AttemptId>>,
-    /// True if free capacity or waiting attempts have changed, so that the leader must try again to
-    /// place attempts on agents.
+    /// Whether the scheduler must run again, because the free capacity or the set of waiting
+    /// attempts has changed.
     plan_due: bool,
     queued: QueuedEvents,
     /// Agents that are being drained and have a deadline, which the leader must check.
     draining: BTreeSet<String>,
-    /// The connected executors of custom tasks, and the calls that they must get.
+    /// The connected custom task executors and their scheduled calls.
     pub(crate) executors: Executors,
     /// Runs whose remote references must be fetched.
     pub(crate) references: UnresolvedRuns,
@@ -104,7 +105,7 @@ impl LeaderDuties {
         LeaderDuties { grace_ms, any_agent, packing, saves_claims, ..base }
     }
 
-    /// Starts the work of a new leader, which checks all runs and agents.
+    /// Starts the leader duties after an election, beginning with a check of all runs and agents.
     pub(crate) fn start(&mut self, engine: &Engine, agents: &Agents) {
         self.changed.extend(engine.runs());
         engine
@@ -116,8 +117,7 @@ impl LeaderDuties {
         self.plan_due = true;
     }
 
-    /// Ends the work of the leader. Returns the sessions with agents and executors, which must be
-    /// closed.
+    /// Stops the leader duties. Returns the agent and executor sessions that the caller must close.
     pub(crate) fn stop(&mut self) -> Vec<SessionId> {
         let sessions = std::mem::take(&mut self.sessions);
         let executors = std::mem::take(&mut self.executors);
@@ -129,8 +129,8 @@ impl LeaderDuties {
         sessions.into_values().map(|session| session.id).chain(executors.sessions()).collect()
     }
 
-    /// From now on, stops the attempts of a run without a grace period. Agents that are already
-    /// stopping an attempt are told again.
+    /// Disables the grace period for stopping a run's attempts. Agents that are already stopping an
+    /// attempt receive a new stop request.
     pub(crate) fn skip_grace_period(&mut self, run: RunId) {
         self.without_grace_period.insert(run);
         self.changed.insert(run);
@@ -140,7 +140,7 @@ impl LeaderDuties {
         }
     }
 
-    /// Adds runs to the list of those whose pending work the leader must check.
+    /// Marks runs as changed, so that the leader checks them for pending work.
     pub(crate) fn mark_changed(&mut self, runs: impl IntoIterator<Item = RunId>) {
         self.changed.extend(runs);
     }
@@ -177,8 +177,8 @@ impl LeaderDuties {
         self.loaded.insert(run, LoadedMaterials { materials, secrets });
     }
 
-    /// Removes the decrypted Secrets and ConfigMaps of a run from memory, because the stored ones
-    /// have changed. They must be decrypted again.
+    /// Evicts a run's decrypted Secrets and ConfigMaps from memory after the stored versions have
+    /// changed. They must then be decrypted again.
     pub(crate) fn remove_materials(&mut self, run: RunId) {
         self.loaded.remove(&run);
     }
@@ -216,7 +216,8 @@ impl LeaderDuties {
         }
     }
 
-    /// Replaces the placeholders in a JSON text for an agent with the run's Secrets.
+    /// Restores the run's secret values in JSON that is sent to an agent, by replacing their
+    /// placeholders.
     pub(crate) fn reveal_secrets(&self, run: RunId, json: String) -> String {
         match self.loaded.get(&run) {
             Some(loaded) => loaded.secrets.reveal_in_json(json),
@@ -229,8 +230,8 @@ impl LeaderDuties {
         std::mem::take(&mut self.changed)
     }
 
-    /// Processes the pending work of a run: sends the necessary messages to agents unless they were
-    /// sent before, and collects the attempts that are waiting for an agent.
+    /// Processes a run's pending work. Sends agents any messages they have not been sent yet, and
+    /// collects the attempts that are waiting for an agent.
     pub(crate) fn process_pending_work(
         &mut self,
         engine: &Engine,
@@ -387,8 +388,8 @@ impl LeaderDuties {
         }
     }
 
-    /// Returns the directories of the Pod's storage claims that other runs can use too. The result
-    /// is empty outside `tenon run`.
+    /// Returns the directories of the shared storage claims that the Pod uses. The result is empty
+    /// except in `tenon run`.
     fn claim_directories(&self, pod: &Pod) -> HashMap<String, String> {
         if self.directories.is_empty() {
             return HashMap::new();
@@ -401,9 +402,10 @@ impl LeaderDuties {
         known.collect()
     }
 
-    /// Returns for each storage claim of an attempt where the agent finds its files, and whether
-    /// the agent must save them afterwards. The result is empty in `tenon run`, where all files
-    /// stay on the same agent.
+    /// Describes how an agent must handle each of an attempt's storage claims: where to get the
+    /// files, and whether to save them afterwards.
+    ///
+    /// The result is empty in `tenon run`, where all files stay on one agent.
     fn claim_uses(&self, uses: &[ClaimUse]) -> Vec<tenon_proto::agent::v1::ClaimUse> {
         let counted = uses.iter().filter(|used| !self.any_agent && used.moves > 0);
         let moves = |used: &ClaimUse| match bugs::is_on(bugs::Bug::StaleWorkspace) {

@@ -56,8 +56,8 @@ impl LeaderDuties {
         }
     }
 
-    /// Updates the locations of the storage claims that several runs can use. Agents with an
-    /// outdated copy of such a claim are told to delete it.
+    /// Updates which agents hold each shared storage claim. Agents with an outdated copy are told
+    /// to delete it.
     pub(crate) fn update_claim_locations(
         &mut self,
         seats: impl IntoIterator<Item = (RunId, Option<ClaimLocation>)>,
@@ -108,7 +108,7 @@ impl LeaderDuties {
         self.waiting.values().map(BTreeSet::len).sum()
     }
 
-    /// Explains for each waiting attempt of a run why no agent can execute it now.
+    /// Explains why no agent can currently execute each of a run's waiting attempts.
     pub(crate) fn explain_waiting(&self, run: RunId) -> Vec<WaitExplanation> {
         let attempts: Vec<AttemptId> =
             self.waiting.get(&run).into_iter().flatten().cloned().collect();

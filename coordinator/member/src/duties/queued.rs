@@ -14,8 +14,8 @@ const CHECK_INTERVAL_MS: i64 = 1_000;
 /// Maximum number of waiting attempts that are checked at once.
 const MAX_ATTEMPTS_PER_CHECK: usize = 100;
 
-/// The attempts that are waiting for an agent, each with the reason that its last `task-queued`
-/// event contained.
+/// Tracks the attempts that are waiting for an agent, and the reason given in each attempt's last
+/// `task-queued` event.
 #[derive(Default)]
 pub(super) struct QueuedEvents {
     attempts: BTreeMap<AttemptId, QueuedAttempt>,
@@ -72,8 +72,8 @@ impl QueuedEvents {
         attempts
     }
 
-    /// Stores the reason why an attempt is waiting. Returns true if it differs from the previous
-    /// one, so that an event is needed. Differences that only concern numbers are ignored.
+    /// Stores the reason why an attempt is waiting. Returns true if the reason has changed, so that
+    /// a new event is needed. Changes to numbers within the message are ignored.
     pub(super) fn set_reason(&mut self, attempt: &AttemptId, message: &str) -> bool {
         let Some(queued) = self.attempts.get_mut(attempt) else { return false };
         let words =

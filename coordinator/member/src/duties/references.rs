@@ -25,8 +25,8 @@ impl UnresolvedRuns {
         UnresolvedRuns::new(self.retry_ms)
     }
 
-    /// Adds a run to the list if `waits` is true, because its references are still missing.
-    /// Otherwise, removes the run.
+    /// Tracks a run if it is still waiting for its references (`waits` is true). Otherwise, stops
+    /// tracking it.
     pub(super) fn set(&mut self, run: RunId, waits: bool) {
         match waits {
             true => _ = self.runs.entry(run).or_default(),

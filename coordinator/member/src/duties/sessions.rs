@@ -19,16 +19,18 @@ const MIN_RESTORE_PROTOCOL: u32 = 2;
 pub(super) struct Session {
     pub(super) id: SessionId,
     hello: Hello,
-    /// True after the leader has confirmed the session to the agent. The agent gets no work before.
-    /// At this point, all coordinators know this process of the agent, and have given up the
-    /// attempts of its earlier processes.
+    /// Whether the leader has sent the welcome message that confirms this session. The agent
+    /// receives no work until then.
+    ///
+    /// By that point, this agent process is registered in the replicated state, and the attempts of
+    /// its earlier processes have been abandoned.
     pub(super) is_welcomed: bool,
     terms: LeaseTerms,
-    /// The reason for not being ready that the leader last proposed to record for this agent.
-    /// `None` if it has proposed nothing since the start of the session.
+    /// The "not ready" reason that the leader last proposed for this agent, or `None` if it has
+    /// proposed none in this session.
     proposed_state: Option<String>,
-    /// The number of the latest heartbeat that arrived before the session was confirmed. It is
-    /// answered afterwards.
+    /// The number of the latest heartbeat received before the session was confirmed. Its reply is
+    /// deferred until confirmation.
     heartbeat: Option<u64>,
     pub(super) sent: BTreeMap<RunId, SentMessages>,
 }
@@ -40,7 +42,7 @@ pub(super) struct SentMessages {
     pub(super) prepared: bool,
     pub(super) started: BTreeSet<AttemptId>,
     pub(super) stopped: BTreeSet<AttemptId>,
-    /// The cancel mode that the agent was told for a run on its Kubernetes cluster.
+    /// The cancel mode already sent to the agent for a run that executes on Kubernetes.
     pub(super) wished: Option<CancelMode>,
 }
 
@@ -54,16 +56,15 @@ fn find_closed_reason(hello: &Hello) -> Option<UnavailableReason> {
     (free < floor).then_some(UnavailableReason::Disk { free, floor })
 }
 
-/// Parses the taint of an agent. If this release does not know the format, the whole text becomes
-/// the key. Only attempts that tolerate all taints are then placed on the agent.
+/// Parses an agent's taint. If the format is unknown to this release, the whole string is used as
+/// the key. The agent then only receives attempts that tolerate all taints.
 fn parse_taint(taint: &str) -> Taint {
     taint.parse().unwrap_or_else(|_| Taint { key: taint.to_owned(), ..Taint::default() })
 }
 
 impl LeaderDuties {
-    /// Returns true if the request to open this session was delayed, and the agent already has a
-    /// newer session. Such a request comes from a process that has ended, or through an old
-    /// connection.
+    /// Returns true if this hello message is stale, because the agent already has a newer session.
+    /// Stale messages come from an exited process or an old connection.
     pub(crate) fn is_late(&self, hello: &Hello) -> bool {
         let when = |hello: &Hello| (hello.incarnation.clone(), hello.said_at_ms);
         let there = self.sessions.get(&hello.name).map(|session| when(&session.hello));
@@ -99,15 +100,15 @@ impl LeaderDuties {
         before.map(|session| session.id)
     }
 
-    /// Returns the first message of the agent and its lease terms. Returns `None` if the session
-    /// does not exist or was already confirmed.
+    /// Returns the hello message and lease terms of an agent whose session is not confirmed yet.
+    /// Returns `None` if the session is unknown or already confirmed.
     pub(crate) fn unwelcomed_agent(&self, id: SessionId) -> Option<(&Hello, LeaseTerms)> {
         let session = self.by_id(id)?;
         (!session.is_welcomed).then_some((&session.hello, session.terms))
     }
 
-    /// Marks a session as confirmed to the agent. If a heartbeat has been waiting for this, returns
-    /// its number.
+    /// Marks an agent's session as confirmed. Returns the number of the heartbeat whose reply was
+    /// deferred, if any.
     pub(crate) fn mark_welcomed(
         &mut self,
         id: SessionId,
@@ -132,11 +133,11 @@ impl LeaderDuties {
         session.is_welcomed
     }
 
-    /// Updates the state of an agent's disk and backend from a heartbeat. The leader uses the new
-    /// state immediately to place attempts.
+    /// Updates an agent's disk and backend status from a heartbeat. The scheduler uses the new
+    /// status immediately.
     ///
-    /// Returns the first message of the agent if the replicated state must be updated, because the
-    /// agent has become ready or is no longer ready.
+    /// If the agent's readiness has changed and must be replicated, returns its updated hello
+    /// message and its lease terms.
     pub(crate) fn update_agent_state(
         &mut self,
         id: SessionId,
@@ -193,7 +194,7 @@ impl LeaderDuties {
         self.update_agent(&name, engine, agents);
     }
 
-    /// Returns the first message that the agent has sent in this session.
+    /// Returns the hello message with which the agent opened this session.
     pub(crate) fn agent(&self, id: SessionId) -> Option<&Hello> {
         self.by_id(id).map(|session| &session.hello)
     }
@@ -203,13 +204,12 @@ impl LeaderDuties {
         self.sessions.get(agent).map(|session| session.id)
     }
 
-    /// Returns the first messages of all connected agents.
+    /// Returns the hello messages of all connected agents.
     pub(crate) fn agents(&self) -> impl Iterator<Item = &Hello> {
         self.sessions.values().map(|session| &session.hello)
     }
 
-    /// Updates what the leader knows about an agent when it places attempts: its capacity, and
-    /// whether it can take new ones.
+    /// Updates the scheduler's view of an agent: its capacity and whether it accepts new attempts.
     pub(crate) fn update_agent(&mut self, name: &str, engine: &Engine, agents: &Agents) {
         self.plan_due = true;
         let record = agents.get(name);

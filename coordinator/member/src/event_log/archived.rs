@@ -39,8 +39,8 @@ impl ArchivedRecords {
         if self.archive.get().is_some() { until } else { 0 }
     }
 
-    /// Reads archived records from index `from` on, at most to the end of the part that contains
-    /// this record. The result is empty if the archive does not contain it.
+    /// Reads archived records starting at index `from`, without crossing into the next archive
+    /// part. The result is empty if that record is not archived.
     fn read(&self, from: u64, max_bytes: usize) -> Result<Vec<(u64, Arc<[u8]>)>> {
         let Some(archive) = self.archive.get() else { return Ok(Vec::new()) };
         let shelf = lock(&self.shelves).iter().find(|shelf| from < shelf.until).cloned();
@@ -106,8 +106,8 @@ impl EventLogReader {
         (at, None)
     }
 
-    /// Returns true if the archive contains the same records as the disk, from `first` on and
-    /// before `end`. All of them must be in the same part of the archive.
+    /// Returns true if the records in `first..end` are identical on disk and in the archive. The
+    /// range must lie within one archive part.
     fn is_archived(&self, first: u64, end: u64) -> Result<bool> {
         let mut shelved = self.read_shelved(first, usize::MAX)?.into_iter();
         let mut at = first;
@@ -132,9 +132,9 @@ impl EventLogReader {
         Ok(true)
     }
 
-    /// Returns the sequence number (`seq`) of the first existing event, without a request to the
-    /// archive. If only the archive has this event, the result can be that of the first event on
-    /// the disk.
+    /// Returns the sequence number of the oldest retained event, without contacting the archive. If
+    /// that event is only in the archive, this may return the number of the oldest event on disk
+    /// instead.
     pub fn first_seq(&self) -> Option<u64> {
         let first = self.first_index();
         let local = self.journal.first_index();
@@ -148,8 +148,8 @@ impl EventLogReader {
         }
     }
 
-    /// Returns the sequence number (`seq`) of the first existing event. This method can block,
-    /// because it may request the event from the archive.
+    /// Returns the sequence number of the oldest retained event. This may block while the event is
+    /// fetched from the archive.
     pub fn learn_first_seq(&self) -> Option<u64> {
         let first = self.first_index();
         let known = *lock(&self.shelved.first);

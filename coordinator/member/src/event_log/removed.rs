@@ -11,23 +11,24 @@ use tenon_history as history;
 use super::{DOCUMENT_HEADER, EventLogReader, is_event};
 use crate::error::Result;
 
-/// First bytes of the record that replaces deleted step output. Earlier releases treat such a
-/// record as an unneeded document.
+/// The header of a tombstone record, which replaces deleted step output. Older releases treat a
+/// tombstone as a document that they do not need.
 const REMOVED_HEADER: u32 = DOCUMENT_HEADER | 3;
-/// Minimum size in bytes at which the latest file of the event log is closed early, so that output
-/// can be deleted from it. This is only possible in closed files.
+/// The minimum size in bytes for closing the active event log segment early. Step output can only
+/// be deleted from closed segments.
 const MIN_CLOSED_SEGMENT_BYTES: u64 = 256 << 10;
 
-/// Returns true if this record has replaced deleted step output.
+/// Returns true if this record is a tombstone for deleted step output.
 pub(super) fn is_removed(record: &[u8]) -> bool {
     record.first_chunk::<4>() == Some(&REMOVED_HEADER.to_le_bytes())
 }
 
 impl EventLogReader {
-    /// Deletes the step output of removed runs from all records before index `until`, and returns
-    /// the number of freed bytes. `is_gone` returns true for removed runs. The state on the disk
-    /// must already include these records. This method takes a long time, because it reads all
-    /// files.
+    /// Deletes the step output of removed runs from all records before index `until`. Returns the
+    /// number of bytes freed.
+    ///
+    /// `is_gone` reports whether a run was removed. The persisted state must already cover these
+    /// records. This method is slow, because it reads every log file.
     pub fn free_output(&self, until: u64, is_gone: &mut dyn FnMut(RunId) -> bool) -> Result<u64> {
         self.journal.end_segment(MIN_CLOSED_SEGMENT_BYTES)?;
         let mut last = None;

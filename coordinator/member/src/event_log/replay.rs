@@ -20,8 +20,8 @@ pub(super) fn is_same_record(existing: &[u8], new: &[u8]) -> bool {
         || without_messages(existing).is_some_and(|old| without_messages(new) == Some(old))
 }
 
-/// Splits an event log record into its JSON values and its binary part. Returns `None` if the
-/// record is damaged or never contains messages for users.
+/// Splits an event log record into its JSON values and its binary payload. Returns `None` if the
+/// record is damaged, or is of a type that never contains user-facing messages.
 fn split_record(record: &[u8]) -> Option<(Vec<Value>, Vec<u8>)> {
     match Record::parse(record).ok()? {
         Record::Event(_) => {

@@ -18,8 +18,8 @@ pub struct MachineMeasurement {
     /// The number of complete parts of the event log that must still be copied to the archive. Only
     /// the leader counts them.
     pub archive_backlog: u64,
-    /// The Unix time at which each kind of certificate expires. The keys are `node`, `authority`
-    /// and `agent`; for agents, the earliest time counts.
+    /// The expiry of each kind of certificate as Unix time, keyed by `node`, `authority` or
+    /// `agent`. The `agent` entry is the earliest expiry among all agents.
     pub certificates: BTreeMap<&'static str, u64>,
     /// The Unix time of the last backup, or 0 if there was none.
     pub last_backup: u64,
@@ -54,7 +54,8 @@ pub(super) const CERTIFICATE_GAUGE: (&str, &str) = (
 );
 
 impl Machine {
-    /// Adds gauges that report the results of the latest measurement to the metrics.
+    /// Registers the gauges for disk space, certificates and backups. They report the latest
+    /// measurement.
     pub(super) fn new(meter: &Meter) -> Machine {
         let machine = Machine::default();
         for (name, help, value) in GAUGES {

@@ -14,10 +14,10 @@ pub(super) struct AgentProcess {
     pub lease_ms: u64,
 }
 
-/// The reason why the attempts of an agent are lost, as a code and as a text for users.
+/// The reason why an agent's attempts were lost, as an error code and a user-facing message.
 ///
-/// Both are part of stored events. They must not change between releases, because events are
-/// compared when the log is applied again.
+/// Both are stored in events. They must not change between releases, because replayed events are
+/// compared with the stored ones.
 struct LossReason {
     reason: &'static str,
     message: String,
@@ -29,11 +29,11 @@ impl Replica {
         self.meta.agents.get(agent).is_some_and(AgentRecord::is_up)
     }
 
-    /// Registers the current process of an agent.
+    /// Registers an agent's current process.
     ///
-    /// If the agent was restarted, the attempts of its previous process are lost, except for those
-    /// in `running`. Both happen in the same command. Otherwise, an attempt that was already sent
-    /// to the previous process could be running twice.
+    /// If the agent has restarted, the attempts of its previous process are marked as lost, except
+    /// those in `running`. This happens atomically with the registration, so that no attempt can
+    /// end up running twice.
     pub(super) fn register_agent(
         &mut self,
         index: u64,

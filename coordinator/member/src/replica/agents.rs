@@ -14,8 +14,7 @@ use tenon_proto::agent::v1::Hello;
 use super::Replica;
 use super::command::AgentChange;
 
-/// Maximum length of the reason that an agent gives for not being ready. The reason is cut off
-/// after this number of characters.
+/// Maximum length in characters of an agent's "not ready" reason. Longer reasons are truncated.
 const MAX_REASON_CHARS: usize = 300;
 
 /// The replicated record of an agent.
@@ -34,7 +33,7 @@ pub struct AgentRecord {
     /// True if the agent gets no new attempts, because an operator has cordoned it.
     #[serde(default)]
     pub cordoned: bool,
-    /// The drain of the agent that is in progress, or `None`. A drained agent is also cordoned.
+    /// The drain in progress on this agent, if any. A draining agent is also cordoned.
     #[serde(default)]
     pub drain: Option<Drain>,
     /// True if an operator has removed the agent. It returns to the cluster when it connects again.
@@ -52,8 +51,8 @@ pub struct AgentRecord {
     pub stopped: bool,
 }
 
-/// The drain of an agent before a shutdown. The agent gets no new attempts, and can be shut down
-/// when its current attempts have ended.
+/// A request to drain an agent before shutdown. The agent receives no new attempts, and can be shut
+/// down once its current attempts have ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Drain {
     /// The time at which the drain started.
@@ -125,8 +124,8 @@ impl Offer {
     }
 }
 
-/// Returns the reason why an agent cannot take new attempts, or an empty text if it is ready. As
-/// long as the reason is the same, the text does not change.
+/// Returns why an agent cannot accept new attempts, or an empty string if it is ready. The message
+/// stays the same as long as the cause does.
 pub fn not_ready_because(hello: &Hello) -> String {
     let floor = hello.disk_floor_bytes;
     // The reason comes from the agent and is replicated, so its length is limited.
@@ -173,8 +172,8 @@ impl AgentRecord {
 }
 
 impl Replica {
-    /// Changes the outcome in a report if the attempt was stopped because of the drain deadline. It
-    /// becomes an infrastructure failure, so that the attempt is repeated on another agent.
+    /// Rewrites a report's outcome as an infrastructure failure if the attempt was stopped by the
+    /// drain deadline. The attempt is then retried on another agent.
     pub(super) fn convert_drained_outcome(&self, agent: &str, time: Time, report: &mut Report) {
         let record = self.meta.agents.get(agent);
         let drained = record.is_some_and(|record| record.is_drain_deadline_passed(time));

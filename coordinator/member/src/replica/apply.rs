@@ -32,8 +32,8 @@ impl Replica {
         self.apply_with(index, term, data, |_| None, effects)
     }
 
-    /// Applies a log entry like [`Replica::apply`]. The function `known` returns commands that this
-    /// coordinator has proposed itself, so that they are not decoded again.
+    /// Applies a log entry, like [`Replica::apply`]. The `known` callback supplies commands that
+    /// this coordinator proposed itself, which avoids decoding them again.
     pub(crate) fn apply_with(
         &mut self,
         index: u64,
@@ -64,8 +64,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Applies a change of the Raft group's members. Added coordinators are also added to the
-    /// members of the cluster, and removed ones are deleted there.
+    /// Applies a Raft membership change, and updates the cluster's member list to match.
     pub fn apply_membership(
         &mut self,
         index: u64,
@@ -295,11 +294,11 @@ impl Replica {
         Ok(Reply::Done { index })
     }
 
-    /// Checks the number of an agent's report and schedules an acknowledgement. Returns true if
-    /// this is the next report of the agent, which must be applied.
+    /// Checks the sequence number of an agent's report and schedules an acknowledgement. Returns
+    /// true if the report is next in sequence and must be applied.
     ///
-    /// Other reports are ignored: they are repetitions, belong to an earlier process of the agent,
-    /// or arrived before a missing report and will be sent again.
+    /// Duplicates and reports from an earlier agent process are ignored. So are out-of-order
+    /// reports, which the agent will resend.
     fn accept_report_number(
         &mut self,
         agent: String,

@@ -10,11 +10,12 @@ use tokio::sync::watch;
 use super::Replica;
 use super::objects::ObjectKey;
 
-/// Maximum number of runs and stored objects whose latest change is remembered.
+/// Maximum number of entries in the change list. Each run or stored object has one entry, for its
+/// latest change.
 const MAX_CHANGES: usize = 100_000;
 
-/// The run or stored object that has changed. The new state is not included, because many changes
-/// are remembered.
+/// Identifies a run or stored object that has changed. It omits the new state to save memory, since
+/// many changes are retained.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ChangedSubject {
     /// A stored object was created, changed or removed.
@@ -42,8 +43,8 @@ struct RecentChanges {
     /// The latest change of each run or object, sorted by log index.
     order: BTreeSet<(u64, ChangedSubject)>,
     latest: BTreeMap<ChangedSubject, u64>,
-    /// The log index after which no change is missing. Earlier changes may have been dropped from
-    /// the list.
+    /// The list is complete for all changes after this log index. Earlier changes may have been
+    /// evicted.
     complete_after: u64,
 }
 
@@ -54,8 +55,8 @@ impl Changes {
         Changes { recent: Arc::new(Mutex::new(recent)), version: watch::channel(version).0 }
     }
 
-    /// Returns the log index of the latest change. An object that is read after this call is at
-    /// least as new.
+    /// Returns the log index of the latest change. Any object read after this call reflects at
+    /// least that index.
     pub fn version(&self) -> u64 {
         *self.version.borrow()
     }

@@ -3,12 +3,13 @@
 use serde::{Deserialize, Serialize};
 use tenon_tekton::Object;
 
-/// The kinds and names of the TaskRuns, CustomRuns and inner PipelineRuns that a run has created.
+/// A compact list of the TaskRuns, CustomRuns and nested PipelineRuns that a run has created.
 ///
-/// There is one line for each object: the first letter of its kind, and then either `+` and the
-/// rest of a name that begins with the name of the run, or `=` and the complete name. Most runs of
-/// the same Pipeline therefore have the same text, which an index can store once. Inner
-/// PipelineRuns come first.
+/// Each line describes one object and starts with the first letter of its kind. If the object's
+/// name starts with the run's name, `+` and the remaining suffix follow. Otherwise, `=` and the
+/// full name follow. Nested PipelineRuns come first.
+///
+/// Most runs of a Pipeline thus produce identical text, which an index only needs to store once.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Children(String);
@@ -18,7 +19,7 @@ pub struct Children(String);
 pub struct Child<'a> {
     /// The kind of the object: `PipelineRun`, `TaskRun` or `CustomRun`.
     pub kind: &'static str,
-    /// The two parts of the object's name, which must be joined.
+    /// The object's name, split into a prefix and a suffix. Concatenate them to get the full name.
     pub name: [&'a str; 2],
 }
 

@@ -19,7 +19,7 @@ pub struct Cancel {
     pub time: Time,
     /// The run to cancel.
     pub run: RunId,
-    /// How the run is cancelled: the modes are those of Tekton.
+    /// The Tekton cancellation mode to use.
     pub mode: CancelMode,
     /// The reason for cancelling the run, which users see.
     pub message: String,

@@ -6,7 +6,7 @@ use tenon_engine::{RunId, Time};
 use crate::error::Result;
 use crate::replica::{ApplyEffects, Replica, Reply};
 
-/// Cancels a TaskRun that belongs to a PipelineRun. The PipelineRun then ends as in Tekton.
+/// Cancels one TaskRun of a PipelineRun. The effect on the PipelineRun is the same as in Tekton.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CancelTask {
     /// The time at which the command takes effect.

@@ -36,9 +36,8 @@ pub enum AgentChange {
 }
 
 impl ChangeAgent {
-    /// Returns an error if the agent cannot be removed from the cluster now, because it still has
-    /// attempts or may still be connected. A connected agent would return to the cluster
-    /// immediately.
+    /// Checks that the agent can be removed from the cluster. Fails if it still has attempts, or if
+    /// it may still be connected, since it would then rejoin immediately.
     pub(super) fn check(&self, coordinator: &Coordinator) -> Result<()> {
         let replica = coordinator.replica();
         let known = replica.meta().agents.get(&self.agent).filter(|record| !record.removed);

@@ -28,21 +28,21 @@ pub struct ChangeClaim {
 pub enum ClaimChange {
     /// Creates the claim if it does not exist.
     Make {
-        /// Whether agents save the files of the claim after each task. `None` keeps the current
-        /// setting. For a new claim, it means the default of the cluster.
+        /// Whether agents snapshot the claim's files after each task. `None` keeps the current
+        /// setting, or uses the cluster's default for a new claim.
         saves: Option<bool>,
     },
     /// Removes the claim.
     Remove {
-        /// The ID of the claim that must be removed. If another claim with the same name was
-        /// created later, it is not removed. [`ChangeClaim::check`] sets the ID.
+        /// The ID of the claim to remove, set by [`ChangeClaim::check`]. It protects a newer claim
+        /// with the same name from being removed.
         id: RunId,
     },
 }
 
 impl ChangeClaim {
-    /// Finds the ID of the claim that must be removed. If the command is applied twice, it then
-    /// cannot remove a new claim with the same name.
+    /// Looks up the ID of the claim to remove and stores it in the command. This prevents a
+    /// duplicate of the command from removing a newer claim with the same name.
     pub(super) fn check(&mut self, coordinator: &Coordinator) -> fault::Result<()> {
         let ClaimChange::Remove { id } = &mut self.change else { return Ok(()) };
         let key = format!("{}/{}", self.namespace, self.name);
@@ -77,7 +77,7 @@ impl Replica {
         }
     }
 
-    /// Adds changed locations of storage claims to the effects of the applied command.
+    /// Adds to `effects` the storage claims whose location has changed.
     pub(in crate::replica) fn collect_claim_changes(&mut self, effects: &mut ApplyEffects) {
         effects.seats.extend(self.engine.take_claim_locations());
         effects.left_behind.append(&mut self.engine.take_unused_directories());

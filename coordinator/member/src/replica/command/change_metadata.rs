@@ -15,8 +15,8 @@ use tenon_tekton::k8s::ObjectMeta;
 use crate::error::{Error, Result};
 use crate::replica::{ChangedSubject, ObjectKey, ObjectRecord, Objects, Replica, Reply};
 
-/// The kind of the stored objects that contain changed metadata. Their namespace is the ID of the
-/// run, and their name consists of the kind and the name of the changed object.
+/// The object kind under which metadata edits are stored. Each such object uses the run ID as its
+/// namespace, and the edited object's kind and name as its name.
 const STORED_KIND: &str = "RunMetadata";
 
 /// Changes the metadata of a run or of an object that the run has created.
@@ -44,7 +44,8 @@ pub struct MetadataChange {
     pub annotations: BTreeMap<String, Option<String>>,
     /// The new list of finalizers, or `None` if it has not changed.
     pub finalizers: Option<Vec<String>>,
-    /// The time at which a client deleted the object, or `None`. Its PipelineRun still exists.
+    /// The time at which a client deleted this object while its PipelineRun still exists, or `None`
+    /// if it was not deleted.
     pub deleted: Option<Time>,
 }
 

@@ -13,8 +13,8 @@ use crate::replica::{ChangedSubject, ObjectKey, ObjectRecord, Replica, Reply};
 /// Maximum size in bytes of the content of a stored object.
 pub const LARGEST_OBJECT: usize = 3 << 20;
 
-/// Stores or removes an object, such as a Task or a Secret. The command contains the expected
-/// version of the object, so applying it again has no effect.
+/// Stores or removes an object, such as a Task or a Secret. The command is idempotent, because it
+/// specifies the version it expects the object to have.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeObject {
     /// The time at which the command takes effect.
@@ -26,8 +26,8 @@ pub struct ChangeObject {
     pub expected: u64,
     /// Whether to store or remove the object.
     pub change: ObjectChange,
-    /// The new content of the object as JSON, which can be encrypted. A log entry stores it as
-    /// binary data after the JSON text of the command.
+    /// The object's new content as JSON, possibly encrypted. In a log entry, it is stored as raw
+    /// bytes after the command's JSON.
     #[serde(skip)]
     pub content: Vec<u8>,
 }

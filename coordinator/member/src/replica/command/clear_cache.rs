@@ -15,7 +15,7 @@ pub struct ClearCache {
     pub time: Time,
     /// The namespaces whose results are deleted. An empty list stands for all namespaces.
     pub namespaces: Vec<String>,
-    /// If this is set, only results that no task has used since this time are deleted.
+    /// If set, only results that have been unused since this time are deleted.
     pub unused_since: Option<Time>,
 }
 

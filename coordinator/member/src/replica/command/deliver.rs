@@ -10,18 +10,19 @@ use crate::replica::{ObjectKey, ObjectRecord, Replica, Reply};
 /// The kind of the stored objects that define sinks, which send events to other systems.
 pub const SINK: &str = "Sink";
 
-/// Records which events a sink has already delivered, and whether it works. The command has no
-/// effect if the sink was changed or removed in the meantime, or if later progress is already
-/// recorded.
+/// Records a sink's delivery progress and health.
+///
+/// The command is ignored if the sink has since been changed or removed, or if later progress is
+/// already recorded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deliver {
     /// The time at which the command takes effect.
     pub time: Time,
     /// The unique ID of the sink.
     pub sink: String,
-    /// The version of the sink's definition to which the progress belongs.
+    /// The version of the sink definition that this progress applies to.
     pub version: u64,
-    /// The position up to which events were sent to the sink, and whether the sink accepts them.
+    /// The sink's position in the event log, and whether deliveries are succeeding.
     pub progress: Progress,
 }
 

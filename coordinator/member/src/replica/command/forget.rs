@@ -19,17 +19,17 @@ pub struct Forget {
     pub time: Time,
     /// The runs to remove.
     pub runs: Vec<RunId>,
-    /// The index of the first event log record that one of the remaining runs needs, or 0 if it is
-    /// unknown. If a higher index is already recorded, this value has no effect.
+    /// The index of the oldest event log record that the remaining runs still need, or 0 if
+    /// unknown. It is ignored if a higher index is already recorded.
     pub keep_from: u64,
 }
 
-/// Time in milliseconds during which the same command may arrive a second time. This is longer than
-/// the maximum deadline of a request.
+/// The window in milliseconds within which a duplicate of a command may still arrive. It exceeds
+/// the maximum request timeout.
 pub(super) const REPETITION_PERIOD_MS: i64 = 600_000;
 
-/// Number of bytes by which each removed run increases the size of the changes that are not in the
-/// store yet. This limits the number of runs that must be deleted from the store at once.
+/// The number of bytes that each removed run counts towards the unpersisted changes. This limits
+/// how many runs are deleted from the store in one write.
 const BYTES_PER_REMOVED_RUN: u64 = 4 << 10;
 
 impl RemovedRun {
@@ -39,8 +39,8 @@ impl RemovedRun {
 }
 
 impl Replica {
-    /// Removes finished runs from the history. If some of them do not exist or must be kept,
-    /// returns the reason for the first of these.
+    /// Removes finished runs from the history. If any run is missing or must be kept, returns the
+    /// reason for the first such run.
     pub(in crate::replica) fn forget(
         &mut self,
         index: u64,
@@ -101,14 +101,14 @@ impl Replica {
         Ok(())
     }
 
-    /// Returns true if the run was removed so recently that its submission may arrive a second
-    /// time.
+    /// Returns true if the run was removed so recently that a duplicate of its submission could
+    /// still arrive.
     pub(super) fn is_recently_removed(&self, run: RunId, time: Time) -> bool {
         self.meta.forgotten.get(&run).is_some_and(|it| it.may_be_repeated(time))
     }
 
-    /// Deletes the records of removed runs whose submissions can no longer arrive a second time,
-    /// with their idempotency keys.
+    /// Deletes the records and idempotency keys of removed runs once duplicate submissions can no
+    /// longer arrive.
     fn delete_unused_keys(&mut self, time: Time) -> Result<()> {
         let late = self.meta.forgotten.extract_if(.., |_, it| !it.may_be_repeated(time));
         for (run, forgotten) in late.collect::<Vec<_>>() {
@@ -134,8 +134,8 @@ impl Replica {
         owners
     }
 
-    /// Updates the event log after a change of the replicated state: the first event that readers
-    /// can see, and the folders of the archive.
+    /// Updates the event log's first visible record and its archive folders to match the replicated
+    /// state.
     pub(in crate::replica) fn update_visible_events(&mut self) {
         let first = self.meta.first_record;
         if let Some(log) = self.recorder.log() {
@@ -144,14 +144,14 @@ impl Replica {
         }
     }
 
-    /// Returns the index of the first event log record that this coordinator still needs. This
-    /// takes into account that it may crash and apply commands again.
+    /// Returns the index of the oldest event log record that this coordinator still needs,
+    /// including for replaying commands after a crash.
     pub fn needed_from(&self) -> u64 {
         self.needed_from
     }
 
-    /// Returns the index after the last archived event log record, according to the state on the
-    /// disk. Earlier records can be deleted, because a crash does not change this value.
+    /// Returns the exclusive end index of the archived event log records, according to the
+    /// persisted state. This value survives a crash, so earlier records are safe to delete.
     pub fn shelved_to(&self) -> u64 {
         self.shelved_to
     }

@@ -48,10 +48,10 @@ use crate::Coordinator;
 use crate::fault::Result;
 use crate::replica::Offer;
 
-/// The version number of the set of commands that this release supports.
+/// The version of the command set that this release supports.
 ///
-/// The number increases with each command that the previous release cannot apply, or would apply
-/// differently. Such a command is proposed only when all coordinators support it; see
+/// It is incremented for each new command that the previous release cannot apply, or would apply
+/// differently. Such a command is only proposed once all coordinators support it. See
 /// [`Command::generation`].
 pub const GENERATION: u32 = 9;
 
@@ -64,8 +64,7 @@ pub const SINKS: u32 = 5;
 /// The first [`GENERATION`] of commands that supports cached results of tasks.
 pub const CACHE: u32 = 4;
 
-/// The first [`GENERATION`] of commands that supports runs whose remote references are fetched by
-/// the cluster.
+/// The first command [`GENERATION`] in which the cluster can fetch a run's remote references.
 pub const REFERENCES: u32 = 5;
 
 /// The first [`GENERATION`] of commands that supports session tokens for browsers.
@@ -78,23 +77,22 @@ pub const RETENTION: u32 = 5;
 /// OpenTelemetry backend.
 pub const LINES: u32 = 6;
 
-/// The first [`GENERATION`] of commands in which agents report how they prepare an attempt. While
-/// an older coordinator may be in the cluster, the leader skips these reports.
+/// The first command [`GENERATION`] that supports agents' reports on preparing an attempt. The
+/// leader skips these reports while the cluster may contain an older coordinator.
 pub const PREPARING: u32 = 6;
 
 /// The first [`GENERATION`] of commands that can record why remote references could not be fetched.
 pub const UNRESOLVED: u32 = 7;
 
-/// The first [`GENERATION`] of commands with which coordinators report that their disks are nearly
-/// full.
+/// The first command [`GENERATION`] that lets coordinators report a nearly full disk.
 pub const FULL_DISKS: u32 = 8;
 
-/// The first [`GENERATION`] of commands with which clients can cancel a single TaskRun of a
-/// PipelineRun, and change the metadata of runs.
+/// The first command [`GENERATION`] that lets clients cancel an individual TaskRun or edit a run's
+/// metadata.
 pub const SINGLE_OBJECTS: u32 = 9;
 
-/// Maximum size in bytes of a change to an existing object that is accepted even if the cluster has
-/// little disk space. Such small changes record, for example, the progress of a schedule.
+/// Updates to existing objects up to this size in bytes are accepted even when disk space is low.
+/// This lets schedules keep recording their progress, for example.
 const MAX_SMALL_CHANGE_BYTES: usize = 16 << 10;
 
 /// A command in the replicated log, which changes the state of the cluster.
@@ -123,10 +121,10 @@ pub enum Command {
         /// The reason as a text for users.
         message: String,
     },
-    /// Registers an agent that has connected, or updates its capacity or lease.
+    /// Registers a newly connected agent, or updates its capacity or lease.
     ///
-    /// If the process of the agent has changed, the attempts of the previous process are lost,
-    /// except for those that the new process continues.
+    /// If the agent has restarted, its previous attempts are marked as lost unless the new process
+    /// has resumed them.
     Agent {
         /// The time at which the command takes effect.
         time: Time,
@@ -134,8 +132,7 @@ pub enum Command {
         agent: String,
         /// The ID of the agent's process, which changes when the agent is restarted.
         incarnation: String,
-        /// The attempts that a previous process of the agent has started and that this process
-        /// continues.
+        /// The attempts that this process has resumed from a previous process of the agent.
         running: Vec<AttemptId>,
         /// The capacity and properties of the agent.
         #[serde(default)]
@@ -144,8 +141,8 @@ pub enum Command {
         /// respects the longest lease that any leader has given to this process.
         #[serde(default)]
         lease_ms: u64,
-        /// The Raft term in which the leader proposed the command. If another term has begun, the
-        /// command has no effect, because the agent may have a newer process by now.
+        /// The Raft term in which this command was proposed. The command is ignored in a later
+        /// term, because the agent may have restarted since.
         term: u64,
     },
     /// Cordons, drains or removes an agent.
@@ -187,8 +184,8 @@ pub enum Command {
         time: Time,
         /// The attempt of the custom task.
         attempt: AttemptId,
-        /// The update. A log entry stores log lines as binary data after the JSON text of the
-        /// command.
+        /// The update to the custom task. In a Raft log entry, any output lines are stored as raw
+        /// bytes after the command's JSON.
         news: CustomTaskUpdate,
     },
     /// Records a user's decision about a custom task that waits for an approval.
@@ -200,8 +197,8 @@ pub enum Command {
         time: Time,
         /// The name of the agent.
         agent: String,
-        /// The ID of the lost process of the agent. If the agent already has a newer process, the
-        /// command has no effect.
+        /// The ID of the agent process that was lost. The command is ignored if the agent has since
+        /// restarted.
         incarnation: String,
         /// The time in milliseconds since the agent's last message.
         silent_ms: u64,
@@ -209,8 +206,8 @@ pub enum Command {
         /// running.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         stopped: bool,
-        /// The Raft term in which the leader proposed the command. If another term has begun, the
-        /// command has no effect, because the agent may be connected to the new leader.
+        /// The Raft term in which this command was proposed. The command is ignored in a later
+        /// term, because the agent may have connected to the new leader.
         term: u64,
     },
     /// Cancels a run.
@@ -247,7 +244,7 @@ pub enum Command {
         /// The reason as a text for users.
         message: String,
     },
-    /// Records which coordinator is the new leader. It starts the work of the leader when it
+    /// Records the newly elected leader. That coordinator takes up its leader duties when it
     /// applies this command.
     Lead {
         /// The time at which the command takes effect.
@@ -310,13 +307,14 @@ pub enum Command {
     Probe {
         /// The time at which the command takes effect.
         time: Time,
-        /// Arbitrary data. Its size is the amount of data for which the commit time is measured.
+        /// Filler data whose size determines how much data the probe commits.
         #[serde(skip)]
         payload: Vec<u8>,
     },
 }
 
-/// Returns the reason for `Defer` commands of older releases, which did not store a reason.
+/// Returns the default reason for `Defer` commands written by older releases, which did not store
+/// one.
 fn default_defer_reason() -> String {
     "infra/no-agent".to_owned()
 }

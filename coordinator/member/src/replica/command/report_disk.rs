@@ -32,8 +32,8 @@ impl Replica {
 }
 
 impl Configuration {
-    /// Returns true if `can_store` returns true for a majority of the voters in the Raft group.
-    /// While the voters are being changed, both the old and the new voters need a majority.
+    /// Returns whether a majority of the Raft voters satisfies `can_store`. During a membership
+    /// change, both the old and the new set of voters need a majority.
     pub fn has_majority(&self, can_store: impl Fn(u64) -> bool) -> bool {
         [&self.voters, &self.voters_outgoing].into_iter().all(|voters| {
             let voters: BTreeSet<u64> = voters.iter().copied().collect();

@@ -25,8 +25,8 @@ pub struct Resolve {
 }
 
 impl Resolve {
-    /// Creates the command for a run whose remote references were fetched. Returns an error if it
-    /// needs encryption and `seal` is `None`.
+    /// Creates the command for a run whose remote references have been fetched. Fails if the run
+    /// has data to encrypt but no `seal` key is given.
     pub fn new(
         time: Time,
         prepared: PreparedRun,

@@ -36,8 +36,8 @@ pub enum RetentionChange {
     },
     /// Records that the event log was archived up to a certain index in this folder.
     Shelved(ArchiveFolder),
-    /// Records which parts were deleted from the latest archive folder, because no run needs them:
-    /// all parts before this number.
+    /// Records that all parts below this number were deleted from the latest archive folder,
+    /// because no run needs them.
     Cleared(u64),
 }
 

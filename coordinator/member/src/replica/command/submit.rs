@@ -42,14 +42,14 @@ pub struct Submit {
 pub struct IdempotencyKey {
     /// The text that the client has chosen as its idempotency key.
     pub key: String,
-    /// The SHA-256 hash of the submission request in hexadecimal. It shows whether the key is used
-    /// again for a different request, which is refused.
+    /// The hex-encoded SHA-256 hash of the submission request. It is used to detect and reject
+    /// reuse of the key for a different request.
     pub request: String,
 }
 
 impl Submit {
-    /// Creates the command that submits a validated run. `seal` is the key that encrypts the run's
-    /// Secrets and ConfigMaps. If it is `None`, a run that has any is refused.
+    /// Creates the command that submits a validated run. `seal` is the key for encrypting the run's
+    /// Secrets and ConfigMaps. Without a key, runs that contain either are rejected.
     pub fn new(
         time: Time,
         prepared: PreparedRun,
