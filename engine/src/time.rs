@@ -14,7 +14,7 @@ impl Time {
     /// without overflow.
     pub const LATEST: Time = Time(240_000_000_000_000);
 
-    /// Limits this time to the range from the Unix epoch to [`Time::LATEST`].
+    /// Clamps this time to the range from the Unix epoch to [`Time::LATEST`].
     pub fn clamp_to_valid(self) -> Time {
         self.clamp(Time(0), Time::LATEST)
     }
@@ -31,8 +31,8 @@ impl Time {
         Some(Time(timestamp.as_millisecond()))
     }
 
-    /// Adds milliseconds to this time. The result is limited to the valid range instead of
-    /// overflowing.
+    /// Adds milliseconds to this time. The result is clamped to the valid range, so it never
+    /// overflows.
     pub fn plus_millis(self, millis: i64) -> Time {
         Time(self.0.saturating_add(millis))
     }

@@ -23,10 +23,11 @@ const TASK_RUN: &str = "tekton.dev/taskrunSpanContext";
 pub struct TraceContext {
     /// The ID of the trace, as 32 hex digits.
     pub trace_id: String,
-    /// The span of the client that submitted the run, as 16 hex digits. `None` if the run does not
-    /// continue the trace of a client.
+    /// The span ID of the client that submitted the run, as 16 hex digits. `None` if the run does
+    /// not continue a client's trace.
     pub parent: Option<String>,
-    /// Whether the trace is recorded, as stated by the client that submitted the run.
+    /// The W3C `sampled` flag from the client that submitted the run: whether the trace is being
+    /// recorded.
     pub sampled: bool,
 }
 
@@ -44,8 +45,8 @@ impl TraceContext {
         given.and_then(|text| TraceContext::parse(text)).unwrap_or_else(|| TraceContext::own(id))
     }
 
-    /// Parses a W3C `traceparent`, or a JSON object that contains one. Returns `None` if the text
-    /// is malformed, because a wrong trace context is no reason to reject a run.
+    /// Parses a W3C `traceparent`, or a JSON object that contains one. Malformed text yields `None`
+    /// instead of an error, because a bad trace context should not cause a run to be rejected.
     pub fn parse(text: &str) -> Option<TraceContext> {
         let carrier: BTreeMap<String, String>;
         let text = if text.trim_start().starts_with('{') {
@@ -73,7 +74,7 @@ impl TraceContext {
         })
     }
 
-    /// Returns the W3C `traceparent` that makes `span` the parent of other spans.
+    /// Formats a W3C `traceparent` header value with `span` as the parent span.
     pub fn traceparent(&self, span: &str) -> String {
         format!("00-{}-{span}-{:02x}", self.trace_id, u8::from(self.sampled))
     }
@@ -100,8 +101,8 @@ fn annotation(run: &RunObject) -> &'static str {
 }
 
 impl AttemptId {
-    /// Returns the W3C `traceparent` with which the programs in a container can continue the trace
-    /// of the run. `container` has the form `step-NAME` or `sidecar-NAME`.
+    /// Returns the W3C `traceparent` to pass to a container, so that its programs can add spans to
+    /// the run's trace. `container` has the form `step-NAME` or `sidecar-NAME`.
     pub fn traceparent(&self, context: &TraceContext, container: &str) -> String {
         context.traceparent(&self.container_span_id(container))
     }

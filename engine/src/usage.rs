@@ -22,8 +22,8 @@ pub struct ResourceUsage {
 }
 
 impl ResourceUsage {
-    /// Combines the usage of two consecutive steps. CPU time and I/O are added. For the memory, the
-    /// higher value counts.
+    /// Combines the resource usage of two consecutive steps. CPU time and I/O are summed, and peak
+    /// memory is the maximum of the two.
     #[must_use]
     pub fn and(self, next: ResourceUsage) -> ResourceUsage {
         fn both(a: Option<u64>, b: Option<u64>, how: fn(u64, u64) -> u64) -> Option<u64> {
@@ -40,7 +40,7 @@ impl ResourceUsage {
         }
     }
 
-    /// Returns this value, or `None` if nothing is known about the usage.
+    /// Returns `Some(self)` if at least one measurement is known, and `None` otherwise.
     pub fn known(self) -> Option<ResourceUsage> {
         (self != ResourceUsage::default()).then_some(self)
     }
@@ -50,7 +50,7 @@ impl ResourceUsage {
         parts.into_iter().fold(ResourceUsage::default(), ResourceUsage::and)
     }
 
-    /// Removes impossibly high values, which are caused by a wrong clock or counter.
+    /// Discards implausibly high measurements, which come from a faulty clock or counter.
     pub(crate) fn remove_impossible_values(&mut self) {
         const MAX_PLAUSIBLE_VALUE: u64 = 1 << 50;
         for value in [

@@ -15,8 +15,8 @@ use crate::custom::{CustomKind, ExecutorStep};
 use crate::plan::{Preference, Term, Toleration};
 use crate::{AttemptId, RunId, Time};
 
-/// Something that the leader has to do for a run. It remains pending until a command confirms that
-/// it is done.
+/// An action that the Raft leader must take for a run. The action stays pending until a replicated
+/// command records its completion.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Work {
     /// Choose an agent for the attempt (see [`crate::plan`]), and record the choice with
@@ -24,7 +24,8 @@ pub enum Work {
     Place {
         /// The attempt that needs an agent. `Command::Place` must contain exactly this ID.
         attempt: AttemptId,
-        /// The time at which the attempt left the queue of its run and began to wait for an agent.
+        /// The time at which the attempt began to wait for an agent, after leaving its run's own
+        /// queue.
         since: Time,
         /// The earliest time at which the attempt can be assigned to an agent. It is in the future
         /// if the attempt has to wait after repeated infrastructure failures.
@@ -51,15 +52,17 @@ pub enum Work {
         /// The reason why the attempt has to be stopped.
         reason: StopReason,
     },
-    /// Choose an executor for an attempt of a custom task, or call the executor. This item is
-    /// pending until the attempt has ended. The engine does not record which calls are in progress.
+    /// Choose or call an executor, the program that runs a custom task. This work item stays
+    /// pending until the attempt has ended. The engine does not track which calls are in progress.
     Custom {
-        /// The attempt of the custom task. Its field `task_run` contains the name of the CustomRun.
-        /// Its placement is always 1, because custom tasks are not assigned to agents.
+        /// The ID of the custom task's attempt. Its `task_run` field holds the name of the
+        /// CustomRun. Its placement number is always 1, because custom tasks are not assigned to
+        /// agents.
         attempt: AttemptId,
         /// The kind of custom task, which determines the executors that can run it.
         kind: CustomKind,
-        /// Whether the leader has to choose an executor or call one, and with which request.
+        /// The leader's next action: choose an executor, or send a particular request to the
+        /// executor.
         next: ExecutorStep,
     },
     /// Fetch the remote Tasks and Pipelines to which the run refers. This item is pending until the
@@ -68,19 +71,20 @@ pub enum Work {
         /// The run that waits for the remote objects.
         run: RunId,
     },
-    /// Tell the agent to cancel the run on its Kubernetes cluster. This item is pending until the
-    /// run has ended. If the cancel mode changes, the latest item applies.
+    /// Tell the agent to cancel a run that was delegated to its Kubernetes cluster. This work item
+    /// stays pending until the run has ended. If the cancel mode changes, the latest mode applies.
     CancelOnCluster {
         /// The run that the Kubernetes cluster executes.
         run: RunId,
-        /// The agent that received the latest attempt of the run, and that has to cancel it.
+        /// The agent that must cancel the run. It is the agent that received the run's latest
+        /// attempt.
         agent: String,
         /// Whether running tasks may finish, and whether `finally` tasks still run.
         mode: CancelMode,
     },
-    /// Tell the agents to delete what they still have of a run that has ended, such as
-    /// PersistentVolumeClaims and networks. This item is pending until the run is removed with
-    /// [`crate::Engine::remove`].
+    /// Tell the agents to clean up the leftover resources of a finished run, such as
+    /// PersistentVolumeClaims and networks. This work item stays pending until the run is removed
+    /// with [`crate::Engine::remove`].
     EndRun {
         /// The run that has ended.
         run: RunId,
@@ -111,8 +115,8 @@ impl StopReason {
     }
 }
 
-/// The properties that an agent must have to run an attempt, and the preferences among suitable
-/// agents.
+/// The scheduling constraints of a task attempt: what an agent must offer to run it, and which
+/// suitable agents are preferred.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Requirements {
     /// The namespace of the run.
@@ -128,25 +132,26 @@ pub struct Requirements {
     /// The names of the PersistentVolumeClaims that the attempt uses. All attempts that use a claim
     /// at the same time must run on the same agent.
     pub claims: BTreeSet<String>,
-    /// The IDs of the PersistentVolumeClaims in `claims` that several runs share. The scheduler
-    /// uses the IDs to look up which agents have the files.
+    /// Maps each PersistentVolumeClaim in `claims` that is shared between runs to its ID. The
+    /// scheduler uses the ID to look up which agents have the claim's files.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub shared: BTreeMap<String, RunId>,
-    /// The only agent that can run the attempt, because one of its PersistentVolumeClaims cannot
-    /// move now. The claim is in use on this agent, or its files are not saved elsewhere.
+    /// The agent to which the attempt is pinned by one of its PersistentVolumeClaims. A claim pins
+    /// the attempt while it is in use on that agent, or while that agent has the only copy of its
+    /// files.
     #[serde(default)]
     pub home: Option<String>,
-    /// Another agent with a PersistentVolumeClaim of the attempt that cannot move now. The attempt
-    /// has to wait, because it needs this claim and the one on `home` on the same agent.
+    /// A second agent, besides `home`, to which one of the attempt's PersistentVolumeClaims is
+    /// pinned. If set, the attempt must wait, because it needs all of its claims on one agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub apart: Option<String>,
-    /// Whether the PersistentVolumeClaim cannot move because the agent `home` has the only copy of
-    /// its files.
+    /// Whether the attempt is pinned to the agent in `home` because that agent has the only copy of
+    /// a PersistentVolumeClaim's files.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unsaved: bool,
-    /// The preferred agent, because it already has the files of a PersistentVolumeClaim. After a
-    /// short time, the attempt can run on any other agent too. The name is empty if no agent has
-    /// the files, so that they have to be restored from a snapshot.
+    /// The preferred agent, which already has the files of the attempt's PersistentVolumeClaim.
+    /// After a short wait, any other agent may run the attempt. An empty name means that no agent
+    /// has the files and they must be restored from a snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub near: Option<String>,
     /// The agents on which this attempt was interrupted by an infrastructure failure. Other agents
@@ -169,9 +174,9 @@ pub struct Requirements {
     /// The total memory request of all containers, in bytes.
     #[serde(default)]
     pub memory_bytes: u64,
-    /// Whether a Kubernetes cluster executes the whole run. Only agents that are connected to a
-    /// cluster can then take the attempt, regardless of their capacity, and `home` is the agent
-    /// that received the run last.
+    /// Whether the whole run is delegated to a Kubernetes cluster. If so, only agents connected to
+    /// a cluster are eligible, and their capacity is ignored. `home` then names the agent that last
+    /// received the run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub delegated: bool,
     /// The priority of the run, from 0 to 100. Attempts with a higher priority come earlier in the
@@ -187,7 +192,7 @@ impl Requirements {
     }
 }
 
-/// The capacity that attempts use on an agent.
+/// The resources that running task attempts take up on an agent: their count, CPU and memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {
     /// The number of attempts on the agent.
@@ -199,7 +204,7 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// Returns the sum of two capacities.
+    /// Returns the sum of this resource usage and `more`.
     pub fn plus(self, more: Usage) -> Usage {
         Usage {
             attempts: self.attempts.saturating_add(more.attempts),
@@ -208,7 +213,7 @@ impl Usage {
         }
     }
 
-    /// Returns this capacity without `part`. The result is never negative.
+    /// Subtracts `part` from this resource usage, saturating at zero.
     pub fn minus(self, part: Usage) -> Usage {
         Usage {
             attempts: self.attempts.saturating_sub(part.attempts),

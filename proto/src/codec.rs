@@ -12,7 +12,7 @@ use tonic_prost::ProstDecoder;
 
 /// The initial size in bytes of the buffers of each gRPC stream. They grow for larger messages.
 const INITIAL_BUFFER_BYTES: usize = 256;
-/// Messages that are ready at the same time are sent together, up to this number of bytes.
+/// Maximum number of bytes to send in one batch when several messages are ready at once.
 const MAX_BATCH_BYTES: usize = 32 << 10;
 
 fn buffers() -> BufferSettings {

@@ -38,7 +38,8 @@ struct Any {
     value: Vec<u8>,
 }
 
-/// Returns the gRPC code for an error code of Tenon. Only the part before the slash is relevant.
+/// Maps a Tenon error code to a gRPC status code. Only the category, the part before the slash, is
+/// considered.
 pub fn grpc_code(code: &str) -> Code {
     match code.split('/').next().unwrap_or_default() {
         "invalid" => Code::InvalidArgument,
@@ -80,8 +81,8 @@ pub fn to_status(error: &Error) -> Status {
     status
 }
 
-/// Converts a gRPC status to an error. If another program created the status, the error contains
-/// its code and message.
+/// Converts a gRPC status to a Tenon error. For a status that did not come from Tenon, the error is
+/// derived from the gRPC code and message.
 pub fn from_status(status: &Status) -> Error {
     let carried = RpcStatus::decode(status.details())
         .ok()

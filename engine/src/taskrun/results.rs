@@ -7,7 +7,7 @@ use tenon_tekton::substitute::escape_markup;
 
 use super::{StepProgress, TaskRunState};
 
-/// Returns the task results of the current attempt from all steps that have ended.
+/// Collects the task results that the finished steps of the current attempt have written.
 pub(super) fn collect(task_run: &TaskRunState) -> TaskResults {
     let attempt = &task_run.attempt;
     let spec = match &attempt.task_spec {
@@ -48,8 +48,8 @@ struct Line<'a> {
     r#type: &'static str,
 }
 
-/// Returns Tekton's error if a result is larger than `limit` bytes. This check is only used if the
-/// limit applies to each result separately, and not to all results together.
+/// Returns Tekton's error if any single result is larger than `limit` bytes. This check is only
+/// used when the size limit is per result, not a total for all results.
 pub(super) fn too_large_error(task_run: &TaskRunState, limit: u32) -> Option<Rejection> {
     let ends = task_run.attempt.steps.iter().filter_map(|step| step.end.as_ref());
     let mut lengths = ends.flat_map(|(_, end)| {

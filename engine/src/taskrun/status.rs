@@ -160,8 +160,8 @@ impl TaskRunState {
         state
     }
 
-    /// Returns the state of a step that was interrupted because the attempt was stopped. Tekton
-    /// writes this text when it deletes the Pod.
+    /// Returns the state of a step that was interrupted because its attempt was stopped. The
+    /// wording matches what Tekton reports when it deletes the Pod.
     fn stopped_state(
         &self,
         step: &StepProgress,

@@ -116,8 +116,8 @@ pub(super) fn terminated_reason(ending: Ending, exit_code: i32) -> &'static str 
     }
 }
 
-/// Converts the reason why a Pod was rejected to Tekton's reason for the TaskRun, which can have a
-/// different name.
+/// Maps the reason for a Pod's rejection to the failure reason that Tekton reports on the TaskRun.
+/// The two names can differ.
 pub(super) fn refused_reason(reason: &str) -> &str {
     match reason {
         "PullImageFailed" | "ImagePullBackOff" | "ErrImagePull" | "InvalidImageName" => {

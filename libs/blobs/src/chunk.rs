@@ -21,8 +21,8 @@ pub const MAX_CHUNK: usize = 1 << 20;
 /// Size limit for an encoded chunk, in bytes.
 pub const MAX_PACKED: usize = MAX_CHUNK + 1;
 
-/// The zstd level for chunks. It is the fastest one, because chunks are usually sent between
-/// machines with a fast connection.
+/// The zstd compression level for chunks. The fastest level is used, because chunks usually travel
+/// over a fast network.
 const LEVEL: i32 = 1;
 
 const PLAIN: u8 = 0;
@@ -61,7 +61,7 @@ impl fmt::Debug for ChunkId {
     }
 }
 
-/// The error that a text is not a valid ID.
+/// The error returned when a string is not a valid ID.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the ID of a chunk or snapshot must have 64 hexadecimal digits")]
 pub struct InvalidId;
@@ -83,9 +83,11 @@ impl FromStr for ChunkId {
     }
 }
 
-/// The ID of a saved directory, which is the ID of the first chunk of its manifest. Directories
-/// with the same content can have different IDs, because the distribution of small files to chunks
-/// depends on earlier saves.
+/// The ID of a snapshot (a saved directory). It equals the ID of the first chunk of the snapshot's
+/// manifest.
+///
+/// Identical directories can get different IDs, because earlier saves affect how small files are
+/// grouped into chunks.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SnapshotId(pub ChunkId);
 
@@ -125,8 +127,8 @@ thread_local! {
 }
 
 impl EncodedChunk {
-    /// Encodes content of at most [`MAX_CHUNK`] bytes that has this ID. Leaves it uncompressed if
-    /// compression saves less than 1/32 of the size.
+    /// Encodes `content` as the chunk `id`. The content must not exceed [`MAX_CHUNK`] bytes. It
+    /// stays uncompressed if compression would save less than 1/32 of its size.
     pub(crate) fn pack(id: ChunkId, content: &[u8]) -> EncodedChunk {
         debug_assert!(content.len() <= MAX_CHUNK, "a chunk of {} bytes", content.len());
         let worthwhile = content.len() - content.len() / 32;
@@ -172,8 +174,8 @@ impl EncodedChunk {
         Ok(packed)
     }
 
-    /// Decodes the content, and uses `buffer` if it is compressed. Returns an error if the content
-    /// does not match the ID.
+    /// Returns the chunk's content, decompressing it into `buffer` if necessary. Returns an error
+    /// if the content does not match the chunk ID.
     pub fn unpack<'a>(&'a self, buffer: &'a mut Vec<u8>) -> Result<&'a [u8]> {
         let damaged = |reason| Error::Damaged { id: self.id, reason };
         let (how, rest) = self.bytes.split_first().ok_or(damaged("it is empty"))?;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::ChunkId;
 
-/// An error that occurred while chunks were stored, or a directory was saved or restored.
+/// An error from storing chunks, or from saving or restoring a directory.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// Another process, or another handle in this process, has opened the store.
@@ -14,8 +14,8 @@ pub enum Error {
         /// The directory of the store.
         dir: PathBuf,
     },
-    /// The disk is full, or would have less free space than configured. All acknowledged chunks are
-    /// intact.
+    /// The disk is full, or the write would leave less than the configured minimum of free space.
+    /// All chunks that were stored successfully are intact.
     #[error("{}: No space left on device. All stored data is intact; free some disk space and try again", .path.display())]
     NoSpace {
         /// The file or directory that could not be written.
@@ -28,7 +28,7 @@ pub enum Error {
         action: &'static str,
         /// The affected file or directory.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// An earlier write or sync failed, so it is unknown which chunks are on the disk. The store
@@ -54,8 +54,8 @@ pub enum Error {
         /// A description of the damage.
         reason: &'static str,
     },
-    /// A manifest does not describe a valid directory. It may have been manipulated, so the restore
-    /// stops.
+    /// A snapshot's manifest does not describe a valid directory tree. The restore is aborted,
+    /// because the manifest may have been tampered with.
     #[error("the manifest of snapshot {snapshot} is invalid: {reason}")]
     Manifest {
         /// The ID of the snapshot.
@@ -74,7 +74,7 @@ pub enum Error {
     /// The directory tree is too deep to be saved.
     #[error("{}: the directory tree is too deep to be saved; the limit is {} levels", .path.display(), crate::options::MAX_DEPTH)]
     TooDeep {
-        /// The first directory below the limit.
+        /// The first directory that exceeds the depth limit.
         path: PathBuf,
     },
     /// The snapshot does not contain the path that should be restored.
@@ -86,7 +86,7 @@ pub enum Error {
     /// The address of an object store is invalid.
     #[error("{url}: {reason}")]
     Address {
-        /// The address without passwords.
+        /// The URL of the object store, with passwords removed.
         url: String,
         /// A description of the problem.
         reason: String,
@@ -94,7 +94,7 @@ pub enum Error {
     /// A request to a remote store failed.
     #[error("cannot {action}: {reason}")]
     Remote {
-        /// The failed operation, as a verb with its object.
+        /// The operation that failed, as a short verb phrase for the error message.
         action: String,
         /// The reason for the failure.
         reason: String,
@@ -124,7 +124,7 @@ impl Error {
         }
     }
 
-    /// Returns whether the operation may succeed if it is repeated later.
+    /// Returns whether the error is transient, so that a later retry may succeed.
     pub fn is_transient(&self) -> bool {
         matches!(self, Error::Remote { .. } | Error::NoSpace { .. })
     }

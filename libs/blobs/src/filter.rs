@@ -4,7 +4,8 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
-/// An entry that a save has found, and may include or leave out.
+/// A file or directory found while saving a directory tree. A filter decides whether it goes into
+/// the snapshot.
 #[derive(Clone, Copy, Debug)]
 pub struct FoundEntry<'a> {
     /// The path of the entry, relative to the saved directory.
@@ -15,8 +16,8 @@ pub struct FoundEntry<'a> {
     pub bytes: u64,
 }
 
-/// Selects the entries that a save includes. The default includes all entries. If a directory is
-/// excluded, its content is excluded too.
+/// A filter that decides which files and directories go into a snapshot. The default includes
+/// everything. Excluding a directory also excludes its contents.
 #[derive(Clone, Default)]
 pub struct Filter(Option<Arc<Includes>>);
 

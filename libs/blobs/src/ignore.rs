@@ -22,7 +22,7 @@ pub struct Ignore(Vec<Pattern>);
 struct Pattern {
     includes: bool,
     only_directories: bool,
-    /// The patterns for the components of a path. `**` is a component too.
+    /// The pattern split into path components, one glob each. `**` counts as a component.
     names: Vec<Vec<u8>>,
 }
 
@@ -32,8 +32,8 @@ impl Ignore {
         Ignore(text.split(|byte| *byte == b'\n').filter_map(parse_pattern).collect())
     }
 
-    /// Adds a path that is always left out, even if an earlier pattern includes it again. The path
-    /// is relative to the saved directory.
+    /// Adds a path that is always ignored, even if an earlier negated pattern re-includes it. The
+    /// path is relative to the saved directory.
     #[must_use]
     pub fn and(mut self, path: &Path) -> Ignore {
         let plain = |name: &OsStr| {
@@ -48,14 +48,15 @@ impl Ignore {
         self
     }
 
-    /// Returns whether the last pattern that matches this path leaves it out, or `None` if no
-    /// pattern matches. Patterns for its parent directories are not considered.
+    /// Returns `Some(true)` if the path is ignored, `Some(false)` if it is re-included, and `None`
+    /// if no pattern matches. The last matching pattern wins. Patterns that match only a parent
+    /// directory are not considered.
     pub fn decide(&self, path: &Path, is_directory: bool) -> Option<bool> {
         self.last_match(path.as_os_str().as_bytes(), is_directory).map(|pattern| !pattern.includes)
     }
 
-    /// Returns whether an entry is left out. `dir` is the path of its directory, relative to the
-    /// saved directory.
+    /// Returns whether the entry `name` is ignored. `dir` is the path of its parent, relative to
+    /// the saved directory.
     pub(crate) fn leaves_out(&self, dir: &[u8], name: &[u8], is_directory: bool) -> bool {
         let path = || join_path(dir, name);
         !self.0.is_empty()

@@ -17,18 +17,18 @@ use std::path::Path;
 use crate::manifest::{Decoder, Encode, Record, Segment, Xattrs};
 use crate::{Error, Result};
 
-/// The first bytes of an index file. The last one is the version of the format.
+/// The magic bytes at the start of an index file. The last byte is the format version.
 const MAGIC: [u8; 8] = *b"TNNINDX\x01";
 
-/// Maximum number of segments in an index, which limits its memory use to about 200 MB. Files
-/// beyond the limit are always read.
+/// Maximum number of file segments in an index, which caps its memory use at about 200 MB. Files
+/// that do not fit in the index are reread on every save.
 const MAX_SEGMENTS: usize = 4 << 20;
 
-/// An index of the files in a directory: the attributes that show changes (size, times, inode), and
-/// the chunks of the content.
+/// An index for skipping unchanged files in a directory. For each file, it records the size,
+/// timestamps, inode and content chunks.
 ///
-/// An index is only useful for its own directory. With another directory, it has no effect, because
-/// all files look changed.
+/// An index only helps for the directory it was built from. In any other directory, all files look
+/// changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotIndex {
     files: HashMap<Box<[u8]>, IndexEntry>,
@@ -64,8 +64,8 @@ impl SnapshotIndex {
         }
     }
 
-    /// Removes the files that were changed at or after this time. A later change could leave their
-    /// times as they are, so it would not be noticed.
+    /// Drops the index entries of files that changed at or after `moment`. Such a file could change
+    /// again without getting a new timestamp, and the change would go unnoticed.
     pub(crate) fn forget_since(&mut self, moment: (i64, u32)) {
         self.files.retain(|_, known| known.seen.ctime < moment);
     }

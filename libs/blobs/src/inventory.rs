@@ -15,16 +15,16 @@ use crate::{
     ChunkId, ChunkStore, EncodedChunk, Error, Options, Result, SnapshotId, SnapshotIndex, save, sys,
 };
 
-/// The paths of all entries in a directory tree, each with a fingerprint that shows whether the
-/// entry was changed. The directory itself has the empty path.
+/// A listing of a directory tree that maps each path to a fingerprint for detecting changes. The
+/// root directory has the empty path.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Inventory(BTreeMap<Box<[u8]>, Fingerprint>);
 
-/// Identifies the state of an entry: its kind, permissions, and content or link target. If this
-/// user is root, the fingerprint also includes the owner.
+/// A fingerprint of a directory entry's kind, permissions, and content or link target. When running
+/// as root, it also covers the owner.
 ///
-/// Times have no influence. If a file is written again with the same content, its fingerprint does
-/// not change.
+/// Timestamps are ignored, so rewriting a file with the same content does not change its
+/// fingerprint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fingerprint {
     /// The kind of the entry.
@@ -44,7 +44,7 @@ pub enum EntryKind {
     Symlink = 2,
     /// A FIFO or a device node.
     Special = 3,
-    /// An entry that this user may not read.
+    /// An entry that the current user has no permission to read.
     Unreadable = 4,
 }
 
@@ -165,11 +165,11 @@ struct InventoryBuilder {
     entries: Vec<(Box<[u8]>, Fingerprint)>,
     /// The path of the current directory.
     directory: Vec<u8>,
-    /// The current file: its path, the encoded data of its fingerprint, and whether it has several
-    /// hard links.
+    /// The file being processed: its path, the input collected for its fingerprint, and whether it
+    /// has multiple hard links.
     file: Option<(Vec<u8>, Vec<u8>, bool)>,
-    /// The fingerprints of all files with several hard links. Further links refer to them by their
-    /// position.
+    /// The fingerprints of all files with multiple hard links. Later links refer to a file by its
+    /// index in this list.
     linked: Vec<Fingerprint>,
 }
 
@@ -235,7 +235,8 @@ impl InventoryBuilder {
     }
 }
 
-/// Encodes the permissions. For root, also encodes the owner.
+/// Encodes an entry's permissions for its fingerprint. When running as root, also encodes the
+/// owner.
 fn describe_meta(meta: &Meta) -> Vec<u8> {
     let mut description = Vec::new();
     description.number(u64::from(meta.mode));
@@ -246,8 +247,8 @@ fn describe_meta(meta: &Meta) -> Vec<u8> {
     description
 }
 
-/// Encodes the length and the hash of a segment. The hash does not depend on other files in the
-/// same chunk.
+/// Appends the length and hash of a file segment to `description`. The hash covers only this
+/// segment, even if other files share its chunk.
 fn describe_segment(segment: &Segment, description: &mut Vec<u8>) {
     let hash = match segment {
         Segment::Part(part) => Some(part.hash),

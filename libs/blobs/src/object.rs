@@ -26,31 +26,32 @@ use url::Url;
 
 use crate::{ChunkId, ChunkStore, EncodedChunk, Error, MAX_PACKED, Result};
 
-/// Age at which a stored chunk is reported as missing. A save then writes it again, so that garbage
-/// collection does not delete it because of its age.
+/// The age at which a stored chunk is due for a refresh. Older chunks are reported as missing, so
+/// that a save uploads them again and age-based garbage collection spares them.
 const REFRESH_AGE: Duration = Duration::from_hours(7 * 24);
 
 /// Maximum number of concurrent requests for a single call.
 const MAX_CONCURRENT_REQUESTS: usize = 32;
 
-/// Prefixes of environment variables that contain options.
+/// The name prefixes of the environment variables that configure an object store.
 const OPTION_PREFIXES: [&str; 3] = ["AWS_", "GOOGLE_", "AZURE_"];
 
-/// A store for chunks in an object store.
+/// A chunk store backed by object storage, such as S3.
 pub struct ObjectStore {
     objects: Arc<dyn Objects>,
-    /// The path in the address.
+    /// The path part of the store's URL.
     root: Path,
-    /// The address without passwords and options, for messages.
+    /// The store's URL with passwords and options removed, for use in messages.
     url: String,
-    /// Only `None` while the store is dropped.
+    /// The async runtime that executes requests. It is `None` only while the store is being
+    /// dropped.
     runtime: Option<Runtime>,
 }
 
 impl ObjectStore {
-    /// Creates a store for an address, without connecting to it. The options are those of the
-    /// `object_store` crate, such as `aws_region`. Upper-case names, such as those of environment
-    /// variables, are also accepted.
+    /// Creates a store for a URL, without connecting. Accepts the options of the `object_store`
+    /// crate, such as `aws_region`. Option names may also be upper case, like environment
+    /// variables.
     pub fn new(
         url: &str,
         options: impl IntoIterator<Item = (String, String)>,
@@ -97,11 +98,11 @@ impl ObjectStore {
             .collect()
     }
 
-    /// Deletes unneeded objects that are older than `age`, and returns their number. `live` returns
-    /// whether a chunk is needed.
+    /// Deletes unneeded objects older than `age`, and returns how many were deleted. `live` tells
+    /// whether a chunk is still needed.
     ///
-    /// A running save may rely on chunks that are up to a week old, but `live` only knows them
-    /// after the save. Therefore, `age` must be longer than a week and the duration of a save.
+    /// `age` must exceed one week plus the duration of a save. A save in progress may reuse chunks
+    /// that are up to a week old before `live` knows about them.
     pub fn sweep(&self, live: &dyn Fn(&ChunkId) -> bool, age: Duration) -> Result<u64> {
         let objects = self.objects.clone();
         let chunks = self.root.clone().join("chunks");
@@ -260,7 +261,7 @@ fn now() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_secs() as i64)
 }
 
-/// Returns the address without user, password and query, which can contain secrets.
+/// Removes the user name, password and query string from a URL, because they can contain secrets.
 fn without_secrets(url: &str) -> String {
     let address = url.split(['?', '#']).next().unwrap_or_default();
     match address.split_once("://") {

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use crate::{Error, Filter, Ignore, Result};
 
-/// Depth limit for directory trees. Each level needs an open file.
+/// Maximum depth of a directory tree. The depth is limited because each level holds a file
+/// descriptor open.
 pub(crate) const MAX_DEPTH: usize = 512;
 
 /// The options of a save or a restore.
@@ -18,35 +19,35 @@ pub struct Options {
     /// processors are useful, because they also wait for the store. Each thread needs about 16 MiB
     /// of memory.
     pub threads: usize,
-    /// The interval after which a save asks the store again whether it still has all needed chunks.
-    /// This request also prevents the store from deleting them.
+    /// How often a save in progress checks that the store still has the chunks it needs. Each check
+    /// also protects those chunks from garbage collection.
     pub ask_again: Duration,
-    /// Whether the directory is saved for other users. In this case, everything in the snapshot
-    /// belongs to root, and all users get the permissions of the owner. Extended attributes and
-    /// device nodes are left out. An unreadable file is an error.
+    /// Whether the snapshot is meant for other users. If so, root owns every entry, and all users
+    /// get the owner's permissions. Extended attributes and device nodes are omitted, and an
+    /// unreadable file is an error.
     pub shared: bool,
-    /// Patterns for entries that a save leaves out.
+    /// Ignore patterns for files and directories to exclude from the snapshot.
     pub ignore: Ignore,
-    /// A function that selects the entries that a save includes. It applies to entries that
-    /// `ignore` does not leave out.
+    /// A filter that decides which entries go into the snapshot. It only sees entries that `ignore`
+    /// has not already excluded.
     pub filter: Filter,
-    /// Whether a save accepts a directory that an interrupted restore has left incomplete.
-    /// Otherwise, this is an error.
+    /// Whether to allow saving a directory that an interrupted restore left incomplete. If `false`,
+    /// saving such a directory fails.
     pub unfinished: bool,
     /// Size limit for all saved files together, in bytes. If it is exceeded, the largest files are
     /// left out.
     pub max_bytes: u64,
-    /// Size limit for the files that a save has to read, in bytes. If it is exceeded, the largest
-    /// of them are left out.
+    /// Maximum total size in bytes of the new and changed files, which a save has to read. If the
+    /// limit is exceeded, the largest of these files are skipped.
     pub max_read_bytes: u64,
-    /// The umask for restored entries. They then belong to this user, and have no set-ID bits,
-    /// extended attributes and device nodes. `None` restores the original owners, permissions and
-    /// attributes.
+    /// The umask to apply to restored entries. If set, the entries belong to the current user, and
+    /// set-ID bits, extended attributes and device nodes are dropped. `None` restores the original
+    /// owners, permissions and attributes.
     pub umask: Option<u16>,
-    /// The path in the snapshot to which a restore is limited. An empty path restores everything.
+    /// Restores only this path of the snapshot. An empty path restores everything.
     pub only: PathBuf,
-    /// The paths of the only entries that a restore changes. All other entries of the directory
-    /// stay as they are. The directory is not marked as incomplete during such a restore.
+    /// If set, a restore changes only these paths and leaves the rest of the directory untouched.
+    /// Such a partial restore does not mark the directory as incomplete.
     pub only_paths: Option<Arc<BTreeSet<PathBuf>>>,
     /// The progress of a save.
     pub progress: Arc<Progress>,
@@ -58,9 +59,10 @@ pub struct Options {
 /// The progress of a save.
 #[derive(Debug, Default)]
 pub struct Progress {
-    /// The number of files to save. 0 until all files were found.
+    /// The number of files to save. It is 0 until the directory scan has finished.
     pub files: AtomicU64,
-    /// The total size of the files to save, in bytes. 0 until all files were found.
+    /// The total size of the files to save, in bytes. It is 0 until the directory scan has
+    /// finished.
     pub bytes: AtomicU64,
     /// The number of bytes that were read so far.
     pub read: AtomicU64,

@@ -5,25 +5,26 @@ use std::path::PathBuf;
 
 use crate::{ChunkId, EncodedChunk, Result};
 
-/// A store for chunks, which are found by their IDs.
+/// A content-addressed store for chunks.
 ///
-/// All methods block, and several threads can call them at the same time. A store may delete chunks
-/// that belong to no snapshot, unless they were written or requested recently. The caller of its
-/// garbage collection defines the duration.
+/// All methods block, and may be called from several threads at once. Garbage collection may delete
+/// chunks that belong to no snapshot, unless they were written or requested recently. The caller of
+/// the garbage collection chooses this grace period.
 pub trait ChunkStore: Send + Sync {
-    /// Returns the IDs of the chunks that the store does not have, in their original order. The
-    /// store does not delete the other chunks for some time, so that a new snapshot can use them.
+    /// Returns the IDs in `ids` that are missing from the store, in their original order. The
+    /// chunks that are present are protected from deletion for a while, so that a new snapshot can
+    /// use them.
     fn missing(&self, ids: &[ChunkId]) -> Result<Vec<ChunkId>>;
 
     /// Stores chunks and syncs them. Ignores chunks that exist already. The caller must check that
     /// the content of each chunk matches its ID; see [`EncodedChunk::received`].
     fn put(&self, chunks: &[EncodedChunk]) -> Result<()>;
 
-    /// Returns the chunks with these IDs, in their order. Returns
-    /// [`Error::Missing`](crate::Error::Missing) if the store does not have one of them.
+    /// Fetches the chunks with these IDs, in the same order. Fails with
+    /// [`Error::Missing`](crate::Error::Missing) if any chunk is absent.
     ///
-    /// The content is only checked when a chunk is unpacked. The caller limits the number of IDs,
-    /// because each chunk can have [`MAX_PACKED`](crate::MAX_PACKED) bytes.
+    /// The content is not verified until a chunk is unpacked. Callers should limit the number of
+    /// IDs, because each chunk can be up to [`MAX_PACKED`](crate::MAX_PACKED) bytes long.
     fn get(&self, ids: &[ChunkId]) -> Result<Vec<EncodedChunk>>;
 
     /// Creates a copy of a file that shares its disk blocks (a reflink). Returns `None` if the file
@@ -32,14 +33,14 @@ pub trait ChunkStore: Send + Sync {
         Ok(None)
     }
 
-    /// Stores the chunks of a shared file and syncs them.
+    /// Durably stores the chunks of a reflink copy that `share` has created.
     fn keep_shared(&self, _file: SharedFile, _chunks: &[SharedChunk]) -> Result<()> {
         Ok(())
     }
 }
 
-/// A copy of a file that shares its disk blocks. The copy is deleted when this value is dropped,
-/// unless its chunks were stored.
+/// A reflink (copy-on-write) copy of a file. Dropping this value deletes the copy, unless its
+/// chunks were added to the store.
 #[derive(Debug)]
 pub struct SharedFile {
     /// The copy, which is never changed.
@@ -47,7 +48,7 @@ pub struct SharedFile {
     pub(crate) path: PathBuf,
 }
 
-/// A chunk of a shared file.
+/// The location and ID of a chunk within a reflink copy of a file.
 #[derive(Clone, Copy, Debug)]
 pub struct SharedChunk {
     /// The hash of the content.

@@ -70,7 +70,7 @@ pub fn stat(at: impl AsFd, name: &[u8]) -> Result<Stat> {
     fs::statat(at, name, AtFlags::SYMLINK_NOFOLLOW)
 }
 
-/// Returns the names of all entries in a directory, in the order of their bytes.
+/// Returns the names of all entries in a directory, sorted bytewise.
 pub fn names(dir: impl AsFd) -> Result<Vec<Vec<u8>>> {
     let mut names = Vec::new();
     for entry in fs::Dir::read_from(dir)? {
@@ -84,8 +84,8 @@ pub fn names(dir: impl AsFd) -> Result<Vec<Vec<u8>>> {
     Ok(names)
 }
 
-/// Returns the extended attributes of an open file or directory. Omits those that this user may not
-/// read.
+/// Returns the extended attributes of an open file or directory, skipping any that the current user
+/// cannot read.
 pub fn xattrs(file: impl AsFd) -> Result<Xattrs> {
     let length = match fs::flistxattr_query(&file) {
         Ok(0) | Err(Errno::NOTSUP) => return Ok(Vec::new()),
@@ -117,8 +117,8 @@ pub fn xattrs(file: impl AsFd) -> Result<Xattrs> {
     Ok(xattrs)
 }
 
-/// Replaces the extended attributes of an open file or directory. Ignores changes that this user
-/// may not make.
+/// Replaces the extended attributes of an open file or directory. Changes that the current user is
+/// not permitted to make are skipped.
 pub fn set_xattrs(file: impl AsFd, wanted: &Xattrs, is_new: bool) -> Result<()> {
     if is_new && wanted.is_empty() {
         return Ok(());
@@ -199,8 +199,7 @@ pub fn remove(at: impl AsFd, name: &[u8]) -> Result<()> {
     fs::unlinkat(&at, name, AtFlags::REMOVEDIR)
 }
 
-/// Opens a directory to change its content. If its owner has no write permission, this permission
-/// is added.
+/// Opens a directory for modification. Grants its owner write permission if that is missing.
 pub fn open_own_dir(at: impl AsFd, name: &[u8]) -> Result<OwnedFd> {
     let opened = open_dir(&at, name);
     if is_root() {
@@ -228,7 +227,7 @@ pub fn is_root() -> bool {
     unsafe { libc::geteuid() == 0 }
 }
 
-/// Returns the current time of the clock from which the kernel sets file times.
+/// Returns the current time according to the clock that the kernel uses for file timestamps.
 pub fn file_clock() -> (i64, u32) {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the pointer refers to a local `timespec`.

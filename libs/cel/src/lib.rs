@@ -10,8 +10,8 @@ use cel::ParseErrors;
 
 /// Maximum length of an expression, in bytes.
 pub const MAX_EXPRESSION_BYTES: usize = 4 << 10;
-/// Stack size of the thread that parses and evaluates an expression, in bytes. This is four times
-/// the stack that the most deeply nested expression needs.
+/// Stack size in bytes of the thread that parses and evaluates an expression. It is four times what
+/// the deepest possible nesting needs.
 const STACK_BYTES: usize = 256 << 20;
 
 /// An error in an expression, with its position.
@@ -46,8 +46,8 @@ impl From<ParseErrors> for ExpressionError {
     }
 }
 
-/// Calls `work`, which parses or evaluates the expression `text`, on a thread with a large stack.
-/// Fails if the expression is too long, or if `work` panics.
+/// Runs `work` on a thread with a large stack, to parse or evaluate the expression `text` safely.
+/// Fails if the expression is too long or if `work` panics.
 pub fn with_limits<T: Send>(
     text: &str,
     work: impl FnOnce() -> T + Send,

@@ -64,8 +64,8 @@ impl Error {
     }
 }
 
-/// The reason why a proposal or another request to the Raft group was rejected. Nothing was stored,
-/// so the request can be repeated.
+/// The reason why the Raft group rejected a proposal or another request. Nothing was stored, so the
+/// request is safe to retry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposalError {
     /// This node does not know the current leader.
@@ -81,7 +81,7 @@ pub enum ProposalError {
     /// first entry.
     #[error("the leader was just elected and is not ready yet")]
     NotReady,
-    /// The limit for data that was proposed but is not committed yet has been reached.
+    /// Too much proposed data is waiting to be committed.
     #[error("there are too many uncommitted proposals")]
     TooMuchUncommitted,
     /// The leadership is being transferred to another node, so the leader accepts no proposals.
@@ -142,14 +142,14 @@ pub enum MessageError {
         /// The node to which the message is addressed.
         to: NodeId,
     },
-    /// The message names a different sender than the node that has opened the connection.
+    /// The sender ID in the message does not match the node that opened the connection.
     #[error(
         "the message came from node {sender}, but its content says that it is from node {claimed}"
     )]
     Forged {
         /// The node that has opened the connection.
         sender: NodeId,
-        /// The sender that the message names.
+        /// The sender ID that the message claims.
         claimed: NodeId,
     },
     /// The sender is not a known member of the group. If it is just joining, call
@@ -162,9 +162,8 @@ pub enum MessageError {
     /// The message contradicts the state of this node. The value describes the contradiction.
     #[error("the message contradicts the state of this node: {0}")]
     Impossible(&'static str),
-    /// This node has lost entries that were already stored on its disk: the leader knows that the
-    /// node has confirmed more entries than its log contains. The node must not continue with its
-    /// ID.
+    /// This node has lost data: its log is missing entries that it previously acknowledged to the
+    /// leader. The node must not keep running under the same ID.
     #[error(
         "this node has acknowledged entries up to {acknowledged}, but its log ends with entry {last}: the log has lost data. \
          Remove this node from the cluster and add it again with a new ID"
@@ -175,8 +174,7 @@ pub enum MessageError {
         /// The index of the last entry in the log of this node.
         last: u64,
     },
-    /// This node is installing a snapshot and cannot process the message. The sender will repeat
-    /// it.
+    /// This node is installing a snapshot and cannot process the message. The sender will retry.
     #[error("a snapshot is being installed")]
     Installing,
 }

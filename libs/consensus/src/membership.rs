@@ -13,13 +13,13 @@ pub struct ConfState {
     pub voters: Vec<NodeId>,
     /// The nodes that receive all entries but do not vote.
     pub learners: Vec<NodeId>,
-    /// The previous voters, while a change of several voters is in progress (joint consensus).
-    /// Until it is complete, decisions need a majority of the new and of the previous voters.
+    /// The old set of voters during joint consensus (a change of several voters at once). Until the
+    /// change completes, decisions need a majority of both the old and the new set.
     pub voters_outgoing: Vec<NodeId>,
     /// The previous voters that will stop voting and become learners at the end of the change.
     pub learners_next: Vec<NodeId>,
-    /// Whether the transition to the new voters ends automatically. This is the case for all
-    /// changes of this crate.
+    /// Whether the group leaves joint consensus automatically. This is true for all membership
+    /// changes that this crate makes.
     pub auto_leave: bool,
 }
 
@@ -154,12 +154,12 @@ pub enum ChangeKind {
 /// ends automatically.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MembershipChange {
-    /// An ID with which the node that proposed the change can recognise it when it is committed.
+    /// An ID that lets the proposing node recognise this change when it is committed.
     pub id: Vec<u8>,
-    /// The changed nodes, and what happens with each of them. Empty only in the committed entry
-    /// that ends a joint consensus.
+    /// The affected nodes, each with the kind of change. The list is empty only in the entry that
+    /// ends joint consensus.
     pub changes: Vec<(ChangeKind, NodeId)>,
-    /// Additional data for the owner of the core, such as the address of a new node.
+    /// Application-defined data attached to the change, such as the address of a new node.
     pub context: Vec<u8>,
 }
 

@@ -4,15 +4,15 @@ use std::ops::Range;
 
 use crate::{Error, NodeId};
 
-/// The options of the Raft core. Times are given in ticks; the owner determines their duration by
-/// calling `tick` at regular intervals.
+/// The options of the Raft core. Durations are measured in ticks. The application sets the length
+/// of a tick by how often it calls `tick`.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The ID of this node, which is not 0. A node that has lost its disk needs a new ID, and the
-    /// ID of another node must never be used again.
+    /// The non-zero ID of this node. IDs must never be reused, so a node that has lost its disk
+    /// needs a new ID.
     pub id: NodeId,
-    /// The range of the election timeout in ticks: the time without a message from the leader after
-    /// which a node starts an election. A value in this range is chosen for each term.
+    /// The range from which each term's election timeout is chosen, in ticks. A node starts an
+    /// election if it hears nothing from the leader for this long.
     pub election_ticks: Range<usize>,
     /// Number of ticks between two heartbeats of the leader.
     pub heartbeat_ticks: usize,
@@ -21,19 +21,19 @@ pub struct Options {
     pub seed: u64,
     /// Approximate maximum size in bytes of a message that contains several entries.
     pub max_message_bytes: usize,
-    /// Maximum size in bytes of a proposal, and of the description of a snapshot.
+    /// Maximum size in bytes of a proposal. The limit also applies to snapshot metadata.
     pub max_entry_bytes: usize,
-    /// Maximum number of messages with entries that the leader sends to a node before the node
-    /// confirms the first of them.
+    /// Maximum number of unacknowledged append messages that the leader may have in flight to one
+    /// node.
     pub max_inflight: usize,
     /// Maximum size in bytes of all data that is proposed but not committed. If it is exceeded,
     /// further proposals are rejected.
     pub max_uncommitted_bytes: usize,
-    /// Maximum size in bytes of all committed entries that the owner has received but not applied.
-    /// Further entries are returned to the owner later.
+    /// Maximum size in bytes of the committed entries that the application has received but not yet
+    /// applied. Above this limit, further entries are held back.
     pub max_unapplied_bytes: usize,
-    /// Number of ticks after which a node gets a new offer of a snapshot, if it makes no progress
-    /// with the previous one.
+    /// Number of ticks without progress after which a snapshot transfer is retried with a new
+    /// offer.
     pub snapshot_retry_ticks: usize,
 }
 

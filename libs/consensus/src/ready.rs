@@ -34,8 +34,8 @@ pub struct Write {
     /// The number of the write. Pass it to `Core::persisted` after the data was synced.
     pub number: u64,
     pub(crate) hard_state: Option<eraftpb::HardState>,
-    /// If the write resets the log after a snapshot, the position of the last entry in the
-    /// snapshot. The log continues after it.
+    /// Set if this write resets the log after a snapshot. It is the position of the snapshot's last
+    /// entry, after which the log continues.
     pub(crate) reset: Option<Position>,
     pub(crate) entries: Vec<eraftpb::Entry>,
 }
@@ -78,8 +78,8 @@ pub enum Committed {
         change: MembershipChange,
         /// The membership of the group after this entry.
         conf_state: ConfState,
-        /// Whether the membership was changed. `false` means that the change was impossible. All
-        /// nodes get the same result.
+        /// Whether the membership change took effect. It is `false` if the change was impossible.
+        /// The outcome is the same on all nodes.
         taken: bool,
     },
     /// An entry without data, which each new leader appends at the start of its term.
@@ -132,15 +132,15 @@ pub struct Leadership {
     pub role: Role,
 }
 
-/// The description of a snapshot, without the data itself.
+/// The metadata of a Raft snapshot, without the snapshot's data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotMeta {
     /// The position of the last entry whose effects the snapshot contains.
     pub position: Position,
     /// The membership of the group at this position.
     pub conf_state: ConfState,
-    /// Information that the owner of the core needs to fetch the data. The core does not interpret
-    /// it. The maximum length is `Options::max_entry_bytes`.
+    /// Opaque information that tells the application how to fetch the snapshot's data. It can be at
+    /// most `Options::max_entry_bytes` long.
     pub data: Vec<u8>,
 }
 
@@ -158,14 +158,14 @@ pub enum SnapshotStep {
     /// Stop fetching the snapshot and delete the fetched data, because the snapshot is no longer
     /// needed.
     Cancel,
-    /// Replace the state of this node with the fetched data, after all previously committed entries
-    /// were applied. Store the new state, and then call `installed`. The core then returns a
-    /// [`Write`] that resets the log.
+    /// Install the fetched snapshot. First apply all previously committed entries, then replace
+    /// this node's state with the snapshot, persist it, and call `installed`. The core then returns
+    /// a [`Write`] that resets the log.
     Install(SnapshotMeta),
 }
 
-/// Work that the Raft core returns to its owner. All parts can be processed at the same time,
-/// unless the description of a field says otherwise.
+/// A batch of work that the Raft core hands to the application. The fields can be processed
+/// concurrently, unless their documentation says otherwise.
 #[derive(Clone, Debug, Default)]
 pub struct Ready {
     /// Messages that can be sent immediately. Messages that must wait until a write is stored are
@@ -175,15 +175,15 @@ pub struct Ready {
     pub write: Option<Write>,
     /// Committed entries that must be applied in this order. They are already stored on this node.
     pub committed: Vec<Committed>,
-    /// Read requests that were confirmed, each with a log index. A read can be answered when all
-    /// entries up to this index are applied. The same request can be returned several times.
+    /// Confirmed read requests, each with its Raft read index. A read can be answered once all
+    /// entries up to that index are applied. The same request may be returned more than once.
     pub reads: Vec<(Vec<u8>, u64)>,
     /// The new leader and role, or `None` if nothing has changed.
     pub leadership: Option<Leadership>,
     /// The next step for receiving a snapshot, or `None` if there is nothing to do.
     pub snapshot: Option<SnapshotStep>,
-    /// Whether another node needs a snapshot, but no suitable one is available. In this case,
-    /// create a snapshot and call `offer_snapshot`.
+    /// Whether a peer is waiting for a snapshot that this node does not have yet. If so, create a
+    /// snapshot and call `offer_snapshot`.
     pub wants_snapshot: bool,
 }
 
@@ -250,9 +250,8 @@ pub struct Status {
     pub last: u64,
     /// The current membership of the group.
     pub conf_state: ConfState,
-    /// Whether this node is the leader and has applied an entry of its own term. Only then does its
-    /// state include everything that was ever committed, so that it can start the work of the
-    /// leader.
+    /// Whether this node is the leader and has applied an entry from its own term. Only then is its
+    /// state guaranteed to include every committed entry, so that it can act as the leader.
     pub leads_fully: bool,
     /// Whether a membership change was proposed but is not applied yet.
     pub change_pending: bool,

@@ -16,11 +16,12 @@ pub use line_kind::{LineKind, remove_escape_sequences};
 
 /// The number of lines at the end of a log that are searched for errors.
 pub const SEARCHED_LINES: usize = 2000;
-/// The number of lines in an excerpt with an error: one before the error, and the lines after it.
+/// The length in lines of a log excerpt around an error. The excerpt starts one line before the
+/// error.
 pub const LINES_WITH_ERROR: usize = 5;
 /// The maximum distance in lines between an error message and the line that names its location.
 const MAX_LOCATION_DISTANCE: usize = 60;
-/// The number of lines in an excerpt if no line looks like an error.
+/// The number of lines taken from the end of the log if no line looks like an error.
 const LAST_LINES: usize = 10;
 /// The maximum length of a line in an excerpt, in characters.
 pub const MAX_LINE_CHARS: usize = 400;
@@ -28,8 +29,8 @@ pub const MAX_LINE_CHARS: usize = 400;
 /// The lines that most likely show why a step has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Excerpt<L> {
-    /// The selected lines in their original order. The line with the location of the error does
-    /// not need to be adjacent to the others. Empty if the step has printed nothing.
+    /// The selected log lines in their original order. The line that gives the error's source
+    /// location may come from elsewhere in the log. Empty if the step printed nothing.
     pub lines: Vec<L>,
     /// The index of the error in `lines`, or `None` if no line looks like an error.
     pub error: Option<usize>,
@@ -55,14 +56,15 @@ pub struct ExcerptFinder<L> {
     recent: VecDeque<(LineKind, L)>,
     /// The number of lines that were processed.
     count: usize,
-    /// The latest frame of a Python traceback in the user's code: its position in the log, and its
-    /// first two lines.
+    /// The latest Python traceback frame that points to the user's code, as its position in the log
+    /// and its first two lines.
     frame: Option<(usize, Vec<L>)>,
-    /// The most certain error so far.
+    /// The most likely error found so far.
     best: Option<Candidate<L>>,
 }
 
-/// An error message that becomes the excerpt unless a more certain one follows.
+/// A candidate error for the excerpt. It is used unless a more likely error appears later in the
+/// log.
 #[derive(Clone, Debug)]
 struct Candidate<L> {
     excerpt: Excerpt<L>,
@@ -111,8 +113,8 @@ impl<L: Clone> ExcerptFinder<L> {
         }
     }
 
-    /// Follows Python tracebacks, which name the location before the error. If the line ends a
-    /// traceback, returns the lines of the last frame in the user's code.
+    /// Tracks the frames of Python tracebacks, where the location precedes the error. When `line`
+    /// ends a traceback, returns the lines of the last frame in the user's code.
     fn update_frame(&mut self, kind: LineKind, line: &L) -> Option<Vec<L>> {
         match (kind.role, &mut self.frame) {
             (Role::PythonFrame, frame) => *frame = Some((self.count, vec![line.clone()])),
@@ -139,7 +141,8 @@ impl<L: Clone> ExcerptFinder<L> {
 }
 
 impl<L: Clone> Candidate<L> {
-    /// Adds a line that follows the error, if the excerpt has room for it or still lacks a location.
+    /// Adds a line after the error to the excerpt, if there is room or if the error's source
+    /// location is still missing.
     fn extend(&mut self, kind: LineKind, line: &L, position: usize) {
         if kind.role == Role::RustLocation && position == self.position + 1 {
             self.confidence = self.confidence.max(Confidence::Diagnostic);

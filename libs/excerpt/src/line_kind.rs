@@ -23,14 +23,14 @@ pub(crate) enum Confidence {
 /// The role of a line in an error message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// The line has none of the other roles.
+    /// Ordinary text with no special role in an error message.
     #[default]
     Text,
     /// The line is empty, or only contains the prefix that a tool adds to all lines.
     Blank,
     /// The line names a file and a line number in the user's code.
     Location,
-    /// The line is the arrow with which the Rust compiler names the location of the preceding error.
+    /// The `-->` line in which the Rust compiler gives the location of the preceding error.
     RustLocation,
     /// The line begins a frame of a Python traceback in the user's code.
     PythonFrame,
@@ -52,8 +52,8 @@ impl LineKind {
         LineKind { confidence: find_confidence(&line), role: find_role(&line) }
     }
 
-    /// Returns the kind of a line in a log whose step marks its errors itself, for example with
-    /// `::error::`. The text of such lines is not examined.
+    /// Classifies a line for a step that marks its own errors, for example with `::error::`. Only
+    /// the mark counts, and the text of the line is ignored.
     pub fn from_mark(is_marked: bool) -> LineKind {
         let confidence = if is_marked { Confidence::Marked } else { Confidence::None };
         LineKind { confidence, role: Role::Text }
@@ -92,7 +92,7 @@ static DIAGNOSTIC: LazyLock<Regex> = LazyLock::new(|| {
     )
 });
 
-/// Headings that have the same format as the errors of a test runner.
+/// Matches headings in test output that look like errors but are not.
 static HEADING: LazyLock<Regex> =
     LazyLock::new(|| compile(r"● (?:Console|(?:Validation|Deprecation) Warning)|Tests run: "));
 
@@ -134,7 +134,7 @@ static PYTHON_FRAME: LazyLock<Regex> =
 static EXCEPTION: LazyLock<Regex> =
     LazyLock::new(|| compile(r"(?-u)^(?:E {3,}|[\w.]*(?:Error|Exception)(?::|$))"));
 
-/// Parts of stack frames that belong to libraries or to the runtime of a language.
+/// Matches stack frames that belong to a library or a language runtime.
 static LIBRARY: LazyLock<Regex> = LazyLock::new(|| {
     compile(
         r"(?x-u)

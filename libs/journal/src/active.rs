@@ -15,7 +15,7 @@ pub(crate) struct ActiveSegment {
     pub path: PathBuf,
     /// The position of the next record in the file.
     pub offset: u64,
-    /// The length of the file. It is larger than `offset` if zeros were written in advance.
+    /// The length of the file. It exceeds `offset` if space was preallocated with zeros.
     pub length: u64,
 }
 
@@ -27,9 +27,9 @@ impl ActiveSegment {
         Ok(ActiveSegment { file, path, offset, length: offset })
     }
 
-    /// Writes zeros in advance after the position at which the next `piece` bytes will be written,
-    /// unless there are enough zeros already. Writes `bytes` zeros, but does not extend the segment
-    /// beyond `segment_bytes`.
+    /// Preallocates `bytes` zeros beyond the end of the next write, which is `piece` bytes long.
+    /// Does nothing if that write fits in the space already allocated. The file never grows past
+    /// `segment_bytes`.
     pub fn write_zeros(&mut self, piece: u64, bytes: u64, segment_bytes: u64) {
         let end = self.offset + piece;
         let until = (end + bytes).min(segment_bytes);
@@ -45,7 +45,7 @@ impl ActiveSegment {
         }
     }
 
-    /// Removes the zeros after the last record.
+    /// Truncates the file after the last record, removing the preallocated zeros.
     pub fn shorten(&mut self) -> std::io::Result<()> {
         self.file.set_len(self.offset)?;
         self.length = self.offset;

@@ -3,7 +3,7 @@
 //! A bug is enabled for the current thread only. Builds without debug assertions contain no bugs:
 //! there, [`is_on`] always returns `false`, and the compiler removes the faulty code.
 
-/// A deliberate bug, with which tests check that they find such errors.
+/// A deliberately injected bug, used to verify that the tests detect this kind of error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Bug {
     /// The Raft log is acknowledged before it is synced.
@@ -18,7 +18,8 @@ pub enum Bug {
     AcknowledgeEarly,
     /// An acknowledged proposal is discarded.
     DropAcknowledged,
-    /// A task is placed on another agent before the lease of its first agent has expired.
+    /// A task is reassigned to another agent while the first agent's lease still allows it to run
+    /// the task.
     ReplaceWithoutLease,
     /// Subscribers receive an event before it is committed.
     ShowBeforeCommit,
@@ -26,15 +27,15 @@ pub enum Bug {
     SkipHistorySync,
     /// The result of applying an entry depends on more than the entry and the state.
     NondeterministicApply,
-    /// An agent uses an outdated directory for a claim.
+    /// An agent uses an outdated copy of a workspace directory.
     StaleWorkspace,
-    /// A claim is restored from a snapshot that is not the latest.
+    /// A workspace is restored from an outdated snapshot.
     OldSnapshot,
-    /// The coordinator considers an attempt killed after any response from the executor, even if
-    /// the attempt is still running.
+    /// The coordinator treats any response to a kill request as success, even if the executor is
+    /// still running the task.
     TrustKillResponse,
-    /// A coordinator puts the time of its own clock into commands, however much it differs from the
-    /// time of the cluster.
+    /// A coordinator timestamps commands with its own clock, no matter how far that clock is from
+    /// the cluster's time.
     TrustWallClock,
 }
 
@@ -102,7 +103,7 @@ mod switches {
 #[cfg(debug_assertions)]
 pub use switches::{SwitchedOn, is_on, switch_on};
 
-/// Returns whether the bug is enabled. In builds without debug assertions, no bug ever is.
+/// Always returns `false`, because injected bugs are disabled in builds without debug assertions.
 #[cfg(not(debug_assertions))]
 #[inline(always)]
 pub const fn is_on(_: Bug) -> bool {

@@ -33,7 +33,8 @@ pub(crate) fn is_zero(bytes: &[u8]) -> bool {
 pub(crate) enum CursorItem {
     /// A valid record. Its payload is this range of [`RecordCursor::bytes`].
     Record(Range<usize>),
-    /// The end of the records: the end of the file, or zeros that were written in advance.
+    /// There are no more records: the cursor has reached the end of the file or its preallocated
+    /// zeros.
     End,
     /// The next bytes are not a valid record. Contains the reason.
     Invalid(String),
@@ -47,7 +48,7 @@ pub(crate) struct RecordCursor {
     buffer: Vec<u8>,
     /// The position in `buffer` at which the next record starts.
     at: usize,
-    /// The position in the file that follows the content of `buffer`.
+    /// The file offset just past the data in `buffer`.
     file_offset: u64,
     /// The position in the file of the compressed block whose content is in `buffer`.
     block_start: u64,
@@ -55,8 +56,8 @@ pub(crate) struct RecordCursor {
 }
 
 impl RecordCursor {
-    /// Creates a cursor at `offset`, where the record `index` begins. In a compressed segment, this
-    /// is the beginning of the block whose first record is `index`.
+    /// Creates a cursor that starts reading at record `index`, located at file offset `offset`. In
+    /// a compressed segment, `offset` must be the start of a block that begins with this record.
     pub fn new(
         segment: SegmentFile,
         file: Box<dyn DiskFile>,
@@ -82,7 +83,7 @@ impl RecordCursor {
         &self.segment
     }
 
-    /// Returns the random number that is part of all checksums of this journal.
+    /// Returns the journal's salt, a random number that is mixed into all of its checksums.
     pub fn salt(&self) -> u32 {
         self.salt
     }
@@ -107,8 +108,8 @@ impl RecordCursor {
         }
     }
 
-    /// Returns whether reading can start at the next record: always in an uncompressed segment, and
-    /// otherwise at the beginning of a block.
+    /// Returns whether a new cursor could start at the next record. This is true at any record of
+    /// an uncompressed segment, and only at block boundaries in a compressed segment.
     pub fn at_seek_point(&self) -> bool {
         !self.segment.sealed || self.at == self.buffer.len()
     }
@@ -283,7 +284,7 @@ impl RecordCursor {
 
 enum FillResult {
     More,
-    /// The file ends before the next record is complete. Only this number of bytes is left.
+    /// The file ends in the middle of a record. The value is the number of bytes that remain.
     End {
         left: u64,
     },

@@ -12,7 +12,7 @@ pub enum Error {
         /// The directory of the journal.
         dir: PathBuf,
     },
-    /// The journal contains bytes that differ from what was written and synced.
+    /// The journal is corrupted: data on disk differs from what was written and synced.
     #[error(
         "{}: the journal is damaged at byte {offset}: {reason}. No file was changed. Restore the directory from a backup. To \
          continue with the records before the damage instead, move this file and all later files out of the directory",
@@ -36,11 +36,11 @@ pub enum Error {
     /// The operating system returned an error.
     #[error("{}: cannot {action}: {source}", .path.display())]
     Io {
-        /// The failed operation, as a verb with its object, such as "open the file".
+        /// The operation that failed, as a verb phrase such as "open the file".
         action: &'static str,
         /// The affected file or directory.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// A write or sync failed earlier, so it is unknown which records are on the disk. The journal

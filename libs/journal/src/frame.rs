@@ -48,8 +48,8 @@ impl RecordHeader {
         HEADER_SIZE + self.length
     }
 
-    /// Returns the index of the last record that had been synced when this record was appended, or
-    /// `None` if the header does not contain it.
+    /// Returns how far the journal was synced when this record was appended, as a record index.
+    /// `None` if the header does not store this.
     pub fn durable_index(&self) -> Option<u64> {
         if self.behind == u32::MAX { None } else { self.index.checked_sub(u64::from(self.behind)) }
     }
@@ -80,10 +80,12 @@ pub(crate) fn encode_record(
     out[start..start + 4].copy_from_slice(&crc.to_le_bytes());
 }
 
-/// Checks whether an invalid record is damage, and not just an incomplete write. The proof is a
-/// later valid record that was written after the invalid one had been synced. Returns the index of
-/// the later record. `rest` starts at the invalid record, and `invalid_index` is the index that it
-/// should have.
+/// Looks for proof that an invalid record is real corruption rather than a torn write. The proof is
+/// a later valid record showing that the invalid record had already been synced. Returns the index
+/// of that later record.
+///
+/// `rest` is the data from the invalid record onwards, and `invalid_index` is that record's
+/// expected index.
 pub(crate) fn find_proof_of_damage(rest: &[u8], salt: u32, invalid_index: u64) -> Option<u64> {
     let most = invalid_index.saturating_add((rest.len() / HEADER_SIZE) as u64);
     (1..rest.len().saturating_sub(HEADER_SIZE - 1)).find_map(|at| {

@@ -25,27 +25,27 @@ use crate::recover::{RecoveryReport, recover};
 use crate::segment::{SEGMENT_HEADER_SIZE, SegmentFile, SegmentHeader};
 use crate::{Error, directory};
 
-/// Minimum distance between two seek points of a segment, in bytes. Reading can start at a seek
-/// point, without the records before it.
+/// Minimum distance in bytes between two seek points in a segment. A seek point is a known offset
+/// that a reader can jump to directly.
 const MIN_SEEK_DISTANCE: u64 = 32 << 10;
 
 /// The options of a journal.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The size at which a segment file is complete, in bytes. Later records are written to a new
-    /// one.
+    /// The size in bytes at which the journal rolls over to a new segment file.
     pub segment_bytes: u64,
-    /// The zstd level for compressing old segments, or `None` to leave them uncompressed. The call
-    /// that completes a segment also compresses it, after its records are synced. To avoid this
-    /// delay, call [`Journal::compress_sealed`] from another thread instead.
+    /// The zstd level for compressing full segments, or `None` to leave them uncompressed.
+    ///
+    /// Compression runs inside the call that fills the segment, after its records are synced. To
+    /// avoid that delay, call [`Journal::compress_sealed`] from another thread instead.
     pub compress_sealed: Option<i32>,
     /// Selects the segments that are checked for damage when the journal is opened.
     pub verify: Verify,
     /// The index of the first record in a new journal.
     pub first_index: u64,
-    /// The number of zero bytes that are written in advance after the last record, or 0 for none. A
-    /// sync takes about half the time if the new records overwrite such zeros, because the length
-    /// and the blocks of the file do not change.
+    /// Number of bytes to preallocate with zeros after the last record, or 0 to disable this.
+    /// Overwriting zeros leaves the file's length and blocks unchanged, which roughly halves the
+    /// time of a sync.
     pub prepare_bytes: u64,
     /// Size limit of the buffer for new records, in bytes. When it is reached, `append` writes the
     /// buffer to the file, without a sync.
@@ -95,8 +95,8 @@ pub(crate) struct Shared {
     /// Prevents several threads from removing, shortening or replacing segments at the same time.
     pub maintenance: Mutex<()>,
     listeners: Mutex<Vec<Listener>>,
-    /// The read positions after recent calls of `read_range`, so that the next calls can continue
-    /// there.
+    /// Cached cursors from recent `read_range` calls, which let the next call resume where one of
+    /// them stopped.
     pub read_cursors: Mutex<ReadCursors>,
     /// The lock on the directory, which prevents a second writer.
     _lock: DirectoryLock,
@@ -129,16 +129,16 @@ impl Segment {
         Segment { seek_points: vec![(file.first, SEGMENT_HEADER_SIZE)], file }
     }
 
-    /// Remembers `offset` as a position at which reading can start, unless the previous one is
-    /// close. `index` is the index of the first record there.
+    /// Records that the record `index` starts at `offset`, so that readers can jump there. Does
+    /// nothing if the previous seek point is too close.
     pub fn add_seek_point(&mut self, index: u64, offset: u64) {
         if self.seek_points.last().is_none_or(|(_, last)| offset >= last + MIN_SEEK_DISTANCE) {
             self.seek_points.push((index, offset));
         }
     }
 
-    /// Returns the closest position at which reading can start in order to reach the record
-    /// `index`: the index of the record there, and its offset in the file.
+    /// Finds the nearest seek point at or before the record `index`. Returns the record index and
+    /// file offset of that seek point.
     pub fn seek(&self, index: u64) -> (u64, u64) {
         let after = self.seek_points.partition_point(|(first, _)| *first <= index);
         after
@@ -156,11 +156,11 @@ pub(crate) struct WriterState {
     pub active: Option<ActiveSegment>,
     /// Whether the active segment contains bytes that were not synced.
     pub unsynced: bool,
-    /// Whether the remains of a failed write were removed from the active segment, but the removal
-    /// was not synced.
+    /// Whether a failed write was rolled back in the active segment and the rollback has not been
+    /// synced yet.
     pub write_undone: bool,
-    /// Whether a file was created, but its directory was not synced, so that the file could
-    /// disappear after a power failure.
+    /// Whether the directory needs a sync because a file was created in it. Until then, a power
+    /// failure could lose the file.
     pub directory_unsynced: bool,
     spare_buffer: Vec<u8>,
     sealed: bool,
@@ -280,8 +280,8 @@ impl Journal {
         }
     }
 
-    /// Returns a reader for the synced records from the index `from` on. It can also wait for new
-    /// records.
+    /// Returns a reader for the synced records, starting at index `from`. The reader can also wait
+    /// for new records.
     pub fn reader(&self, from: u64) -> Reader {
         Reader::with_shared(Arc::clone(&self.shared), from, None)
     }
@@ -310,8 +310,8 @@ impl Journal {
         files.iter().filter_map(|file| self.shared.disk().length(file).ok()).sum()
     }
 
-    /// Calls `listener` after each `sync` that has synced new records, with the index of the last
-    /// one. The call is made on the thread that called `sync`.
+    /// Registers a callback that runs whenever `sync` makes new records durable. The callback
+    /// receives the index of the last durable record, and runs on the thread that called `sync`.
     pub fn on_durable(&self, listener: impl Fn(u64) + Send + Sync + 'static) {
         lock(&self.shared.listeners).push(Arc::new(listener));
     }
@@ -399,8 +399,8 @@ impl Shared {
         Ok(state.durable_next - 1)
     }
 
-    /// Writes whole records, and starts new segments when necessary. If an error occurs, the result
-    /// contains the number of bytes that were written before it.
+    /// Writes whole records, starting new segment files as needed. On failure, also reports how
+    /// many bytes were written before the error.
     fn write(
         &self,
         writer: &mut WriterState,
@@ -465,7 +465,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Completes the segment file to which records were written so far, and creates the next one.
+    /// Finishes the current segment file and starts a new one.
     pub fn begin_segment(&self, writer: &mut WriterState, first: u64) -> Result<(), Error> {
         if let Some(active) = writer.active.as_mut().filter(|active| active.length > active.offset)
         {

@@ -16,12 +16,13 @@ use crate::journal::{Journal, Segment, Shared, WriterState, find_record_offset, 
 use crate::segment::{SEGMENT_HEADER_SIZE, SegmentFile, SegmentHeader};
 use crate::{Error, directory, frame, recover};
 
-/// Minimum size in bytes at which a segment without needed records is replaced by an empty one.
+/// Size in bytes above which the active segment is replaced by an empty one when none of its
+/// records are needed any more.
 const MIN_SIZE_TO_REPLACE: u64 = 256 << 10;
 
 impl Journal {
-    /// Deletes the record `from` and all later ones. After it returns, they do not reappear after a
-    /// crash.
+    /// Deletes the record `from` and all later records. The deletion is durable when this method
+    /// returns.
     pub fn truncate_suffix(&self, from: u64) -> Result<(), Error> {
         let shared = &self.shared;
         let _maintenance = shared.lock_maintenance();
@@ -85,9 +86,10 @@ impl Journal {
         }
     }
 
-    /// Deletes all records. The next record gets the index `next_index`. After a crash during the
-    /// reset, or an error that stops the journal, either all old records or none of them exist.
-    /// After any other error, the journal is unchanged.
+    /// Deletes all records and restarts the numbering at `next_index`.
+    ///
+    /// The reset is atomic: after a crash or a fatal error, either all old records remain or none
+    /// do. Any other error leaves the journal unchanged.
     pub fn reset(&self, next_index: u64) -> Result<(), Error> {
         let shared = &self.shared;
         let _maintenance = shared.lock_maintenance();
@@ -138,8 +140,8 @@ impl Shared {
         MaintenanceGuard { shared: self, _lock: lock(&self.maintenance) }
     }
 
-    /// Creates the first segment of the reset journal, with the suffix `.reset`. From then on, all
-    /// other segments are obsolete, even after a crash.
+    /// Creates the `.reset` file, which becomes the journal's first segment after the reset. Once
+    /// this file exists, all other segments are obsolete, even after a crash.
     fn create_reset_file(&self, fresh: &SegmentFile) -> Result<SegmentFile, Error> {
         let reset_file = fresh.reset_file();
         let temporary = fresh.path.with_extension("tmp");
@@ -323,8 +325,8 @@ impl Shared {
         Ok(sealed)
     }
 
-    /// Writes a new file for a segment and syncs it. Replaces an existing file with the same name,
-    /// but not the other form (compressed or uncompressed) of the segment.
+    /// Writes and syncs a new segment file, replacing any file with the same name. A compressed or
+    /// uncompressed counterpart of the segment is left in place.
     pub(crate) fn write_segment(
         &self,
         new: &Segment,

@@ -31,11 +31,10 @@ pub const MAX_RAW: usize = 8 << 20;
 const VERSION: u8 = 1;
 const PREFIX: usize = 1 + 4 + 4;
 const LEVEL: i32 = 1;
-/// Maximum size of the entry for a line in the line table of a chunk, in bytes: two varints of at
-/// most ten bytes each.
+/// Maximum size in bytes of one entry in a chunk's line table: two varints of up to ten bytes each.
 const MAX_TABLE_ENTRY: usize = 20;
-/// Minimum uncompressed size of a chunk that gets a [`ChunkSummary`], in bytes. Smaller chunks do
-/// not need one, because they are quickly decompressed.
+/// Minimum uncompressed size in bytes for a chunk to get a [`ChunkSummary`]. Smaller chunks are
+/// cheap to decompress, so they need no summary.
 const MIN_SUMMARY_SIZE: usize = 4 << 10;
 
 thread_local! {
@@ -59,7 +58,7 @@ pub struct Line<'a> {
     pub time_ms: i64,
     /// The stream to which the process wrote the line.
     pub stream: Stream,
-    /// Whether the line continues in the next one, because it exceeds the length limit.
+    /// Whether this is a fragment of an overlong line that continues in the next line.
     pub partial: bool,
     /// The text of the line without its newline character.
     pub text: &'a str,
@@ -71,7 +70,7 @@ pub enum OutputError {
     /// The uncompressed chunk would be larger than [`MAX_RAW`].
     #[error("a chunk of step output has {0} bytes, which exceeds the limit of {MAX_RAW} bytes")]
     TooLarge(usize),
-    /// The data of the chunk contradicts itself. Contains a description of the problem.
+    /// The chunk's data is inconsistent. The value describes the problem.
     #[error("a chunk of step output is damaged: {0}")]
     Damaged(&'static str),
 }
@@ -86,8 +85,8 @@ impl OutputError {
     }
 }
 
-/// The error that a chunk has no room for another line. Call [`ChunkBuilder::finish`] to start a
-/// new chunk, and add the line again.
+/// The error returned when a chunk has no room for another line. Call [`ChunkBuilder::finish`] to
+/// start a new chunk, then add the line again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the output chunk is full")]
 pub struct ChunkFull;
@@ -124,8 +123,8 @@ impl ChunkBuilder {
         }
     }
 
-    /// Adds a line. Returns [`ChunkFull`] if the line does not fit; the chunk is then unchanged. An
-    /// empty chunk has room for every line that is a few bytes shorter than [`MAX_RAW`].
+    /// Adds a line to the chunk. If the line does not fit, returns [`ChunkFull`] and leaves the
+    /// chunk unchanged. An empty chunk accepts lines up to a few bytes short of [`MAX_RAW`].
     pub fn push(
         &mut self,
         time_ms: i64,
@@ -161,8 +160,8 @@ impl ChunkBuilder {
         self.sum.lines == 0
     }
 
-    /// Compresses the collected lines, and returns their number and the chunk. Afterwards, the
-    /// builder is empty.
+    /// Compresses the collected lines and resets the builder. Returns the line count and the
+    /// compressed chunk.
     pub fn finish(&mut self) -> (u32, Vec<u8>) {
         self.raw.clear();
         self.raw.push(VERSION);

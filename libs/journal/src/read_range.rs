@@ -12,14 +12,16 @@ use crate::cursor::RecordCursor;
 use crate::journal::{Journal, Shared, lock};
 use crate::reader::Reader;
 
-/// Maximum number of stored cursors. Each one needs some hundred KiB for data that was read ahead.
+/// Maximum number of cached read cursors. Each cursor holds a read-ahead buffer of a few hundred
+/// KiB.
 const MAX_CURSORS: usize = 4;
 
-/// The read positions after earlier calls of `read_range`, so that later calls can continue there.
+/// A cache of cursors from earlier `read_range` calls, which lets a later call resume where one of
+/// them stopped.
 #[derive(Default)]
 pub(crate) struct ReadCursors {
-    /// The number of times that all cursors were removed. A cursor that was opened before the
-    /// latest removal must not be stored.
+    /// How many times the cursor cache has been cleared. A cursor opened before the latest clearing
+    /// is stale and must not be cached.
     removals: u64,
     cursors: Vec<RecordCursor>,
 }
@@ -32,12 +34,12 @@ impl ReadCursors {
 }
 
 impl Journal {
-    /// Returns records from the index `from` on, with up to `max_bytes` bytes of payload in total.
-    /// Returns at least one record if there is one, and an empty list if the record `from` was not
-    /// appended yet. Returns [`Error::Gone`] if it was deleted.
+    /// Reads records starting at index `from`, up to `max_bytes` of payload in total. At least one
+    /// record is returned if any exists. The list is empty if `from` has not been appended yet.
+    /// Fails with [`Error::Gone`] if `from` was deleted.
     ///
-    /// The result contains records that are not synced yet. It can end before `max_bytes` is
-    /// reached; call this function again with the next index.
+    /// Unsynced records are included. The result may stop short of `max_bytes`; call again with the
+    /// next index to continue.
     pub fn read_range(&self, from: u64, max_bytes: usize) -> Result<Vec<(u64, Vec<u8>)>, Error> {
         let (first, file_next, next) = {
             let state = lock(&self.shared.state);
@@ -83,8 +85,9 @@ impl Journal {
 }
 
 impl Journal {
-    /// Returns the first index of the newest segments that together have at least `bytes` bytes.
-    /// Returns the first index of the journal if all segments have less.
+    /// Finds where the last `bytes` bytes of the journal begin, rounded to whole segments. Returns
+    /// the index of the first record there. If the journal is smaller than `bytes`, returns its
+    /// first index.
     pub fn newest(&self, bytes: u64) -> u64 {
         let files: Vec<_> = {
             let state = lock(&self.shared.state);

@@ -35,8 +35,8 @@ pub struct Reader {
     next: u64,
     until: Option<u64>,
     watch: Option<DirectoryWatch>,
-    /// The offset of an incomplete record at the end of the file, and the length of the file when
-    /// the record was found. `None` if there was none.
+    /// Set if the file ends with an incomplete record. Holds the record's offset, and the file
+    /// length at the time it was found.
     unfinished: Option<(u64, u64)>,
 }
 
@@ -151,8 +151,8 @@ impl Reader {
         }
     }
 
-    /// Returns the index before which the reader must stop, for example because this record is not
-    /// synced yet. Returns `None` if there is no limit.
+    /// Returns the index of the first record that the reader must not return, for example because
+    /// it is not synced yet. `None` means no limit.
     fn limit(&self) -> Option<u64> {
         self.until.or_else(|| self.shared.as_ref().map(|shared| lock(&shared.state).durable_next))
     }
@@ -183,9 +183,9 @@ impl Reader {
         Ok(None)
     }
 
-    /// Returns the closest known position before the next record at which reading can start, as the
-    /// index of the record there and its file offset. Only the process that writes the journal
-    /// knows such positions.
+    /// Finds the nearest known offset from which the next record can be reached. Returns the record
+    /// index and file offset of this seek point. Seek points are only available in the process that
+    /// writes the journal.
     fn find_seek_point(&self, file: &SegmentFile) -> Option<(u64, u64)> {
         let state = lock(&self.shared.as_ref()?.state);
         state
@@ -246,8 +246,8 @@ impl Reader {
     }
 }
 
-/// Reads an invalid record again. Returns `false` if it is valid now, because the writer has
-/// completed it in the meantime.
+/// Rereads a record that looked invalid. Returns `false` if it is valid now, because the writer has
+/// since finished writing it.
 fn is_still_invalid(disk: &dyn Disk, cursor: &RecordCursor) -> Result<bool, Error> {
     let (index, offset) = (cursor.next_index(), cursor.offset());
     let file = cursor.segment().open(disk)?;

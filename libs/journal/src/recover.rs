@@ -28,12 +28,13 @@ pub struct RecoveryReport {
     pub cut: Option<TornWrite>,
 }
 
-/// The remains of an incomplete write, which were removed when the journal was opened.
+/// A partially written record at the end of the journal, which was removed when the journal was
+/// opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TornWrite {
-    /// The segment file that contained the remains.
+    /// The segment file that contained the torn write.
     pub file: PathBuf,
-    /// The length of the file without the remains, in bytes.
+    /// The length of the file in bytes after the torn write was removed.
     pub offset: u64,
     /// The number of removed bytes.
     pub bytes: u64,
@@ -48,13 +49,13 @@ pub(crate) struct RecoveredState {
     pub next: u64,
     pub active: Option<ActiveSegment>,
     pub cut: Option<TornWrite>,
-    /// The offset in the newest segment after which the records may not have been synced. These
-    /// records are written again.
+    /// The offset in the newest segment up to which records are known to be synced. Recovery
+    /// rewrites the records after this offset.
     unproven: u64,
 }
 
-/// The changes that remove an incomplete write from the end of a journal. They are only made after
-/// all checks have passed.
+/// A plan for removing a torn write from the end of a journal. It is only carried out after all
+/// checks have passed.
 #[derive(Default)]
 struct TailRepair {
     unlink: Option<SegmentFile>,
@@ -201,9 +202,8 @@ fn finish_reset(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// Deletes all old records of a journal that is being reset: removes all segments, and renames the
-/// `.reset` file to a segment. The rename is the last step, so that an interrupted call can be
-/// repeated.
+/// Finishes a journal reset by deleting all old segments and renaming the `.reset` file to a
+/// segment. The rename comes last, so an interrupted call can be retried.
 pub(crate) fn complete_reset(
     disk: &dyn Disk,
     dir: &Path,
@@ -226,8 +226,8 @@ pub(crate) fn complete_reset(
     directory::sync(disk, dir)
 }
 
-/// Makes the changes that remove an incomplete write, and deletes files that are not needed any
-/// more. Only called after all checks have passed.
+/// Removes a torn write and deletes obsolete files. Must only be called after all checks have
+/// passed.
 fn apply_repair(
     disk: &dyn Disk,
     dir: &Path,
@@ -290,7 +290,7 @@ fn read_from(disk: &dyn Disk, file: &SegmentFile, offset: u64) -> Result<Vec<u8>
     Ok(bytes.split_off(usize::try_from(offset).unwrap_or(usize::MAX).min(bytes.len())))
 }
 
-/// Describes the remains of an incomplete write, without the zeros at the end.
+/// Builds the report for a torn write, ignoring its trailing zeros.
 fn describe_torn_write(file: &SegmentFile, offset: u64, rest: &[u8], reason: String) -> TornWrite {
     let written = rest.iter().rposition(|byte| *byte != 0).map_or(0, |last| last as u64 + 1);
     TornWrite { file: file.path.clone(), offset, bytes: written, reason }

@@ -9,17 +9,16 @@ use crate::journal::{Journal, Segment, Shared, lock};
 use crate::maintain::write_bytes;
 use crate::{Error, frame};
 
-/// Minimum part of a segment that must become free before the segment is rewritten, as the
-/// denominator of a fraction: 4 means a quarter.
+/// A segment is rewritten only if this frees at least 1/N of its size, where N is this constant.
 const MIN_FREED_DENOMINATOR: u64 = 4;
 
-/// A function that returns the new content of a record, or `None` to leave the record unchanged. It
-/// is called twice for each record, and must return the same result.
+/// A callback that returns a record's new content, or `None` to leave the record unchanged. It is
+/// called twice per record and must return the same result both times.
 pub type Replacement<'a> = dyn FnMut(u64, &[u8]) -> Option<Vec<u8>> + 'a;
 
 impl Journal {
-    /// Completes the newest segment if it has at least `bytes` bytes. Afterwards,
-    /// [`Journal::replace_records`] can replace its records.
+    /// Rolls over to a new segment if the current segment has at least `bytes` bytes. This makes
+    /// its records eligible for [`Journal::replace_records`].
     pub fn end_segment(&self, bytes: u64) -> Result<(), Error> {
         let _maintenance = self.shared.lock_maintenance();
         let mut writer = lock(&self.shared.writer);
@@ -31,9 +30,9 @@ impl Journal {
         Ok(())
     }
 
-    /// Replaces records before the index `until` and returns the number of freed bytes. Skips the
-    /// newest segment, compressed segments, and segments in which too little space would be freed.
-    /// Other threads can append records at the same time.
+    /// Rewrites records before the index `until` to save space, and returns the number of bytes
+    /// freed. Skips the newest segment, compressed segments, and segments where the saving would be
+    /// too small. Other threads can keep appending meanwhile.
     pub fn replace_records(
         &self,
         until: u64,
@@ -134,7 +133,8 @@ mod tests {
     use crate::Options;
     use crate::disk::sim::{Fault, Random, SimDisk};
 
-    /// Every third record has 1000 bytes, all others have 10.
+    /// Creates a test record. Every third record is 1000 bytes long, and the others are 10 bytes
+    /// long.
     fn record(index: u64) -> Vec<u8> {
         vec![index as u8; if index.is_multiple_of(3) { 1000 } else { 10 }]
     }

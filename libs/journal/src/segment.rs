@@ -36,7 +36,8 @@ impl SegmentFile {
         SegmentFile { first, sealed, path: dir.join(format!("{first:020}.{suffix}")) }
     }
 
-    /// Returns the file with the suffix `.reset`, which it has until a reset is complete.
+    /// Returns this segment's temporary `.reset` file name, which is used until a journal reset is
+    /// complete.
     pub fn reset_file(&self) -> SegmentFile {
         SegmentFile { path: self.path.with_extension("reset"), ..self.clone() }
     }

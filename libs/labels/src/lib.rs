@@ -3,7 +3,7 @@
 //! Lists of runs, retention rules and the Kubernetes API use these selectors. The value after `=`
 //! or `!=` can be any text without a comma. The Kubernetes API checks the values separately.
 
-/// A list of requirements for labels. An object must meet all of them.
+/// A Kubernetes-style label selector. An object matches if its labels meet all of the requirements.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LabelSelector(Vec<(String, LabelRequirement)>);
 
@@ -35,8 +35,8 @@ impl LabelRequirement {
 }
 
 impl LabelSelector {
-    /// Parses requirements that are separated by commas. Each has one of these forms: `a=b`,
-    /// `a==b`, `a!=b`, `a`, `!a`, `a in (b,c)`, `a notin (b,c)`, `a>1`, `a<1`. Returns a
+    /// Parses a comma-separated list of label requirements. The supported forms are `a=b`, `a==b`,
+    /// `a!=b`, `a`, `!a`, `a in (b,c)`, `a notin (b,c)`, `a>1` and `a<1`. On failure, returns a
     /// description of the first syntax error.
     pub fn parse(text: &str) -> Result<LabelSelector, String> {
         let (mut rest, mut requirements) = (text.trim(), Vec::new());
@@ -72,15 +72,16 @@ fn skip(text: &mut &str, prefix: &str) -> bool {
     true
 }
 
-/// Removes the characters up to the first one that matches `is_end` from the text, and returns them
-/// without surrounding whitespace.
+/// Consumes `text` up to the first character that matches `is_end`. Returns the consumed part,
+/// trimmed of whitespace.
 fn take_until<'a>(text: &mut &'a str, is_end: fn(char) -> bool) -> &'a str {
     let (taken, rest) = text.split_at(text.find(is_end).unwrap_or(text.len()));
     *text = rest.trim_start();
     taken.trim()
 }
 
-/// Removes one requirement from the beginning of the text, and returns it with its key.
+/// Parses and consumes one requirement at the start of `text`. Returns the label key and the
+/// requirement.
 fn parse_requirement(text: &mut &str) -> Result<(String, LabelRequirement), String> {
     let is_negated = skip(text, "!");
     let key = take_until(text, |c| !c.is_ascii_alphanumeric() && !"-_./".contains(c));
@@ -111,7 +112,7 @@ fn parse_requirement(text: &mut &str) -> Result<(String, LabelRequirement), Stri
     Ok((key.to_owned(), requirement))
 }
 
-/// Removes a list of values such as `(b,c)` from the beginning of the text, and returns the values.
+/// Parses and consumes a value list such as `(b,c)` at the start of `text`.
 fn parse_values(text: &mut &str) -> Result<Vec<String>, String> {
     if !skip(text, "(") {
         return Err(format!("found {text:?}, expected: '('"));

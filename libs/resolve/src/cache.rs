@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 use crate::fetch::sha256;
 use crate::{RefSource, Reference, ResolvedObject, redact};
 
-/// The cache for objects that were fetched for references. It is in a state directory, and only its
-/// user can read it.
+/// An on-disk cache of fetched remote objects, such as Tasks and Pipelines. It lives in the state
+/// directory and is readable only by its owner.
 #[derive(Clone, Debug)]
 pub struct ReferenceCache {
     dir: PathBuf,
@@ -35,8 +35,7 @@ pub struct CacheEntry {
     pub size: u64,
     /// The time when the content was fetched, in seconds since the Unix epoch.
     pub fetched: u64,
-    /// Whether the content of the reference can never change, for example because it names a
-    /// commit.
+    /// Whether the reference is immutable, for example because it names a commit.
     pub pinned: bool,
 }
 
@@ -52,8 +51,8 @@ fn now() -> u64 {
 }
 
 impl ReferenceCache {
-    /// Uses the cache in a state directory. The directory is created when the first entry is
-    /// stored.
+    /// Creates a handle for the cache in `state_dir`. The directory is only created when the first
+    /// entry is stored.
     pub fn new(state_dir: &Path) -> ReferenceCache {
         ReferenceCache { dir: state_dir.join("resolved") }
     }
@@ -123,7 +122,8 @@ impl ReferenceCache {
         Ok(entries)
     }
 
-    /// The files with cache entries. An unreadable file has the entry `None`.
+    /// Lists the cache's entry files, each with its parsed entry. The entry is `None` if the file
+    /// is unreadable.
     fn files(&self) -> io::Result<Vec<(PathBuf, Option<CacheEntry>)>> {
         let dir = match fs::read_dir(self.answers()) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),

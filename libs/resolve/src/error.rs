@@ -37,12 +37,12 @@ pub struct Error {
     pub message: String,
     /// A suggestion for solving the problem.
     pub help: Option<String>,
-    /// The time after which a retry can succeed. `None` if a retry cannot help. Zero if the server
-    /// did not specify a time.
+    /// How long to wait before retrying. `None` if retrying is pointless, and zero if the server
+    /// did not specify a delay.
     pub again: Option<Duration>,
 }
 
-/// Parts of error messages about unreachable servers that a retry cannot solve.
+/// Substrings that identify a connection error as permanent, so that it is not retried.
 const PERMANENT_ERRORS: [&str; 4] = [
     "Name or service not known",
     "No address associated with hostname",
@@ -55,8 +55,8 @@ impl Error {
         Error { kind, message: redact(message.as_ref()), help: None, again: None }
     }
 
-    /// Creates an error for a server that did not respond. A retry can help, unless the message
-    /// describes a permanent problem.
+    /// Creates an error for a server that did not respond. The error is retryable unless the
+    /// message indicates a permanent problem.
     pub fn unreachable(message: impl AsRef<str>) -> Error {
         let is_temporary = !PERMANENT_ERRORS.iter().any(|text| message.as_ref().contains(text));
         let again = is_temporary.then_some(Duration::ZERO);
@@ -71,13 +71,14 @@ impl Error {
         Error { help: Some(redact(help.as_ref())), ..self }
     }
 
-    /// Creates an error for a reference that cannot be resolved yet.
+    /// Creates an error for a reference that depends on a value that is not known before the run
+    /// starts.
     pub fn not_known(message: &str) -> Error {
         Error::invalid(message)
     }
 
-    /// Formats the error like the condition of a run in Tekton. There, each reference is resolved
-    /// by a ResolutionRequest, whose name is part of the message.
+    /// Formats the error the way Tekton reports it in a run's condition. Tekton resolves each
+    /// reference through a ResolutionRequest, so the message includes the name of such a request.
     pub fn in_tektons_words(&self, reference: &Reference, namespace: &str) -> String {
         let resolver = &reference.resolver;
         let digest = sha256(&serde_json::to_vec(reference).unwrap_or_default());

@@ -16,8 +16,8 @@ pub use crate::process::ProgramOutput;
 /// A credential helper that returns the credentials from the environment.
 const CREDENTIAL_HELPER: &str = r#"!f() { test "$1" = get && printf 'username=%s\npassword=%s\n' "$TENON_GIT_USER" "$TENON_GIT_PASSWORD"; }; f"#;
 
-/// Environment variables that select a repository. They are removed, because they would also affect
-/// the commands here.
+/// Environment variables that point `git` at a particular repository. They are unset, so that
+/// inherited values do not affect Tenon's own `git` commands.
 const REPOSITORY_VARIABLES: [&str; 10] = [
     "GIT_DIR",
     "GIT_WORK_TREE",

@@ -22,8 +22,8 @@ pub struct ProgramOutput {
 /// Maximum number of bytes that are read from the standard error output.
 const MAX_ERROR_OUTPUT: usize = 64 << 10;
 
-/// Kills a process and all of its child processes when it is dropped, unless the process has
-/// already ended.
+/// A guard that kills a process and all of its children when dropped, unless the process has
+/// already exited.
 struct ProcessGroup(Option<i32>);
 
 impl ProcessGroup {
@@ -89,7 +89,7 @@ pub(crate) async fn run(
     Ok(ProgramOutput { status, stdout, stderr, too_much })
 }
 
-/// Reads up to `largest` bytes. Also returns whether there were more.
+/// Reads up to `largest` bytes. The returned `bool` is `true` if the input was longer.
 async fn read(from: Option<impl AsyncRead + Unpin>, largest: usize) -> io::Result<(Vec<u8>, bool)> {
     let mut bytes = Vec::new();
     if let Some(from) = from {

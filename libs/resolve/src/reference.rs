@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// A reference to a remote object, such as a Task in a Git repository. All variables were replaced
-/// by their values.
+/// A reference to a remote object, such as a Task in a Git repository. All variables in it have
+/// already been substituted.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Reference {
     /// The name of the resolver: `git`, `hub`, `http`, `bundles`, `cluster`, or a name that the
@@ -34,7 +34,8 @@ pub struct ResolvedObject {
 pub struct RefSource {
     /// The URI of the object without credentials.
     pub uri: String,
-    /// The hash by algorithm: `sha1` for Git commits, otherwise `sha256`.
+    /// The digest of the source, keyed by algorithm: `sha1` for Git commits, and `sha256`
+    /// otherwise.
     pub digest: BTreeMap<String, String>,
     /// The object within the source, for example the path in a repository.
     #[serde(skip_serializing_if = "String::is_empty")]

@@ -34,13 +34,13 @@ pub struct Options {
     pub cache: ReferenceCache,
     /// Finds the credentials for container registries.
     pub login: Option<FindCredentials>,
-    /// Set if other people can choose the references, as in a cluster. In this case, the
-    /// credentials of the local user are not used, and these are the only accessible hosts in the
-    /// internal network.
+    /// The internal hosts that may be accessed when references come from other users, as in a
+    /// cluster. If set, all other internal hosts are blocked, and the local user's credentials are
+    /// not used.
     pub of_others: Option<AllowedHosts>,
 }
 
-/// Fetches the objects to which references in pipelines refer.
+/// Fetches the remote objects that pipelines refer to, such as Tasks in Git repositories.
 pub struct Resolver {
     options: Options,
     web: OnceLock<Client>,
@@ -120,12 +120,12 @@ impl Resolver {
         key.map(|key| self.options.secrets.text(key)).transpose()
     }
 
-    /// The cache key. It includes the relevant settings and the credentials, so that a cached
-    /// object is only returned for the same credentials. The local user's own credentials are not
-    /// included, because only this user can read the cache.
+    /// Computes the cache key for a fetch. The key covers the relevant settings and credentials, so
+    /// a cached object is only served to callers with the same credentials. The local user's own
+    /// credentials are omitted, because only that user can read the cache.
     ///
-    /// The key contains the debug format of the plan. If a field or type of a plan is renamed,
-    /// existing cache entries are not found anymore.
+    /// The key includes the plan's `Debug` output, so renaming a field or type of a plan
+    /// invalidates existing cache entries.
     fn cache_key(
         &self,
         reference: &Reference,
@@ -200,7 +200,8 @@ impl Resolver {
     }
 }
 
-/// Returns the prefix of the setting with the timeout for this plan, such as `git`.
+/// Returns the name prefix of the settings for this plan's resolver, such as `git`. It is used to
+/// look up the timeout.
 fn settings_prefix(plan: &FetchPlan) -> &'static str {
     match plan {
         FetchPlan::Git(_) | FetchPlan::Forge(_) => "git",

@@ -7,9 +7,9 @@ use crate::error::{Error, ErrorKind, Result};
 /// The values of Secrets, and the image pull secrets of service accounts. They are never printed.
 #[derive(Clone, Default)]
 pub struct Secrets {
-    /// The values by the name of the Secret and the key.
+    /// The secret values, indexed by Secret name and then by key.
     pub values: BTreeMap<String, BTreeMap<String, Vec<u8>>>,
-    /// The names of the image pull secrets by the name of the ServiceAccount.
+    /// The names of each ServiceAccount's image pull secrets, indexed by ServiceAccount name.
     pub pull_secrets: BTreeMap<String, Vec<String>>,
 }
 
@@ -55,8 +55,8 @@ impl Secrets {
         Ok(text.to_owned())
     }
 
-    /// The Docker configurations for pulling an image: first the one in `secret`, then those of the
-    /// service account.
+    /// Returns the Docker configurations for pulling an image. The configuration from `secret`
+    /// comes first, followed by the service account's pull secrets.
     pub(crate) fn pull_configs(&self, secret: Option<&str>, account: &str) -> Vec<Vec<u8>> {
         let of_account = self.pull_secrets.get(account).into_iter().flatten().map(String::as_str);
         let values = secret.into_iter().chain(of_account).filter_map(|name| self.values.get(name));

@@ -11,7 +11,7 @@ use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 
-/// What happens if it is time for a new run while the schedule's previous run is still in progress.
+/// The policy for when a scheduled run is due while the previous run is still in progress.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Overlap {
@@ -46,16 +46,16 @@ pub struct Schedule {
     pub origin: String,
     /// The action to take if the previous run of the schedule is still in progress.
     pub overlap: Overlap,
-    /// Whether a run is started late if the cluster was not available at the planned time. If
-    /// several runs were missed, only the latest one is started.
+    /// Whether to start a run late if the cluster was down at its scheduled time. If several runs
+    /// were missed, only the latest is started.
     pub catches_up: bool,
     /// Whether the schedule is paused, so that no runs start.
     pub paused: bool,
     /// The creation time, in milliseconds since the Unix epoch. It distinguishes the schedule from
     /// earlier ones with the same name.
     pub created_ms: i64,
-    /// The time up to which all planned runs were started or skipped, in milliseconds since the
-    /// Unix epoch.
+    /// The time up to which the schedule has been processed, in milliseconds since the Unix epoch.
+    /// Every run due by then was either started or skipped.
     pub done_ms: i64,
     /// The name of the latest run that the schedule has started.
     pub run: Option<String>,
@@ -69,19 +69,19 @@ pub struct Schedule {
 pub enum ScheduleAction {
     /// Start the run that was planned for this time.
     Run(i64),
-    /// Skip all planned runs until this time, because they were missed and the schedule does not
-    /// catch up.
+    /// Skip all runs scheduled up to this time. They were missed, and catching up is disabled for
+    /// the schedule.
     Missed(i64),
     /// Do nothing until this time. `None` if no further run is planned.
     Wait(Option<i64>),
 }
 
-/// Maximum delay with which a run still counts as punctual, in milliseconds. It is long enough for
-/// the cluster to elect a new leader.
+/// How late a run may start without counting as missed, in milliseconds. This leaves the cluster
+/// enough time to elect a new leader.
 const MAX_DELAY_MS: i64 = 60_000;
 const HOUR_MS: i64 = 3_600_000;
-/// The periods that are searched for the latest planned time, in milliseconds. Starting with the
-/// shortest one avoids iterating over many times of frequent schedules.
+/// The look-back windows for finding the most recent scheduled time, in milliseconds. Trying the
+/// shortest window first avoids iterating over many occurrences of a frequent schedule.
 const SEARCH_PERIODS_MS: [i64; 4] =
     [HOUR_MS, 24 * HOUR_MS, 32 * 24 * HOUR_MS, 9 * 366 * 24 * HOUR_MS];
 
@@ -91,9 +91,10 @@ const MAX_CLOCK_CHANGE_HOURS: i64 = 3;
 
 /// The planned times of a schedule.
 enum PlannedTimes {
-    /// The schedule starts runs in every hour, so that its times do not depend on clock changes.
+    /// The schedule fires in every hour of the day, so daylight saving time does not affect it.
     EveryHour(Crontab),
-    /// The schedule starts runs at certain hours of the local time. The crontab is in UTC.
+    /// The schedule fires at specific hours in the given time zone. The crontab itself is evaluated
+    /// as if local time were UTC.
     Local(Crontab, TimeZone),
 }
 
@@ -197,11 +198,10 @@ fn next_match(crontab: &Crontab, after: Timestamp) -> Option<Timestamp> {
     crontab.find_next(MakeTimestamp(after)).ok().map(|found| found.timestamp())
 }
 
-/// Returns the first time after `after` at which a clock in this time zone shows a time that matches
-/// the crontab.
+/// Returns the first time after `after` that matches the crontab in the local time of `zone`.
 ///
-/// If clocks are set forward, a time that they skip is replaced with the time as much later. If
-/// clocks are set back, only the first occurrence of a time counts.
+/// When clocks go forward, a skipped time is shifted forward by the same amount. When clocks go
+/// back, only the first occurrence of a repeated time counts.
 fn next_local(crontab: &Crontab, zone: &TimeZone, after: Timestamp) -> Option<Timestamp> {
     // The crontab does not know about clock changes, because it is in UTC. The local time is
     // therefore treated as a time in UTC.

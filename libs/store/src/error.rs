@@ -12,7 +12,7 @@ pub enum Error {
         /// The directory of the store.
         dir: PathBuf,
     },
-    /// The stored data differs from what was written.
+    /// The store is corrupted: data on disk differs from what was written.
     #[error(
         "{}: the store is damaged: {reason}. No file was changed. Restore the directory from a backup. Alternatively, move \
          this directory and the Raft log of the node away, and let the node join its cluster again as a new member",
@@ -34,11 +34,11 @@ pub enum Error {
     /// The operating system returned an error. All synced data is intact.
     #[error("{}: cannot {action}: {source}", .dir.display())]
     Io {
-        /// The failed operation, as a verb with its object, such as "write the file".
+        /// The operation that failed, as a verb phrase such as "write the file".
         action: &'static str,
         /// The directory of the store, or the affected file.
         dir: PathBuf,
-        /// The error of the operating system.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// An earlier error left the store in an unknown state. It refuses all operations until another

@@ -41,15 +41,15 @@ pub trait Store: Send + Sync {
     /// Writes all earlier changes to the disk, so that they survive a crash.
     fn sync(&self) -> Result<()>;
 
-    /// Starts new content, which replaces all current content when it is committed. Until then, the
-    /// current content can still be read and changed. If the returned value is dropped without a
-    /// commit, the store does not change.
+    /// Begins replacing the entire content of the store. The current content stays readable and
+    /// writable until the replacement is committed. Dropping the returned value without committing
+    /// leaves the store unchanged.
     fn begin_replacement(&self) -> Result<Box<dyn Replacement>>;
 
-    /// Frees disk space that is left over from deleted data, if there is much of it. Returns the
-    /// number of freed bytes.
+    /// Reclaims the disk space of deleted data, if there is enough to be worthwhile. Returns the
+    /// number of bytes freed.
     ///
-    /// This can take several seconds. Other threads can read during this call, but must not write or
+    /// This can take several seconds. Meanwhile, other threads may read, but must not write or
     /// replace the content.
     fn free_unused_space(&self) -> Result<u64>;
 

@@ -26,8 +26,8 @@ pub enum StoreFault {
 struct Inner {
     content: BTreeMap<Vec<u8>, Vec<u8>>,
     bytes: u64,
-    /// For each batch since the last sync, the previous values of its keys. The latest change comes
-    /// first.
+    /// An undo log for simulating crashes. For each unsynced batch, it holds the previous values of
+    /// the changed keys, latest change first.
     unsynced: Vec<Vec<Change>>,
     fault: Option<StoreFault>,
 }
@@ -72,8 +72,8 @@ impl MemoryStore {
         MemoryStore::default()
     }
 
-    /// Simulates a power failure and removes the fault. `keep` gets the number of unsynced batches,
-    /// and returns how many of the oldest ones survive.
+    /// Simulates a power failure and clears any injected fault. `keep` receives the number of
+    /// unsynced batches, and returns how many of them survive, counted from the oldest.
     pub fn crash(&self, keep: impl FnOnce(usize) -> usize) {
         let mut inner = self.inner();
         let kept = keep(inner.unsynced.len());
@@ -87,7 +87,8 @@ impl MemoryStore {
         inner.fault = None;
     }
 
-    /// Makes all writes and syncs fail with this error, or ends the fault with `None`.
+    /// Makes all writes and syncs fail with the given error. Pass `None` to make them succeed
+    /// again.
     pub fn set_fault(&self, fault: Option<StoreFault>) {
         self.inner().fault = fault;
     }

@@ -13,8 +13,8 @@ use crate::error::{Error, Result};
 use crate::token::Fingerprint;
 use crate::{Millis, random};
 
-/// Lifetime of the authority's certificate in milliseconds: ten years. Its validity also starts ten
-/// years before it is created, because the clock of the first coordinator may be ahead.
+/// Lifetime of the CA certificate in milliseconds: ten years. The certificate is also backdated by
+/// ten years, in case the first coordinator's clock is ahead.
 const AUTHORITY_LIFETIME_MS: Millis = 3650 * 24 * 3_600_000;
 
 /// A cluster's certificate authority with its private key, which signs the certificates of
@@ -24,8 +24,7 @@ pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
 }
 
-/// A new private key, and the request with which the certificate authority can sign a certificate
-/// for it.
+/// A new private key with its certificate signing request (CSR).
 pub struct SigningRequest {
     /// The private key in PEM format. It never leaves the machine that created it.
     pub key: String,
@@ -34,8 +33,8 @@ pub struct SigningRequest {
 }
 
 impl SigningRequest {
-    /// Creates a private key and a certificate signing request for it. The request names no owner,
-    /// because the authority decides on the contents of the certificate.
+    /// Generates a private key and a certificate signing request for it. The request has no
+    /// subject, because the certificate authority decides what the certificate contains.
     pub fn new() -> Result<SigningRequest> {
         let key = KeyPair::generate().map_err(key_error)?;
         let request = CertificateParams::default().serialize_request(&key).map_err(key_error)?;
@@ -77,9 +76,9 @@ impl Authority {
         Certificate::fingerprint_of(&self.certificate)
     }
 
-    /// Issues a certificate for `subject` that is valid until `until`, and returns it in PEM
-    /// format. Only the public key is taken from the signing request. `hosts` are the host names
-    /// and IP addresses of a coordinator, for clients that compare them with the URL.
+    /// Issues a PEM certificate for `subject` that expires at `until`. Only the public key is taken
+    /// from the signing request. `hosts` lists a coordinator's host names and IP addresses, for
+    /// clients that verify the host name.
     pub fn issue(
         &self,
         request: &str,

@@ -17,11 +17,11 @@ use crate::token::Fingerprint;
 /// coordinator.
 pub const COORDINATOR: &str = "coordinator.tenon.internal";
 
-/// Minimum time in milliseconds between the start of a certificate's validity and the moment at
-/// which it is issued. The certificate is then valid immediately, even if clocks differ.
+/// Minimum time in milliseconds by which a new certificate is backdated. This makes it valid
+/// immediately despite clock skew.
 const MIN_BACKDATE_MS: Millis = 10 * 60 * 1000;
 
-/// Returns the DNS name that only the certificate of this coordinator contains.
+/// Returns the unique DNS name that identifies the coordinator `id` in its certificate.
 pub(crate) fn node_dns_name(id: u64) -> String {
     format!("node-{id}.tenon.internal")
 }
@@ -44,20 +44,20 @@ impl Subject {
         }
     }
 
-    /// Returns the start of the validity for a certificate that is issued at `now` and expires at
+    /// Returns the "not before" time for a certificate that is issued at `now` and expires at
     /// `until`.
     ///
-    /// The clock of the issuing coordinator may be ahead. The certificate is therefore backdated by
-    /// its lifetime or more, so that all other machines accept it immediately.
+    /// The issuing coordinator's clock may be ahead. The certificate is therefore backdated by at
+    /// least its lifetime, so that all other machines accept it immediately.
     pub(crate) fn valid_since(&self, now: Millis, until: Millis) -> Millis {
         now - (self.backdate_factor() * (until - now)).max(MIN_BACKDATE_MS)
     }
 
-    /// Returns how many times its lifetime a certificate is backdated.
+    /// Returns how far a certificate is backdated, as a multiple of its lifetime.
     ///
-    /// This number must be at most 1 for agents: agents of older releases compute their renewal
-    /// time from the whole validity, and would otherwise renew the certificate immediately.
-    /// Coordinators issue their own certificates.
+    /// For agents, the factor must not exceed 1. Older agents compute their renewal time from the
+    /// whole validity period, and would otherwise renew immediately. Coordinators issue their own
+    /// certificates, so they are not affected.
     fn backdate_factor(&self) -> Millis {
         match self {
             Subject::Node(_) => 4,
@@ -73,7 +73,7 @@ impl Subject {
         }
     }
 
-    /// Returns an error if `name` is not allowed as the name of an agent with a certificate.
+    /// Checks that `name` is a valid agent name for use in a certificate.
     pub fn check_agent(name: &str) -> Result<()> {
         let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
         match (1..=128).contains(&name.len()) && name.bytes().all(fits) {
@@ -101,7 +101,7 @@ pub struct Certificate {
     pub subject: Subject,
     /// The serial number of the certificate in hexadecimal.
     pub serial: String,
-    /// The start of the certificate's validity. It is long before the certificate was issued, see
+    /// The certificate's "not before" time. It is backdated to long before the time of issue; see
     /// `Subject::valid_since`.
     pub since: Millis,
     /// The time at which the certificate expires.

@@ -24,13 +24,13 @@ pub enum Error {
     /// A private key is damaged or does not match its certificate. The value describes the problem.
     #[error("invalid private key: {0}")]
     Key(String),
-    /// An agent cannot have this name. The value is the start of the name.
+    /// The agent name is invalid. The value is the beginning of the rejected name.
     #[error("invalid agent name {0:?}: use 1 to 128 letters, digits, dots, dashes and underscores")]
     Name(String),
     /// The operating system did not provide random bytes.
     #[error("the operating system does not provide random numbers")]
     Random,
-    /// The file with a request for a new admin token was ignored.
+    /// A file that requests an admin token reset was ignored.
     #[error("{} is ignored: {why}", path.display())]
     Reset {
         /// The path of the ignored file.

@@ -10,21 +10,22 @@ use crate::error::{Error, Result};
 use crate::identity::SharedIdentity;
 use crate::state::{AuthorityRecord, Trust};
 
-/// The expiry times of the certificates in a cluster, as far as a coordinator knows them.
+/// The expiry times of all cluster certificates that a coordinator knows about.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CertificateExpiries {
     /// The expiry time of this coordinator's own certificate.
     pub node: Option<Millis>,
     /// The expiry time of the certificate authority's certificate.
     pub authority: Option<Millis>,
-    /// The latest expiry time of each agent's certificates, by agent name. Agents without a valid
-    /// certificate are not included.
+    /// The expiry time of each agent's longest-lasting certificate, by agent name. Agents without a
+    /// valid certificate are omitted.
     pub agents: BTreeMap<String, Millis>,
 }
 
 impl CertificateExpiries {
-    /// Collects the expiry times from the replicated record `trust` and from this coordinator's own
-    /// certificate. Certificates of agents that have expired at `now` are omitted.
+    /// Collects the expiry times from the cluster's replicated `trust` state and from this
+    /// coordinator's own certificate. Agent certificates that have already expired at `now` are
+    /// omitted.
     pub fn new(trust: &Trust, own: Option<&SharedIdentity>, now: Millis) -> CertificateExpiries {
         let agents = trust.agents.iter().filter(|(_, record)| !record.shut_out);
         let newest = agents.filter_map(|(name, record)| {

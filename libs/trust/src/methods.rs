@@ -12,8 +12,7 @@ pub enum MethodAccess {
     Anyone,
     /// Users with this role or a higher one.
     Role(Role),
-    /// Users with the first role or a higher one, and users with exactly the second role, which
-    /// exists for a single purpose.
+    /// Users who have at least the first role, or exactly the second, single-purpose role.
     RoleOr(Role, Role),
     /// Agents, which authenticate with their certificate.
     Agent,
@@ -48,8 +47,8 @@ pub struct Method {
     /// True if the method changes something. Each call of such a method is recorded in the audit
     /// log.
     pub mutates: bool,
-    /// The kind of sensitive data that the method returns, such as "output", or `None`. The audit
-    /// log records which users have read such data, but not each call.
+    /// The kind of sensitive data that the method returns, if any, such as "output". The audit log
+    /// records which users read such data, but not every individual call.
     pub reveals: Option<&'static str>,
 }
 
@@ -76,8 +75,8 @@ const OPERATOR: MethodAccess = MethodAccess::Role(Role::Operator);
 const ADMIN: MethodAccess = MethodAccess::Role(Role::Admin);
 const METRICS: MethodAccess = MethodAccess::RoleOr(Role::Viewer, Role::Metrics);
 const BACKUP: MethodAccess = MethodAccess::RoleOr(Role::Admin, Role::Backup);
-/// Access to the methods for join tokens. Users with the role `join` can only create join tokens
-/// for new agents.
+/// The access rule for the API methods that manage join tokens. Users with the `join` role can only
+/// create join tokens for new agents.
 const JOIN: MethodAccess = MethodAccess::RoleOr(Role::Admin, Role::Join);
 const EXECUTOR: MethodAccess = MethodAccess::RoleOr(Role::Admin, Role::Executor);
 

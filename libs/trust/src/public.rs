@@ -41,8 +41,8 @@ impl PublicCertificate {
         Ok(())
     }
 
-    /// Returns the public certificate if a browser requests one of its host names. Returns `None`
-    /// for Tenon's own programs, which are recognised because they offer only HTTP/2.
+    /// Returns the browser-facing certificate if the client requests one of its host names. Returns
+    /// `None` for Tenon's own clients, which are recognised by offering only HTTP/2.
     pub(crate) fn certificate_for(&self, hello: &ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         if hello
             .alpn()

@@ -33,9 +33,9 @@ pub struct AdminReset {
 }
 
 impl AdminReset {
-    /// Writes a request for a new admin token to a data directory and returns the token. It becomes
-    /// valid when the coordinator has processed the request. `tls` is the directory with the
-    /// coordinator's certificate.
+    /// Requests a new admin token by writing a file to the data directory, and returns the token.
+    /// The token becomes valid once the coordinator has processed the file. `tls` is the directory
+    /// that holds the coordinator's certificate.
     pub fn write(data_dir: &Path, tls: &Path, by: &str) -> Result<Token> {
         let token = Token::random(TokenKind::Api, files::authority_fingerprint(tls)?)?;
         let path = data_dir.join(FILE_NAME);

@@ -59,8 +59,8 @@ impl Role {
         }
     }
 
-    /// Returns true if the role exists for a single purpose, so that higher roles do not include
-    /// it.
+    /// Returns true for single-purpose roles, such as `metrics`, which are outside the hierarchy of
+    /// general roles.
     pub fn is_narrow(self) -> bool {
         self < Role::Viewer
     }
@@ -77,7 +77,7 @@ impl fmt::Display for Role {
     }
 }
 
-/// The error for a text that is not the name of a role. The value is this text.
+/// The error returned when a string is not a role name. It contains the rejected string.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "unknown role {0:?}; use viewer, submitter, operator or admin, or a role for a single \

@@ -13,8 +13,8 @@ use crate::certificate::Subject;
 use crate::role::{Grant, Role};
 use crate::token::{SecretHash, Token, TokenKind};
 
-/// The time in milliseconds for which expired and used tokens are remembered, so that error
-/// messages can explain why such a token is invalid.
+/// How long expired and used tokens are retained, in milliseconds. Keeping them lets error messages
+/// explain why a token is invalid.
 const TOKEN_RETENTION_MS: Millis = 7 * 24 * 3_600_000;
 
 /// The replicated record of the cluster's certificate authority, tokens and agent certificates.
@@ -65,8 +65,8 @@ pub struct ApiToken {
     pub expires: Option<Millis>,
     /// The name of the user who created the token.
     pub created_by: String,
-    /// The ID of the API token with which a browser session was opened. The session token becomes
-    /// invalid when that API token is revoked. `None` if this is not a session token.
+    /// For a browser session token, the ID of the API token that opened the session. Revoking that
+    /// API token also invalidates the session. `None` for all other tokens.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<String>,
 }
@@ -76,8 +76,8 @@ pub struct ApiToken {
 pub struct JoinToken {
     /// True if the token is for a coordinator, and false if it is for an agent.
     pub node: bool,
-    /// The name of the only agent that can join with this token, or `None` if any new name is
-    /// allowed. Only a token with a name lets an agent take over a name that is already in use.
+    /// The only agent name that may join with this token, or `None` to allow any unused name.
+    /// Taking over a name that is already in use requires a token for that name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub agent: Option<String>,
     /// The hash of the token's secret.
@@ -99,8 +99,8 @@ pub struct JoinToken {
 pub struct JoinTokenUse {
     /// The time at which the token was used.
     pub at: Millis,
-    /// An identifier of the request that used the token. A retry has the same identifier, so that
-    /// it is not rejected as a second use.
+    /// The ID of the request that used the token. A retry carries the same ID, so it is not
+    /// rejected as a second use.
     pub by: String,
     /// The Raft ID that was assigned to the joining coordinator, or `None` if an agent has joined.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -115,8 +115,9 @@ pub struct AgentCertificates {
     /// The revoked certificates: their serial numbers and expiry times.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub revoked: BTreeMap<String, Millis>,
-    /// True if all certificates of the agent are revoked until it joins again. This also applies to
-    /// certificates that are not listed here, because the record was restored from an older backup.
+    /// Whether all of the agent's certificates are revoked until it joins again. This also covers
+    /// certificates that are missing from this record, as can happen after restoring an older
+    /// backup.
     #[serde(default)]
     pub shut_out: bool,
 }
@@ -201,7 +202,7 @@ pub enum ChangeError {
     /// what the token is for.
     #[error("the join token is for {0}")]
     Purpose(&'static str),
-    /// The join token can only be used by an agent with another name.
+    /// The join token was issued for a different agent name.
     #[error("the join token is for an agent with a different name")]
     OtherName,
     /// The name belongs to another agent, which has a valid certificate.
@@ -228,8 +229,8 @@ impl Change {
         matches!(self, Change::AddToken(_, token) if token.grant.role.is_of_cluster())
     }
 
-    /// Returns true if the change adds a session token, which must be revoked together with the API
-    /// token that created it. Older releases would not revoke the session token.
+    /// Returns true if the change adds a session token. Older releases do not support this: they
+    /// would not revoke the session together with the API token that created it.
     pub fn adds_session_token(&self) -> bool {
         matches!(self, Change::AddToken(_, token) if token.parent.is_some())
     }
@@ -343,8 +344,8 @@ impl Trust {
         Ok(ChangeResult::Done)
     }
 
-    /// Returns the join token with this ID if the request `by` can use it at the time `now`. The
-    /// secret and the kind of the token must match, and no other request may have used it.
+    /// Looks up a join token and checks that the request `by` may use it at the time `now`. The
+    /// token's secret and kind must match, and no other request may have used it.
     fn find_usable_join_token(
         &mut self,
         id: &str,
@@ -367,8 +368,7 @@ impl Trust {
         }
     }
 
-    /// Deletes API tokens and join tokens that expired or were used long ago, and expired
-    /// certificates.
+    /// Deletes expired certificates, and API and join tokens that expired or were used long ago.
     fn remove_expired(&mut self, now: Millis) {
         self.tokens.retain(|_, token| token.expires.is_none_or(|at| at + TOKEN_RETENTION_MS > now));
         self.join_tokens.retain(|_, token| {
@@ -387,8 +387,8 @@ impl Trust {
         self.joining.remove(&id).is_some()
     }
 
-    /// Returns the stored record of the API token that a request contains, or `None` if the token
-    /// is invalid or has expired at `now`.
+    /// Looks up the API token that a client presented. Returns `None` if the token is invalid or
+    /// has expired at `now`.
     pub fn api_token(&self, shown: &Token, now: Millis) -> Option<&ApiToken> {
         let known = self.tokens.get(&shown.id).filter(|_| shown.kind == TokenKind::Api)?;
         let good = known.hash.is(&shown.secret.hash())
@@ -396,8 +396,8 @@ impl Trust {
         good.then_some(known)
     }
 
-    /// Returns the stored record of the API token that a request contains, but only if the token
-    /// has expired at `now`. The error message can then say so.
+    /// Looks up the API token that a client presented, and returns it only if it has expired at
+    /// `now`. This lets the error message say that the token has expired.
     pub fn expired_token(&self, shown: &Token, now: Millis) -> Option<&ApiToken> {
         let known = self.tokens.get(&shown.id).filter(|it| it.hash.is(&shown.secret.hash()))?;
         known.expires.is_some_and(|expires| expires <= now).then_some(known)
@@ -409,8 +409,8 @@ impl Trust {
         self.tokens.get(id).is_some_and(|token| token.expires.is_none_or(|at| at > now))
     }
 
-    /// Returns the name of the agent or the Raft ID of the coordinator that has joined with this
-    /// token. `None` means that the token is unused, or that the agent is no longer known.
+    /// Returns who joined with this token: an agent's name or a coordinator's Raft ID. `None` if
+    /// the token is unused or the agent is no longer known.
     pub fn joined_with(&self, token: &JoinToken) -> Option<String> {
         let used = token.used.as_ref()?;
         if let Some(node) = used.node {
@@ -434,9 +434,8 @@ impl Trust {
         }
     }
 
-    /// Returns true if the certificate with this serial number has not been revoked. Certificates
-    /// of coordinators are always valid here, because the membership of the Raft group controls
-    /// their access.
+    /// Returns true unless the certificate with this serial number was revoked. Coordinator
+    /// certificates always pass this check, because Raft group membership controls their access.
     pub fn is_certificate_valid(&self, subject: &Subject, serial: &str) -> bool {
         match subject {
             Subject::Agent(name) => self.trusts_agent(name, serial),

@@ -22,10 +22,10 @@ use crate::token::Fingerprint;
 /// The certificate authority that a client trusts when it connects to a cluster.
 #[derive(Clone, Debug)]
 pub enum TrustAnchor {
-    /// The authority that has this certificate.
+    /// Trust the certificate authority that has this certificate.
     Authority(CertificateDer<'static>),
-    /// The authority whose certificate has this fingerprint. Coordinators send the certificate
-    /// itself when a client connects.
+    /// Trust the certificate authority whose certificate has this fingerprint. The coordinator
+    /// sends the full certificate when the client connects.
     Pinned(Fingerprint),
 }
 
@@ -120,11 +120,11 @@ impl ResolvesServerCert for ServerCertificateResolver {
     }
 }
 
-/// Checks that the server to which a client connects is a coordinator of the cluster. The address
-/// does not matter, because the certificate contains a special DNS name.
+/// A TLS verifier that checks that the server is one of the cluster's coordinators. It checks a
+/// special DNS name in the certificate instead of the server's address.
 ///
-/// If the user has specified the authority's certificate, a certificate for the host in the URL is
-/// accepted too. This allows the user's own proxy in front of the cluster.
+/// If the user supplied the CA certificate, a certificate for the host in the URL is accepted too.
+/// This lets users put their own proxy in front of the cluster.
 #[derive(Debug)]
 struct CoordinatorVerifier {
     anchor: TrustAnchor,

@@ -89,7 +89,7 @@ impl fmt::Debug for Secret {
 pub struct Token {
     /// The purpose of the token: joining a cluster, or using its API.
     pub kind: TokenKind,
-    /// The ID of the token, which is not secret. The cluster finds the stored token with it.
+    /// The public ID of the token, which the cluster uses to look up the stored record.
     pub id: String,
     /// The secret part of the token, with which the owner proves that the token is genuine.
     pub secret: Secret,

@@ -24,11 +24,12 @@ const BACKOFF: Backoff = Backoff::from_millis(500, 4_000);
 /// The options of a client.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Additional CA certificates in PEM format. Those of the machine are always accepted.
+    /// Additional CA certificates in PEM format. The system's CA certificates are always trusted as
+    /// well.
     pub authorities: Vec<Vec<u8>>,
-    /// The hosts without a public IP address to which requests are allowed. By default, all of them
-    /// are. Restrict this if other people can choose the URLs, so that they cannot access the
-    /// internal network.
+    /// The internal hosts (without a public IP address) that requests may reach. By default, all
+    /// are allowed. Restrict this if URLs come from other users, to keep them out of the internal
+    /// network.
     pub inside: AllowedHosts,
 }
 
@@ -42,7 +43,8 @@ impl Default for Options {
 #[derive(Clone)]
 pub struct Client {
     unrestricted: LazyClient,
-    /// The client for all hosts that are not in the list of allowed hosts.
+    /// A client that only connects to public addresses. It is used for hosts that are not on the
+    /// allowlist.
     restricted: Option<RestrictedClient>,
 }
 
@@ -53,8 +55,8 @@ struct RestrictedClient {
     allowed: AllowedHosts,
 }
 
-/// An HTTP client that is created for the first request. Loading the CA certificates of the machine
-/// takes time, which programs without requests should not need.
+/// An HTTP client that is created lazily on the first request. Programs that send no requests thus
+/// avoid the cost of loading the system's CA certificates.
 type LazyClient =
     Arc<LazyLock<Result<reqwest::Client>, Box<dyn FnOnce() -> Result<reqwest::Client> + Send>>>;
 
@@ -80,8 +82,7 @@ impl Client {
         self.send_until(&request, deadline).await
     }
 
-    /// Sends a request, and repeats it as long as the server is busy and the timeout has not
-    /// expired.
+    /// Sends a request, retrying while the server is busy until the timeout expires.
     pub async fn send_patiently(&self, request: Request) -> Result<HttpResponse> {
         let deadline = Instant::now() + request.within;
         let mut attempt = 1;
@@ -223,7 +224,8 @@ pub(crate) fn unreachable(url: &Url, error: reqwest::Error) -> Error {
     Error::Unreachable { host: server_of(url), why: innermost_message(&error.without_url()) }
 }
 
-/// The innermost error message. The outer messages repeat the URL.
+/// Returns the message of the error's root cause. The wrapping errors are skipped because they
+/// repeat the URL.
 fn innermost_message(error: &dyn std::error::Error) -> String {
     let mut error = error;
     while let Some(source) = error.source() {

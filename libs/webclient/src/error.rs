@@ -3,8 +3,8 @@
 /// The result of an HTTP request.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// An error for which there is no response. It contains the name of the server, but no header, path
-/// or query of the request.
+/// An error from an HTTP request that produced no usable response. It names the server, but never
+/// includes the request's headers, path or query.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The request is invalid and was not sent.

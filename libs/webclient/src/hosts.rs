@@ -7,7 +7,8 @@ use url::Url;
 /// The hosts to which requests are allowed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AllowedHosts {
-    /// All hosts. This is used on the user's own machine, where steps can access them as well.
+    /// All hosts are allowed. This is used on the user's own machine, where pipeline steps can
+    /// reach any host anyway.
     Any,
     /// Requests are only allowed to hosts that match one of these patterns.
     Only(Vec<HostPattern>),

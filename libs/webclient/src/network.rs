@@ -12,9 +12,10 @@ use url::{Host as UrlHost, Url};
 
 use crate::{AllowedHosts, Error, Result, server_of};
 
-/// A DNS resolver that only returns public addresses. If a proxy is used, the proxy resolves the
-/// host names. In this case, only URLs with IP addresses and names of the local machine can be
-/// rejected.
+/// A DNS resolver that only returns public IP addresses.
+///
+/// A proxy resolves host names itself and bypasses this filter. With a proxy, only URLs that
+/// contain an IP address or a localhost name can be rejected.
 pub(crate) struct PublicResolver {
     /// The hosts of the proxies. They may have private addresses.
     proxies: BTreeSet<String>,
@@ -56,15 +57,16 @@ impl PublicResolver {
         PublicResolver { proxies: values.filter_map(host).collect() }
     }
 
-    /// Whether requests to this URL can be rejected without resolving its host name.
+    /// Returns whether the URL is forbidden based on its host alone, without a DNS lookup.
     pub(crate) fn rejects(&self, url: &Url) -> bool {
         is_internal(url) || url.host_str().is_none_or(|host| self.proxies.contains(host))
     }
 }
 
-/// Returns the IP addresses to which another program can connect for this URL. The list is empty if
-/// the program can resolve the host itself. This is the case if the host is in the list of allowed
-/// hosts, if the URL contains an IP address, or if only a proxy can resolve the name.
+/// Resolves the URL's host to the IP addresses that an external program is allowed to connect to.
+///
+/// An empty list means that the program may resolve the host itself. This applies to allowlisted
+/// hosts, literal IP addresses, and names that only a proxy can resolve.
 pub async fn look_up(url: &Url, inside: &AllowedHosts) -> Result<Vec<IpAddr>> {
     if inside.allow(url) {
         return Ok(Vec::new());

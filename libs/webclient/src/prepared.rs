@@ -36,8 +36,8 @@ impl PreparedRequest {
         })
     }
 
-    /// Returns the request for a redirect. Returns `None` if the response is not a redirect, or if
-    /// it is not followed.
+    /// Builds the follow-up request for a redirect response. Returns `None` if the response is not
+    /// a redirect, or if the redirect should not be followed.
     pub(crate) fn next(
         &self,
         response: &Response,
@@ -60,8 +60,8 @@ impl PreparedRequest {
         self.redirect_to(next, status).map(Some)
     }
 
-    /// Creates the request for a redirect in the same way as browsers. Most redirects of a POST
-    /// request lead to a GET request.
+    /// Builds the follow-up request for a redirect, using the same rules as browsers. Most
+    /// redirects turn a POST into a GET.
     fn redirect_to(&self, url: Url, status: u16) -> Result<PreparedRequest> {
         let PreparedRequest { mut method, mut headers, mut body, .. } = self.clone();
         if status == 303 && method != Method::HEAD || status < 303 && method == Method::POST {

@@ -18,12 +18,12 @@ pub struct Request {
     pub headers: Vec<(String, String)>,
     /// The body of the request.
     pub body: Vec<u8>,
-    /// The timeout until the complete response was received.
+    /// The timeout for receiving the complete response.
     pub within: Duration,
     /// Maximum size of the response body in bytes.
     pub largest: usize,
-    /// Whether a larger response body is truncated. Otherwise, it causes an error. If this is set
-    /// and `largest` is 0, the client does not wait for the body.
+    /// Whether a response body over the size limit is truncated instead of causing an error. If
+    /// this is set and `largest` is 0, the client does not wait for the body.
     pub cut: bool,
     /// The redirects that the client follows for this request.
     pub redirects: RedirectPolicy,
@@ -32,7 +32,7 @@ pub struct Request {
 /// Determines which redirects the client follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RedirectPolicy {
-    /// Redirects are returned as the response.
+    /// Redirects are not followed. The redirect response is returned to the caller.
     Answer,
     /// Redirects to the same server are followed. Other redirects are returned as the response.
     SameServer,
@@ -40,7 +40,7 @@ pub enum RedirectPolicy {
     Follow,
 }
 
-/// A response with any status.
+/// An HTTP response. Its status may indicate success or an error.
 #[derive(Debug)]
 pub struct HttpResponse {
     /// The HTTP status, for example 200.
@@ -100,7 +100,7 @@ impl HttpResponse {
         String::from_utf8_lossy(&self.body)
     }
 
-    /// Whether the status means that a retry can succeed later.
+    /// Returns whether the HTTP status indicates a temporary failure that is worth retrying.
     pub fn is_busy(&self) -> bool {
         matches!(self.status, 408 | 429 | 502 | 503 | 504)
     }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Selects the cryptography library for TLS connections. Call this function before a library
-/// creates its own HTTP client, because reqwest is built without a default.
+/// Installs the crypto provider for TLS. reqwest is built without a default provider, so call this
+/// before any library creates its own HTTP client.
 pub fn install_tls_provider() {
     // An error means that the provider is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();

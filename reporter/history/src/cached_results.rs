@@ -24,7 +24,7 @@ impl Store {
         fs::read(path).ok().and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default()
     }
 
-    /// Adds new task results to the cache, and updates those that were used.
+    /// Adds new task results to the cache, and refreshes the entries of reused results.
     pub fn remember(&self, new: Vec<CachedResult>, now: Time) -> Result<()> {
         self.change_remembered(|known| merge(known, new, now))
     }

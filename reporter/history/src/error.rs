@@ -10,7 +10,7 @@ use thiserror::Error;
 /// The result type of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// An error that occurred while stored runs were written, read, searched or removed.
+/// An error from writing, reading, searching or removing stored runs.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -21,7 +21,7 @@ pub enum Error {
         action: &'static str,
         /// The affected file or directory.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// The journal with the events of a run returned an error.
@@ -56,7 +56,7 @@ pub enum Error {
     /// The state directory contains no runs.
     #[error("no runs are stored in {}", .0.display())]
     Empty(PathBuf),
-    /// Several runs match the given beginning of an ID.
+    /// The given ID prefix matches more than one run.
     #[error("\"{what}\" matches {} runs: {}", ids.len(), ids.join(", "))]
     Ambiguous {
         /// The text that was searched for.

@@ -4,19 +4,19 @@ use tenon_engine::RunId;
 
 use crate::{Error, Result, Store, Summary};
 
-/// Maximum number of IDs in the message about an ambiguous search.
+/// Maximum number of run IDs to list in the error message for an ambiguous ID prefix.
 const MAX_LISTED_IDS: usize = 5;
 
 impl Store {
-    /// Returns the run that matches `what`. Tries in this order: `latest`, an ID, the beginning of
-    /// exactly one ID (at least four characters), and the newest run with this `name` or
-    /// `namespace/name`.
+    /// Finds the run that `what` refers to. `what` is tried as the keyword `latest`, a full ID, a
+    /// unique ID prefix (at least four characters), and finally a `name` or `namespace/name`. A
+    /// name selects the newest run with that name.
     pub fn find(&self, what: &str) -> Result<Summary> {
         self.find_preferred(what, |_| true)
     }
 
-    /// Returns the run that matches `what`, like [`Store::find`]. `latest` only selects a run for
-    /// which `is_preferred` returns true. Of several runs with the same name, such a run comes first.
+    /// Finds a run like [`Store::find`], but favours runs that satisfy `is_preferred`. `latest`
+    /// only considers such runs. If several runs have the same name, a preferred run wins.
     pub fn find_preferred(
         &self,
         what: &str,

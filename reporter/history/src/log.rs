@@ -77,8 +77,8 @@ impl JournalReader {
     }
 }
 
-/// Calls `see` for each record of a journal from the index `from` on, until it returns `Break`, or
-/// until there are no more records.
+/// Calls `see` for each journal record, starting at index `from`. Stops when `see` returns `Break`
+/// or the records run out.
 pub fn visit(
     dir: &Path,
     run: &str,

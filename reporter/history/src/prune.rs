@@ -45,7 +45,8 @@ impl Store {
         Ok(pruned)
     }
 
-    /// Protects a run from being pruned, for the given reason. `None` ends the protection.
+    /// Pins a run with the reason `why`, which protects it from pruning. Pass `None` to unpin the
+    /// run.
     pub fn pin(&self, run: RunId, why: Option<&str>) -> Result<()> {
         match why {
             Some(why) => self.put(run, RunFile::Pin, why.as_bytes()),

@@ -27,8 +27,8 @@ impl StoredEvent {
         Ok(StoredEvent { record, header })
     }
 
-    /// Returns the JSON line of the event, without its newline. For step output, the line only
-    /// contains the keys that all lines have in common, which excludes `stream` and `line`.
+    /// Returns the event as a line of JSON, without the newline. For step output, the JSON has only
+    /// the keys shared by all output lines, so `stream` and `line` are missing.
     pub fn header(&self) -> &[u8] {
         &self.record[4..4 + self.header]
     }
@@ -43,8 +43,8 @@ impl StoredEvent {
         serde_json::from_slice(self.header()).map_err(|error| error.to_string())
     }
 
-    /// Returns how many `seq` and `runSeq` numbers the event uses. Step output uses one for each
-    /// line, and all other events use one.
+    /// Returns how many sequence numbers (`seq` and `runSeq`) the event takes up. Step output takes
+    /// one per line, and every other event takes exactly one.
     pub fn numbers(&self) -> Result<u64, String> {
         if self.chunk().is_empty() {
             return Ok(1);
@@ -61,7 +61,7 @@ pub enum ReadResult {
     Event(StoredEvent),
     /// There was no new event before the timeout, but the run is still in progress.
     Idle,
-    /// All events were read, and no process writes the run any more.
+    /// All events have been read, and no process is writing to the run any more.
     End,
 }
 
@@ -74,9 +74,9 @@ pub struct RunReader {
 }
 
 enum Source {
-    /// The run is written by this process.
+    /// This process is writing the run's events.
     Here { signal: Arc<WriterSignal>, seen: WriterState },
-    /// The run is written by another process, or by none.
+    /// Another process is writing the run's events, or no process is.
     Elsewhere { watch: Option<RunWatch>, live: bool },
 }
 
@@ -131,7 +131,7 @@ impl RunReader {
         }
     }
 
-    /// Returns the next event, or `None` if readers may not see it yet.
+    /// Returns the next event, or `None` if the writer has not made it visible to readers yet.
     fn next_visible(&mut self) -> Result<Option<StoredEvent>> {
         match &self.source {
             Source::Here { signal, .. } => {

@@ -30,15 +30,15 @@ pub struct WriterState {
 
 static WRITERS: Mutex<BTreeMap<PathBuf, Weak<WriterSignal>>> = Mutex::new(BTreeMap::new());
 
-/// Locks a mutex, even if a thread has panicked while it held the lock. All locked values stay
-/// consistent during a panic.
+/// Locks a mutex, ignoring poisoning. This is safe because a panic never leaves the protected
+/// values inconsistent.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl WriterSignal {
-    /// Creates the signal for a run that this process writes. `dir` is the directory of the run,
-    /// with which readers find the signal.
+    /// Creates and registers the new-event notifier for a run that this process writes. Readers
+    /// look it up by the run's directory `dir`.
     pub fn register(dir: &Path) -> Arc<WriterSignal> {
         let signal = Arc::new(WriterSignal::default());
         let mut writers = lock(&WRITERS);
@@ -47,8 +47,8 @@ impl WriterSignal {
         signal
     }
 
-    /// Returns the signal for the run in a directory, or `None` if this process does not write the
-    /// run.
+    /// Looks up the new-event notifier for the run in `dir`. Returns `None` if this process is not
+    /// writing that run.
     pub fn find(dir: &Path) -> Option<Arc<WriterSignal>> {
         lock(&WRITERS).get(dir).and_then(Weak::upgrade)
     }

@@ -37,34 +37,33 @@ pub use sweep::SweepResult;
 /// one.
 const MAX_PACK_SIZE: u64 = 128 << 20;
 
-/// Minimum size of a pack file, in bytes, for which `close` writes a list of its chunks (the
-/// trailer). Smaller packs are quickly read when the store is opened, even without this list.
+/// Minimum size in bytes of a pack file for `close` to write its trailer, the list of its chunks.
+/// Smaller packs are quick to scan when the store is opened, so they need no trailer.
 const MIN_SIZE_FOR_TRAILER: u64 = 32 << 20;
 
-/// Maximum number of bytes that are written at once. Between two writes, other threads can append
-/// their chunks.
+/// Maximum size of a single write, in bytes. Other threads can append their chunks between writes.
 const MAX_WRITE_SIZE: usize = 8 << 20;
 
-/// Maximum number of damaged areas that the store remembers until the caller asks for them.
+/// Maximum number of damage reports that the store buffers until the caller collects them.
 const MAX_DAMAGE_ENTRIES: usize = 1000;
 
-/// A store for the chunks of saved directories, in a local directory.
+/// A chunk store on the local disk. It holds the data of directory snapshots.
 pub struct LocalStore {
     dir: PathBuf,
     /// The number of free bytes that the store leaves on the disk. Writes that need more space
     /// fail.
     keep_free: u64,
     opened: Instant,
-    /// The writer for new chunks. A thread that needs this lock and `index` must acquire this one
-    /// first.
+    /// The writer for new chunks. Lock order: acquire this lock before `index`.
     appender: Mutex<PackWriter>,
     index: Mutex<ChunkIndex>,
     sweeping: Mutex<()>,
-    /// Held for reading while a chunk is written and added to the index. Garbage collection locks
-    /// it for writing, in order to wait until all written chunks are in the index.
+    /// A lock that lets garbage collection wait until all written chunks are indexed. Threads hold
+    /// it in read mode while they write and index a chunk. Garbage collection takes it in write
+    /// mode.
     putting: RwLock<()>,
     damage: Mutex<Vec<DamagedArea>>,
-    /// The number for the name of the next file that shares its disk blocks with an original file.
+    /// A counter for naming reflink copies of files.
     shared: AtomicU32,
     _lock: File,
 }
@@ -74,7 +73,7 @@ struct PackWriter {
     /// The newest pack, or `None` if the next chunk starts a new one.
     pack: Option<Arc<Pack>>,
     next_number: u32,
-    /// The message of an earlier failure, because of which no more chunks can be appended.
+    /// The error message of an earlier failure. Once it is set, no more chunks can be appended.
     failed: Option<String>,
 }
 
@@ -95,8 +94,8 @@ struct ChunkLocation {
     /// The time when the chunk was last written or requested, in seconds since the store was
     /// opened.
     touched: u32,
-    /// Whether the chunk is in a copy of an original file. Chunks in such copies have no record
-    /// headers.
+    /// Whether the chunk is stored in a reflink copy of the saved file. Such chunks have no record
+    /// header.
     is_plain: bool,
 }
 
@@ -123,8 +122,8 @@ pub struct StoreSize {
 }
 
 impl LocalStore {
-    /// Opens the store in a directory, or creates it. If less than `keep_free` bytes of the disk
-    /// would remain free, [`put`](ChunkStore::put) returns [`Error::NoSpace`].
+    /// Opens or creates the store in `dir`. [`put`](ChunkStore::put) fails with [`Error::NoSpace`]
+    /// if it would leave less than `keep_free` bytes of free disk space.
     pub fn open(dir: &Path, keep_free: u64) -> Result<LocalStore> {
         std::fs::create_dir_all(dir).map_err(Error::io("create", dir))?;
         let lock_path = dir.join("lock");
@@ -168,8 +167,8 @@ impl LocalStore {
         })
     }
 
-    /// Closes the store. If the newest pack is large, also writes a list of its chunks, so that the
-    /// whole pack does not have to be read at the next start.
+    /// Closes the store. If the newest pack file is large, a list of its chunks is appended, so
+    /// that the next start does not have to scan the whole file.
     pub fn close(self) -> Result<()> {
         let mut appender = lock(&self.appender);
         match &appender.pack {
@@ -178,8 +177,8 @@ impl LocalStore {
         }
     }
 
-    /// Returns the damage that was found since the last call. The first call also returns the
-    /// damage that was found while the store was opened.
+    /// Returns the damaged areas of pack files found since the last call. The first call also
+    /// includes damage found while opening the store.
     pub fn damage(&self) -> Vec<DamagedArea> {
         std::mem::take(&mut *lock(&self.damage))
     }
@@ -194,7 +193,7 @@ impl LocalStore {
         }
     }
 
-    /// Returns the number of bytes on the disk that this user can still use.
+    /// Returns the free disk space available to the current user, in bytes.
     pub fn free(&self) -> Result<u64> {
         let disk =
             rustix::fs::statvfs(&self.dir).map_err(Error::io("read the metadata", &self.dir))?;
@@ -384,15 +383,15 @@ impl ChunkStore for LocalStore {
 }
 
 impl ChunkIndex {
-    /// Returns whether the store has the chunk, and updates the time of its last request.
+    /// Marks a chunk as recently requested. Returns whether the store has the chunk.
     fn touch(&mut self, id: &ChunkId, now: u32) -> bool {
         let place = self.places.get_mut(id);
         place.map(|place| place.touched = now).is_some()
     }
 }
 
-/// Returns the numbers in the names of all pack files in a directory, in ascending order. Removes
-/// incomplete copies of files, which an interrupted save has left.
+/// Lists the numbers of the pack files in `dir`, in ascending order. Also deletes incomplete file
+/// copies left behind by an interrupted save.
 fn pack_numbers(dir: &Path) -> Result<Vec<u32>> {
     let mut numbers = Vec::new();
     for entry in std::fs::read_dir(dir).map_err(Error::io("list", dir))? {
@@ -408,8 +407,8 @@ fn pack_numbers(dir: &Path) -> Result<Vec<u32>> {
     Ok(numbers)
 }
 
-/// Locks a mutex, even if a thread has panicked while it held the lock. All locked values stay
-/// consistent during a panic.
+/// Locks a mutex, ignoring poisoning. This is safe because a panic never leaves the protected
+/// values inconsistent.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

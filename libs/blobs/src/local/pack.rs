@@ -20,8 +20,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::lock;
 use crate::{ChunkId, EncodedChunk, Error, Result, sys};
 
-/// The first bytes of a pack file, which identify its format. The last one is the version of the
-/// format.
+/// The magic bytes at the start of a pack file. The last byte is the format version.
 pub const MAGIC: [u8; 8] = *b"TNNPACK\x01";
 /// The first bytes of each record in a pack file. A record contains a chunk.
 pub const RECORD_MARKER: [u8; 4] = *b"chnk";
@@ -41,11 +40,11 @@ pub struct Pack {
     file: File,
     /// The length of the written data in bytes.
     length: AtomicU64,
-    /// The number of bytes that were synced. A thread holds the lock during a sync, so that waiting
-    /// threads can use the result instead of syncing again.
+    /// The number of bytes already synced to disk. The lock is held during a sync, so that waiting
+    /// threads can rely on that sync instead of starting their own.
     synced: Mutex<u64>,
-    /// The encoded entries for the trailer, which lists all chunks of the pack. It is written when
-    /// the pack is complete.
+    /// The encoded list of the pack's chunks. It is written as the trailer when the pack file is
+    /// complete.
     listed: Mutex<Vec<u8>>,
 }
 
@@ -139,8 +138,8 @@ impl Pack {
         Ok(start as u32)
     }
 
-    /// Syncs at least the first `end` bytes of the pack. If another thread is already syncing,
-    /// waits for it, and only syncs again if this was not sufficient.
+    /// Ensures that the first `end` bytes of the pack file are synced to disk. Waits for any sync
+    /// in progress, and syncs again only if that sync did not reach `end`.
     pub fn sync_to(&self, end: u64) -> Result<()> {
         let mut synced = lock(&self.synced);
         if *synced >= end {
@@ -185,8 +184,8 @@ impl Pack {
         }
     }
 
-    /// Returns the number of bytes that only this pack uses on the disk. All others share their
-    /// disk blocks with other files.
+    /// Returns the disk space that this pack file uses exclusively, in bytes. Blocks shared with
+    /// other files are not counted.
     pub fn own_bytes(&self) -> u64 {
         self.length().saturating_sub(sys::shared_bytes(&self.file))
     }

@@ -17,9 +17,10 @@ use super::shared::PLAIN;
 use super::{DamagedArea, MAX_PACK_SIZE};
 use crate::{ChunkId, Error, MAX_PACKED, Result};
 
-/// Opens a pack, and calls `found` with the ID, offset and length of each chunk. For a chunk
-/// without a record header, the bit [`PLAIN`] is set in the length. Also returns whether the pack
-/// has a trailer.
+/// Opens a pack file and calls `found` with the ID, offset and length of each chunk. Returns the
+/// pack and whether it has a trailer (a list of its chunks).
+///
+/// The [`PLAIN`] bit is set in the length of chunks that have no record header.
 pub fn open(
     dir: &Path,
     number: u32,

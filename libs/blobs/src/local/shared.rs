@@ -16,15 +16,16 @@ use super::{ChunkLocation, LocalStore, lock};
 use crate::store::{SharedChunk, SharedFile};
 use crate::{Error, Result};
 
-/// A bit in the length of a chunk that is stored without a record header and without compression.
+/// A flag bit in a chunk's length field. It marks a chunk that is stored uncompressed and without a
+/// record header.
 pub const PLAIN: u32 = 1 << 31;
 
-/// The suffix of a copied file whose chunks were not added to the store yet.
+/// The file name suffix of a reflink copy whose chunks have not been added to the store yet.
 pub const UNFINISHED: &str = ".shared";
 
 impl LocalStore {
-    /// Creates a copy of a file that shares its disk blocks. Returns `None` if the file system does
-    /// not support this, or if offsets in the file need more than 32 bits.
+    /// Creates a reflink (copy-on-write) copy of a file. Returns `None` if the file system does not
+    /// support reflinks, or if the file is too large for 32-bit offsets.
     pub(super) fn share_file(&self, file: &File) -> Result<Option<SharedFile>> {
         let length = file.metadata().map_or(u64::MAX, |meta| meta.len());
         if length > u64::from(u32::MAX) {
@@ -40,8 +41,8 @@ impl LocalStore {
         Ok(ioctl_ficlone(&shared.file, file).is_ok().then_some(shared))
     }
 
-    /// Adds a copied file to the store as a pack. The pack contains those chunks that the store
-    /// does not have yet.
+    /// Adds a reflink copy of a file to the store as a pack file. Only chunks that are new to the
+    /// store are registered.
     pub(super) fn keep_shared_file(
         &self,
         shared: &SharedFile,

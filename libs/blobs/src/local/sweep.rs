@@ -13,14 +13,14 @@ use std::time::Duration;
 use super::{ChunkIndex, LocalStore, lock, pack};
 use crate::{ChunkId, EncodedChunk, Error, Result};
 
-/// Number of bytes that garbage collection copies to other packs before it syncs them.
+/// Number of bytes that garbage collection copies into other pack files between two syncs.
 const COPY_BYTES: usize = 8 << 20;
 
 /// Maximum percentage of unneeded data in a pack. If there is more, [`LocalStore::sweep`] rewrites
 /// the pack.
 const MAX_DEAD_PERCENT: u64 = 50;
-/// Maximum percentage of unneeded data in a pack after [`LocalStore::compact`]. If there is more,
-/// it rewrites the pack.
+/// Maximum percentage of unneeded data that [`LocalStore::compact`] tolerates in a pack file. Packs
+/// above this limit are rewritten.
 const MAX_DEAD_PERCENT_AFTER_COMPACT: u64 = 5;
 
 /// Number of bytes that a pack file needs for each chunk in addition to its content.
@@ -31,21 +31,22 @@ const CHUNK_OVERHEAD: u64 = (pack::RECORD_HEADER_SIZE + pack::TRAILER_ENTRY_SIZE
 pub struct SweepResult {
     /// The number of removed packs.
     pub packs: u64,
-    /// The number of freed bytes: the size of the removed packs without the copied chunks.
+    /// The net number of bytes freed: the size of the removed pack files minus the chunks copied
+    /// out of them.
     pub freed: u64,
-    /// The size of the needed chunks that were copied from removed packs to others, in bytes.
+    /// The total size in bytes of the live chunks that were moved out of the removed pack files.
     pub copied: u64,
     /// The number of removed chunks.
     pub chunks: u64,
 }
 
 impl LocalStore {
-    /// Removes unneeded chunks from packs in which they take up more than half of the space. `live`
-    /// returns whether a chunk is needed.
+    /// Collects garbage in pack files that are more than half unneeded data. `live` tells whether a
+    /// chunk is still needed.
     ///
-    /// A chunk also stays if it was written or requested within the duration `unasked`. A running
-    /// save relies on such chunks, but `live` only knows them after the save. Therefore, `unasked`
-    /// must be longer than any save. When the store is opened, all chunks count as requested.
+    /// Chunks that were written or requested within the grace period `unasked` are kept too. A save
+    /// in progress relies on such chunks before `live` knows about them, so `unasked` must be
+    /// longer than any save. Opening the store counts as a request for every chunk.
     pub fn sweep(&self, live: &dyn Fn(&ChunkId) -> bool, unasked: Duration) -> Result<SweepResult> {
         self.sweep_packs(live, unasked, MAX_DEAD_PERCENT)
     }
@@ -114,8 +115,8 @@ impl LocalStore {
         Ok(swept)
     }
 
-    /// Returns the packs that should be removed, with their chunks. Packs with the least data to
-    /// copy come first. If the newest pack is one of them, it is completed first.
+    /// Selects the pack files to garbage-collect, and returns each with its chunks. Packs with the
+    /// least data to copy come first. The pack currently being written is sealed if it is selected.
     fn mostly_dead(
         &self,
         is_dead: &dyn Fn(&ChunkId, u32) -> bool,
@@ -239,7 +240,7 @@ fn live_bytes(index: &ChunkIndex, is_live: &dyn Fn(&ChunkId, u32) -> bool) -> BT
     bytes
 }
 
-/// Returns the packs that are copies of original files, with which they share disk blocks.
+/// Returns the numbers of the pack files that are reflink copies of saved files.
 fn shared_packs(index: &ChunkIndex) -> BTreeSet<u32> {
     index.places.values().filter(|place| place.is_plain).map(|place| place.pack).collect()
 }

@@ -164,8 +164,8 @@ impl<'a> Decoder<'a> {
             .map_err(|_| DecodeError::Invalid("a number has more than 32 bits"))
     }
 
-    /// Decodes a byte string of at most `most` bytes. The length is checked before more data is
-    /// requested.
+    /// Decodes a byte string of at most `most` bytes. An excessive length is rejected immediately,
+    /// without waiting for more input.
     pub fn bytes(&mut self, most: usize) -> Result<Vec<u8>> {
         let length = self.number()?;
         if length > most as u64 {
@@ -208,7 +208,7 @@ impl<'a> Decoder<'a> {
         Ok(Meta { mode: mode as u16, uid, gid, mtime, xattrs: self.xattrs()? })
     }
 
-    /// Decodes a name. Only the saved directory itself may have an empty one.
+    /// Decodes the name of a directory entry. Only the root of the snapshot may have an empty name.
     fn name(&mut self, may_be_empty: bool) -> Result<Vec<u8>> {
         let name = self.bytes(MAX_NAME)?;
         let is_path = name.contains(&b'/') || name.contains(&0) || name == b"." || name == b"..";

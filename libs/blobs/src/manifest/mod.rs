@@ -23,15 +23,14 @@ pub(crate) use write::ManifestWriter;
 
 use crate::ChunkId;
 
-/// The first bytes of a manifest, which identify its format. The last one is the version of the
-/// format.
+/// The magic bytes at the start of a manifest. The last byte is the format version.
 const MAGIC: [u8; 8] = *b"TNNSNAP\x01";
 /// Maximum depth of the nested lists of chunk IDs in a manifest. Four levels are sufficient for
 /// more chunks than any disk can store.
 const MAX_HEIGHT: u8 = 4;
 /// Maximum number of chunk IDs in a list of a manifest.
 const MAX_LIST: usize = 8192;
-/// Limits of Linux in bytes: the length of a name, of a link target, and of an extended attribute.
+/// Linux's length limits, in bytes, for a file name, a link target and an extended attribute.
 const MAX_NAME: usize = 255;
 const MAX_TARGET: usize = 4095;
 const MAX_XATTR: usize = 65536;
@@ -46,15 +45,15 @@ pub(crate) enum Record {
     Directory { name: Vec<u8>, meta: Meta },
     /// The end of a directory.
     End,
-    /// A file. It is followed by segments with a total length of `size`. If `linked` is true, the
-    /// file has more hard links, which follow as `Link` records.
+    /// A regular file. The `Segment` records that follow hold its `size` bytes of content. If
+    /// `linked` is true, the file has other hard links, which appear later as `Link` records.
     File { name: Vec<u8>, meta: Meta, size: u64, linked: bool },
     /// A part of the preceding file.
     Segment(Segment),
     /// A symbolic link.
     Symlink { name: Vec<u8>, meta: Meta, target: Vec<u8> },
-    /// A further hard link to an earlier file. `to` is the number of that file, starting at 0. Only
-    /// files with `linked` are counted.
+    /// An additional hard link to an earlier file. `to` is that file's zero-based index among the
+    /// files marked `linked`.
     Link { name: Vec<u8>, to: u64 },
     /// A FIFO.
     Fifo { name: Vec<u8>, meta: Meta },
@@ -69,7 +68,7 @@ pub(crate) struct Meta {
     pub mode: u16,
     pub uid: u32,
     pub gid: u32,
-    /// The time of the last change, in seconds and nanoseconds.
+    /// The modification time, as seconds and nanoseconds.
     pub mtime: (i64, u32),
     pub xattrs: Xattrs,
 }
@@ -84,7 +83,7 @@ pub(crate) enum Segment {
     Hole { length: u64 },
     /// A range whose content is a complete chunk.
     Chunk { id: ChunkId, length: u32 },
-    /// A range whose content is a part of a chunk. Several small files share such a chunk.
+    /// A range that is stored in part of a chunk, because several small files share the chunk.
     Part(Box<Part>),
 }
 

@@ -10,30 +10,31 @@ use crate::{ChunkId, ChunkStore, Error, Result, SnapshotId};
 /// Batch size for requests to the store, in chunks.
 const BATCH_SIZE: usize = 16;
 
-/// Size limit for all chunks of a manifest together, in bytes. This is sufficient for about fifty
-/// million files. Because lists can contain the same chunk repeatedly, a few chunks could otherwise
-/// keep a reader busy forever.
+/// Maximum total size of a manifest's chunks in bytes, enough for about fifty million files.
+///
+/// A manifest can list the same chunk repeatedly, so without this limit a tiny manifest could keep
+/// a reader busy forever.
 const MAX_MANIFEST_SIZE: u64 = if cfg!(test) { 64 << 20 } else { 16 << 30 };
-/// Minimum size with which each chunk counts towards `MAX_MANIFEST_SIZE`, in bytes. It also limits
-/// the number of very small chunks.
+/// Every chunk counts as at least this many bytes towards `MAX_MANIFEST_SIZE`. This limits the
+/// number of tiny chunks in a manifest.
 const MIN_COUNTED_SIZE: usize = 8 << 10;
 
 /// Reads the records of a snapshot's manifest in order.
 pub(crate) struct ManifestReader<'a> {
     id: ChunkId,
     store: &'a dyn ChunkStore,
-    /// The IDs of the manifest chunks that were not read yet. The highest list comes first, and the
-    /// last one refers to chunks with records.
+    /// The IDs of the unread manifest chunks, with one list per level of the chunk tree. The top
+    /// level comes first. The last list points to the chunks that hold the records.
     lists: Vec<VecDeque<ChunkId>>,
-    /// Encoded records that were read. The next one starts at the position `at`.
+    /// A buffer of encoded records. The next record starts at offset `at`.
     stream: Vec<u8>,
     at: usize,
-    /// Chunks with encoded records that were read in advance.
+    /// Prefetched chunks of encoded records.
     got: VecDeque<Vec<u8>>,
     order: RecordOrder,
     /// The number of bytes that may still be read before the size limit of a manifest is exceeded.
     left: u64,
-    /// The IDs of the manifest's own chunks that were read. The caller removes them from this list.
+    /// The IDs of the manifest chunks read so far. The caller drains this list.
     pub chunks: Vec<ChunkId>,
 }
 
@@ -149,9 +150,9 @@ impl<'a> ManifestReader<'a> {
 #[derive(Default)]
 struct RecordOrder {
     begun: bool,
-    /// The last name that was read in each open directory.
+    /// The name of the most recently read entry in each directory of the current path.
     open: Vec<Vec<u8>>,
-    /// The number of bytes of the current file that its segments have not covered yet.
+    /// The number of bytes of the current file that are still expected in segment records.
     owed: u64,
     linked: u64,
 }

@@ -6,16 +6,17 @@ use super::{Encode, MAGIC, MAX_LIST, Record};
 use crate::save::chunking;
 use crate::{ChunkId, EncodedChunk, Result};
 
-/// Amount of encoded records that is collected before it is split into chunks, in bytes.
+/// Number of bytes of encoded records to buffer before splitting them into chunks.
 const SPLIT_THRESHOLD: usize = 8 << 20;
-/// Maximum size of all encoded records that are stored in the root chunk itself, in bytes.
+/// Maximum size in bytes of the encoded records that are stored inline in the manifest's root
+/// chunk.
 const MAX_STREAM_IN_ROOT: usize = 64 << 10;
 /// Maximum number of chunk IDs in the root chunk of a manifest.
 const MAX_IDS_IN_ROOT: usize = 4096;
 
 /// Encodes the records of a manifest and splits them into chunks.
 pub(crate) struct ManifestWriter<'a> {
-    /// Stores a chunk and returns its ID.
+    /// A callback that stores a chunk and returns its ID.
     keep: &'a mut dyn FnMut(Bytes) -> Result<ChunkId>,
     stream: Vec<u8>,
     ids: Vec<ChunkId>,
@@ -31,8 +32,8 @@ impl<'a> ManifestWriter<'a> {
         if self.stream.len() >= SPLIT_THRESHOLD { self.cut(false) } else { Ok(()) }
     }
 
-    /// Splits the collected records into chunks. Unless `last` is true, the last chunk stays in the
-    /// buffer, because its end depends on the following records.
+    /// Splits the buffered records into chunks. Unless `last` is true, the final chunk stays
+    /// buffered, because its boundary depends on records still to come.
     fn cut(&mut self, last: bool) -> Result<()> {
         let stream = Bytes::from(std::mem::take(&mut self.stream));
         let mut chunks = chunking::split_manifest(&stream);

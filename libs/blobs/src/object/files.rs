@@ -48,7 +48,7 @@ impl ObjectStore {
         })
     }
 
-    /// Returns the address without user, password and query.
+    /// Returns the store's URL without the user name, password and query string.
     pub fn address(&self) -> &str {
         &self.url
     }

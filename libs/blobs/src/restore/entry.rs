@@ -16,22 +16,22 @@ use super::target::{DirectoryTarget, RestoredFile};
 use crate::manifest::{ManifestReader, Meta, Record, Segment};
 use crate::{Error, Result, sys};
 
-/// Amount of data that a worker thread gets at once, in bytes: a part of a large file, or several
+/// Size in bytes of one job for a worker thread. A job covers part of a large file, or several
 /// small files.
 const JOB_BYTES: u64 = 4 << 20;
-/// Maximum number of file segments that a worker thread gets at once.
+/// Maximum number of file segments in one job for a worker thread.
 const JOB_SEGMENTS: usize = 256;
-/// Maximum number of segments for each file in the index that a restore returns.
+/// Maximum number of segments per file that a restore records in its index.
 const MAX_INDEXED_SEGMENTS: usize = 1 << 20;
 
 /// Creates the entries of a snapshot in a directory.
 pub(super) struct EntryWriter<'a> {
     shared: &'a RestoreContext<'a>,
     jobs: SyncSender<Vec<FilePart<'a>>>,
-    /// The open directories, starting with the restored directory itself.
+    /// The stack of open directories, from the root of the restore to the current directory.
     open: Vec<OpenDirectory<'a>>,
     file: Option<CurrentFile<'a>>,
-    /// The parts of files that a worker thread gets next.
+    /// The file parts collected for the next worker job.
     job: Vec<FilePart<'a>>,
     job_bytes: u64,
     job_segments: usize,
@@ -44,12 +44,12 @@ pub(super) struct EntryWriter<'a> {
 
 struct OpenDirectory<'a> {
     directory: Arc<DirectoryTarget<'a>>,
-    /// The existing names in the directory that were not compared with the snapshot yet, in reverse
-    /// order.
+    /// The names of the directory's existing entries that have yet to be compared with the
+    /// snapshot, in reverse order.
     present: Vec<Vec<u8>>,
 }
 
-/// The file to which the following segments belong.
+/// The file currently being restored. The next segment records in the manifest belong to it.
 struct CurrentFile<'a> {
     target: Arc<RestoredFile<'a>>,
     /// The position of the next segment in the file.
@@ -57,8 +57,8 @@ struct CurrentFile<'a> {
     /// The segments that were not given to a worker thread yet.
     segments: Vec<Segment>,
     bytes: u64,
-    /// The number of earlier segments of the file, as long as the existing file contains exactly
-    /// the same ones. `None` after the first difference.
+    /// The number of leading segments that match the file already on disk. `None` once a segment
+    /// differs.
     passed: Option<usize>,
 }
 
@@ -88,7 +88,8 @@ impl<'a> EntryWriter<'a> {
         })
     }
 
-    /// Restores all selected entries. The record of the restored directory itself was already read.
+    /// Restores all selected entries. The caller must already have read the manifest record of the
+    /// root directory.
     pub fn all(
         &mut self,
         manifest: &mut ManifestReader<'_>,
@@ -124,8 +125,9 @@ impl<'a> EntryWriter<'a> {
         }
     }
 
-    /// Returns the current directory, and the metadata of the existing entry with this name, or
-    /// `None`. Removes all existing entries between the previous name and this one.
+    /// Advances to the entry `name` in the current directory, deleting existing entries that the
+    /// snapshot skipped over. Returns the directory, and the metadata of `name` if it already
+    /// exists on disk.
     fn advance(&mut self, name: &[u8]) -> Result<(Arc<DirectoryTarget<'a>>, Option<Stat>)> {
         let Some(level) = self.open.last_mut() else {
             // This cannot happen: `ManifestReader` returns no records after the end of the restored
@@ -252,7 +254,8 @@ impl<'a> EntryWriter<'a> {
         Ok(())
     }
 
-    /// Adds the collected segments to the next job, unless the existing file already contains them.
+    /// Queues the collected segments for a worker thread to write. Skips them if the file on disk
+    /// already has this content.
     fn finish_part(&mut self, last: bool) -> Result<()> {
         let Some(current) = &mut self.file else { return Ok(()) };
         let segments = std::mem::take(&mut current.segments);

@@ -32,7 +32,7 @@ struct ChunkTarget<'t, 'a> {
     of: u32,
 }
 
-/// Writes parts of files until the queue is closed.
+/// Runs a worker thread, which writes the queued file parts until the queue is closed.
 pub(super) fn run_worker<'a>(
     shared: &'a RestoreContext<'a>,
     queue: &Mutex<Receiver<Vec<FilePart<'a>>>>,

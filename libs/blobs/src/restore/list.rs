@@ -9,14 +9,14 @@ use super::selection::Selection;
 use crate::manifest::{Meta, Record};
 use crate::{ChunkStore, Error, Options, Result, SnapshotId};
 
-/// An entry of a snapshot other than a directory.
+/// A non-directory entry in a snapshot, such as a file or a symbolic link.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// The path of the entry, relative to the saved directory.
     pub path: PathBuf,
     /// The size of a file in bytes, including holes. 0 for all other entries.
     pub size: u64,
-    /// The time of the last change, in milliseconds since 1970.
+    /// The modification time, in milliseconds since the Unix epoch.
     pub modified_ms: i64,
     /// The target of a symbolic link, or `None` for all other entries.
     pub target: Option<PathBuf>,

@@ -42,10 +42,10 @@ pub const MARKER: &str = ".tenon-restore-unfinished";
 /// The result of a restore.
 #[derive(Clone, Debug)]
 pub struct RestoreResult {
-    /// The state of the restored files. With this index, the next save of this directory, or the
-    /// next restore into it, can skip unchanged files.
+    /// An index of the restored files. It lets the next save or restore of this directory skip
+    /// unchanged files.
     pub index: SnapshotIndex,
-    /// The number of files, symbolic links and other entries, except for directories.
+    /// The number of non-directory entries, such as files and symbolic links.
     pub files: u64,
     /// The number of directories, including the restored directory itself.
     pub directories: u64,
@@ -54,10 +54,10 @@ pub struct RestoreResult {
     /// The number of bytes that were not read from the store, because the directory already
     /// contained them.
     pub kept_bytes: u64,
-    /// The size of the encoded chunks that were read from the store for files, in bytes.
+    /// The number of bytes of file data fetched from the store, measured as encoded chunks.
     pub fetched_bytes: u64,
-    /// The number of device nodes that were not created, because this user may not create them, or
-    /// because a umask is set.
+    /// The number of device nodes that were skipped, either for lack of permission or because the
+    /// `umask` option is set.
     pub skipped: u64,
 }
 
@@ -155,8 +155,9 @@ fn create_marker(top: &OwnedFd, dir: &Path) -> Result<()> {
     rustix::fs::fsync(top).map_err(Error::io("sync", dir))
 }
 
-/// Removes the marker file and sets the metadata of the restored directory. Owner and permissions
-/// are set before the removal, and the modification time after it.
+/// Finishes a restore by removing the "incomplete" marker file and setting the root directory's
+/// metadata. The owner and permissions are set before the removal, and the modification time after
+/// it.
 fn remove_marker(top: &OwnedFd, meta: &Meta, dir: &Path) -> Result<()> {
     let writable = Meta { mode: meta.mode | 0o700, ..meta.clone() };
     let set = |meta| sys::set_meta(top, meta, false).map_err(Error::io("set the permissions", dir));

@@ -9,43 +9,46 @@ use std::sync::Arc;
 use crate::manifest::{ManifestReader, Meta, Record, Segment};
 use crate::{Options, Result};
 
-/// Filters and changes the records of a manifest, according to the options of a restore.
+/// Applies the restore options to a manifest: skips unselected records and adjusts the metadata of
+/// the rest.
 pub(super) struct Selection {
     umask: Option<u16>,
-    /// The components of the path to which the restore is limited.
+    /// The path to restore, split into components. Everything outside this path is skipped.
     only: Vec<Vec<u8>>,
-    /// The number of components of `only` that the path of the current directory matches.
+    /// How many leading components of `only` match the path of the current directory.
     matched: usize,
-    /// The number of open directories that are restored completely, starting with the one at the
+    /// The current nesting depth inside the subtree that is being restored, counted from the
     /// requested path.
     restored_depth: usize,
-    /// The number of open directories that are left out.
+    /// The current nesting depth inside a skipped directory.
     skipped_depth: usize,
-    /// Whether the current file is left out, with its segments.
+    /// Whether the current file and its segment records are being skipped.
     skips_file: bool,
-    /// Whether the segments of a left-out file must be remembered, because a further hard link to
-    /// it may be restored.
+    /// Whether to remember the segments of the skipped file, because another hard link to it may be
+    /// restored later.
     keeps_segments: bool,
-    /// The paths of the only entries that are restored, or `None` for no such limit.
+    /// If set, only these paths are restored.
     only_paths: Option<Arc<BTreeSet<PathBuf>>>,
     /// The path of the current directory. Only used together with `only_paths`.
     current_dir: PathBuf,
     linked: Vec<Linked>,
-    /// Additional records to restore before the next one is read from the manifest.
+    /// Queued records that are restored before the next record is read from the manifest.
     pending: VecDeque<Record>,
     /// The number of restored files that have several hard links.
     restored_links: u64,
     /// Whether the snapshot contains the requested path.
     pub found: bool,
-    /// The number of selected device nodes that are not restored, because a umask is set.
+    /// The number of device nodes that were skipped because the `umask` option is set.
     pub skipped: u64,
 }
 
 /// A file with several hard links.
 enum Linked {
-    /// The file is restored. Contains its number among the restored files with several hard links.
+    /// The file was restored. The value is its index among the restored files with multiple hard
+    /// links.
     Restored(u64),
-    /// The first hard link is not restored. The next restored one becomes a file with this content.
+    /// The file's first hard link was skipped. The next link to be restored is created as a regular
+    /// file with this content.
     LeftOut { meta: Meta, size: u64, segments: Vec<Segment> },
 }
 
@@ -75,8 +78,8 @@ impl Selection {
         }
     }
 
-    /// Returns whether the snapshot contains the requested path. The first record of `manifest` was
-    /// already read.
+    /// Returns whether the snapshot contains the requested path. The caller must already have read
+    /// the first record of `manifest`.
     pub fn search_in(mut self, manifest: &mut ManifestReader<'_>) -> Result<bool> {
         while !self.found {
             let Some(record) = manifest.next()? else { return Ok(false) };
@@ -211,7 +214,7 @@ impl Selection {
         true
     }
 
-    /// Returns whether an entry other than a directory is restored.
+    /// Returns whether the non-directory entry `name` should be restored.
     fn is_selected(&mut self, name: &[u8]) -> bool {
         let path = || self.current_dir.join(OsStr::from_bytes(name));
         if self.only_paths.as_ref().is_some_and(|these| !these.contains(&path())) {

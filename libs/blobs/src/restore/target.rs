@@ -23,11 +23,11 @@ pub(super) struct DirectoryTarget<'a> {
     pub shared: &'a RestoreContext<'a>,
     pub fd: OwnedFd,
     pub path: Vec<u8>,
-    /// The metadata of the directory, or `None` for the restored directory itself, whose metadata
-    /// is set at the end.
+    /// The metadata to apply to the directory. `None` for the root of the restore, whose metadata
+    /// is applied at the very end.
     pub meta: Option<Meta>,
-    /// A reference to the parent directory, whose modification time must be set after that of this
-    /// one.
+    /// Keeps the parent directory alive, so that the parent's modification time is set after this
+    /// directory's.
     pub _parent: Option<Arc<DirectoryTarget<'a>>>,
 }
 
@@ -40,8 +40,8 @@ impl Drop for DirectoryTarget<'_> {
     }
 }
 
-/// Sets the metadata of a directory. If the directory itself is not restored, but only some of its
-/// entries, only its modification time is set, and errors are ignored.
+/// Applies metadata to a directory. If the directory is merely an ancestor of the paths being
+/// restored, only its modification time is set, and errors are ignored.
 pub(super) fn set_directory(
     shared: &RestoreContext<'_>,
     fd: &OwnedFd,
@@ -66,10 +66,10 @@ pub(super) struct RestoredFile<'a> {
     pub size: u64,
     /// The metadata of the existing file, or `None` if it is missing or must be replaced.
     pub present: Option<Stat>,
-    /// The entry of the existing file in the index of an earlier save or restore. `None` if the
+    /// The index entry that an earlier save or restore recorded for the file on disk. `None` if the
     /// file has changed since then.
     pub known: Option<IndexEntry>,
-    /// The segments of the file, for the index that the restore returns. Their number is limited.
+    /// The file's segments, collected up to a limit for the index that the restore returns.
     pub content: Mutex<Vec<Segment>>,
     pub file: Mutex<Option<Arc<File>>>,
     /// Whether the whole content of the file is known, so that it can be added to the index.

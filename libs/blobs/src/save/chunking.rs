@@ -11,19 +11,19 @@ use fastcdc::v2020::FastCDC;
 
 /// Minimum, average and maximum size of a chunk of a file, in bytes.
 const FILE_CHUNK_SIZES: [usize; 3] = [32 << 10, 128 << 10, 512 << 10];
-/// Minimum, average and maximum size of a chunk of a manifest, in bytes. These chunks are smaller,
-/// because a single changed time changes a whole chunk.
+/// Minimum, average and maximum size of a manifest chunk, in bytes. They are smaller than file
+/// chunks, because one changed timestamp forces the whole chunk to be stored again.
 const MANIFEST_CHUNK_SIZES: [usize; 3] = [8 << 10, 32 << 10, 128 << 10];
 
-/// Maximum size of a file that shares a chunk with others, in bytes.
+/// Files up to this size in bytes are packed together into shared chunks.
 pub(crate) const MAX_SMALL_FILE: u64 = 16 << 10;
-/// Minimum and maximum size of a shared chunk, in bytes.
+/// Minimum and maximum size in bytes of a chunk that holds several small files.
 pub(crate) const SHARED_CHUNK_SIZES: [u64; 2] = [64 << 10, 256 << 10];
-/// Maximum number of files in a shared chunk. The size alone is no limit, because files can be
-/// empty.
+/// Maximum number of small files packed into one chunk. A size limit alone would not be enough,
+/// because files can be empty.
 pub(crate) const MAX_FILES_PER_CHUNK: usize = 256;
-/// Size of the parts into which a large file is divided, in bytes. Several threads can read the
-/// parts at the same time.
+/// Size in bytes of the slices into which a large file is split, so that several threads can read
+/// it in parallel.
 pub(crate) const SLICE_SIZE: u64 = 8 << 20;
 
 /// Splits a part of a file into chunks.
@@ -41,9 +41,9 @@ fn cut(content: &[u8], [least, usual, most]: [usize; 3]) -> Vec<Range<usize>> {
     chunks.map(|chunk| chunk.offset..chunk.offset + chunk.length).collect()
 }
 
-/// Returns whether a shared chunk may end after a file with this name, which is true for one in
-/// eight names. Because this only depends on the name, an added or removed file changes only its
-/// own chunk.
+/// Returns whether a chunk of small files may end after the file `name`. One in eight names is such
+/// a boundary. Boundaries depend only on names, so adding or removing a file affects only its own
+/// chunk.
 pub(crate) fn ends_shared(name: &[u8]) -> bool {
     crc32c::crc32c(name).is_multiple_of(8)
 }

@@ -30,7 +30,7 @@ pub(crate) enum ReadResult {
     Content { segments: Vec<Segment>, xattrs: Xattrs, steady: bool },
     /// The file was removed or replaced by another entry.
     Gone,
-    /// This user may not read the file.
+    /// The current user has no permission to read the file.
     Unreadable,
 }
 
@@ -41,7 +41,8 @@ pub(crate) struct Reader<'a> {
     top: &'a OwnedFd,
     batch: ChunkBatch<'a>,
     options: &'a Options,
-    /// The directory of the previous file. The next file is usually in the same one.
+    /// The cached directory handle of the previous file. The next file is usually in the same
+    /// directory.
     dir: Option<(Arc<[u8]>, OwnedFd)>,
     pub read: Vec<ReadPart>,
     pub bytes: u64,
@@ -69,7 +70,8 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Sends the remaining chunks. Returns the results and the number of bytes read.
+    /// Uploads the remaining chunks. Returns the file parts that this thread has read, and their
+    /// total size in bytes.
     pub fn finish(mut self) -> Result<(Vec<ReadPart>, u64)> {
         self.batch.flush()?;
         Ok((self.read, self.bytes))
@@ -148,8 +150,8 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Opens a file and calls `read`. The last value of the result is false if the file was changed
-    /// in the meantime.
+    /// Opens a file and passes it to `read`. The `bool` in the result is `false` if the file
+    /// changed while it was being read.
     fn with_file<T>(
         &mut self,
         at: usize,

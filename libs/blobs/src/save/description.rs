@@ -6,7 +6,8 @@ use bytes::Bytes;
 
 use crate::{ChunkId, ChunkStore, EncodedChunk, Error, Result};
 
-/// The chunks of a snapshot's manifest. It can be used as a store that contains only these chunks.
+/// The chunks of a snapshot's manifest, held in memory. They can be read through the same interface
+/// as a chunk store.
 #[derive(Clone, Debug, Default)]
 pub struct Description(HashMap<ChunkId, EncodedChunk>);
 
@@ -23,7 +24,7 @@ impl ChunkStore for Description {
         Ok(ids.iter().filter(|id| !self.0.contains_key(id)).copied().collect())
     }
 
-    /// Does nothing, because the description never changes.
+    /// Does nothing, because this store is read-only.
     fn put(&self, _: &[EncodedChunk]) -> Result<()> {
         Ok(())
     }

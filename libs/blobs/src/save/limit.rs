@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use super::walk::{Item, ItemKind};
 use crate::{Options, sys};
 
-/// Leaves out files until the remaining ones comply with the limits. Returns the paths and sizes of
-/// these files.
+/// Excludes files from the snapshot until the rest fit within the size limits. Returns the paths
+/// and sizes of the excluded files.
 pub(super) fn leave_out(items: &mut [Item], options: &Options) -> Vec<(PathBuf, u64)> {
     let (mut all, mut to_read) = (0, 0);
     let mut files: Vec<(u64, usize, bool, bool)> = Vec::new();

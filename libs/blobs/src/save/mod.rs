@@ -38,10 +38,10 @@ use walk::{DirectoryWalk, Item, ItemKind};
 pub struct SaveResult {
     /// The ID of the snapshot. The store has synced all of its chunks.
     pub id: SnapshotId,
-    /// The state of the saved files. With this index, the next save of this directory, or a restore
-    /// into it, can skip unchanged files.
+    /// An index of the saved files. It lets the next save or restore of this directory skip
+    /// unchanged files.
     pub index: SnapshotIndex,
-    /// The number of files, symbolic links and other entries, except for directories.
+    /// The number of non-directory entries, such as files and symbolic links.
     pub files: u64,
     /// The number of directories, including the saved directory itself.
     pub directories: u64,
@@ -53,16 +53,16 @@ pub struct SaveResult {
     pub new_chunks: u64,
     /// The number of bytes that were written to the store for new chunks, after compression.
     pub new_bytes: u64,
-    /// The number of entries that are not in the snapshot: sockets, entries that this user may not
-    /// read, and device nodes if the user is not root.
+    /// The number of entries that could not be saved: sockets, unreadable entries, and device nodes
+    /// when not running as root.
     pub skipped: u64,
-    /// The paths of the entries that this user may not read.
+    /// The paths of the entries that the current user has no permission to read.
     pub unreadable: Vec<PathBuf>,
     /// The files that were left out because of [`Options::max_bytes`] or
     /// [`Options::max_read_bytes`], with their sizes. The largest one comes first.
     pub too_large: Vec<(PathBuf, u64)>,
-    /// The number of entries that were left out because of [`Options::ignore`] or
-    /// [`Options::filter`]. The content of a directory is not counted.
+    /// The number of entries excluded by [`Options::ignore`] or [`Options::filter`]. An excluded
+    /// directory counts as one entry, regardless of its contents.
     pub ignored: u64,
     /// The number of files that were changed or removed during the save.
     pub changed: u64,
@@ -143,8 +143,8 @@ pub fn save(
     Ok(saved)
 }
 
-/// Reads and stores files with several threads. Returns the parts that were read, and the number of
-/// bytes.
+/// Reads files in parallel and uploads their chunks. Returns the file parts and the number of bytes
+/// read.
 fn read_all(
     items: &[Item],
     dir: &Path,
@@ -238,7 +238,7 @@ fn combine_parts(
     }
 }
 
-/// Sets the total number and size of the files in the progress of the save.
+/// Counts the files to save and their total size, and records both for progress reporting.
 fn count_files(items: &[Item], options: &Options) {
     let (mut files, mut bytes) = (0, 0);
     for item in items {

@@ -17,15 +17,15 @@ use crate::{ChunkId, Result, SnapshotIndex, sys};
 
 use super::upload::Upload;
 
-/// The files, or the part of a file, that a thread reads at once.
+/// A unit of work for a reader thread: a group of small files, or a slice of a larger file.
 pub(crate) enum ReadJob {
-    /// Small files that share a chunk. The numbers are positions in the list of items.
+    /// Small files that are packed into one chunk, given as indexes into the item list.
     Together(Vec<usize>),
     /// A range of a larger file, in bytes.
     Slice { item: usize, offset: u64, length: u64 },
 }
 
-/// Returns the jobs for reading all files whose content is not known from an earlier save.
+/// Creates read jobs for all files whose content cannot be reused from an earlier save.
 pub(crate) fn plan(items: &mut [Item], root: impl AsFd) -> Vec<ReadJob> {
     let mut jobs = Vec::new();
     let (mut together, mut bytes) = (Vec::new(), 0);
@@ -64,10 +64,11 @@ pub(crate) fn plan(items: &mut [Item], root: impl AsFd) -> Vec<ReadJob> {
     jobs
 }
 
-/// Copies the known content of unchanged files from the index, if the store still has their chunks.
+/// Reuses the chunks recorded in the index for unchanged files, provided that the store still has
+/// them.
 ///
-/// A shared chunk is only used again if at least half of it is still needed. Otherwise, the store
-/// would have to keep, and each restore would have to read, a large chunk for a small part.
+/// A chunk of several small files is reused only if at least half of it is still needed. Otherwise,
+/// a large chunk would be stored and fetched for the sake of a small part.
 pub(crate) fn reuse_unchanged(
     items: &mut [Item],
     previous: &SnapshotIndex,

@@ -6,11 +6,11 @@ use super::walk::{Item, ItemKind};
 use crate::manifest::Segment;
 use crate::{ChunkStore, Result, SharedChunk, sys};
 
-/// Minimum size of a file that is copied with shared disk blocks, in bytes. Smaller files are
-/// stored in packs, because this is faster than creating a file for each.
+/// Minimum size in bytes for a file to be stored as a reflink copy. Smaller files go into pack
+/// files, which is faster than creating a copy of each.
 const MIN_SHARED_FILE: u64 = 1 << 20;
 
-/// Copies the large files that must be read, if the store supports copies with shared disk blocks.
+/// Creates reflink copies of the large new or changed files, if the store supports reflinks.
 pub(super) fn share_files(
     items: &mut [Item],
     top: impl AsFd,
@@ -32,7 +32,7 @@ pub(super) fn share_files(
     Ok(())
 }
 
-/// Adds the copied files to the store, after their chunks were determined.
+/// Adds the reflink copies to the store, once they have been split into chunks.
 pub(super) fn keep_files(items: &mut [Item], store: &dyn ChunkStore) -> Result<()> {
     for item in items {
         let ItemKind::File(file) = &mut item.what else { continue };

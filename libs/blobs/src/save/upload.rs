@@ -22,7 +22,8 @@ const IDS_PER_REQUEST: usize = 4096;
 pub(crate) struct Upload<'a> {
     store: &'a dyn ChunkStore,
     options: &'a Options,
-    /// The chunks that were read during this save. The store is asked only once for each of them.
+    /// The IDs of the chunks seen so far in this save. They ensure that the store is queried only
+    /// once per chunk.
     met: Mutex<HashSet<ChunkId>>,
     /// The chunks of unchanged files. The snapshot needs them, although the files are not read.
     unchanged: Mutex<Vec<ChunkId>>,
@@ -45,8 +46,8 @@ impl<'a> Upload<'a> {
         }
     }
 
-    /// Returns the chunks of unchanged files that the store does not have. Remembers all of them
-    /// for `ask_again`.
+    /// Returns which of the given chunks of unchanged files are missing from the store. Also
+    /// remembers all of `ids`, so that `ask_again` can recheck them.
     pub fn find_missing(&self, ids: &[ChunkId]) -> Result<HashSet<ChunkId>> {
         let mut lacking = HashSet::new();
         for ids in ids.chunks(IDS_PER_REQUEST) {
@@ -57,8 +58,8 @@ impl<'a> Upload<'a> {
         Ok(lacking)
     }
 
-    /// Asks the store again whether it still has all chunks, if the last request was long ago.
-    /// Chunks that are still being sent are reported as missing, which is ignored.
+    /// Periodically rechecks that the store still has the snapshot's chunks. The store reports
+    /// chunks that are still being uploaded as missing; those reports are ignored.
     fn ask_again(&self) -> Result<()> {
         let mut asked = lock(&self.asked);
         if asked.elapsed() < self.options.ask_again {
@@ -96,7 +97,7 @@ impl<'a> Upload<'a> {
     }
 }
 
-/// The chunks that a thread has collected, in order to send them to the store together.
+/// A per-thread batch of chunks that are uploaded to the store together.
 pub(crate) struct ChunkBatch<'a> {
     upload: &'a Upload<'a>,
     chunks: Vec<(ChunkId, Bytes)>,
@@ -144,8 +145,8 @@ impl<'a> ChunkBatch<'a> {
     }
 }
 
-/// Locks a mutex, even if a thread has panicked while it held the lock. All locked values stay
-/// consistent during a panic.
+/// Locks a mutex, ignoring poisoning. This is safe because a panic never leaves the protected
+/// values inconsistent.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -26,7 +26,7 @@ pub(crate) enum ItemKind {
     End,
     File(File),
     Symlink(Vec<u8>),
-    /// A further hard link to a file. The number is the position of that file in the list of items.
+    /// An additional hard link to a file. The value is that file's index in the item list.
     Link(usize),
     Fifo,
     Device {
@@ -48,9 +48,10 @@ pub(crate) struct File {
     /// The disk usage of the file in bytes.
     pub on_disk: u64,
     pub content: Vec<Segment>,
-    /// Whether the file must still be read, or was changed while it was read.
+    /// Whether the file's content is not reliably known: it has not been read yet, or it changed
+    /// while being read.
     pub uncertain: bool,
-    /// A copy with shared disk blocks, which the store keeps instead of separate chunks.
+    /// A reflink copy of the file, which the store keeps instead of separate chunks.
     pub shared: Option<SharedFile>,
 }
 
@@ -68,13 +69,14 @@ pub(crate) fn join_path(dir: &[u8], name: &[u8]) -> Vec<u8> {
 pub(crate) struct DirectoryWalk<'a> {
     pub items: Vec<Item>,
     pub skipped: u64,
-    /// The paths of the skipped entries that this user may not read.
+    /// The paths of the entries that were skipped for lack of read permission.
     pub unreadable: Vec<PathBuf>,
     pub changed: u64,
     pub ignored: u64,
     root: &'a Path,
     options: &'a Options,
-    /// The items of files with several hard links, by device and inode.
+    /// Maps the device and inode of each file with multiple hard links to its index in the item
+    /// list.
     linked: HashMap<(u64, u64), usize>,
 }
 
@@ -167,7 +169,7 @@ impl<'a> DirectoryWalk<'a> {
         Ok(())
     }
 
-    /// Returns whether the filter of the options includes an entry.
+    /// Returns whether an entry passes the configured filter.
     fn is_included(&self, dir: &[u8], name: &[u8], stat: &Stat, is_directory: bool) -> bool {
         let filter = &self.options.filter;
         !filter.is_set() || {
@@ -177,7 +179,7 @@ impl<'a> DirectoryWalk<'a> {
         }
     }
 
-    /// Records an entry that this user may not read.
+    /// Records an entry that the current user has no permission to read.
     fn refused(&mut self, dir: &[u8], name: &[u8]) {
         self.skipped += 1;
         self.unreadable.push(sys::path_of(Path::new(""), &join_path(dir, name)));

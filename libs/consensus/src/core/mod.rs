@@ -27,42 +27,43 @@ use crate::{
     PeerStatus, ProposalError, Role, Status,
 };
 
-/// A member of a Raft group, without its disk and network. A single thread owns it, and no call
-/// blocks.
+/// The Raft state machine of one node, without any disk or network I/O. A single thread (the owner)
+/// drives it, and no call blocks.
 pub struct Core {
     raw: RawNode<LogView>,
     view: LogView,
     options: Options,
-    /// The membership of the group after the last entry that was returned to the owner.
+    /// The group membership as of the last committed entry handed to the application.
     conf_state: ConfState,
     trusted_peers: BTreeSet<NodeId>,
-    /// The writes that were returned to the owner but are not stored on the disk yet, in their
-    /// order.
+    /// The log writes that were handed to the application but are not durable yet, oldest first.
     writes: VecDeque<PendingWrite>,
-    /// The number of the latest `Ready` value that raft-rs has returned.
+    /// The sequence number of the latest `Ready` value from raft-rs.
     number: u64,
-    /// The latest term, vote and commit index (Raft's hard state) that are part of a write.
+    /// The latest Raft hard state (term, vote and commit index) that was included in a log write.
     hard_state: HardState,
-    /// Messages that must not be sent before a certain write is stored, with the number of this
-    /// write.
+    /// Outgoing messages that are held until a log write is durable, each with the number of the
+    /// write it waits for.
     held_messages: VecDeque<(u64, Outgoing)>,
     /// Messages that can be sent immediately.
     outbox: Vec<Outgoing>,
-    /// The index of the last committed entry that was returned to the owner.
+    /// The index of the last committed entry that was handed to the application.
     returned_index: u64,
     /// The index of the last entry that is committed and stored on this node.
     stored_commit_index: u64,
-    /// The index and size of each entry that was returned to the owner but is not applied yet.
+    /// The index and size of each entry that was handed to the application but has not been applied
+    /// yet.
     unapplied: VecDeque<(u64, usize)>,
     unapplied_bytes: usize,
-    /// The leader and role that were last reported to the owner.
+    /// The leader and role that were last reported to the application.
     reported_leadership: Leadership,
     incoming: Option<ReceivedOffer>,
     installing: Option<SnapshotInstallation>,
-    /// For each peer that receives a snapshot, the number of ticks since its last progress.
+    /// For each peer that is receiving a snapshot, the number of ticks since the transfer last made
+    /// progress.
     snapshot_idle: BTreeMap<NodeId, usize>,
-    /// The number of ticks since the owner was last asked to create a snapshot, or `None` if there
-    /// is no open request.
+    /// The number of ticks since the application was last asked to create a snapshot. `None` if no
+    /// such request is pending.
     ticks_since_request: Option<usize>,
 }
 
@@ -161,8 +162,9 @@ impl Core {
         }
     }
 
-    /// Proposes several entries in their order, which is much faster than proposing them one by
-    /// one. Returns the number of accepted entries, and the reason why the next one was rejected.
+    /// Proposes several entries in order, which is much faster than proposing them one by one.
+    /// Stops at the first rejection. Returns the number of accepted entries and the rejection
+    /// error, if any.
     pub fn propose_all(&mut self, data: Vec<Vec<u8>>) -> (usize, Option<ProposalError>) {
         let limit = self.options.max_entry_bytes;
         let mut taken = 0;
@@ -272,8 +274,8 @@ impl Core {
         Ok(())
     }
 
-    /// Ends the joint consensus, the transition phase of a membership change. raft-rs does not do
-    /// this if the leader changes at an unfavourable time.
+    /// Leaves joint consensus, the transition phase of a membership change. raft-rs normally does
+    /// this itself, but can miss it after a badly timed leader change.
     fn end_joint_consensus(&mut self) {
         let raft = &self.raw.raft;
         let may = raft.state == StateRole::Leader && !raft.has_pending_conf();
@@ -338,8 +340,8 @@ impl Core {
         }
     }
 
-    /// Returns whether raft-rs can safely start an election. It would panic if a snapshot is being
-    /// installed, or if the only voter wins an election while entries are not stored yet.
+    /// Returns whether raft-rs can start an election without panicking. It panics while a snapshot
+    /// is being installed, and when a sole voter wins with entries that are not persisted yet.
     fn may_campaign(&self) -> bool {
         self.installing.is_none() && (self.writes.is_empty() || !self.is_sole_voter())
     }
@@ -391,10 +393,11 @@ impl Core {
         }
     }
 
-    /// Removes entries up to `index` from the log in memory. The owner must have stored the effects
-    /// of these entries. Entries that were not applied remain. Pass the result to
-    /// `LogWriter::compact`, which deletes the entries from the disk. Peers that still need removed
-    /// entries will get a snapshot.
+    /// Drops applied entries up to `index` from the in-memory log. The caller must already have
+    /// persisted their effects.
+    ///
+    /// Pass the result to `LogWriter::compact` to delete the entries from disk. Peers that still
+    /// need the dropped entries will get a snapshot.
     pub fn compact(&mut self, index: u64) -> Option<Compaction> {
         if self.installing.is_some() {
             return None;
@@ -408,8 +411,8 @@ impl Core {
         Some(Compaction { up_to: inner.base() })
     }
 
-    /// Sets the election timeout for the current term. It replaces the random timeout of raft-rs,
-    /// so that simulations can be repeated.
+    /// Sets a deterministic election timeout for the current term. It overrides the random timeout
+    /// of raft-rs, so that simulations are reproducible.
     fn set_election_timeout(&mut self) {
         let range = &self.options.election_ticks;
         let seed = self.options.seed ^ self.options.id.rotate_left(32);

@@ -58,7 +58,8 @@ impl Core {
         Ok(Some(out).filter(|out| !out.is_empty()))
     }
 
-    /// Converts one `Ready` value of raft-rs into work for the owner of the core.
+    /// Translates one `Ready` value from raft-rs into work for the application, and adds it to
+    /// `out`.
     fn process_raft_ready(&mut self, out: &mut Ready) {
         let mut ready = self.raw.ready();
         let number = ready.number();
@@ -142,7 +143,7 @@ impl Core {
         }
     }
 
-    /// Adds the write that resets the log to `out`, after the owner has installed a snapshot.
+    /// Adds the pending log reset to `out`, once the application has installed a snapshot.
     fn return_installation_write(&mut self, out: &mut Ready) {
         let Some(installing) = self.installing.as_mut().filter(|now| now.installed) else { return };
         if let Some(mut write) = installing.write.take() {
@@ -154,12 +155,14 @@ impl Core {
         }
     }
 
-    /// Sends messages, or holds them back until all current writes are persisted.
+    /// Sends Raft messages, or holds them until all pending log writes are durable.
     ///
-    /// raft-rs allows a leader to send its messages immediately, because its followers may be
-    /// faster. This is only correct if the term is stored. raft-rs does not ensure this for a group
-    /// with a single voter and learners. On the other hand, the response to a heartbeat only
-    /// depends on the term, and a forwarded request does not depend on stored data.
+    /// raft-rs lets a leader send messages before its own write completes, because followers may be
+    /// faster. That is only safe once the term is durable, which raft-rs does not ensure in a group
+    /// with one voter and learners.
+    ///
+    /// Some messages need not wait for every write. A heartbeat response needs only a durable term,
+    /// and a forwarded request needs no stored data.
     fn send_or_hold(&mut self, messages: Vec<Message>, when_durable: bool) {
         let term_is_durable = self.writes.iter().all(|write| !write.term);
         for mut message in messages {
@@ -189,8 +192,8 @@ impl Core {
         }
     }
 
-    /// Adds committed entries to `out` that were not returned to the owner yet. Stops when the
-    /// owner has too many entries that are not applied.
+    /// Adds newly committed entries to `out` for the application to apply. Stops early if the
+    /// backlog of unapplied entries is too large.
     fn return_committed(&mut self, out: &mut Ready) {
         while self.returned_index < self.stored_commit_index && self.can_return_entries() {
             let read = self.view.range(
@@ -237,8 +240,8 @@ impl Core {
         }
     }
 
-    /// Applies a committed change of the group's membership. The second value is `false` if the
-    /// change was impossible. All nodes get the same result, because it only depends on the log.
+    /// Applies a committed membership change. The returned `bool` is `false` if the change was
+    /// impossible. The outcome depends only on the log, so it is the same on all nodes.
     fn apply_membership_change(&mut self, entry: &Entry) -> (MembershipChange, bool) {
         let Some(change) = decode_change(entry) else {
             return (MembershipChange { id: entry.context.to_vec(), ..Default::default() }, false);
@@ -262,7 +265,7 @@ impl Core {
 }
 
 impl Write {
-    /// Adds the data of the following write to this one.
+    /// Merges the subsequent write `later` into this write.
     fn append(&mut self, later: Write) {
         debug_assert!(later.reset.is_none() && later.number > self.number);
         self.number = later.number;

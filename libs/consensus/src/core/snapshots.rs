@@ -25,19 +25,19 @@ pub(super) struct ReceivedOffer {
 /// A fetched snapshot that is replacing the state and the log of this node.
 pub(super) struct SnapshotInstallation {
     pub meta: SnapshotMeta,
-    /// The write that resets the log. The owner gets it after it has installed the state. `None`
-    /// afterwards.
+    /// The write that resets the log. It is handed to the application once the snapshot's state is
+    /// installed, and is `None` from then on.
     pub write: Option<Write>,
-    /// The number of the write that resets the log.
+    /// The sequence number of the write that resets the log after the snapshot is installed.
     pub number: u64,
-    /// Whether the owner has installed the state of the snapshot.
+    /// Whether the application has replaced its state with the snapshot.
     pub installed: bool,
 }
 
 impl Core {
-    /// Sets the snapshot that is offered to nodes that are too far behind. It must contain the
-    /// effects of all entries up to its position, and must be stored on this node. Returns `false`
-    /// if the snapshot cannot be used, for example because the log starts later.
+    /// Sets the snapshot to offer to lagging nodes. The snapshot must be stored on this node and
+    /// cover all entries up to its position. Returns `false` if it is unusable, for example because
+    /// there is a gap between it and the start of the log.
     pub fn offer_snapshot(&mut self, meta: SnapshotMeta) -> bool {
         let applied = self.raw.raft.raft_log.applied;
         let mut inner = self.view.lock();
@@ -54,14 +54,14 @@ impl Core {
         fits
     }
 
-    /// Returns the snapshot that is currently offered to other nodes, or `None`. The owner must
-    /// keep its data.
+    /// Returns the snapshot currently offered to other nodes, if any. The caller must not delete
+    /// that snapshot's data.
     pub fn offered_snapshot(&self) -> Option<SnapshotMeta> {
         self.view.lock().offered.clone()
     }
 
-    /// Reports that another node is still fetching its snapshot, so that it does not get a new
-    /// offer yet.
+    /// Reports that node `to` is still downloading a snapshot. This postpones offering it a new
+    /// snapshot.
     pub fn snapshot_progress(&mut self, to: NodeId) {
         if let Some(idle) = self.snapshot_idle.get_mut(&to) {
             *idle = 0;
@@ -102,8 +102,8 @@ impl Core {
         }
     }
 
-    /// Remembers the leader's offer of a snapshot until the owner has fetched the data. The content
-    /// of the message was already checked.
+    /// Holds the leader's snapshot offer until the application has fetched the snapshot data.
+    /// `message` must already be validated.
     pub(super) fn hold_snapshot(&mut self, message: Message) {
         let meta = SnapshotMeta::from_raft(message.get_snapshot());
         let log = &self.raw.raft.raft_log;
@@ -142,8 +142,8 @@ impl Core {
         self.incoming.take_if(|incoming| incoming.meta == *meta);
     }
 
-    /// Takes the next step for a received snapshot, and adds the resulting work for the owner to
-    /// `out`.
+    /// Advances the handling of a received snapshot by one step. Adds any resulting work for the
+    /// application to `out`.
     pub(super) fn advance_snapshot(&mut self, out: &mut Ready) {
         let raft = &self.raw.raft;
         let leads = raft.state == StateRole::Leader;
@@ -179,8 +179,8 @@ impl Core {
         }
     }
 
-    /// Completes the installation of a snapshot if the write that resets the log is stored.
-    /// `persisted` is the number of the last stored write.
+    /// Completes a snapshot installation once the log reset is durable. `persisted` is the sequence
+    /// number of the last durable write.
     pub(super) fn finish_installation(&mut self, persisted: u64) {
         let over = self.installing.take_if(|now| now.write.is_none() && now.number <= persisted);
         if let Some(installed) = over {

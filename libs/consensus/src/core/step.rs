@@ -78,8 +78,7 @@ impl Core {
         self.check_against_state(message)
     }
 
-    /// Returns an error if a message contradicts the state of this node, so that raft-rs would
-    /// panic.
+    /// Rejects a message that is inconsistent with this node's state and would make raft-rs panic.
     fn check_against_state(&self, message: &Message) -> Result<(), MessageError> {
         let raft = &self.raw.raft;
         let last = raft.raft_log.last_index();

@@ -24,16 +24,16 @@ pub struct RecoveredLog {
     pub first: u64,
     /// The index of the last entry in the log, or `first - 1` if the log is empty.
     pub last: u64,
-    /// An incomplete write at the end of the journal, which was removed. This node never confirmed
-    /// it to others.
+    /// The torn write that was removed from the end of the journal, if any. This node never
+    /// acknowledged that data to other nodes.
     pub cut: Option<tenon_journal::TornWrite>,
 }
 
-/// The state of the Raft log that results from the journal records that were read so far.
+/// The state of the Raft log while it is being rebuilt from journal records.
 #[derive(Default)]
 pub(super) struct LogReplay {
-    /// The position of the last entry before the start of the log. `None` if it is not known yet,
-    /// because the oldest records were deleted.
+    /// The position of the entry just before the first entry in the log. `None` while it is unknown
+    /// because the oldest journal records were deleted.
     base: Option<Position>,
     first: u64,
     slots: VecDeque<EntryLocation>,
@@ -113,9 +113,8 @@ impl LogReplay {
         self.base = Some(up_to);
     }
 
-    /// Checks that no entry is missing, and corrects the term and the commit index. They are
-    /// written after the entries to which they refer. After an incomplete write, they can therefore
-    /// be older than the entries.
+    /// Checks that the replayed log has no missing entries, and repairs the term and commit index.
+    /// Both are written after the entries, so a torn write can leave them out of date.
     fn finish(mut self) -> Result<LogReplay, String> {
         if self.base.is_none() && self.slots.is_empty() {
             self.first = 1;

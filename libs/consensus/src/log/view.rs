@@ -22,7 +22,8 @@ const ENTRY_OVERHEAD: usize = 192;
 /// Maximum number of bytes that are read from the journal at once.
 const READ_SIZE: usize = 1 << 20;
 
-/// The Raft log in memory, which the core and the log writer share. Clones refer to the same log.
+/// The in-memory view of the Raft log, shared by the Raft core and the log writer. Clones refer to
+/// the same log.
 #[derive(Clone)]
 pub struct LogView {
     shared: Arc<Mutex<LogState>>,
@@ -53,9 +54,9 @@ pub(crate) struct LogState {
     pub hard_state: HardState,
     pub conf_state: eraftpb::ConfState,
     pub offered: Option<SnapshotMeta>,
-    /// Whether another node needs a snapshot, but no suitable one is available.
+    /// Whether a peer is waiting for a snapshot that this node does not have yet.
     pub snapshot_wanted: bool,
-    /// Whether the log was reset in memory, while the journal still contains the old entries.
+    /// Whether the log has been reset in memory but not yet in the journal on disk.
     pub reset_pending: bool,
     pub failure: Option<String>,
 }
@@ -101,8 +102,8 @@ impl LogState {
         self.slots.get(usize::try_from(index.checked_sub(self.first())?).ok()?)
     }
 
-    /// Returns the term of the entry with this index, or `None` if the log does not contain it.
-    /// Also works for the last entry before the start of the log.
+    /// Returns the term of the entry at `index`, or `None` if the log does not contain it. The term
+    /// of the last compacted entry is still available.
     pub fn term(&self, index: u64) -> Option<u64> {
         if index == self.base.index {
             return Some(self.base.term);
@@ -116,8 +117,8 @@ impl LogState {
         self.slot(index).map(|slot| slot.record).filter(|record| *record > 0)
     }
 
-    /// Adds entries to the end of the log. Existing entries from the index of the first new one on
-    /// are replaced.
+    /// Appends entries to the log. Any existing entries at or after the index of the first new
+    /// entry are discarded.
     pub fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first().map(|entry| entry.index) else { return };
         debug_assert!(first > self.base.index && first <= self.last() + 1, "a gap in the log");
@@ -134,8 +135,8 @@ impl LogState {
         self.remove_cached_data();
     }
 
-    /// Returns the entries from `low` to `high - 1`, whose data must be in memory. If they have
-    /// more than `max_bytes` bytes, only the first ones are returned, but at least one.
+    /// Returns the entries in `low..high`, which must be cached in memory. The result is truncated
+    /// to `max_bytes`, but always includes at least one entry.
     fn recent(&self, low: u64, high: u64, max_bytes: u64) -> Vec<Entry> {
         let from = self.recent.front().map_or(high, |entry| entry.index);
         let newest = self.recent.range((low - from) as usize..(high - from) as usize);
@@ -148,8 +149,8 @@ impl LogState {
         fitting.cloned().collect()
     }
 
-    /// Records in which journal record an entry was written, unless another entry has replaced it
-    /// in the meantime.
+    /// Notes that `entry` was written to the journal at index `record`. Does nothing if the entry
+    /// has since been replaced.
     pub fn written(&mut self, entry: &Entry, record: u64) {
         let Some(at) = entry.index.checked_sub(self.first()) else { return };
         if let Some(slot) = self.slots.get_mut(at as usize).filter(|slot| slot.term == entry.term) {
@@ -163,8 +164,8 @@ impl LogState {
         self.remove_cached_data();
     }
 
-    /// Removes the data of the oldest entries from memory, if there is too much of it and the
-    /// journal contains it.
+    /// Evicts the oldest entries' data from memory while the cache is over its limit. Only data
+    /// that is already in the journal is evicted.
     fn remove_cached_data(&mut self) {
         while self.recent_bytes > self.memory_bytes {
             let Some(oldest) = self.recent.front() else { break };
@@ -247,14 +248,14 @@ impl LogView {
         Ok(proposed.map(|it| (Position { index: it.index, term: it.term }, it.data)).collect())
     }
 
-    /// Returns the index and term of an entry, or `None` if the log does not contain it. Also works
-    /// for the last entry before the start of the log.
+    /// Returns the index and term of an entry, or `None` if the log does not contain it. The
+    /// position of the last compacted entry is still available.
     pub fn position(&self, index: u64) -> Option<Position> {
         self.lock().term(index).map(|term| Position { index, term })
     }
 
-    /// Returns the entries from `low` to `high - 1`. If they have more than `max_bytes` bytes, only
-    /// the first ones are returned, but at least one.
+    /// Returns the entries in `low..high`. The result is truncated to `max_bytes`, but always
+    /// includes at least one entry.
     pub(crate) fn range(&self, low: u64, high: u64, max_bytes: u64) -> raft::Result<Vec<Entry>> {
         let inner = self.lock();
         if low < inner.first() {

@@ -21,10 +21,10 @@ use crate::{ConfState, Error, Position, Write};
 /// The options for storing a Raft log.
 #[derive(Clone, Debug)]
 pub struct LogOptions {
-    /// Size in bytes of the files that contain the log. Old entries are deleted only when a whole
-    /// file is no longer needed.
+    /// Size in bytes of each segment file of the log. Old entries are only deleted in whole
+    /// segments.
     pub segment_bytes: u64,
-    /// Number of zero bytes that are written to the log file in advance, or 0 for none. See
+    /// Number of bytes to preallocate in the log file by writing zeros, or 0 to disable this. See
     /// [`Options::prepare_bytes`].
     pub prepare_bytes: u64,
     /// Maximum size in bytes of the latest entries that are kept in memory.
@@ -44,8 +44,8 @@ impl Default for LogOptions {
     }
 }
 
-/// Permission to delete all log entries up to a position from the disk. `Core::compact` returns
-/// this value, and [`LogWriter::compact`] deletes the entries.
+/// A token that authorizes deleting log entries from disk, up to a given position. Get it from
+/// `Core::compact` and pass it to [`LogWriter::compact`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Compaction {
     /// The position of the last entry that can be deleted.
@@ -55,11 +55,11 @@ pub struct Compaction {
 /// The result of [`LogWriter::repair`], which repairs a damaged Raft log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RepairResult {
-    /// The log matches the stored state: it contains the last applied entry, or begins directly
+    /// No repair was needed. The log either contains the last applied entry or begins directly
     /// after it.
     NotNeeded,
-    /// The log was older than the stored state, because the node crashed while it installed a
-    /// snapshot. The log was now reset, and continues after the last applied entry.
+    /// The log was reset and now continues after the last applied entry. It had fallen behind the
+    /// stored state, because the node crashed while installing a snapshot.
     LogReset,
 }
 
@@ -70,7 +70,7 @@ pub struct LogWriter {
     view: LogView,
     /// The latest term, vote and commit index (Raft's hard state) that were written.
     hard_state: HardState,
-    /// The number of the latest write that was passed to this writer.
+    /// The sequence number of the latest write passed to this writer.
     number: u64,
 }
 

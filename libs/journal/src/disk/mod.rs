@@ -26,7 +26,7 @@ pub use space::Space;
 /// Size of a write when a file is filled with zeros, in bytes.
 const ZERO_BLOCK_SIZE: usize = 1 << 20;
 
-/// A file system: the one of the operating system, or a simulated one for tests.
+/// An abstraction over the file system, so that tests can replace the real disk with a simulation.
 pub trait Disk: Send + Sync + Debug {
     /// Creates a directory and its missing parents.
     fn create_dir_all(&self, dir: &Path) -> io::Result<()>;
@@ -102,9 +102,9 @@ pub trait DiskFile: Send + Sync {
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
     /// Truncates the file, or extends it with zeros.
     fn set_len(&self, length: u64) -> io::Result<()>;
-    /// Syncs the content and the length of the file. After an error, it is unknown which bytes are
-    /// on the disk, and a later successful sync does not change this. The bytes must be written
-    /// again.
+    /// Syncs the file's content and length to disk. After a failure, the unsynced bytes must be
+    /// written again, because even a later successful sync does not guarantee that they are on
+    /// disk.
     fn sync_data(&self) -> io::Result<()>;
     /// Returns the length of the file in bytes.
     fn len(&self) -> io::Result<u64>;
@@ -137,7 +137,7 @@ pub trait DiskFile: Send + Sync {
     }
 }
 
-/// Returns the file system of the operating system.
+/// Returns the implementation that uses the real file system.
 pub fn real() -> Arc<dyn Disk> {
     Arc::new(real::RealDisk)
 }

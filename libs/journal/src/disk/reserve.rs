@@ -10,11 +10,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::{DirectoryLock, Disk, DiskFile, Space};
 
-/// Minimum number of bytes by which the reserve file is shortened at once when the disk is full.
+/// Minimum number of bytes to release from the reserve file at a time when the disk is full.
 const MIN_RELEASE: u64 = 256 << 10;
 
-/// Reserved disk space for writes when the disk is full. A file occupies the space until it is
-/// needed.
+/// An emergency reserve of disk space. A placeholder file holds the space, and is shrunk to make
+/// room when the disk is full.
 #[derive(Debug)]
 pub struct Reserve {
     disk: Arc<dyn Disk>,
@@ -62,8 +62,8 @@ impl Reserve {
         Ok(())
     }
 
-    /// Shortens the reserve by at least `bytes` bytes. Returns `false` if the reserve is empty or
-    /// cannot be shortened.
+    /// Frees at least `bytes` bytes by shrinking the reserve file. Returns `false` if the reserve
+    /// is empty or cannot be shrunk.
     pub fn release(&self, bytes: u64) -> bool {
         let mut left = self.lock();
         let length = left.saturating_sub(bytes.max(MIN_RELEASE));
@@ -78,8 +78,8 @@ impl Reserve {
         shortened
     }
 
-    /// Makes `bytes` bytes available for writes that do not use [`Reserve::mount`]. Shortens the
-    /// reserve if less space is free.
+    /// Ensures that `bytes` bytes of disk space are free, shrinking the reserve file if necessary.
+    /// Use it before writes that bypass [`Reserve::mount`].
     pub fn ensure_free(&self, bytes: u64) {
         let dir = super::parent(&self.path);
         if let Ok(space) = Space::for_path(dir)
@@ -98,8 +98,8 @@ impl Reserve {
         self.left.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Repeats an operation until there is enough disk space, or the reserve is empty. `bytes` is
-    /// the space that the operation approximately needs.
+    /// Retries an operation that fails on a full disk, releasing reserved space until it succeeds
+    /// or the reserve is empty. `bytes` is an estimate of the space it needs.
     fn retry_with_reserve<T>(
         &self,
         bytes: u64,

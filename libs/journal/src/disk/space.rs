@@ -18,7 +18,7 @@ pub struct Space {
 }
 
 impl Space {
-    /// Returns the space of the file system that contains `path`.
+    /// Returns the size and free space of the file system that contains `path`.
     pub fn for_path(path: &Path) -> io::Result<Space> {
         let path = CString::new(path.as_os_str().as_bytes())?;
         // SAFETY: `statvfs` is plain data, the path ends with NUL, and the call fills the struct or

@@ -8,13 +8,14 @@ use std::ops::AddAssign;
 
 use super::{ChunkBuilder, Stream};
 
-/// The header of the zstd frame that marks a chunk as a note about dropped output. The frame
-/// contains the number of lines and bytes. Decompressors skip it.
+/// The header of a skippable zstd frame that marks a chunk as a placeholder for dropped output. The
+/// frame holds the number of dropped lines and bytes.
 const FRAME_HEADER: [u8; 8] = [0x5D, 0x2A, 0x4D, 0x18, NUMBERS_SIZE as u8, 0, 0, 0];
 const NUMBERS_SIZE: usize = 16;
 /// Length limit for the reason in a note about dropped output, in bytes.
 const MAX_REASON: usize = 500;
-/// Size limit of a note about dropped output, in bytes. A larger chunk is never such a note.
+/// Maximum size in bytes of a placeholder chunk for dropped output. Larger chunks are always
+/// ordinary output.
 const MAX_NOTE: usize = 1024;
 
 thread_local! {
@@ -22,19 +23,18 @@ thread_local! {
     static BUILDER: RefCell<ChunkBuilder> = RefCell::default();
 }
 
-/// An amount of output that was not stored.
+/// The amount of log output that was dropped instead of stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Dropped {
     /// The number of lines.
     pub lines: u64,
-    /// The approximate size of their text, in bytes.
+    /// The approximate size of the dropped text, in bytes.
     pub bytes: u64,
 }
 
 impl Dropped {
-    /// Returns how much output is lost if this chunk is dropped. `lines` is the number of lines in
-    /// the chunk. If the chunk is itself a note about dropped output, returns the amount in the
-    /// note.
+    /// Measures the output that would be lost by dropping `chunk`, which has `lines` lines. If the
+    /// chunk is already a placeholder for dropped output, returns the amount it stands for.
     pub fn from_chunk(lines: u32, chunk: &[u8]) -> Dropped {
         // The first field of a chunk is its uncompressed length.
         let length = chunk.first_chunk::<4>().map_or(0, |length| u32::from_le_bytes(*length));
@@ -42,8 +42,8 @@ impl Dropped {
         Dropped::from_note(chunk).unwrap_or(output)
     }
 
-    /// Returns the amount in a note about dropped output, or `None` if the chunk is not such a
-    /// note.
+    /// Reads the amount of dropped output from a placeholder chunk. Returns `None` for an ordinary
+    /// chunk.
     pub fn from_note(chunk: &[u8]) -> Option<Dropped> {
         let (rest, figures) = chunk.split_last_chunk::<NUMBERS_SIZE>()?;
         if chunk.len() > MAX_NOTE || !rest.ends_with(&FRAME_HEADER) {
@@ -70,8 +70,9 @@ impl Dropped {
         note
     }
 
-    /// Adds the amount of dropped output to a chunk that already contains the text for the log, so
-    /// that [`Dropped::from_note`] can read it.
+    /// Marks `chunk` as a placeholder for this amount of dropped output, so that
+    /// [`Dropped::from_note`] recognises it. The chunk must already contain the text to show in the
+    /// log.
     pub fn mark_note(self, chunk: &mut Vec<u8>) {
         chunk.extend_from_slice(&FRAME_HEADER);
         chunk.extend_from_slice(&self.lines.to_le_bytes());

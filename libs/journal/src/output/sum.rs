@@ -5,20 +5,19 @@
 /// The header of the zstd frame with the summary of a chunk. Decompressors skip this frame.
 const FRAME_HEADER: [u8; 8] = [0x5E, 0x2A, 0x4D, 0x18, CONTENT_SIZE as u8, 0, 0, 0];
 const CONTENT_SIZE: usize = 12;
-/// The bit in the encoded field `partial` that stores `has_log_commands`.
+/// The flag bit that stores `has_log_commands`. It is packed into the encoded `partial` field.
 const LOG_COMMANDS_BIT: u32 = 1 << 31;
 
 /// The number of lines in a chunk, by kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ChunkSummary {
-    /// The number of all lines. Each part of a long line counts as a line.
+    /// The total number of lines. Each fragment of an overlong line counts as one line.
     pub lines: u32,
-    /// The number of lines that continue in the next line.
+    /// The number of fragments of overlong lines that continue in the next line.
     pub partial: u32,
     /// The number of lines from standard error.
     pub stderr: u32,
-    /// Whether a line may be a command for the program that displays the log, such as `::group::`
-    /// or `##[error]`.
+    /// Whether any line looks like a log viewer command, such as `::group::` or `##[error]`.
     pub has_log_commands: bool,
 }
 
@@ -59,8 +58,7 @@ impl ChunkSummary {
     }
 }
 
-/// Returns whether a line may be a command for the program that displays the log, such as
-/// `::group::` or `##[error]`.
+/// Returns whether a line looks like a log viewer command, such as `::group::` or `##[error]`.
 pub fn is_log_command(text: &str) -> bool {
     let text = text.trim_start_matches(' ');
     text.starts_with("::") || text.starts_with("##[")

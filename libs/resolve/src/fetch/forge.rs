@@ -68,7 +68,7 @@ fn json(bytes: &[u8]) -> Result<Value> {
     })
 }
 
-/// Decodes the file in a response that contains it in Base64.
+/// Extracts the Base64-encoded file content from an API response.
 fn decode_content(answer: &[u8]) -> Result<Vec<u8>> {
     let answer = json(answer)?;
     let Some(content) = answer["content"].as_str() else {

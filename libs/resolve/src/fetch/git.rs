@@ -16,23 +16,23 @@ use crate::git::{GitConfig, ProgramOutput};
 use crate::plan::GitFile;
 use crate::{RefSource, ResolvedObject};
 
-/// Maximum size of a repository in bytes, if the server can only send all files.
+/// Maximum repository size in bytes, for servers that do not support fetching individual files.
 const MAX_REPOSITORY_SIZE: u64 = 1 << 30;
-/// The delay before a failed fetch is repeated. As in Tekton, it is repeated only once.
+/// The delay before a failed fetch is retried. As in Tekton, there is only one retry.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// A temporary repository for a single fetch.
 struct Repository<'a> {
     dir: PathBuf,
-    /// Whether the first request only fetches the names of files. Their contents are then fetched
-    /// on demand.
+    /// Whether this is a partial clone, which fetches only file names at first and file contents on
+    /// demand.
     is_partial: bool,
     file: &'a GitFile,
     login: Option<(String, String)>,
     restrictions: &'a Restrictions,
 }
 
-/// Additional restrictions for `git` if other people can choose the references.
+/// Security restrictions for `git`, applied when the repository URL comes from another user.
 #[derive(Default)]
 struct Restrictions {
     settings: Vec<(String, String)>,
@@ -43,13 +43,15 @@ struct Restrictions {
 enum Fetched {
     /// The ID of the commit, and the content of the file.
     File(String, Vec<u8>),
-    /// The server does not send single files.
+    /// The server did not send the file's content, because it does not support fetching individual
+    /// files.
     Nothing,
     /// The server redirects to another address. Contains the address to try next.
     Redirect(String),
 }
 
-/// Fetches a file. `directory` must be empty. It is used for the repository.
+/// Fetches a file from a Git repository. `directory` must be empty, and is used for the temporary
+/// clone.
 pub(crate) async fn fetch(
     file: &GitFile,
     token: Option<String>,
@@ -117,9 +119,9 @@ impl Repository<'_> {
         Ok(bytes.map_or(Fetched::Nothing, |bytes| Fetched::File(commit, bytes)))
     }
 
-    /// Returns the address to try if the server has responded with a redirect. `git` follows
-    /// redirects itself unless they are disabled by [`Restrictions`]. GitLab redirects to the same
-    /// address with the suffix `.git`.
+    /// Returns the URL to try next if the server responded with a redirect. This is needed when
+    /// [`Restrictions`] stop `git` from following redirects itself. GitLab, for example, redirects
+    /// to the same URL plus `.git`.
     fn redirect(&self, stderr: &str) -> Option<String> {
         let is_redirect = ["301", "302", "303", "307", "308"]
             .iter()
@@ -148,8 +150,8 @@ impl Repository<'_> {
         git.run(&self.dir, args, input, MAX_OBJECT_SIZE + 4096).await
     }
 
-    /// The allowed protocols, which also apply to redirects. They prevent a redirect from https to
-    /// http.
+    /// Returns the protocols that `git` may use. The list also applies to redirects, which prevents
+    /// a downgrade from https to http.
     fn protocols(&self) -> &str {
         match self.file.url.split_once("://") {
             None => "ssh",
@@ -238,8 +240,9 @@ impl Repository<'_> {
 }
 
 impl Restrictions {
-    /// Disables the user's configuration, credentials and redirects. `git` can only connect to the
-    /// addresses that were checked here. Versions before 2.37 resolve the host name again.
+    /// Creates restrictions that stop `git` from using the local user's configuration and
+    /// credentials, and from following redirects. They also pin the host to the IP addresses
+    /// checked here. Git versions before 2.37 ignore the pinning and resolve the host name again.
     async fn new(url: &str, inside: &AllowedHosts, home: &Path) -> Result<Restrictions> {
         let address = Url::parse(url).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
         let address = address.ok_or_else(|| {
@@ -273,7 +276,8 @@ impl Restrictions {
     }
 }
 
-/// Whether a retry can succeed after a short time.
+/// Returns whether Git's error output indicates a brief failure, such as an overloaded server, that
+/// is worth retrying soon.
 fn is_busy(stderr: &str) -> bool {
     let texts = [
         "error: 429",
@@ -287,7 +291,8 @@ fn is_busy(stderr: &str) -> bool {
     texts.iter().any(|text| stderr.contains(text))
 }
 
-/// Whether a retry can succeed later, for example after the server was restarted.
+/// Returns whether Git's error output indicates a temporary failure that a later retry may fix,
+/// such as a server restart.
 fn is_temporary(stderr: &str) -> bool {
     let texts = [
         "error: 5",

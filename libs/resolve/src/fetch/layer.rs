@@ -8,8 +8,8 @@ use crate::error::{Error, ErrorKind, Result};
 
 const TAR_BLOCK_SIZE: usize = 512;
 
-/// Extracts the object from a layer. The amount of decompressed data is limited, so that a small
-/// layer cannot use much memory.
+/// Extracts a Tekton object from an image layer. The decompressed size is limited to guard against
+/// decompression bombs.
 pub(crate) fn extract_object(layer: &[u8], name: &str) -> Result<Vec<u8>> {
     let invalid_layer = |error: std::io::Error| {
         Error::new(ErrorKind::Unusable, format!("the layer of {name} is invalid: {error}"))

@@ -25,8 +25,8 @@ use crate::{RefSource, ResolvedObject};
 
 pub use session::{MANIFEST_MEDIA_TYPES, RegistryCredentials, RegistrySession};
 
-/// Finds the credentials for an image. The arguments are the name of the image, and Docker
-/// configurations that take precedence over the user's own one.
+/// A callback that looks up the registry credentials for an image. It receives the image name, and
+/// Docker configurations that take precedence over the user's own configuration.
 pub type FindCredentials = Arc<
     dyn Fn(
             String,
@@ -178,8 +178,8 @@ impl Registry<'_> {
         Ok(response.body)
     }
 
-    /// Sends a request. If the registry requires authentication, authenticates and repeats the
-    /// request.
+    /// Sends a request to the registry. If the registry requires authentication, authenticates and
+    /// retries.
     async fn send(&self, url: Url, accept: &str, largest: usize) -> Result<HttpResponse> {
         let request = create_request(url, accept, largest, self.deadline);
         let response = send_request(self.web, self.session.authorize(request.clone())).await?;
@@ -194,7 +194,7 @@ impl Registry<'_> {
     }
 }
 
-/// Adds a hint about credentials to an error that says that access was denied.
+/// Adds a hint about credentials to an "access denied" error.
 fn suggest_credentials(error: Error) -> Error {
     match error.kind {
         ErrorKind::Denied => error

@@ -8,8 +8,8 @@ use tokio::time::Instant;
 
 use crate::error::{Error, ErrorKind, Result};
 
-/// Added to the timeout of a request, so that the timeout of the whole reference expires first. Its
-/// error message is more helpful.
+/// Extra time added to each request's timeout. It lets the overall timeout for resolving the
+/// reference expire first, which gives a more helpful error message.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
 
 /// Creates a request. `largest` is the maximum size of the response in bytes.
@@ -19,7 +19,7 @@ pub(crate) fn create_request(url: Url, accept: &str, largest: usize, deadline: I
     Request { within, largest, redirects, ..Request::get(url) }.header("accept", accept)
 }
 
-/// Sends a request, and repeats it as long as the server is busy.
+/// Sends a request, retrying while the server is busy.
 pub(crate) async fn send_request(web: &Client, request: Request) -> Result<HttpResponse> {
     web.send_patiently(request).await.map_err(|error| {
         use tenon_webclient::Error as WebError;

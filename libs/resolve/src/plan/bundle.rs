@@ -4,7 +4,7 @@ use super::{is_hex, missing, object_kind};
 use crate::error::{Error, Result};
 use crate::{Reference, ResolverSettings};
 
-/// The registry of images whose name contains no registry.
+/// The default registry for image names that do not specify one.
 pub(crate) const DOCKER_HUB: &str = "index.docker.io";
 
 /// An object in a Tekton bundle.
@@ -15,9 +15,9 @@ pub struct BundleObject {
     pub name: String,
     /// The kind of the object: `task`, `pipeline` or `stepaction`.
     pub kind: &'static str,
-    /// The image pull secret in the param `secret`.
+    /// The name of the image pull secret, from the `secret` param.
     pub secret: Option<String>,
-    /// The service account whose image pull secrets are used too.
+    /// The service account that provides additional image pull secrets.
     pub service_account: String,
 }
 

@@ -50,8 +50,8 @@ pub(super) fn plan(reference: &Reference, settings: &ResolverSettings) -> Result
     Ok(GitFile { url, revision, path: path(reference)?, login, token })
 }
 
-/// Returns a function that reads the settings for this reference. They depend on its param
-/// `configKey`.
+/// Returns a lookup function for the Git resolver's settings. The reference's `configKey` param
+/// selects which set of settings is used.
 pub(super) fn settings_for<'a>(
     reference: &Reference,
     settings: &'a ResolverSettings,
@@ -102,7 +102,8 @@ pub(super) fn path(reference: &Reference) -> Result<String> {
     Ok(path.to_owned())
 }
 
-/// Splits a URL into the URL without credentials and the credentials.
+/// Separates the credentials from a repository URL. Returns the bare URL, and the user name and
+/// password if present.
 fn repository(text: &str) -> Result<(String, Option<(String, String)>)> {
     let invalid = || Error::invalid(format!("invalid git repository url: {text}"));
     if !text.contains("://") {
@@ -129,7 +130,7 @@ fn repository(text: &str) -> Result<(String, Option<(String, String)>)> {
     Ok((url.to_string(), Some(login)))
 }
 
-/// Whether a text has the form `user@host:path`, which is also used by `scp`.
+/// Returns whether `text` is an scp-style Git URL, such as `user@host:path`.
 fn is_scp(text: &str) -> bool {
     let Some((user, rest)) = text.split_once('@') else { return false };
     let Some((host, path)) = rest.split_once(':') else { return false };

@@ -27,8 +27,8 @@ pub struct HubPackage {
     pub catalog: String,
     /// The name of the package.
     pub name: String,
-    /// The constraint for the version. `None` if the text is not a constraint, but the literal name
-    /// of a version.
+    /// The version constraint, such as `>= 0.5`. `None` if the reference names a literal version
+    /// instead.
     pub constraint: Option<Constraint>,
     /// The version as it is written in the reference.
     pub version: String,

@@ -21,9 +21,9 @@ pub(crate) use version::Constraint;
 use crate::error::{Error, ErrorKind, Result};
 use crate::{Reference, ResolverSettings};
 
-/// Describes which object has to be fetched for a reference, and how.
+/// Describes what to fetch for a remote reference, and how.
 ///
-/// The debug format of this type and of its fields is part of the keys of cache entries.
+/// Cache keys include the `Debug` output of this type and of its fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum FetchPlan {
@@ -43,14 +43,14 @@ pub enum FetchPlan {
     Command(String),
 }
 
-/// The condition for using a cache entry instead of fetching the object.
+/// The policy for when a cached object is used instead of fetching it again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CacheMode {
     /// Use the cache entry if it is not too old.
     Always,
     /// Do not use the cache.
     Never,
-    /// Use the cache entry if the content of the reference can never change.
+    /// Use the cache entry only if the reference is immutable.
     Auto,
 }
 
@@ -89,7 +89,7 @@ impl FetchPlan {
         }
     }
 
-    /// Whether the content of the reference can never change.
+    /// Returns whether the reference is immutable, so that it always resolves to the same content.
     pub(crate) fn is_pinned(&self) -> bool {
         match self {
             FetchPlan::Git(file) => is_commit(&file.revision),
@@ -129,7 +129,7 @@ fn object_kind(reference: &Reference, default: Option<&str>) -> Result<&'static 
     known.ok_or_else(|| Error::invalid("kind param must be one of: task, pipeline, stepaction"))
 }
 
-/// The names of missing params as a list, as in Tekton's error messages.
+/// Formats the names of the missing required params as a list, as in Tekton's error messages.
 fn missing<'a>(reference: &Reference, required: &[&'a str]) -> Option<String> {
     let missing: Vec<&'a str> =
         required.iter().filter(|name| reference.get(name).is_none()).copied().collect();

@@ -24,8 +24,8 @@ enum Operator {
     Less,
     AtLeast,
     AtMost,
-    /// Like `>=`, but only the last of the specified numbers may be greater. For example, `~> 0.5`
-    /// accepts 0.6, but not 1.0.
+    /// The `~>` operator: like `>=`, but only the last given component may increase. For example,
+    /// `~> 0.5` accepts 0.6 but not 1.0.
     Compatible,
 }
 
@@ -75,8 +75,8 @@ impl Version {
     }
 }
 
-/// Compares pre-release identifiers part by part. Numbers are compared by their value, and are less
-/// than words.
+/// Compares pre-release identifiers part by part. Numeric parts are compared by value, and sort
+/// before non-numeric parts.
 fn compare_pre(one: &str, other: &str) -> Ordering {
     let (mut one, mut other) = (one.split('.'), other.split('.'));
     loop {
@@ -139,7 +139,8 @@ impl Constraint {
         })
     }
 
-    /// Returns the greatest version that meets the constraint, with at least three numbers.
+    /// Returns the highest version that meets the constraint, formatted with at least three
+    /// components, such as `0.5.0`.
     pub fn best<'a>(&self, versions: impl IntoIterator<Item = &'a str>) -> Option<String> {
         let known = versions.into_iter().filter_map(Version::parse);
         let best = known.filter(|version| self.accepts(version)).max_by(Version::compare);

@@ -16,8 +16,8 @@ const DIRECTORY_PREFIX: &str = "state-";
 pub(super) struct CurrentFile {
     /// The number of the database directory.
     pub number: u64,
-    /// Whether the directory is complete. It is `false` only while the first directory of a store
-    /// is created, before any data is acknowledged.
+    /// Whether the database directory is fully initialised. It is `false` only while a new store is
+    /// being created, before any write has been acknowledged.
     pub complete: bool,
 }
 

@@ -30,15 +30,15 @@ use crate::{Batch, Error, Range, Result, Visit};
 
 /// Size limit of sled's cache, in bytes.
 const CACHE_SIZE: u64 = 32 << 20;
-/// Interval for checking whether a background write has failed, while a write to the store is
-/// running.
+/// How often to check for failures of sled's background writes while a write to the store is in
+/// progress.
 const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 /// Timeout for closing the database. After a failure, sled may wait forever.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Interval for trying to lock a database that is about to be closed.
+/// The retry interval for locking a database that is still being closed.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(2);
-/// The key that contains the number of the latest batch. The keys of users start with
-/// [`USER_PREFIX`].
+/// The internal key that stores the number of the latest batch. It cannot collide with user keys,
+/// which start with [`USER_PREFIX`].
 const BATCH_NUMBER_KEY: &[u8] = b"\0batch";
 const USER_PREFIX: u8 = 1;
 
@@ -228,8 +228,8 @@ impl Database {
         Ok(())
     }
 
-    /// Runs a change while another thread watches for errors of background writes. If there is one,
-    /// the watcher wakes up all threads that wait for the write.
+    /// Runs `change` while a watcher thread checks for failed background writes. On a failure, the
+    /// watcher wakes all threads that are waiting for the write.
     fn watch_errors<T>(&self, change: impl FnOnce() -> Result<T>) -> Result<T> {
         let (running, over) = mpsc::channel::<()>();
         let result = std::thread::scope(|scope| {
@@ -269,9 +269,9 @@ impl Database {
     /// Closes the database and releases its lock.
     pub fn close(self) {}
 
-    /// Removes the directory as soon as no thread reads the database any more. Sled opens the files
-    /// of large values only when they are read. If the directory cannot be removed, the next process
-    /// removes it.
+    /// Marks the database directory for deletion once its last reader is done. Deleting it earlier
+    /// would break reads, because sled opens the files of large values lazily. If the deletion
+    /// fails, the next process cleans up.
     pub fn remove_when_closed(&self) {
         self.is_obsolete.store(true, Ordering::Relaxed);
     }

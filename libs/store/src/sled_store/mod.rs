@@ -39,7 +39,7 @@ struct Inner {
     disk: Arc<dyn Disk>,
     database: RwLock<Arc<Database>>,
     sync_file: SyncFile,
-    /// The number of the database directory in use, and the number for the next one.
+    /// The numbers of the current database directory and of the next directory to be created.
     numbers: Mutex<(u64, u64)>,
     failed: Mutex<Option<String>>,
     next_check: Mutex<SpaceCheck>,
@@ -48,12 +48,12 @@ struct Inner {
     _lock: DirectoryLock,
 }
 
-/// The conditions for the next search for unused disk space. A search reads all data, so it only
-/// happens after many changes.
+/// The thresholds that trigger the next check for reclaimable disk space. The check reads all data,
+/// so it only runs after many changes.
 struct SpaceCheck {
-    /// The number of changes to the store until the next search.
+    /// The number of changes remaining until the next check for reclaimable space.
     changes_left: u64,
-    /// The disk usage in bytes below which no search is necessary.
+    /// The disk usage in bytes below which the check for reclaimable space is skipped.
     min_bytes: u64,
 }
 
@@ -114,11 +114,10 @@ impl SledStore {
         let _ = self.inner.reserve.set(reserve);
     }
 
-    /// Renames the directory of a damaged store and returns the new path. The next `open` creates
-    /// an empty store.
+    /// Moves a damaged store aside by renaming its directory, and returns the new path. The next
+    /// `open` creates an empty store.
     ///
-    /// A node may only do this if it joins its cluster again as a new member, because it loses its
-    /// votes and its part of the log.
+    /// The node loses its Raft votes and log, so it must then rejoin its cluster as a new member.
     pub fn set_aside(dir: impl AsRef<Path>) -> Result<PathBuf> {
         let dir = dir.as_ref();
         let disk = disk::real();
@@ -176,10 +175,10 @@ impl SledStore {
     }
 }
 
-/// Minimum disk usage in bytes at which searching for unused space is useful.
+/// Minimum disk usage in bytes at which it is worth checking for reclaimable space.
 const MIN_BYTES_TO_CHECK: u64 = 16 << 20;
-/// The data is copied if the disk usage is more than this multiple of the size of all keys and
-/// values.
+/// The store is compacted when its disk usage exceeds this multiple of the total size of its keys
+/// and values.
 const MAX_DISK_USAGE_RATIO: u64 = 4;
 /// Batch size for copying all data, in bytes.
 const COPY_BATCH_SIZE: usize = 256 << 10;

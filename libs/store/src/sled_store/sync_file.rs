@@ -17,8 +17,8 @@ use super::io_error;
 use crate::{Error, Result};
 
 const FILE_NAME: &str = "synced";
-/// Distance between the two slots of the file in bytes. They are in different sectors, so that an
-/// incomplete write to one slot does not damage the other.
+/// Distance in bytes between the file's two record slots. It puts them in different disk sectors,
+/// so that a torn write to one slot cannot damage the other.
 const SLOT_DISTANCE: u64 = 512;
 const SLOT_SIZE: usize = 20;
 
@@ -56,7 +56,8 @@ impl Slot {
 }
 
 impl SyncFile {
-    /// Creates the file for a database directory without synced batches. The caller syncs `dir`.
+    /// Creates the sync marker file for a new database directory, recording that no batch is synced
+    /// yet. The caller must sync `dir`.
     pub fn create(disk: &dyn Disk, dir: &Path, number: u64) -> Result<()> {
         let path = dir.join(FILE_NAME);
         let create = || {
@@ -68,8 +69,8 @@ impl SyncFile {
         create().map_err(io_error("write the file", &path))
     }
 
-    /// Opens the file. Also returns the number of the last batch that the database directory
-    /// `number` must contain.
+    /// Opens the sync marker file. Also returns the number of the last synced batch, which the
+    /// database directory `number` must contain.
     pub fn open(disk: &dyn Disk, dir: &Path, number: u64) -> Result<(SyncFile, u64)> {
         let path = dir.join(FILE_NAME);
         let damaged = |reason: &str| Error::Damaged {
@@ -96,7 +97,7 @@ impl SyncFile {
         Ok((SyncFile { path, file, last: Mutex::new((slot, position)) }, slot.batch))
     }
 
-    /// Stores that a database directory is synced up to a batch, and syncs the file.
+    /// Durably records that the database directory `number` is synced up to `batch`.
     pub fn write(&self, number: u64, batch: u64) -> Result<()> {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         let slot = Slot { number, batch };

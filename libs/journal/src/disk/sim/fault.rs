@@ -32,7 +32,7 @@ impl OperationKind {
     }
 }
 
-/// Injected errors: the operations of a simulated disk that will fail.
+/// An injected fault, which makes selected operations on a simulated disk fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fault {
     /// The kind of operation that fails. `None` means every operation that changes the disk.
@@ -46,12 +46,12 @@ pub struct Fault {
 }
 
 impl Fault {
-    /// Returns a fault that affects only the next operation of this kind, with an I/O error.
+    /// Creates a fault that makes the next operation of this kind fail once with an I/O error.
     pub fn next(on: OperationKind) -> Fault {
         Fault { on: Some(on), after: 0, times: 1, error: io::ErrorKind::Other }
     }
 
-    /// Returns whether this operation fails, and counts it.
+    /// Counts an operation of this kind, and returns whether the fault makes it fail.
     pub(super) fn affects(&mut self, kind: OperationKind) -> bool {
         let concerned = self.on.map_or(kind.changes_something(), |on| on == kind);
         if !concerned || self.times == 0 {

@@ -16,8 +16,8 @@ const SECTOR: usize = 512;
 pub(super) struct SimFile {
     visible: Vec<u8>,
     changes: Vec<Change>,
-    /// The bytes that were on the disk before `changes`. `None` means that they are equal to
-    /// `visible` without the changes.
+    /// The on-disk content before the unsynced `changes`. `None` if undoing the changes in
+    /// `visible` gives the same content.
     stored: Option<Vec<u8>>,
 }
 
@@ -28,7 +28,7 @@ enum Change {
     SetLength { length: usize, old_length: usize, cut: Vec<u8> },
 }
 
-/// A change that can be applied to other bytes.
+/// A file change in a form that can be replayed on another copy of the content.
 enum Redo {
     Write { offset: usize, bytes: Vec<u8> },
     SetLength { length: usize },
@@ -69,7 +69,7 @@ impl SimFile {
         self.changes.push(Change::SetLength { length, old_length, cut });
     }
 
-    /// Moves all changes to the disk.
+    /// Simulates a successful sync, which makes all pending changes durable.
     pub fn sync(&mut self) {
         if let Some(mut stored) = self.stored.take() {
             let visible = self.visible.clone();
@@ -80,7 +80,8 @@ impl SimFile {
         self.changes.clear();
     }
 
-    /// Moves a random part of the changes to the disk. Programs continue to see all of them.
+    /// Simulates a failed sync, which makes only a random part of the pending changes durable.
+    /// Reads still see all of the changes.
     pub fn fail_sync(&mut self, random: &mut Random) {
         let visible = self.visible.clone();
         let redo = self.roll_back();
@@ -108,7 +109,7 @@ impl SimFile {
         self.changes.is_empty() && self.stored.is_none()
     }
 
-    /// Flips one bit of the file, both for programs and on the disk.
+    /// Flips one bit of the file, in both the cached and the durable content.
     pub fn flip(&mut self, bit: u64) {
         let (byte, mask) = ((bit / 8) as usize, 1 << (bit % 8));
         for bytes in std::iter::once(&mut self.visible).chain(self.stored.as_mut()) {
@@ -118,8 +119,8 @@ impl SimFile {
         }
     }
 
-    /// Undoes all changes in `visible`. Returns them in their original order, with the bytes that
-    /// they wrote.
+    /// Undoes all unsynced changes in `visible`. Returns the changes in their original order, ready
+    /// to be replayed.
     fn roll_back(&mut self) -> Vec<Redo> {
         let mut redo = Vec::with_capacity(self.changes.len());
         for change in self.changes.drain(..).rev() {
@@ -159,9 +160,11 @@ fn write(to: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
     to[offset..end].copy_from_slice(bytes);
 }
 
-/// Returns possible content of a file after a power failure: without any change, with all changes,
-/// with the first changes and a part of the next one, or with the first changes but without some
-/// sectors. Changes of the length keep their order, written bytes do not.
+/// Randomly picks the content that a file has after a power failure.
+///
+/// There are four outcomes: no change survives, all changes survive, the changes stop partway
+/// through a write, or the earliest changes survive with some sectors lost. Length changes persist
+/// in order, but written bytes may not.
 fn choose_crash_content(before: Vec<u8>, redo: &[Redo], random: &mut Random) -> Vec<u8> {
     let mut bytes = before;
     match random.below(4) {
@@ -185,8 +188,8 @@ fn choose_crash_content(before: Vec<u8>, redo: &[Redo], random: &mut Random) -> 
     bytes
 }
 
-/// Restores the old content of some of the written sectors, or fills them with zeros. The length
-/// does not change.
+/// Simulates lost writes by reverting some written sectors to their old content or zeroing them.
+/// The file length does not change.
 fn lose_sectors(bytes: &mut [u8], stale: &[u8], redo: &[Redo], random: &mut Random) {
     let mut sectors = BTreeSet::new();
     for redo in redo {

@@ -105,8 +105,8 @@ impl SimDisk {
         Arc::new(Mount::of(self))
     }
 
-    /// Simulates a power failure. `random` determines which unsynced changes are lost. Removes all
-    /// faults.
+    /// Simulates a power failure and clears all injected faults. `random` decides which unsynced
+    /// changes are lost.
     pub fn crash(&self, random: &mut Random) {
         let mut inner = lock(&self.inner);
         inner.restart();
@@ -115,8 +115,8 @@ impl SimDisk {
         inner.used = inner.tree.used();
     }
 
-    /// Simulates a killed process. No data is lost, but all its mounts, files and locks are closed.
-    /// Faults remain.
+    /// Simulates killing the process, which closes all of its mounts, files and locks. No data is
+    /// lost, and injected faults stay active.
     pub fn kill(&self) {
         let mut inner = lock(&self.inner);
         inner.restart();
@@ -133,9 +133,10 @@ impl SimDisk {
         lock(&self.inner).used
     }
 
-    /// Makes future operations fail. Several faults count operations independently. A failed write
-    /// may have written a part of its bytes. After a failed sync, some of the unsynced bytes may be
-    /// lost, even if a later sync succeeds.
+    /// Injects a fault that makes future operations fail. Each fault keeps its own operation count.
+    ///
+    /// A failed write may be partially applied. A failed sync may lose unsynced bytes, even if a
+    /// later sync succeeds.
     pub fn inject(&self, fault: Fault) {
         lock(&self.inner).faults.push(fault);
     }
@@ -180,8 +181,8 @@ impl SimDisk {
         Some(inner.tree.file(node).ok()?.bytes().to_vec())
     }
 
-    /// Flips one bit of a file, both for programs and on the disk. Returns `false` if the file does
-    /// not exist.
+    /// Flips one bit of a file, in both the cached and the durable content. Returns `false` if the
+    /// file does not exist.
     pub fn flip_bit(&self, path: &Path, bit: u64) -> bool {
         let mut inner = lock(&self.inner);
         let found = inner.tree.find_file(path);
@@ -197,7 +198,7 @@ impl SimDisk {
         self.flip_bit(path, bit).then(|| (path.clone(), bit))
     }
 
-    /// Returns whether a power failure would change nothing.
+    /// Returns whether all data is durable, so that a power failure would lose nothing.
     pub fn is_settled(&self) -> bool {
         lock(&self.inner).tree.is_settled()
     }
@@ -238,7 +239,7 @@ impl Inner {
         }
     }
 
-    /// Writes as many bytes as fit on the disk. Returns an error if some are left.
+    /// Writes as many bytes as fit on the simulated disk. Returns an error if not all of them fit.
     fn write(&mut self, node: u64, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let file = self.tree.file_mut(node)?;
         let length = file.len() as u64;

@@ -1,7 +1,7 @@
 //! Pseudo-random numbers (splitmix64). The same seed always produces the same numbers, on every
 //! machine.
 
-/// A generator for pseudo-random numbers, which only depend on the seed.
+/// A deterministic pseudo-random number generator. The same seed always gives the same sequence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Random(u64);
 

@@ -23,8 +23,8 @@ pub(super) enum Node {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Directory {
     names: BTreeMap<OsString, u64>,
-    /// The changes that were not synced. Each one contains the changed names and the nodes to which
-    /// they referred before.
+    /// The directory's unsynced changes. Each change lists the affected names with the inodes they
+    /// pointed to before.
     changes: Vec<Vec<(OsString, Option<u64>)>>,
 }
 
@@ -148,7 +148,7 @@ impl Tree {
         Ok(())
     }
 
-    /// Simulates a power failure. Files without a synced name are lost.
+    /// Simulates a power failure. Files whose directory entry was never synced are lost.
     pub fn lose_power(&mut self, random: &mut Random) {
         for node in self.nodes.values_mut() {
             if let Node::Directory(directory) = node {
@@ -173,7 +173,7 @@ impl Tree {
         }
     }
 
-    /// Removes nodes that have no name, are not open, and cannot get a name back after a crash.
+    /// Garbage-collects inodes that are unlinked, not open, and cannot reappear after a crash.
     pub fn remove_unreachable(&mut self, open: &BTreeSet<u64>) {
         let mut reached = BTreeSet::from([ROOT]);
         let mut ahead = vec![ROOT];
@@ -191,7 +191,7 @@ impl Tree {
         self.nodes.retain(|node, _| reached.contains(node));
     }
 
-    /// Returns the total size of all files that have a name, in bytes.
+    /// Returns the total size in bytes of all files, excluding unlinked files.
     pub fn used(&self) -> u64 {
         self.files().iter().map(|(_, node)| self.file(*node).map_or(0, SimFile::len) as u64).sum()
     }
@@ -213,7 +213,7 @@ impl Tree {
         found
     }
 
-    /// Returns whether a power failure would change nothing.
+    /// Returns whether all data is durable, so that a power failure would lose nothing.
     pub fn is_settled(&self) -> bool {
         self.nodes.values().all(|node| match node {
             Node::File(file) => file.is_settled(),

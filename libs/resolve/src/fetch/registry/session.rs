@@ -40,8 +40,8 @@ pub struct RegistrySession {
 }
 
 impl RegistrySession {
-    /// Creates a session for the registry API at `base`, which must end with `/v2/`. The
-    /// credentials are ignored if they would be sent to another machine without encryption.
+    /// Creates a session for the registry API at `base`, which must end with `/v2/`. Credentials
+    /// are only used over HTTPS or with a registry on the local machine.
     pub fn new(
         web: &Client,
         base: Url,
@@ -102,8 +102,8 @@ impl RegistrySession {
         }
     }
 
-    /// Authenticates as the headers of a response with the status 401 demand. Returns `false` if
-    /// the session has no suitable credentials.
+    /// Authenticates by answering the challenge in the headers of a 401 response. Returns `false`
+    /// if the session has no suitable credentials.
     pub async fn sign_in(&self, headers: &HeaderMap, deadline: Instant) -> Result<bool> {
         let challenges = headers.get_all("www-authenticate").iter();
         let challenges: Vec<&str> = challenges.filter_map(|text| text.to_str().ok()).collect();
