@@ -34,8 +34,8 @@ const MAX_FILE_BYTES: u64 = 16 << 20;
 const MAX_FULL_FILES: usize = 16;
 /// Maximum time between writing an audit log entry and syncing it to the disk.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum number of rejected requests that are logged per second. Further ones are missing in the
-/// audit log.
+/// Maximum number of rejected requests logged per second. Any further rejections are omitted from
+/// the audit log.
 const MAX_REFUSALS_PER_SECOND: u32 = 50;
 
 /// Access to the audit log of a coordinator. All clones of this value use the same log.
@@ -128,8 +128,8 @@ impl Audit {
         self.write(line, false, true).await;
     }
 
-    /// Adds an audit log entry for a change that was made with a command on the coordinator's
-    /// machine, and not through the API.
+    /// Adds an audit log entry for a change made by a local command on the coordinator's machine,
+    /// bypassing the API.
     pub async fn local_change(&self, who: &str, what: &str, about: String) {
         let line = AuditLogEntry {
             time: current_time(),
@@ -142,8 +142,7 @@ impl Audit {
         self.write(line, true, false).await;
     }
 
-    /// Adds an audit log entry for an agent that has reported about a task attempt that does not
-    /// belong to it.
+    /// Adds an audit log entry for an agent that reported on another agent's task attempt.
     pub fn forged_report(&self, agent: &str, about: String) {
         let line = AuditLogEntry {
             time: current_time(),
@@ -166,7 +165,7 @@ impl Audit {
     }
 }
 
-/// An API call with the entry that it gets in the audit log.
+/// An API call together with its audit log entry.
 pub struct AuditedCall {
     pub line: AuditLogEntry,
     /// Whether the entry must be synced to the disk before the response is sent.

@@ -4,8 +4,7 @@ use tenon_blobs::{ChunkId, EncodedChunk, Error};
 use tenon_member::fault::{Fault, Result};
 use tenon_proto::agent::v1::{ChunkIds, Chunks, PackedChunk};
 
-/// Returns the chunks if each one matches its ID, which is a hash of its content. Otherwise,
-/// returns an error.
+/// Verifies that each chunk's ID matches the hash of its content, and returns the chunks.
 pub fn verify_chunks(chunks: Vec<EncodedChunk>) -> Result<Vec<EncodedChunk>> {
     let verified = |chunk: EncodedChunk| EncodedChunk::received(chunk.id, chunk.bytes);
     chunks

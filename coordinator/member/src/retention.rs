@@ -17,10 +17,10 @@ use crate::replica::RunIndex;
 use rules::{RetentionDecision, RetentionSettings, RuleEvaluator};
 use skipped::AgeClock;
 
-/// The number and age of finished runs that are kept, if no retention rule applies to them.
+/// The default retention limits (count and age) for finished runs that match no retention rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Policy {
-    /// The number of latest finished runs that are kept.
+    /// The number of most recent finished runs to keep.
     pub runs: usize,
     /// The time in milliseconds for which runs are kept after they have ended, or `None` for no
     /// limit.
@@ -33,18 +33,18 @@ impl Default for Policy {
     }
 }
 
-/// The runs that can be removed from the history, and the part of the event log that is still
-/// needed.
+/// The result of a retention scan: the runs that can be removed, and how much of the event log is
+/// still needed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RemovableRuns {
     /// The runs that can be removed, latest first.
     pub past: Vec<RunId>,
-    /// The reason why each run in `past` can be removed, in the same order.
+    /// The reason for removing each run, in the same order as `past`.
     pub why: Vec<String>,
     /// The number of all stored runs, including those that can be removed.
     pub runs: usize,
-    /// The index of the first event log record that a stored run needs, including the runs that can
-    /// be removed.
+    /// The index of the oldest event log record that any stored run needs. Removable runs still
+    /// count.
     pub needed_from: u64,
 }
 
@@ -55,12 +55,13 @@ impl RemovableRuns {
     }
 }
 
-/// Finds the runs that can be removed from the history. `policy` determines how many runs are kept,
-/// and for how long.
+/// Finds the runs that exceed the count or age limit of `policy` and can be removed from the
+/// history.
 ///
-/// `next` must be the index of an event log record that was not written yet when this function was
-/// called. Runs that are submitted in the meantime need no earlier record. Failed runs are kept for
-/// at least `keep_claims_ms` milliseconds, like their storage claims.
+/// Failed runs are kept for at least `keep_claims_ms` milliseconds, like their storage claims.
+///
+/// `next` must be an event log index that is still unwritten at the time of the call. This ensures
+/// that runs submitted during the scan need no earlier record.
 pub fn find_removable_runs(
     index: &RunIndex,
     policy: Policy,
@@ -79,9 +80,8 @@ pub fn find_removable_runs(
     )
 }
 
-/// Finds the runs that can be removed from the history, like [`find_removable_runs`], but also
-/// applies the retention rules in `agreed`. Runs in `in_use` are kept, because active runs use
-/// their files.
+/// Like [`find_removable_runs`], but also applies the retention rules in `agreed`. The runs in
+/// `in_use` are always kept, because active runs use their files.
 pub fn find_removable_runs_by_rules(
     index: &RunIndex,
     policy: Policy,

@@ -10,8 +10,8 @@ use opentelemetry::metrics::{Counter, Histogram, Meter};
 use tenon_engine::event::Status;
 use tenon_engine::{Event, Kind};
 
-/// Maximum number of pipelines that are counted under their own names in the metrics, and also of
-/// tasks. All others are counted as `other`.
+/// Maximum number of distinct pipeline names in metric labels. The same limit applies to task
+/// names. Further names are reported as `other`.
 const MAX_NAMED_SERIES: usize = 200;
 
 /// The result of a finished run or task, which is counted in the metrics.
@@ -31,7 +31,8 @@ pub struct FinishedRunResult {
 }
 
 impl FinishedRunResult {
-    /// Returns the result if the event ends a run or task, and `None` for all other events.
+    /// Extracts the outcome from an event that ends a run or task. Returns `None` for all other
+    /// events.
     pub fn of(event: &Event) -> Option<FinishedRunResult> {
         let (is_run, is_part) = (event.kind == Kind::RunEnd, event.pipeline_run.is_some());
         if !is_run && event.kind != Kind::TaskEnd {
@@ -83,8 +84,8 @@ pub struct RunMetrics {
     named: Mutex<[BTreeSet<(String, String)>; 2]>,
 }
 
-/// Limits in seconds of the histogram buckets for durations, from one second to one day. They
-/// include all limits that Tekton uses, and additional ones for short runs.
+/// The histogram bucket boundaries for durations, in seconds, from one second to one day. They
+/// include all of Tekton's boundaries, plus extra ones for short runs.
 const DURATION_BUCKETS: [f64; 14] = [
     1.0, 3.0, 10.0, 30.0, 60.0, 300.0, 900.0, 1800.0, 3600.0, 5400.0, 10_800.0, 21_600.0, 43_200.0,
     86_400.0,
@@ -163,8 +164,8 @@ impl RunMetrics {
         times.record(seconds(took_ms), &labels);
     }
 
-    /// Replaces the names of a pipeline and task with `other` if there are already too many label
-    /// values. Users can choose these names freely, and each one would create a new time series.
+    /// Limits label cardinality by replacing pipeline and task names with `other` once there are
+    /// too many. The names are user-defined, and each one creates a new time series.
     fn limit_names(&self, mut fared: FinishedRunResult) -> FinishedRunResult {
         let is_run = fared.task.is_empty();
         let known =

@@ -28,7 +28,7 @@ const NONCE_BYTES: usize = 12;
 #[derive(Clone)]
 pub struct SealKey([u8; 32]);
 
-/// The reason why encrypted data or the file with the key cannot be read.
+/// An error from decrypting data or parsing the key file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SealError {
     /// The Secrets and ConfigMaps of this run are damaged or were encrypted with another key.
@@ -37,7 +37,7 @@ pub enum SealError {
          the same secrets key"
     )]
     Key(RunId),
-    /// Stored data that does not belong to a run is damaged, or was encrypted with another key.
+    /// Cluster-wide stored data is corrupt or was encrypted with a different key.
     #[error(
         "cannot decrypt the stored data of the cluster; check that this coordinator has the \
          original secrets key of the cluster"
@@ -89,8 +89,8 @@ impl SealKey {
         self.0.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    /// Returns a hash of the encryption key with 16 hexadecimal digits. Coordinators compare their
-    /// hashes to check whether they have the same key.
+    /// Returns the key's fingerprint, a hash of 16 hex digits. Coordinators compare fingerprints to
+    /// check that they use the same key.
     pub fn fingerprint(&self) -> String {
         let mut hasher = Sha256::new();
         hasher.update(b"tenon secrets key");
@@ -123,8 +123,8 @@ impl SealKey {
         serde_json::from_slice(&text).map_err(|_| SealError::Key(run))
     }
 
-    /// Encrypts a text, and returns the nonce and the encrypted text in hexadecimal. To decrypt it,
-    /// [`SealKey::open_text`] needs the same `name`.
+    /// Encrypts a string and returns the hex-encoded nonce and ciphertext. Pass the same `name` to
+    /// [`SealKey::open_text`] to decrypt it.
     pub fn seal_text(&self, name: &str, text: &str) -> Result<String> {
         let sealed = self.seal_bytes(name, text.as_bytes())?;
         Ok(sealed.iter().map(|byte| format!("{byte:02x}")).collect())

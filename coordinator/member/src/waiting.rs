@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 
 use crate::entry::RequestId;
 
-/// Time in milliseconds after which a client's command is proposed again if it was not applied.
+/// The interval, in milliseconds, at which a client's command is retried until it is applied.
 const RETRY_INTERVAL_MS: u64 = 1000;
-/// Time in milliseconds after which a command is proposed again if the first proposal was dropped.
+/// The delay, in milliseconds, before a dropped Raft proposal is retried.
 const RETRY_REFUSED_MS: u64 = 30;
 
 /// A number that identifies a client's request, so that the response can be sent to the right
@@ -21,17 +21,16 @@ struct PendingProposal {
     token: Token,
     proposal: Vec<u8>,
     deadline: u64,
-    /// The monotonic time at which the command is proposed again.
+    /// The time of the next retry, on the monotonic clock.
     again: u64,
 }
 
-/// The commands that clients have requested and that are not applied yet. All times are
-/// milliseconds of the monotonic clock.
+/// Tracks client commands that have not been applied yet. All times are in milliseconds on the
+/// monotonic clock.
 #[derive(Default)]
 pub(crate) struct PendingProposals {
     pending: BTreeMap<RequestId, PendingProposal>,
-    /// The time at which the next proposal must be repeated or the next deadline passes. Before
-    /// that, the proposals do not need to be checked.
+    /// The earliest retry time or deadline of any pending proposal. No check is needed before then.
     next_check: Option<u64>,
 }
 
@@ -52,8 +51,7 @@ impl PendingProposals {
         self.pending.remove(&id).map(|pending| pending.token)
     }
 
-    /// Schedules another proposal of a command, because the first one was dropped for lack of a
-    /// leader.
+    /// Schedules a retry for a command whose proposal was dropped because there was no leader.
     pub fn refused(&mut self, id: RequestId, now: u64) {
         if let Some(pending) = self.pending.get_mut(&id) {
             pending.again = now + RETRY_REFUSED_MS;
@@ -61,8 +59,8 @@ impl PendingProposals {
         }
     }
 
-    /// Schedules another proposal of all commands after the leader has changed, because the earlier
-    /// proposals may be lost.
+    /// Schedules a retry of all pending commands after a leader change, which may have lost their
+    /// proposals.
     pub fn leader_changed(&mut self, now: u64) {
         for pending in self.pending.values_mut() {
             pending.again = now;
@@ -70,8 +68,8 @@ impl PendingProposals {
         self.check_by(now);
     }
 
-    /// Returns the requests whose deadline has passed, and the commands that must be proposed again
-    /// now. Without a leader, nothing is proposed again.
+    /// Returns the requests that have timed out and the commands that are due for a retry. Nothing
+    /// is retried while there is no leader.
     pub fn due(&mut self, now: u64, has_leader: bool) -> (Vec<Token>, Vec<(RequestId, Vec<u8>)>) {
         if self.next_check.is_none_or(|until| now < until) {
             return (Vec::new(), Vec::new());

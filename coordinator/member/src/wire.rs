@@ -8,8 +8,8 @@ use tenon_engine::usage::ResourceUsage;
 use tenon_engine::{AttemptId, Report, RunId, Time};
 use tenon_proto::agent::v1 as proto;
 
-/// The error for an agent's message in which a required field is missing. The agent has a bug or a
-/// newer release. The value is the name of the field.
+/// The error for an agent message that lacks a required field. Contains the field name. It
+/// indicates a buggy agent or one from a newer release.
 #[derive(Debug, thiserror::Error)]
 #[error("{0} is missing in a message of an agent")]
 pub struct MissingField(&'static str);
@@ -36,8 +36,8 @@ pub fn attempt_from_wire(attempt: Option<proto::AttemptId>) -> Result<AttemptId,
     })
 }
 
-/// Removes the content of reports that coordinators of the previous release cannot apply. The
-/// reports keep their numbers, so that the numbering has no gap.
+/// Strips the content of agent reports that coordinators of the previous release cannot apply. The
+/// emptied reports remain, so the sequence numbers have no gaps.
 pub fn remove_unsupported_reports(message: &mut proto::AgentMessage) {
     if let Some(proto::agent_message::Message::Reports(said)) = &mut message.message {
         let is_new =
@@ -46,7 +46,7 @@ pub fn remove_unsupported_reports(message: &mut proto::AgentMessage) {
     }
 }
 
-/// Converts the report of an agent to the type of the engine.
+/// Converts an agent's report from its protobuf form to the engine's type.
 pub fn report_from_wire(report: proto::Report) -> Result<(AttemptId, Report), MissingField> {
     use proto::report::What;
     let time = Time(report.time_ms);

@@ -32,20 +32,20 @@ const MAX_LINES: u32 = 10_000;
 const DEFAULT_HITS: u32 = 1000;
 /// Default maximum length of a line in characters.
 const DEFAULT_WIDTH: u32 = 2000;
-/// Largest length of a line that a request can ask for, in characters.
+/// The highest line length limit that a request may specify, in characters.
 const MAX_WIDTH: u32 = 1 << 20;
 /// Maximum size of the text in a response in bytes.
 const MAX_RESPONSE_BYTES: usize = 2 << 20;
 /// Maximum number of lines that are reported as errors.
 const MAX_ERRORS: usize = 100;
 
-/// A page of log lines. Its position is known from the index, but its text was not read yet.
+/// A page of log lines that has been located in the index but not read yet.
 pub struct LinePage {
     reach: LineRange,
-    /// The first and last line of the page.
+    /// The number of the first line on the page.
     first: u64,
     last: u64,
-    /// The line that the page must contain if not all lines fit into the response.
+    /// The number of the line that must be kept if the page is truncated to fit the response.
     needed: u64,
     width: usize,
     page: LogPage,
@@ -87,7 +87,7 @@ impl LinePage {
         Ok(LinePage { reach, first, last, needed, width, page })
     }
 
-    /// Whether the page is empty at the moment, but the step can still print lines.
+    /// Returns true if the page is still empty and the step may yet print more lines.
     pub fn waits(&self) -> bool {
         self.page.live && self.first > self.page.total
     }
@@ -122,7 +122,7 @@ impl LinePage {
     }
 }
 
-/// The part of a failed step's log from which the excerpt with the error is taken.
+/// The section of a failed step's log that is searched for an error excerpt.
 struct ExcerptSource {
     reach: LineRange,
     /// The number of the first line in this part of the log.
@@ -141,8 +141,8 @@ impl ExcerptSource {
         ExcerptSource { reach: step.reach(index.run(), from), from: from.max(1), marked }
     }
 
-    /// Returns the lines that most likely show why the step has failed. If the step has not marked
-    /// any line as an error, adds the lines that look like errors to `errors`.
+    /// Returns the log lines that most likely explain the step's failure. If the step marked no
+    /// line as an error, lines that look like errors are added to `errors`.
     fn read<R: Records>(
         self,
         records: &mut R,
@@ -174,11 +174,10 @@ impl ExcerptSource {
     }
 }
 
-/// The groups and errors in a step's log, as far as they are known from the index.
+/// The group and error markers of a step's log, as recorded in the log index.
 pub struct StepMarkers {
     marks: LogMarks,
-    /// The part of the log from which the excerpt with the error is taken. `None` if the step has
-    /// not failed.
+    /// The section of the log to search for an error excerpt, or `None` if the step did not fail.
     excerpt: Option<ExcerptSource>,
 }
 
@@ -252,16 +251,17 @@ pub fn find_failure_cause<R: Records>(
 /// A search for log lines that is in progress.
 pub struct LineSearch {
     search: Search,
-    /// The number of further hits after which the search ends.
+    /// The number of hits remaining before the search reaches its limit.
     left: u64,
     /// The number of hits so far.
     hits: u64,
 }
 
 impl LineSearch {
-    /// Continues the search until it is complete, has enough hits, or `go_on` returns false.
-    /// Returns the new hits, and whether the search has to continue. If not, the last response
-    /// contains the end of the search.
+    /// Continues the search until it completes, reaches its hit limit, or `go_on` returns false.
+    ///
+    /// Returns the new hits and a flag that is true if there is more to search. When the flag is
+    /// false, the last response marks the end of the search.
     pub fn advance<R: Records>(
         &mut self,
         records: &mut R,

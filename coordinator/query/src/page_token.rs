@@ -9,19 +9,19 @@ use sha2::{Digest, Sha256};
 use tenon_engine::RunId;
 use ulid::Ulid;
 
-/// The position at which a page of a list ends.
+/// A pagination cursor that marks the end of a page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PageToken<const N: usize> {
     /// The run to which the last item on the page belongs.
     pub run: RunId,
-    /// Further numbers that the list needs to continue, such as the time by which it is sorted.
+    /// Additional list-specific cursor values, such as the sort time.
     pub numbers: [u64; N],
 }
 
 /// The reasons why a page token is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PageTokenError {
-    /// The text is not a page token of this kind of list.
+    /// The string is not a valid page token for this kind of list.
     #[error("the page token is invalid")]
     Malformed,
     /// The token was created for a request with other parameters.
@@ -30,8 +30,8 @@ pub enum PageTokenError {
 }
 
 impl<const N: usize> PageToken<N> {
-    /// Returns the text of the token. `parameters` are the parts of the request that must be the
-    /// same for all pages.
+    /// Encodes the token as a string. `parameters` are the request parameters that must stay the
+    /// same across pages.
     pub fn encode(&self, parameters: &[u8]) -> String {
         let mut bytes = Sha256::digest(parameters)[..8].to_vec();
         bytes.extend(self.run.0.to_bytes());

@@ -9,8 +9,8 @@ use tenon_engine::Time;
 use crate::filter::{Filter, FilteredRecord};
 use crate::run_facts::{LOG_TYPE, RunFacts, created, type_of};
 
-/// The annotation of a run that contains the annotations of its result in Tekton Results, as a JSON
-/// object.
+/// The key of the run annotation that holds the annotations for its Tekton Results `Result`, as a
+/// JSON object.
 const RESULT_ANNOTATIONS: &str = "results.tekton.dev/resultAnnotations";
 const SUMMARY_ANNOTATIONS: &str = "results.tekton.dev/recordSummaryAnnotations";
 
@@ -21,19 +21,19 @@ pub struct RunDocuments {
     pub facts: RunFacts,
     /// The run object, followed by its TaskRuns and CustomRuns.
     objects: Vec<Json>,
-    /// The annotations of the run's result in Tekton Results.
+    /// The annotations of the run's `Result` in the Tekton Results API.
     pub annotations: Json,
-    /// The summary in the run's result in Tekton Results. Filters can refer to it.
+    /// The summary of the run's `Result` in the Tekton Results API. Filters can refer to it.
     pub summary: Json,
-    /// The size of the output in bytes for each TaskRun, by its name. The empty name stands for the
-    /// whole run. Entries are missing if the size is unknown.
+    /// The output size in bytes, keyed by TaskRun name. The empty key holds the total for the run.
+    /// Unknown sizes have no entry.
     pub printed: BTreeMap<String, u64>,
 }
 
 /// A record of Tekton Results.
 #[derive(Clone, Debug)]
 pub struct ResultsRecord<'a> {
-    /// The number of the record within its run, which never changes.
+    /// The stable position of the record within its run.
     pub number: usize,
     /// The UID of the record.
     pub uid: String,
@@ -45,8 +45,8 @@ pub struct ResultsRecord<'a> {
 }
 
 impl RunDocuments {
-    /// Creates a run from its summary and its stored objects. If no objects are left, the run
-    /// object is created from the summary.
+    /// Combines a run's summary with its stored objects. If the objects were deleted, the
+    /// PipelineRun or TaskRun is reconstructed from the summary.
     pub fn new(facts: RunFacts, mut objects: Vec<Json>) -> RunDocuments {
         if objects.is_empty() {
             objects.push(create_run_object(&facts));
@@ -90,12 +90,12 @@ impl RunDocuments {
         self.annotations = annotations.into();
     }
 
-    /// The full name of the run's result in Tekton Results.
+    /// Returns the full name of the run's `Result` in the Tekton Results API.
     pub fn name(&self) -> String {
         format!("{}/results/{}", self.facts.namespace, self.facts.result)
     }
 
-    /// The records of the run: each object, followed by a record about its output.
+    /// Returns the run's records: one for each object, followed by the log record of that object.
     pub fn pieces(&self) -> impl Iterator<Item = ResultsRecord<'_>> {
         self.objects.iter().enumerate().flat_map(|(at, object)| {
             let kind = object["kind"].as_str().unwrap_or_default();
@@ -196,18 +196,19 @@ fn create_run_object(facts: &RunFacts) -> Json {
 }
 
 impl ResultsRecord<'_> {
-    /// The object in the record.
+    /// Returns the JSON object that the record contains.
     pub fn data(&self) -> &Json {
         &self.data
     }
 
-    /// Whether the record describes the output of an object, instead of containing the object.
+    /// Returns true if this is a log record, which describes an object's output rather than the
+    /// object itself.
     pub fn is_log(&self) -> bool {
         self.kind == LOG_TYPE
     }
 
-    /// The name of the TaskRun whose output the record describes. `None` if the record describes
-    /// the output of the whole run.
+    /// Returns the name of the TaskRun that this log record belongs to, or `None` if it covers the
+    /// whole run.
     pub fn task_run(&self) -> Option<String> {
         let resource = &self.data["spec"]["resource"];
         let name = resource["name"].as_str().filter(|_| resource["kind"] == "TaskRun");

@@ -6,7 +6,7 @@ use tenon_engine::{RunId, Time};
 use tenon_member::replica::Children;
 use tenon_proto::control::v1::Run;
 
-/// The type of a record of Tekton Results, in relation to the run that it belongs to.
+/// The role that a Tekton Results record plays within its run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordRole {
     /// The submitted PipelineRun or TaskRun.
@@ -35,10 +35,10 @@ impl RecordRole {
 /// and Tenon sets the second one for webhook deliveries.
 const EVENT_ID_LABELS: [&str; 2] = ["triggers.tekton.dev/triggers-eventid", "tenon.dev/delivery"];
 
-/// The type that Tekton Results uses for records that describe the output of an object.
+/// The Tekton Results data type of log records.
 pub const LOG_TYPE: &str = "results.tekton.dev/v1alpha3.Log";
 
-/// The type that Tekton Results uses for records that contain an object of this kind.
+/// Returns the Tekton Results data type for objects of this kind.
 pub fn type_of(kind: &str) -> &'static str {
     match kind {
         "PipelineRun" => "tekton.dev/v1.PipelineRun",
@@ -47,8 +47,7 @@ pub fn type_of(kind: &str) -> &'static str {
     }
 }
 
-/// The number that Tekton Results uses for the status of a run. 0 stands for an unknown status or a
-/// run in progress.
+/// Returns the Tekton Results status code for a run status. 0 means unknown or still running.
 pub fn status_number(status: &str) -> i32 {
     match status {
         "succeeded" => 1,
@@ -59,23 +58,23 @@ pub fn status_number(status: &str) -> i32 {
     }
 }
 
-/// The data about a run that is known without reading its stored documents.
+/// A summary of a run that is available without reading its stored documents.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RunFacts {
     /// The ID of the run.
     pub run: RunId,
     /// The UID of the run object.
     pub uid: String,
-    /// The name of the run's result in Tekton Results. It comes from an annotation or from the
-    /// event that started the run. Otherwise, it is the UID of the run object.
+    /// The name of the run's `Result` in the Tekton Results API. It is taken from an annotation or
+    /// the triggering event, and defaults to the run's UID.
     pub result: String,
     /// The kind of the run: `PipelineRun` or `TaskRun`.
     pub kind: String,
     pub namespace: String,
     /// The name of the run object.
     pub name: String,
-    /// The name of the Pipeline, or of the run if the run contains the specification itself. Empty
-    /// for a TaskRun.
+    /// The name of the Pipeline, or the name of the run if its Pipeline is inline. Empty for a
+    /// TaskRun.
     pub pipeline: String,
     /// The status as a number; see [`status_number`].
     pub status: i32,
@@ -92,7 +91,7 @@ pub struct RunFacts {
 }
 
 impl RunFacts {
-    /// Creates the summary from a run of the API. Returns `None` if the run has no valid ID.
+    /// Builds the summary from the API's `Run` message. Returns `None` if the run ID is invalid.
     pub fn of(run: &Run) -> Option<RunFacts> {
         let id: RunId = run.id.parse().ok()?;
         let time = |text: &Option<String>| {
@@ -139,7 +138,7 @@ impl RunFacts {
     }
 }
 
-/// Whether a text is a valid name for a result in Tekton Results.
+/// Returns whether a string is a valid `Result` name in the Tekton Results API.
 pub fn is_name(name: &str) -> bool {
     let is_allowed =
         |it: u8| it.is_ascii_lowercase() || it.is_ascii_digit() || it == b'-' || it == b'_';

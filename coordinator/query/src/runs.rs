@@ -100,8 +100,8 @@ impl RunQuery {
             && self.admits_time(run)
     }
 
-    /// Whether all runs that are older than `run` are outside of the requested time range, so that
-    /// the search can end.
+    /// Returns true if the search can stop at `run`, because all older runs fall outside the
+    /// requested time range.
     pub fn ends_before(&self, run: &Run) -> bool {
         let Ok(id) = run.id.parse::<RunId>() else { return false };
         self.since.is_some_and(|since| created(id) < since)

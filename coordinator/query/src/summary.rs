@@ -6,22 +6,23 @@ use serde_json::{Map, Value as Json, json};
 
 use crate::filter::parse_time;
 
-/// The label and annotation with the name of the repository whose change started a run.
+/// The label and annotation key that names the Git repository that triggered a run.
 pub const REPOSITORY: &str = "pipelinesascode.tekton.dev/repository";
 
 const MINUTE: i64 = 60;
 const HOUR: i64 = 60 * MINUTE;
 const DAY: i64 = 24 * HOUR;
 
-/// The data of a record that is used for statistics. Times are in milliseconds since the epoch.
+/// The fields of a record that statistics are computed from. Times are in milliseconds since the
+/// epoch.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct StatisticsSample<'a> {
     pub namespace: &'a str,
-    /// The value of Tekton's label for the Pipeline.
+    /// The Pipeline name from Tekton's pipeline label.
     pub pipeline: Option<&'a str>,
     /// The value of the label or annotation [`REPOSITORY`].
     pub repository: Option<&'a str>,
-    /// The reason of the first condition.
+    /// The `reason` of the object's first status condition.
     pub reason: Option<&'a str>,
     /// The time when the object was created.
     pub created: i64,
@@ -112,10 +113,10 @@ pub struct RecordStatistics {
     /// The index of the statistic by which the groups are sorted, and whether the order is
     /// descending.
     order: Option<(usize, bool)>,
-    /// The statistics of groups by namespace and name.
+    /// The totals for each group, keyed by namespace and then by name.
     by_name: HashMap<String, HashMap<String, Totals>>,
-    /// The statistics of groups by time, in seconds since the epoch. Without groups, there is one
-    /// entry with the key 0.
+    /// The totals for each time bucket, keyed by seconds since the epoch. Ungrouped statistics use
+    /// a single entry with the key 0.
     by_time: BTreeMap<Option<i64>, Totals>,
 }
 
@@ -128,8 +129,8 @@ struct Totals {
     running: i64,
     others: i64,
     last_start: Option<i64>,
-    /// The number of runs with a known duration, and their shortest, longest and total duration in
-    /// milliseconds.
+    /// The number of runs with a known duration. The following fields hold their minimum, maximum
+    /// and total duration in milliseconds.
     with_duration: i64,
     min_duration: i64,
     max_duration: i64,
@@ -170,8 +171,8 @@ impl RecordStatistics {
         })
     }
 
-    /// Whether the statistics only depend on the number of records and their namespaces, so that no
-    /// other data of the records is needed.
+    /// Returns true if the statistics need only record counts and namespaces, and no other record
+    /// data.
     pub fn only_counts(&self) -> bool {
         let is_count = |(_, statistic): &(_, Statistic)| *statistic == Statistic::Total;
         matches!(self.group, None | Some(Group::Namespace)) && self.statistics.iter().all(is_count)
@@ -267,7 +268,8 @@ fn group_totals<'a>(
     names.get_mut(name).expect("the entry was inserted above")
 }
 
-/// Parses a field and a direction, in any order, for example `total DESC`.
+/// Parses a sort order such as `total DESC`. The field and the direction can appear in either
+/// order.
 fn parse_order(
     text: &str,
     statistics: &[(&'static str, Statistic)],
@@ -315,7 +317,7 @@ impl Group {
 }
 
 impl Unit {
-    /// The start of the time unit that contains a time, both in seconds since the epoch.
+    /// Rounds a time down to the start of this time unit. Times are in seconds since the epoch.
     fn begin(self, seconds: i64) -> i64 {
         let begin = |seconds: i64, unit: i64| seconds.div_euclid(unit) * unit;
         match self {

@@ -41,8 +41,7 @@ use super::subscription::newest_seq;
 /// processed on a separate thread, so that they do not delay other requests.
 const MAX_INLINE_BYTES: usize = 4 << 10;
 
-/// The properties of an API request that are not part of its message: the deadline, the client and
-/// the read mode.
+/// The metadata of an API request: its deadline, its caller and whether stale reads are allowed.
 #[derive(Clone, Debug)]
 pub struct RequestContext {
     /// The time by which the request must be answered.
@@ -62,8 +61,8 @@ pub struct Api {
     pub metrics: Arc<Metrics>,
     /// When this token is cancelled, all streams end and new requests are rejected.
     pub shutdown: CancellationToken,
-    /// When this token is cancelled, the server closes its connections to the other coordinators.
-    /// This happens after the last request was answered.
+    /// A token that is cancelled after the last request has been answered. The server then closes
+    /// its connections to the other coordinators.
     pub closing: CancellationToken,
     /// The number of requests in progress.
     pub active_requests: watch::Sender<usize>,
@@ -72,9 +71,9 @@ pub struct Api {
     pub audit: Option<Audit>,
     /// Whether this server also serves the web page.
     pub has_pages: bool,
-    /// The shells that users have opened on agents through this coordinator.
+    /// The interactive shell sessions that users have opened on agents through this coordinator.
     pub shells: Arc<Shells>,
-    /// The cache of log indexes, which find the lines of a run's output by their number.
+    /// The cache of log indexes, which locate a run's output lines by line number.
     pub log_indexes: Arc<LogIndexCache>,
     /// The search index of all runs, for the Tekton Results API and for filtered lists of runs.
     pub search_index: Arc<SearchIndex>,
@@ -107,8 +106,8 @@ impl Api {
         self.prepare(request, context).await.map(drop)
     }
 
-    /// Converts a request to a run that can be started, and adds the stored objects to which the
-    /// run refers by name. Also returns warnings for the user.
+    /// Builds a startable run from a request, adding the stored objects that it references by name.
+    /// Also returns warnings for the user.
     async fn prepare(
         &self,
         request: SubmitRequest,
@@ -323,8 +322,8 @@ impl Api {
         Ok(RunObjects { yaml: tenon_member::history::objects_to_yaml(&found.objects) })
     }
 
-    /// Lists the workspaces of a run whose files are stored in claims, with the locations of the
-    /// files.
+    /// Lists the run's workspaces that are backed by persistent volumes (claims), with the location
+    /// of their files.
     pub async fn list_run_workspaces(
         &self,
         request: ListRunWorkspacesRequest,
@@ -405,8 +404,8 @@ impl Api {
         }
     }
 
-    /// Waits for the result of an operation, but fails shortly after the deadline. Normally, the
-    /// operation itself ends by then.
+    /// Waits for an operation, and times out shortly after the deadline. This is a safety net:
+    /// operations normally observe the deadline themselves.
     pub(super) async fn before_deadline<T>(
         &self,
         context: &RequestContext,

@@ -8,11 +8,10 @@ use tenon_proto::status::CODE_KEY;
 
 use super::access::{AuditOutcome, Caller, CallerIdentity, is_mutating, sensitive_data};
 
-/// Creates the audit log entry for an API call. Returns `None` if calls of this kind are not
-/// logged.
+/// Creates the audit log entry for an API call, or returns `None` if such calls are not audited.
 ///
-/// `name` is the name of the gRPC method. For HTTP routes, it is `None`, and the response
-/// contains the method as the extension [`CalledMethod`]. `path` is the path of the request.
+/// `name` is the gRPC method name and `path` is the request path. For HTTP routes, `name` is `None`
+/// and the method is taken from the response's [`CalledMethod`] extension.
 pub fn describe_call(
     caller: &Caller,
     name: Option<&str>,

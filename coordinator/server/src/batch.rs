@@ -11,14 +11,14 @@ const MAX_MESSAGE_BYTES: usize = 1 << 20;
 pub struct LineBatch {
     /// The events as JSON objects, each followed by a newline.
     pub text: Bytes,
-    /// The `seq` of the last event that was examined for this batch. A client that continues after
-    /// this number misses no events.
+    /// The sequence number of the last event examined for this batch. A client can resume after it
+    /// without missing events.
     pub last_seq: u64,
 }
 
 impl LineBatch {
-    /// Removes the first lines and returns them as a new batch of at most [`MAX_MESSAGE_BYTES`],
-    /// but at least one line. Returns `None` if no lines are left.
+    /// Splits off the leading lines as a new batch of at most [`MAX_MESSAGE_BYTES`]. The batch
+    /// always has at least one line. Returns `None` if no lines are left.
     pub fn take_message(&mut self) -> Option<LineBatch> {
         if self.text.is_empty() {
             return None;
@@ -46,8 +46,8 @@ impl LineBatch {
     }
 }
 
-/// Returns the number `seq` of an event from its JSON text, in which `seq` is always the third key,
-/// after `kind` and `time`.
+/// Extracts the sequence number from an event's JSON text. Relies on `seq` always being the third
+/// key, after `kind` and `time`.
 pub fn parse_seq(line: &[u8]) -> Option<u64> {
     const KEY: &[u8] = b"\"seq\":";
     let at = line.windows(KEY.len()).position(|window| window == KEY)? + KEY.len();

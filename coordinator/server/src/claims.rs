@@ -14,7 +14,7 @@ use super::access::now;
 use super::api::{Api, RequestContext};
 
 impl Api {
-    /// Lists the claims that the caller may see.
+    /// Lists the persistent workspace volumes (claims) that the caller may see.
     pub async fn list_claims(
         &self,
         request: ListClaimsRequest,
@@ -40,8 +40,8 @@ impl Api {
         self.find_claim(claim, &context).await
     }
 
-    /// Creates a claim, which stores files beyond the end of a run, or changes the settings of an
-    /// existing claim.
+    /// Creates a claim, or updates its settings if it exists. A claim is a workspace volume whose
+    /// files outlive a run.
     pub async fn create_claim(
         &self,
         request: CreateClaimRequest,

@@ -81,8 +81,8 @@ impl Api {
         self.before_deadline(&context, self.node.backup(context.deadline)).await
     }
 
-    /// Writes a log entry without effect, to test whether the cluster has a quorum and how long a
-    /// write takes.
+    /// Writes a no-op log entry to test whether the cluster has a quorum and to measure write
+    /// latency.
     pub async fn probe(&self, payload: Bytes, context: RequestContext) -> Result<ProbeResponse> {
         if payload.len() > self.limits.probe_bytes {
             let message = format!("the payload is larger than {} bytes", self.limits.probe_bytes);

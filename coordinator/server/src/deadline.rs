@@ -14,9 +14,8 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(300);
 /// `2s`, `500ms` or a number of seconds.
 pub const TIMEOUT_HEADER: &str = "request-timeout";
 
-/// Returns the deadline of a request, according to the timeout in its headers. For gRPC, the
-/// deadline is slightly earlier than that of the client. The client then gets an error with details
-/// before it gives up.
+/// Computes a request's deadline from its timeout header. For gRPC, the deadline is slightly
+/// earlier than the client's, so that the client receives a detailed error before it times out.
 pub fn from_headers(headers: &HeaderMap) -> Result<Instant> {
     let text = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or_default());
     let time = match (text("grpc-timeout"), text(TIMEOUT_HEADER)) {

@@ -95,8 +95,8 @@ impl Api {
         }
     }
 
-    /// Accepts a webhook request from a Git server. Returns when a majority of the coordinators has
-    /// stored the delivery. It is processed after that.
+    /// Accepts a webhook delivery from a Git server for later processing. Returns once a majority
+    /// of the coordinators has stored it.
     pub async fn take_delivery(
         &self,
         name: &str,
@@ -177,8 +177,8 @@ impl Api {
         Ok(delivery_message(name, &known))
     }
 
-    /// Stores details about a repository when a webhook contains them for the first time: the URL
-    /// of the Git server's API, and the repository's ID at GitHub.
+    /// Fills in a repository's API URL and GitHub ID from a webhook delivery, if they are not known
+    /// yet.
     async fn store_repository_details(
         &self,
         news: &StoredRepository,
@@ -202,9 +202,11 @@ impl Api {
         }
     }
 
-    /// Finds the repository to which a webhook of a GitHub App refers, by its URL or ID. An App has
-    /// only one webhook for several repositories, and sends all deliveries to the repository
-    /// `receiver`. Returns `None` if no repository with the same App matches.
+    /// Finds the repository that a GitHub App webhook is about, by URL or ID. Returns `None` if no
+    /// repository of the same App matches.
+    ///
+    /// An App has a single webhook for all its repositories, so every delivery arrives at the
+    /// repository `receiver`.
     async fn find_app_repository(
         &self,
         receiver: &StoredRepository,

@@ -9,20 +9,20 @@ use tenon_reporter::json::JsonLineWriter;
 
 use crate::batch::LineBatch;
 
-/// Collects the events that a subscription has read, until its reader takes them.
+/// Buffers a subscription's events until the consumer takes them.
 pub trait EventBuffer: Default + Send + Sync {
-    /// The form in which the reader gets several events.
+    /// The type in which a batch of events is returned.
     type Batch;
 
-    /// Adds an event, without its first `skipped` lines of output. `seq` is the number of the
-    /// event. Returns how many `seq` numbers the added part uses.
+    /// Adds the event with the sequence number `seq`, omitting its first `skipped` lines of output.
+    /// Returns how many sequence numbers the added part occupies.
     fn push(&mut self, event: &StoredEvent, seq: u64, skipped: u64) -> Result<u64>;
 
     /// Returns the approximate size of the collected events in bytes, or 0 if there are none.
     fn size(&self) -> usize;
 
-    /// Removes the first events and returns them, or returns `None` if there are none. `last_seq`
-    /// is the number of the last event that the subscription has examined.
+    /// Removes and returns the next batch of events, or `None` if the buffer is empty. `last_seq`
+    /// is the sequence number of the last event that the subscription examined.
     fn take(&mut self, last_seq: u64) -> Option<Self::Batch>;
 }
 
@@ -60,7 +60,7 @@ impl EventBuffer for JsonLines {
 pub struct DecodedEvent {
     pub event: Event,
     output: Option<Chunk>,
-    /// The number of lines at the beginning of `output` that the reader already knows.
+    /// The number of leading lines in `output` that the client has already seen.
     skipped: usize,
 }
 
@@ -78,7 +78,7 @@ impl DecodedEvent {
     }
 }
 
-/// Collects events as Rust values.
+/// An event buffer that holds decoded events rather than JSON text.
 #[derive(Default)]
 pub struct DecodedEvents {
     events: Vec<DecodedEvent>,

@@ -6,27 +6,28 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 use tenon_engine::RunId;
 
-/// The events that a client has selected. An empty list or string matches all events.
+/// A client's filter for the event stream. A field that is an empty list or string matches all
+/// events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EventFilter {
-    /// The `seq` of the last event that the client already knows. Only later events match.
+    /// The sequence number of the last event that the client has seen. Only later events match.
     pub since: u64,
     /// Whether the client also wants new events. Otherwise, the stream ends after the existing
     /// ones.
     pub follow: bool,
-    /// The run whose events match. The stream ends after the event `run-end` of this run. `None`
-    /// selects all runs.
+    /// Restricts the stream to one run, or `None` for all runs. A restricted stream ends after the
+    /// run's `run-end` event.
     pub run: Option<RunId>,
-    /// The namespace whose events match.
+    /// Restricts the stream to events in this namespace.
     pub namespace: String,
     /// The namespaces to which the client has access. Events in other namespaces never match.
     pub namespaces: BTreeSet<String>,
     /// The kinds of events that match, such as `run-end`.
     pub kinds: Vec<String>,
-    /// The tasks whose events match. Each name is either that of a task in the Pipeline, or that of
-    /// a TaskRun.
+    /// Restricts the stream to these tasks, each given by its pipeline task name or its TaskRun
+    /// name.
     pub tasks: Vec<String>,
-    /// The names of the steps and sidecars whose events match.
+    /// Restricts the stream to the steps and sidecars with these names.
     pub steps: Vec<String>,
 }
 
@@ -56,7 +57,7 @@ impl EventFilter {
         self.run.is_none() || head.run_id.as_deref() == Some(run)
     }
 
-    /// Returns whether events with the output of steps and sidecars can match the filter.
+    /// Returns whether the filter can match step or sidecar output.
     pub fn wants_output(&self) -> bool {
         self.kinds.is_empty() || self.kinds.iter().any(|kind| kind.ends_with("-log"))
     }
@@ -78,7 +79,7 @@ impl EventFilter {
     }
 }
 
-/// Returns whether the list `wanted` contains one of the names. An empty list contains every name.
+/// Returns true if `wanted` is empty or contains any of `names`.
 fn contains_any(wanted: &[String], names: &[&Option<Cow<'_, str>>]) -> bool {
     let is = |wanted: &String| names.iter().any(|name| name.as_deref() == Some(wanted));
     wanted.is_empty() || wanted.iter().any(is)

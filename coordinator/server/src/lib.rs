@@ -74,13 +74,13 @@ pub struct Limits {
     pub probe_bytes: usize,
     /// Maximum number of concurrent event streams.
     pub max_event_streams: i64,
-    /// Interval at which the server sends a sign of life in an event stream without new events.
+    /// The interval between keep-alive messages on an idle event stream.
     pub idle_interval: Duration,
     /// Maximum number of concurrent connections. Further connections are closed immediately.
     pub connections: usize,
     /// Timeout for the TLS handshake, and for the first bytes that the client sends after it.
     pub handshake_timeout: Duration,
-    /// Timeout for the first message that an agent or an executor must send after it has opened a
+    /// The timeout for the hello message that an agent or executor must send after opening a
     /// stream.
     pub hello_timeout: Duration,
     /// Validity period of the certificates of agents.
@@ -88,8 +88,8 @@ pub struct Limits {
     /// Time after which the server ends a stream if data is available, but the client does not read
     /// it.
     pub stall_timeout: Duration,
-    /// Time after which an event stream without new events ends if this coordinator has lost the
-    /// connection to the cluster. The client then continues at another coordinator.
+    /// How long an idle event stream stays open after this coordinator loses contact with the
+    /// cluster. The client then resumes on another coordinator.
     pub not_ready_timeout: Duration,
 }
 
@@ -119,38 +119,38 @@ pub struct ServerOptions {
     /// The certificate and key for TLS. If they are set, clients must authenticate. `None` disables
     /// both TLS and authentication.
     pub identity: Option<SharedIdentity>,
-    /// An additional certificate, which browsers trust. The server uses it for connections to the
-    /// host names in this certificate.
+    /// An additional, publicly trusted certificate for browsers. It is served for the host names
+    /// that it covers.
     pub public: Option<Arc<PublicCertificate>>,
     /// The audit log, or `None` if the server has none.
     pub audit: Option<Audit>,
-    /// Host names under which browsers may use a server without TLS. IP addresses, `localhost` and
-    /// names without a dot are always allowed.
+    /// The host names that browsers may use to reach the server when TLS is disabled. IP addresses,
+    /// `localhost` and names without a dot are always allowed.
     pub names: Vec<String>,
     /// Additional HTTP routes for the web page.
     pub pages: Router,
     pub limits: Limits,
 }
 
-/// Time that the requests in progress have to finish when the server stops.
+/// The grace period for in-flight requests when the server shuts down.
 const REQUEST_GRACE_PERIOD: Duration = Duration::from_secs(10);
-/// Time for sending the last responses when the server stops.
+/// The grace period for sending the final responses when the server shuts down.
 const RESPONSE_GRACE_PERIOD: Duration = Duration::from_secs(2);
 /// HTTP/2 flow control window of each stream, in bytes. It is large, because agents and
 /// coordinators send large amounts of data.
 const STREAM_WINDOW: u32 = 4 << 20;
 /// HTTP/2 flow control window of each connection, in bytes.
 const CONNECTION_WINDOW: u32 = 16 << 20;
-/// Time without any data on a connection after which the server sends a ping. It is longer than the
-/// interval of the agents' heartbeats, so that connections with agents do not need pings.
+/// The idle time after which the server pings a connection. It exceeds the agents' heartbeat
+/// interval, so agent connections never need pings.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(20);
 /// Time after which the server closes a connection if the client does not answer a ping.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of concurrent requests on one HTTP/2 connection.
 const MAX_STREAMS_PER_CONNECTION: u32 = 4096;
 
-/// Returns an error if other machines can reach the address of a server without authentication.
-/// `insecure` allows such an address.
+/// Refuses to expose an unauthenticated server to the network: fails if `address` is reachable from
+/// other machines, unless `insecure` is set.
 pub fn check_address(address: SocketAddr, insecure: bool) -> Result<()> {
     if address.ip().is_loopback() || insecure {
         return Ok(());
@@ -168,8 +168,8 @@ pub fn check_address(address: SocketAddr, insecure: bool) -> Result<()> {
 
 /// Runs the API server until `shutdown` is cancelled.
 ///
-/// Then the server ends all streams with an error message, and rejects new requests. Requests in
-/// progress can still finish. For them, the connections to the other coordinators stay open.
+/// On shutdown, the server ends all streams with an error and rejects new requests. Connections to
+/// the other coordinators stay open so that in-flight requests can finish.
 pub async fn serve(
     node: Handle,
     listener: TcpListener,

@@ -6,15 +6,15 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use prost::Message;
 use tenon_query::page_token::PageToken;
 
-/// Parses a token of the Kubernetes API that contains the text `VERSION.RUN`.
+/// Parses a legacy Kubernetes API page token of the form `VERSION.RUN`.
 pub fn parse_kubernetes(token: &str) -> Option<PageToken<1>> {
     let text = String::from_utf8(URL_SAFE_NO_PAD.decode(token).ok()?).ok()?;
     let (version, run) = text.split_once('.')?;
     Some(PageToken { run: run.parse().ok()?, numbers: [version.parse().ok()?] })
 }
 
-/// Parses a token of Tekton Results that contains a protobuf message. `parameters` are the parent,
-/// the filter and the order of the request, which must be the same as in the token.
+/// Parses a legacy, protobuf-encoded Tekton Results page token. `parameters` holds the request's
+/// parent, filter and order, which must match the token.
 pub fn parse_results(token: &str, parameters: [&str; 3]) -> Option<PageToken<2>> {
     let token = ResultsToken::decode(&URL_SAFE_NO_PAD.decode(token).ok()?[..]).ok()?;
     let item = token.last_item?;

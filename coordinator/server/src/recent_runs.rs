@@ -26,14 +26,14 @@ pub struct RecentRuns(Mutex<RunCache>);
 #[derive(Default)]
 struct RunCache {
     runs: BTreeMap<RunId, Run>,
-    /// The index of the last Raft log entry whose changes the cache includes. `None` if the cache
-    /// was not filled completely.
+    /// The Raft log index up to which the cache is current, or `None` if the cache is not fully
+    /// loaded.
     version: Option<u64>,
 }
 
 impl RunCache {
-    /// Updates the cache with the runs that have changed. The first update reads the newest runs,
-    /// and stops at the time `until` even if some are missing.
+    /// Updates the cache with the runs that have changed. The first call loads the newest runs, and
+    /// stops early at the deadline `until`.
     fn catch_up(&mut self, node: &Handle, until: Instant) -> Result<()> {
         let changes = node.changes();
         // The version is read first. Changes during the update are then read again by the next one.
@@ -75,8 +75,8 @@ impl RunCache {
 }
 
 impl Api {
-    /// Passes the newest runs that the client may see to `add`, until `add` returns `Break`. `add`
-    /// collects its result in `found`, which is returned at the end. An empty namespace means all
+    /// Folds the newest runs that the caller may see into the accumulator `found`, and returns it.
+    /// `add` is called for each run until it returns `Break`. An empty namespace means all
     /// namespaces.
     pub(crate) async fn visit_recent_runs<F: Send + 'static>(
         &self,

@@ -17,7 +17,7 @@ use super::subscription::event_header;
 /// Approximate number of bytes that are read from the event log at once.
 pub const BATCH_BYTES: usize = 128 << 10;
 
-/// Finds the records in the event log that a client needs if it reads the events of one run.
+/// Selects the event log records to read when streaming the events of a single run.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RecordSelector {
     tasks: Option<TaskRange>,
@@ -33,9 +33,8 @@ struct TaskRange {
 }
 
 impl RecordSelector {
-    /// Returns the index ranges of the event log records that may match the filter, beginning with
-    /// the record `next`. The ranges are in ascending order and include both ends. Blocks the
-    /// thread while it reads files.
+    /// Returns the ranges of event log records that may match the filter, starting at the index
+    /// `next`. The ranges are inclusive and sorted. Blocks on file I/O.
     pub fn ranges(
         &mut self,
         source: &EventSource,
@@ -107,8 +106,8 @@ impl TaskRange {
         Ok(TaskRange { first: first.unwrap_or(known + 1), last, known })
     }
 
-    /// Removes the records from an index range that cannot contain events of the selected tasks.
-    /// Records that were not examined yet are kept.
+    /// Narrows an index range to the records that may contain events of the selected tasks. Records
+    /// that have not been examined yet are kept.
     fn cut(self, (first, last): (u64, u64)) -> impl Iterator<Item = (u64, u64)> {
         let old = (first.max(self.first), last.min(self.last));
         let new = (first.max(self.known + 1), last);
@@ -116,14 +115,14 @@ impl TaskRange {
     }
 }
 
-/// Returns how many bytes to read at once for the event log records from `first` to `last`. If
-/// there are only a few, they are read one by one.
+/// Returns the read size in bytes for the event log records from `first` to `last`. Short ranges
+/// are read one record at a time.
 pub fn read_size(first: u64, last: u64) -> usize {
     if last - first < 4 { 1 } else { BATCH_BYTES }
 }
 
-/// Reads event log records from the beginning of the given index ranges, about [`BATCH_BYTES`] in
-/// total. Stops at a record that was deleted.
+/// Reads about [`BATCH_BYTES`] of event log records from the start of the given ranges. Stops at
+/// the first deleted record.
 pub fn read_records(source: &EventSource, ranges: &[(u64, u64)]) -> Result<Vec<(u64, Arc<[u8]>)>> {
     let mut records = Vec::new();
     let mut bytes = 0;

@@ -92,8 +92,8 @@ impl Api {
         Ok(AddRepositoryResponse { repository: Some(self.repository_message(&repository)), secret })
     }
 
-    /// Deletes the stored list of a repository's branches when polling is disabled. If polling is
-    /// enabled again later, the commits that were pushed in the meantime therefore start no runs.
+    /// Clears a repository's stored branch list when polling is disabled. This prevents commits
+    /// pushed in the meantime from starting runs if polling is re-enabled.
     async fn forget_branches(&self, name: &str, context: &RequestContext) -> Result<()> {
         let change = ObjectChange { key: branches_key(name), content: None, expected: None };
         match self.before_deadline(context, self.node.change_object(change, context.deadline)).await
@@ -183,8 +183,8 @@ impl Api {
         Ok(all)
     }
 
-    /// Returns all stored objects of a kind. Skips objects that this release cannot read, because a
-    /// newer release has stored them.
+    /// Returns all stored objects of a kind. Objects written by a newer release are skipped if this
+    /// release cannot parse them.
     pub(super) async fn read_all<T: DeserializeOwned + Send + 'static>(
         &self,
         kind: &'static str,
@@ -238,7 +238,7 @@ impl Api {
     }
 }
 
-/// Changes those settings of a repository that the request contains. All other settings stay
+/// Applies the settings present in the request to a repository, leaving all other settings
 /// unchanged.
 fn apply_settings(repository: &mut StoredRepository, request: &AddRepositoryRequest) -> Result<()> {
     let text = |text: &Option<String>| text.as_deref().map(str::trim).map(str::to_owned);

@@ -7,8 +7,8 @@ use tenon_engine::Time;
 use tenon_intake::FetchedReference;
 use tenon_proto::control::v1::ResolvedReference;
 
-/// Returns a reference to a remote Task or Pipeline, together with the document that the client has
-/// already fetched for it.
+/// Parses a remote Task or Pipeline reference that the client has already resolved. Returns the
+/// reference and the fetched document.
 pub fn parse(message: ResolvedReference) -> Result<(String, FetchedReference), String> {
     let key: (String, String, BTreeMap<String, Value>) = serde_json::from_str(&message.reference)
         .map_err(|error| {

@@ -67,8 +67,8 @@ impl Api {
         Ok(all)
     }
 
-    /// Confirms that the clock of the cluster is correct after it has jumped forward. Until then,
-    /// the skipped time does not count for the age of runs.
+    /// Confirms that a forward jump of the cluster's clock was genuine. Until it is confirmed, the
+    /// skipped time does not count towards the age of runs.
     async fn confirm_time(&self, context: &RequestContext) -> Result<()> {
         self.barrier(context).await?;
         let node = self.node.clone();
@@ -94,8 +94,8 @@ impl Api {
         Ok(())
     }
 
-    /// Returns the runs that the given retention rules would delete, without deleting them. If the
-    /// request contains run IDs instead of rules, returns which of these runs cannot be deleted.
+    /// Performs a dry run of the given retention rules and returns the runs that they would delete.
+    /// If the request lists run IDs instead, returns the listed runs that cannot be deleted.
     pub async fn test_retention(
         &self,
         request: TestRetentionRequest,

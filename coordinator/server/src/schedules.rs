@@ -16,8 +16,10 @@ use super::access::now;
 use super::api::{Api, RequestContext};
 
 impl Api {
-    /// Adds a schedule, or replaces the schedule with the same name. If the request contains no
-    /// name, the name is derived from the file, and only a schedule from the same file is replaced.
+    /// Adds a schedule, replacing any schedule with the same name.
+    ///
+    /// If the request has no name, one is derived from the file. In that case, an existing schedule
+    /// is only replaced if it came from the same file.
     pub async fn add_schedule(
         &self,
         request: AddScheduleRequest,

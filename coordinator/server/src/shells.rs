@@ -24,7 +24,7 @@ use super::api::{Api, RequestContext};
 use super::subscription::StreamItem;
 use crate::event_buffer::DecodedEvents;
 
-/// Time that an agent has to connect after a user has requested a shell.
+/// The timeout for an agent to connect after a user has requested a shell.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of shell requests that wait to be sent to the same agent.
 const MAX_QUEUED_CALLS: usize = 16;
@@ -47,7 +47,7 @@ struct AgentSession {
 struct WaitingUser {
     agent: String,
     user: UserEnd,
-    /// The channel that passes the agent's end of the shell to the waiting user.
+    /// The channel that hands the agent's side of the shell connection to the waiting user.
     agent_sender: oneshot::Sender<AgentEnd>,
 }
 
@@ -72,15 +72,15 @@ pub struct AgentEnd {
 }
 
 impl Shells {
-    /// Stores that an agent is connected and can get shell requests. Returns the channel through
-    /// which the requests for this agent arrive.
+    /// Registers a connected agent for shell requests. Returns the channel on which its requests
+    /// arrive.
     pub fn register_agent(&self, agent: String, shells: u32) -> mpsc::Receiver<ShellCall> {
         let (calls, requests) = mpsc::channel(MAX_QUEUED_CALLS);
         lock(&self.agents).insert(agent, AgentSession { calls, supports_shells: shells > 0 });
         requests
     }
 
-    /// Requests a shell from an agent, and waits until the agent has connected for it.
+    /// Asks an agent to open a shell, and waits for the agent to connect back.
     async fn request_shell(
         &self,
         agent: &str,
@@ -154,8 +154,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Api {
-    /// Opens a shell for a user. The first message of the user specifies the task attempt and the
-    /// step whose environment the shell gets.
+    /// Opens an interactive shell in the environment of a step. The user's first message selects
+    /// the task attempt and the step.
     pub async fn open_shell(
         &self,
         mut input: Streaming<ShellInput>,
@@ -197,8 +197,8 @@ impl Api {
         Ok((agent, order))
     }
 
-    /// Finds the agent that has executed a task attempt, and the number of the latest placement, in
-    /// the events of the run.
+    /// Searches a run's events for the agent that executed a task attempt. Also returns the number
+    /// of the attempt's latest placement (assignment to an agent).
     async fn find_placement(
         &self,
         run: RunId,

@@ -16,8 +16,8 @@ use tenon_tekton::load::Source;
 use super::access::now;
 use super::resolved;
 
-/// Combines the idempotency key of the client with a hash of the request. The hash shows whether a
-/// later request with the same key is really a retry. Returns `None` if the client has sent no key.
+/// Pairs the client's idempotency key with a hash of the request, so that true retries can be told
+/// apart from key reuse. Returns `None` if the client sent no key.
 pub fn create_idempotency_key(
     key: Option<&str>,
     request: impl FnOnce() -> Vec<u8>,

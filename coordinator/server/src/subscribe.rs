@@ -14,8 +14,8 @@ use crate::event_filter::EventFilter;
 use crate::subscription::{StreamTimeouts, Subscription, newest_seq};
 
 impl Api {
-    /// Opens an event stream. If the client does not want to wait for new events, the stream
-    /// contains all events that were acknowledged before the request, and then ends.
+    /// Opens an event stream. Without `follow`, the stream ends after all events that were
+    /// acknowledged before the request.
     pub async fn subscribe<B: EventBuffer>(
         &self,
         request: SubscribeRequest,
@@ -79,8 +79,8 @@ impl Api {
         Ok(OpenStreamGuard::new(self.metrics.clone()))
     }
 
-    /// Fails if a client wants to continue after an event that does not exist. Its number `since`
-    /// then comes from another cluster, or from the time before a backup was restored.
+    /// Fails if the resume position `since` refers to an event that does not exist. This happens if
+    /// it comes from another cluster or predates a restore from backup.
     async fn check_since(&self, since: u64, context: &RequestContext) -> Result<()> {
         let newest = || {
             let source = self.node.events();
@@ -100,8 +100,8 @@ impl Api {
         Err(Fault::new("invalid/since", message).hint(hint).field("since"))
     }
 
-    /// Waits until this coordinator has applied all committed log entries, if it does not know the
-    /// run yet. The client may have learnt of the run from another coordinator.
+    /// If the run is unknown here, waits for this coordinator to apply all committed log entries.
+    /// The client may have learned of the run from a coordinator that is further ahead.
     async fn catch_up_with_run(&self, run: RunId, context: &RequestContext) -> Result<()> {
         let node = self.node.clone();
         if blocking(move || node.get_run(run)).await?.is_some() {

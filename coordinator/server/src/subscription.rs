@@ -30,8 +30,8 @@ const MAX_RANGES_PER_READ: usize = 256;
 pub enum StreamItem<Batch = LineBatch> {
     /// The next events.
     Batch(Batch),
-    /// No event has matched the filter within the time limit. The number is the `seq` of the last
-    /// event that was examined, after which the client can continue.
+    /// No event matched the filter before the idle timeout. Contains the sequence number of the
+    /// last event examined, after which the client can resume.
     Idle(u64),
     /// The end of the stream.
     End,
@@ -45,8 +45,8 @@ pub struct StreamTimeouts {
     /// Time after which the stream fails if events are available, but the client does not read
     /// them.
     pub stall_timeout: Duration,
-    /// Time after which a stream without new events fails if this coordinator has lost the
-    /// connection to the cluster. The client then continues at another coordinator.
+    /// How long an idle stream stays open after this coordinator loses contact with the cluster.
+    /// The client then resumes on another coordinator.
     pub not_ready_timeout: Duration,
 }
 
@@ -73,19 +73,20 @@ pub struct Subscription<B = JsonLines> {
     has_ended: bool,
     /// Events that are ready for the client, but were not returned yet.
     buffer: B,
-    /// The time when the client got its last lines, if more data was available then. It shows
-    /// whether the client reads too slowly.
+    /// The time at which the last batch was returned, if more data was waiting then. Used to detect
+    /// slow clients.
     last_returned_at: Option<Instant>,
-    /// The time since which this coordinator has not been ready to serve requests. `None` if it is
-    /// ready, or if a new record has arrived since then.
+    /// The time at which this coordinator became unable to serve requests. Reset to `None` when it
+    /// is ready again or a new record arrives.
     not_ready_since: Option<Instant>,
     _counted: OpenStreamGuard,
 }
 
 impl<B: EventBuffer> Subscription<B> {
-    /// Opens an event stream that begins after the event `since` of the filter. Fails with
-    /// `not-found/run` if the selected run does not exist, or with `gone/events` if some of the
-    /// requested events were deleted.
+    /// Opens an event stream that starts after the filter's `since` position.
+    ///
+    /// Fails with `not-found/run` if the selected run does not exist, and with `gone/events` if
+    /// some of the requested events were deleted.
     pub async fn open(
         node: Handle,
         filter: EventFilter,
@@ -185,9 +186,10 @@ impl<B: EventBuffer> Subscription<B> {
         }
     }
 
-    /// Waits for new records until the time `until`. Fails if this coordinator has not been ready
-    /// for too long, because it was removed from the cluster or has lost the connection to it. The
-    /// client then continues at another coordinator.
+    /// Waits for new records until the deadline `until`.
+    ///
+    /// Fails if this coordinator has been removed or cut off from the cluster for too long. The
+    /// client then resumes on another coordinator.
     async fn wait(&mut self, until: Instant) -> Result<()> {
         while Instant::now() < until {
             match self.node.readiness() {
@@ -214,8 +216,8 @@ impl<B: EventBuffer> Subscription<B> {
         Ok(())
     }
 
-    /// Returns the next of the events that are ready for the client, or `None` if there are none.
-    /// Large batches are returned in several parts.
+    /// Returns the next batch of buffered events, or `None` if there are none. Large batches are
+    /// split.
     fn take_batch(&mut self) -> Option<B::Batch> {
         let piece = self.buffer.take(self.seq)?;
         if self.buffer.size() > 0 || self.next <= *self.visible.borrow() {
@@ -358,8 +360,8 @@ pub fn newest_seq(source: &EventSource) -> Result<u64> {
     Ok(0)
 }
 
-/// Returns the index of the record at which a client must start to read all events after `since`.
-/// Fails if some of these events were deleted.
+/// Returns the index of the event log record from which to read all events after the sequence
+/// number `since`. Fails if some of those events were deleted.
 fn find_start(source: &EventSource, since: u64) -> Result<u64> {
     let first = source.first_index();
     if since == 0 {

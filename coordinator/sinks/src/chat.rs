@@ -17,7 +17,7 @@ const MAX_ERROR_CHARS: usize = 300;
 /// more than 2000 characters.
 const MAX_EXCERPT_CHARS: usize = 1000;
 
-/// The content of a chat message, independent of the chat's format.
+/// The content of a chat notification, independent of the chat service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ChatNotice {
     /// The first line, which summarizes the message.
@@ -33,8 +33,8 @@ pub struct ChatNotice {
 }
 
 impl ChatNotice {
-    /// Creates a notice from the end of a run that has changed the state of its pipeline. `cause` is
-    /// the reason of a failure, if it is known. `base` is the URL of Tenon's web page.
+    /// Creates a notice for a finished run that broke or fixed its pipeline. `cause` is the cause
+    /// of the failure, if known. `base` is the URL of Tenon's web UI.
     pub fn from_run_end(
         event: &Event,
         pipeline: &str,
@@ -69,7 +69,7 @@ impl ChatNotice {
         }
     }
 
-    /// Converts the notice to the JSON format of a chat.
+    /// Renders the notice in the JSON format of a chat service.
     pub fn message(&self, format: Format, id: String) -> Message {
         let sign = if self.is_good { "✅" } else { "❌" };
         let body = match format {
@@ -136,7 +136,7 @@ struct TextStyle {
     bold: fn(&str) -> String,
     /// Creates a link from its text and URL.
     link: fn(&str, &str) -> String,
-    /// Creates a block of lines that are shown without changes.
+    /// Formats lines as a code block.
     code: fn(&str) -> String,
 }
 
@@ -153,8 +153,8 @@ impl TextStyle {
         link: |text, page| format!("<a href=\"{}\">{text}</a>", escape_html(page)),
         code: |lines| format!("<pre><code>{}</code></pre>", escape_html(lines)),
     };
-    /// The text style for Slack, which has no escape sequence for `*` and `_`. These characters can
-    /// only change the formatting.
+    /// The text style for Slack. `*` and `_` are left as they are: Slack cannot escape them, and
+    /// they only affect formatting.
     const SLACK: TextStyle = TextStyle {
         plain: escape_slack,
         bold: |text| format!("*{text}*"),
@@ -169,14 +169,15 @@ impl TextStyle {
     };
 }
 
-/// Creates a code block for chats that use backticks for it. Zero-width spaces prevent the lines
-/// from ending the block, and from notifying users.
+/// Wraps lines in a backtick code block. Zero-width spaces are inserted so that the content cannot
+/// close the block or mention users.
 fn code_block(lines: &str) -> String {
     let lines = lines.replace("```", "`\u{200b}`\u{200b}`").replace('@', "@\u{200b}");
     format!("\n```\n{lines}\n```")
 }
 
-/// Escapes the characters that Slack requires. It shows all other entities literally.
+/// Escapes only the characters that Slack requires to be escaped, because Slack displays any other
+/// HTML entity literally.
 fn escape_slack(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }

@@ -58,7 +58,7 @@ pub fn create_messages(event: &Event, structured: bool, runs: &mut dyn RunLookup
     states.iter().map(create_message).collect()
 }
 
-/// Creates an incomplete object from an event, if the run's object was already deleted.
+/// Reconstructs a partial object from an event, for use when the run's object has been deleted.
 fn create_partial_object(event: &Event, name: &str) -> Value {
     let is_run = matches!(event.kind, Kind::RunStart | Kind::RunEnd);
     let status = match event.status {
@@ -108,7 +108,7 @@ impl Attributes {
     }
 }
 
-/// Creates a CloudEvent of a type that Tekton does not have.
+/// Creates a Tenon-specific CloudEvent, for which Tekton has no event type.
 fn create_tenon_event(
     id: String,
     turn: &str,

@@ -18,17 +18,17 @@ use crate::{cloud_event, webhook};
 
 /// The maximum number of events in one message.
 const MAX_BATCH_EVENTS: usize = 100;
-/// The number of attempts to send an event whose content the sink rejects. Afterwards, the event is
-/// skipped, so that it does not block the later ones.
+/// The number of times a sink may reject an event before the event is skipped. Skipping keeps it
+/// from blocking later events.
 const MAX_REJECTIONS: u32 = 3;
-/// The delays before a message is sent to a sink again.
+/// The backoff for retrying a message to a sink.
 const BACKOFF: Backoff = Backoff::from_millis(1_000, 300_000);
 /// The maximum pause that a sink can request, in milliseconds.
 const MAX_REQUESTED_PAUSE_MS: i64 = 3_600_000;
 /// The minimum interval between updates of the stored progress, in milliseconds.
 const SAVE_INTERVAL_MS: i64 = 5_000;
 
-/// Provides the data of runs that messages need, but that events do not contain.
+/// Looks up run data that messages need but that is not included in events.
 pub trait RunLookup {
     /// Returns the labels of a run.
     fn labels(&mut self, run: RunId) -> BTreeMap<String, String>;
@@ -57,15 +57,15 @@ pub enum SinkResponse {
     None(String),
 }
 
-/// A queued message, and the changes to the delivery's [`Progress`] that follow when the sink has
-/// accepted the message.
+/// A queued message, with the updates to apply to the delivery's [`Progress`] once the sink accepts
+/// it.
 #[derive(Debug)]
 struct Outgoing {
     message: Message,
     /// The number of events in the message.
     events: usize,
-    /// The pipeline whose state this message reports: `true` if it is newly broken, `false` if it
-    /// works again.
+    /// The pipeline state change that this message reports: the pipeline's name, and `true` if it
+    /// broke or `false` if it was fixed.
     turn: Option<(String, bool)>,
     /// The number of records that this message reports as lost, because they were deleted from the
     /// event log before they were read.
@@ -96,8 +96,8 @@ pub struct Delivery {
 }
 
 impl Delivery {
-    /// Creates a delivery that continues from the stored progress. `base` is used for links to runs
-    /// if the sink has no URL for this.
+    /// Creates a delivery that resumes from the stored progress. `base` is the default base URL for
+    /// links to runs, used if the sink does not configure one.
     pub fn new(uid: &str, sink: Sink, progress: Progress, base: &str) -> Delivery {
         Delivery {
             uid: uid.to_owned(),
@@ -112,8 +112,8 @@ impl Delivery {
         }
     }
 
-    /// Returns what to do next. `None` if the sink has ended the delivery. `visible` is the index
-    /// of the last record in the event log.
+    /// Returns the next action, or `None` if the sink has asked to stop receiving messages.
+    /// `visible` is the index of the last event log record.
     pub fn step(&self, now: Time, visible: u64) -> Option<Step> {
         match self.progress.health {
             Health::Off { .. } => None,
@@ -121,11 +121,11 @@ impl Delivery {
         }
     }
 
-    /// Sets the index of the first record that the event log still contains. If unread records were
-    /// deleted, the next message reports their number.
+    /// Sets the index of the oldest remaining event log record. If unread records were deleted, the
+    /// next message reports how many.
     ///
-    /// The stored position stays before the deleted records until the sink has accepted that
-    /// message. If the leader changes before, the new leader repeats the message.
+    /// The stored position does not advance past the gap until the sink accepts that message. A new
+    /// leader therefore resends it if necessary.
     pub fn set_first_record(&mut self, first: u64, now: Time) {
         let lost = self.outbox.count_lost(first);
         if lost > 0 {
@@ -145,8 +145,8 @@ impl Delivery {
         }
     }
 
-    /// Queues messages for all events before the record `read`. Each event comes with the index of
-    /// its record.
+    /// Queues messages for the events that were read, up to the record index `read` (exclusive).
+    /// Each event is paired with its record index.
     pub fn fill(&mut self, read: u64, mut events: Vec<(u64, Event)>, runs: &mut dyn RunLookup) {
         events.retain(|(_, event)| {
             !matches!(event.kind, Kind::StepLog | Kind::SidecarLog | Kind::Debug)
@@ -252,8 +252,8 @@ impl Delivery {
         self.start_backoff(now, requested_pause_ms(answer, now), why);
     }
 
-    /// Divides a batch that the sink has rejected, because it is too large or contains an event that
-    /// the sink does not accept. Returns `false` if the message contains only one event.
+    /// Splits a rejected batch, which may be too large or contain an event that the sink refuses.
+    /// Returns `false` if the batch has only one event.
     fn split_batch(&mut self) -> bool {
         let events = self.outbox.next().map_or(0, |it| it.events);
         if events < 2 {
@@ -264,7 +264,7 @@ impl Delivery {
         true
     }
 
-    /// Continues with the next event after the sink has rejected this one several times.
+    /// Skips an event that the sink has rejected repeatedly.
     fn skip_rejected(&mut self, now: Time, status: u16) {
         if let Some(rejected) = self.outbox.remove_sent() {
             self.progress.lost += rejected.lost;
@@ -305,8 +305,7 @@ impl Delivery {
         })
     }
 
-    /// Remembers which progress the cluster has stored, so that the same progress is not stored
-    /// again.
+    /// Marks this progress as stored in the cluster, so that it is not stored again.
     pub fn mark_saved(&mut self, progress: Progress) {
         self.saved = progress;
     }

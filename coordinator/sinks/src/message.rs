@@ -18,7 +18,7 @@ const SIGNING_KEY_PREFIX: &str = "whsec_";
 /// A message to a sink without its signature.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
-    /// The ID of the message. It is the same if the message is repeated, even by another leader.
+    /// The ID of the message. It stays the same across retries, even after a leader change.
     pub id: String,
     /// Additional HTTP headers.
     pub headers: Vec<(&'static str, String)>,

@@ -25,16 +25,16 @@ pub enum Step {
 /// A queue of messages that are sent in order.
 #[derive(Debug)]
 pub struct Outbox<M> {
-    /// The index of the first event log record whose messages were not all sent yet.
+    /// The index of the first event log record that still has unsent messages.
     done: u64,
     /// The index of the first event log record that was not read yet.
     read: u64,
-    /// The unsent messages. Each comes with the index of the event log record from which to
-    /// continue after the message was accepted.
+    /// The unsent messages, each paired with the event log index to resume from once it is
+    /// accepted.
     queue: VecDeque<(M, u64)>,
     failures: u32,
-    /// The start and the end of the current backoff. If the clock is before the start, it was set
-    /// back, and the backoff is ignored.
+    /// The start and end time of the current backoff. The backoff is ignored if the clock is set
+    /// back to before the start.
     pause: (Time, Time),
     backoff: Backoff,
 }
@@ -70,8 +70,8 @@ impl<M> Outbox<M> {
         first.saturating_sub(self.read)
     }
 
-    /// Returns how many event log records before `first` were deleted before they were read. If
-    /// there are any and no message is queued, continues with the record `first`.
+    /// Returns the number of unread records that were deleted, given that the event log now starts
+    /// at `first`. If no message is queued, also moves the read position past them.
     pub fn skip_to(&mut self, first: u64) -> u64 {
         let lost = self.count_lost(first);
         if lost > 0 && self.queue.is_empty() {
@@ -80,8 +80,8 @@ impl<M> Outbox<M> {
         lost
     }
 
-    /// Adds the messages for the event log records before `read`. Each comes with the index of the
-    /// record from which to continue after the message was accepted.
+    /// Queues the messages for the records up to the index `read` (exclusive). Each message is
+    /// paired with the index to resume from once it is accepted.
     pub fn fill(&mut self, read: u64, messages: impl IntoIterator<Item = (M, u64)>) {
         self.queue.extend(messages);
         self.read = read;
@@ -117,7 +117,7 @@ impl<M> Outbox<M> {
         self.pause = (now, now.plus_millis(wait.max(least_ms)));
     }
 
-    /// Returns the index of the event log record from which a new leader has to continue.
+    /// Returns the event log index from which a new leader must resume the delivery.
     pub fn done(&self) -> u64 {
         self.done
     }

@@ -4,15 +4,15 @@
 use serde::{Deserialize, Serialize};
 use tenon_engine::Time;
 
-/// The maximum number of broken pipelines that are stored for a chat. If there are more, the chat
-/// does not learn when the oldest ones work again.
+/// The maximum number of broken pipelines tracked for each chat. Beyond this limit, the oldest are
+/// forgotten and their recovery is not announced.
 const MAX_BROKEN_PIPELINES: usize = 1000;
 
 /// Whether a sink accepts messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Health {
-    /// The sink has accepted the last message, or there was none yet.
+    /// The sink accepted the last message, or no message has been sent yet.
     #[default]
     Working,
     /// The sink did not accept the last message.
@@ -22,7 +22,7 @@ pub enum Health {
         /// The reason for the last failure.
         why: String,
     },
-    /// The sink has ended the delivery, with the status code 410.
+    /// The sink has asked to stop receiving messages by responding with HTTP 410.
     Off {
         /// The time when the sink ended the delivery.
         since: Time,
@@ -60,8 +60,8 @@ fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-/// The progress of the delivery to a sink, and the version of the sink's configuration for which it
-/// applies.
+/// A sink's delivery progress, tagged with the version of the sink configuration that it belongs
+/// to.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SinkState {
@@ -72,12 +72,12 @@ pub struct SinkState {
 }
 
 impl Progress {
-    /// Creates the progress for a sink that gets all event log records from the index `next`.
+    /// Creates the initial progress for a sink whose delivery starts at the event log index `next`.
     pub fn from(next: u64) -> Progress {
         Progress { next, ..Progress::default() }
     }
 
-    /// Stores that a pipeline is broken or works again.
+    /// Records a pipeline as broken or fixed.
     pub(crate) fn set_broken(&mut self, pipeline: String, is_broken: bool) {
         self.broken.retain(|known| *known != pipeline);
         if is_broken {

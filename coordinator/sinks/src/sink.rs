@@ -61,8 +61,9 @@ impl Format {
     }
 }
 
-/// The configuration of a sink, which is an external server that receives events. Contains secrets:
-/// even the URL of a chat is secret, because everyone who knows it can send messages there.
+/// The configuration of a sink, an external server that receives events.
+///
+/// Contains secrets. Even a chat's URL is secret, because anyone who knows it can post to the chat.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Sink {
@@ -86,9 +87,9 @@ pub struct Sink {
     pub kinds: Vec<Kind>,
     /// The namespaces whose events are sent. Empty for all.
     pub namespaces: Vec<String>,
-    /// The labels that a run must have so that its events are sent.
+    /// The labels that a run must have for its events to be sent.
     pub labels: BTreeMap<String, String>,
-    /// The outcomes of runs and tasks to send. Empty for all events.
+    /// Restricts the events to runs and tasks with these outcomes. If empty, all events are sent.
     pub outcomes: Vec<Status>,
 }
 

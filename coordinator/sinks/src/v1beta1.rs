@@ -2,7 +2,8 @@
 
 use serde_json::{Map, Value};
 
-/// Converts a PipelineRun or TaskRun from `tekton.dev/v1`. Does not change other objects.
+/// Converts a PipelineRun or TaskRun from `tekton.dev/v1` to `v1beta1`. Other objects are left
+/// unchanged.
 pub fn convert(object: &mut Value) {
     if object["apiVersion"] != "tekton.dev/v1" {
         return;

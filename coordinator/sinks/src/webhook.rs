@@ -5,11 +5,12 @@ use tenon_engine::{Event, Time};
 
 use crate::message::Message;
 
-/// The size in bytes at which a batch of events is complete. Its last event may exceed this size.
+/// The size in bytes at which a batch of events is closed. The last event added may push the batch
+/// over this size.
 const MAX_BATCH_BYTES: usize = 256 << 10;
 
-/// Returns messages with at most `largest` events each. Each message comes with the index of the
-/// event log record that follows it, and with the number of its events.
+/// Groups events into messages of at most `largest` events. Each message is returned with the index
+/// of the next event log record and with its event count.
 pub fn create_messages(
     uid: &str,
     events: &[(u64, Event)],

@@ -13,14 +13,14 @@ const MAX_READS: usize = 20_000;
 /// A read of sensitive data, identified by the user, the kind of data, and the object.
 type SensitiveRead = (String, &'static str, String);
 
-/// The reads of sensitive data that were logged recently, with the time of each log entry. With
-/// this data, the audit log omits repeated reads.
+/// The recently logged reads of sensitive data, with the time each was logged. Used to keep
+/// repeated reads out of the audit log.
 #[derive(Clone, Debug, Default)]
 pub struct RecordedReads(Arc<Mutex<HashMap<SensitiveRead, Instant>>>);
 
 impl RecordedReads {
-    /// Returns whether a read of sensitive data must be logged, because it was not logged within
-    /// the last hour. If so, remembers it as logged.
+    /// Returns true if this read of sensitive data has not been logged within the last hour. In
+    /// that case, it is also marked as logged.
     pub fn is_due(&self, who: &str, what: &'static str, about: &str) -> bool {
         let now = Instant::now();
         let mut reads = self.0.lock().unwrap_or_else(PoisonError::into_inner);

@@ -30,8 +30,8 @@ impl Handle {
     }
 }
 
-/// Returns the agents with a connection to the cluster. On the leader, these are the agents with a
-/// session. Other nodes return the agents that are up according to the replicated state.
+/// Returns the agents that are connected to the cluster. The leader uses its live sessions. Other
+/// nodes use the agent status in the replicated state.
 pub(super) fn connected_agents(coordinator: &Coordinator) -> Vec<Agent> {
     if !coordinator.is_leading() {
         return list_agents(coordinator, AgentRecord::is_up);
@@ -49,8 +49,7 @@ pub(super) fn connected_agents(coordinator: &Coordinator) -> Vec<Agent> {
     known.collect()
 }
 
-/// Explains why tasks are waiting: if the agent of a task is not ready, adds the reason to the
-/// explanation of the task.
+/// Extends the explanation of each task whose agent is not ready with the reason why.
 pub(super) fn explain_agents(
     explanation: &mut Explanation,
     agents: &BTreeMap<String, AgentRecord>,

@@ -28,19 +28,18 @@ const MAX_CACHED_PARTS: usize = 4;
 const MAX_DELETED_PARTS: u64 = 1000;
 /// The approximate number of bytes that are read from the event log at a time.
 const READ_BYTES: usize = 1 << 20;
-/// The timeout for storing in the cluster which parts of the event log are in the archive, in
-/// milliseconds.
+/// The timeout, in milliseconds, for recording the archive's progress in the replicated state.
 const CHANGE_TIMEOUT_MS: i64 = 10_000;
 
-/// A part of the event log that was read from the archive and is cached, or `None` while it is
-/// being fetched.
+/// A cache slot for an archived part of the event log. It holds `None` while the part is being
+/// fetched.
 type CachedPart = Arc<Mutex<Option<Arc<ArchivePart>>>>;
 
-/// The object store of the archive, with a cache of the parts that were read last.
+/// The object store that holds the archived event log, with a cache of recently read parts.
 pub(super) struct EventArchive {
     objects: ObjectStore,
     parts: Mutex<VecDeque<(String, CachedPart)>>,
-    /// Whether the warning that the archive is not available was already logged.
+    /// True if the "archive unavailable" warning has already been logged.
     is_unavailable: AtomicBool,
 }
 
@@ -58,8 +57,8 @@ impl EventArchive {
         })
     }
 
-    /// Stores a part of the event log in the archive, and reads it again to verify it, because the
-    /// nodes then delete their own copies.
+    /// Uploads a part of the event log to the archive and verifies it by reading it back.
+    /// Verification matters because the nodes then delete their local copies.
     fn store(&self, name: &str, part: &Bytes) -> Result<()> {
         let back =
             self.objects.put_file(name, part.clone()).and_then(|()| self.objects.get_file(name));
@@ -165,9 +164,9 @@ impl Handle {
         }
     }
 
-    /// Returns the index up to which this node can delete records from its disk. The latest `bytes`
-    /// of the event log remain. All deleted records are in the archive, and are not needed for a
-    /// restart.
+    /// Returns the index up to which this node can delete event log records from its disk. Only
+    /// archived records that a restart does not need qualify. The newest `bytes` bytes of the log
+    /// are always kept.
     pub(super) async fn find_deletable_records(
         &self,
         member: &Arc<MemberNode>,

@@ -12,8 +12,8 @@ use super::{Handle, transport};
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Handle {
-    /// Requests entries of the audit log from all other coordinators. Returns the response or the
-    /// error of each one with its name, at the latest when the deadline has passed.
+    /// Queries the audit logs of all other coordinators. Returns each coordinator's name with its
+    /// response or error, no later than the deadline.
     pub async fn query_other_audit_logs(
         &self,
         request: AuditRequest,

@@ -55,7 +55,7 @@ impl Handle {
     }
 }
 
-/// Returns a backup of the state that this node has applied, as a stream.
+/// Streams a backup of this node's applied state.
 async fn stream(handle: &Handle) -> tenon_member::fault::Result<ResultStream<Bytes>> {
     let member = handle.member().ok_or_else(stopping_error)?;
     let copying = member.copying.clone().read_owned().await;
@@ -202,9 +202,10 @@ pub fn restore(backup: &mut dyn Read, dir: &Path, name: &str, url: &str) -> Resu
     Ok(RestoredBackup { cluster, url })
 }
 
-/// Creates a new cluster from the data directory of a single member whose cluster is lost. The new
-/// cluster contains everything in the member's log, whether or not it was committed. Returns the ID
-/// of the new cluster.
+/// Recovers a lost cluster by creating a new one from the data directory of a surviving member.
+/// Returns the ID of the new cluster.
+///
+/// All entries in the member's log are kept, even uncommitted ones.
 pub fn recover(dir: &Path) -> Result<String> {
     let disk = disk::real();
     let Some(identity) = Identity::read(&*disk, dir)? else {
@@ -227,7 +228,7 @@ pub fn recover(dir: &Path) -> Result<String> {
     Ok(cluster)
 }
 
-/// Changes the state to that of a new cluster with a single member, which gets a new Raft ID.
+/// Converts the replicated state into a new single-member cluster. The member gets a new Raft ID.
 fn create_single_member(replica: &mut Replica, cluster: &str, member: Member) -> Result<Identity> {
     let node = replica.meta().next_node;
     replica.found_anew(cluster, node, member.clone(), single_member_configuration(node))?;

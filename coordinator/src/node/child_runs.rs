@@ -24,11 +24,11 @@ use crate::blocking;
 
 /// The timeout for finding or cancelling a run that a task has started.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// The text that replaces the hash of the request in the idempotency key of each run that a task
-/// starts. It must not change, because a key cannot be used for a different request.
+/// The constant that is used instead of a request hash in the idempotency keys of runs started by
+/// tasks. It must never change, because a key cannot be reused with a different request.
 const IDEMPOTENCY_REQUEST: &str = "started by a task";
 
-/// Starts runs for the tasks of other runs, and returns the status of these runs.
+/// Starts child runs on behalf of tasks, and reports their status.
 struct NodeRuns(Handle);
 
 #[expect(clippy::needless_pass_by_value, reason = "map_err passes the error by value")]
@@ -37,8 +37,8 @@ fn to_trouble(fault: Fault) -> Trouble {
 }
 
 impl Handle {
-    /// Executes Tenon's built-in custom tasks whenever this node is the leader. For their HTTP
-    /// requests, they can only access the given hosts.
+    /// Runs Tenon's built-in custom tasks whenever this node is the leader. Their HTTP requests are
+    /// restricted to `hosts`.
     pub fn run_builtin_tasks(&self, hosts: AllowedHosts) {
         let (link, end) = ExecutorLink::pair();
         self.executor(link);

@@ -10,8 +10,8 @@ use super::Handle;
 use super::membership::stopping_error;
 
 impl Handle {
-    /// Returns the claims that are kept after the end of a run, sorted by namespace and name.
-    /// Blocks the thread briefly.
+    /// Returns the persistent workspace volumes (claims) that outlive a run, sorted by namespace
+    /// and name. Blocks the thread briefly.
     pub fn claims(&self) -> Result<Vec<Claim>> {
         self.require_member()?;
         let all = |it: &Coordinator| {

@@ -30,7 +30,7 @@ pub enum ClusterChange {
     Remove {
         /// ID, name or URL of the coordinator to remove.
         member: String,
-        /// Remove the coordinator even if too few of the others respond to form a majority.
+        /// Remove the coordinator even if the remaining reachable members would not form a quorum.
         force: bool,
     },
     /// Transfer the leadership to another coordinator.

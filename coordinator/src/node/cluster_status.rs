@@ -14,7 +14,7 @@ use super::Handle;
 use super::agents::connected_agents;
 use crate::api_types;
 
-/// The maximum number of Raft log entries that a follower may still lack to count as ready.
+/// The maximum number of Raft log entries that a follower may lag behind and still count as ready.
 const MAX_READY_LAG: u64 = 1000;
 /// The timeout for reading the list of agents for the cluster status.
 const AGENTS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -108,7 +108,7 @@ impl Handle {
         Readiness::Ready
     }
 
-    /// Returns the current values of the metrics that can rise and fall. Does not block the thread.
+    /// Returns the current values of the gauge metrics. Does not block the thread.
     pub fn gauges(&self) -> Gauges {
         let Some(member) = self.member() else { return Gauges::default() };
         let (raft, state) = (member.standing.raft(), member.standing.state());

@@ -21,8 +21,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval between checks of the other members' clocks and supported commands.
 const MEMBER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Regularly requests the time of the other members, until the node stops. If this node is the
-/// leader, also checks whether all members support the latest reports of agents.
+/// Polls the clocks of the other members until the node stops. On the leader, also checks whether
+/// all members support the newest kinds of agent reports.
 pub(super) async fn watch_members(node: Weak<Shared>) {
     let mut clocks = PeerClocks::default();
     while let Some(shared) = node.upgrade() {
@@ -43,9 +43,10 @@ pub(super) async fn watch_members(node: Weak<Shared>) {
 }
 
 impl Handle {
-    /// Returns an error if a member does not support commands of this generation. Members that do
-    /// not respond are ignored: if such a member comes back with an older release, it stops with an
-    /// error message until it is upgraded.
+    /// Fails if any member does not support this version (generation) of the command set.
+    ///
+    /// Unreachable members are ignored. If one returns with an older release, it exits with an
+    /// error until it is upgraded.
     pub(super) async fn check_generation(
         &self,
         member: &MemberNode,
@@ -82,8 +83,8 @@ impl Handle {
 }
 
 impl MemberNode {
-    /// Returns whether the member `other` supports commands of this generation, according to its
-    /// last response.
+    /// Returns whether the member `other` supports this version (generation) of the command set,
+    /// according to its last response.
     fn supports(&self, other: u64, generation: u32) -> bool {
         let known = self.generations.lock().unwrap_or_else(PoisonError::into_inner);
         known.get(&other).copied().unwrap_or(0) >= generation

@@ -17,24 +17,25 @@ use super::{NodeOptions, Shared};
 
 /// The disk space that a node keeps free by default, in bytes.
 pub const DEFAULT_RESERVE: u64 = 1_000_000_000;
-/// On a small disk, the space that is kept free is the size of the disk divided by this number.
+/// On a small disk, the space kept free is `disk size / RESERVE_PART_OF_DISK`.
 const RESERVE_PART_OF_DISK: u64 = 10;
-/// The size of the preallocated file is the space that is kept free, divided by this number.
+/// The divisor that gives the size of the preallocated reserve file from the amount of disk space
+/// kept free.
 const PREALLOCATED_PART: u64 = 4;
 /// The maximum size of the preallocated file in bytes.
 const MAX_PREALLOCATED_BYTES: u64 = 100_000_000;
-/// The minimum and maximum space in bytes that is made available to start the node on a full disk.
+/// The bounds, in bytes, on the reserved space that is released so that the node can start on a
+/// full disk.
 const START_BYTES: std::ops::RangeInclusive<u64> = 1 << 20..=4 << 20;
-/// The space for one start of the node on a full disk is the size of the preallocated file divided
-/// by this number.
+/// The divisor that gives the share of the reserve file released for each start on a full disk.
 const START_PART_OF_RESERVE: u64 = 8;
-/// On a small disk, the maximum size of a log file is the size of the disk divided by this number.
-/// With smaller files, space can be freed earlier, because only complete files can be deleted.
+/// On a small disk, each log file is limited to `disk size / LOG_FILE_PART_OF_DISK`. Only whole
+/// files can be deleted, so smaller files free up space sooner.
 const LOG_FILE_PART_OF_DISK: u64 = 64;
-/// The smallest value that is used as the maximum size of a log file on a small disk, in bytes.
+/// The lower bound, in bytes, for the log file size limit on a small disk.
 const MIN_LOG_FILE_BYTES: u64 = 256 << 10;
 
-/// The interval at which the free space is measured while there is much of it.
+/// The interval between disk space measurements while space is plentiful.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval at which the free space is measured while the disk may soon be full.
 const FREQUENT_MEASURE_INTERVAL: Duration = Duration::from_millis(50);
@@ -65,8 +66,8 @@ impl DataDisk {
         Ok(DataDisk { least_free: kept - reserve.size(), reserve, total })
     }
 
-    /// Returns the file system of the data directory. If the disk is full, writes to it use the
-    /// reserved disk space.
+    /// Returns the file system of the data directory. Its writes fall back on the reserved space
+    /// when the disk is full.
     pub fn mount(&self) -> Arc<dyn Disk> {
         self.reserve.mount()
     }
@@ -102,8 +103,7 @@ impl DataDisk {
         })
     }
 
-    /// Reserves disk space again after it was used, if there is enough free space. Blocks the
-    /// thread.
+    /// Replenishes the disk reserve if enough space is free. Blocks the thread.
     pub fn refill(&self, figures: &DiskFigures) {
         let spare = figures.free.saturating_sub(self.least_free);
         if figures.reserve_left < figures.reserve && spare > 0 {
@@ -114,10 +114,9 @@ impl DataDisk {
 }
 
 /// Returns whether a disk has too little free space for new runs. `missing` is the number of bytes
-/// that the reserve still needs.
+/// needed to refill the reserve.
 ///
-/// After the disk was full, new runs need a quarter more free space than before. Otherwise, the
-/// result could change all the time.
+/// Once the disk is nearly full, the threshold rises by 25% to keep the result from flapping.
 fn is_nearly_full(free: u64, least_free: u64, missing: u64, was_nearly_full: bool) -> bool {
     let enough = if was_nearly_full { least_free + least_free / 4 } else { least_free };
     free < enough + missing

@@ -10,7 +10,7 @@ use tenon_member::replica::RunRecord;
 use super::Handle;
 
 impl Handle {
-    /// Returns the submission of a run, its Secrets, and the run's record in the index.
+    /// Returns a run's submitted documents, its Secrets and its index record.
     pub(super) fn submission(&self, run: RunId) -> Result<(Submission, RunMaterials, RunRecord)> {
         let member = self.require_member()?;
         let record = member.index.get(run)?.ok_or_else(|| Fault::no_such_run(run))?;

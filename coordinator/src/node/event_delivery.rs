@@ -24,27 +24,27 @@ use super::{Handle, MemberNode};
 const BATCH_BYTES: usize = 256 << 10;
 /// The maximum interval between checks whether this node is still the leader.
 pub(super) const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The minimum interval between updates of the position that the cluster stores for a backend.
+/// The minimum interval between saves of an export backend's event log position.
 const SAVE_INTERVAL: Duration = Duration::from_secs(5);
-/// The timeout for storing the position of a backend, in milliseconds. If this fails, a later
-/// update stores the latest position.
+/// The timeout, in milliseconds, for saving an export backend's event log position. After a
+/// failure, the next save catches up.
 const SAVE_TIMEOUT_MS: i64 = 5_000;
 
-/// The delays before spans or log lines are sent to an OpenTelemetry backend again.
+/// The backoff for retrying the export of spans or log lines to an OpenTelemetry backend.
 pub(super) const EXPORT_BACKOFF: Backoff = Backoff::from_millis(1_000, 30_000);
 
 /// An external receiver of the events in the event log, such as a tracing backend or a sink.
 pub(super) trait EventReceiver: Send {
-    /// Returns what to do next, or `None` if the receiver has ended the delivery. `visible` is the
-    /// index of the last record in the event log.
+    /// Returns the next action, or `None` if the receiver wants no more events. `visible` is the
+    /// index of the last event log record.
     fn step(&mut self, visible: u64) -> Option<Step>;
 
     /// Skips records that were deleted from the event log before they were read. `first` is the
     /// index of the first remaining record.
     fn skip_deleted_records(&mut self, first: u64);
 
-    /// Adds records from the event log to the messages for the receiver. `next` is the index after
-    /// the last of them.
+    /// Queues event log records for delivery to the receiver. `next` is the index that follows the
+    /// last of these records.
     fn add_records(
         &mut self,
         records: Vec<(u64, Arc<[u8]>)>,
@@ -57,18 +57,20 @@ pub(super) trait EventReceiver: Send {
     /// Sends the next message, and processes the response.
     fn send(&mut self) -> impl Future<Output = ()> + Send;
 
-    /// Stores the receiver's position in the cluster, unless this was done recently.
+    /// Saves the receiver's event log position in the replicated state, unless it was saved
+    /// recently.
     fn save_position(&mut self) -> impl Future<Output = ()> + Send;
 }
 
-/// The position in the event log that the cluster stores for a backend.
+/// The event log position up to which an export backend has been served, as saved in the replicated
+/// state.
 pub(super) struct StoredPosition {
     saved: u64,
     at: Instant,
 }
 
 impl StoredPosition {
-    /// Creates the value for a position that the cluster has already stored.
+    /// Creates a tracker whose last saved position is `saved`.
     pub fn new(saved: u64) -> StoredPosition {
         StoredPosition { saved, at: Instant::now() }
     }
@@ -92,9 +94,10 @@ impl StoredPosition {
 }
 
 impl Handle {
-    /// Sends events to a backend whenever this node is the leader, until the node stops. `saved`
-    /// reads the backend's stored position, and `begin` creates the receiver for a position. A new
-    /// backend does not get events from before its first start.
+    /// Exports events to a backend whenever this node is the leader, until the node stops.
+    ///
+    /// `saved` reads the backend's saved position, and `begin` creates a receiver that starts at a
+    /// given position. A newly configured backend receives no past events.
     pub(super) async fn send_to_backend<L: EventReceiver>(
         &self,
         saved: fn(&Meta) -> u64,

@@ -54,9 +54,10 @@ impl EventSource {
         reader.first_index()
     }
 
-    /// Reads records that are still in memory, beginning with the index `from`. Returns about
-    /// `max_bytes`, but at least one record if there is one. Returns `None` if the records must be
-    /// read from the disk with [`EventSource::read`].
+    /// Reads records from the in-memory cache, starting at the index `from`. Returns about
+    /// `max_bytes` of data, and at least one record if any exists.
+    ///
+    /// Returns `None` on a cache miss. Use [`EventSource::read`] in that case.
     pub fn read_memory(&self, from: u64, max_bytes: usize) -> Option<Vec<(u64, Arc<[u8]>)>> {
         let Log::Stored { reader, .. } = &self.0 else { return Some(Vec::new()) };
         reader.read_tail(from, reader.visible(), max_bytes)
@@ -69,30 +70,29 @@ impl EventSource {
         Ok(reader.read(from, max_bytes)?)
     }
 
-    /// Returns the index of the record at which a client must start to read all events after `seq`.
-    /// The client may also get a few earlier events. Blocks the thread.
+    /// Returns the record index from which to read all events after the sequence number `seq`.
+    /// Reading from there may also yield a few earlier events. Blocks the thread.
     pub fn after(&self, seq: u64) -> Result<u64> {
         let Log::Stored { reader, .. } = &self.0 else { return Ok(1) };
         Ok(reader.after(seq)?)
     }
 
-    /// Returns the index ranges of the records that contain the events of a run, beginning with the
-    /// record `from`. The ranges are in ascending order and include both ends. They can also
-    /// contain records of other runs. Blocks the thread.
+    /// Returns the ranges of records that contain a run's events, starting at the index `from`. The
+    /// ranges are inclusive and sorted, and may also contain records of other runs. Blocks the
+    /// thread.
     pub fn ranges_of(&self, run: RunId, from: u64) -> Result<Vec<(u64, u64)>> {
         let Log::Stored { index, .. } = &self.0 else { return Ok(Vec::new()) };
         Ok(inclusive(index.events(run, from)?))
     }
 
-    /// Returns the index ranges of the records that contain the events of a run, like
-    /// [`EventSource::ranges_of`], but without the output of its steps. Blocks the thread.
+    /// Like [`EventSource::ranges_of`], but leaves out step output. Blocks the thread.
     pub fn milestones_of(&self, run: RunId, from: u64) -> Result<Vec<(u64, u64)>> {
         let Log::Stored { index, .. } = &self.0 else { return Ok(Vec::new()) };
         Ok(inclusive(index.milestones(run, from)?))
     }
 }
 
-/// Converts ranges that exclude their end to ranges that include it.
+/// Converts half-open ranges to inclusive ranges.
 fn inclusive(ranges: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
     ranges.into_iter().map(|(first, end)| (first, end - 1)).collect()
 }

@@ -44,8 +44,8 @@ impl Handle {
         })
     }
 
-    /// Connects an executor in this process, which executes custom tasks whenever this node is the
-    /// leader. The connection ends when the node stops or the other end of the link is closed.
+    /// Attaches an in-process executor that runs custom tasks whenever this node is the leader. It
+    /// is detached when the node stops or the other end of `link` is closed.
     pub fn executor(&self, link: ExecutorLink) {
         let handle = self.clone();
         self.shared.runtime.spawn(async move { handle.serve_executor(link).await });

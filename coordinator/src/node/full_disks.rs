@@ -28,10 +28,10 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const FREQUENT_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// The interval between attempts to free space.
 const FREE_SPACE_INTERVAL: Duration = Duration::from_secs(3);
-/// The minimum interval between repeated reports about this node's disk, and between attempts to
-/// transfer the leadership.
+/// The minimum interval for resending this node's disk report, and for retrying a leadership
+/// transfer.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
-/// The time after which a voter that does not respond no longer counts as a node with free space.
+/// How long a voter can be unresponsive before it is no longer counted as having free disk space.
 const VOTER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for storing a report about a disk, in milliseconds.
 const REPORT_TIMEOUT_MS: i64 = 2_000;
@@ -122,7 +122,7 @@ impl Handle {
         Ok(())
     }
 
-    /// Tells all members whether this node's disk is nearly full. Repeats a report that was lost.
+    /// Tells all members whether this node's disk is nearly full. A lost report is resent.
     async fn report_disk(&self, member: &MemberNode, figures: &DiskFigures, watch: &mut DiskWatch) {
         if watch.reported.is_some_and(|last| last.elapsed() < REPEAT_INTERVAL) {
             return;

@@ -30,7 +30,7 @@ impl Handle {
         &self.shared.metrics
     }
 
-    /// Returns the node's membership. `None` if it belongs to no cluster.
+    /// Returns the node's state as a cluster member, or `None` if it has not joined a cluster.
     pub fn member(&self) -> Option<Arc<MemberNode>> {
         self.shared.member()
     }
@@ -46,14 +46,14 @@ impl Handle {
         self.member().map(|member| self.shared.header(&member.identity, to))
     }
 
-    /// Returns the fingerprint of the secrets key. Nodes compare their keys with it. Empty if there
-    /// is no key.
+    /// Returns the fingerprint of the key that encrypts secrets, or an empty string if there is no
+    /// key. Nodes use it to check that they share the same key.
     pub fn key_fingerprint(&self) -> String {
         self.shared.fingerprint()
     }
 
-    /// Sends a request to the node's apply thread, and returns the response. Fails if there is none
-    /// until `deadline`.
+    /// Sends a request to the node's apply thread and returns the response. Fails if no response
+    /// arrives by `deadline`.
     pub async fn request(&self, request: Request, deadline: Time) -> RequestResult {
         let Some(member) = self.member() else { return Err(RequestError::NoQuorum) };
         if member.standing.is_removed() {
@@ -96,7 +96,7 @@ impl Handle {
         seen.await.ok()
     }
 
-    /// Like [`Handle::query`], for threads that may block.
+    /// The blocking version of [`Handle::query`].
     pub fn query_blocking<T: Send + 'static>(
         &self,
         look: impl FnOnce(&Coordinator) -> T + Send + 'static,
@@ -162,8 +162,8 @@ impl Handle {
         }
     }
 
-    /// Transfers the leadership to another node if this node is the leader, so that stopping this
-    /// node causes no election. Returns after at most three seconds.
+    /// Hands over leadership, if this node holds it, so that stopping the node does not trigger an
+    /// election. Returns within three seconds.
     pub async fn leave(&self) {
         let Some(member) = self.member() else { return };
         let began = std::time::Instant::now();
@@ -216,8 +216,8 @@ impl Handle {
         url.trim_end_matches('/').to_owned()
     }
 
-    /// Returns whether somebody has configured the URL that [`Handle::public_url`] returns.
-    /// Otherwise, the URL is derived from the address of this coordinator.
+    /// Returns true if [`Handle::public_url`] was configured explicitly, rather than derived from
+    /// this coordinator's address.
     pub fn has_public_url(&self) -> bool {
         self.options().public_url.is_some()
     }

@@ -23,8 +23,8 @@ pub struct Identity {
     pub name: String,
     /// Whether the node is the first member of the cluster, and creates its initial state.
     pub first: bool,
-    /// The members that the node knew when it joined the cluster. It uses their URLs until it has
-    /// the state of the cluster.
+    /// The cluster's members at the time this node joined. The node uses their URLs until it has
+    /// received the replicated state.
     pub peers: BTreeMap<u64, Member>,
 }
 
@@ -40,7 +40,7 @@ impl Identity {
         identity.map(Some).map_err(|error| Error::Record(format!("{}: {error}", path.display())))
     }
 
-    /// Stores the identity in a data directory. After this, it survives a crash.
+    /// Durably writes the identity to a data directory.
     pub fn write(&self, disk: &dyn Disk, dir: &Path) -> Result<()> {
         disk.create_dir_all(dir).map_err(Error::io("create", dir))?;
         let path = dir.join(IDENTITY_FILE);

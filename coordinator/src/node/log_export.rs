@@ -22,7 +22,7 @@ struct LogBackend<'a> {
     exporter: &'a LineExporter,
     /// The events with step output that still have to be sent, in their stored format.
     outbox: Outbox<Vec<StoredEvent>>,
-    /// The progress of sending the next message, which can consist of several requests.
+    /// How much of the current message has been sent. One message can take several requests.
     sent: ExportProgress,
     /// Whether the backend rejected the last log lines. A warning is only logged for the first of
     /// several consecutive rejections.

@@ -11,8 +11,8 @@ use tenon_member::{Error, Result};
 use super::identity::Identity;
 use super::log_options;
 
-/// Applies all entries of the Raft log that are not in the state yet, whether or not they were
-/// committed. Then deletes the log.
+/// Applies all remaining Raft log entries to the state, including uncommitted ones, and then
+/// deletes the log.
 pub(super) fn apply_complete_log(
     disk: &Arc<dyn Disk>,
     log_dir: &Path,

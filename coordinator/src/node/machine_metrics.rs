@@ -50,7 +50,7 @@ impl Handle {
         }
     }
 
-    /// Returns the number of complete parts of the event log that are missing in the archive. 0 if
+    /// Returns the number of completed event log parts that are waiting to be archived, or 0 if
     /// this node is not the leader.
     async fn archive_backlog(&self) -> u64 {
         let leads = self.member().is_some_and(|it| it.standing.raft().role == Role::Leader);
@@ -65,9 +65,8 @@ impl Handle {
         backlog.await.unwrap_or_default()
     }
 
-    /// Returns the time of the last backup that any node has created, in seconds since 1970.
-    /// Returns 0 if there is none. If this node created the latest backup, its time is stored for
-    /// the other nodes.
+    /// Returns the time of the cluster's latest backup in seconds since 1970, or 0 if there is
+    /// none. If this node made that backup, also shares the time with the other nodes.
     async fn last_backup(&self) -> Result<u64> {
         if self.member().is_none() {
             return Ok(0);
@@ -84,8 +83,8 @@ impl Handle {
         Ok(own.max(known))
     }
 
-    /// Exports all metrics regularly, until the node stops. If the backend does not respond, the
-    /// values of this interval are lost, but counters continue.
+    /// Exports all metrics periodically until the node stops. If an export fails, that data point
+    /// is lost, but the counters keep accumulating.
     pub async fn export_metrics(self, exporter: MetricsExporter) {
         let mut fails = false;
         loop {

@@ -34,10 +34,10 @@ use crate::blocking;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The timeout for requesting the status of another node.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
-/// The maximum number of log entries that a learner may still lack when it becomes a voter.
+/// The maximum number of log entries that a learner may lag behind when it is promoted to voter.
 const MAX_LEARNER_LAG: u64 = 256;
-/// The maximum time to wait until the Raft status shows all active members. The leader regularly
-/// resets its record of active members, and fills it again as they respond.
+/// The maximum time to wait for the Raft status to list all active members. The list is briefly
+/// incomplete after each periodic reset by the leader, until the members respond.
 const ACTIVITY_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Handle {
@@ -183,7 +183,7 @@ impl Handle {
         Ok(())
     }
 
-    /// Returns whether a different node responds at the URL of a member.
+    /// Returns whether a member's URL is now served by a different node.
     async fn is_replaced(&self, member: &MemberNode, id: u64, url: &str) -> bool {
         if let Some(own) = self.identity() {
             return transport::fetch_node_id(url, &own).await.is_ok_and(|there| there != id);
@@ -194,7 +194,7 @@ impl Handle {
         status.is_some_and(|it| it.get_ref().cluster_id != member.identity.cluster)
     }
 
-    /// Sends the identity to a new node, and adds the node as a learner.
+    /// Assigns a new node its cluster identity and adds it as a learner.
     async fn add_learner(
         &self,
         member: &MemberNode,
@@ -334,8 +334,8 @@ impl Handle {
         Err(Fault::deadline())
     }
 
-    /// Waits until `holds` returns `true` for the Raft status, but only for a short time. Returns
-    /// the latest status.
+    /// Polls the Raft status until `holds` returns `true` or a short timeout expires. Returns the
+    /// latest status.
     async fn poll_status(&self, holds: impl Fn(&Status) -> bool) -> Result<Status> {
         let until = Instant::now() + ACTIVITY_TIMEOUT;
         loop {
@@ -394,8 +394,8 @@ impl Handle {
         }
     }
 
-    /// Waits until `stands` returns `true` for the Raft status of this leader. If this takes too
-    /// long, the error message contains `what`, which describes the expected status.
+    /// Waits until the leader's Raft status satisfies the predicate `stands`. `what` describes the
+    /// expected status in the timeout error.
     async fn wait_for_status(
         &self,
         deadline: Instant,
@@ -446,8 +446,8 @@ fn address_in_use(code: &'static str, id: u64, member: &Member) -> Fault {
     ))
 }
 
-/// Returns the message for a node that other members consider a member, but that has no data of the
-/// cluster.
+/// Returns the error message for a node that is still listed as a cluster member but has lost its
+/// data.
 pub(super) fn lost_data_message(header: &Header) -> String {
     let Header { cluster_id, to, from_url, .. } = header;
     format!(

@@ -106,7 +106,7 @@ use identity::Identity;
 /// with all objects that they refer to.
 const MAX_PROPOSAL_BYTES: usize = 4 << 20;
 
-/// The number of bytes by which the file of the Raft log is extended with zeros in advance.
+/// The number of bytes that are preallocated (zero-filled) at a time in the Raft log file.
 const LOG_PREALLOCATION_BYTES: u64 = 1 << 20;
 
 /// A stream of results, which ends after the first error.
@@ -117,10 +117,10 @@ pub struct Node {
     shared: Arc<Shared>,
 }
 
-/// Access to a running node, which is the coordinator process of a cluster. Cheap to clone.
+/// A handle to a running coordinator node. Cheap to clone.
 ///
-/// Every method that can take long has a deadline, and returns by then. Without a quorum, it fails
-/// with `unavailable/no-quorum`, and for other delays with `deadline/exceeded`.
+/// Every potentially slow method returns by its deadline. It fails with `unavailable/no-quorum` if
+/// there is no quorum, and with `deadline/exceeded` for any other delay.
 #[derive(Clone)]
 pub struct Handle {
     shared: Arc<Shared>,
@@ -152,8 +152,8 @@ struct Shared {
     reference_settings: OnceLock<references::ReferenceSettings>,
     /// Whether this node exports OpenTelemetry spans when it is the leader.
     sends_spans: AtomicBool,
-    /// Ensures that the warning about lost data is logged only once. It appears if another node
-    /// considers this node a member, but this node has no data of the cluster.
+    /// Ensures that the lost-data warning is logged only once. The warning applies when peers treat
+    /// this node as a member but it has no cluster data.
     warned_of_lost_data: Once,
 }
 
@@ -181,8 +181,8 @@ pub struct MemberNode {
     pub trust: TrustView,
     /// The latest status of the node's threads, which can be read without waiting for them.
     pub standing: Arc<CoordinatorStatus>,
-    /// For each other member, the latest generation of commands that it supports, according to its
-    /// last response.
+    /// The newest command set version (generation) that each other member supports, according to
+    /// its last response.
     generations: Mutex<BTreeMap<u64, u32>>,
     /// A lock that prevents records of the event log from being deleted while a backup copies them.
     copying: Arc<tokio::sync::RwLock<()>>,
@@ -231,9 +231,10 @@ impl Node {
         Handle { shared: self.shared.clone() }
     }
 
-    /// Saves the state and stops the node. If a thread has already stopped because of an error,
-    /// returns this error. Blocks, so it must not be called from async code. Call [`Handle::leave`]
-    /// before, to avoid an election.
+    /// Saves the state and stops the node. Returns the error of any thread that has already failed.
+    ///
+    /// This blocks, so do not call it from async code. Call [`Handle::leave`] first to avoid an
+    /// election.
     pub fn stop(self) -> Result<()> {
         self.shared.stop()
     }

@@ -34,9 +34,8 @@ pub struct ObjectChange {
     pub key: ObjectKey,
     /// The new content of the object, or `None` to delete the object.
     pub content: Option<Value>,
-    /// The version ([`StoredObject::version`]) that the object must have before the change.
-    /// Otherwise, the change fails. 0 means that the object must not exist, and `None` allows any
-    /// version.
+    /// The expected current version of the object ([`StoredObject::version`]). The change fails on
+    /// a mismatch. 0 requires that the object does not exist, and `None` skips the check.
     pub expected: Option<u64>,
 }
 
@@ -74,10 +73,12 @@ impl Handle {
         Ok(record.open(key, self.options().key.as_ref())?)
     }
 
-    /// Stores, replaces or deletes an object. Returns the new object, or the deleted one, when a
-    /// majority of the coordinators has stored the change. Fails with `not-found/object`,
-    /// `too-large/object`, `conflict/object-exists` if the object must not exist, or
-    /// `conflict/object-changed` if it does not have the expected version.
+    /// Creates, replaces or deletes an object, and waits until a majority of the coordinators has
+    /// stored the change. Returns the new or the deleted object.
+    ///
+    /// Fails with `conflict/object-exists` if the object unexpectedly exists, or with
+    /// `conflict/object-changed` on a version mismatch. Can also fail with `not-found/object` or
+    /// `too-large/object`.
     pub async fn change_object(
         &self,
         ObjectChange { key, content, expected }: ObjectChange,
@@ -127,8 +128,8 @@ impl Handle {
         Ok(NewContent { value: Arc::new(content), bytes, sealed })
     }
 
-    /// Stores or deletes an object if its version is still that of `known`. Returns `None` if
-    /// someone else has changed the object.
+    /// Writes or deletes an object, provided that it is unchanged since `known` was read. Returns
+    /// `None` if it was modified concurrently.
     async fn propose_object_change(
         &self,
         key: &ObjectKey,

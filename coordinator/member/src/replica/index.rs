@@ -13,17 +13,17 @@ use super::ranges::Ranges;
 use super::record::{RunRecord, keys};
 use crate::error::{Error, Result};
 
-/// Maximum number of step output records between two other events that are read together with them.
-/// Reading a few unnecessary records is faster than reading twice.
+/// Maximum number of step output records that may separate two other events for both to be fetched
+/// in a single read. Reading a few extra records is faster than a second read.
 pub(super) const MAX_GAP_RECORDS: u64 = 16;
 
-/// A run in memory, whose current data is not in the store yet.
+/// An in-memory run whose latest changes have not been written to the store yet.
 #[derive(Clone, Debug)]
 pub(super) struct RecentRun {
     pub record: RunRecord,
     pub ranges: Ranges,
-    /// The positions in the event log of all events except step output. Nearby positions are
-    /// combined, so that there are only a few ranges.
+    /// The event log positions of the run's events, excluding step output. Nearby positions are
+    /// merged to keep the number of ranges small.
     pub milestones: Ranges,
     /// The encrypted Secrets and ConfigMaps of the run.
     pub sealed: Arc<[u8]>,
@@ -33,21 +33,21 @@ pub(super) struct RecentRun {
 }
 
 impl RecentRun {
-    /// Returns the positions of all events except step output. Returns `None` if the run has so
-    /// little output that separate positions are not worthwhile.
+    /// Returns the event log positions of the run's events, excluding step output. Returns `None`
+    /// if the run has too little output for a separate list to be worthwhile.
     pub fn milestones_apart(&self) -> Option<&Ranges> {
         let is_less = self.milestones.records() + MAX_GAP_RECORDS < self.ranges.records();
         is_less.then_some(&self.milestones)
     }
 }
 
-/// Read access to the data about all runs. Clones are cheap.
+/// A read-only index of all runs. Cheap to clone.
 #[derive(Clone)]
 pub struct RunIndex {
     store: Arc<dyn Store>,
     recent: Arc<Mutex<BTreeMap<RunId, RecentRun>>>,
-    /// Runs that were removed from the history, but not from the store yet. Readers must not see
-    /// them.
+    /// Runs that were removed from the history and are awaiting deletion from the store. They are
+    /// hidden from readers.
     forgotten: Arc<Mutex<PendingChanges<RunId, ()>>>,
 }
 
@@ -105,8 +105,7 @@ impl RunIndex {
         self.stored_ranges(run, from, &[keys::milestones(run), keys::ranges(run)])
     }
 
-    /// Returns the ranges of event log records that are stored under one of these keys. The first
-    /// key that exists counts.
+    /// Loads a run's event log ranges from the store, using the first of `keys` that exists.
     fn stored_ranges(&self, run: RunId, from: u64, keys: &[Vec<u8>]) -> Result<Vec<(u64, u64)>> {
         if self.is_forgotten(run) {
             return Ok(Vec::new());
@@ -124,8 +123,8 @@ impl RunIndex {
         Ok(ranges.from(from))
     }
 
-    /// Calls `visit` for all runs from the newest to the oldest, until `visit` returns `Break`. If
-    /// `before` is given, the iteration starts with the next older run.
+    /// Calls `visit` for each run, newest first, until it returns `Break`. If `before` is set, only
+    /// runs older than that run are visited.
     pub fn visit(
         &self,
         before: Option<RunId>,

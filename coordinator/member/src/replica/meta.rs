@@ -30,13 +30,14 @@ pub struct Configuration {
     /// Members of the Raft group that receive the log but do not vote.
     #[serde(default)]
     pub learners: Vec<u64>,
-    /// The previous voters, while a change of several members is in progress. Otherwise empty.
+    /// The voters of the old configuration during a joint consensus membership change. Empty at all
+    /// other times.
     #[serde(default)]
     pub voters_outgoing: Vec<u64>,
-    /// Previous voters that stop voting when the change in progress is complete.
+    /// Voters that will be demoted to learners when the current membership change completes.
     #[serde(default)]
     pub learners_next: Vec<u64>,
-    /// True if the change in progress completes automatically.
+    /// True if Raft leaves joint consensus automatically to complete the current membership change.
     #[serde(default)]
     pub auto_leave: bool,
 }
@@ -58,35 +59,37 @@ pub struct Meta {
     pub next_node: u64,
     /// The sequence number (`seq`) that the next event will get.
     pub next_seq: u64,
-    /// The index of the next event log record, when the state was last written to the store.
+    /// The index that the next event log record will get, as of the last write of the state to the
+    /// store.
     pub next_record: u64,
-    /// The latest time of all commands that were applied.
+    /// The latest timestamp of any applied command.
     pub last_time: Time,
-    /// The index of the first event log record that may not have been sent to the tracing backend.
-    /// 0 means that nothing was ever sent.
+    /// The event log index from which the export of traces resumes. 0 if no trace was ever
+    /// exported.
     #[serde(default)]
     pub traced: u64,
-    /// The index of the first event log record whose log lines may not have been sent to the
-    /// OpenTelemetry backend. Records can be deleted before their lines are sent.
+    /// The event log index from which the export of log lines to OpenTelemetry resumes. Records may
+    /// be deleted before their lines are exported.
     #[serde(default)]
     pub logged: u64,
-    /// The index of the first event log record that readers can see, or 0 if they can see all. Each
-    /// coordinator deletes earlier records from its disk later.
+    /// The index of the oldest event log record that is visible to readers, or 0 if all records are
+    /// visible. Each coordinator eventually deletes the older records from its disk.
     #[serde(default)]
     pub first_record: u64,
-    /// The index after the last event log record that belongs to a removed run. Records from this
-    /// index on must not be deleted.
+    /// The exclusive upper bound for deleting event log records. It is the index after the last
+    /// record of any removed run.
     #[serde(default)]
     pub forgotten_to: u64,
-    /// Runs that were removed soon after their submission, by ID. They are remembered so that a
-    /// repeated submission does not start them again.
+    /// Tombstones for runs that were removed soon after submission, keyed by run ID. They prevent a
+    /// retried submission from starting the run again.
     #[serde(default)]
     pub forgotten: BTreeMap<RunId, RemovedRun>,
-    /// Stored objects that were removed soon after their creation: their UIDs and creation times.
-    /// They are remembered so that a repeated command does not create them again.
+    /// Tombstones for objects that were removed soon after creation, as a map from UID to creation
+    /// time. They prevent a retried command from recreating the object.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub removed_objects: BTreeMap<String, Time>,
-    /// The progress of each sink in the event log, by the UID of the sink.
+    /// The delivery progress of each sink (an external receiver of events), keyed by the sink's
+    /// UID.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub sinks: BTreeMap<String, SinkState>,
     /// The retention rules, the pinned runs, and the state of the archive.
@@ -106,8 +109,8 @@ pub struct Meta {
     pub agents: BTreeMap<String, AgentRecord>,
 }
 
-/// The record of a run that was removed from the history soon after its submission. It prevents a
-/// repeated submission from starting the run again.
+/// A tombstone for a run that was removed from the history soon after submission. It prevents a
+/// retried submission from starting the run again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemovedRun {
     /// The time at which the run was submitted.

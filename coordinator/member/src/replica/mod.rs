@@ -72,52 +72,55 @@ use overlay::Overlay;
 use persist::UnfinishedPersistPoint;
 use record::keys;
 
-/// A run that has ended, so that it was removed from the engine.
+/// A finished run that has been removed from the engine.
 #[derive(Clone, Debug)]
 pub struct RetiredRun {
     /// The ID of the finished run.
     pub run: RunId,
     /// The final status of the run.
     pub outcome: RunOutcome,
-    /// The run object, followed by its TaskRuns and CustomRuns. They contain placeholders instead
-    /// of Secrets, which must be replaced with `***` before users see them ([`crate::history`]).
+    /// The run's Kubernetes objects: the run itself, then its TaskRuns and CustomRuns.
+    ///
+    /// Secret values appear as placeholders. Replace these with `***` before showing the objects to
+    /// users (see [`crate::history`]).
     pub objects: Vec<Object>,
     /// The agents that still have files or containers of the run.
     pub agents: BTreeSet<String>,
-    /// True if the agents should keep the run's storage claims, because another run may continue
-    /// with them.
+    /// True if the agents should keep the run's workspace volumes (claims) for reuse by another
+    /// run.
     pub keep_claims: bool,
 }
 
-/// The effects of applied log entries that the coordinator must still process, such as replies to
-/// clients.
+/// The side effects of applying log entries, such as replies to clients, that the coordinator has
+/// yet to carry out.
 #[derive(Debug, Default)]
 pub struct ApplyEffects {
-    /// Replies to the proposals in the log entries, including proposals of other coordinators.
+    /// The replies to the applied commands, including commands that other coordinators proposed.
     pub replies: Vec<(RequestId, Reply)>,
     /// Runs that were changed by the applied log entries.
     pub changed: BTreeSet<RunId>,
-    /// Runs whose remote references were fetched. Their Secrets and ConfigMaps may have changed.
+    /// Runs whose remote Task and Pipeline references were just resolved. Their Secrets and
+    /// ConfigMaps may have changed as a result.
     pub resolved: Vec<RunId>,
     /// Runs whose steps must be killed immediately, without a grace period.
     pub hurried: Vec<RunId>,
     /// Runs that have ended because of the applied log entries.
     pub retired: Vec<RetiredRun>,
-    /// The agents whose reports were applied, so that the reports can be acknowledged: the name of
-    /// the agent, the ID of its process, and the number of its last applied report.
+    /// The acknowledgements to send for applied agent reports, as (agent name, ID of the agent
+    /// process, number of the last applied report).
     pub reports: Vec<(String, String, u64)>,
     /// Agents that were declared lost.
     pub lost: Vec<String>,
-    /// Attempts that could not be placed on the chosen agent, because it was declared lost.
+    /// Task attempts that could not be assigned because the chosen agent had been declared lost.
     pub unplaced: Vec<AttemptId>,
-    /// Agents whose registration, capacity or availability has changed, so that the leader must
-    /// check them.
+    /// Agents that the leader must re-check because their registration, capacity or availability
+    /// changed.
     pub decided: BTreeSet<String>,
-    /// Agents whose used capacity has changed, because attempts were placed there or have ended.
+    /// Agents whose load changed because a task attempt was assigned to them or ended.
     pub moved: BTreeSet<String>,
-    /// New locations of the storage claims that several runs can use, by claim ID.
+    /// The new locations of shared workspace volumes (claims), keyed by claim ID.
     pub seats: BTreeMap<RunId, Option<ClaimLocation>>,
-    /// Outdated copies of storage claims, which agents must delete.
+    /// Stale copies of workspace volumes (claims) that agents must delete.
     pub left_behind: BTreeSet<UnusedDirectory>,
     /// The Raft ID and the term of the new leader, if the leader has changed.
     pub leader: Option<(u64, u64)>,
@@ -125,8 +128,8 @@ pub struct ApplyEffects {
     pub events: u64,
     /// Results of finished runs and tasks, which are counted in the metrics.
     pub fared: Vec<FinishedRunResult>,
-    /// Reports that were ignored because the attempt belongs to another agent. The values are the
-    /// agent that sent the report, and the attempt.
+    /// Reports that were ignored because they concern another agent's task attempt, as (sending
+    /// agent, attempt).
     pub forged: Vec<(String, AttemptId)>,
     /// True if a coordinator was added or removed, or its URL has changed.
     pub members_changed: bool,
@@ -145,30 +148,31 @@ pub struct Replica {
     names: RunNames,
     objects: Objects,
     changes: Changes,
-    /// The runs and objects that were changed by the log entry that is being applied.
+    /// The runs and objects changed by the log entry currently being applied.
     noted: Vec<ChangedSubject>,
     /// The number of runs that were removed from the history since this process started.
     removed_runs: u64,
     /// Runs that have changed since the state was last written to the store. The next write
     /// includes them.
     dirty: BTreeSet<RunId>,
-    /// The write of the state to the store that is currently in progress, if any.
+    /// The in-progress write of the state to the store, if any.
     writing: Option<UnfinishedPersistPoint>,
     unpersisted: u64,
     persisted: u64,
     /// The value of [`Meta::first_record`] when the state was last written to the store.
     needed_from: u64,
-    /// The index after the last archived event log record, when the state was last written to the
-    /// store.
+    /// The end index (exclusive) of the archived part of the event log, as of the last write of the
+    /// state to the store.
     shelved_to: u64,
     /// True until this process has applied its first log entry.
     restarted: bool,
 }
 
 impl Replica {
-    /// Loads the replicated state from the store. If the store is empty, the state of a new
-    /// coordinator is created. The function `record` creates the recorder for events from the index
-    /// of the next event log record.
+    /// Loads the replicated state from the store, or creates an initial state if the store is
+    /// empty.
+    ///
+    /// `record` creates the event recorder. It receives the index of the next event log record.
     pub fn open(
         store: Arc<dyn Store>,
         record: impl FnOnce(u64) -> Result<Recorder>,
@@ -220,8 +224,8 @@ impl Replica {
         self.persist()
     }
 
-    /// Turns the existing state into that of a new cluster with only this coordinator. This is for
-    /// a restore from a backup, or after the majority of the coordinators was lost.
+    /// Converts the existing state into a new cluster with this coordinator as its only member.
+    /// Used to restore a backup, or to recover from the loss of a majority of the coordinators.
     pub fn found_anew(
         &mut self,
         cluster: &str,
@@ -247,13 +251,14 @@ impl Replica {
         &self.engine
     }
 
-    /// Returns true if another active run uses storage claims that belong to the run `other`.
+    /// Returns true if another active run is using workspace volumes (claims) owned by the run
+    /// `other`.
     pub fn uses_claims_of(&self, other: RunId) -> bool {
         let mut runs = self.engine.runs().filter(|run| self.engine.claims_run(*run) != Some(*run));
         runs.any(|run| self.engine.claims(run).any(|(_, claim)| claim.owner == Some(other)))
     }
 
-    /// Returns read access to the data about all runs.
+    /// Returns the read-only index of all runs.
     pub fn index(&self) -> &RunIndex {
         &self.index
     }
@@ -268,7 +273,7 @@ impl Replica {
         &self.objects
     }
 
-    /// Returns the latest changes of runs and objects.
+    /// Returns the list of recent changes to runs and stored objects.
     pub fn changes(&self) -> &Changes {
         &self.changes
     }
@@ -305,8 +310,8 @@ impl Replica {
         self.persisted
     }
 
-    /// Returns the size in bytes of the log entries whose effects are not in the store yet, and are
-    /// not being written to it.
+    /// Returns the total size in bytes of the log entries whose effects are still only in memory.
+    /// Entries covered by an in-progress write are not counted.
     pub fn unpersisted(&self) -> u64 {
         self.unpersisted
     }

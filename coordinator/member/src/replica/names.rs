@@ -12,11 +12,10 @@ use super::overlay::Overlay;
 use super::{Replica, RunRecord};
 use crate::error::Result;
 
-/// Prefix of the store keys with which runs are found by name. The ID of the run is the last part
-/// of each key.
+/// The store key prefix of the index that maps names to runs. Each key ends with the run ID.
 const NAME_PREFIX: &str = "name/";
-/// Number of run names that are written to the store at once, when the index is created for
-/// existing runs.
+/// The batch size for writing run names to the store when the name index is built for existing
+/// runs.
 const NAMES_PER_BATCH: usize = 10_000;
 
 impl RunRecord {
@@ -101,8 +100,8 @@ impl RunNames {
 }
 
 impl Replica {
-    /// Creates the index for finding runs by name, if an earlier release without this index has
-    /// written the state.
+    /// Builds the index of runs by name if it is missing. State written by early releases lacks
+    /// this index.
     pub(super) fn load_names(&mut self) -> Result<()> {
         if std::mem::replace(&mut self.meta.named, true) {
             return Ok(());

@@ -31,28 +31,29 @@ impl ObjectKey {
         ObjectKey { kind, namespace, name }
     }
 
-    /// Returns true if the key contains no zero bytes, which separate its parts in the store.
+    /// Returns true if the key contains no NUL bytes. The store uses NUL as the separator between
+    /// the parts of a key.
     pub fn is_sound(&self) -> bool {
         let parts = [&self.kind, &self.namespace, &self.name];
         !self.kind.is_empty() && !self.name.is_empty() && parts.iter().all(|it| !it.contains('\0'))
     }
 
-    /// Returns the store key for this object, which starts with the prefix `first`. Store keys sort
-    /// in the same order as object keys.
+    /// Encodes this object key as a store key with the prefix `first`. The encoding preserves the
+    /// sort order.
     pub(super) fn store_key(&self, first: &str) -> Vec<u8> {
         let ObjectKey { kind, namespace, name } = self;
         format!("{first}{kind}\0{namespace}\0{name}").into_bytes()
     }
 
-    /// Parses a store key that starts with the prefix `first`. If the key has another part after
-    /// the name, returns that too.
+    /// Decodes an object key from a store key with the prefix `first`. Also returns the component
+    /// that follows the name, if any.
     pub(super) fn parse<'a>(stored: &'a [u8], first: &str) -> Option<(ObjectKey, Option<&'a str>)> {
         let mut parts = std::str::from_utf8(stored).ok()?.strip_prefix(first)?.split('\0');
         Some((ObjectKey::new(parts.next()?, parts.next()?, parts.next()?), parts.next()))
     }
 
-    /// Returns the name that is needed to decrypt the object's content. It prevents the encrypted
-    /// content of one object from being used for another.
+    /// Returns the name to which the object's ciphertext is bound. Decryption requires the same
+    /// name, so ciphertext cannot be moved from one object to another.
     fn seal_name(&self) -> String {
         format!("object/{}/{}/{}", self.kind, self.namespace, self.name)
     }
@@ -63,7 +64,7 @@ impl ObjectKey {
 pub struct StoredObject {
     /// The kind, namespace and name of the object.
     pub key: ObjectKey,
-    /// The unique ID of the object. A later object with the same name has a different one.
+    /// The unique ID of the object. An object that is recreated under the same name gets a new UID.
     pub uid: String,
     /// The time at which the object was created.
     pub created: Time,
@@ -73,32 +74,32 @@ pub struct StoredObject {
     pub content: Arc<Value>,
 }
 
-/// A stored object in its replicated form, in which the content can be encrypted.
+/// An object as it is replicated and stored. Its content may be encrypted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectRecord {
     /// The UID of the object, see [`StoredObject::uid`].
     pub uid: String,
-    /// The time of the creation, see [`StoredObject::created`].
+    /// The creation time. See [`StoredObject::created`].
     pub created: Time,
     /// The log index of the last change, see [`StoredObject::version`].
     pub version: u64,
     /// True if the object's content is encrypted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub sealed: bool,
-    /// The content of the object as JSON, which can be encrypted. In the store, it follows the
-    /// other fields as binary data.
+    /// The object's JSON content, possibly encrypted. It is stored as raw bytes after the other
+    /// fields.
     #[serde(skip)]
     pub content: Arc<[u8]>,
 }
 
-/// Encrypts the content of an object, such as a Secret, that must not be readable on a disk.
+/// Encrypts the content of an object that must not be stored in plain text, such as a Secret.
 pub fn seal_content(key: &ObjectKey, content: &[u8], seal: &SealKey) -> Result<Vec<u8>> {
     seal.seal_bytes(&key.seal_name(), content)
 }
 
 impl ObjectRecord {
-    /// Returns the object with its content in readable form. `seal` is the key for encrypted
-    /// content.
+    /// Decodes the record into an object. If the content is encrypted, it is decrypted with the key
+    /// `seal`.
     pub fn open(self, key: ObjectKey, seal: Option<&SealKey>) -> Result<StoredObject> {
         let damaged = |why: &dyn std::fmt::Display| {
             Error::Record(format!("{} {}/{}: {why}", key.kind, key.namespace, key.name))

@@ -13,8 +13,8 @@ use crate::error::Result;
 pub(super) type ChangedValues = BTreeMap<Vec<u8>, Option<Arc<[u8]>>>;
 type PendingValues = PendingChanges<Vec<u8>, Option<Arc<[u8]>>>;
 
-/// Reads values from the store, and keeps changed values in memory until they are written. This is
-/// for small values that change often. Clones are cheap.
+/// A write buffer on top of the store: changed values stay in memory until they are flushed.
+/// Intended for small values that change often. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Overlay {
     store: Arc<dyn Store>,
@@ -78,17 +78,17 @@ impl Overlay {
         self.pending_changes().insert(key, None);
     }
 
-    /// Returns the changed values that must be written to the store now.
+    /// Starts a flush and returns the changed values to write to the store.
     pub(super) fn begin_write(&self) -> Arc<ChangedValues> {
         self.pending_changes().begin_write()
     }
 
-    /// Removes the changed values from memory that are now in the store.
+    /// Completes a flush by dropping the values that were written from memory.
     pub(super) fn finish_write(&self) {
         self.pending_changes().finish_write();
     }
 
-    /// Removes all changed values from memory, because the content of the store was replaced.
+    /// Discards all buffered changes. Called after the content of the store has been replaced.
     pub(super) fn clear(&self) {
         self.pending_changes().clear();
     }
@@ -98,7 +98,7 @@ impl Overlay {
     }
 }
 
-/// Adds changed values to a batch, which writes them to the store.
+/// Adds the changed values to a write batch for the store.
 pub(super) fn add_to_batch(changes: &ChangedValues, batch: &mut Batch) {
     for (key, value) in changes {
         match value {

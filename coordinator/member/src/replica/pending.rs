@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::ops::RangeBounds;
 use std::sync::Arc;
 
-/// Changes that may not be in the store yet, by key. New changes are kept apart from those that are
-/// being written, so that adding a change never waits for the disk.
+/// A buffer of changes, by key, that may not have reached the store yet. New changes are kept
+/// separate from the changes being flushed, so an insert never waits for the disk.
 #[derive(Debug)]
 pub(super) struct PendingChanges<K, V> {
-    /// The changes that were made after the latest write to the store had started.
+    /// The changes made since the latest write to the store began.
     newer: BTreeMap<K, V>,
     /// The changes that are currently being written to the store. Empty if there is no write in
     /// progress.
@@ -28,7 +28,8 @@ impl<K: Ord + Clone, V: Clone> PendingChanges<K, V> {
         self.newer.insert(key, change);
     }
 
-    /// Returns the latest change of a key, or `None` if the store contains the current value.
+    /// Returns the latest pending change for a key, or `None` if the store is up to date for that
+    /// key.
     pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
     where
         K: Borrow<Q>,
@@ -36,8 +37,8 @@ impl<K: Ord + Clone, V: Clone> PendingChanges<K, V> {
         self.newer.get(key).or_else(|| self.being_written.get(key))
     }
 
-    /// Returns the latest change of each key in a range. Other keys have their current value in the
-    /// store.
+    /// Returns the latest pending change for each key in a range. Keys that are up to date in the
+    /// store are omitted.
     pub fn in_range(&self, range: impl RangeBounds<K> + Clone) -> BTreeMap<K, V> {
         let copy = |(key, change): (&K, &V)| (key.clone(), change.clone());
         let mut changes: BTreeMap<K, V> =
@@ -46,19 +47,19 @@ impl<K: Ord + Clone, V: Clone> PendingChanges<K, V> {
         changes
     }
 
-    /// Returns all changes that must be written to the store now. The previous write must be
+    /// Starts a flush and returns the changes to write to the store. The previous flush must have
     /// finished.
     pub fn begin_write(&mut self) -> Arc<BTreeMap<K, V>> {
         self.being_written = Arc::new(std::mem::take(&mut self.newer));
         self.being_written.clone()
     }
 
-    /// Removes the changes that are now in the store. Later changes are kept.
+    /// Completes a flush by dropping the changes that were written. Newer changes are kept.
     pub fn finish_write(&mut self) {
         self.being_written = Arc::default();
     }
 
-    /// Removes all changes, because the content of the store was replaced.
+    /// Discards all pending changes. Called after the content of the store has been replaced.
     pub fn clear(&mut self) {
         *self = PendingChanges::default();
     }

@@ -75,16 +75,18 @@ impl Replica {
         self.recorder.publish()
     }
 
-    /// Writes all changes of the state to the store, and waits for this. After a restart, only
-    /// later log entries must be applied again.
+    /// Writes all state changes to the store and blocks until the write completes. A restart then
+    /// only needs to replay later log entries.
     pub fn persist(&mut self) -> Result<()> {
         self.finish_persist()?;
         self.begin_persist();
         self.finish_persist()
     }
 
-    /// Starts writing the changed state to the store. Another thread can do the work while commands
-    /// are applied. Returns `None` if nothing has changed, or if an earlier write is not finished.
+    /// Starts a write of the changed state to the store. The write can run on another thread while
+    /// commands continue to be applied.
+    ///
+    /// Returns `None` if nothing has changed or an earlier write is still in progress.
     pub fn begin_persist(&mut self) -> Option<PersistPoint> {
         if self.writing.is_some() || self.persisted == self.meta.applied {
             return None;
@@ -123,8 +125,8 @@ impl Replica {
         Some(point)
     }
 
-    /// Waits until the state is written to the store, if a write is in progress, and then removes
-    /// the written changes from memory. After an error, this coordinator must stop.
+    /// Waits for the in-progress write of the state, if any, and then drops the written changes
+    /// from memory. If this fails, the coordinator must stop.
     pub fn finish_persist(&mut self) -> Result<()> {
         let Some(written) = self.writing.take() else { return Ok(()) };
         written.point.complete()?;
@@ -152,8 +154,7 @@ impl Replica {
     }
 }
 
-/// A write of the state to the store that is in progress, and the values that apply when it is
-/// finished.
+/// An in-progress write of the state to the store, with the bookkeeping to apply once it completes.
 pub(super) struct UnfinishedPersistPoint {
     point: PersistPoint,
     /// Runs that had already ended when the write started. They are removed from memory afterwards.

@@ -17,8 +17,8 @@ use crate::error::{Error, Result};
 use crate::event_log::EventLogSyncer;
 use crate::pack::pack;
 
-/// Changes of the replicated state that must be written to the store, so that it contains the state
-/// at a certain log index. Clones refer to the same changes.
+/// A checkpoint: the pending changes that bring the store up to a given log index. Clones share the
+/// same changes.
 #[derive(Clone)]
 pub struct PersistPoint {
     index: u64,
@@ -26,7 +26,7 @@ pub struct PersistPoint {
 }
 
 struct Progress {
-    /// The changes that must be written, or `None` if this has been done.
+    /// The changes to write, or `None` once they have been written.
     unwritten: Option<Box<StateChanges>>,
     /// Whether writing the changes was successful.
     result: Result<()>,
@@ -35,7 +35,7 @@ struct Progress {
 /// The changes of the replicated state since it was last written to the store.
 pub(super) struct StateChanges {
     pub store: Arc<dyn Store>,
-    /// Writes the event log to the disk durably. `None` in `tenon run`, which has no event log.
+    /// A handle for syncing the event log to disk. `None` in `tenon run`, which has no event log.
     pub events: Option<EventLogSyncer>,
     /// Runs that were removed from the history and must be deleted from the store.
     pub forgotten: Arc<BTreeMap<RunId, ()>>,
@@ -43,9 +43,9 @@ pub(super) struct StateChanges {
     pub values: Arc<ChangedValues>,
     /// The tokens and certificates of the cluster, if they have changed.
     pub trust: Option<Arc<Trust>>,
-    /// The storage claims that several runs can use, if they have changed.
+    /// The serialized shared workspace volumes (claims), or `None` if they are unchanged.
     pub claims: Option<Vec<u8>>,
-    /// The cached task results, if they have changed.
+    /// The serialized cache of task results, or `None` if it is unchanged.
     pub remembered: Option<Vec<u8>>,
     pub meta: Meta,
 }
@@ -67,16 +67,16 @@ impl PersistPoint {
         PersistPoint { index, progress: Arc::new(Mutex::new(progress)) }
     }
 
-    /// Returns the index of the last log entry whose effects are included.
+    /// Returns the index of the last log entry that this checkpoint covers.
     pub fn index(&self) -> u64 {
         self.index
     }
 
-    /// Writes the changes to the store, and then frees disk space that the store does not need.
-    /// This can take long, so it should not happen on the apply thread. If it fails,
-    /// [`super::Replica::finish_persist`] returns the error.
+    /// Writes the changes to the store and reclaims unused disk space. Does nothing if another
+    /// thread has already written the changes.
     ///
-    /// Does nothing if another thread has already written the changes.
+    /// This can be slow, so avoid calling it on the apply thread. Errors are reported by
+    /// [`super::Replica::finish_persist`].
     pub fn write(&self) {
         drop(self.write_then(free_unused_space));
     }
@@ -87,8 +87,8 @@ impl PersistPoint {
         std::mem::replace(&mut self.write_then(|_| ()).result, Ok(()))
     }
 
-    /// Writes the changes to the store, unless another thread has done so. Then calls `maintain`,
-    /// while no other thread can write to the store.
+    /// Writes the changes to the store, unless another thread already has. After a successful
+    /// write, calls `maintain` while still holding the write lock.
     fn write_then(&self, maintain: impl FnOnce(&dyn Store)) -> MutexGuard<'_, Progress> {
         let mut progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(changes) = progress.unwritten.take() {

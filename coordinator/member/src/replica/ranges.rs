@@ -1,7 +1,7 @@
 //! The positions of a run's records in the event log. They are stored as ranges, because many
 //! records of a run follow each other directly.
 
-/// Sorted ranges of event log indexes that do not overlap.
+/// A sorted list of non-overlapping ranges of event log indexes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ranges(Vec<(u64, u64)>);
 
@@ -14,8 +14,8 @@ impl Ranges {
         }
     }
 
-    /// Adds the index of a record like [`Ranges::push`]. If fewer than `near` records lie between
-    /// the last range and this index, the range is extended and includes them too.
+    /// Adds a record index like [`Ranges::push`], but bridges small gaps. If the gap after the last
+    /// range is shorter than `near` records, that range is extended to `index`.
     pub fn push_with_gap(&mut self, index: u64, near: u64) {
         match self.0.last_mut() {
             // All indexes are 0 in `tenon run`, which has no event log.
@@ -30,15 +30,14 @@ impl Ranges {
         self.0.iter().map(|(first, end)| end - first).sum()
     }
 
-    /// Returns the ranges as pairs of the first index and the index after the last one. Indexes
-    /// before `from` are omitted.
+    /// Returns the ranges as half-open `(start, end)` pairs, omitting indexes below `from`.
     pub fn from(&self, from: u64) -> Vec<(u64, u64)> {
         let after = self.0.partition_point(|(_, end)| *end <= from);
         self.0[after..].iter().map(|(first, end)| ((*first).max(from), *end)).collect()
     }
 
-    /// Encodes the ranges in a compact form, which is smallest if the ranges are close to each
-    /// other.
+    /// Encodes the ranges in a compact binary form. Ranges that lie close together take the least
+    /// space.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.0.len() * 3);
         let mut last = 0;

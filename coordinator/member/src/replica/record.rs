@@ -19,19 +19,19 @@ pub struct RunRecord {
     pub changed: u64,
     /// The index of the event log record that contains the submission.
     pub submission: u64,
-    /// The index of the event log record that contains the submission with all fetched remote
-    /// references. 0 if the run has none.
+    /// The event log index of the run's submission after its remote references were resolved, or 0
+    /// if there is no such record.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub resolved: u64,
-    /// The index of the event log record that contains the final objects of the run, or `None` if
-    /// the run has not ended.
+    /// The event log index of the record with the run's final objects, or `None` if the run has not
+    /// ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub objects: Option<u64>,
     /// The kinds and names of the objects that the run has created. `None` until the run has ended,
     /// and for runs from early releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub children: Option<Children>,
-    /// The ID of the original run, if this run repeats it.
+    /// The ID of the original run, if this run is a rerun.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rerun_of: Option<RunId>,
     /// The idempotency key that the client sent with the submission, if any. Runs from early
@@ -41,15 +41,15 @@ pub struct RunRecord {
     /// The labels of the run.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
-    /// The locations of the run's storage claims. Empty until the run has ended.
+    /// The locations of the run's workspace volumes (claims). Empty until the run has ended.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub homes: BTreeMap<String, Claim>,
-    /// The names of the workspace snapshots with which the run started. They are kept, because a
-    /// rerun needs them again.
+    /// The names of the workspace snapshots that the run started from. They are retained for
+    /// reruns.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub snapshots: Vec<String>,
-    /// The time at which a client asked to delete the run, although it had not ended. It is deleted
-    /// as soon as it has ended.
+    /// The time at which a client requested deletion of the run while it was still active. The run
+    /// is deleted as soon as it ends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unwanted: Option<Time>,
     /// The Git branch for which the run was started, if known.
@@ -70,8 +70,8 @@ fn is_zero(index: &u64) -> bool {
 }
 
 impl RunRecord {
-    /// Returns true if the storage claims of the run are still kept for another run. This is the
-    /// case for failed runs, until `keep_ms` milliseconds after their end.
+    /// Returns true if the run's workspace volumes (claims) are still retained for reuse. Failed
+    /// runs retain them for `keep_ms` milliseconds after they end.
     pub fn keeps_claims(&self, keep_ms: i64, now: Time) -> bool {
         let succeeded = self.summary.status == RunStatus::Succeeded;
         let late = self.summary.ended.is_none_or(|ended| ended.plus_millis(keep_ms) < now);
@@ -79,8 +79,8 @@ impl RunRecord {
     }
 }
 
-/// The stored record of an idempotency key, which prevents a repeated submission from starting a
-/// second run.
+/// The stored record of an idempotency key. It prevents a retried submission from starting a second
+/// run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct KeyRecord {
     /// The run that was started with this key.
@@ -103,7 +103,7 @@ pub(crate) mod keys {
     pub const META: &[u8] = b"meta";
     /// Store key of the tokens and certificates, a [`tenon_trust::Trust`] record as JSON.
     pub const TRUST: &[u8] = b"trust";
-    /// Store key of the storage claims that several runs can use. The value comes from
+    /// The store key of the shared workspace volumes (claims). The value is produced by
     /// [`tenon_engine::Engine::export_claims`].
     pub const CLAIMS: &[u8] = b"claims";
     /// Store key of the cached task results. The value comes from
@@ -150,7 +150,8 @@ pub(crate) mod keys {
         format!("key/{namespace}\0{key}").into_bytes()
     }
 
-    /// Returns the run ID that follows `prefix` in a store key, or `None` for other keys.
+    /// Extracts the run ID that follows `prefix` in a store key. Returns `None` if the key has a
+    /// different form.
     pub fn parse(key: &[u8], prefix: &str) -> Option<RunId> {
         std::str::from_utf8(key).ok()?.strip_prefix(prefix)?.parse().ok()
     }

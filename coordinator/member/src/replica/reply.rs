@@ -33,15 +33,15 @@ pub enum Reply {
         /// The ID of the latest run with this name.
         run: RunId,
     },
-    /// The change of a stored object was refused, because the object does not have the version that
-    /// the client expected.
+    /// The update was rejected because the stored object's version differs from the version the
+    /// client expected.
     ObjectChanged {
         /// The kind, namespace and name of the object.
         key: ObjectKey,
         /// The current version of the object, or 0 if it does not exist.
         version: u64,
     },
-    /// The command was applied, but may have had no effect.
+    /// The command was applied, possibly as a no-op.
     Done {
         /// The log index at which the command was applied.
         index: u64,
@@ -50,17 +50,18 @@ pub enum Reply {
     NoSuchRun(RunId),
     /// The command had no effect, because this run has already ended.
     Over(RunId),
-    /// The command had no effect, because this run is not waiting to be started.
+    /// The command had no effect because the run is not pending.
     NotPending(RunId),
     /// The run cannot be removed from the history, because it is still active.
     Active(RunId),
-    /// The run cannot be removed from the history, because an active run uses its storage claims.
+    /// The run cannot be removed from the history because an active run is using its workspace
+    /// volumes (claims).
     ClaimsInUse(RunId),
     /// The run cannot be removed from the history, because it is pinned.
     Pinned(RunId),
     /// The run cannot be pinned, because the maximum number of pinned runs has been reached.
     TooManyPinned,
-    /// The user's approval or rejection of a custom task was refused.
+    /// The user's decision to approve or reject a custom task was not accepted.
     NotHeard {
         /// The name of the task that the user has specified.
         task: String,
@@ -69,13 +70,14 @@ pub enum Reply {
     },
     /// The command was refused, because the disks of too many coordinators are nearly full.
     DisksFull,
-    /// This Raft ID was reserved for a new coordinator.
+    /// A Raft ID was reserved for a new coordinator. Contains the ID.
     NewNode(u64),
     /// The result of changing the tokens or certificates of the cluster.
     Trust(Result<tenon_trust::ChangeResult, tenon_trust::ChangeError>),
     /// The agent does not exist.
     NoSuchAgent(String),
-    /// The agent cannot be removed, because it still has this number of attempts.
+    /// The agent cannot be removed because task attempts are still assigned to it. Contains their
+    /// number.
     AgentInUse(u32),
     /// The storage claim does not exist.
     NoSuchClaim {
@@ -94,7 +96,8 @@ pub enum Reply {
 }
 
 impl Reply {
-    /// Returns this reply if the command was successful, or else an error message for the client.
+    /// Converts the reply to a `Result`. A failure reply becomes an error with a message for the
+    /// client.
     pub fn into_result(self) -> Result<Reply> {
         let wait = "wait until it has ended, or cancel it";
         let fault = match self {

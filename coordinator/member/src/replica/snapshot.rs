@@ -24,23 +24,23 @@ const CHUNK_BYTES: usize = 256 << 10;
 /// Number of key-value pairs of a snapshot that are written to the store at once.
 const PAIRS_PER_BATCH: usize = 1000;
 
-/// The description of a snapshot, without its data. Other coordinators receive it as part of a Raft
-/// message.
+/// The metadata of a Raft snapshot. It is sent to other coordinators inside a Raft message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotDescriptor {
     /// The ID with which other coordinators request this snapshot.
     pub id: String,
     /// The index of the last log entry whose effects the snapshot contains.
     pub index: u64,
-    /// The Raft term of this log entry.
+    /// The Raft term of the last log entry in the snapshot.
     pub term: u64,
-    /// The members of the Raft group at this log entry.
+    /// The members of the Raft group as of the last log entry in the snapshot.
     pub configuration: Configuration,
-    /// The size in bytes of the dump, the file that contains the state.
+    /// The size of the snapshot's state dump file in bytes.
     pub bytes: u64,
-    /// The SHA-256 hash of the dump in hexadecimal, with which the receiver checks the file.
+    /// The hex-encoded SHA-256 hash of the state dump. The receiver uses it to verify the file.
     pub sha256: String,
-    /// The index of the first event log record that the coordinator with this snapshot can provide.
+    /// The index of the oldest event log record available from the coordinator that offers this
+    /// snapshot.
     pub first_record: u64,
     /// The index after the last event log record that belongs to this snapshot.
     pub next_record: u64,
@@ -58,8 +58,7 @@ impl SnapshotDescriptor {
     }
 }
 
-/// Reads the parts of snapshots that other coordinators request. It can be used from any thread,
-/// and clones are cheap.
+/// Serves snapshot chunks to other coordinators. Thread-safe and cheap to clone.
 #[derive(Clone)]
 pub struct SnapshotSource {
     disk: Arc<dyn Disk>,
@@ -163,7 +162,7 @@ impl Replica {
         })
     }
 
-    /// Replaces the state of this coordinator with a snapshot that was fetched completely.
+    /// Replaces this coordinator's state with a fully downloaded snapshot.
     pub fn install(&mut self, fetched: &SnapshotFetch) -> Result<()> {
         // Finish this write first. Otherwise, it could overwrite parts of the new state.
         self.finish_persist()?;
@@ -230,8 +229,7 @@ pub struct SnapshotFetch {
 }
 
 impl SnapshotFetch {
-    /// Starts to fetch a snapshot. If the directory `dir` contains a part of it from an interrupted
-    /// fetch, continues there.
+    /// Starts downloading a snapshot. Resumes an interrupted download if `dir` contains one.
     pub fn begin(
         disk: Arc<dyn Disk>,
         dir: &Path,
@@ -305,8 +303,8 @@ impl SnapshotFetch {
         Ok(())
     }
 
-    /// Returns true if the fetched state dump has the correct hash. Otherwise, the dump is deleted,
-    /// so that the next fetch starts from the beginning.
+    /// Returns true if the downloaded state dump has the expected hash. A corrupt dump is deleted,
+    /// so the next download starts from scratch.
     pub fn is_sound(&self) -> Result<bool> {
         let sound = to_hex(&Sha256::digest(&self.dump()?)) == self.descriptor.sha256;
         if !sound {

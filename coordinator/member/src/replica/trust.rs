@@ -15,7 +15,7 @@ use crate::error::{Error, Result};
 #[derive(Clone)]
 pub struct TrustView {
     newest: watch::Sender<Arc<Trust>>,
-    /// True if the record has changed since it was last written to the store.
+    /// True if the tokens or certificates have changed since they were last written to the store.
     changed: Arc<AtomicBool>,
 }
 
@@ -36,8 +36,8 @@ impl TrustView {
         self.newest.subscribe()
     }
 
-    /// Returns the record if it has changed since the last call. The caller must write it to the
-    /// store.
+    /// Returns the tokens and certificates if they have changed since the last call. The caller
+    /// must write them to the store.
     pub(super) fn take_changed(&self) -> Option<Arc<Trust>> {
         self.changed.swap(false, Ordering::Relaxed).then(|| self.newest())
     }
@@ -56,8 +56,7 @@ impl Replica {
         done
     }
 
-    /// Removes coordinators from the list of joining ones if they are now members of the Raft
-    /// group.
+    /// Marks pending joins as complete for all coordinators that are now members of the Raft group.
     pub(super) fn note_members(&mut self) {
         let newest = self.trust.newest();
         if newest.joining.keys().any(|id| self.meta.members.contains_key(id)) {

@@ -18,7 +18,7 @@ const MAX_RULES: usize = 100;
 pub const PINNED: usize = 10_000;
 /// The properties by which runs are grouped if [`Rule::per`] is not set.
 const DEFAULT_GROUPING: [&str; 3] = ["namespace", "pipeline", "branch"];
-/// Prefix of entries in [`Rule::per`] that group runs by a label.
+/// The prefix that marks an entry in [`Rule::per`] as a label key to group runs by.
 const LABEL_PREFIX: &str = "label:";
 
 /// A retention rule: the finished runs to which it applies, and how long they are kept.
@@ -28,15 +28,15 @@ const LABEL_PREFIX: &str = "label:";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Rule {
-    /// The name of the rule, which users see as part of the reason why a run was removed.
+    /// The name of the rule. It is shown to users in the reason for a run's removal.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub name: String,
     /// The namespaces to which the rule applies. An empty list stands for all namespaces.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub namespaces: Vec<String>,
-    /// The Pipelines to which the rule applies, or the Tasks in the case of TaskRuns. If a run
-    /// contains its Pipeline inline, the name of the run is compared instead, without the suffix
-    /// from `generateName`.
+    /// The names of the Pipelines (or Tasks, for TaskRuns) to which the rule applies.
+    ///
+    /// A run with an inline Pipeline is matched by its own name, minus the `generateName` suffix.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub pipelines: Vec<String>,
     /// The label selector for the runs to which the rule applies, in the syntax of `kubectl -l`.
@@ -57,8 +57,8 @@ pub struct Rule {
     /// limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub age_ms: Option<i64>,
-    /// The maximum size in bytes of the events and output of all runs to which the rule applies, or
-    /// `None` for no limit. The oldest runs are removed first.
+    /// The limit in bytes on the combined events and output of all matching runs, or `None` for no
+    /// limit. The oldest runs are removed first.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
 }
@@ -90,7 +90,8 @@ pub struct RetentionSettings {
     /// The folders of the archive that contain older parts of the event log.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub shelves: Vec<ArchiveFolder>,
-    /// The number of the first part in the latest archive folder that was not deleted yet.
+    /// The number of the oldest remaining part in the latest archive folder. Parts with lower
+    /// numbers have been deleted.
     pub cleared: u64,
 }
 
@@ -138,14 +139,13 @@ pub fn check(rules: &[Rule]) -> Result<()> {
     Ok(())
 }
 
-/// Decides for each run whether the retention rules remove it. The runs must be passed in order
-/// from the latest to the oldest, because the latest ones are kept.
+/// Applies the retention rules to a sequence of runs. Runs must be passed newest first, because the
+/// rules keep the newest runs.
 pub struct RuleEvaluator<'a> {
     /// The rules with their parsed label selectors. The selectors are `None` if this release cannot
     /// parse them.
     rules: Vec<(&'a Rule, Option<LabelSelector>)>,
-    /// The number of runs in each group that were evaluated so far. The key is the index of the
-    /// rule and the group.
+    /// The number of runs seen so far, keyed by rule index and group.
     groups: HashMap<(usize, Vec<String>), u64>,
     /// For each rule, the total size of the runs that were evaluated so far.
     bytes: Vec<u64>,
@@ -164,7 +164,7 @@ pub enum RetentionDecision {
 }
 
 impl<'a> RuleEvaluator<'a> {
-    /// Creates an evaluator that has not seen any run. `clock` determines the age of the runs.
+    /// Creates an evaluator for `rules`. `clock` is used to compute the age of runs.
     pub fn new(rules: &'a [Rule], clock: impl Into<AgeClock>) -> RuleEvaluator<'a> {
         let parsed = |rule: &'a Rule| (rule, LabelSelector::parse(&rule.labels).ok());
         RuleEvaluator {
@@ -175,7 +175,8 @@ impl<'a> RuleEvaluator<'a> {
         }
     }
 
-    /// Returns the decision about the next run, which must be older than the previous one.
+    /// Decides whether to keep or remove a run. Each run must be older than the run in the previous
+    /// call.
     pub fn evaluate(&mut self, run: &RunRecord) -> RetentionDecision {
         let applies_to_run = |(rule, labels): &(&Rule, Option<LabelSelector>)| {
             applies_to(rule, labels.as_ref(), run)

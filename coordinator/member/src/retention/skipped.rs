@@ -14,17 +14,17 @@ use crate::command::{ChangeObject, ObjectChange};
 use crate::error::{Error, Result};
 use crate::replica::{ObjectKey, Objects};
 
-/// The kind of the stored objects that contain skipped times.
+/// The object kind under which [`SkippedTime`] periods are stored.
 pub const SKIPPED_TIME: &str = "SkippedTime";
 
-/// A period in which the cluster applied no command, because it was switched off or a clock has
-/// jumped.
+/// A gap in the cluster's timeline during which no command was applied, caused by downtime or a
+/// clock jump.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SkippedTime {
     /// The approximate start of the skipped period.
     pub from: Time,
-    /// The end of the skipped period, which is the time of the next command. It identifies the
-    /// period.
+    /// The end of the gap, which is the timestamp of the first command after it. Also serves as the
+    /// gap's ID.
     pub to: Time,
 }
 
@@ -43,7 +43,8 @@ impl SkippedTime {
     }
 }
 
-/// Returns the skipped periods that no operator has confirmed. Runs do not become older by these.
+/// Returns the time gaps (downtime or clock jumps) that no operator has confirmed. They do not
+/// count towards the age of runs.
 pub fn unconfirmed(objects: &Objects) -> Result<Vec<SkippedTime>> {
     let mut found = Vec::new();
     let mut failure = None;
@@ -57,18 +58,18 @@ pub fn unconfirmed(objects: &Objects) -> Result<Vec<SkippedTime>> {
     failure.map_or(Ok(found), Err)
 }
 
-/// A clock that determines the age of finished runs. It does not count skipped periods.
+/// A clock for computing the age of finished runs. It ignores time gaps caused by downtime or clock
+/// jumps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AgeClock {
     /// The current time, or `None` if the coordinator does not know it.
     now: Option<Time>,
-    /// The skipped periods in order and without overlaps.
+    /// The time gaps to ignore, sorted and non-overlapping.
     skipped: Vec<SkippedTime>,
 }
 
 impl AgeClock {
-    /// Creates a clock with the current time. The given skipped periods do not count for the age of
-    /// runs.
+    /// Creates a clock set to `now`. The periods in `skipped` do not count towards the age of runs.
     pub fn new(now: Time, skipped: impl IntoIterator<Item = SkippedTime>) -> AgeClock {
         let mut all: Vec<SkippedTime> = skipped.into_iter().collect();
         all.sort_by_key(|skipped| skipped.from);
@@ -82,14 +83,15 @@ impl AgeClock {
         AgeClock { now: Some(now), skipped: merged }
     }
 
-    /// Creates a clock for a coordinator that does not know the time. With this clock, all runs
-    /// have the age 0.
+    /// Creates a clock for use when the current time is unknown. It reports an age of 0 for every
+    /// run.
     pub fn stopped() -> AgeClock {
         AgeClock { now: None, skipped: Vec::new() }
     }
 
-    /// Returns the current time minus the time that was skipped since `past`. To get the age of a
-    /// run, subtract the time at which it ended from the result.
+    /// Returns the current time, moved back by the length of all time gaps since `past`.
+    ///
+    /// A run's age is this result minus the run's end time.
     pub fn now_since(&self, past: Time) -> Time {
         let Some(now) = self.now else { return past };
         let skipped = self.skipped.iter().map(|skipped| {

@@ -31,15 +31,16 @@ use crate::replica::{Member, PersistPoint, Reply, RetiredRun};
 use crate::waiting::Token;
 use crate::wire::remove_unsupported_reports;
 
-/// Maximum number of inputs that the coordinator processes at once.
+/// Maximum number of inputs that the coordinator processes in one batch.
 const MAX_INPUTS: usize = 1024;
-/// Maximum age of the coordinator's status that other threads can read.
+/// The interval at which the coordinator's status is published to other threads. It bounds how
+/// stale the status can be.
 const STATUS_INTERVAL: Duration = Duration::from_millis(50);
-/// Publishing the status of all agents takes longer if there are more agents. The thread waits for
-/// this multiple of the duration before it does so again.
+/// The pause between two publications of the agent status, as a multiple of the time that
+/// publishing took. Publishing gets slower as the number of agents grows.
 const AGENT_STATUS_RATIO: u32 = 100;
-/// Maximum number of proposals that are not applied yet. When it is reached, new requests and
-/// messages of agents have to wait.
+/// Maximum number of unapplied Raft proposals. At this limit, new client requests and agent
+/// messages have to wait.
 const MAX_PENDING_PROPOSALS: usize = 16 << 10;
 
 /// An input from clients, agents, executors or other parts of the process.
@@ -48,7 +49,7 @@ pub enum ApplyInput {
     Request {
         /// The request that the coordinator must answer.
         request: Request,
-        /// The time at which the request fails if it was not answered.
+        /// The deadline for answering the request.
         deadline: Time,
         /// The channel for the response.
         answer: oneshot::Sender<RequestResult>,
@@ -85,26 +86,26 @@ pub enum ApplyInput {
     Snapshot(oneshot::Sender<SnapshotDescriptor>),
     /// Writes the replicated state to the store immediately.
     Persist,
-    /// Calls a function on the apply thread, which gives it read access to the coordinator.
+    /// Runs a closure on the apply thread with read access to the coordinator.
     Look(Box<dyn FnOnce(&Coordinator) + Send>),
     /// Stops the apply thread.
     Stop,
 }
 
-/// A message for the code that owns the connection to an agent or executor.
+/// An instruction for the task that manages the connection to an agent or executor.
 #[derive(Debug)]
 pub enum SessionMessage<Told = CoordinatorMessage> {
-    /// This message must be sent to the agent or executor.
+    /// Send this message to the agent or executor.
     Message(Box<Told>),
-    /// The session has ended for this reason, and the connection must be closed.
+    /// Close the connection. Contains the reason why the session ended.
     Close(CloseReason),
 }
 
-/// The channel for messages to an agent. It needs no size limit, because there are only a few
-/// messages for each attempt of the agent.
+/// The channel for messages to an agent. It can be unbounded because each task attempt produces
+/// only a few messages.
 pub type ToAgent = mpsc::UnboundedSender<SessionMessage>;
 
-/// The channel for messages to an executor. It needs no size limit, because the number of parallel
+/// The channel for messages to an executor. It can be unbounded because the number of concurrent
 /// calls is limited.
 pub type ToExecutor = mpsc::UnboundedSender<SessionMessage<executor::CoordinatorMessage>>;
 
@@ -116,7 +117,7 @@ pub(super) struct Links {
     /// Requests a chunk of a snapshot from another coordinator. The response arrives as
     /// [`Input::Chunk`] or [`Input::FetchBroken`].
     pub fetch: Box<dyn Fn(u64, FetchRequest) + Send>,
-    /// Called with all coordinators of the cluster after one was added, removed or changed.
+    /// Called with the full list of coordinators whenever the cluster membership changes.
     pub members: Box<dyn Fn(std::collections::BTreeMap<u64, Member>) + Send>,
     pub progress: Box<dyn Fn(Progress) + Send>,
     pub resolve: Box<dyn Fn(RunId) + Send>,
@@ -126,7 +127,7 @@ pub(super) struct Links {
     pub standing: Arc<CoordinatorStatus>,
 }
 
-/// The coordinator with the channels and the state that the apply thread needs to run it.
+/// The state of the apply thread: the coordinator that it drives, and its channels.
 pub(super) struct ApplyThread {
     coordinator: Coordinator,
     links: Links,
@@ -236,8 +237,8 @@ impl ApplyThread {
         self.process_inputs([Input::Persist])
     }
 
-    /// Returns true if new inputs of agents and clients can be processed. Otherwise they have to
-    /// wait, because too many proposals are not applied yet or there is not enough disk space.
+    /// Returns true if the thread can accept more input from agents and clients. It applies
+    /// backpressure when too many proposals are unapplied or disk space is low.
     fn has_room(&self) -> bool {
         let under_way = self.coordinator.under_way();
         let replica = self.coordinator.replica();
@@ -447,7 +448,7 @@ impl ApplyThread {
     }
 }
 
-/// Returns the time of the wall clock.
+/// Returns the current wall-clock time.
 pub fn now() -> Time {
     let elapsed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Time(i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX))

@@ -35,13 +35,14 @@ pub struct LogThread {
     metrics: Arc<Metrics>,
     standing: Arc<CoordinatorStatus>,
     measured: Option<Instant>,
-    /// The number of the last write that is not stored durably yet, or `None` if all are.
+    /// The sequence number of the latest write that awaits `fsync`, or `None` if all writes are
+    /// synced.
     last: Option<u64>,
     compactions: Vec<Compaction>,
 }
 
 impl LogThread {
-    /// Creates the state of the log thread, before it runs.
+    /// Creates the state of the log thread without starting the thread.
     pub fn new(
         log: LogWriter,
         raft: Sender<RaftInput>,
@@ -59,8 +60,10 @@ impl LogThread {
         }
     }
 
-    /// Processes inputs until the thread is stopped. After an error of the disk, the whole
-    /// coordinator must stop, because it must not acknowledge entries that it could not store.
+    /// Processes inputs until the thread is stopped.
+    ///
+    /// A disk error must stop the whole coordinator, so that it never acknowledges entries that it
+    /// failed to store.
     pub fn run(mut self, inbox: &Receiver<LogInput>) -> Result<()> {
         while let Ok(first) = inbox.recv() {
             let mut goes_on = true;
@@ -78,8 +81,7 @@ impl LogThread {
         Ok(())
     }
 
-    /// Processes an input without waiting until the data is stored durably. Returns false if the
-    /// thread must stop.
+    /// Processes one input without syncing to disk. Returns false if the thread should stop.
     pub fn take(&mut self, input: LogInput) -> Result<bool> {
         match input {
             LogInput::Write(write) => {
@@ -92,7 +94,8 @@ impl LogThread {
         Ok(true)
     }
 
-    /// Stores all writes durably, reports this to the Raft thread, and then deletes old entries.
+    /// Syncs all pending writes to disk, notifies the Raft thread, and then deletes old log
+    /// entries.
     pub fn sync(&mut self) -> Result<()> {
         if let Some(number) = self.last.take() {
             let began = Instant::now();

@@ -29,25 +29,24 @@ use log_thread::LogThread;
 use raft_thread::{RaftInput, RaftThread};
 use status::CoordinatorStatus;
 
-/// Maximum number of requests and messages from clients and agents that can wait for the apply
-/// thread.
+/// The capacity of the apply thread's queue for client requests and agent messages.
 const MAX_WAITING_INPUTS: usize = 1024;
 /// Number of applied entries that are kept in the Raft log. Coordinators that are slightly behind
 /// can then continue without a snapshot.
 const KEEP_ENTRIES: u64 = 5_000;
 
-/// A function that is called if an agent has sent a report about an attempt of another agent.
+/// A callback for when an agent reports on a task attempt that is assigned to a different agent.
 pub type OnForged = Box<dyn Fn(&str, &AttemptId) + Send>;
 
-/// The functions and shared values with which the threads reach the rest of the process, such as
-/// the network.
+/// The callbacks and shared state that connect the coordinator's threads to the rest of the
+/// process, such as the network layer.
 pub struct ThreadConnections {
     /// Sends a Raft message to another coordinator.
     pub send: Box<dyn Fn(Outgoing) + Send>,
     /// Requests a chunk of a snapshot from another coordinator. The response must be passed back as
     /// [`Input::Chunk`], or as [`Input::FetchBroken`] if the request fails.
     pub fetch: Box<dyn Fn(u64, FetchRequest) + Send>,
-    /// Called with all coordinators of the cluster after one was added, removed or changed.
+    /// Called with the full list of coordinators whenever the cluster membership changes.
     pub members: Box<dyn Fn(std::collections::BTreeMap<u64, Member>) + Send>,
     /// Called with messages about the current activity of an attempt, such as pulling an image.
     /// They are only displayed and never stored.
@@ -57,8 +56,7 @@ pub struct ThreadConnections {
     pub resolve: Box<dyn Fn(RunId) + Send>,
     /// Called for each run that has ended.
     pub retired: Box<dyn FnMut(RetiredRun) + Send>,
-    /// Called if an agent has sent a report about an attempt of another agent. The report was
-    /// ignored.
+    /// Called when an agent's report is ignored because it concerns another agent's task attempt.
     pub forged: OnForged,
     /// The metrics of the coordinator.
     pub metrics: Arc<Metrics>,
@@ -72,10 +70,11 @@ pub struct Inboxes {
     /// Sends inputs to the Raft thread.
     pub raft: Sender<RaftInput>,
     raft_inbox: std_mpsc::Receiver<RaftInput>,
-    /// Sends committed entries and other inputs of the Raft thread to the apply thread.
+    /// The channel from the Raft thread to the apply thread. It carries committed entries and other
+    /// inputs.
     pub from_log: mpsc::UnboundedSender<Input>,
     from_log_inbox: mpsc::UnboundedReceiver<Input>,
-    /// Sends requests of clients and messages of agents to the apply thread.
+    /// The channel that carries client requests and agent messages to the apply thread.
     pub users: mpsc::Sender<ApplyInput>,
     users_inbox: mpsc::Receiver<ApplyInput>,
 }
@@ -93,7 +92,7 @@ impl Default for Inboxes {
 pub struct RunningThreads {
     raft: Sender<RaftInput>,
     users: mpsc::Sender<ApplyInput>,
-    /// Becomes true when one of the threads has ended, so that the coordinator must stop.
+    /// Becomes true when any of the threads exits. The coordinator must then stop.
     pub ended: watch::Receiver<bool>,
     threads: Vec<JoinHandle<Result<()>>>,
 }
@@ -158,8 +157,8 @@ impl RunningThreads {
         Ok(RunningThreads { raft, users, ended: ended_receiver, threads })
     }
 
-    /// Stops the apply thread, which writes its state to the disk, and then the other threads. If
-    /// one of the threads has failed, returns its error.
+    /// Stops all threads, starting with the apply thread, which saves its state first. Returns an
+    /// error if any thread failed.
     pub fn stop(self) -> Result<()> {
         let _ = self.users.blocking_send(ApplyInput::Stop);
         let mut result = Ok(());
@@ -183,8 +182,8 @@ fn spawn(
     raft: Sender<RaftInput>,
     work: impl FnOnce() -> Result<()> + Send + 'static,
 ) -> Result<JoinHandle<Result<()>>> {
-    /// Stops the other threads when this value is dropped at the end of a thread. A coordinator
-    /// needs all of its threads.
+    /// A drop guard that stops the other threads when its own thread exits. A coordinator cannot
+    /// run with a thread missing.
     struct StopOthersOnDrop(watch::Sender<bool>, Sender<RaftInput>);
     impl Drop for StopOthersOnDrop {
         fn drop(&mut self) {

@@ -19,7 +19,7 @@ use crate::coordinator::Coordinator;
 use crate::duties::SessionId;
 use crate::replica::event_bytes;
 
-/// The reason that users see if step output is dropped because the disks are nearly full.
+/// The message shown to users when step output is dropped because the disks are nearly full.
 const DISKS_FULL_REASON: &str = "the disks of the coordinators are nearly full";
 
 /// Decides which step output is added to the Raft log, and which is dropped. Only the leader uses
@@ -29,30 +29,30 @@ pub(super) struct OutputFilter {
     /// The size of each run's events and output in bytes, including accepted output that is not
     /// applied yet.
     accepted: HashMap<RunId, u64>,
-    /// The runs for which the agent of each session was told to drop output. An empty run ID stands
-    /// for all runs. Agents that do not support this have no entry.
+    /// For each agent session, the runs whose output the agent was told to drop. An empty run ID
+    /// means all runs. Agents that do not support dropping output have no entry.
     ordered: HashMap<SessionId, HashSet<String>>,
-    /// The run of each call to an executor that has no answer yet, by session and call ID.
+    /// Maps each pending executor call, keyed by session and call ID, to its run.
     calls: HashMap<(SessionId, u64), RunId>,
 }
 
 impl OutputFilter {
-    /// Records whether the agent of a new session can be told to drop output itself.
+    /// Registers a new agent session, noting whether the agent supports requests to drop output.
     pub fn attach(&mut self, session: SessionId, hello: &Hello) {
         if hello.knows_output_orders {
             self.ordered.insert(session, HashSet::new());
         }
     }
 
-    /// Removes the data about a session that has ended. Reports that are not applied yet will be
-    /// sent again in another session, so their output is then counted again.
+    /// Forgets a closed session. The agent will resend its unapplied reports in a new session, and
+    /// their output is counted again then.
     pub fn detach(&mut self, session: SessionId) {
         self.ordered.remove(&session);
         self.calls.retain(|(called, _), _| *called != session);
         self.accepted.clear();
     }
 
-    /// Remembers the run of a call to an executor, until the executor answers.
+    /// Records which run an executor call belongs to, until the executor responds.
     pub fn call(&mut self, session: SessionId, message: &executor::CoordinatorMessage) {
         if let Some(executor::coordinator_message::Message::Call(call)) = &message.message
             && let Some(run) = call.attempt.as_ref().and_then(|it| it.run_id.parse().ok())
@@ -61,8 +61,8 @@ impl OutputFilter {
         }
     }
 
-    /// If the log lines in an executor's answer must not be stored, replaces them with empty lines.
-    /// The number of lines does not change, because it determines the position in the log.
+    /// Blanks out the log lines in an executor's response if they must not be stored. The line
+    /// count is preserved because it determines the position in the log.
     pub fn filter_answer(
         &mut self,
         session: SessionId,
@@ -83,9 +83,10 @@ impl OutputFilter {
         }
     }
 
-    /// Accepts a chunk of step output and counts its size, or returns the reason for dropping it.
-    /// `stored` is the size in bytes of the run's stored events and output, and `chunk` is the size
-    /// of the new output.
+    /// Accepts and counts a chunk of step output, or returns the reason for dropping it.
+    ///
+    /// `stored` is the size of the run's stored events and output, and `chunk` is the size of the
+    /// new output, both in bytes.
     fn count_output(
         &mut self,
         run: RunId,
@@ -114,15 +115,15 @@ impl OutputFilter {
         self.accepted.remove(&run);
     }
 
-    /// Returns the size in bytes of the accepted output that is not stored yet. The function
-    /// `stored` returns the stored size of each run.
+    /// Returns the number of output bytes that were accepted but not yet stored. `stored` looks up
+    /// the stored size of a run.
     pub fn bytes_under_way(&self, stored: impl Fn(RunId) -> Option<u64>) -> u64 {
         let of_run = |(run, accepted): (&RunId, &u64)| Some(accepted.saturating_sub(stored(*run)?));
         self.accepted.iter().filter_map(of_run).sum()
     }
 
-    /// If the step output in an agent's message must not be stored, replaces it with a note.
-    /// Returns messages that tell the agent to stop or continue sending output.
+    /// Filters an agent's message, replacing step output that must not be stored with a note.
+    /// Returns the messages that tell the agent to stop or resume sending output.
     pub fn filter(
         &mut self,
         session: SessionId,
@@ -144,8 +145,8 @@ impl OutputFilter {
         self.take_new_orders(session, refused, standing.storage.is_short_of_disk())
     }
 
-    /// Replaces step output that must not be stored with notes for the user. Returns the reason for
-    /// each affected run.
+    /// Replaces dropped step output with a note for the user. Returns the reason for dropping it,
+    /// for each affected run.
     fn replace_output(
         &mut self,
         reports: &mut [Report],
@@ -189,8 +190,8 @@ impl OutputFilter {
         refused
     }
 
-    /// Returns the messages that tell the agent of this session to drop or send output, unless it
-    /// was already told.
+    /// Returns the messages that tell the session's agent to stop or resume sending output.
+    /// Instructions that the agent already has are omitted.
     fn take_new_orders(
         &mut self,
         session: SessionId,
@@ -238,8 +239,8 @@ mod tests {
         Report { attempt: Some(attempt), what, ..Report::default() }
     }
 
-    /// Returns the reports as texts: lines of output, notes with the number of dropped lines, and
-    /// an empty text for reports without content.
+    /// Renders each report as a string: its output lines, a note with the number of dropped lines,
+    /// or an empty string if it has no content.
     fn remaining_texts(reports: &[Report]) -> Vec<String> {
         let text = |report: &Report| match &report.what {
             Some(report::What::Output(output)) => match Dropped::from_note(&output.chunk) {

@@ -10,12 +10,11 @@ use crate::coordinator::Input;
 use crate::metrics::Metrics;
 use crate::replica::PersistPoint;
 
-/// Writes the replicated state to the disk whenever the apply thread requests it, until that thread
-/// has ended. After each write, the apply thread receives a message, and then also finds the error
-/// if the write has failed.
+/// Writes the replicated state to disk on request until the apply thread exits. The apply thread is
+/// notified after each write and then checks the result.
 ///
-/// The sender for the apply thread is weak, because that thread stops when nobody else can send log
-/// entries to it.
+/// The sender to the apply thread is weak, because that thread only stops once all senders of log
+/// entries are gone.
 pub(super) fn run(
     inbox: &Receiver<PersistPoint>,
     apply: &WeakUnboundedSender<Input>,

@@ -33,40 +33,40 @@ const MAX_INPUTS: usize = 4096;
 pub enum RaftInput {
     /// Encoded Raft messages have arrived from another coordinator.
     Messages(NodeId, Vec<bytes::Bytes>),
-    /// Proposals must be added to the Raft log. Each has an ID.
+    /// Appends proposals to the Raft log. Each proposal comes with its request ID.
     Propose(Vec<(RequestId, Vec<u8>)>),
-    /// Requests the current log index from a majority of the coordinators, so that a read returns
-    /// the latest state (Raft's ReadIndex).
+    /// Starts a Raft ReadIndex request, which confirms the current log index with a quorum so that
+    /// a read sees the latest state.
     ReadIndex(RequestId),
-    /// The log thread has stored all writes up to this number on the disk.
+    /// The log thread has synced all writes up to this sequence number.
     Persisted(u64),
     /// The apply thread has applied the log up to this index.
     Applied(u64),
     /// The state up to this log index is stored on the disk. The Raft log can therefore be
     /// compacted up to this index.
     Compact(u64),
-    /// Proposes to change the members of the Raft group. The response only says whether the change
-    /// was proposed, not whether it was committed.
+    /// Proposes a Raft membership change. The response confirms that the change was proposed, not
+    /// that it was committed.
     Change(MembershipChange, oneshot::Sender<Result<(), ProposalError>>),
-    /// Transfers the leadership to this coordinator.
+    /// Transfers leadership to the given coordinator.
     Transfer(NodeId),
     /// Offers a snapshot to coordinators that are too far behind.
     Offer(SnapshotMeta),
-    /// The snapshot that another coordinator has offered was fetched completely.
+    /// A snapshot offered by another coordinator has been fully downloaded.
     Fetched(SnapshotDescriptor),
     /// The snapshot that another coordinator has offered could not be fetched.
     FetchFailed(SnapshotDescriptor),
     /// The state of the fetched snapshot was loaded.
     Installed,
-    /// Accepts messages from this coordinator, even if it is not known as a member of the Raft
-    /// group yet.
+    /// Allows messages from the given coordinator even though it is not yet a known member of the
+    /// Raft group.
     Vouch(NodeId),
-    /// This other coordinator is still fetching a snapshot, so Raft must continue to wait for it.
+    /// The given coordinator is still downloading a snapshot, so Raft should keep waiting for it.
     SnapshotProgress(NodeId),
-    /// True if the offer of a snapshot was sent to this coordinator, and false if sending it has
-    /// failed.
+    /// The result of sending a snapshot offer to the given coordinator: true on success, false on
+    /// failure.
     SnapshotReport(NodeId, bool),
-    /// A Raft message to this coordinator could not be delivered.
+    /// A Raft message could not be delivered to the given coordinator.
     Unreachable(NodeId),
     /// Requests the current Raft status, such as the leader and the term.
     Status(oneshot::Sender<Status>),
@@ -91,8 +91,8 @@ pub struct Links {
     pub standing: Arc<CoordinatorStatus>,
 }
 
-/// The Raft core with the channels and the state that the Raft thread needs to run it. The
-/// simulation calls [`RaftThread::step`] directly.
+/// The state of the Raft thread: the Raft core that it drives, and its channels. The simulation
+/// calls [`RaftThread::step`] directly.
 pub struct RaftThread {
     core: Core,
     links: Links,
@@ -104,7 +104,7 @@ pub struct RaftThread {
 }
 
 impl RaftThread {
-    /// Creates the state of the Raft thread, before it runs.
+    /// Creates the state of the Raft thread without starting the thread.
     pub fn new(core: Core, links: Links) -> RaftThread {
         RaftThread {
             core,
@@ -256,9 +256,9 @@ impl RaftThread {
         self.offered.take_if(|meta| meta.data == descriptor.to_bytes())
     }
 
-    /// Returns the index up to which the Raft log can be compacted if the state up to `index` is
-    /// stored. Some more entries are kept, so that coordinators that are slightly behind do not
-    /// need a snapshot.
+    /// Returns the index up to which the Raft log can be compacted, given that the state is
+    /// persisted up to `index`. Extra entries are retained so that slightly lagging coordinators
+    /// can catch up without a snapshot.
     fn compaction_index(&self, index: u64) -> u64 {
         let is_scarce = self.links.standing.storage.disk().is_scarce();
         let keep_entries = if is_scarce { 0 } else { self.links.keep_entries };

@@ -10,8 +10,8 @@ use tenon_consensus::Status;
 use super::storage::Storage;
 use crate::coordinator::Coordinator;
 
-/// Time after which a coordinator that knows no leader refuses requests immediately, because they
-/// are unlikely to succeed before their deadline.
+/// How long a coordinator can be without a leader before it starts rejecting requests immediately.
+/// Such requests are unlikely to succeed before their deadline.
 const NO_LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The status of a coordinator, as last published by its threads.
@@ -22,11 +22,10 @@ pub struct CoordinatorStatus {
     fleet: Mutex<FleetView>,
     /// The size of the Raft log on the disk in bytes.
     pub log_bytes: AtomicU64,
-    /// True if all coordinators support the latest kinds of reports from agents. Otherwise, the
-    /// content of these reports is dropped, because older coordinators could not apply them.
+    /// True if every coordinator supports the newest kinds of agent reports. While false, the
+    /// content of such reports is dropped, because older coordinators could not apply it.
     pub all_know: AtomicBool,
-    /// The number of stored runs, as counted at the last check of all runs. Only the leader knows
-    /// it.
+    /// The number of stored runs at the last full scan. Only available on the leader.
     pub runs: AtomicU64,
     /// The limits for stored data, and the free space on the disk.
     pub storage: Storage,
@@ -35,11 +34,11 @@ pub struct CoordinatorStatus {
 #[derive(Default)]
 struct RaftView {
     status: Status,
-    /// The time since which this coordinator has known no leader, or `None` if it knows one.
+    /// The time at which this coordinator lost its leader, or `None` if it has a leader.
     leaderless: Option<Instant>,
 }
 
-/// Figures about the replicated state at one moment.
+/// Point-in-time statistics about the replicated state.
 #[derive(Clone, Debug, Default)]
 pub struct StateView {
     /// The index of the last log entry that this coordinator has applied.
@@ -58,13 +57,13 @@ pub struct StateView {
     pub waiting: u64,
 }
 
-/// Figures about all agents at one moment. They are published less often than [`StateView`],
-/// because collecting them takes longer with more agents.
+/// Point-in-time statistics about all agents. They are published less often than [`StateView`]
+/// because the cost of collecting them grows with the number of agents.
 #[derive(Clone, Debug, Default)]
 pub struct FleetView {
     /// The number of connected agents. Only the leader knows it.
     pub agents: u64,
-    /// The number of attempts that all connected agents together can execute at the same time.
+    /// The total capacity of all connected agents, as a number of concurrent task attempts.
     pub slots: u64,
     /// The number of agents in the cluster, including those that are not connected.
     pub known_agents: u64,
@@ -74,7 +73,7 @@ pub struct FleetView {
     /// The number of connected agents that cannot take new attempts, because their disk is nearly
     /// full or their backend is unavailable.
     pub not_ready_agents: u64,
-    /// The number of attempts that are currently placed on agents.
+    /// The number of task attempts currently assigned to agents.
     pub placed: u64,
 }
 
@@ -94,18 +93,18 @@ impl CoordinatorStatus {
         is_removed(&self.lock().status)
     }
 
-    /// Returns true if this coordinator has known no leader for several seconds, so that requests
-    /// would fail.
+    /// Returns true if this coordinator has had no leader for several seconds, in which case
+    /// requests would fail.
     pub fn is_alone(&self) -> bool {
         self.lock().leaderless.is_some_and(|since| since.elapsed() >= NO_LEADER_TIMEOUT)
     }
 
-    /// Returns the latest figures about the replicated state.
+    /// Returns the latest statistics about the replicated state.
     pub fn state(&self) -> StateView {
         self.state.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Returns the latest figures about all agents.
+    /// Returns the latest statistics about all agents.
     pub fn fleet(&self) -> FleetView {
         self.fleet.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

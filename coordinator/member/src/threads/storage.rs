@@ -7,17 +7,17 @@ use std::sync::{Mutex, PoisonError};
 /// Default limit in bytes for the output that is stored for each run.
 pub const DEFAULT_OUTPUT_LIMIT: u64 = 1_000_000_000;
 
-/// If more than this number of bytes is free on the disk, step output is never delayed.
+/// The amount of free disk space, in bytes, above which step output is never throttled.
 const PLENTIFUL_BYTES: u64 = 1_000_000_000;
-/// Number of times that new output is written to the disk before old files are deleted: it is
-/// written to the Raft log and to the event log, and deletion is delayed.
+/// The write amplification of step output: the number of copies that reach the disk before old
+/// files are deleted. Output goes to both the Raft log and the event log, and deletion lags behind.
 const COPIES_ON_DISK: u64 = 4;
 
-/// Size in bytes that the Raft log can always have. Only a larger log can make it necessary to
-/// write the state to the disk before the regular time.
+/// The Raft log size, in bytes, up to which low disk space never triggers an early write of the
+/// state and compaction.
 const MIN_COMPACTED_BYTES: u64 = 1 << 20;
 
-/// Disk space is scarce if less than this multiple of [`DiskFigures::least_free`] is free.
+/// Disk space counts as scarce when it falls below [`DiskFigures::least_free`] times this factor.
 const SCARCE_FACTOR: u64 = 4;
 
 /// The free and reserved space on the disk that contains the data directory.
@@ -27,8 +27,8 @@ pub struct DiskFigures {
     pub total: u64,
     /// The free space in bytes that this process can use. It does not include the reserve.
     pub free: u64,
-    /// The intended size in bytes of the reserve, or 0 if there is none. The reserve is a
-    /// preallocated file, whose space remains available if other programs fill the disk.
+    /// The target size of the disk reserve in bytes, or 0 if there is none. The reserve is a
+    /// preallocated file that holds back space in case other programs fill the disk.
     pub reserve: u64,
     /// The current size of the reserve in bytes. It is smaller than `reserve` while the disk is
     /// full.
@@ -95,12 +95,13 @@ impl Storage {
         self.is_short_of_disk.store(is_short, Ordering::Relaxed);
     }
 
-    /// Returns true if there is enough disk space to accept more output. The function `under_way`
-    /// returns the size of the accepted output that is not stored yet. It is only called if space
-    /// is scarce.
+    /// Returns true if there is enough disk space to accept more step output.
     ///
-    /// The output that is not stored yet always fits into the space that each coordinator keeps
-    /// free, because the other coordinators may have less free space than this one.
+    /// `under_way` returns the size of the output that was accepted but not yet stored. It is only
+    /// called when space is scarce.
+    ///
+    /// This backlog is capped at the minimum free space that every coordinator maintains, because
+    /// other coordinators may have less space than this one.
     pub(super) fn has_room_for(&self, under_way: impl FnOnce() -> u64) -> bool {
         let disk = self.disk();
         let spare = disk.free.saturating_sub(disk.least_free);
@@ -111,20 +112,20 @@ impl Storage {
             || under_way() <= spare.min(disk.least_free) / COPIES_ON_DISK
     }
 
-    /// Returns true if the Raft log takes too much of the free disk space. The state must then be
-    /// written to the disk before the regular time, so that the log can be compacted.
+    /// Returns true if the Raft log is using too much of the free disk space. The state must then
+    /// be persisted early so that the log can be compacted.
     pub(super) fn must_compact_log(&self, log_bytes: u64) -> bool {
         let disk = self.disk();
         let spare = disk.free.saturating_sub(disk.least_free);
         disk.least_free > 0 && log_bytes > (spare / COPIES_ON_DISK).max(MIN_COMPACTED_BYTES)
     }
 
-    /// Returns the latest figures about the free space on this coordinator's disk.
+    /// Returns the latest disk space measurement for this coordinator.
     pub fn disk(&self) -> DiskFigures {
         *self.disk.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sets the latest figures about the free space on this coordinator's disk.
+    /// Stores a new disk space measurement for this coordinator.
     pub fn set_disk(&self, figures: DiskFigures) {
         *self.disk.lock().unwrap_or_else(PoisonError::into_inner) = figures;
     }

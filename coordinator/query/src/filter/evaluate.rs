@@ -37,8 +37,8 @@ pub(crate) fn evaluate<'a, F>(
     }
 }
 
-/// Evaluates `&&` or `||`. The result is `decisive` if one of the operands has this value: `false`
-/// for `&&`, and `true` for `||`.
+/// Evaluates `&&` or `||`. `decisive` is the operand value that short-circuits the operator:
+/// `false` for `&&`, and `true` for `||`.
 fn evaluate_logical<'a, F>(
     parts: &'a [Expression<F>],
     from: &'a dyn FieldLookup<F>,

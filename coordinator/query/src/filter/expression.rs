@@ -56,7 +56,8 @@ pub struct FieldPath {
 }
 
 impl FieldPath {
-    /// The keys of the path as texts. An index other than 0 becomes an empty text.
+    /// Returns the segments of the path as strings. The list index 0 becomes `"0"`, and any other
+    /// index becomes an empty string.
     pub(crate) fn names(&self) -> Vec<&str> {
         let names = self.keys.iter().map(|key| match key {
             PathSegment::Name(name) => name.as_str(),
@@ -87,13 +88,13 @@ impl fmt::Display for FieldPath {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TimePart {
     Year,
-    /// The month, from 0 for January.
+    /// The zero-based month (January is 0).
     Month,
-    /// The day of the month, from 1.
+    /// The one-based day of the month.
     Date,
-    /// The day of the month, from 0.
+    /// The zero-based day of the month.
     DayOfMonth,
-    /// The day of the year, from 0.
+    /// The zero-based day of the year.
     DayOfYear,
     /// The day of the week. 0 stands for Sunday.
     DayOfWeek,
@@ -108,7 +109,7 @@ pub(crate) enum FilterFunction {
     Not,
     And,
     Or,
-    /// Whether a value is missing.
+    /// Tests whether a value is missing.
     IsNull,
     Equal,
     NotEqual,
@@ -154,7 +155,8 @@ impl FilterFunction {
     }
 }
 
-/// An expression with fields of type `F`: a path in a filter, or a column of the index.
+/// A filter expression. `F` is the type of its field references: either a field path or an index
+/// column.
 #[derive(Clone, Debug)]
 pub(crate) enum Expression<F> {
     Literal(Value<'static>),

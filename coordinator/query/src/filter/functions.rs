@@ -77,7 +77,7 @@ fn time_part(part: TimePart, value: &Value<'_>) -> Option<i64> {
     })
 }
 
-/// Evaluates a function or operator with two arguments that are neither unknown nor missing.
+/// Evaluates a binary function or operator. Both arguments must be known and non-null.
 pub(super) fn evaluate_binary<'a>(
     function: &FilterFunction,
     one: &Value<'a>,

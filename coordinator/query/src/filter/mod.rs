@@ -20,9 +20,9 @@ pub(crate) use value::{Value, parse_time};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("error compiling CEL filters: ERROR: <input>:{line}:{column}: {message}")]
 pub struct FilterError {
-    /// The line of the error, from 1.
+    /// The one-based line number of the error.
     pub line: u32,
-    /// The column of the error in characters, from 1.
+    /// The one-based column of the error, counted in characters.
     pub column: u32,
     pub message: String,
 }
@@ -38,17 +38,17 @@ impl From<ExpressionError> for FilterError {
 pub enum FilterResult {
     /// The record matches.
     Yes,
-    /// The record does not match, or a field of the filter is missing in the record.
+    /// The record does not match, or it lacks a field that the filter refers to.
     No,
-    /// The result depends on fields that are not in the index, but only in the stored documents of
-    /// the run.
+    /// The index alone cannot decide. The filter uses fields that exist only in the run's stored
+    /// documents.
     Unknown,
 }
 
 /// A parsed filter. An empty filter matches every record.
 #[derive(Clone, Debug)]
 pub struct Filter {
-    /// `None` if the filter is empty.
+    /// The parsed expression, or `None` if the filter is empty.
     expression: Option<Expression<FieldPath>>,
 }
 
@@ -57,17 +57,17 @@ pub struct Filter {
 pub struct FilteredRecord<'a> {
     /// The namespace of the record.
     pub parent: &'a str,
-    /// The name of the result in Tekton Results that contains the record.
+    /// The name of the record's parent `Result` in the Tekton Results API.
     pub result: &'a str,
     /// The UID of the record.
     pub name: &'a str,
     /// The data type of the record.
     pub kind: &'a str,
-    /// The object in the record.
+    /// The JSON object that the record contains.
     pub data: &'a Json,
-    /// The annotations of the result that contains the record.
+    /// The annotations of the record's parent `Result` in the Tekton Results API.
     pub annotations: &'a Json,
-    /// The summary of the result that contains the record.
+    /// The summary of the record's parent `Result` in the Tekton Results API.
     pub summary: &'a Json,
     /// The time when the run was accepted.
     pub created: Time,

@@ -16,8 +16,8 @@ use crate::run_facts::type_of;
 
 /// Maximum nesting depth of a filter expression. It is limited because the evaluation is recursive.
 const MAX_DEPTH: usize = 100;
-/// The fields of the variable `summary`, which contains the summary of a run's result in Tekton
-/// Results.
+/// The fields of the filter variable `summary`, which holds a run's summary in the Tekton Results
+/// API.
 const SUMMARY_FIELDS: [&str; 6] =
     ["record", "type", "start_time", "end_time", "status", "annotations"];
 
@@ -225,8 +225,8 @@ impl Converter<'_> {
         self.evaluate_constant(node, function, arguments)
     }
 
-    /// Evaluates functions with constant arguments, such as `timestamp("...")`, so that this
-    /// happens only once.
+    /// Folds function calls with constant arguments, such as `timestamp("...")`, so that they are
+    /// evaluated only once.
     fn evaluate_constant(
         &self,
         node: &IdedExpr,
@@ -291,8 +291,8 @@ fn parse_constant(name: &str) -> Option<Value<'static>> {
     })
 }
 
-/// Finds a function by its name and number of arguments. For a method call, the value before the
-/// dot counts as an argument.
+/// Looks up a function by name and argument count. The receiver of a method call counts as an
+/// argument.
 fn find_function(name: &str, is_member: bool, arguments: usize) -> Option<FilterFunction> {
     Some(match (name, is_member, arguments) {
         (operators::LOGICAL_NOT, _, 1) => FilterFunction::Not,

@@ -10,7 +10,7 @@ use super::FilterResult;
 /// The value of an expression.
 #[derive(Clone, Debug)]
 pub(crate) enum Value<'a> {
-    /// The value is not in the index, but only in the stored documents of the run.
+    /// The value is not indexed. It is only available from the run's stored documents.
     Unknown,
     /// The value is missing.
     Null,
@@ -22,7 +22,7 @@ pub(crate) enum Value<'a> {
     Time(i64),
     /// A duration in milliseconds.
     Duration(i64),
-    /// An object or a list of a document.
+    /// A JSON object or array borrowed from a document.
     Json(&'a Json),
     List(Vec<Value<'a>>),
 }
@@ -48,7 +48,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Copies the value without copying its texts.
+    /// Returns a shallow copy of the value that borrows its strings.
     pub fn borrow(&'a self) -> Value<'a> {
         match self {
             Value::Text(text) => Value::text(text),
@@ -66,8 +66,8 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Converts the value to a time in milliseconds since the epoch. Texts are parsed, because
-    /// objects contain times as texts.
+    /// Converts the value to milliseconds since the epoch. Strings are parsed, because objects
+    /// store timestamps as strings.
     pub fn as_time(&self) -> Option<i64> {
         match self {
             Value::Time(time) => Some(*time),

@@ -16,33 +16,32 @@ use crate::run_facts::{LOG_TYPE, RecordRole, created, type_of};
 /// The label with the name of the Pipeline. Tekton adds it to runs and their TaskRuns.
 pub(super) const PIPELINE: &str = "tekton.dev/pipeline";
 const PIPELINE_RUN: &str = "tekton.dev/pipelineRun";
-/// The suffix in the name of a log. It follows the name of the object whose output the log
-/// describes.
+/// The suffix that is appended to an object's name to form the name of its log record.
 const LOG_SUFFIX: &str = "-log";
 
-/// A column of the index, or a condition that can be evaluated for a row.
+/// A value that a filter can read from an index row: a column or a precompiled condition.
 #[derive(Clone, Debug)]
 pub(super) enum IndexColumn {
-    /// The index has no column for the value. It is only in the stored documents of the run.
+    /// A field that is not indexed. It is only available from the run's stored documents.
     Unknown,
     Namespace,
     /// The UID of the object.
     Uid,
-    /// The UID of the log that describes the output of the object.
+    /// The UID of the object's log record.
     LogUid,
-    /// The name of the run's result in Tekton Results, which groups related records.
+    /// The name of the Tekton Results `Result` that groups the run's records.
     Result,
     /// The name of the object.
     Name,
-    /// The name of the log that describes the output of the object.
+    /// The name of the object's log record.
     LogName,
-    /// The name of the run object.
+    /// The name of the top-level PipelineRun or TaskRun.
     RunName,
     /// The name of the PipelineRun that has created the object.
     Maker,
     /// The kind of the object.
     Kind,
-    /// The type that Tekton Results uses for the record with the run object.
+    /// The Tekton Results data type of the top-level PipelineRun or TaskRun.
     Type,
     Status,
     Reason,
@@ -52,24 +51,23 @@ pub(super) enum IndexColumn {
     Started,
     Ended,
     Updated,
-    /// The name of the Pipeline, which Tekton stores in a label. The number identifies the label's
-    /// key.
+    /// The Pipeline name from Tekton's pipeline label. Contains the interned ID of the label key.
     Pipeline(u32),
-    /// The value of a label. The number identifies the label's key.
+    /// The value of a label. Contains the interned ID of the label key.
     Label(u32),
-    /// The full name of the record with the run object.
+    /// The full Tekton Results record name of the top-level PipelineRun or TaskRun.
     Record,
     /// Whether the run is a PipelineRun.
     IsPipelineRun(bool),
     /// Whether the object has this name.
     HasName(ExpectedName),
-    /// Whether the PipelineRun that has created the object has this name.
+    /// Whether the object's parent PipelineRun has the given name.
     HasMaker(ExpectedName),
     /// Whether the object has this UID.
     HasUid(ExpectedUid),
-    /// Whether the log that describes the output of the object has this UID.
+    /// Whether the object's log record has the given UID.
     HasLogUid(ExpectedUid),
-    /// Whether a column contains a certain text. The index represents such texts by numbers.
+    /// Whether a column equals the string with the given interned ID.
     HasText(SharedText, u32),
 }
 
@@ -77,8 +75,8 @@ pub(super) enum IndexColumn {
 #[derive(Clone, Debug)]
 pub(super) struct ExpectedName {
     name: String,
-    /// The names of the runs that may have created an object with this name. If there is a
-    /// `prefix`, all runs whose names begin with it are possible as well.
+    /// The names of the runs that could be the parent of an object with this name. If `prefix` is
+    /// set, any run whose name starts with it is also a candidate.
     possible_parents: Vec<String>,
     prefix: Option<String>,
 }
@@ -102,23 +100,23 @@ impl ExpectedName {
 pub(super) struct ExpectedUid {
     text: String,
     number: u128,
-    /// Whether this is the UID of a run object. In this case, no other object can have it.
+    /// True if the UID belongs to a top-level run, in which case no child object can match it.
     is_run: bool,
 }
 
-/// The object for which a filter is evaluated: a run object, or an object that the run has created.
-/// For the record of a log, this is the object whose output the log describes.
+/// The object that a filter is evaluated against: the run itself or one of its child objects. For a
+/// log record, it is the object that produced the log.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Subject<'a> {
     /// The run object.
     Run,
     /// An object that the run has created.
     Child(Child<'a>),
-    /// An object that the run may have created. The index does not contain the children of the run.
+    /// A placeholder for any child object, used when the run's children are not indexed.
     AnyChild,
 }
 
-/// A column whose texts are stored as numbers, because many rows have the same text.
+/// A column whose strings are interned, because many rows share the same value.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum SharedText {
     Namespace,
@@ -126,8 +124,8 @@ pub(super) enum SharedText {
     Label(u32),
 }
 
-/// Converts a filter so that it can be evaluated for rows of the index. `role` is the type of the
-/// records to which the filter is applied.
+/// Binds the field paths of a filter to index columns, so that it can be evaluated against rows.
+/// `role` is the type of record being filtered.
 pub(super) fn bind_filter(
     expression: &Expression<FieldPath>,
     role: RecordRole,
@@ -146,7 +144,7 @@ pub(super) fn bind_filter(
     simplify(bound)
 }
 
-/// The fields of run objects that a filter uses, but that are not in the index.
+/// Returns the run fields that a filter uses but the index does not contain.
 pub(super) fn unindexed_fields(
     expression: &Expression<FieldPath>,
     texts: &InternedTexts,
@@ -162,7 +160,7 @@ pub(super) fn unindexed_fields(
     fields
 }
 
-/// Converts frequent comparisons to conditions that can be evaluated more quickly.
+/// Rewrites common equality comparisons as faster, specialized conditions.
 fn bind_equality(parts: Vec<Expression<IndexColumn>>, index: &Index) -> Expression<IndexColumn> {
     let (column, text) = match &parts[..] {
         [Expression::Field(column), Expression::Literal(Value::Text(text))]
@@ -201,7 +199,7 @@ fn bind_equality(parts: Vec<Expression<IndexColumn>>, index: &Index) -> Expressi
     Expression::Field(condition)
 }
 
-/// Evaluates the parts of an expression that have the same value for every row.
+/// Folds the constant parts of an expression, so that they are not evaluated for every row.
 fn simplify(expression: Expression<IndexColumn>) -> Expression<IndexColumn> {
     struct UnknownRow;
     impl FieldLookup<IndexColumn> for UnknownRow {
@@ -272,8 +270,7 @@ fn find_column(
     Expression::Field(column)
 }
 
-/// The number that represents a text in the index. For a text that is not in the index, this is a
-/// number that no row contains.
+/// Returns the interned ID of a string. For an unknown string, returns an ID that matches no row.
 pub(super) fn text_number(texts: &InternedTexts, key: &str) -> u32 {
     texts.find(key).unwrap_or(u32::MAX)
 }
@@ -290,7 +287,8 @@ fn find_run_column(names: &[&str], texts: &InternedTexts) -> IndexColumn {
     }
 }
 
-/// The column for a field in the record of a log, or `null` if such records do not have the field.
+/// Maps a field of a log record to its index column. Returns `null` if log records have no such
+/// field.
 fn find_log_column(names: &[&str]) -> Expression<IndexColumn> {
     let column = match names {
         ["kind"] => return Expression::Literal(Value::text("Log")),
@@ -311,7 +309,7 @@ fn find_log_column(names: &[&str]) -> Expression<IndexColumn> {
     Expression::Field(column)
 }
 
-/// A row of the index, with access to the texts that it refers to.
+/// A view of an index row that can resolve the row's interned strings.
 pub(super) struct RowView<'a> {
     pub index: &'a Index,
     pub row: &'a Row,
@@ -323,7 +321,7 @@ impl<'a> RowView<'a> {
         self.index.texts.get(number)
     }
 
-    /// The value of a label. `key` is the number that represents the label's key in the index.
+    /// Returns the value of a label. `key` is the interned ID of the label key.
     pub fn label(&self, key: u32) -> Option<&'a str> {
         self.label_number(key).map(|value| self.text(value))
     }
@@ -332,8 +330,8 @@ impl<'a> RowView<'a> {
         self.row.labels.iter().find(|(known, _)| *known == key).map(|(_, value)| *value)
     }
 
-    /// The name of the Pipeline, from the label whose key has the number `key`. Without this label,
-    /// the Pipeline of the run itself.
+    /// Returns the Pipeline name from the label with the interned key `key`. Falls back to the
+    /// run's own Pipeline if the label is missing.
     pub fn pipeline(&self, key: u32) -> Option<&'a str> {
         self.label(key)
             .or_else(|| Some(self.text(self.row.pipeline)).filter(|name| !name.is_empty()))
@@ -359,7 +357,8 @@ impl<'a> RowView<'a> {
         if self.row.is_pipeline_run { "PipelineRun" } else { "TaskRun" }
     }
 
-    /// Whether the object may have been created by a nested PipelineRun instead of the run object.
+    /// Returns whether the object's parent could be a nested PipelineRun rather than the top-level
+    /// run.
     fn has_inner_runs(&self) -> bool {
         let is_child = !matches!(self.subject, Subject::Run);
         is_child && self.index.children(self.row).is_some_and(|all| all.starts_with('P'))

@@ -10,10 +10,10 @@ use crate::run_facts::RunFacts;
 pub use select::{CandidateRun, ListPosition, SearchScope, SearchTimeout, SortField, SortOrder};
 use texts::InternedTexts;
 
-/// The value of `Row::result` for a run whose result in Tekton Results contains no other run. The
-/// name of such a result is the UID of the run.
+/// The sentinel value of `Row::result` for a run that has a Tekton Results `Result` to itself. That
+/// `Result` is named after the run's UID.
 const OWN_RESULT: u32 = u32::MAX;
-/// The value of `Row::children` for a run whose children are unknown.
+/// The sentinel value of `Row::children` for a run whose child objects are unknown.
 const UNKNOWN_CHILDREN: u32 = u32::MAX;
 /// Minimum number of removed rows before the index is compacted.
 const MIN_REMOVED_ROWS: usize = 1024;
@@ -30,8 +30,7 @@ pub struct Index {
 struct Row {
     run: RunId,
     uid: u128,
-    /// The number that represents the name of the run's result in Tekton Results, or
-    /// [`OWN_RESULT`].
+    /// The interned name of the Tekton Results `Result` that the run belongs to, or [`OWN_RESULT`].
     result: u32,
     started: i64,
     /// The time when the run ended, or [`i64::MAX`] if it is in progress.
@@ -41,8 +40,8 @@ struct Row {
     namespace: u32,
     pipeline: u32,
     reason: u32,
-    /// The number that represents the text with the run's children
-    /// ([`tenon_member::replica::Children`]), or [`UNKNOWN_CHILDREN`].
+    /// The interned list of the run's child objects ([`tenon_member::replica::Children`]), or
+    /// [`UNKNOWN_CHILDREN`].
     children: u32,
     status: u8,
     is_pipeline_run: bool,
@@ -129,8 +128,10 @@ impl Index {
         }
     }
 
-    /// The runs of a result in the order of their IDs. `namespace` is `None` for all namespaces.
-    /// `name` can also be the UID of a run, which always selects only this run.
+    /// Returns the runs in the Tekton Results `Result` called `name`, sorted by ID. If `name` is
+    /// the UID of a run, returns only that run.
+    ///
+    /// If `namespace` is `None`, all namespaces are searched.
     pub fn in_result(&self, namespace: Option<&str>, name: &str) -> Vec<RunId> {
         let namespace = namespace.map(|namespace| self.texts.find(namespace));
         let is_in_namespace = |row: &&Row| {
@@ -151,7 +152,7 @@ impl Index {
         (row.children != UNKNOWN_CHILDREN).then(|| self.texts.get(row.children))
     }
 
-    /// Whether the object of a run has this UID.
+    /// Returns whether any run in the index has this UID.
     fn has_uid(&self, uid: u128) -> bool {
         self.rows.iter().any(|row| row.uid == uid && !row.is_removed)
     }
@@ -160,7 +161,7 @@ impl Index {
         self.rows.binary_search_by_key(&run, |row| row.run)
     }
 
-    /// Deletes the removed rows, and the texts that no other row uses.
+    /// Compacts the index by dropping removed rows and unused interned strings.
     fn compact(&mut self) {
         let old = std::mem::take(&mut self.texts);
         self.rows.retain(|row| !row.is_removed);

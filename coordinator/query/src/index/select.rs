@@ -31,7 +31,7 @@ pub struct SearchScope<'a> {
     pub among: &'a BTreeSet<String>,
     /// The runs to which the search is restricted, sorted by their IDs. `None` allows all runs.
     pub runs: Option<&'a [RunId]>,
-    /// Whether only the oldest run of each result in Tekton Results is searched.
+    /// If true, only the oldest run of each Tekton Results `Result` is searched.
     pub first_only: bool,
     /// The types of records that are searched.
     pub roles: &'a [RecordRole],
@@ -59,12 +59,12 @@ pub struct SortOrder {
     pub descending: bool,
 }
 
-/// The position of a run in a sorted list, from which the next page continues.
+/// A pagination cursor: the position of a run in a sorted list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListPosition {
-    /// The time by which the list is sorted, in milliseconds since the epoch.
+    /// The run's sort key, a time in milliseconds since the epoch.
     pub time: i64,
-    /// The ID of the run, which determines the order of runs with the same time.
+    /// The run ID, which breaks ties between runs with the same time.
     pub run: RunId,
 }
 
@@ -75,13 +75,13 @@ pub struct CandidateRun {
     pub place: ListPosition,
     /// Whether the run object itself matches the filter.
     pub object: FilterResult,
-    /// Whether other records of the run may match the filter.
+    /// Whether any of the run's other records, such as its TaskRuns or logs, may match the filter.
     pub others: bool,
 }
 
 impl Index {
-    /// Returns up to `most` runs that may match the filter, beginning after the position `after`.
-    /// The search stops with an error as soon as `is_late` returns true.
+    /// Returns up to `most` runs that may match the filter, starting after the cursor `after`.
+    /// Fails with a timeout as soon as `is_late` returns true.
     pub fn candidates(
         &self,
         filter: &Filter,
@@ -127,7 +127,8 @@ impl Index {
         Ok(first.into_sorted_vec().into_iter().map(|it| it.candidate).collect())
     }
 
-    /// Evaluates a filter for the run object in an index that contains a single run.
+    /// Evaluates a filter against the only run in the index. The run's child objects and logs are
+    /// ignored.
     pub fn says(&self, filter: &Filter) -> FilterResult {
         let (among, roles) = (&BTreeSet::new(), &[RecordRole::Run]);
         let scope = SearchScope { parent: None, among, runs: None, first_only: false, roles };
@@ -137,14 +138,15 @@ impl Index {
         found.map_or(FilterResult::No, |found| found.object)
     }
 
-    /// The fields of run objects that a filter uses, but that are not in the index.
+    /// Returns the run fields that a filter uses but the index does not contain.
     pub fn beyond(&self, filter: &Filter) -> Vec<String> {
         filter.expression().map(|filter| unindexed_fields(filter, &self.texts)).unwrap_or_default()
     }
 
-    /// Adds the records that match the filter to the statistics. Returns the runs that the index
-    /// cannot evaluate, so that the caller has to read their documents. The search ends when there
-    /// are more than `most` of them.
+    /// Adds all records that match the filter to the statistics.
+    ///
+    /// Returns the runs that cannot be evaluated from the index alone. The caller must read their
+    /// documents. The scan stops once there are more than `most` such runs.
     pub fn survey(
         &self,
         filter: &Filter,
@@ -275,14 +277,13 @@ fn row_place(row: &Row, order: SortOrder) -> ListPosition {
     ListPosition { time, run: row.run }
 }
 
-/// A filter and a search scope in a form that can be evaluated quickly for each row of the index.
+/// A filter and search scope, compiled for fast evaluation against index rows.
 struct RowFilter<'a> {
     index: &'a Index,
-    /// The numbers that represent the allowed namespaces in the index, or `None` for all
-    /// namespaces.
+    /// The interned IDs of the allowed namespaces, or `None` to allow all namespaces.
     namespaces: Option<Vec<u32>>,
-    /// The oldest run of each result that has several runs, by the namespace and name of the
-    /// result. `None` if the search is not restricted to the oldest runs.
+    /// The oldest run of each Tekton Results `Result` with several runs, keyed by namespace and
+    /// result name. `None` unless the search is limited to these oldest runs.
     first: Option<HashMap<(u32, u32), RunId>>,
     /// The filter for each type of records. A filter of `None` matches every record.
     roles: Vec<(RecordRole, Option<Expression<IndexColumn>>)>,
@@ -344,8 +345,8 @@ impl<'a> RowFilter<'a> {
         is_wanted.then(|| CandidateRun { place: row_place(row, order), object, others })
     }
 
-    /// The number of matching records of a run, without the run object. `None` if the index cannot
-    /// decide this.
+    /// Counts a run's matching records, excluding the record of the run itself. Returns `None` if
+    /// the index alone cannot decide.
     fn count_others(&self, row: &Row) -> Option<usize> {
         let roles = self.roles.iter().filter(|(role, _)| *role != RecordRole::Run);
         let mut truths =
@@ -357,7 +358,7 @@ impl<'a> RowFilter<'a> {
         })
     }
 
-    /// Evaluates a filter for each record of a run that has a certain role.
+    /// Evaluates a filter against each of a run's records of the type `role`.
     fn truths<'r>(
         &'r self,
         row: &'r Row,

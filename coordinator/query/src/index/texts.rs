@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// A set of texts, each with a number. Rows of the index contain this number instead of the text.
+/// A string interner. Index rows store the numeric ID of a string instead of the string itself.
 #[derive(Debug, Default)]
 pub(super) struct InternedTexts {
     numbers: HashMap<Arc<str>, u32>,
@@ -11,7 +11,7 @@ pub(super) struct InternedTexts {
 }
 
 impl InternedTexts {
-    /// Returns the number of a text, and adds the text if it is missing.
+    /// Returns the ID of a string, interning the string if it is new.
     pub fn intern(&mut self, text: &str) -> u32 {
         if let Some(known) = self.numbers.get(text) {
             return *known;

@@ -35,8 +35,7 @@ pub struct Caller {
     pub identity: CallerIdentity,
     /// The network address of the client, if it is known.
     pub from: Option<SocketAddr>,
-    /// The name of the token or certificate, if it was rejected. The name only appears in the audit
-    /// log.
+    /// The name of the rejected token or certificate, if any. Used only for the audit log.
     rejected: Option<Arc<str>>,
     audit_details: Arc<Mutex<Vec<String>>>,
 }
@@ -60,8 +59,8 @@ impl Caller {
         Caller::new(CallerIdentity::AuthDisabled, None)
     }
 
-    /// Returns the namespace for a request. If the request contains none (`text` is empty) and the
-    /// caller has access to only one namespace, this namespace is used. Otherwise, returns `text`.
+    /// Returns the namespace to use for a request, which is normally `text`. If `text` is empty and
+    /// the caller can access exactly one namespace, returns that namespace instead.
     pub fn resolve_namespace(&self, text: &str) -> String {
         let mut own = self.namespaces().into_iter();
         match (own.next(), own.next()) {
@@ -239,9 +238,11 @@ impl Caller {
         }
     }
 
-    /// Returns the caller's name and roles, which determine the custom tasks that the caller may
-    /// approve or reject. A role includes all weaker roles. Without authentication, the caller has
-    /// all roles.
+    /// Returns the caller's name and roles, for checking which custom tasks the caller may approve
+    /// or reject.
+    ///
+    /// Each role implies all weaker roles. If authentication is disabled, the caller has every
+    /// role.
     pub fn name_and_roles(&self) -> (String, Vec<String>) {
         let up_to = |role: Role| {
             let all = Role::ALL.into_iter().filter(|it| *it <= role && !it.is_narrow());

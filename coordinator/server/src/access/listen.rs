@@ -32,7 +32,7 @@ use crate::Limits;
 /// The first bytes that a client sends on every HTTP/2 connection. They distinguish it from
 /// HTTP/1.1.
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// Maximum number of accepted connections that wait until the HTTP server takes them.
+/// Maximum number of accepted connections queued for the HTTP server.
 pub const QUEUE_CAPACITY: usize = 64;
 /// Maximum number of connections that have not finished the TLS handshake. Further connections are
 /// closed immediately.
@@ -48,9 +48,8 @@ const TLS_REQUIRED_RESPONSE: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type:
 #[derive(Clone, Debug)]
 pub struct ConnectionInfo {
     pub from: SocketAddr,
-    /// The client certificate, which was signed by the cluster's certificate authority. `None` if
-    /// the client has sent no certificate. Contains an error message if the certificate cannot be
-    /// parsed.
+    /// The client certificate, signed by the cluster's CA, or `None` if the client sent none. Holds
+    /// an error message if the certificate cannot be parsed.
     pub certificate: Option<Result<Arc<Certificate>, String>>,
 }
 
@@ -127,8 +126,8 @@ pub async fn listen(
     }
 }
 
-/// Makes the TLS handshake and reads the first bytes of a connection. The error contains a message
-/// for the log, or `None` if the client has only closed the connection.
+/// Performs the TLS handshake and reads the first bytes of a connection. On failure, returns a
+/// message to log, or `None` if the client simply disconnected.
 async fn start_connection(
     stream: TcpStream,
     from: SocketAddr,

@@ -42,12 +42,12 @@ pub use origin::is_web_socket;
 use revocable_body::{RevocableBody, Termination};
 pub use revocable_body::{StreamErrorFormat, wait_until_invalid};
 
-/// Prefix of the WebSocket subprotocol with which browsers send an API token. They cannot send it
-/// in a header when they open a WebSocket. The token follows in URL-safe base64.
+/// The prefix of the WebSocket subprotocol that carries an API token, encoded as URL-safe base64.
+/// Browsers need this because they cannot set headers on WebSocket requests.
 pub const TOKEN_PROTOCOL_PREFIX: &str = "base64url.bearer.authorization.k8s.io.";
 
-/// The result of a request for the audit log, such as an error code. It is added to responses whose
-/// headers do not contain the result.
+/// The outcome of a request, such as an error code, for the audit log. It is attached to responses
+/// whose headers do not reveal the outcome.
 #[derive(Clone)]
 pub struct AuditOutcome(pub String);
 
@@ -60,13 +60,14 @@ pub struct Authorization {
     pub secured: bool,
     /// The audit log, or `None` if the server has none.
     pub audit: Option<Audit>,
-    /// The host names under which browsers may use a server without TLS.
+    /// The host names that browsers may use to reach this server when TLS is disabled.
     pub names: Arc<[String]>,
 }
 
-/// Middleware that identifies the client of each request. It rejects gRPC calls without permission,
-/// and requests from other web sites. If the client's token or certificate becomes invalid, the
-/// middleware ends the client's streams. HTTP routes check the permissions themselves.
+/// Middleware that authenticates each request.
+///
+/// It rejects unauthorized gRPC calls and cross-site requests. HTTP routes do their own permission
+/// checks. A client's open streams are closed when its token or certificate becomes invalid.
 pub async fn authorize(
     State(authorization): State<Authorization>,
     mut request: Request,
@@ -131,7 +132,7 @@ struct RejectedCredential {
     fault: Fault,
 }
 
-/// Identifies the client of a request by its token, or else by its certificate.
+/// Identifies the client by its token, falling back to its certificate.
 fn identify(
     request: &Request,
     connection: Option<&ConnectionInfo>,
@@ -231,7 +232,7 @@ fn is_grpc(request: &Request) -> bool {
     kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
 }
 
-/// Returns whether an API method changes something. Every call of such a method is logged in the
+/// Returns whether an API method modifies state. All calls to such methods are recorded in the
 /// audit log.
 pub fn is_mutating(name: &str) -> bool {
     method(name).is_none_or(|method| method.mutates)

@@ -15,11 +15,10 @@ pub fn is_web_socket(headers: &HeaderMap) -> bool {
     text(headers, header::UPGRADE.as_str()).is_some_and(|it| it.eq_ignore_ascii_case("websocket"))
 }
 
-/// Returns an error if a web page of another site has sent the request, and the request would
-/// change something or open a WebSocket.
+/// Rejects cross-site requests that would modify state or open a WebSocket.
 ///
-/// `names` contains the additional host names of a server without TLS. It is `None` for a server
-/// with TLS, because the browser then checks the host name with the certificate.
+/// `names` lists the additional host names that are allowed when TLS is disabled. With TLS, pass
+/// `None`, because the browser verifies the host name against the certificate.
 pub fn check(request: &Request, names: Option<&[String]>) -> Result<()> {
     let is_read = [Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method());
     if is_read && !is_web_socket(request.headers()) {
@@ -59,8 +58,8 @@ fn target_host(request: &Request) -> Option<Authority> {
     request.uri().authority().cloned().or_else(in_header)
 }
 
-/// Returns whether the web page that has sent a request comes from this server. This is the case if
-/// its origin, such as `http://localhost:7070`, has the same host and port as the request.
+/// Returns whether a request is same-origin. This is the case if its origin, such as
+/// `http://localhost:7070`, has the same host and port as the request's target.
 fn is_same(origin: &str, target: Option<&Authority>) -> bool {
     let Some((scheme, rest)) = origin.split_once("://") else { return false };
     let usual = if scheme == "https" { 443 } else { 80 };
@@ -69,9 +68,10 @@ fn is_same(origin: &str, target: Option<&Authority>) -> bool {
         && from.port_u16().unwrap_or(usual) == target.port_u16().unwrap_or(usual)
 }
 
-/// Returns whether a host name certainly belongs to this server. An attacker can register a domain
-/// that resolves to this machine (DNS rebinding). IP addresses and names without a dot cannot be
-/// registered, and are therefore safe.
+/// Returns whether a host name is known to refer to this server.
+///
+/// This guards against DNS rebinding, in which an attacker points their own domain at this machine.
+/// IP addresses and names without a dot are safe, because they cannot be registered.
 fn is_own(host: &str, names: &[String]) -> bool {
     let host = host.trim_end_matches('.').to_ascii_lowercase();
     let is_address = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();

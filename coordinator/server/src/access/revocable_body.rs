@@ -21,12 +21,12 @@ use crate::fault::to_status;
 /// It limits the effect of inaccurate clocks.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
-/// A function that formats an error as the last message of a stream. The server adds it to
-/// streaming responses, so that the client learns why its stream was ended early.
+/// A function that formats an error as the final message of a stream. It is attached to streaming
+/// responses so that the client can be told why its stream was cut short.
 #[derive(Clone, Copy)]
 pub struct StreamErrorFormat(pub fn(&Fault) -> Bytes);
 
-/// The way in which a client learns that the server has ended its response early.
+/// How the client is notified when the server terminates a response early.
 #[derive(Clone, Copy)]
 pub enum Termination {
     /// The client gets an error as the gRPC status.

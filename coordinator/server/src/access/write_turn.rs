@@ -7,31 +7,30 @@
 
 use std::task::{Context, Poll};
 
-/// The state that decides whether a connection may write now. A connection delays its writes until
-/// other tasks have run, so that several responses are written together.
+/// Tracks whether a connection may write now. Connections yield to other tasks before writing, so
+/// that several responses can be batched into one write.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) enum WriteTurn {
-    /// Writes must wait until all other tasks that are ready have run.
+    /// The connection must yield to all other runnable tasks before it writes.
     #[default]
     Waiting,
-    /// The connection's task was scheduled after the other tasks. It may write the next time that
-    /// it runs.
+    /// The connection's task has yielded and may write the next time it is polled.
     Scheduled,
     /// The connection may write until it reads again.
     Writing,
 }
 
 impl WriteTurn {
-    /// Must be called when the connection reads. The next write then waits for the other tasks
-    /// again.
+    /// Notes that the connection is reading, which makes its next write yield to other tasks again.
+    /// Must be called on every read.
     pub(super) fn start_read(&mut self) {
         if *self == WriteTurn::Writing {
             *self = WriteTurn::Waiting;
         }
     }
 
-    /// Returns `Ready` if the connection may write. Otherwise, schedules the connection's task
-    /// again, after all other tasks that are ready to run.
+    /// Returns `Ready` if the connection may write. Otherwise, reschedules the connection's task
+    /// behind all other runnable tasks.
     pub(super) fn poll_write_turn(&mut self, context: &mut Context<'_>) -> Poll<()> {
         match self {
             WriteTurn::Waiting => {

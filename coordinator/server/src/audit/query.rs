@@ -108,8 +108,8 @@ pub fn read_entries(dir: &Path, filter: &AuditFilter, node: &str) -> io::Result<
 }
 
 impl Api {
-    /// Returns entries of the audit log. They come from all coordinators, unless the request is
-    /// limited to this one.
+    /// Returns audit log entries from all coordinators, or only from this coordinator if the
+    /// request asks for that.
     pub async fn audit(
         &self,
         request: AuditRequest,

@@ -18,11 +18,11 @@ use tonic::{Request, Response, Status, Streaming};
 use super::{ResponseStream, Service, caller};
 use crate::fault::to_status;
 
-/// Maximum size, in bytes, of the first message of an agent. It is limited because every
-/// coordinator keeps its content in memory.
+/// Maximum size of an agent's hello message, in bytes. The limit exists because every coordinator
+/// keeps the content in memory.
 const MAX_HELLO_BYTES: usize = 1 << 20;
-/// Maximum length of the ID of an agent's spool, which contains the reports that the agent has not
-/// delivered yet. Normally, the ID is a ULID.
+/// Maximum length of the ID of an agent's spool (its on-disk queue of undelivered reports). The ID
+/// is normally a ULID.
 const MAX_INCARNATION_LENGTH: usize = 64;
 
 #[tonic::async_trait]
@@ -70,9 +70,8 @@ impl Agents for Service {
     }
 }
 
-/// Creates the error that ends the session of an agent or executor when this coordinator stops or
-/// is no longer the leader. Without an error, the client would assume that the session has ended
-/// normally.
+/// Creates the error that closes an agent or executor session when this coordinator stops or loses
+/// leadership. Without it, the client would assume that the session ended normally.
 pub(super) fn session_ended_error() -> Fault {
     Fault::new(
         "unavailable/stopping",
@@ -94,8 +93,8 @@ async fn receive_hello(inbound: &mut Streaming<AgentMessage>, limit: Duration) -
     }
 }
 
-/// Checks the first message of an agent, because its content is stored on every coordinator and
-/// shown to users. Returns the message if it is valid.
+/// Validates an agent's hello message and returns it. Validation is needed because the content is
+/// stored on every coordinator and shown to users.
 fn check_hello(hello: Hello) -> Result<Hello> {
     let wrong = |message: String| Err(Fault::new("invalid/hello", message));
     let size = hello.encoded_len();
@@ -123,9 +122,8 @@ fn check_hello(hello: Hello) -> Result<Hello> {
     }
 }
 
-/// Passes the messages of an agent or executor to the coordinator, until one side or the server
-/// ends the session. `take` extracts the relevant part of a message, or returns `None` to skip the
-/// message.
+/// Forwards messages from an agent or executor to the coordinator until either side or the server
+/// ends the session. `take` extracts the payload of a message, or returns `None` to skip it.
 pub(super) async fn forward_messages<Incoming, Relevant>(
     mut inbound: Streaming<Incoming>,
     take: fn(Incoming) -> Option<Relevant>,

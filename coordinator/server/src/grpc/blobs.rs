@@ -11,7 +11,7 @@ use tonic::{Request, Response, Status};
 
 use super::Service;
 
-/// Maximum number of chunk IDs in a request that asks which chunks the cluster does not have yet.
+/// Maximum number of chunk IDs in one query for missing chunks.
 const MAX_IDS_PER_REQUEST: usize = 4096;
 /// Maximum total size, in bytes, of the chunks in one upload request.
 const MAX_UPLOAD_BYTES: usize = 16 << 20;

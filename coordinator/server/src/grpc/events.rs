@@ -44,8 +44,8 @@ impl Events for Service {
     }
 }
 
-/// Converts a batch of events to a protobuf message. The message contains each line without its
-/// newline character, and shares the memory of the batch.
+/// Converts a batch of events to a protobuf message without copying the data. The trailing newline
+/// of each line is omitted.
 fn batch_message(batch: &LineBatch) -> EventBatch {
     let mut lines = Vec::new();
     let mut start = 0;

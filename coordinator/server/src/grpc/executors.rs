@@ -17,7 +17,7 @@ use crate::fault::to_status;
 
 /// Maximum number of custom task kinds that one executor can handle.
 const MAX_KINDS: usize = 256;
-/// Maximum length, in bytes, of each name in the first message of an executor.
+/// Maximum length, in bytes, of each name in an executor's hello message.
 const MAX_NAME_BYTES: usize = 253;
 
 #[tonic::async_trait]

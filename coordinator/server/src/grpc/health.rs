@@ -12,7 +12,7 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
 use super::{ResponseStream, Service};
 
-/// Interval at which the server checks its status for clients that watch it.
+/// The interval at which the health status is polled for clients that watch it.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Service {

@@ -1,7 +1,7 @@
 //! The gRPC services. Each method converts its request, calls the API, and converts the response.
 
-/// Implements a gRPC service. Each listed method calls the API method of the same name and updates
-/// the metrics. Methods with other needs follow after a `;` as normal code.
+/// Implements a gRPC service by delegating each listed method to the API method of the same name
+/// and recording metrics. Methods that need custom code are written out after a `;`.
 macro_rules! implement_service {
     (
         $service:ident: $($method:ident: $request:ty => $response:ty,)*
@@ -96,10 +96,9 @@ const MAX_EXECUTOR_MESSAGE_BYTES: usize = 4 << 20;
 const MAX_PEER_MESSAGE_BYTES: usize = 128 << 20;
 /// Maximum size, in bytes, of a message with chunks of workspace snapshots.
 const MAX_CHUNKS_MESSAGE_BYTES: usize = 20 << 20;
-/// Maximum size, in bytes, of a request without its manifest. The manifest has a limit of its own.
+/// Maximum size of a request in bytes, excluding its manifest, which has a separate limit.
 const MAX_OVERHEAD_BYTES: usize = 1 << 20;
-/// The metadata key with which a client accepts outdated data. The coordinator then reads without a
-/// quorum.
+/// The gRPC metadata key that a client sets to allow stale reads, which need no quorum.
 const STALE_READ_KEY: &str = "tenon-stale";
 
 /// The state that all gRPC services share.
@@ -177,14 +176,12 @@ pub fn add_services(
     Ok(routes.into_axum_router().layer(from_fn_with_state(authorization, authorize)).into())
 }
 
-/// Returns the client that has sent a request. The authentication middleware has identified it
-/// before.
+/// Returns the caller of a request, as identified by the authentication middleware.
 fn caller<T>(request: &Request<T>) -> Caller {
     request.extensions().get::<Caller>().cloned().unwrap_or_else(Caller::unrestricted)
 }
 
-/// Returns the properties of a request that are not part of its message: the deadline, the client
-/// and the read mode.
+/// Extracts the context of a request: its deadline, its caller and whether stale reads are allowed.
 fn request_context<T>(request: &Request<T>) -> Result<RequestContext> {
     let headers: &HeaderMap = request.metadata().as_ref();
     let stale = headers.get(STALE_READ_KEY).is_some_and(|value| value == "true");

@@ -14,14 +14,14 @@ use super::{ResponseStream, Service, caller};
 use crate::api::stopping_error;
 use crate::fault::to_status;
 
-/// A stream of Raft messages from another coordinator. The header of that coordinator was already
+/// An incoming stream of Raft messages from another coordinator whose handshake header has been
 /// accepted.
 struct RaftStream {
     service: Service,
     inbound: Streaming<PeerMessage>,
     from: u64,
-    /// The header of this coordinator, which is sent as the first response. `None` after it was
-    /// sent.
+    /// This coordinator's handshake header, to be sent as the first response. `None` once it has
+    /// been sent.
     own: Option<Header>,
 }
 

@@ -19,12 +19,11 @@ use crate::api::RequestContext;
 use crate::fault::to_status;
 use crate::results::{Mask, PartialResponse, read_only};
 
-/// The metadata key with which a client selects the fields of the response that it needs.
+/// The gRPC metadata key for the field mask, which selects the response fields to return.
 const FIELDS_KEY: &str = "fields";
 
 impl Service {
-    /// Executes a request, and removes the fields that the client has not selected from the
-    /// response.
+    /// Executes a request and applies the client's field mask to the response.
     async fn respond_with_fields<T: PartialResponse>(
         &self,
         operation: &'static str,
@@ -36,15 +35,13 @@ impl Service {
         Ok(Response::new(answer))
     }
 
-    /// Rejects a request that tries to change results or records of Tekton Results, because they
-    /// are read-only.
+    /// Rejects a write request to the Tekton Results API, whose results and records are read-only.
     async fn reject_write<T: Send>(&self, operation: &'static str) -> Result<Response<T>, Status> {
         self.with_metrics(operation, async { Err(read_only()) }).await
     }
 }
 
-/// Returns the properties of a request that are not part of its message: the selected fields, and
-/// the request context.
+/// Extracts the field mask and the request context from a request's metadata.
 fn mask_and_context<T>(request: &Request<T>) -> Result<(Mask, RequestContext), Status> {
     let values = request.metadata().get_all(FIELDS_KEY).iter();
     let fields: Vec<&str> = values.filter_map(|value| value.to_str().ok()).collect();

@@ -28,8 +28,8 @@ pub enum ContentType {
 const CONTENT_TYPE_HINT: &str =
     "set the header with -H 'content-type: application/json', or use curl --json";
 
-/// Returns the content type of a request body. The header is mandatory, because browsers let any
-/// web page send a body without it to this server.
+/// Returns the content type of a request body. The header is required as CSRF protection: browsers
+/// let any web page send a body without a content type.
 pub fn content_type(headers: &HeaderMap) -> Result<ContentType> {
     let Some(value) = headers.get(header::CONTENT_TYPE) else {
         let fault = Fault::new("unsupported/media-type", "the request has no content-type header");
@@ -50,7 +50,7 @@ pub fn content_type(headers: &HeaderMap) -> Result<ContentType> {
     }
 }
 
-/// Reads a complete request body. Fails if it is larger than `limit`, or incomplete at the
+/// Reads a request body to the end. Fails if it exceeds `limit` or does not arrive before the
 /// deadline.
 pub async fn read(body: Body, limit: usize, deadline: Instant) -> Result<Bytes> {
     let collect = Limited::new(body, limit).collect();
@@ -98,7 +98,7 @@ pub fn json<T: DeserializeOwned + Default>(bytes: &[u8]) -> Result<T> {
 }
 
 impl ApiCall {
-    /// Reads a request body without a manifest, and parses it as JSON.
+    /// Reads a small request body (one that carries no manifest) and parses it as JSON.
     pub async fn json<T: DeserializeOwned + Default>(&mut self) -> Result<T> {
         let body = std::mem::take(&mut self.body);
         let bytes = read(body, MAX_SMALL_BODY_BYTES, self.context.deadline).await?;

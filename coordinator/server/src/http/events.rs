@@ -137,8 +137,7 @@ fn encode_stream(
     })
 }
 
-/// Converts lines of the event stream to Server-Sent Events. The ID of each one is the `seq` of the
-/// event.
+/// Converts event stream lines to Server-Sent Events, using each event's sequence number as its ID.
 fn to_server_sent_events(text: &[u8]) -> Bytes {
     let mut out = Vec::with_capacity(text.len() + text.len() / 8);
     for line in text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {

@@ -18,8 +18,8 @@ fn run(call: &mut ApiCall) -> String {
     call.path.remove("id").unwrap_or_default()
 }
 
-/// Returns the line number in a query parameter, or 0 if the parameter is missing. Lines are
-/// counted from 1, so the value 0 is changed to 1.
+/// Reads a one-based line number from a query parameter. An explicit 0 is treated as 1. Returns 0
+/// if the parameter is missing.
 fn line_number(call: &mut ApiCall, name: &str) -> Result<u64> {
     Ok(call.query.number::<u64>(name)?.map_or(0, |number| number.max(1)))
 }

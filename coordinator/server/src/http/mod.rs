@@ -42,7 +42,7 @@ use super::fault::http_status;
 use super::{deadline, kubernetes};
 use parameters::Parameters;
 
-/// A request to the HTTP API, with everything that the function for its route needs.
+/// An HTTP API request, with the context that its route handler needs.
 struct ApiCall {
     api: Api,
     context: RequestContext,
@@ -62,8 +62,8 @@ pub fn routes() -> Vec<(&'static str, String, &'static str)> {
 /// A function that handles the requests to an HTTP route.
 type Handler = fn(ApiCall) -> BoxFuture<'static, Result<Response>>;
 
-/// Returns the API operations that the caller may not use. The keys are operation IDs of the
-/// OpenAPI document, and the values are the reasons.
+/// Returns the API operations that the caller may not use, as a map from OpenAPI operation ID to
+/// the reason.
 pub fn denied_operations(caller: &Caller) -> BTreeMap<String, String> {
     let refused = |route: &table::Route| {
         let fault = caller.check_method(route.permission).err()?;
@@ -155,7 +155,7 @@ async fn not_found(request: Request) -> Response {
     fault_response(&Fault::new("not-found/path", message).hint("GET /openapi.json lists all paths"))
 }
 
-/// Converts an error to an HTTP response with JSON.
+/// Converts an error to a JSON HTTP response.
 pub fn fault_response(fault: &Fault) -> Response {
     let status = http_status(fault);
     let mut response = (status, Json(&*fault.0)).into_response();
@@ -168,12 +168,12 @@ pub fn fault_response(fault: &Fault) -> Response {
     response
 }
 
-/// Creates a response with JSON.
+/// Creates a JSON response.
 fn json(answer: &impl serde::Serialize) -> Response {
     Json(answer).into_response()
 }
 
-/// Creates a response with another content type.
+/// Creates a non-cacheable response with the given content type.
 fn content(kind: &'static str, body: impl Into<Body>) -> Response {
     ([(header::CONTENT_TYPE, kind), (header::CACHE_CONTROL, "no-store")], body.into())
         .into_response()

@@ -11,7 +11,7 @@ use super::query_parameters::Parameter;
 /// Query parameters that every HTTP route accepts.
 const COMMON_PARAMETERS: [&str; 1] = ["stale"];
 
-/// The query parameters of a request that the route has not read yet, each with its name and value.
+/// The query parameters that the route handler has not consumed yet, as name-value pairs.
 pub struct Parameters(Vec<(String, String)>);
 
 impl Parameters {
@@ -72,8 +72,7 @@ impl Parameters {
         parts.map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned).collect()
     }
 
-    /// Returns the values of a query parameter whose values have the form `NAME=VALUE`. Each one is
-    /// split into the name and the value.
+    /// Parses each value of a query parameter as `NAME=VALUE` and returns the pairs.
     pub fn pairs(&mut self, name: &str) -> Result<Vec<(String, String)>> {
         let pair = |text: String| match text.split_once('=') {
             Some((key, value)) => Ok((key.to_owned(), value.to_owned())),

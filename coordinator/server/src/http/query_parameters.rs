@@ -87,7 +87,7 @@ pub const LIST_RUNS: &[Parameter] = &[
     ),
 ];
 
-/// Query parameters of the lists of results, records and logs in the API of Tekton Results.
+/// Query parameters for listing results, records and logs in the Tekton Results API.
 pub const LIST_RESULTS: &[Parameter] = &[
     text("filter", "CEL expression"),
     number("page_size", "Maximum number of items; default 50, at most 10000"),
@@ -103,7 +103,7 @@ pub const LIST_RESULTS: &[Parameter] = &[
     FIELDS[0],
 ];
 
-/// The query parameter with which a client selects the fields of the response that it needs.
+/// The query parameter for the field mask, which selects the response fields to return.
 pub const FIELDS: &[Parameter] = &[text(
     "fields",
     "Return only these fields, separated by commas, for example \

@@ -100,8 +100,7 @@ pub async fn get_log(mut call: ApiCall) -> Result<Response> {
     Ok(content("text/plain; charset=utf-8", Body::from_stream(pieces)))
 }
 
-/// Rejects requests that try to change results or records of Tekton Results, because they are
-/// read-only.
+/// Rejects write requests to the Tekton Results API, whose results and records are read-only.
 pub async fn reject_write(_: ApiCall) -> Result<Response> {
     Err(read_only())
 }

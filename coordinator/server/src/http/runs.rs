@@ -36,8 +36,8 @@ impl ApiCall {
         }
     }
 
-    /// Reads the JSON body of a request about a run. The body may omit the ID of the run, because
-    /// the URL path already contains it. Fails if the two IDs differ.
+    /// Reads the JSON body of a request that targets a run. The run ID in the body is optional, but
+    /// must match the ID in the URL path if present.
     pub(super) async fn json_of_run<T: serde::de::DeserializeOwned + Default>(
         &mut self,
         id_of: fn(&mut T) -> &mut String,

@@ -13,7 +13,7 @@ use tenon_member::fault::Result;
 use tenon_member::replica::ObjectKey;
 use tenon_proto::control::v1::Claim;
 
-/// The kind that claims have in the Kubernetes API.
+/// The Kubernetes kind under which workspace volumes (claims) are exposed.
 pub const KIND: &str = "PersistentVolumeClaim";
 
 /// Returns all claims as Kubernetes objects of the kind PersistentVolumeClaim. Blocks the thread.
@@ -33,8 +33,10 @@ pub fn read_all(node: &Handle) -> Result<Vec<Value>> {
     Ok(claims.iter().map(convert).collect())
 }
 
-/// Converts a claim to a Kubernetes object. `written` is the object with which a client has created
-/// the claim, if it is known. It is ignored if it belongs to an earlier claim with the same name.
+/// Converts a claim to a Kubernetes PersistentVolumeClaim.
+///
+/// `written` is the object that the client originally submitted, if known. It is ignored if it
+/// belongs to an earlier claim with the same name.
 fn to_volume_claim(claim: &Claim, written: Option<&Value>) -> Value {
     let Claim { namespace, name, created_at, .. } = claim;
     let uid = RunId::default().object_uid(namespace, &format!("{name} {created_at}"));

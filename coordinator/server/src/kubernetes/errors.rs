@@ -13,9 +13,9 @@ use crate::fault::http_status;
 /// The error of a request to the Kubernetes API.
 #[derive(Debug)]
 pub enum KubernetesError {
-    /// An error that already has the format of Kubernetes.
+    /// An error that is already a Kubernetes `Status`.
     Status(Box<Status>),
-    /// An error from the parts of the API that do not depend on Kubernetes.
+    /// A general API error that is not specific to Kubernetes.
     Fault(Fault),
 }
 

@@ -128,10 +128,10 @@ struct ContainerLog {
     container: StepContainer,
     /// The start time that the client has requested. Earlier lines are omitted.
     since: Time,
-    /// The number of bytes that can still be sent before the size limit of the request is reached.
+    /// The number of bytes left before the request's size limit is reached.
     remaining_bytes: u64,
     has_timestamps: bool,
-    /// Whether the last line was incomplete. The next event then continues it.
+    /// True if the previous event ended in the middle of a line, which the next event continues.
     continues_line: bool,
     is_over: bool,
 }
@@ -155,7 +155,7 @@ impl ContainerLog {
         None
     }
 
-    /// Returns the last `count` lines of the output that exists now.
+    /// Returns the last `count` lines of the output so far.
     async fn read_tail(&mut self, count: usize) -> Result<Bytes> {
         let mut lines: VecDeque<Vec<u8>> = VecDeque::new();
         while !self.is_over {
@@ -221,7 +221,7 @@ impl ContainerLog {
         text
     }
 
-    /// Shortens a part of the output if it would exceed the size limit of the request.
+    /// Truncates a piece of output to the request's remaining size limit.
     fn limit_size(&mut self, mut piece: Bytes) -> Bytes {
         piece.truncate(usize::try_from(self.remaining_bytes).unwrap_or(usize::MAX));
         self.remaining_bytes -= piece.len() as u64;

@@ -271,8 +271,8 @@ impl KubernetesCall {
         self.state.api.before_deadline(&self.context, listed).await?
     }
 
-    /// Returns a Kubernetes object in the API version in which it is stored. The caller must update
-    /// the watch cache with [`KubernetesCall::refresh`] before.
+    /// Returns a Kubernetes object in its storage API version. Call [`KubernetesCall::refresh`]
+    /// first to update the watch cache.
     async fn get(&self, at: &ObjectPath) -> Result<Arc<cache::CachedObject>> {
         let (node, cache, at) = (self.state.api.node.clone(), self.state.cache.clone(), at.clone());
         let read = blocking(move || Ok(read::read_object(&node, &cache, &at)));

@@ -15,8 +15,8 @@ pub fn implicit_namespace(name: &str) -> Value {
     namespace
 }
 
-/// Sets the creation time of an object that no client has created. Such objects exist as long as
-/// the cluster, so they get the creation time of the cluster.
+/// Sets the creation time of a built-in object to the creation time of the cluster. No client
+/// creates such objects, so they are as old as the cluster.
 pub fn add_creation_time(node: &Handle, object: &mut Value) {
     if let Some(time) = node.cluster_creation_time() {
         object["metadata"]["creationTimestamp"] = time.to_seconds_string().into();

@@ -19,8 +19,8 @@ const ACCESS_REVIEW: &str = "SelfSubjectAccessReview";
 const RULES_REVIEW: &str = "SelfSubjectRulesReview";
 const SELF_REVIEW: &str = "SelfSubjectReview";
 
-/// Handles requests with which a client asks for its own identity or permissions. Returns `None` if
-/// `kind` is not the kind of such a request.
+/// Handles the Kubernetes self-review requests, in which a client asks for its own identity or
+/// permissions. Returns `None` if `kind` is not a self-review kind.
 pub fn answer_review(caller: &Caller, kind: &ResourceKind, review: Value) -> Option<Value> {
     match kind.kind {
         ACCESS_REVIEW => Some(access_review(caller, review)),
@@ -30,8 +30,8 @@ pub fn answer_review(caller: &Caller, kind: &ResourceKind, review: Value) -> Opt
     }
 }
 
-/// Returns the API method whose permission a client needs to apply a Kubernetes verb, such as
-/// `list`, to a kind of objects.
+/// Maps a Kubernetes verb, such as `list`, and a resource kind to the API method whose permission
+/// is required.
 pub fn permission_for(kind: &ResourceKind, verb: &str) -> &'static str {
     let is_read = ["get", "list", "watch"].contains(&verb);
     match (kind.kind, verb) {

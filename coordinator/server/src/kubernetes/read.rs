@@ -23,8 +23,8 @@ use crate::old_page_tokens;
 
 /// Number of runs that are read from the history at once.
 const RUNS_PER_BATCH: usize = 256;
-/// Time in milliseconds after the end of a run for which lists still contain its Events. Kubernetes
-/// deletes Events after one hour by default.
+/// How long a run's Events remain in lists after the run ends, in milliseconds. Kubernetes deletes
+/// Events after one hour by default.
 const EVENT_RETENTION_MS: i64 = 3_600_000;
 /// The label that contains the name of the PipelineRun. Tekton adds it to all objects of a run.
 const PIPELINE_RUN_LABEL: &str = "tekton.dev/pipelineRun";
@@ -69,14 +69,14 @@ impl ObjectSelection {
             && is_accessible
     }
 
-    /// Returns whether runs create the requested kind of objects.
+    /// Returns whether objects of the requested kind are created by runs.
     fn is_of_runs(&self) -> bool {
         self.kind.home == ObjectOrigin::Run || ["Pod", "Event"].contains(&self.kind.kind)
     }
 }
 
-/// Returns the key of an object that belongs to the requested run, if the selectors can only match
-/// objects of a single run. Other runs then do not need to be read.
+/// Detects selectors that can only match a single run, so that other runs need not be read. Returns
+/// the key of one of that run's objects, or `None` for other selectors.
 fn single_run_object(at: &ObjectPath, parameters: &[(String, String)]) -> Option<ObjectKey> {
     let value = |selector: &str, wanted: &str| {
         let (_, text) = parameters.iter().find(|(name, _)| name == selector)?;
@@ -102,8 +102,7 @@ pub struct ListPage {
     pub version: ResourceVersion,
     /// The token for the next page, or an empty string after the last page.
     pub next: String,
-    /// The position in the watch cache from which a client must read the changes that are newer
-    /// than this list.
+    /// The watch cache position at which the changes newer than this list begin.
     pub end: u64,
 }
 
@@ -120,9 +119,10 @@ fn parse_page_token(token: &str) -> Result<(u64, RunId)> {
     Ok((token.numbers[0], token.run))
 }
 
-/// Returns one page of a list of Kubernetes objects. It can contain more than `limit` objects,
-/// because all objects of a run are on the same page. Blocks the thread. The caller must update the
-/// watch cache before.
+/// Returns one page of a list of Kubernetes objects. A page can exceed `limit`, because a run's
+/// objects are never split across pages.
+///
+/// Blocks the thread. The caller must update the watch cache first.
 pub fn read_page(
     node: &Handle,
     cache: &WatchCache,
@@ -211,14 +211,14 @@ pub fn read_page(
     }
 }
 
-/// Adds the standard metadata to an object that exists in every cluster, although no client has
-/// created it. Its `resourceVersion` never changes.
+/// Adds the standard metadata to a built-in object, which exists in every cluster without being
+/// created. Its `resourceVersion` never changes.
 fn implicit_object(node: &Handle, mut object: Value) -> Arc<CachedObject> {
     namespaces::add_creation_time(node, &mut object);
     CachedObject::new(object, ResourceVersion::complete(1))
 }
 
-/// The data for a list of objects that were created by runs.
+/// The working state for listing Kubernetes objects that belong to runs.
 struct RunObjectList<'a> {
     node: &'a Handle,
     wanted: &'a ObjectSelection,
@@ -261,8 +261,8 @@ impl RunObjectList<'_> {
     }
 }
 
-/// Returns a Kubernetes object in the API version in which it is stored. Blocks the thread. The
-/// caller must update the watch cache before.
+/// Returns a Kubernetes object in its storage API version. Blocks the thread. The caller must
+/// update the watch cache first.
 pub fn read_object(
     node: &Handle,
     cache: &WatchCache,

@@ -16,7 +16,7 @@ pub fn current_time() -> jiff::Timestamp {
     jiff::Timestamp::from_millisecond(now()).unwrap_or(jiff::Timestamp::UNIX_EPOCH)
 }
 
-/// Creates a response with JSON.
+/// Creates a JSON response.
 pub fn json(status: StatusCode, body: impl Into<Body>) -> Response {
     content(status, "application/json", body)
 }

@@ -115,7 +115,7 @@ fn is_own_object(run: &Run, at: &ObjectPath) -> bool {
     run.kind == at.kind.kind && run.name == at.name
 }
 
-/// A client's change of the Kubernetes object of a run, or of an object that the run has created.
+/// A client's update to a run's Kubernetes object or to one of its child objects.
 pub struct RunUpdate<'a> {
     pub before: &'a Value,
     pub new: &'a Value,
@@ -264,8 +264,8 @@ impl RunUpdate<'_> {
     }
 }
 
-/// Removes the empty fields of an object before it is compared. Clients in Go also send fields that
-/// were never set.
+/// Strips empty fields from an object for comparison, because Go clients also send fields that were
+/// never set.
 fn remove_empty_fields(value: &Value) -> Value {
     let is_empty = |value: &Value| match value {
         Value::Null => true,
@@ -285,9 +285,10 @@ fn remove_empty_fields(value: &Value) -> Value {
     }
 }
 
-/// Deletes a run, or an object that a run has created. An active run is cancelled first, and
-/// deleted when it has ended. An object that belongs to a PipelineRun is deleted alone, and
-/// cancelled if it is active.
+/// Deletes a run or one of its child objects.
+///
+/// An active run is cancelled first and deleted once it ends. Deleting a child of a PipelineRun
+/// removes only that child, and cancels it if it is active.
 pub async fn delete(call: &KubernetesCall, at: &ObjectPath, object: &Value) -> Result<()> {
     let run = find_run(call, at).await?;
     if is_own_object(&run, at) {

@@ -60,7 +60,7 @@ pub fn default_config_maps(namespace: &str) -> Vec<Value> {
         .collect()
 }
 
-/// Returns the values of those Tekton settings that users have changed, by the name of the setting.
+/// Returns the Tekton settings that users have overridden, as a map from name to value.
 pub(super) async fn changed_settings(call: &KubernetesCall) -> Result<BTreeMap<String, String>> {
     let node = call.state.api.node.clone();
     Ok(blocking(move || stored_settings(&node)).await?)
@@ -75,8 +75,8 @@ pub(super) async fn feature_flags(call: &KubernetesCall) -> Result<FeatureFlags>
     Ok(flags::parse(RequestOrigin::Api, changes).unwrap_or_default())
 }
 
-/// Returns an error if a ConfigMap with Tekton's settings or a VerificationPolicy is invalid, like
-/// Tekton's admission webhook. Accepts all other objects.
+/// Validates Tekton's settings ConfigMaps and VerificationPolicies as Tekton's admission webhook
+/// does. All other objects are accepted.
 pub fn check(at: &ObjectPath, new: &Value) -> Result<(), Status> {
     if at.kind.kind == policies::POLICY_KIND {
         return policies::check(new).map_err(|why| {

@@ -29,28 +29,28 @@ use super::read::{ListPage, ObjectSelection, read_page, to_api_version};
 use super::responses::{content, current_time};
 use crate::access::{StreamErrorFormat, TOKEN_PROTOCOL_PREFIX, wait_until_invalid};
 
-/// Interval between two bookmark events. They tell a client up to which version it knows all
-/// changes.
+/// The interval between bookmark events, which tell a watching client the `resourceVersion` it has
+/// caught up to.
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 
-/// A client's `watch` request, with the events that it still has to get.
+/// The state of a client's `watch` request, including the events not yet sent.
 pub struct Watcher {
     cache: Arc<WatchCache>,
     wanted: ObjectSelection,
     format: ResponseFormat,
     watch: WatchEventWriter,
-    /// Whether the client has got no event yet. If it has requested the table format, the first
-    /// event must contain the column definitions.
+    /// True until the first event is sent. In table format, the first event must include the column
+    /// definitions.
     is_first: bool,
-    /// The objects that existed at the start of the watch, and were not sent yet. After them
-    /// follows a bookmark event with the version `ends_initial`, if the client has requested it.
+    /// The unsent objects that already existed when the watch started. If the client asked for it,
+    /// they are followed by a bookmark event with the version `ends_initial`.
     initial: VecDeque<Arc<CachedObject>>,
     ends_initial: Option<ResourceVersion>,
     /// Changes that were read from the cache, but not sent yet.
     changes: VecDeque<Arc<CacheChange>>,
     /// The position in the watch cache from which the next changes are read.
     position: u64,
-    /// The log index up to which the client already knows all changes.
+    /// The log index up to which the client has already seen all changes.
     after: u64,
     end: watch::Receiver<u64>,
     until: Option<Instant>,

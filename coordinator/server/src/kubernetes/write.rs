@@ -27,8 +27,8 @@ use super::read::to_api_version;
 use super::responses::{add_warnings, current_time, json, object_response};
 use super::{KubernetesCall, claims, namespaces, permissions, runs, secrets, settings};
 
-/// Maximum number of attempts if a generated name is already used, or if other clients change an
-/// object while a patch is applied to it.
+/// Maximum number of attempts for a write that hits a conflict: a generated name that is taken, or
+/// a concurrent update during a patch.
 const MAX_ATTEMPTS: usize = 8;
 
 /// Handles a Kubernetes API request that creates, changes or deletes an object.
@@ -166,7 +166,7 @@ async fn create_claim(call: &KubernetesCall, at: &ObjectPath, mut new: Value) ->
     Ok(call.get(at).await?.value.clone())
 }
 
-/// Deletes a claim, and the object that a client has sent to create it.
+/// Deletes a claim, along with the stored PersistentVolumeClaim object from which it was created.
 async fn delete_claim(call: &KubernetesCall, at: &ObjectPath) -> Result<()> {
     let (namespace, name) = (at.namespace.clone(), at.name.clone());
     let request = RemoveClaimRequest { namespace, name };
@@ -185,7 +185,8 @@ async fn store(call: &KubernetesCall, change: ObjectChange) -> Result<StoredObje
     Ok(call.state.api.before_deadline(&call.context, change).await?)
 }
 
-/// Returns an object after it was stored, with the same `resourceVersion` as in lists.
+/// Reads back an object after a write, so that its `resourceVersion` matches the one shown in
+/// lists.
 async fn read_after_write(
     call: &KubernetesCall,
     at: &ObjectPath,

@@ -15,14 +15,14 @@ const MAX_INDEXES: usize = 1000;
 /// not slow down other requests.
 const MAX_SEARCHES: usize = 2;
 
-/// The log index of a run, which finds the lines of the run's output by their number.
+/// A cached log index, which locates a run's output lines by line number.
 struct CachedIndex {
     run: RunId,
     index: Arc<Mutex<Index>>,
     bytes: usize,
 }
 
-/// The cache of log indexes, which find the lines of a run's output by their number.
+/// The cache of log indexes, which locate a run's output lines by line number.
 pub struct LogIndexCache {
     /// The log indexes, with the most recently used one at the end.
     indexes: Mutex<Vec<CachedIndex>>,

@@ -21,8 +21,8 @@ use crate::api::{Api, RequestContext, stopping_error};
 
 /// Minimum interval at which a waiting request checks whether the log has new lines.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Time before the deadline at which a request stops waiting for new log lines, so that the
-/// response arrives in time.
+/// How long before its deadline a request stops waiting for new log lines, to leave time for the
+/// response.
 const RESPONSE_RESERVE: Duration = Duration::from_millis(300);
 
 impl Api {

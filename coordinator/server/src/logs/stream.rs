@@ -18,12 +18,12 @@ use tokio_util::sync::CancellationToken;
 
 use crate::api::{Api, stopping_error};
 
-/// Time after which a search in logs sends the lines that it has found so far, and gives other
-/// searches a turn.
+/// The time slice of a log search. After each slice, the search sends its hits so far and yields to
+/// other searches.
 const SEARCH_TIME_SLICE: Duration = Duration::from_millis(50);
 /// Approximate size, in bytes, of the pieces in which a log file is sent to the client.
 const PIECE_BYTES: usize = 256 << 10;
-/// Maximum time for updating the log index before each piece of a log file is sent.
+/// The timeout for updating the log index, which happens before each piece of a log file is sent.
 const INDEX_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A search in the logs of a run. It returns its results in several parts.
@@ -45,8 +45,8 @@ impl LogSearch {
         LogSearch { state: Some((finding, records)), permits, deadline, shutdown }
     }
 
-    /// Returns the next log lines that match the search. After the last lines follow a message that
-    /// marks the end of the search, and then `None`.
+    /// Returns the next batch of matching log lines. The last hits are followed by an end-of-search
+    /// message, and then by `None`.
     pub async fn next(&mut self) -> Result<Option<Vec<SearchLogsResponse>>> {
         while let Some((mut finding, mut records)) = self.state.take() {
             if self.shutdown.is_cancelled() {

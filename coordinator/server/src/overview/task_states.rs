@@ -82,8 +82,8 @@ impl TaskStates {
         }
     }
 
-    /// Returns the state of a task. If the task is unknown, adds it, because the events also
-    /// contain the tasks of nested Pipelines.
+    /// Returns the state of a task, adding the task if it is unknown. Unknown tasks occur because
+    /// events also cover nested Pipelines.
     fn task(&mut self, name: &str) -> &mut TaskView {
         let known = self.tasks.iter().position(|task| task.name == name);
         let index = known.unwrap_or_else(|| {
@@ -110,7 +110,7 @@ impl TaskStates {
         }
     }
 
-    /// Adds the final status to the summary of a run, if the run has ended after the summary was
+    /// Updates a run's summary with its final status, in case the run ended after the summary was
     /// read.
     pub fn finish_run(&mut self, mut run: Run) -> Run {
         if let Some(end) = self.end.take()

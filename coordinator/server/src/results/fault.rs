@@ -7,7 +7,7 @@ use tenon_member::fault::Fault;
 
 use crate::fault::http_status;
 
-/// The URL path with which all HTTP routes of the Tekton Results API begin.
+/// The URL path prefix of all HTTP routes of the Tekton Results API.
 pub const ROOT: &str = "/apis/results.tekton.dev/";
 
 /// Converts an error to an HTTP response in the format of the Tekton Results API.

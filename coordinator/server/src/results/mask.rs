@@ -9,8 +9,8 @@ use tenon_proto::tekton::results::v1alpha2::{
     Result as RunResult,
 };
 
-/// The fields that a client has selected from a response. Each field has a mask for its subfields.
-/// An empty mask selects everything.
+/// A field mask: the response fields that a client has selected, each with a nested mask for its
+/// subfields. An empty mask selects everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Mask(BTreeMap<String, Mask>);
 
@@ -51,7 +51,7 @@ impl Mask {
     }
 }
 
-/// A response from which clients can select certain fields.
+/// A response that supports field masks.
 pub trait PartialResponse {
     /// Removes the fields that the client has not selected.
     fn retain_fields(&mut self, mask: &Mask);

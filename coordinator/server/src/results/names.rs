@@ -3,7 +3,7 @@
 use tenon_member::fault::{Fault, Result};
 use tenon_query::is_name;
 
-/// The placeholder for all namespaces or all results in the name of a requested resource.
+/// The wildcard in a resource name that matches all namespaces or all results.
 const WILDCARD: &str = "-";
 
 /// Returns the variable parts of a resource name. For example, `NAMESPACE/results/UID` has the
@@ -34,8 +34,7 @@ fn invalid_name(collections: &[&str]) -> Fault {
     Fault::new("invalid/name", message)
 }
 
-/// Returns a part of a resource name, or `None` if it is the placeholder for all namespaces or all
-/// results.
+/// Returns a segment of a resource name, or `None` if the segment is the wildcard.
 pub fn specific(part: &str) -> Option<&str> {
     Some(part).filter(|part| *part != WILDCARD)
 }

@@ -108,8 +108,8 @@ struct ListQuery {
     roles: &'static [RecordRole],
 }
 
-/// A function that returns the items of a run that a list contains, such as its records. Each item
-/// has a number that is unique within the run.
+/// A function that extracts the list items, such as records, from one run. Each item is paired with
+/// a number that is unique within the run.
 type SelectItems<T> = fn(&StoredRun, &CandidateRun, &Filter) -> Vec<(usize, T)>;
 
 fn select_result(
@@ -157,7 +157,7 @@ fn indexing() -> Fault {
 }
 
 impl Api {
-    /// Calls `read` with the coordinator and the search index. Both include all writes that were
+    /// Calls `read` with the coordinator and the search index, once both reflect all writes
     /// acknowledged before the request.
     async fn read_history<T: Send + 'static>(
         &self,
@@ -215,8 +215,8 @@ impl Api {
         answer.await
     }
 
-    /// Returns a page of results in the sense of Tekton Results: each result represents one run, or
-    /// all runs that were started by the same event.
+    /// Returns a page of Tekton Results `Result`s. Each represents one run, or all runs triggered
+    /// by the same event.
     pub async fn list_results(
         &self,
         request: ListResultsRequest,
@@ -231,8 +231,8 @@ impl Api {
         Ok(ListResultsResponse { results, next_page_token })
     }
 
-    /// Returns a page of records in the sense of Tekton Results: each record represents an object
-    /// of a run, or its output.
+    /// Returns a page of Tekton Results `Record`s. Each represents one of a run's objects, or that
+    /// object's output.
     pub async fn list_records(
         &self,
         request: ListRecordsRequest,
@@ -241,7 +241,7 @@ impl Api {
         self.list_pieces(request, context, &ALL_ROLES).await
     }
 
-    /// Returns a page of those Tekton Results records that represent the output of a run.
+    /// Returns a page of Tekton Results log records, which represent the output of runs.
     pub async fn list_logs(
         &self,
         request: ListRecordsRequest,

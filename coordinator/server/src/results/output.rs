@@ -24,11 +24,11 @@ const MAX_PIECE_BYTES: usize = 32 << 10;
 /// Formats the output of a run as text. Each line begins with the names of its task and step.
 #[derive(Default)]
 struct OutputFormatter {
-    /// Whether the output comes from a single TaskRun. Its lines do not need to begin with the name
-    /// of the task.
+    /// True if the output comes from a single TaskRun, in which case lines are not prefixed with
+    /// the task name.
     is_of_task: bool,
-    /// The task and step of the last line, if this line is incomplete. The next event may continue
-    /// it.
+    /// The task and step that printed the last line, if that line is unterminated. The next event
+    /// may continue it.
     incomplete_line: Option<(String, String)>,
 }
 
@@ -56,9 +56,8 @@ impl OutputFormatter {
     }
 }
 
-/// Computes the size, in bytes, that the output of a run has as text. The map contains the size for
-/// each TaskRun, and the total size under an empty name. Returns `None` if this takes longer than
-/// `until`.
+/// Computes the size in bytes of a run's output as text, keyed by TaskRun name. The empty key holds
+/// the total. Returns `None` if the deadline `until` passes.
 pub(super) fn measure_output(
     node: &Handle,
     run: RunId,

@@ -11,16 +11,16 @@ use tokio::time::Instant;
 
 use super::search_index::SearchIndex;
 
-/// The item number in the page token if the current page ends with the last item of a run. The next
-/// page then begins with the next run.
+/// The sentinel item number in a page token that marks the end of a run. The next page starts with
+/// the next run.
 pub const END_OF_RUN: usize = usize::MAX;
-/// Maximum number of consecutive runs without a match that a search reads from the history. After
-/// them, the search stops.
+/// Maximum number of consecutive non-matching runs that a search reads from the history before it
+/// gives up.
 pub const MAX_UNMATCHED_RUNS: usize = 2000;
 /// Approximate maximum size, in bytes, of a page of search results.
 const MAX_PAGE_BYTES: usize = 32 << 20;
-/// Minimum number of runs that a search requests from the index at once. The number is high,
-/// because each request may have to examine all runs in the index.
+/// Minimum batch size for fetching candidate runs from the index. It is large because each fetch
+/// may scan the whole index.
 const MIN_CANDIDATES: usize = 256;
 
 /// A search for runs or their records.
@@ -37,8 +37,8 @@ pub struct Search<'a> {
 /// One page of search results.
 pub struct SearchPage<T> {
     pub items: Vec<T>,
-    /// The run and the number of the last item that was examined. The next page begins after it.
-    /// `None` if there is no next page.
+    /// The cursor for the next page: the run position and item number of the last item examined.
+    /// `None` on the last page.
     pub last: Option<(ListPosition, usize)>,
 }
 

@@ -12,9 +12,8 @@ use tenon_proto::control::v1::Run;
 use tenon_query::{Index, RunFacts};
 use tokio_util::sync::CancellationToken;
 
-/// Interval at which the search index is updated if there are no requests. The coordinator only
-/// remembers a limited number of changes. After a longer pause, the whole index would have to be
-/// created again.
+/// The interval between background updates of the search index. The coordinator keeps only a
+/// limited change history, so a longer gap would force a full rebuild.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The search index of all runs, shared by all requests.
@@ -27,7 +26,7 @@ pub struct SearchIndex {
 
 struct IndexState {
     index: Index,
-    /// The index of the last Raft log entry whose changes the search index includes.
+    /// The Raft log index up to which the search index is current.
     version: u64,
 }
 

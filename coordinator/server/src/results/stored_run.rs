@@ -19,9 +19,10 @@ pub struct StoredRun {
 }
 
 impl StoredRun {
-    /// Reads a run with its objects, or only with its PipelineRun or TaskRun if `alone` is set.
-    /// `result` is the name of the Tekton result that the client has requested, if any. Returns
-    /// `None` if the run does not exist.
+    /// Loads a run with its objects, or returns `None` if it does not exist.
+    ///
+    /// If `alone` is set, only the top-level PipelineRun or TaskRun is loaded. `result` is the name
+    /// of the Tekton Results `Result` that the client asked for, if any.
     pub fn read(
         node: &Handle,
         run: RunId,
@@ -46,8 +47,7 @@ impl StoredRun {
         Ok(Some(StoredRun { past: RunDocuments::new(facts, objects), version }))
     }
 
-    /// Computes the size of the run's output and stores it in this value, unless this takes longer
-    /// than `until`.
+    /// Computes and caches the size of the run's output. Gives up at the deadline `until`.
     pub fn measure(&mut self, node: &Handle, run: RunId, until: Instant) -> Result<()> {
         match measure_output(node, run, until) {
             Ok(printed) => self.past.printed = printed.unwrap_or_default(),
@@ -57,8 +57,8 @@ impl StoredRun {
         Ok(())
     }
 
-    /// Converts an object of the run, or its output, to a record of the Tekton Results API.
-    /// `collection` is the part of the record's name that shows its type: `records` or `logs`.
+    /// Converts one of the run's objects, or its output, to a Tekton Results record. `collection`
+    /// is the collection segment of the record name: `records` or `logs`.
     pub fn record(&self, piece: &ResultsRecord<'_>, collection: &str) -> Record {
         let (created, updated) = self.times();
         let value = serde_json::to_vec(piece.data()).expect("a JSON value is always valid JSON");

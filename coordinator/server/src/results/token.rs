@@ -6,8 +6,7 @@ use tenon_query::page_token::PageToken;
 
 use crate::old_page_tokens;
 
-/// The parameters of a request for a list. A client must use the same parameters for all pages of
-/// the list.
+/// The parameters of a list request, which must stay the same across all pages.
 #[derive(Clone, Copy, Debug)]
 pub struct ListParameters<'a> {
     pub parent: &'a str,
@@ -22,8 +21,8 @@ impl ListParameters<'_> {
         PageToken { run: place.run, numbers }.encode(self.trimmed().join("\0").as_bytes())
     }
 
-    /// Returns the position of the last item on the previous page, which the page token contains.
-    /// Returns `None` for the first page.
+    /// Decodes a page token into the position of the last item on the previous page. Returns `None`
+    /// for the first page.
     pub fn after(&self, token: &str) -> Result<Option<(ListPosition, usize)>> {
         let (token, parameters) = (token.trim(), self.trimmed());
         if token.is_empty() {

@@ -26,15 +26,16 @@ use crate::chunks::to_fault;
 use crate::node::Shared;
 use crate::node::workspaces::kept_until;
 
-/// The minimum age of a chunk that is deleted from an object store. It replaces
-/// `NodeOptions::unasked`, because an object store does not record requests. Agents upload a chunk
-/// again after a week, so the age must be longer.
+/// The minimum age at which a chunk may be deleted from an object store. It must exceed one week,
+/// after which agents upload a chunk again.
+///
+/// It is used instead of `NodeOptions::unasked`, because an object store does not track accesses.
 const MIN_OBJECT_AGE: Duration = Duration::from_secs(9 * 24 * 3600);
-/// A safety margin in milliseconds: the snapshots of an ended run are kept this much longer than
-/// they can be used.
+/// The safety margin, in milliseconds, for which a finished run's snapshots are kept after they
+/// expire.
 const RETENTION_MARGIN_MS: i64 = 3_600_000;
-/// The timeout for confirming, before chunks are deleted, that the state of this node is current.
-/// In milliseconds.
+/// The timeout, in milliseconds, for confirming that this node's state is up to date before it
+/// deletes chunks.
 const CONFIRM_TIMEOUT_MS: i64 = 10_000;
 /// The maximum number of chunks that are fetched from other nodes at once.
 const MAX_FETCHED_CHUNKS: usize = 8;
@@ -62,9 +63,10 @@ pub(in crate::node) async fn maintain_chunks(node: Weak<Shared>) {
 }
 
 impl Handle {
-    /// Stores a test chunk if all nodes share an object store. If this fails, a warning is logged
-    /// immediately instead of when a task has to save its workspace. The node continues, because
-    /// nothing else needs the store.
+    /// Checks the shared object store, if there is one, by writing a test chunk.
+    ///
+    /// A failure is logged right away, rather than surfacing when a task saves its workspace. It is
+    /// not fatal, because nothing else needs the store.
     async fn check_shared_store(&self) {
         let Some(member) = self.member() else { return };
         let Blobs::Shared(store) = member.blobs.clone() else { return };
@@ -167,7 +169,7 @@ impl Handle {
     }
 }
 
-/// Returns the snapshots of a run that can still be used by a rerun or be downloaded.
+/// Returns the run's workspace snapshots that are still available for reruns or downloads.
 fn snapshots_of(record: &RunRecord, now: Time) -> Vec<SnapshotId> {
     let ended = record.summary.ended.unwrap_or(now);
     if ended.plus_millis(KEEP_CLAIMS_MS + RETENTION_MARGIN_MS) < now {

@@ -14,7 +14,7 @@ const MAX_CHUNKS_PER_REQUEST: usize = 8;
 /// The maximum number of chunk IDs in one request.
 const MAX_IDS_PER_REQUEST: usize = 4096;
 
-/// The workspace chunks of all nodes, which are accessed through this node.
+/// A view of the workspace chunks on all nodes of the cluster, accessed through this node.
 pub(super) struct ClusterChunks(pub Handle);
 
 impl ClusterChunks {
@@ -32,11 +32,11 @@ impl ClusterChunks {
 }
 
 impl Handle {
-    /// Returns an error if a snapshot is missing or incomplete. This also marks its chunks as used,
-    /// so that they are not deleted until a run refers to them.
+    /// Checks that the workspace snapshots exist and are complete. Also marks their chunks as used,
+    /// which protects them from deletion until a run refers to them.
     ///
-    /// In an object store, this would need a request for each chunk. Therefore only the description
-    /// of the directory is checked there. New chunks are kept for days in any case.
+    /// With an object store, only the directory listing is checked, because a full check would need
+    /// one request per chunk. New chunks are kept there for days anyway.
     pub(in crate::node) async fn check_snapshots(
         &self,
         snapshots: Vec<String>,

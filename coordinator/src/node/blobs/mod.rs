@@ -30,8 +30,8 @@ use crate::chunks::{from_wire, ids_from_wire, to_fault, to_wire, verify_chunks};
 
 pub(super) use chunk_cleanup::maintain_chunks;
 
-/// The disk space in bytes that workspace chunks must leave free for the Raft log and the event
-/// log.
+/// The disk space, in bytes, reserved for the Raft log and the event log. Workspace chunks may not
+/// use it.
 const MIN_FREE_BYTES: u64 = 1 << 30;
 /// The timeout for a request to another node.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -39,7 +39,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// stored the chunks.
 const MAX_BACKGROUND_UPLOADS: usize = 8;
 
-/// The place where a node stores the chunks of workspaces.
+/// A node's storage backend for workspace chunks.
 #[derive(Clone)]
 pub(super) enum Blobs {
     /// A local store in the data directory.
@@ -102,8 +102,8 @@ impl Blobs {
 }
 
 impl Handle {
-    /// Returns those of the given chunks that an agent must upload, because they are not yet stored
-    /// on a majority of the coordinators.
+    /// Returns the IDs of the chunks that an agent still has to upload, because a majority of the
+    /// coordinators does not have them yet.
     pub async fn missing_chunks(&self, ids: Vec<ChunkId>) -> Result<Vec<ChunkId>> {
         let blobs = self.require_member()?.blobs.clone();
         if let Blobs::Shared(_) = blobs {
@@ -236,8 +236,8 @@ impl Handle {
         ids.iter().map(chunk).collect()
     }
 
-    /// Handles a request of another coordinator for the chunks that are stored on this coordinator.
-    /// Clients outside the cluster get an error whose code begins with `peer/`.
+    /// Handles another coordinator's request for locally stored chunks. Clients outside the cluster
+    /// get an error with a `peer/` code.
     pub async fn answer_chunk_request(&self, request: ChunksRequest) -> Result<ChunksReply> {
         self.check_header(&request.header.unwrap_or_default())?;
         let blobs = self.require_member()?.blobs.clone();
@@ -283,7 +283,7 @@ impl Handle {
         Ok((me, voters))
     }
 
-    /// Accesses a store on a thread that may block.
+    /// Runs a chunk store operation on a blocking thread.
     async fn with_store<T: Send + 'static>(
         &self,
         blobs: &Blobs,

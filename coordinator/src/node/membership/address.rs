@@ -16,7 +16,8 @@ use tenon_trust::{SharedIdentity, files};
 use crate::node::identity::Identity;
 use crate::node::{Handle, Node, NodeOptions, TLS_DIR, transport};
 
-/// The name of the file in the data directory that contains the node's URL at its last start.
+/// The name of the file in the data directory that records the URL the node used when it last
+/// started.
 const URL_FILE: &str = "url";
 /// The timeout for telling the cluster about the new URL of this node, in milliseconds.
 const MOVE_TIMEOUT_MS: i64 = 5_000;
@@ -24,9 +25,11 @@ const MOVE_TIMEOUT_MS: i64 = 5_000;
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Node {
-    /// Returns an error if another process runs the same member. For this, sends a request to the
-    /// URL of the member's last start, if it is not `options.url`. Must be called before
+    /// Fails if another process is already running as this cluster member. Must be called before
     /// [`Node::start`].
+    ///
+    /// The check probes the URL that the member used when it last started, if that differs from
+    /// `options.url`.
     pub async fn check_for_copy(options: &NodeOptions) -> Result<()> {
         let dir = &options.data_dir;
         let Some(member) = Identity::read(&*disk::real(), dir)? else { return Ok(()) };
@@ -76,8 +79,8 @@ impl Handle {
             .map_err(|error| tenon_member::Error::io("write", &path)(error).into())
     }
 
-    /// Uses the new URL of another member immediately. The members may need each other's votes to
-    /// elect a leader, so they cannot wait until a leader announces the URL.
+    /// Switches to another member's new URL immediately. Waiting for the leader to announce the URL
+    /// could deadlock, because electing a leader may require that member's vote.
     pub(in crate::node) fn update_address(&self, header: &Header) {
         let Header { from, from_url, .. } = header;
         self.shared.members.send_if_modified(|members| match members.get_mut(from) {
@@ -90,7 +93,7 @@ impl Handle {
     }
 }
 
-/// Returns whether the member itself responds at a URL.
+/// Returns whether the given member is the node that responds at `url`.
 async fn is_running(member: &Identity, url: &str, options: &NodeOptions) -> bool {
     let own = files::read(&options.data_dir.join(TLS_DIR)).ok().flatten().map(SharedIdentity::new);
     let status = async {

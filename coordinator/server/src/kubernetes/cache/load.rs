@@ -19,7 +19,7 @@ use crate::kubernetes::{claims, namespaces, secrets};
 
 /// Kubernetes objects that were read from the coordinator for an update of the watch cache.
 pub struct LoadedObjects {
-    /// The log index up to which the objects include all changes.
+    /// The Raft log index up to which the objects are current.
     pub index: u64,
     /// The objects, grouped by the source from which they were created, such as a run.
     pub found: Vec<SourceObjects>,
@@ -47,8 +47,8 @@ pub fn load_all(node: &Handle) -> Result<LoadedObjects> {
     Ok(LoadedObjects { index, found })
 }
 
-/// Adds the objects for all claims to `found`. Also adds a Namespace object for each name in
-/// `names`, and for each namespace that contains claims.
+/// Appends the objects for all claims to `found`. Also appends a Namespace object for each
+/// namespace that is listed in `names` or contains a claim.
 fn add_claims_and_namespaces(
     node: &Handle,
     index: u64,
@@ -63,9 +63,8 @@ fn add_claims_and_namespaces(
     Ok(())
 }
 
-/// Reads the Kubernetes objects that have changed after the log index `since`. Returns `None` if
-/// there are more than `most` changes, or if the coordinator no longer knows all changes since
-/// then.
+/// Loads the Kubernetes objects that changed after the log index `since`. Returns `None` if there
+/// are more than `most` changes, or if the change history no longer reaches back that far.
 pub fn load_changes(node: &Handle, since: u64, most: usize) -> Result<Option<LoadedObjects>> {
     let changes = node.changes();
     let index = changes.version();
@@ -158,8 +157,8 @@ pub fn load_run(node: &Handle, run: RunId, only: Option<&str>) -> Result<SourceO
     Ok(SourceObjects { newest_index: made.version, objects, is_over, ..nothing })
 }
 
-/// Converts an object of a run to the form that clients see, and creates the Pods and Events that
-/// belong to it. Returns `None` if the kind of the object is not supported.
+/// Converts one of a run's objects to its client-facing form and generates its Pods and Events.
+/// Returns `None` for unsupported kinds.
 fn convert_run_object(mut object: Value, only: Option<&str>) -> Option<Vec<Value>> {
     let is_wanted = |kind: &str| only.is_none_or(|only| only == kind);
     let own = object["kind"].as_str().unwrap_or_default();

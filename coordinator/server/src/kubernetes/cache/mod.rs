@@ -24,14 +24,13 @@ pub use state::{CacheChange, CacheState, ObjectSource, SourceObjects};
 
 /// Minimum pause between two updates of the watch cache in the background.
 const MIN_PAUSE: Duration = Duration::from_millis(20);
-/// Length of the pause after a background update of the watch cache, as a multiple of the time that
-/// the update took. This limits the load of slow updates. The pause is never longer than
-/// [`MAX_PAUSE`].
+/// The pause after a background update of the watch cache, as a multiple of the update's duration.
+/// It limits the load that slow updates cause. The pause is capped at [`MAX_PAUSE`].
 const PAUSE_FACTOR: u32 = 9;
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
-/// Maximum number of changed objects with which the watch cache is updated while no client is
-/// watching. After more changes, it is faster to read all objects again.
+/// Maximum number of changed objects for an incremental cache update while no client is watching.
+/// Beyond this, a full reload is faster.
 const MAX_UNWATCHED_CHANGES: usize = 500;
 
 /// The watch cache: the current Kubernetes objects and their recent changes, shared by all clients.
@@ -40,8 +39,8 @@ pub struct WatchCache {
     state: RwLock<Option<CacheState>>,
     /// A lock that prevents two updates at the same time.
     update_lock: Mutex<()>,
-    /// The position after the latest change in the cache. When it increases, watching clients read
-    /// the new changes.
+    /// Publishes the end position of the cache's change list. Watchers read new changes whenever it
+    /// advances.
     end: watch::Sender<u64>,
     watchers: AtomicUsize,
     watcher_added: Notify,
@@ -170,8 +169,8 @@ impl WatchCache {
         Ok(read(state))
     }
 
-    /// Returns a channel with the position after the latest change, and a guard. The watch cache is
-    /// updated in the background until the guard is dropped.
+    /// Registers a watcher. Returns a channel with the end position of the change list, and a guard
+    /// that keeps background updates running until it is dropped.
     pub fn watch(self: &Arc<WatchCache>) -> (watch::Receiver<u64>, WatchGuard) {
         self.watchers.fetch_add(1, Ordering::Relaxed);
         self.watcher_added.notify_one();

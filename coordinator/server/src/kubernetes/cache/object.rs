@@ -9,20 +9,19 @@ use tenon_kubernetes::watch::WatchEventType;
 use tenon_kubernetes::{ResourceKind, ResourceVersion};
 use tenon_member::replica::ObjectKey;
 
-/// A Kubernetes object in the watch cache, with its `resourceVersion`. It has the API version in
-/// which it is stored.
+/// A Kubernetes object in the watch cache, with its `resourceVersion`. It is kept in its storage
+/// API version.
 #[derive(Debug)]
 pub struct CachedObject {
     pub value: Value,
     /// The approximate memory usage of the object, in bytes.
     pub size: usize,
-    /// The watch events that were already created for this object. Clients that need the same event
-    /// share its text.
+    /// The serialized watch events for this object, cached so that clients can share them.
     lines: Mutex<Vec<(EventTextKey, Bytes)>>,
 }
 
-/// The properties that determine the text of an object's watch event: the kind of change, the API
-/// version and the format.
+/// The cache key of a serialized watch event: the event type, the API version and the response
+/// format.
 pub type EventTextKey = (WatchEventType, &'static str, ResponseFormat);
 
 impl CachedObject {
@@ -32,8 +31,8 @@ impl CachedObject {
         Arc::new(CachedObject { value, size, lines: Mutex::default() })
     }
 
-    /// Returns whether the object is equal to `value`, apart from the `resourceVersion`, which
-    /// `value` does not contain.
+    /// Returns whether the object equals `value`, ignoring `resourceVersion`. `value` does not
+    /// contain that field.
     pub fn equals(&self, value: &Value) -> bool {
         let (Value::Object(own), Value::Object(other)) = (&self.value, value) else { return false };
         let metadata = |it: &Value| it.as_object().map_or(0, |it| it.len());
@@ -50,8 +49,8 @@ impl CachedObject {
             })
     }
 
-    /// Returns the text of a watch event for this object. The first call for each `key` creates the
-    /// text with `write`, and later calls reuse it.
+    /// Returns the serialized watch event for this object. It is produced by `write` on first use
+    /// and then cached under `key`.
     pub fn event_text(&self, key: EventTextKey, write: impl FnOnce() -> Bytes) -> Bytes {
         let lines = || self.lines.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((_, line)) = lines().iter().find(|(known, _)| *known == key) {

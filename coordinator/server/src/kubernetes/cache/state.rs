@@ -18,16 +18,16 @@ use tenon_member::replica::ObjectKey;
 
 use super::object::{CachedObject, key_of, uid_of};
 
-/// Maximum number of recent changes in the watch cache. A client whose watch was interrupted can
-/// continue it if all changes since then are still in the cache.
+/// Maximum number of recent changes kept in the watch cache. An interrupted watch can only be
+/// resumed while all the changes that it missed are still cached.
 const MAX_CHANGES: usize = 20_000;
 /// Approximate memory limit, in bytes, for the recent changes in the watch cache.
 const MAX_CHANGES_BYTES: usize = 128 << 20;
 /// Maximum number of ended runs in the watch cache. Requests for older runs read the history.
 const MAX_ENDED_RUNS: usize = 200;
 
-/// The part of the coordinator's data from which Kubernetes objects are created, such as a run. All
-/// objects from one source are read together.
+/// The internal entity, such as a run, from which a group of Kubernetes objects is derived. The
+/// objects of one source are always loaded together.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ObjectSource {
     /// A run. Its objects are the PipelineRun or TaskRun, and the TaskRuns, Pods and Events that
@@ -36,15 +36,15 @@ pub enum ObjectSource {
     Stored(ObjectKey),
     /// A namespace that contains runs or objects.
     Namespace(String),
-    /// All claims that are kept after the end of a run.
+    /// All persistent workspace volumes (claims) that outlive a run.
     Claims,
 }
 
-/// All current objects from one source.
+/// The current Kubernetes objects derived from one source, such as a run.
 #[derive(Clone, Debug)]
 pub struct SourceObjects {
     pub source: ObjectSource,
-    /// The log index of the newest change that the objects may already include.
+    /// An upper bound on the log index of the changes reflected in these objects.
     pub newest_index: u64,
     /// The objects, without `resourceVersion`. The first object of a run is its PipelineRun or
     /// TaskRun. The list is empty if the source was deleted.
@@ -58,7 +58,7 @@ pub struct SourceObjects {
 pub struct CacheChange {
     /// The kind, namespace and name of the changed object.
     pub key: ObjectKey,
-    /// The log index of the newest change that the object may already include.
+    /// An upper bound on the log index of the changes reflected in the object.
     pub newest_index: u64,
     /// The object before the change, or `None` if the change has created it.
     pub before: Option<Arc<CachedObject>>,
@@ -66,8 +66,8 @@ pub struct CacheChange {
     pub after: Option<Arc<CachedObject>>,
     /// The `resourceVersion` that clients get with this change.
     pub version: ResourceVersion,
-    /// The object for a `DELETED` event: its content before the change, with the `resourceVersion`
-    /// of the change. It is created when a client needs it.
+    /// The lazily created payload of a `DELETED` event: the object's previous content with the
+    /// `resourceVersion` of this change.
     deleted: OnceLock<Arc<CachedObject>>,
 }
 
@@ -93,16 +93,16 @@ impl CacheChange {
 /// The content of the watch cache: the current Kubernetes objects, and their recent changes.
 #[derive(Debug)]
 pub struct CacheState {
-    /// The log index up to which the cache includes all changes.
+    /// The Raft log index up to which the cache is current.
     index: u64,
-    /// The log index after which `entries` contains all changes. Older changes may have been
-    /// removed.
+    /// The log index after which `entries` is complete. Older changes may have been evicted.
     since: u64,
-    /// The number of changes after the log index `index` that already have a `resourceVersion`.
+    /// The number of `resourceVersion`s already assigned to changes beyond the log index `index`.
     assigned_versions: usize,
     objects: BTreeMap<ObjectKey, CurrentObject>,
     sources: BTreeMap<ObjectSource, Vec<ObjectKey>>,
-    /// The ended runs in the cache. The run that ended first comes first, and is removed first.
+    /// The finished runs in the cache, in the order in which they ended. They are evicted in the
+    /// same order.
     ended_runs: VecDeque<RunId>,
     entries: VecDeque<Arc<CacheChange>>,
     size: usize,
@@ -115,14 +115,15 @@ pub struct CacheState {
 struct CurrentObject {
     shown: Arc<CachedObject>,
     source: ObjectSource,
-    /// The log index of the newest change that the object may already include.
+    /// An upper bound on the log index of the changes reflected in the object.
     newest_index: u64,
 }
 
 impl CurrentObject {
-    /// Returns whether an object is unchanged, compared with its latest content `value`. For stored
-    /// objects, the log index must be equal too: the values of Secrets are hidden, so a new value
-    /// is only visible as a new log index.
+    /// Returns whether the cached object is identical to its latest content `value`.
+    ///
+    /// For stored objects, the log index must match too. Secret values are hidden, so only the log
+    /// index reveals that one has changed.
     fn is_same(&self, value: &Value, source: &ObjectSource, newest_index: u64) -> bool {
         let is_stored = matches!(source, ObjectSource::Stored(_));
         self.shown.equals(value) && (!is_stored || self.newest_index == newest_index)
@@ -130,8 +131,8 @@ impl CurrentObject {
 }
 
 impl CacheState {
-    /// Creates the cache content from all objects that exist at the log index `index`. `first` is
-    /// the position that the first change gets.
+    /// Creates the cache state from all objects as of the log index `index`. Change positions are
+    /// numbered starting at `first`.
     pub fn new(index: u64, first: u64, found: Vec<SourceObjects>) -> CacheState {
         let mut state = CacheState {
             index,
@@ -163,7 +164,7 @@ impl CacheState {
         state
     }
 
-    /// Returns the log index up to which the cache includes all changes.
+    /// Returns the Raft log index up to which the cache is current.
     pub fn index(&self) -> u64 {
         self.index
     }
@@ -282,7 +283,7 @@ impl CacheState {
         }
     }
 
-    /// Removes the ended runs that exceed the limit [`MAX_ENDED_RUNS`], the oldest first.
+    /// Evicts the oldest finished runs until at most [`MAX_ENDED_RUNS`] remain.
     pub fn remove_old_runs(&mut self) {
         while self.ended_runs.len() > MAX_ENDED_RUNS
             && let Some(run) = self.ended_runs.pop_front()
@@ -324,15 +325,14 @@ impl CacheState {
         })
     }
 
-    /// Returns the position from which a client must read changes if it already knows all changes
-    /// up to the log index `index`. Returns `None` if some of the later changes are no longer in
-    /// the cache.
+    /// Returns the position of the first change that follows the log index `index`, for resuming a
+    /// watch. Returns `None` if some of the needed changes have been evicted.
     pub fn position_after(&self, index: u64) -> Option<u64> {
         (index >= self.since).then_some(self.first)
     }
 
-    /// Returns the log index after which the cache has all changes. Older changes may have been
-    /// removed.
+    /// Returns the log index after which the cached change history is complete. Older changes may
+    /// have been evicted.
     pub fn since(&self) -> u64 {
         self.since
     }
@@ -348,7 +348,9 @@ impl CacheState {
     }
 }
 
-/// A change that was found by comparing old and new objects: the key of the object, the log index
-/// of the newest change that the new content may include, the new content (`None` if deleted), and
-/// the source.
+/// A difference between the old and new version of an object, as (key, log index, new content,
+/// source).
+///
+/// The log index is an upper bound on the changes reflected in the new content. The content is
+/// `None` if the object was deleted.
 type DetectedChange = (ObjectKey, u64, Option<Value>, ObjectSource);
