@@ -116,7 +116,10 @@ impl std::fmt::Display for HeldStep {
                 write!(f, "step {step} is paused at a breakpoint before its command")
             }
             BreakpointKind::Failed(code) => {
-                write!(f, "step {step} has ended with exit code {code} and is held")
+                write!(
+                    f,
+                    "step {step} has ended with exit code {code} and is paused at a breakpoint"
+                )
             }
         }?;
         let [go_on, fail] = self.held.releases().map(|release| release.command);

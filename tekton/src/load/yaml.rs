@@ -324,7 +324,7 @@ impl<'a> Builder<'a> {
         self.anchored_bytes += size.bytes;
         if self.anchored_bytes > MAX_BYTES {
             return Err(limit_error(
-                "the anchored values of the text are too large".to_owned(),
+                "the values of the YAML anchors are too large".to_owned(),
                 node.span,
             ));
         }

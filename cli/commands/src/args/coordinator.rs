@@ -56,7 +56,7 @@ pub struct CoordinatorArgs {
     #[arg(long)]
     pub bootstrap: bool,
 
-    /// Join the cluster of --server with this token, which `tenon tokens join --node` has created
+    /// Token for joining the cluster at --server; create it with `tenon tokens join --node`
     #[arg(long, value_name = "TOKEN", hide_default_value = true, conflicts_with = "bootstrap")]
     pub join: Option<String>,
 

@@ -23,7 +23,7 @@ pub struct HousekeepingArgs {
           value_parser = clap::value_parser!(u8).range(0..=100))]
     pub image_gc_high: u8,
 
-    /// Percentage of Docker's disk in use at which the agent stops deleting images
+    /// Stop deleting unused images when Docker's disk usage falls to this percentage
     #[arg(long, default_value_t = 75, value_name = "PERCENT", help_heading = HEADING,
           value_parser = clap::value_parser!(u8).range(0..=100))]
     pub image_gc_low: u8,

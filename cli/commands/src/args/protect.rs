@@ -49,8 +49,8 @@ pub struct ProtectArgs {
     #[serde(default = "default_total")]
     pub protect_total: Size,
 
-    /// Disk space that must stay free when --workspace directories are saved before the run, e.g.
-    /// 500MB; if the space is not sufficient, the largest files are not saved
+    /// Free disk space to keep when backing up your directories before a run, e.g. 500MB; the
+    /// largest files are skipped if necessary
     #[arg(
         long,
         default_value = "1GB",

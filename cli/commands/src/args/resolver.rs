@@ -88,8 +88,8 @@ pub struct CachePruneArgs {
     /// Which results of tasks to delete.
     #[command(flatten)]
     pub tasks: CachedTasksArgs,
-    /// Minimum age of the cache entries to delete, e.g. 12h or 30d: for files the time since their
-    /// download, for results of tasks the time since their last use
+    /// Delete cache entries older than this, e.g. 12h or 30d; files count from their download, and
+    /// task results from their last use
     #[arg(long, value_name = "AGE", default_value = "30d")]
     pub older_than: String,
     /// Output format

@@ -73,7 +73,7 @@ fn parse_limit(text: &str) -> Result<usize, String> {
     tenon runs list --all\n  \
     tenon runs list --limit 5 --status failed -o json")]
 pub struct RunsListArgs {
-    /// List the runs of all projects on this machine, and not only the newest 20
+    /// List all runs on this machine; the default is the newest 20 of the current project
     #[arg(long)]
     pub all: bool,
 

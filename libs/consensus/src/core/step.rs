@@ -153,7 +153,7 @@ fn check_format(message: &Message) -> Result<(), MessageError> {
         | MsgTimeoutNow
         | MsgRequestPreVote
         | MsgRequestPreVoteResponse => (false, 0..=0),
-        _ => return malformed("it has a type that is only used locally"),
+        _ => return malformed("its type must not be sent between nodes"),
     };
     if (message.term == 0) != termless {
         return malformed("its term is missing or not allowed");
