@@ -49,6 +49,8 @@ impl TestEnvironment {
                 ("kubectl", "kubernetes-client"),
                 // Coordinators with clocks that jump.
                 ("faketime", "faketime"),
+                // A file system with reflinks.
+                ("mkfs.xfs", "xfsprogs"),
                 // Examples in the manual.
                 ("jq", "jq"),
                 // Users with subordinate IDs.

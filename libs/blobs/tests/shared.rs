@@ -26,7 +26,8 @@ impl ReflinkDisk {
             ["mkfs.xfs", "mkfs.btrfs"].iter().any(|it| succeeds(Command::new(it).arg(&image)));
         let is_mounted =
             is_made && succeeds(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(&dir));
-        is_mounted.then_some(ReflinkDisk { dir, _home: home })
+        // Dropping the value unmounts the directory, so it must only be created after a mount.
+        is_mounted.then(|| ReflinkDisk { dir, _home: home })
     }
 
     fn used(&self) -> u64 {
@@ -53,7 +54,7 @@ fn noise(length: usize, mut state: u64) -> Vec<u8> {
 #[test]
 fn large_files_share_their_blocks_with_the_store() {
     let Some(disk) = ReflinkDisk::mounted() else {
-        eprintln!("nothing was tested: it takes root, and mkfs.xfs or mkfs.btrfs");
+        eprintln!("skipped: this test requires root, loop devices, and XFS or Btrfs");
         return;
     };
     let (dir, packs) = (disk.dir.join("project"), disk.dir.join("store"));
