@@ -224,7 +224,10 @@ fn faults_of_the_config_file_have_a_place() {
         ),
         ("[rum]\n", &["tenon.toml:1:2", "did you mean \"run\"?"]),
         ("[agnet]\nslots = 2\n", &["tenon.toml:1:2", "did you mean \"agent\"?"]),
-        ("[run]\nbackend = \"podman\"\n", &["tenon.toml:2:11", "podman", "auto, docker, host"]),
+        (
+            "[run]\nbackend = \"podman\"\n",
+            &["tenon.toml:2:11", "podman", "auto, docker, containers, host"],
+        ),
         ("[run]\nkeep = \"yes\"\n", &["tenon.toml:2:8", "true or false"]),
         ("[run]\nparallel = 0\n", &["tenon.toml:2:12", "parallel"]),
         ("run = [\n", &["tenon.toml:"]),

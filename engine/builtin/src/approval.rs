@@ -170,7 +170,6 @@ impl ApprovalConditions {
                 "the required approvals were not given before {}",
                 until.to_seconds_string()
             );
-            let message = if latest.is_empty() { message.replace(" else", "") } else { message };
             return ApprovalState::Refused { reason: "NotApprovedInTime", message };
         }
         let yes = latest
@@ -318,7 +317,7 @@ mod tests {
             decide(&fields, &late, 1001),
             ApprovalState::Refused {
                 reason: "NotApprovedInTime",
-                message: "nobody has approved by 1970-01-01T00:00:01Z".into()
+                message: "the required approvals were not given before 1970-01-01T00:00:01Z".into()
             }
         );
         // The result does not depend on the time of the evaluation.
