@@ -107,7 +107,6 @@ impl DockerBackend {
                 options.data_dir.display()
             ),
         })?;
-        crate::host::check_mount_options(&data_dir)?;
         options.data_dir = data_dir;
         let (file_access, is_podman, machine) = tokio::join!(
             file_access::detect(&docker, &options.data_dir),
@@ -115,6 +114,10 @@ impl DockerBackend {
             docker.info()
         );
         let file_access = file_access?;
+        // Files that are copied to the daemon are not executed in the agent's directory.
+        if file_access != FileAccess::Apart {
+            crate::host::check_mount_options(&options.data_dir)?;
+        }
         // If the request has failed, default values are used.
         let machine = machine.unwrap_or_default();
         let remote_files = (file_access == FileAccess::Apart).then(|| {
