@@ -71,7 +71,7 @@ fn find_tenon_commands(block: &Block) -> Vec<Vec<String>> {
 fn all_commands_in_the_manual_have_valid_arguments() {
     let tenon = Tenon::host();
     // The value of `--feature-flag` must be an existing file.
-    tenon.file("flags.yaml", "{apiVersion: v1, kind: ConfigMap, metadata: {name: feature-flags}}");
+    tenon.file("flags.yaml", "{apiVersion: v1, kind: ConfigMap, metadata: {name: feature-flags}, data: {enable-api-fields: alpha}}");
     let (mut checked, mut errors) = (0, Vec::new());
     for (page, blocks) in read_pages() {
         for words in blocks.iter().flat_map(find_tenon_commands) {
