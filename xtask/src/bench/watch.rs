@@ -52,7 +52,7 @@ fn measure_saves(tenon: &mut Child, file: &Path) -> Result<Vec<f64>> {
         for note in notes.by_ref() {
             if note.contains("waiting for changes") {
                 return Ok(());
-            } else if !note.is_empty() && !note.contains("watching") && !note.contains("changed:") {
+            } else if note.contains("error") {
                 return Err(format!("`tenon run --watch` failed: {note}"));
             }
         }
