@@ -81,11 +81,9 @@ fn endless_output_fills_all_disks_and_the_run_can_be_cancelled_and_removed() {
     let disks = ["c1", "c2", "c3"].map(|name| {
         let dir = tenon.dir().join(name);
         fs::create_dir_all(&dir).unwrap();
-        Tmpfs::on(&dir, "120m")
+        Tmpfs::on(&dir, "80m")
     });
-    // The reserve must hold the output that is already on its way when a disk becomes nearly full.
-    let options = ["--output-limit", "none", "--disk-reserve", "48MB"];
-    let mut fleet = Fleet::start_on(tenon, 3, &options);
+    let mut fleet = Fleet::start_on(tenon, 3, &["--output-limit", "none"]);
     let before = fleet.run(RUN, &["-o", "json"]).expect(0).events();
     let first = before[0]["runId"].as_str().unwrap().to_owned();
     fleet.run(ENDLESS, &["--detach"]).expect(0);
