@@ -132,7 +132,8 @@ fn a_coordinator_on_a_disk_that_others_have_filled_starts_and_lets_runs_be_remov
 
     fleet.restart(0);
     wait_until("the node to be ready", || fleet.status(&url)["ready"] == true);
-    assert!(submit(&url, RUN).contains("overloaded/disk-full"));
+    // The restarted coordinator measures its disk in the background.
+    wait_until("new runs to be refused", || submit(&url, RUN).contains("overloaded/disk-full"));
     fleet.ask(&["runs", "cancel", "endless"]).expect(0);
     wait_until("the run to end", || fleet.json(&["runs", "show", "endless"])["ended"].is_string());
     fleet.ask(&["runs", "prune", "--keep", "0"]).expect(0);

@@ -60,8 +60,11 @@ fn an_agent_that_was_shut_out_joins_again_with_a_new_token() {
     assert!(refused.stderr.contains("denied/used"), "{refused:?}");
 
     let second = new_token();
-    let mut running = starts(&second);
     let certificate = || fs::read(tenon.state_dir().join("agents/a1/tls/own.crt")).unwrap();
+    let revoked = certificate();
+    let mut running = starts(&second);
+    // The agent can still be listed as up because of its first session.
+    wait_until("the new certificate", || certificate() != revoked);
     let joined = certificate();
     running.kill();
     // A used join token is ignored if the certificate is still valid.
