@@ -5,6 +5,7 @@
 //! deleted. Nodes with a full disk regularly try to free space.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use tenon_member::fault::{Fault, Result};
 use tenon_member::replica::Configuration;
 use tenon_member::threads::apply_thread::{ApplyInput, now};
 use tenon_member::threads::raft_thread::RaftInput;
+use tenon_member::threads::status::StateView;
 use tenon_member::threads::storage::DiskFigures;
 use tokio::time::Instant;
 
@@ -28,8 +30,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const FREQUENT_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// The interval between attempts to free space.
 const FREE_SPACE_INTERVAL: Duration = Duration::from_secs(3);
-/// The minimum interval for resending this node's disk report, and for retrying a leadership
-/// transfer.
+/// The delay before a failed disk report or a leadership transfer is tried again.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a voter can be unresponsive before it is no longer counted as having free disk space.
 const VOTER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -39,32 +40,64 @@ const REPORT_TIMEOUT_MS: i64 = 2_000;
 /// The state that is kept between two checks of the disks.
 #[derive(Default)]
 struct DiskWatch {
-    /// The time when this node last reported to the cluster whether its disk is nearly full.
-    reported: Option<Instant>,
-    /// Whether a member runs an older release that does not support reports about disks.
-    has_old_member: bool,
     /// The time when the leadership was last transferred because of a full disk.
     handed_over: Option<Instant>,
     /// On the leader, the time of the last response from each voter.
     heard: BTreeMap<u64, Instant>,
 }
 
-/// Regularly determines whether the cluster has enough disk space for new runs, until the node
-/// stops.
+/// Regularly determines whether the cluster has enough disk space for new runs, and reports the
+/// state of this node's disk, until the node stops.
 pub(super) async fn watch(node: Weak<Shared>) {
+    // True if a member runs an older release that does not support reports about disks.
+    let has_old_member = AtomicBool::new(false);
+    tokio::join!(check_disks(&node, &has_old_member), report_own_disk(&node, &has_old_member));
+}
+
+/// Regularly compares the reports about all disks. This loop never waits for the apply thread,
+/// where it would queue behind the step output that is filling the disks.
+async fn check_disks(node: &Weak<Shared>, has_old_member: &AtomicBool) {
     let mut watch = DiskWatch::default();
-    loop {
-        let Some(shared) = node.upgrade() else { return };
-        let handle = Handle { shared };
-        let Some(member) = handle.member().filter(|member| !*member.ended.borrow()) else { return };
-        if let Err(error) = handle.check_disks(&member, &mut watch).await {
-            tracing::debug!(%error, "cannot check the disks of the members");
-        }
-        let can_fill_soon = member.standing.storage.disk().can_fill_soon();
+    while let Some((handle, member)) = running_member(node) {
+        watch.check(&member, has_old_member.load(Ordering::Relaxed));
+        let pause = check_interval(&member.standing.storage.disk());
         drop((handle, member));
-        let pause = if can_fill_soon { FREQUENT_CHECK_INTERVAL } else { CHECK_INTERVAL };
         tokio::time::sleep(pause).await;
     }
+}
+
+/// Refills the reserve of this node, and tells all members whenever its disk becomes nearly full or
+/// has space again. A lost report is resent.
+async fn report_own_disk(node: &Weak<Shared>, has_old_member: &AtomicBool) {
+    while let Some((handle, member)) = running_member(node) {
+        let figures = member.standing.storage.disk();
+        handle.refill_reserve(figures).await;
+        let (node, is_nearly_full) = (member.identity.node, figures.is_nearly_full);
+        let mut pause = check_interval(&figures);
+        if member.standing.state().full_disks.contains(&node) != is_nearly_full {
+            let time = now();
+            let report = Command::from(ReportDisk { time, node, is_nearly_full });
+            let result = handle.request(report.into(), time.plus_millis(REPORT_TIMEOUT_MS)).await;
+            let is_unsupported = matches!(result, Err(RequestError::OldMember(_)));
+            has_old_member.store(is_unsupported, Ordering::Relaxed);
+            if result.is_err() {
+                pause = REPEAT_INTERVAL;
+            }
+        }
+        drop((handle, member));
+        tokio::time::sleep(pause).await;
+    }
+}
+
+/// Returns the node and its member of the cluster, or `None` if the node has stopped.
+fn running_member(node: &Weak<Shared>) -> Option<(Handle, Arc<MemberNode>)> {
+    let handle = Handle { shared: node.upgrade()? };
+    let member = handle.member().filter(|member| !*member.ended.borrow())?;
+    Some((handle, member))
+}
+
+fn check_interval(disk: &DiskFigures) -> Duration {
+    if disk.can_fill_soon() { FREQUENT_CHECK_INTERVAL } else { CHECK_INTERVAL }
 }
 
 /// Regularly frees disk space while a disk is nearly full, until the node stops.
@@ -73,9 +106,7 @@ pub(super) async fn free_space(node: Weak<Shared>) {
     let mut removed = None;
     loop {
         tokio::time::sleep(FREE_SPACE_INTERVAL).await;
-        let Some(shared) = node.upgrade() else { return };
-        let handle = Handle { shared };
-        let Some(member) = handle.member().filter(|member| !*member.ended.borrow()) else { return };
+        let Some((handle, member)) = running_member(&node) else { return };
         if let Err(error) = handle.free_disk_space(&member, &mut removed).await {
             tracing::warn!(%error, "cannot free disk space");
         }
@@ -83,56 +114,19 @@ pub(super) async fn free_space(node: Weak<Shared>) {
 }
 
 impl Handle {
-    async fn check_disks(&self, member: &Arc<MemberNode>, watch: &mut DiskWatch) -> Result<()> {
-        let storage = &member.standing.storage;
-        let figures = storage.disk();
-        if figures.reserve_left < figures.reserve {
-            let shared = self.shared.clone();
-            let refill = move || {
-                shared.data_disk.refill(&figures);
-                Ok(())
-            };
-            blocking(refill).await?;
-        }
-        let look = |it: &tenon_member::Coordinator| {
-            let meta = it.replica().meta();
-            (meta.full_disks.clone(), meta.configuration.clone())
-        };
-        let (mut full, configuration) = self.query(look).await.ok_or_else(stopping_error)?;
-        let me = member.identity.node;
-        let is_news = match figures.is_nearly_full {
-            true => full.insert(me),
-            false => full.remove(&me),
-        };
-        let raft = member.standing.raft();
-        // Nodes of the previous release do not report their disks. In this case, only this node's
-        // disk counts.
-        let is_short = watch.has_old_member && figures.is_nearly_full
-            || !watch.has_room(&raft, &full, &configuration);
-        if is_short != storage.is_short_of_disk() {
-            storage.set_short_of_disk(is_short);
-            log_change(is_short);
-        }
-        if is_news {
-            self.report_disk(member, &figures, watch).await;
-        }
-        if figures.is_nearly_full && !is_short {
-            watch.transfer_leadership(member, &raft, &full);
-        }
-        Ok(())
-    }
-
-    /// Tells all members whether this node's disk is nearly full. A lost report is resent.
-    async fn report_disk(&self, member: &MemberNode, figures: &DiskFigures, watch: &mut DiskWatch) {
-        if watch.reported.is_some_and(|last| last.elapsed() < REPEAT_INTERVAL) {
+    /// Preallocates the reserve again, if a part of it was used and the disk has space.
+    async fn refill_reserve(&self, figures: DiskFigures) {
+        if figures.reserve_left >= figures.reserve {
             return;
         }
-        let (time, is_nearly_full) = (now(), figures.is_nearly_full);
-        let report = ReportDisk { time, node: member.identity.node, is_nearly_full };
-        let reported =
-            self.request(Command::from(report).into(), time.plus_millis(REPORT_TIMEOUT_MS)).await;
-        watch.reported = Some(Instant::now());
-        watch.has_old_member = matches!(reported, Err(RequestError::OldMember(_)));
+        let shared = self.shared.clone();
+        let refill = move || {
+            shared.data_disk.refill(&figures);
+            Ok(())
+        };
+        if let Err(error) = blocking(refill).await {
+            tracing::debug!(%error, "cannot refill the disk reserve");
+        }
     }
 
     /// Deletes the output of deleted runs from the event log. The disk space becomes free when the
@@ -182,6 +176,29 @@ impl Handle {
 }
 
 impl DiskWatch {
+    /// Decides whether the cluster has too little disk space for new runs and step output.
+    fn check(&mut self, member: &MemberNode, has_old_member: bool) {
+        let storage = &member.standing.storage;
+        let is_nearly_full = storage.disk().is_nearly_full;
+        let StateView { full_disks: mut full, configuration, .. } = member.standing.state();
+        match is_nearly_full {
+            true => full.insert(member.identity.node),
+            false => full.remove(&member.identity.node),
+        };
+        let raft = member.standing.raft();
+        // Nodes of the previous release do not report their disks. In this case, only this node's
+        // disk counts.
+        let is_short =
+            has_old_member && is_nearly_full || !self.has_room(&raft, &full, &configuration);
+        if is_short != storage.is_short_of_disk() {
+            storage.set_short_of_disk(is_short);
+            log_change(is_short);
+        }
+        if is_nearly_full && !is_short {
+            self.transfer_leadership(member, &raft, &full);
+        }
+    }
+
     /// Returns whether a majority of the voters has disk space for new runs.
     fn has_room(
         &mut self,
@@ -191,7 +208,7 @@ impl DiskWatch {
     ) -> bool {
         if full.is_empty() || raft.role != Role::Leader {
             self.heard.clear();
-            return configuration.has_majority(|voter| !full.contains(&voter));
+            return full.is_empty() || configuration.has_majority(|voter| !full.contains(&voter));
         }
         // If some voters are down, the others are needed for a majority. Their disks must not be
         // filled until they stop.

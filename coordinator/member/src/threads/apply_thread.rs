@@ -222,7 +222,10 @@ impl ApplyThread {
             while inputs.len() < MAX_INPUTS && !self.stopping {
                 if let Ok(message) = log.try_recv() {
                     inputs.push(message);
-                } else if room && let Ok(message) = users.try_recv() {
+                } else if room
+                    && self.has_disk_room()
+                    && let Ok(message) = users.try_recv()
+                {
                     self.process_user_input(message, &mut inputs);
                 } else {
                     break;
@@ -241,10 +244,15 @@ impl ApplyThread {
     /// backpressure when too many proposals are unapplied or disk space is low.
     fn has_room(&self) -> bool {
         let under_way = self.coordinator.under_way();
+        under_way == 0 || under_way < MAX_PENDING_PROPOSALS && self.has_disk_room()
+    }
+
+    /// Returns true if the disks have space for more step output than was already accepted. Each
+    /// message of an agent can contain output, so the result is only valid for one message.
+    fn has_disk_room(&self) -> bool {
         let replica = self.coordinator.replica();
         let output = || self.output.bytes_under_way(|run| replica.history_bytes(run));
-        under_way == 0
-            || under_way < MAX_PENDING_PROPOSALS && self.links.standing.storage.has_room_for(output)
+        self.links.standing.storage.has_room_for(output)
     }
 
     fn process_inputs(&mut self, inputs: impl IntoIterator<Item = Input>) -> Result<()> {

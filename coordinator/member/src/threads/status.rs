@@ -1,6 +1,7 @@
 //! The status of a coordinator, which its threads publish regularly. Readers therefore never have
 //! to wait for these threads.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -9,6 +10,7 @@ use tenon_consensus::Status;
 
 use super::storage::Storage;
 use crate::coordinator::Coordinator;
+use crate::replica::Configuration;
 
 /// How long a coordinator can be without a leader before it starts rejecting requests immediately.
 /// Such requests are unlikely to succeed before their deadline.
@@ -55,6 +57,10 @@ pub struct StateView {
     pub queued_runs: u64,
     /// The number of attempts that wait for an agent. Only the leader knows it.
     pub waiting: u64,
+    /// The Raft IDs of the coordinators that have reported a nearly full disk.
+    pub full_disks: BTreeSet<u64>,
+    /// The members of the Raft group.
+    pub configuration: Configuration,
 }
 
 /// Point-in-time statistics about all agents. They are published less often than [`StateView`]
@@ -162,6 +168,8 @@ impl StateView {
             under_way: count(coordinator.under_way()),
             queued_runs: count(replica.engine().waiting_in_groups()),
             waiting: count(coordinator.waiting()),
+            full_disks: replica.meta().full_disks.clone(),
+            configuration: replica.meta().configuration.clone(),
         }
     }
 }
