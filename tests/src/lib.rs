@@ -41,6 +41,8 @@ pub struct Tenon {
     has_docker_access: bool,
     /// A command that runs as root, and starts all other commands. Empty if there is none.
     wrapper: Vec<String>,
+    /// The path of another version of `tenon`. `None` means the tested program.
+    binary: Option<PathBuf>,
 }
 
 /// The exit code and output of a finished command.
@@ -86,7 +88,13 @@ impl Tenon {
             user: None,
             has_docker_access: true,
             wrapper: Vec::new(),
+            binary: None,
         }
+    }
+
+    /// Starts all further commands with this version of `tenon`.
+    pub fn use_binary(&mut self, path: PathBuf) {
+        self.binary = Some(path);
     }
 
     /// Runs all commands as another user of this machine, who can use Docker. The working directory
@@ -163,11 +171,12 @@ impl Tenon {
     /// Returns a `tenon` command that uses the directories and the backend of this test, and
     /// ignores the settings of the user who runs the tests.
     pub fn command(&self, args: &[&str]) -> Command {
+        let binary = self.binary.clone().unwrap_or_else(binary);
         let mut command = match self.network_of {
-            None => self.program(binary()),
+            None => self.program(binary),
             Some(pid) => {
                 let mut enter = Command::new("nsenter");
-                enter.arg(format!("--net=/proc/{pid}/ns/net")).arg("--").arg(binary());
+                enter.arg(format!("--net=/proc/{pid}/ns/net")).arg("--").arg(binary);
                 enter
             }
         };

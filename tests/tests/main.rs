@@ -48,6 +48,7 @@ mod remote;
 mod repositories;
 mod resolvers;
 mod rights;
+mod rolling_upgrade;
 mod secrets;
 mod sidecars;
 mod sinks;

@@ -117,7 +117,7 @@ fn install_python_package(package: &str, program: &str) -> Result<(PathBuf, Path
 
 /// Creates a command that runs a test which is normally skipped, because it has the attribute
 /// `#[ignore]`.
-fn create_ignored_test(package: &str, name: &str) -> Command {
+pub fn create_ignored_test(package: &str, name: &str) -> Command {
     cargo(&["test", "--locked", "--package", package, "--tests", "--", "--ignored", name])
 }
 

@@ -25,6 +25,7 @@ mod test;
 mod test_environment;
 mod test_results;
 mod timings;
+mod upgrade;
 mod verify;
 mod web;
 mod workspace;
@@ -68,6 +69,7 @@ fn main() -> ExitCode {
         "web" => web::web(args, ask),
         "simulate" => return simulation::simulate(args),
         "chaos" => chaos::chaos(args, ask),
+        "upgrade" => upgrade::test_upgrade(args),
         "traces-backend" => check_options(args, &[]).and_then(|()| backends::test_traces()),
         "blobs-backend" => check_options(args, &[]).and_then(|()| backends::test_blobs()),
         "bench" => return bench::run(args),

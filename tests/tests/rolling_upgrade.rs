@@ -1,0 +1,96 @@
+//! Tests the upgrade of a running cluster from the previous release, one process at a time.
+
+use std::fs;
+use std::path::PathBuf;
+
+use serde_json::Value;
+use tenon_tests::fleet::Fleet;
+use tenon_tests::{Tenon, binary, finish, wait_until};
+
+/// A PipelineRun whose first task prints numbered lines until the file `GATE` exists. The second
+/// task reads a file and a result of the first one.
+const LONG_RUN: &str = r#"
+apiVersion: tekton.dev/v1
+kind: PipelineRun
+metadata: {name: long}
+spec:
+  workspaces: [{name: w, volumeClaimTemplate: {spec: {accessModes: [ReadWriteOnce]}}}]
+  pipelineSpec:
+    workspaces: [{name: w}]
+    tasks:
+    - name: count
+      workspaces: [{name: w}]
+      taskSpec:
+        workspaces: [{name: w}]
+        results: [{name: lines}]
+        steps:
+        - name: count
+          image: busybox
+          script: |
+            n=0
+            until [ -e GATE ]; do n=$((n + 1)); echo "line $n"; sleep 0.2; done
+            printf %s $n | tee $(results.lines.path) > $(workspaces.w.path)/lines
+    - name: check
+      workspaces: [{name: w}]
+      params: [{name: lines, value: $(tasks.count.results.lines)}]
+      taskSpec:
+        workspaces: [{name: w}]
+        params: [{name: lines}]
+        steps:
+        - name: check
+          image: busybox
+          script: test "$(cat $(workspaces.w.path)/lines)" = $(params.lines)
+"#;
+
+const SHORT_RUN: &str = "{apiVersion: tekton.dev/v1, kind: TaskRun, metadata: {generateName: t-}, \
+    spec: {taskSpec: {steps: [{name: s, image: busybox, script: echo ok}]}}}";
+
+#[test]
+#[ignore = "needs the previous release: `cargo xtask upgrade` builds it"]
+fn a_run_continues_while_each_process_is_upgraded() {
+    let previous = std::env::var_os("TENON_PREVIOUS").expect("TENON_PREVIOUS is set");
+    let mut tenon = Tenon::host();
+    tenon.use_binary(PathBuf::from(&previous));
+    let mut fleet = Fleet::start_on(tenon, 3, &[]);
+    let gate = fleet.tenon.dir().join("gate");
+    let (follower, output) =
+        fleet.start_run(&LONG_RUN.replace("GATE", gate.to_str().unwrap()), &[]);
+    wait_until("the first line", || fs::read_to_string(&output).unwrap().contains("line 1"));
+
+    // After each restart, the old client can still start runs, whichever version leads.
+    for position in 0..3 {
+        fleet.tenon.use_binary(binary());
+        fleet.restart(position);
+        let (name, url) = (&fleet.coordinators[position].name, &fleet.coordinators[position].url);
+        wait_until("the upgraded coordinator", || fleet.status(url)["ready"] == true);
+        fleet.tenon.use_binary(PathBuf::from(&previous));
+        fleet.run(SHORT_RUN, &[]).expect(0);
+        fleet.ask(&["cluster", "transfer", name]).expect(0);
+        fleet.run(SHORT_RUN, &[]).expect(0);
+    }
+    fs::write(&gate, "").unwrap();
+    finish(follower).expect(0);
+    assert_has_every_line_once(&fs::read_to_string(&output).unwrap());
+
+    fleet.tenon.use_binary(binary());
+    fleet.restart_agent();
+    fleet.run(SHORT_RUN, &[]).expect(0);
+    let ended_runs = |url: &str| {
+        fleet.tenon.tenon(&["events", "--kind", "run-end", "--server", url]).expect(0).events()
+    };
+    let expected = ended_runs(&fleet.coordinators[0].url);
+    assert_eq!(expected.len(), 8);
+    for coordinator in &fleet.coordinators {
+        assert_eq!(ended_runs(&coordinator.url), expected, "{}", coordinator.name);
+    }
+}
+
+/// Checks that the events contain the lines `line 1`, `line 2` and so on, without gaps or repeats.
+fn assert_has_every_line_once(events: &str) {
+    let events = events.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+    let lines: Vec<String> =
+        events.filter_map(|it| Some(it["line"].as_str()?.to_owned())).collect();
+    let expected: Vec<String> = (1..=lines.len()).map(|number| format!("line {number}")).collect();
+    assert!(!lines.is_empty());
+    assert_eq!(lines, expected);
+}
