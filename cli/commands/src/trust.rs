@@ -1,11 +1,13 @@
 //! The commands `tenon tokens` and `tenon certificates`, which manage access to a cluster.
 
+use tenon_client::Client;
 use tenon_proto::control::v1::{
     CreateJoinTokenRequest, CreateTokenRequest, ListCertificatesRequest, ListTokensRequest,
-    RevokeCertificateRequest, RevokeTokenRequest, TokenInfo,
+    RevokeCertificateRequest, RevokeTokenRequest, RoleGrant, TokenInfo,
 };
+use tenon_trust::Grant;
 
-use crate::args::{CertificatesCommand, TokensCommand};
+use crate::args::{CertificatesCommand, TokensCommand, TokensCreateArgs};
 use crate::exit::{Exit, Failure};
 use crate::inspect::{format_table, print_output};
 use crate::remote::{needs_cluster, with_cluster};
@@ -17,17 +19,7 @@ pub fn tokens(command: &TokensCommand, server: Option<&str>) -> Result<Exit, Fai
     with_cluster(server, async |remote| {
         let client = &remote.client;
         match command {
-            TokensCommand::Create(args) => {
-                let request = CreateTokenRequest {
-                    name: args.name.clone(),
-                    role: args.role.clone(),
-                    namespaces: args.namespace.clone(),
-                    seconds: args.hours.unwrap_or(0) * 3600,
-                };
-                let made = client.create_token(request).await?;
-                print_output(args.output, &made, || format!("{}\n", made.token))?;
-                terminal::note("store the token now, because it is not shown again");
-            }
+            TokensCommand::Create(args) => create_token(client, args).await?,
             TokensCommand::Join(args) => {
                 let request = CreateJoinTokenRequest {
                     kind: if args.node { "node" } else { "agent" }.to_owned(),
@@ -42,8 +34,11 @@ pub fn tokens(command: &TokensCommand, server: Option<&str>) -> Result<Exit, Fai
                     args.minutes
                 ));
             }
-            TokensCommand::List { output } => {
-                let list = client.list_tokens(ListTokensRequest {}).await?;
+            TokensCommand::List { personal, output } => {
+                let list = match personal {
+                    true => client.list_personal_tokens(ListTokensRequest {}).await?,
+                    false => client.list_tokens(ListTokensRequest {}).await?,
+                };
                 print_output(*output, &list, || format_tokens(&list.tokens))?;
                 for node in &list.missing {
                     terminal::note(&format!(
@@ -51,13 +46,69 @@ pub fn tokens(command: &TokensCommand, server: Option<&str>) -> Result<Exit, Fai
                     ));
                 }
             }
-            TokensCommand::Revoke { id } => {
-                client.revoke_token(RevokeTokenRequest { id: id.clone() }).await?;
+            TokensCommand::Revoke { id, personal } => {
+                let request = RevokeTokenRequest { id: id.clone() };
+                match personal {
+                    true => client.revoke_personal_token(request).await?,
+                    false => client.revoke_token(request).await?,
+                };
                 terminal::note(&format!("revoked token {id}"));
             }
         }
         Ok(Exit::Success)
     })
+}
+
+async fn create_token(client: &Client, args: &TokensCreateArgs) -> Result<(), Failure> {
+    let mut grants = args.grant.iter().map(role_grant);
+    let RoleGrant { role, namespaces } = grants.next().unwrap_or_else(|| RoleGrant {
+        role: args.role.clone(),
+        namespaces: args.namespace.clone(),
+    });
+    let (name, seconds) = (args.name.clone(), args.hours.unwrap_or(0) * 3600);
+    let request =
+        CreateTokenRequest { name, role, namespaces, seconds, additional_grants: grants.collect() };
+    let created = match args.personal {
+        true => client.create_personal_token(request).await?,
+        false => client.create_token(request).await?,
+    };
+    let info = created.info.clone().unwrap_or_default();
+    // An older coordinator ignores the additional grants, and reports no list of grants.
+    if args.grant.len() > 1 && info.grants.is_empty() {
+        client.revoke_token(RevokeTokenRequest { id: info.id }).await?;
+        let message = "the coordinator does not support tokens with several grants";
+        return Err(Failure::new(Exit::Environment, message).hint("upgrade all coordinators"));
+    }
+    print_output(args.output, &created, || format!("{}\n", created.token))?;
+    if let Some(until) = info.expires_at.filter(|_| args.personal) {
+        terminal::note(&format!(
+            "the token has the roles {}, and expires at {} UTC",
+            format_grants(&info.grants),
+            format_minute(&until)
+        ));
+    }
+    terminal::note("store the token now, because it is not shown again");
+    Ok(())
+}
+
+/// Converts a grant to its form in API messages.
+pub fn role_grant(grant: &Grant) -> RoleGrant {
+    RoleGrant {
+        role: grant.role.to_string(),
+        namespaces: grant.namespaces.iter().cloned().collect(),
+    }
+}
+
+/// Formats grants as in `operator:web viewer:docs,blog`, or as `-` if there are none.
+pub fn format_grants(grants: &[RoleGrant]) -> String {
+    let format = |grant: &RoleGrant| match grant.namespaces.is_empty() {
+        true => grant.role.clone(),
+        false => format!("{}:{}", grant.role, grant.namespaces.join(",")),
+    };
+    match grants.is_empty() {
+        true => "-".to_owned(),
+        false => grants.iter().map(format).collect::<Vec<_>>().join(" "),
+    }
 }
 
 fn format_tokens(tokens: &[TokenInfo]) -> String {
@@ -72,16 +123,20 @@ fn format_tokens(tokens: &[TokenInfo]) -> String {
                 (None, Some(at)) => at.clone(),
                 (None, None) => "-".to_owned(),
             };
-            let namespaces = match token.namespaces.is_empty() {
-                true => "-".to_owned(),
-                false => token.namespaces.join(","),
+            let (role, namespaces) = match (token.grants.len(), token.namespaces.is_empty()) {
+                (2.., _) => (format_grants(&token.grants), "-".to_owned()),
+                (_, true) => (token.role.clone(), "-".to_owned()),
+                (_, false) => (token.role.clone(), token.namespaces.join(",")),
             };
-            let (kind, name) = (token.kind.clone(), token.name.clone());
+            let name = match &token.person {
+                Some(person) => format!("{person}, {}", token.name),
+                None => token.name.clone(),
+            };
             let last_used = match (&token.last_used_at, &token.last_used_from) {
                 (Some(at), Some(from)) => format!("{} from {from}", format_minute(at)),
                 _ => "-".to_owned(),
             };
-            [token.id.clone(), kind, name, token.role.clone(), namespaces, until, last_used]
+            [token.id.clone(), token.kind.clone(), name, role, namespaces, until, last_used]
         })
         .collect();
     match rows.is_empty() {
@@ -93,7 +148,7 @@ fn format_tokens(tokens: &[TokenInfo]) -> String {
 }
 
 /// Shortens an RFC 3339 time to minutes, for a table.
-fn format_minute(time: &str) -> String {
+pub fn format_minute(time: &str) -> String {
     time.get(..16).unwrap_or(time).replace('T', " ")
 }
 

@@ -5,7 +5,7 @@
 use axum::http::{HeaderMap, header};
 use tenon_coordinator::node::add_seconds;
 use tenon_member::fault::{Fault, Result};
-use tenon_trust::{ApiToken, Change, SecretHash, Token, TokenKind};
+use tenon_trust::{ApiToken, Change, ChangeError, SecretHash, Token, TokenKind};
 
 use crate::access::{CallerIdentity, now};
 use crate::api::{Api, RequestContext};
@@ -13,20 +13,31 @@ use crate::api::{Api, RequestContext};
 /// The name of the cookie that contains the browser's token. Because of the prefix `__Host-`,
 /// browsers only accept it over TLS, and send it only to the same host.
 const COOKIE_NAME: &str = "__Host-tenon";
+/// The suffix that distinguishes the name of a browser's token from the name of the original token.
+pub const BROWSER_SUFFIX: &str = ", browser";
 /// Maximum duration, in seconds, of a browser session. After that, the user must sign in again.
 const SESSION_SECONDS: u64 = 12 * 3600;
 
 /// Returns the API token in the session cookie of a request, or `None` if there is no such cookie.
 pub fn cookie_token(headers: &HeaderMap) -> Option<String> {
+    find_cookie(headers, COOKIE_NAME)
+}
+
+/// Returns the value of a cookie in a request, or `None` if the request has no such cookie.
+pub fn find_cookie(headers: &HeaderMap, wanted: &str) -> Option<String> {
     let cookies = headers.get_all(header::COOKIE).iter().filter_map(|it| it.to_str().ok());
     let mut pairs = cookies.flat_map(|it| it.split(';')).filter_map(|it| it.trim().split_once('='));
-    pairs.find(|(name, _)| *name == COOKIE_NAME).map(|(_, value)| value.to_owned())
+    pairs.find(|(name, _)| *name == wanted).map(|(_, value)| value.to_owned())
 }
 
 /// Returns the value of a `Set-Cookie` header, which makes the browser store the token. An empty
 /// token deletes the cookie.
 pub fn set_cookie_value(token: &str) -> String {
-    let seconds = if token.is_empty() { 0 } else { SESSION_SECONDS };
+    session_cookie(token, if token.is_empty() { 0 } else { SESSION_SECONDS })
+}
+
+/// Returns the value of a `Set-Cookie` header that stores the token for this number of seconds.
+pub fn session_cookie(token: &str, seconds: u64) -> String {
     format!("{COOKIE_NAME}={token}; Path=/; Max-Age={seconds}; Secure; HttpOnly; SameSite=Strict")
 }
 
@@ -34,41 +45,42 @@ impl Api {
     /// Creates an API token for a browser session. It has the same permissions as the token with
     /// which the user has signed in.
     pub async fn begin_session(&self, context: &RequestContext) -> Result<String> {
-        let CallerIdentity::User { id, name, grant } = &context.caller.identity else {
+        let CallerIdentity::User { id, .. } = &context.caller.identity else {
             let message = "signing in is not possible, because this cluster has no authentication";
             return Err(Fault::new("conflict/open", message));
         };
         let trust = self.node.trust().borrow().clone();
-        let from = trust.tokens.get(id);
         // If the caller already uses the token of a session, the new token also depends on the
         // original token, so that it cannot outlive it.
-        let parent = from.and_then(|from| from.parent.as_ref()).unwrap_or(id);
-        let until = trust.tokens.get(parent).and_then(|parent| parent.expires);
+        let parent_id = trust.tokens.get(id).and_then(|from| from.parent.as_ref()).unwrap_or(id);
+        let parent = trust.tokens.get(parent_id).ok_or(ChangeError::UnknownToken)?;
         let token = Token::random(TokenKind::Api, self.node.authority()?.fingerprint()?)?;
         let created = now();
         let expires = add_seconds(created, SESSION_SECONDS);
-        let name = name.strip_suffix(", browser").unwrap_or(name);
         let record = ApiToken {
-            name: format!("{name}, browser"),
+            name: format!("{}{BROWSER_SUFFIX}", parent.name),
             hash: SecretHash::of(&token.secret),
-            grant: grant.clone(),
             created,
-            expires: Some(until.map_or(expires, |until| until.min(expires))),
+            expires: Some(parent.expires.map_or(expires, |until| until.min(expires))),
             created_by: context.caller.display_name(),
-            parent: Some(parent.clone()),
+            parent: Some(parent_id.clone()),
+            ..parent.clone()
         };
         context.caller.add_audit_detail(format!("token {} for {}", token.id, record.name));
         self.change_trust(Change::AddToken(token.id.clone(), record), context).await?;
         Ok(token.reveal())
     }
 
-    /// Ends a browser session by revoking its token.
-    pub async fn end_session(&self, context: &RequestContext) -> Result<()> {
+    /// Ends a browser session by revoking its token. Returns the URL of the identity provider's
+    /// sign-out page if the browser should open it.
+    pub async fn end_session(&self, context: &RequestContext) -> Result<Option<String>> {
         let trust = self.node.trust().borrow().clone();
         let session = match &context.caller.identity {
-            CallerIdentity::User { id, .. } => {
-                trust.tokens.get(id).filter(|it| it.parent.is_some()).map(|_| id)
-            }
+            CallerIdentity::User { id, .. } => trust
+                .tokens
+                .get(id)
+                .filter(|it| it.parent.is_some() || it.is_sign_in_session())
+                .map(|_| id),
             _ => None,
         };
         let Some(id) = session else {
@@ -79,7 +91,12 @@ impl Api {
             .hint("revoke other tokens with `tenon tokens revoke`"));
         };
         context.caller.add_audit_detail(format!("token {id}"));
-        self.change_trust(Change::RemoveToken(id.clone()), context).await.map(drop)
+        self.change_trust(Change::RemoveToken(id.clone()), context).await?;
+        let token = trust.tokens.get(id).filter(|token| token.is_sign_in_session());
+        Ok(match token.and_then(|token| trust.owner_of(token)) {
+            Some(person) => self.provider_sign_out_url(&person.issuer).await,
+            None => None,
+        })
     }
 }
 

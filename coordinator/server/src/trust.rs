@@ -13,19 +13,19 @@ use tenon_proto::control::v1::{
     AgentCertificates, AuditRequest, CreateJoinTokenRequest, CreateJoinTokenResponse,
     CreateTokenRequest, CreateTokenResponse, JoinRequest, JoinResponse, ListCertificatesResponse,
     ListTokensResponse, RenewRequest, RenewResponse, RevokeCertificateRequest,
-    RevokeCertificateResponse, RevokeTokenRequest, RevokeTokenResponse, TokenInfo, TokenUse,
-    WhoAmIResponse,
+    RevokeCertificateResponse, RevokeTokenRequest, RevokeTokenResponse, RoleGrant, TokenInfo,
+    TokenUse, WhoAmIResponse,
 };
-use tenon_query::fields;
 use tenon_trust::{
-    ApiToken, Authority, Certificate, Change, ChangeResult, Grant, JoinToken, Millis, Role,
-    SecretHash, Subject, Token, TokenKind,
+    Authority, Certificate, Change, ChangeResult, JoinToken, Millis, Role, SecretHash, Subject,
+    Token, TokenKind,
 };
 use tokio::time::Instant;
 
 use super::access::{Caller, CallerIdentity, now};
 use super::api::{Api, RequestContext};
 use super::http::denied_operations;
+use super::tokens::{describe_grants, describe_token, new_token_record};
 
 /// Time for which a join token is valid, if the request does not specify it.
 const DEFAULT_JOIN_TOKEN_VALIDITY: Duration = Duration::from_secs(3600);
@@ -101,16 +101,21 @@ impl Api {
         Ok(RenewResponse { certificate: issued.0 })
     }
 
-    /// Returns the name, the role and the permissions of the caller.
+    /// Returns the name, the roles and the permissions of the caller.
     pub fn who_am_i(&self, caller: &Caller) -> WhoAmIResponse {
-        match &caller.identity {
-            CallerIdentity::User { name, grant, .. } => WhoAmIResponse {
-                name: name.clone(),
-                role: grant.role.to_string(),
-                namespaces: grant.namespaces.iter().cloned().collect(),
-                may_not: denied_operations(caller),
-            },
-            _ => WhoAmIResponse { role: Role::Admin.to_string(), ..WhoAmIResponse::default() },
+        let CallerIdentity::User { name, grants, .. } = &caller.identity else {
+            return WhoAmIResponse { role: Role::Admin.to_string(), ..WhoAmIResponse::default() };
+        };
+        let grants = describe_grants(grants);
+        let RoleGrant { role, namespaces } = grants.first().cloned().unwrap_or_default();
+        WhoAmIResponse {
+            name: name.clone(),
+            role,
+            namespaces,
+            grants,
+            may_not: denied_operations(caller),
+            expires_at: self.token_of(caller).and_then(|token| token.expires).map(format_time),
+            sign_out_url: None,
         }
     }
 
@@ -119,38 +124,13 @@ impl Api {
         request: CreateTokenRequest,
         context: RequestContext,
     ) -> Result<CreateTokenResponse> {
-        if request.name.trim().is_empty() || request.name.len() > 128 {
-            let message = "a token needs a name with at most 128 bytes";
-            return Err(Fault::new("invalid/name", message).field("name"));
-        }
-        let role: Role = request.role.parse().map_err(|error: tenon_trust::UnknownRole| {
-            Fault::new("invalid/role", error.to_string()).field("role")
-        })?;
-        request.namespaces.iter().try_for_each(|it| fields::namespace(it).map(drop))?;
-        if role.is_of_cluster() && !request.namespaces.is_empty() {
-            let message = format!(
-                "the role {role} applies to the whole cluster and cannot be limited to namespaces"
-            );
-            return Err(Fault::new("invalid/namespaces", message)
-                .hint("omit the namespaces")
-                .field("namespaces"));
-        }
-        let namespaces = request.namespaces.into_iter().collect();
         let token = Token::random(TokenKind::Api, self.node.authority()?.fingerprint()?)?;
-        let created = now();
-        let record = ApiToken {
-            name: request.name,
-            hash: SecretHash::of(&token.secret),
-            grant: Grant { role, namespaces },
-            created,
-            expires: (request.seconds > 0).then(|| add_seconds(created, request.seconds)),
-            created_by: context.caller.display_name(),
-            parent: None,
-        };
-        context
-            .caller
-            .add_audit_detail(format!("token {} for {} as {role}", token.id, record.name));
-        let info = api_info(&token.id, &record);
+        let mut record = new_token_record(&request, &token, &context.caller)?;
+        record.expires =
+            (request.seconds > 0).then(|| add_seconds(record.created, request.seconds));
+        let detail = format!("token {} for {} as {}", token.id, record.name, record.grants());
+        context.caller.add_audit_detail(detail);
+        let info = describe_token(&self.node.trust().borrow(), &token.id, &record);
         self.change_trust(Change::AddToken(token.id.clone(), record), &context).await?;
         Ok(CreateTokenResponse { token: token.reveal(), info: Some(info) })
     }
@@ -171,10 +151,7 @@ impl Api {
             }
         };
         let agent = Some(request.agent).filter(|agent| !agent.is_empty());
-        let is_narrow = matches!(
-            &context.caller.identity,
-            CallerIdentity::User { grant, .. } if grant.role == Role::Join
-        );
+        let is_narrow = !context.caller.has_role(Role::Admin);
         if is_narrow && (node || agent.is_some()) {
             let message = "with the role join, you can only create tokens for new agents: a new \
                            coordinator gets the key of the stored Secrets, and a token for a \
@@ -221,7 +198,7 @@ impl Api {
         let api = trust.tokens.iter().map(|(id, token)| {
             let last = uses.get(id).cloned();
             let (last_used_at, last_used_from) = last.map(|it| (it.at, it.from)).unzip();
-            TokenInfo { last_used_at, last_used_from, ..api_info(id, token) }
+            TokenInfo { last_used_at, last_used_from, ..describe_token(&trust, id, token) }
         });
         let join = trust.join_tokens.iter().map(|(id, token)| TokenInfo {
             used_by: trust.joined_with(token),
@@ -258,12 +235,21 @@ impl Api {
         context: RequestContext,
     ) -> Result<RevokeTokenResponse> {
         context.caller.add_audit_detail(format!("token {}", request.id));
+        self.barrier(&context).await?;
         let trust = self.node.trust().borrow().clone();
         if !trust.tokens.contains_key(&request.id) && !trust.join_tokens.contains_key(&request.id) {
             let message = format!("token {:?} does not exist", request.id);
             return Err(
                 Fault::new("not-found/token", message).hint("`tenon tokens list` lists all tokens")
             );
+        }
+        if trust.is_last_emergency_token(&request.id) {
+            let message = format!(
+                "token {} is the last admin token that neither expires nor depends on single sign-on",
+                request.id
+            );
+            return Err(Fault::new("conflict/last-admin-token", message)
+                .hint("first create a replacement with `tenon tokens create NAME --role admin`"));
         }
         self.change_trust(Change::RemoveToken(request.id), &context).await?;
         Ok(RevokeTokenResponse {})
@@ -318,20 +304,6 @@ impl Api {
 
 fn format_time(time: Millis) -> String {
     Time(time).to_string()
-}
-
-fn api_info(id: &str, token: &ApiToken) -> TokenInfo {
-    TokenInfo {
-        id: id.to_owned(),
-        kind: "api".to_owned(),
-        name: token.name.clone(),
-        role: token.grant.role.to_string(),
-        namespaces: token.grant.namespaces.iter().cloned().collect(),
-        created_at: format_time(token.created),
-        expires_at: token.expires.map(format_time),
-        created_by: token.created_by.clone(),
-        ..TokenInfo::default()
-    }
 }
 
 fn join_info(id: &str, token: &JoinToken) -> TokenInfo {

@@ -89,15 +89,9 @@ impl Handle {
         let record = AuthorityRecord { certificate, sealed_key };
         self.change_trust(Change::Found(record), deadline).await?;
         let token = Token::random(TokenKind::Api, authority.fingerprint()?)?;
-        let record = ApiToken {
-            name: "first admin".to_owned(),
-            hash: SecretHash::of(&token.secret),
-            grant: Grant::everywhere(Role::Admin),
-            created: now,
-            expires: None,
-            created_by: format!("node {}", self.options().name),
-            parent: None,
-        };
+        let (hash, grant) = (SecretHash::of(&token.secret), Grant::everywhere(Role::Admin));
+        let created_by = format!("node {}", self.options().name);
+        let record = ApiToken::new("first admin".to_owned(), hash, grant, now, created_by);
         self.change_trust(Change::AddToken(token.id.clone(), record), deadline).await?;
         Ok(token)
     }
@@ -219,6 +213,23 @@ impl Handle {
         let private =
             private.map_err(|error| Fault::new("internal/secrets-key", error.to_string()))?;
         Ok(Authority::open(&record.certificate, &private)?)
+    }
+
+    /// Encrypts text with the cluster's secrets key. Decrypting it requires the same `purpose`.
+    pub fn encrypt_text(&self, purpose: &str, text: &str) -> Result<String> {
+        let key = self.shared.options.key.as_ref().ok_or_else(missing_key_error)?;
+        Ok(key.seal_text(purpose, text)?)
+    }
+
+    /// Decrypts the result of [`Handle::encrypt_text`]. Returns `None` if the text was modified, or
+    /// was encrypted with another key or for another purpose.
+    pub fn decrypt_text(&self, purpose: &str, encrypted: &str) -> Option<String> {
+        self.shared.options.key.as_ref()?.open_text(purpose, encrypted).ok()
+    }
+
+    /// Returns true if this node is currently the leader of its cluster.
+    pub fn leads_cluster(&self) -> bool {
+        self.member().is_some_and(|it| it.standing.raft().role == tenon_consensus::Role::Leader)
     }
 
     /// Returns the key that encrypts the stored Secrets, in text form. A coordinator that joins the

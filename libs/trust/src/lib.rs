@@ -8,13 +8,16 @@
 //! The replicated record contains no secrets: it has only hashes of tokens, and the authority's
 //! private key is encrypted by the caller.
 
+mod api_token;
 mod authority;
 mod certificate;
 mod error;
 mod expiry;
 pub mod files;
+mod grants;
 mod identity;
 mod methods;
+mod people;
 mod public;
 mod random;
 mod reset;
@@ -23,19 +26,22 @@ mod state;
 pub mod tls;
 mod token;
 
+pub use api_token::{ApiToken, TokenOwner};
 pub use authority::{Authority, SigningRequest};
 pub use certificate::{COORDINATOR, Certificate, Subject};
 pub use error::{Error, Result};
 pub use expiry::CertificateExpiries;
+pub use grants::{Grants, Scope};
 pub use identity::{Identity, SharedIdentity};
 pub use methods::{METHODS, Method, MethodAccess, NamespaceAccess, method};
+pub use people::{LOGIN_TIMEOUT_MS, NewSession, PendingLogin, PeopleChange, Person};
 pub use public::PublicCertificate;
 pub use random::bytes as random_bytes;
 pub use reset::AdminReset;
 pub use role::{Grant, Role, UnknownRole};
 pub use state::{
-    AgentCertificates, ApiToken, AuthorityRecord, Change, ChangeError, ChangeResult, JoinToken,
-    JoinTokenUse, Trust,
+    AgentCertificates, AuthorityRecord, Change, ChangeError, ChangeResult, JoinToken, JoinTokenUse,
+    Trust,
 };
 pub use token::{Fingerprint, Secret, SecretHash, Token, TokenKind};
 

@@ -6,6 +6,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::grants::Scope;
+
 /// The role of a user or program.
 ///
 /// The order matters. Each general role, from [`Role::Viewer`] to [`Role::Admin`], includes the
@@ -65,6 +67,16 @@ impl Role {
         self < Role::Viewer
     }
 
+    /// Returns true if this role permits everything that `other` permits.
+    pub fn includes(self, other: Role) -> bool {
+        match other {
+            _ if self == other => true,
+            Role::Executor | Role::Backup | Role::Join => self == Role::Admin,
+            Role::Metrics => self >= Role::Viewer,
+            _ => self >= other,
+        }
+    }
+
     /// Returns true if the role applies to the whole cluster and cannot be limited to namespaces.
     pub fn is_of_cluster(self) -> bool {
         matches!(self, Role::Metrics | Role::Backup | Role::Join)
@@ -120,5 +132,40 @@ impl Grant {
     /// Returns true if the role applies in all namespaces, including future ones.
     pub fn is_everywhere(&self) -> bool {
         self.namespaces.is_empty()
+    }
+
+    /// Returns the namespaces in which the role applies.
+    pub fn scope(&self) -> Scope {
+        if self.is_everywhere() { Scope::All } else { Scope::Only(self.namespaces.clone()) }
+    }
+}
+
+impl fmt::Display for Grant {
+    /// Formats the grant as `ROLE` or `ROLE:NAMESPACE,NAMESPACE`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let namespaces: Vec<&str> = self.namespaces.iter().map(String::as_str).collect();
+        match self.is_everywhere() {
+            true => write!(f, "{}", self.role),
+            false => write!(f, "{}:{}", self.role, namespaces.join(",")),
+        }
+    }
+}
+
+impl FromStr for Grant {
+    type Err = String;
+
+    /// Parses `ROLE` or `ROLE:NAMESPACE,NAMESPACE`.
+    fn from_str(text: &str) -> Result<Grant, String> {
+        let (role, namespaces): (_, BTreeSet<String>) = match text.split_once(':') {
+            Some((role, list)) => (role, list.split(',').map(str::to_owned).collect()),
+            None => (text, BTreeSet::new()),
+        };
+        if namespaces.contains("") {
+            return Err("a namespace is empty; use ROLE or ROLE:NAMESPACE,NAMESPACE".to_owned());
+        }
+        Ok(Grant {
+            role: role.parse().map_err(|error: UnknownRole| error.to_string())?,
+            namespaces,
+        })
     }
 }

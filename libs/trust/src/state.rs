@@ -9,9 +9,11 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::Millis;
+use crate::api_token::ApiToken;
 use crate::certificate::Subject;
-use crate::role::{Grant, Role};
-use crate::token::{SecretHash, Token, TokenKind};
+use crate::people::{PendingLogin, PeopleChange, Person};
+use crate::role::Role;
+use crate::token::SecretHash;
 
 /// How long expired and used tokens are retained, in milliseconds. Keeping them lets error messages
 /// explain why a token is invalid.
@@ -27,6 +29,12 @@ pub struct Trust {
     /// The API tokens of users and programs, by token ID.
     #[serde(default)]
     pub tokens: BTreeMap<String, ApiToken>,
+    /// The people who have signed in through an identity provider, by person ID.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub people: BTreeMap<String, Person>,
+    /// The requests of `tenon login` that wait for confirmation, by their code.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub logins: BTreeMap<String, PendingLogin>,
     /// The join tokens for agents and coordinators, by token ID.
     #[serde(default)]
     pub join_tokens: BTreeMap<String, JoinToken>,
@@ -46,29 +54,6 @@ pub struct AuthorityRecord {
     pub certificate: String,
     /// The private key of the authority, encrypted with the cluster key and written in hexadecimal.
     pub sealed_key: String,
-}
-
-/// An API token as the cluster stores it, with a hash instead of the secret.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ApiToken {
-    /// The name of the token's owner, which also appears in the audit log.
-    pub name: String,
-    /// The hash of the token's secret.
-    pub hash: SecretHash,
-    /// The role of the token, and the namespaces to which it gives access.
-    #[serde(flatten)]
-    pub grant: Grant,
-    /// The time at which the token was created.
-    pub created: Millis,
-    /// The time at which the token expires, or `None` if it never does.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub expires: Option<Millis>,
-    /// The name of the user who created the token.
-    pub created_by: String,
-    /// For a browser session token, the ID of the API token that opened the session. Revoking that
-    /// API token also invalidates the session. `None` for all other tokens.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub parent: Option<String>,
 }
 
 /// A join token as the cluster stores it, with a hash instead of the secret.
@@ -129,6 +114,8 @@ pub enum Change {
     Found(AuthorityRecord),
     /// Adds an API token with this ID.
     AddToken(String, ApiToken),
+    /// Changes the people who use single sign-on, or their pending logins.
+    People(PeopleChange),
     /// Revokes the API token or join token with this ID.
     RemoveToken(String),
     /// Adds a join token with this ID.
@@ -192,6 +179,17 @@ pub enum ChangeError {
     /// The token does not exist, or its secret is wrong.
     #[error("unknown token: it was revoked, or belongs to another cluster")]
     UnknownToken,
+    /// The person's access has ended.
+    #[error("your access has ended; sign in again")]
+    UnknownPerson,
+    /// Another person already has the name of the person who signs in.
+    #[error(
+        "another person with the same name has access to this cluster; an administrator can remove that person with `tenon people revoke`"
+    )]
+    PersonNameTaken,
+    /// No pending login has this code.
+    #[error("this code is unknown, has expired or was already used; run `tenon login` again")]
+    UnknownLogin,
     /// The join token has expired.
     #[error("the join token has expired")]
     Expired,
@@ -229,6 +227,17 @@ impl Change {
         matches!(self, Change::AddToken(_, token) if token.grant.role.is_of_cluster())
     }
 
+    /// Returns true if the change concerns single sign-on or adds a token with several grants, which
+    /// older releases do not support.
+    pub fn needs_sign_in_support(&self) -> bool {
+        match self {
+            Change::AddToken(_, token) => {
+                token.owner.is_some() || !token.additional_grants.is_empty()
+            }
+            change => matches!(change, Change::People(_)),
+        }
+    }
+
     /// Returns true if the change adds a session token. Older releases do not support this: they
     /// would not revoke the session together with the API token that created it.
     pub fn adds_session_token(&self) -> bool {
@@ -242,6 +251,9 @@ impl ChangeError {
         match self {
             ChangeError::Founded => "conflict/authority",
             ChangeError::UnknownToken => "denied/token",
+            ChangeError::UnknownPerson => "unauthenticated/person",
+            ChangeError::PersonNameTaken => "conflict/person-name",
+            ChangeError::UnknownLogin => "not-found/login",
             ChangeError::Expired => "denied/expired",
             ChangeError::Used => "denied/used",
             ChangeError::Purpose(_) => "denied/token-purpose",
@@ -273,11 +285,15 @@ impl Trust {
                 if token.parent.as_ref().is_some_and(|parent| !self.tokens.contains_key(parent)) {
                     return Err(ChangeError::UnknownToken);
                 }
+                if token.owner.is_some() && self.owner_of(&token).is_none() {
+                    return Err(ChangeError::UnknownPerson);
+                }
                 self.tokens.entry(id).or_insert(token);
             }
+            Change::People(change) => self.change_people(change, now)?,
             Change::RemoveToken(id) => {
-                self.tokens.remove(&id);
-                self.tokens.retain(|_, token| token.parent.as_ref() != Some(&id));
+                self.remove_api_token(&id);
+                self.remove_unused_people(now);
                 self.join_tokens.remove(&id);
             }
             Change::AddJoinToken(id, token) => {
@@ -371,6 +387,7 @@ impl Trust {
     /// Deletes expired certificates, and API and join tokens that expired or were used long ago.
     fn remove_expired(&mut self, now: Millis) {
         self.tokens.retain(|_, token| token.expires.is_none_or(|at| at + TOKEN_RETENTION_MS > now));
+        self.remove_unused_people(now);
         self.join_tokens.retain(|_, token| {
             token.used.as_ref().map_or(token.expires, |used| used.at) + TOKEN_RETENTION_MS > now
         });
@@ -385,28 +402,6 @@ impl Trust {
     /// no coordinator with this ID was joining.
     pub fn finish_joining(&mut self, id: u64) -> bool {
         self.joining.remove(&id).is_some()
-    }
-
-    /// Looks up the API token that a client presented. Returns `None` if the token is invalid or
-    /// has expired at `now`.
-    pub fn api_token(&self, shown: &Token, now: Millis) -> Option<&ApiToken> {
-        let known = self.tokens.get(&shown.id).filter(|_| shown.kind == TokenKind::Api)?;
-        let good = known.hash.is(&shown.secret.hash())
-            && known.expires.is_none_or(|expires| expires > now);
-        good.then_some(known)
-    }
-
-    /// Looks up the API token that a client presented, and returns it only if it has expired at
-    /// `now`. This lets the error message say that the token has expired.
-    pub fn expired_token(&self, shown: &Token, now: Millis) -> Option<&ApiToken> {
-        let known = self.tokens.get(&shown.id).filter(|it| it.hash.is(&shown.secret.hash()))?;
-        known.expires.is_some_and(|expires| expires <= now).then_some(known)
-    }
-
-    /// Returns true if the API token with this ID exists and has not expired at `now`. The caller
-    /// must have checked the secret of the token before.
-    pub fn is_token_valid(&self, id: &str, now: Millis) -> bool {
-        self.tokens.get(id).is_some_and(|token| token.expires.is_none_or(|at| at > now))
     }
 
     /// Returns who joined with this token: an agent's name or a coordinator's Raft ID. `None` if

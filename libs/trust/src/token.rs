@@ -161,7 +161,7 @@ impl SecretHash {
     }
 
     /// Parses a stored hash in the format of [`Secret::hash`]. Returns `None` for any other text.
-    pub(crate) fn parse(text: &str) -> Option<SecretHash> {
+    pub fn parse(text: &str) -> Option<SecretHash> {
         random::unhex::<32>(text).map(|_| SecretHash(text.to_owned()))
     }
 

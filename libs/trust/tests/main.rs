@@ -3,5 +3,6 @@
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod handshakes;
+mod people;
 mod record;
 mod reset;

@@ -170,17 +170,19 @@ fn api_tokens_are_valid_until_they_expire_or_are_revoked() {
         expires: Some(NOW + DAY),
         created_by: "ann".to_owned(),
         parent: None,
+        additional_grants: Vec::new(),
+        owner: None,
     };
     cluster.apply(Change::AddToken(token.id.clone(), record.clone())).unwrap();
-    assert_eq!(cluster.trust.api_token(&token, NOW), Some(&record));
+    assert_eq!(cluster.trust.api_token(&token), Some(&record));
     assert!(record.grant.covers("web") && !record.grant.covers("db"));
-    assert_eq!(cluster.trust.api_token(&token, NOW + DAY), None);
+    assert_eq!(cluster.trust.current_grants(&record, NOW + DAY), None);
     let other = Token::random(TokenKind::Api, fingerprint()).unwrap();
     let forged = Token { secret: other.secret, ..token.clone() };
-    assert_eq!(cluster.trust.api_token(&forged, NOW), None);
+    assert_eq!(cluster.trust.api_token(&forged), None);
     assert!(cluster.trust.is_token_valid(&token.id, NOW));
     cluster.apply(Change::RemoveToken(token.id.clone())).unwrap();
-    assert_eq!(cluster.trust.api_token(&token, NOW), None);
+    assert_eq!(cluster.trust.api_token(&token), None);
     assert!(!cluster.trust.is_token_valid(&token.id, NOW));
     let text = serde_json::to_string(&cluster.trust).unwrap();
     assert!(!text.contains(token.reveal().split('_').nth(2).unwrap()));
@@ -197,6 +199,8 @@ fn session_tokens_are_revoked_together_with_their_parent() {
         expires: None,
         created_by: "ann".to_owned(),
         parent: parent.map(str::to_owned),
+        additional_grants: Vec::new(),
+        owner: None,
     };
     cluster.apply(Change::AddToken("own".to_owned(), record(None))).unwrap();
     cluster.apply(Change::AddToken("browser".to_owned(), record(Some("own")))).unwrap();

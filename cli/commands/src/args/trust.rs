@@ -1,6 +1,7 @@
 //! The arguments of `tenon audit`, `tenon tokens` and `tenon certificates`.
 
 use clap::{Args, Subcommand};
+use tenon_trust::Grant;
 
 use super::Output;
 
@@ -73,6 +74,10 @@ pub enum TokensCommand {
     /// List all tokens with the time of their last use, but without their secrets
     #[command(after_help = "Example:\n  tenon tokens list -o json")]
     List {
+        /// List only your own sessions and personal tokens; requires `tenon login`
+        #[arg(long)]
+        personal: bool,
+
         /// Output format
         #[arg(short, long, value_enum, default_value = "pretty", value_name = "FORMAT")]
         output: Output,
@@ -85,6 +90,10 @@ pub enum TokensCommand {
         /// The token itself also contains the ID, between its first and second underscore.
         #[arg(value_name = "ID")]
         id: String,
+
+        /// Revoke one of your own sessions or personal tokens; requires `tenon login`
+        #[arg(long)]
+        personal: bool,
     },
 }
 
@@ -92,8 +101,10 @@ pub enum TokensCommand {
 ///
 /// The command prints the token, which is shown only once.
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  \
-    tenon tokens create ci --role submitter --namespace web --hours 720")]
+#[command(after_help = "Examples:\n  \
+    tenon tokens create ci --role submitter --namespace web --hours 720\n  \
+    tenon tokens create ann --grant operator:web --grant viewer:docs\n  \
+    tenon tokens create my-script --personal --role submitter")]
 pub struct TokensCreateArgs {
     /// Name of the user or program, which appears in the list of tokens and in the audit log
     #[arg(value_name = "NAME")]
@@ -115,7 +126,18 @@ pub struct TokensCreateArgs {
     #[arg(long, value_name = "NAMESPACE")]
     pub namespace: Vec<String>,
 
-    /// Number of hours after which the token expires, e.g. 720 for 30 days [default: never]
+    /// Give a role in certain namespaces, e.g. operator:web,docs, or in all namespaces, e.g. viewer;
+    /// can be repeated to give different roles in different namespaces
+    #[arg(long, value_name = "ROLE[:NAMESPACES]", conflicts_with_all = ["role", "namespace"])]
+    pub grant: Vec<Grant>,
+
+    /// Create a token that acts in your name and never permits more than your current roles;
+    /// requires `tenon login` instead of the role admin
+    #[arg(long)]
+    pub personal: bool,
+
+    /// Number of hours after which the token expires, e.g. 720 for 30 days [default: never; for a
+    /// personal token, the cluster's default of usually 90 days]
     #[arg(long, value_name = "HOURS", value_parser = clap::value_parser!(u64).range(1..=876_000))]
     pub hours: Option<u64>,
 

@@ -1,13 +1,12 @@
-//! The identity of the client that sent a request, and the checks of its permissions.
+//! The identity of the client that sent a request.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tenon_member::fault::{Fault, Result};
-use tenon_trust::{
-    Certificate, Grant, MethodAccess, Millis, NamespaceAccess, Role, Subject, Trust, method,
-};
+use tenon_trust::{Certificate, Grant, Grants, Millis, Role, Scope, Subject, Trust};
+
+use crate::session::BROWSER_SUFFIX;
 
 /// The authenticated identity of a client.
 #[derive(Clone, Debug)]
@@ -20,10 +19,12 @@ pub enum CallerIdentity {
     User {
         /// The ID of the token.
         id: String,
-        /// The name of the token.
+        /// The name of the person who owns the token, or else the name of the token.
         name: String,
-        /// The role and the namespaces of the token.
-        grant: Grant,
+        /// The roles that the token had at the start of the request.
+        grants: Grants,
+        /// Whether the token is an admin token that bypasses the configured single sign-on.
+        is_emergency_admin: bool,
     },
     /// A coordinator or an agent with a client certificate.
     Machine(Arc<Certificate>),
@@ -35,6 +36,9 @@ pub struct Caller {
     pub identity: CallerIdentity,
     /// The network address of the client, if it is known.
     pub from: Option<SocketAddr>,
+    /// The namespaces that the request can access. [`Caller::for_method`] sets them; until then,
+    /// they are the namespaces of the caller's strongest role.
+    pub(super) scope: Scope,
     /// The name of the rejected token or certificate, if any. Used only for the audit log.
     rejected: Option<Arc<str>>,
     audit_details: Arc<Mutex<Vec<String>>>,
@@ -42,7 +46,13 @@ pub struct Caller {
 
 impl Caller {
     pub fn new(identity: CallerIdentity, from: Option<SocketAddr>) -> Caller {
-        Caller { identity, from, rejected: None, audit_details: Arc::default() }
+        let scope = match &identity {
+            CallerIdentity::User { grants, .. } => {
+                grants.strongest().map_or(Scope::Only([].into()), Grant::scope)
+            }
+            _ => Scope::All,
+        };
+        Caller { identity, from, scope, rejected: None, audit_details: Arc::default() }
     }
 
     /// Creates a caller whose token or certificate was rejected. `fault` is the reason, and `name`
@@ -59,14 +69,15 @@ impl Caller {
         Caller::new(CallerIdentity::AuthDisabled, None)
     }
 
-    /// Returns the namespace to use for a request, which is normally `text`. If `text` is empty and
-    /// the caller can access exactly one namespace, returns that namespace instead.
-    pub fn resolve_namespace(&self, text: &str) -> String {
-        let mut own = self.namespaces().into_iter();
-        match (own.next(), own.next()) {
-            (Some(only), None) if text.is_empty() => only,
-            _ => text.to_owned(),
-        }
+    /// Returns a copy of the caller that can access only the namespaces in `scope`.
+    pub(super) fn with_scope(&self, scope: Scope) -> Caller {
+        Caller { scope, ..self.clone() }
+    }
+
+    /// Returns true if the caller uses an admin token that bypasses single sign-on, although single
+    /// sign-on is configured. The audit log records every request of such a caller.
+    pub fn is_emergency_admin(&self) -> bool {
+        matches!(self.identity, CallerIdentity::User { is_emergency_admin: true, .. })
     }
 
     /// Adds a detail about the request, such as "run ID", to the audit log entry of the request.
@@ -78,99 +89,6 @@ impl Caller {
     /// Returns the details that were added with [`Caller::add_audit_detail`], separated by commas.
     pub fn audit_details(&self) -> String {
         self.audit_details.lock().unwrap_or_else(PoisonError::into_inner).join(", ")
-    }
-
-    /// Returns an error if the caller has no permission to use an API method. The table
-    /// [`tenon_trust::METHODS`] contains the permissions that each method requires.
-    pub fn check_method(&self, name: &str) -> Result<()> {
-        if matches!(self.identity, CallerIdentity::AuthDisabled) {
-            return Ok(());
-        }
-        let Some(method) = method(name) else {
-            return Err(Fault::new("denied/method", format!("unknown API method {name}")));
-        };
-        let not = |needed: &str| {
-            let message = format!("{} is not allowed to do this: {needed}", self.display_name());
-            Err(Fault::new("denied/role", message))
-        };
-        let in_reach = |grant: &Grant| match method.reach {
-            NamespaceAccess::Cluster if !grant.is_everywhere() => {
-                let message = "the token is limited to certain namespaces, but this operation \
-                               affects the whole cluster";
-                Err(Fault::new("denied/namespace", message))
-            }
-            _ => Ok(()),
-        };
-        match (&self.identity, method.right) {
-            (CallerIdentity::AuthDisabled, _) | (_, MethodAccess::Anyone) => Ok(()),
-            (CallerIdentity::Unauthenticated(fault), _) => Err(fault.clone()),
-            (
-                CallerIdentity::User { grant, .. },
-                MethodAccess::Role(role) | MethodAccess::NodeOr(role),
-            ) => match grant.role >= role {
-                true => in_reach(grant),
-                false => not(&format!("it requires the role {role}")),
-            },
-            (CallerIdentity::User { grant, .. }, MethodAccess::RoleOr(role, narrow)) => {
-                match grant.role >= role || grant.role == narrow {
-                    true => in_reach(grant),
-                    false => not(&format!("it requires the role {narrow} or {role}")),
-                }
-            }
-            (CallerIdentity::Machine(it), MethodAccess::Agent)
-                if matches!(it.subject, Subject::Agent(_)) =>
-            {
-                Ok(())
-            }
-            (CallerIdentity::Machine(it), MethodAccess::Node | MethodAccess::NodeOr(_))
-                if matches!(it.subject, Subject::Node(_)) =>
-            {
-                Ok(())
-            }
-            (_, MethodAccess::Role(role)) => {
-                not(&format!("it requires a token with the role {role}"))
-            }
-            (_, MethodAccess::RoleOr(_, role)) => {
-                not(&format!("it requires a token with the role {role}"))
-            }
-            (_, MethodAccess::Agent) => not("only agents with a certificate can do it"),
-            (_, MethodAccess::Node | MethodAccess::NodeOr(_)) => {
-                not("only coordinators with a certificate can do it")
-            }
-        }
-    }
-
-    /// Returns whether the caller has access to a namespace.
-    pub fn can_access(&self, namespace: &str) -> bool {
-        match &self.identity {
-            CallerIdentity::User { grant, .. } => grant.covers(namespace),
-            _ => true,
-        }
-    }
-
-    /// Returns whether the caller has access to all namespaces.
-    pub fn can_access_all(&self) -> bool {
-        match &self.identity {
-            CallerIdentity::User { grant, .. } => grant.is_everywhere(),
-            _ => true,
-        }
-    }
-
-    /// Returns the namespaces to which the caller has access. An empty set means all namespaces.
-    pub fn namespaces(&self) -> BTreeSet<String> {
-        match &self.identity {
-            CallerIdentity::User { grant, .. } => grant.namespaces.clone(),
-            _ => BTreeSet::new(),
-        }
-    }
-
-    /// Returns an error if the caller has no access to a namespace.
-    pub fn check_namespace(&self, namespace: &str) -> Result<()> {
-        if self.can_access(namespace) {
-            return Ok(());
-        }
-        let message = format!("{} has no access to namespace {namespace}", self.display_name());
-        Err(Fault::new("denied/namespace", message).field("namespace"))
     }
 
     /// Returns an error if the caller has a certificate that does not belong to the agent `name`.
@@ -218,10 +136,13 @@ impl Caller {
     }
 
     /// Returns whether the caller's token or certificate is still valid, that is, neither revoked
-    /// nor expired.
+    /// nor expired. A token also counts as invalid if its roles have changed since the request began.
     pub fn is_valid(&self, trust: &Trust, now: Millis) -> bool {
         match &self.identity {
-            CallerIdentity::User { id, .. } => trust.is_token_valid(id, now),
+            CallerIdentity::User { id, grants, .. } => {
+                let current = trust.tokens.get(id).and_then(|it| trust.current_grants(it, now));
+                current.as_ref() == Some(grants)
+            }
             CallerIdentity::Machine(it) => {
                 it.until > now && trust.is_certificate_valid(&it.subject, &it.serial)
             }
@@ -241,20 +162,18 @@ impl Caller {
     /// Returns the caller's name and roles, for checking which custom tasks the caller may approve
     /// or reject.
     ///
-    /// Each role implies all weaker roles. If authentication is disabled, the caller has every
-    /// role.
+    /// The result contains the roles that the caller has in all accessible namespaces, so call
+    /// [`Caller::in_namespace`] first. Each role implies all weaker roles. If authentication is
+    /// disabled, the caller has every role.
     pub fn name_and_roles(&self) -> (String, Vec<String>) {
-        let up_to = |role: Role| {
-            let all = Role::ALL.into_iter().filter(|it| *it <= role && !it.is_narrow());
-            all.map(|role| role.to_string()).collect()
-        };
-        match &self.identity {
-            CallerIdentity::User { name, grant, .. } => (name.clone(), up_to(grant.role)),
-            CallerIdentity::AuthDisabled => ("anybody".to_owned(), up_to(Role::Admin)),
-            CallerIdentity::Machine(_) | CallerIdentity::Unauthenticated(_) => {
-                (self.display_name(), Vec::new())
+        let name = match &self.identity {
+            CallerIdentity::User { name, .. } => {
+                name.strip_suffix(BROWSER_SUFFIX).unwrap_or(name).to_owned()
             }
-        }
+            _ => self.display_name(),
+        };
+        let roles = Role::ALL.into_iter().filter(|role| !role.is_narrow() && self.has_role(*role));
+        (name, roles.map(|role| role.to_string()).collect())
     }
 
     /// Returns the name of the caller for error messages and for the audit log.

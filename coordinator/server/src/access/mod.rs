@@ -12,6 +12,7 @@ mod caller;
 pub mod http1;
 pub mod listen;
 mod origin;
+mod permissions;
 mod revocable_body;
 mod write_turn;
 
@@ -58,6 +59,8 @@ pub struct Authorization {
     pub node: Handle,
     /// Whether clients must authenticate. This is the case if the server uses TLS.
     pub secured: bool,
+    /// Whether single sign-on is configured.
+    pub has_sign_in: bool,
     /// The audit log, or `None` if the server has none.
     pub audit: Option<Audit>,
     /// The host names that browsers may use to reach this server when TLS is disabled.
@@ -77,7 +80,7 @@ pub async fn authorize(
     let trust = authorization.node.trust();
     let from = connection.as_ref().map(|connection| connection.from);
     let identity = match authorization.secured {
-        true => identify(&request, connection.as_ref(), &trust.borrow()),
+        true => identify(&request, connection.as_ref(), &trust.borrow(), authorization.has_sign_in),
         false => Ok(CallerIdentity::AuthDisabled),
     };
     let caller = match identity {
@@ -97,14 +100,18 @@ pub async fn authorize(
     // request with such a header is therefore safe, whatever page has sent it.
     let has_token =
         matches!(caller.identity, CallerIdentity::User { .. }) && shown_token(&request).is_some();
-    let refused = if has_token { Ok(()) } else { origin::check(&request, names) }
-        .and_then(|()| name.as_deref().map_or(Ok(()), |name| caller.check_method(name)));
-    request.extensions_mut().insert(caller.clone());
-    let response = match refused {
+    let permitted =
+        if has_token { Ok(()) } else { origin::check(&request, names) }.and_then(|()| {
+            name.as_deref().map_or_else(|| Ok(caller.clone()), |name| caller.for_method(name))
+        });
+    let response = match permitted {
         Err(fault) if is_grpc => to_status(fault).into_http(),
         Err(fault) if is_kubernetes => kubernetes::fault_response(&fault),
         Err(fault) => fault_response(&fault),
-        Ok(()) => next.run(request).await,
+        Ok(caller) => {
+            request.extensions_mut().insert(caller);
+            next.run(request).await
+        }
     };
     if let Some(audit) = &authorization.audit
         && let Some(call) = describe_call(&caller, name.as_deref(), path.as_deref(), &response)
@@ -137,6 +144,7 @@ fn identify(
     request: &Request,
     connection: Option<&ConnectionInfo>,
     trust: &Trust,
+    has_sign_in: bool,
 ) -> Result<CallerIdentity, RejectedCredential> {
     let now = now();
     let kept = || session::cookie_token(request.headers()).map(Some);
@@ -150,7 +158,7 @@ fn identify(
             .hint("send the complete token in the header `Authorization: Bearer TOKEN`");
             return Ok(CallerIdentity::Unauthenticated(fault));
         };
-        return authenticate_token(token, trust, now);
+        return authenticate_token(token, trust, has_sign_in);
     }
     let Some(certificate) = connection.and_then(|connection| connection.certificate.as_ref())
     else {
@@ -187,22 +195,39 @@ fn identify(
 fn authenticate_token(
     token: Token,
     trust: &Trust,
-    now: Millis,
+    has_sign_in: bool,
 ) -> Result<CallerIdentity, RejectedCredential> {
-    if let Some(known) = trust.api_token(&token, now) {
-        let (name, grant) = (known.name.clone(), known.grant.clone());
-        return Ok(CallerIdentity::User { id: token.id, name, grant });
-    }
-    let (name, why) = match trust.expired_token(&token, now) {
-        Some(expired) => (expired.name.as_str(), "has expired"),
-        None => ("unknown", "is unknown: it was revoked, or belongs to another cluster"),
+    let now = now();
+    let reject = |name: &str, why: &str| {
+        let hint = match has_sign_in {
+            true => "sign in again with `tenon login`, or use another token",
+            false => {
+                "an administrator can create a new token with `tenon tokens create`; if the admin \
+                 token is lost, use `tenon cluster reset-admin`"
+            }
+        };
+        let fault = Fault::new("unauthenticated/token", format!("token {} {why}", token.id));
+        RejectedCredential { name: format!("{name} (token {})", token.id), fault: fault.hint(hint) }
     };
-    let message = format!("token {} {why}", token.id);
-    let fault = Fault::new("unauthenticated/token", message).hint(
-        "an administrator can create a new token with `tenon tokens create`; if the admin token \
-         is lost, use `tenon cluster reset-admin`",
-    );
-    Err(RejectedCredential { name: format!("{name} (token {})", token.id), fault })
+    let Some(known) = trust.api_token(&token) else {
+        return Err(reject("unknown", "is unknown: it was revoked, or belongs to another cluster"));
+    };
+    let owner = trust.owner_of(known);
+    let name = owner.map_or(&known.name, |person| &person.name).clone();
+    match trust.current_grants(known, now) {
+        Some(grants) => {
+            let is_emergency_admin = has_sign_in && known.is_emergency_admin();
+            Ok(CallerIdentity::User { id: token.id, name, grants, is_emergency_admin })
+        }
+        None if known.is_expired(now) => Err(reject(&name, "has expired")),
+        None if owner.is_some_and(|person| !person.is_active(now)) => {
+            Err(reject(&name, "is suspended until its owner signs in again"))
+        }
+        None => Err(reject(
+            &name,
+            "permits nothing, because its owner no longer has the required roles",
+        )),
+    }
 }
 
 /// Returns the API token in the headers of a request. Returns `None` if there is no token, and

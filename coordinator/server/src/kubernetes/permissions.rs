@@ -80,8 +80,7 @@ fn access_review(caller: &Caller, mut review: Value) -> Value {
         let verbs = verbs.iter().filter(|known| matches(verb, known));
         let mut verbs = verbs.peekable();
         let is_there = verbs.peek().is_some();
-        let may_all = verbs.all(|verb| caller.check_method(permission_for(kind, verb)).is_ok());
-        is_there && may_all && (namespace.is_empty() || caller.can_access(namespace))
+        is_there && verbs.all(|verb| is_permitted(caller, kind, verb, namespace))
     };
     let is_path = review.pointer("/spec/nonResourceAttributes").is_some();
     let allowed = match is_path {
@@ -103,15 +102,15 @@ fn access_review(caller: &Caller, mut review: Value) -> Value {
 /// may do in a namespace.
 fn rules_review(caller: &Caller, mut review: Value) -> Value {
     let namespace = review.pointer("/spec/namespace").and_then(Value::as_str).unwrap_or_default();
-    let is_accessible = namespace.is_empty() || caller.can_access(namespace);
     // Resources of the same group with the same verbs share a rule.
     let mut rules: BTreeMap<(&str, Vec<&str>), BTreeSet<String>> = BTreeMap::new();
-    for kind in kinds::ALL.iter().filter(|kind| is_accessible || !kind.namespaced) {
+    for kind in kinds::ALL.iter() {
+        let namespace = if kind.namespaced { namespace } else { "" };
         let own = (kind.plural.to_owned(), kind.verbs);
         let below = kind.subresources.iter();
         let below = below.map(|it| (format!("{}/{}", kind.plural, it.name), it.verbs));
         for (resource, verbs) in std::iter::once(own).chain(below) {
-            let may = |verb: &&str| caller.check_method(permission_for(kind, verb)).is_ok();
+            let may = |verb: &&str| is_permitted(caller, kind, verb, namespace);
             let verbs: Vec<&str> = verbs.iter().copied().filter(may).collect();
             if !verbs.is_empty() {
                 rules.entry((kind.group, verbs)).or_default().insert(resource);
@@ -130,6 +129,12 @@ fn rules_review(caller: &Caller, mut review: Value) -> Value {
     review
 }
 
+/// Returns whether the caller may use a verb in a namespace. An empty namespace means any namespace.
+fn is_permitted(caller: &Caller, kind: &ResourceKind, verb: &str, namespace: &str) -> bool {
+    let caller = caller.for_method(permission_for(kind, verb));
+    caller.is_ok_and(|caller| namespace.is_empty() || caller.can_access(namespace))
+}
+
 fn matches(requested: &str, known: &str) -> bool {
     requested == "*" || requested == known
 }
@@ -138,7 +143,9 @@ fn matches(requested: &str, known: &str) -> bool {
 /// groups.
 fn self_review(caller: &Caller, mut review: Value) -> Value {
     let groups = match &caller.identity {
-        CallerIdentity::User { grant, .. } => vec![format!("tenon:{}", grant.role)],
+        CallerIdentity::User { grants, .. } => {
+            grants.as_slice().iter().map(|grant| format!("tenon:{}", grant.role)).collect()
+        }
         CallerIdentity::Machine(_) => vec!["tenon:machine".to_owned()],
         CallerIdentity::AuthDisabled | CallerIdentity::Unauthenticated(_) => {
             vec!["system:unauthenticated".to_owned()]

@@ -35,15 +35,13 @@ impl Handle {
     async fn answer_admin_reset(&self) -> Result<()> {
         let options = self.options();
         let Some(reset) = AdminReset::read(&options.data_dir)? else { return Ok(()) };
-        let record = ApiToken {
-            name: format!("admin reset on {}", options.name),
-            hash: reset.hash.clone(),
-            grant: Grant::everywhere(Role::Admin),
-            created: now().0,
-            expires: None,
-            created_by: format!("{} on node {}", reset.by, options.name),
-            parent: None,
-        };
+        let record = ApiToken::new(
+            format!("admin reset on {}", options.name),
+            reset.hash.clone(),
+            Grant::everywhere(Role::Admin),
+            now().0,
+            format!("{} on node {}", reset.by, options.name),
+        );
         let about = format!("token {} for {} as {}", reset.id, record.name, Role::Admin);
         let change = Change::AddToken(reset.id.clone(), record);
         self.change_trust(change, Instant::now() + CHANGE_TIMEOUT).await?;
