@@ -1,14 +1,49 @@
-// The sign-in page. It exchanges an API token for a session cookie that scripts cannot read.
+// The sign-in page. It offers single sign-on and API tokens, and lets a signed-in person confirm `tenon login`.
 
 import { html, useEffect, useState } from './base.js';
-import { isSignedOut, signIn, toApiError } from './api.js';
-import { ErrorNotice, currentUser } from './components.js';
-import { navigate } from './route.js';
+import { get, isSignedOut, post, request, signIn, toApiError } from './api.js';
+import { ErrorNotice, Loading, currentUser } from './components.js';
+import { currentRoute, navigate } from './route.js';
+
+/** @typedef {import('./api.js').ApiError} ApiError */
+/** @typedef {import('api').components['schemas']} Schemas */
 
 export function SignInPage() {
-  const [error, setError] = useState(/** @type {import('./api.js').ApiError | undefined} */ (undefined));
-  const [isBusy, setBusy] = useState(false);
+  const route = currentRoute.use();
+  const signedOut = isSignedOut.use();
+  const code = route.page === 'signin' && route.query.get('code');
   useEffect(() => { document.title = 'Sign in · Tenon'; }, []);
+  return code && !signedOut ? html`<${ConfirmLogin} code=${code} />` : html`<${SignInForm} />`;
+}
+
+/** Ends the browser's session, and opens the identity provider's sign-out page if the server names one. */
+export async function signOut() {
+  const user = await request('/v1/session', { method: 'DELETE' }).then((response) => response.json()).catch(() => ({}));
+  currentUser.set(undefined);
+  isSignedOut.set(true);
+  if (user.signOutUrl) location.assign(user.signOutUrl);
+}
+
+/**
+ * Describes a user's roles, as in "the roles operator in web; viewer".
+ * @param {Schemas['WhoAmIResponse']} user
+ */
+export function describeRoles(user) {
+  const grants = user.grants?.length ? user.grants : [user];
+  const roles = grants.map(({ role, namespaces }) => (namespaces.length ? `${role} in ${namespaces.join(', ')}` : role));
+  return `the role${roles.length > 1 ? 's' : ''} ${roles.join('; ')}`;
+}
+
+function SignInForm() {
+  const [providers, setProviders] = useState(/** @type {Schemas['SignInProvider'][]} */ ([]));
+  const [error, setError] = useState(/** @type {ApiError | undefined} */ (undefined));
+  const [isBusy, setBusy] = useState(false);
+  useEffect(() => { get('/v1/sign-in/providers').then((list) => setProviders(list.providers), () => {}); }, []);
+  const isSignInPath = location.pathname === '/signin' && !location.search;
+  const openProvider = (/** @type {string} */ url) => {
+    const returnPath = isSignInPath ? '/' : location.pathname + location.search + location.hash;
+    location.assign(`${url}&return=${encodeURIComponent(returnPath)}`);
+  };
   const submit = async (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
     const token = String(new FormData(/** @type {HTMLFormElement} */ (event.target)).get('token')).trim();
@@ -24,11 +59,51 @@ export function SignInPage() {
   };
   return html`<form class="signin" onSubmit=${submit}>
     <h1>Sign in</h1>
-    <p>This cluster requires an API token. An administrator can create one with <code>tenon tokens create ann --role viewer</code></p>
+    <div>${providers.length
+    ? html`<p class="buttons start">${providers.map(({ name, url }) => html`<button type="button" class="strong" onClick=${() => openProvider(url)}>Continue with ${name}</button>`)}</p>
+      <h2>Or use an API token</h2>`
+    : html`<p>This cluster requires an API token. An administrator can create one with <code>tenon tokens create ann --role viewer</code></p>`}</div>
     <input class="visually-hidden" tabindex="-1" aria-hidden="true" autocomplete="username" value="tenon" readonly />
     <label class="field">Token<input name="token" type="password" autocomplete="current-password" required autofocus /></label>
     ${error && html`<${ErrorNotice} error=${error} />`}
-    <p class="buttons start"><button class="strong" disabled=${isBusy}>Sign in</button></p>
-    <p class="muted">You stay signed in for 12 hours in this browser.</p>
+    <p class="buttons start"><button class=${providers.length ? undefined : 'strong'} disabled=${isBusy}>Sign in</button></p>
+    <p class="muted">With a token, you stay signed in for 12 hours in this browser.</p>
   </form>`;
+}
+
+/**
+ * Asks the signed-in person to confirm or reject a request of `tenon login`.
+ * @param {{ code: string }} props
+ */
+function ConfirmLogin({ code }) {
+  const path = `/v1/logins/${encodeURIComponent(code)}`;
+  const user = currentUser.use();
+  const [login, setLogin] = useState(/** @type {Schemas['PendingLogin'] | undefined} */ (undefined));
+  const [state, setState] = useState('pending');
+  const [error, setError] = useState(/** @type {ApiError | undefined} */ (undefined));
+  const fail = (/** @type {unknown} */ error) => setError(toApiError(error));
+  useEffect(() => { get(path).then(setLogin, fail); }, [path]);
+  const decide = (/** @type {boolean} */ confirmed) => {
+    setState('sending');
+    post(path, { confirmed }).then((status) => setState(status.state), fail);
+  };
+  if (error?.code === 'conflict/not-signed-in') return html`<${SignInForm} />`;
+  if (error) return html`<div class="signin"><h1>Confirm tenon login</h1><${ErrorNotice} error=${error} /></div>`;
+  if (!login || !user) return html`<${Loading} />`;
+  if (state === 'confirmed' || state === 'ended') {
+    return html`<div class="signin" role="status">
+      <h1>${state === 'confirmed' ? 'The command line is signed in' : 'The request was rejected'}</h1>
+      <p>You can close this tab, or <a href="/">go to the runs</a>.</p>
+    </div>`;
+  }
+  return html`<div class="signin">
+    <h1>Confirm tenon login</h1>
+    <p>A command line on <b>${login.host}</b> (${login.address}) wants to act as <b>${user.name}</b>, with ${describeRoles(user)}.</p>
+    ${!login.isSameAddress && html`<div class="notice"><p>The request comes from a different IP address than this browser. This is normal if you use SSH or another device.</p></div>`}
+    <p>Confirm only if you ran <code>tenon login</code> yourself, and your terminal shows the code <b>${login.code}</b>.</p>
+    <p class="buttons start">
+      <button class="strong" disabled=${state === 'sending'} onClick=${() => decide(true)}>Confirm</button>
+      <button disabled=${state === 'sending'} onClick=${() => decide(false)}>Reject</button>
+    </p>
+  </div>`;
 }

@@ -1,0 +1,125 @@
+//! The commands `tenon login` and `tenon logout`.
+
+mod device_flow;
+mod saved_tokens;
+
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use tenon_client::connect::urls;
+use tenon_client::{Access, Client, Options};
+use tenon_proto::control::v1::{RevokeTokenRequest, WhoAmIRequest};
+use tenon_trust::{Token, TokenKind};
+
+use crate::args::{LoginArgs, LogoutArgs};
+use crate::exit::{Exit, Failure};
+use crate::inspect::print_output;
+use crate::remote::{needs_cluster, runtime};
+use crate::terminal;
+use crate::trust::{format_grants, format_minute};
+use device_flow::{PendingLogin, http_client};
+use saved_tokens::SavedTokens;
+
+pub use saved_tokens::saved_token;
+
+/// Executes `tenon login`.
+pub fn login(args: &LoginArgs, server: Option<&str>, ca: Option<&Path>) -> Result<Exit, Failure> {
+    let servers = args.url.as_deref().or(server).ok_or_else(|| needs_cluster("login"))?;
+    let urls = urls(&[servers])?;
+    // A damaged file is reported before the person spends time in the browser.
+    SavedTokens::read()?;
+    runtime()?.block_on(async {
+        let pending = begin_on_any(&urls, ca).await?;
+        let is_open = !args.no_browser && open_browser(pending.url.as_str());
+        let action = if is_open {
+            "if no browser opens, open this link"
+        } else {
+            "open this link on any device"
+        };
+        terminal::note(&format!("to sign in, {action}:\n\n    {}\n", pending.url));
+        terminal::note(&format!("waiting for you to confirm the code {}", pending.code));
+        let token = pending.wait().await?.reveal();
+        SavedTokens::read()?.insert(&urls, &token)?;
+        let user = connect(&urls, &token, ca)?.who_am_i(WhoAmIRequest {}).await?;
+        print_output(args.output, &user, || {
+            let until = format_minute(user.expires_at.as_deref().unwrap_or_default());
+            format!(
+                "signed in as {} until {until} UTC\nroles: {}\n",
+                user.name,
+                format_grants(&user.grants)
+            )
+        })
+    })?;
+    if server != Some(servers) {
+        terminal::note(&format!("to use this cluster: export TENON_SERVER={servers}"));
+    }
+    if std::env::var_os("TENON_TOKEN").is_some_and(|token| !token.is_empty()) {
+        terminal::note(
+            "TENON_TOKEN is set and overrides this login; remove it with `unset TENON_TOKEN`",
+        );
+    }
+    Ok(Exit::Success)
+}
+
+/// Executes `tenon logout`. If the cluster is unreachable, the token stays saved, so that a later
+/// attempt can still revoke it.
+pub fn logout(args: &LogoutArgs, server: Option<&str>, ca: Option<&Path>) -> Result<Exit, Failure> {
+    let servers = args.url.as_deref().or(server).ok_or_else(|| needs_cluster("logout"))?;
+    let urls = urls(&[servers])?;
+    let Some(token) = SavedTokens::read()?.get(&urls).map(str::to_owned) else {
+        terminal::note(&format!("you are not signed in to {servers}"));
+        return Ok(Exit::Success);
+    };
+    if let Ok(Token { id, .. }) = Token::parse(TokenKind::Api, &token) {
+        runtime()?.block_on(async {
+            match connect(&urls, &token, ca)?.revoke_personal_token(RevokeTokenRequest { id }).await
+            {
+                Err(error) if !error.code().starts_with("unauthenticated/") => {
+                    Err(Failure::from(error))
+                }
+                _ => Ok(()),
+            }
+        })?;
+    }
+    SavedTokens::read()?.remove(&token)?;
+    terminal::note(&format!("signed out of {servers}"));
+    Ok(Exit::Success)
+}
+
+/// Starts a login on the first coordinator that accepts it. Returns the last error if none does.
+async fn begin_on_any(urls: &[String], ca: Option<&Path>) -> Result<PendingLogin, Failure> {
+    let client = http_client(ca)?;
+    let mut result = Err(needs_cluster("login"));
+    for url in urls {
+        result = PendingLogin::begin(&client, url).await;
+        if result.is_ok() {
+            break;
+        }
+    }
+    result
+}
+
+/// Creates a client that uses `token` instead of the credentials of this process.
+fn connect(urls: &[String], token: &str, ca: Option<&Path>) -> Result<Client, Failure> {
+    let authority = ca.and_then(|path| std::fs::read_to_string(path).ok());
+    let access = Access::of_user(Some(token), authority.as_deref())?;
+    Ok(Client::new(urls, Options { access, ..Options::default() })?)
+}
+
+/// Opens a URL with the program in `BROWSER`, or with the desktop's default browser. Returns false
+/// if there is no such program, for example in an SSH session.
+fn open_browser(url: &str) -> bool {
+    let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
+    let has_desktop = variable("DISPLAY").or_else(|| variable("WAYLAND_DISPLAY")).is_some();
+    let Some(program) = variable("BROWSER").or_else(|| has_desktop.then(|| "xdg-open".into()))
+    else {
+        return false;
+    };
+    Command::new(program)
+        .arg(url)
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()
+        .is_ok()
+}

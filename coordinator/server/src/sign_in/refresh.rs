@@ -1,0 +1,119 @@
+//! Keeps the roles of people up to date. The leader reads each person's groups from the provider at
+//! an interval, and applies the rules to them.
+//!
+//! Only the provider's error `invalid_grant` deletes a person's tokens. A person whose groups match
+//! no rule keeps tokens that permit nothing, so that a mistake in the rules can be corrected.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use tenon_coordinator::Handle;
+use tenon_member::fault::{Fault, Result};
+use tenon_signin::{Error, Profile, Provider, SignIn};
+use tenon_trust::{Change, PeopleChange, Person};
+use tokio::time::Instant;
+
+use super::{REFRESH_TOKEN_PURPOSE, to_fault};
+use crate::access::now;
+
+/// Maximum interval between checks for people who are due. Failed refreshes are retried at this
+/// interval.
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// The timeout for storing a result. It covers a leader election, because a new refresh token
+/// cannot be requested again.
+const STORE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Maximum number of people who are refreshed concurrently.
+const CONCURRENCY: usize = 4;
+
+/// Refreshes people whenever this coordinator is the leader. The function never returns.
+pub async fn refresh_people(node: Handle, sign_in: Arc<SignIn>) {
+    let interval = Duration::from_millis(sign_in.lifetimes.refresh_interval.unsigned_abs());
+    let mut reported = None;
+    loop {
+        tokio::time::sleep(interval.min(MAX_CHECK_INTERVAL)).await;
+        if node.trust().borrow().people.is_empty() || !node.leads_cluster() {
+            continue;
+        }
+        let error = refresh_all(&node, &sign_in).await.err().map(|error| error.to_string());
+        if let Some(error) = error.as_ref().filter(|_| error != reported) {
+            tracing::warn!(%error, "cannot refresh the groups of some people; they keep their roles until a retry succeeds");
+        }
+        reported = error;
+    }
+}
+
+/// Refreshes everyone who is due, and returns the first error.
+async fn refresh_all(node: &Handle, sign_in: &SignIn) -> Result<()> {
+    // A new leader must not use a refresh token that its predecessor has already replaced.
+    node.read_barrier(Instant::now() + STORE_TIMEOUT).await?;
+    let ids: Vec<String> = node.trust().borrow().people.keys().cloned().collect();
+    let results =
+        stream::iter(ids).map(|id| refresh_person(node, sign_in, id)).buffered(CONCURRENCY);
+    results.collect::<Vec<_>>().await.into_iter().collect()
+}
+
+async fn refresh_person(node: &Handle, sign_in: &SignIn, id: String) -> Result<()> {
+    let known = node.trust().borrow().people.get(&id).cloned();
+    let Some(known) = known.filter(|_| node.leads_cluster()) else { return Ok(()) };
+    let provider = sign_in.provider_with_issuer(&known.issuer).ok_or_else(|| {
+        let message = format!(
+            "the provider {} is no longer configured; remove its people with `tenon people revoke`",
+            known.issuer
+        );
+        Fault::new("not-found/provider", message)
+    })?;
+    let mut person = known.clone();
+    let result = match now() - known.refreshed >= sign_in.lifetimes.refresh_interval {
+        true => update_groups(node, provider, &mut person).await,
+        false => Ok(()),
+    };
+    if result.as_ref().is_err_and(|fault| fault.code() == Error::InvalidGrant.code()) {
+        return store(node, id, &known, None).await;
+    }
+    let Person { subject, name, groups, .. } = person.clone();
+    person.grants =
+        provider.config().grants_for(&Profile { subject, name, groups }).unwrap_or_default();
+    if person != known {
+        store(node, id, &known, Some(person)).await?;
+    }
+    result
+}
+
+/// Updates a person's groups from the provider. The refresh token can change even if this fails.
+async fn update_groups(node: &Handle, provider: &Provider, person: &mut Person) -> Result<()> {
+    let Some(sealed) = &person.sealed_refresh_token else { return Ok(()) };
+    let token = node
+        .decrypt_text(REFRESH_TOKEN_PURPOSE, sealed)
+        .ok_or_else(|| Fault::internal("cannot decrypt a refresh token"))?;
+    let response = provider.refresh(&token).await.map_err(to_fault)?;
+    if let Some(token) = response.refresh_token {
+        person.sealed_refresh_token = Some(node.encrypt_text(REFRESH_TOKEN_PURPOSE, &token)?);
+    }
+    let profile = response.profile.map_err(to_fault)?;
+    if profile.subject != person.subject {
+        return Err(to_fault(Error::IdToken("it describes another person".to_owned())));
+    }
+    person.groups = profile.groups;
+    person.refreshed = now();
+    Ok(())
+}
+
+/// Stores the result of a refresh, and writes an audit log entry if the person's access changes.
+async fn store(node: &Handle, id: String, known: &Person, person: Option<Person>) -> Result<()> {
+    let effect = match &person {
+        None => Some("the identity provider ended the access".to_owned()),
+        Some(person) if person.grants == known.grants => None,
+        Some(person) => {
+            Some(format!("roles changed from [{}] to [{}]", known.grants, person.grants))
+        }
+    };
+    let change =
+        PeopleChange::Refresh { id, previous: known.refreshed, person: person.map(Box::new) };
+    node.change_trust(Change::People(change), Instant::now() + STORE_TIMEOUT).await?;
+    if let Some(effect) = effect {
+        let about = format!("person {}: {effect}", known.name);
+        node.audit()?.local_change("single sign-on", "refresh of groups", about).await;
+    }
+    Ok(())
+}

@@ -1,0 +1,231 @@
+//! Parses and validates the configuration file of single sign-on.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use serde::Deserialize;
+use tenon_trust::Millis;
+use url::{Host, Url};
+
+use crate::error::{Error, Result};
+use crate::rules::Rule;
+
+/// The query parameters of an authorization request that a configuration cannot replace.
+const RESERVED_PARAMETERS: [&str; 9] = [
+    "client_id",
+    "code_challenge",
+    "code_challenge_method",
+    "nonce",
+    "redirect_uri",
+    "response_mode",
+    "response_type",
+    "scope",
+    "state",
+];
+
+/// The validated content of a configuration file.
+#[derive(Debug)]
+pub struct Config {
+    pub providers: Vec<ProviderConfig>,
+    pub lifetimes: Lifetimes,
+}
+
+/// The lifetimes of tokens and of information about groups, in milliseconds.
+#[derive(Clone, Copy, Debug)]
+pub struct Lifetimes {
+    /// The lifetime of a session in a browser or on the command line.
+    pub session: Millis,
+    /// The interval at which the leader asks the provider for each person's groups.
+    pub refresh_interval: Millis,
+    /// The default lifetime of a personal token.
+    pub personal_token: Millis,
+    /// The maximum lifetime of a personal token.
+    pub max_personal_token: Millis,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct ConfigFile {
+    providers: Vec<ProviderConfig>,
+    session_lifetime: Option<String>,
+    refresh_interval: Option<String>,
+    personal_token_lifetime: Option<String>,
+    max_personal_token_lifetime: Option<String>,
+}
+
+/// The settings of one identity provider.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct ProviderConfig {
+    /// The name on the provider's button on the sign-in page.
+    pub name: String,
+    /// The issuer URL, which must equal the `iss` claim byte for byte.
+    pub issuer: String,
+    pub(crate) client_id: String,
+    pub(crate) client_secret_file: Option<PathBuf>,
+    /// A PEM file with additional CA certificates for connections to the provider.
+    pub(crate) ca_file: Option<PathBuf>,
+    #[serde(default = "default_scopes")]
+    pub(crate) scopes: Vec<String>,
+    /// Additional query parameters of the authorization request, such as `prompt`.
+    #[serde(default)]
+    pub(crate) parameters: BTreeMap<String, String>,
+    #[serde(default = "default_groups_claim")]
+    pub(crate) groups_claim: String,
+    #[serde(default = "default_name_claim")]
+    pub(crate) name_claim: String,
+    /// Whether signing out of the web page also opens the provider's sign-out page.
+    #[serde(default)]
+    pub(crate) sign_out_at_provider: bool,
+    pub(crate) rules: Vec<Rule>,
+}
+
+fn default_scopes() -> Vec<String> {
+    ["openid", "email", "profile", "offline_access"].map(str::to_owned).into()
+}
+
+fn default_groups_claim() -> String {
+    "groups".to_owned()
+}
+
+fn default_name_claim() -> String {
+    "email".to_owned()
+}
+
+impl Config {
+    /// Reads and validates a configuration file in YAML format.
+    pub fn read(path: &Path) -> Result<Config> {
+        let text = read_file(path)?;
+        Config::parse(&text).map_err(|why| Error::Config(format!("{}: {why}", path.display())))
+    }
+
+    pub(crate) fn parse(text: &str) -> Result<Config, String> {
+        let tree = tenon_tekton::load::parse_tree(text)?;
+        let file: ConfigFile = serde_json::from_value(tree).map_err(|error| error.to_string())?;
+        let lifetimes = file.lifetimes()?;
+        if file.providers.is_empty() {
+            return Err("providers must list at least one identity provider".to_owned());
+        }
+        for (index, provider) in file.providers.iter().enumerate() {
+            provider
+                .validate(&file.providers[..index])
+                .map_err(|why| format!("provider {:?}: {why}", provider.name))?;
+        }
+        Ok(Config { providers: file.providers, lifetimes })
+    }
+}
+
+impl ConfigFile {
+    fn lifetimes(&self) -> Result<Lifetimes, String> {
+        let duration = |key: &str, value: &Option<String>, default: &str| {
+            let text = value.as_deref().unwrap_or(default);
+            parse_duration(text).ok_or_else(|| {
+                format!("{key}: {text:?} is not a duration such as 30s, 15m, 12h or 90d")
+            })
+        };
+        let max_personal_token =
+            duration("maxPersonalTokenLifetime", &self.max_personal_token_lifetime, "365d")?;
+        let personal_token =
+            duration("personalTokenLifetime", &self.personal_token_lifetime, "90d")?;
+        Ok(Lifetimes {
+            session: duration("sessionLifetime", &self.session_lifetime, "12h")?,
+            refresh_interval: duration("refreshInterval", &self.refresh_interval, "30m")?,
+            personal_token: personal_token.min(max_personal_token),
+            max_personal_token,
+        })
+    }
+}
+
+impl ProviderConfig {
+    fn validate(&self, earlier: &[ProviderConfig]) -> Result<(), String> {
+        if self.name.trim().is_empty() || self.client_id.is_empty() {
+            return Err("name and clientId must not be empty".to_owned());
+        }
+        if earlier.iter().any(|other| other.name == self.name || other.issuer == self.issuer) {
+            return Err("another provider has the same name or the same issuer".to_owned());
+        }
+        parse_secure_url(&self.issuer).map_err(|why| format!("issuer: {why}"))?;
+        if !self.scopes.iter().any(|scope| scope == "openid") {
+            return Err("scopes must contain openid".to_owned());
+        }
+        if let Some(name) = RESERVED_PARAMETERS.iter().find(|it| self.parameters.contains_key(**it))
+        {
+            return Err(format!("parameters cannot contain {name}, because Tenon sets it"));
+        }
+        if self.rules.is_empty() {
+            return Err("rules must contain at least one rule, or nobody can sign in".to_owned());
+        }
+        Ok(())
+    }
+}
+
+/// Parses a URL of a provider. Plain HTTP is only accepted for the local machine.
+pub(crate) fn parse_secure_url(text: &str) -> Result<Url, String> {
+    let url = Url::parse(text).map_err(|error| format!("{text:?} is not a URL: {error}"))?;
+    let is_local = match url.host() {
+        Some(Host::Domain(name)) => name == "localhost",
+        Some(Host::Ipv4(address)) => address.is_loopback(),
+        Some(Host::Ipv6(address)) => address.is_loopback(),
+        None => false,
+    };
+    match url.scheme() == "https" || url.scheme() == "http" && is_local {
+        true => Ok(url),
+        false => Err(format!("{text:?} must begin with https://")),
+    }
+}
+
+pub(crate) fn read_file(path: &Path) -> Result<String> {
+    std::fs::read_to_string(path)
+        .map_err(|error| Error::Config(format!("cannot read {}: {error}", path.display())))
+}
+
+/// Parses a positive number followed by `s`, `m`, `h` or `d`, and returns milliseconds.
+fn parse_duration(text: &str) -> Option<Millis> {
+    let units = [('s', 1000), ('m', 60_000), ('h', 3_600_000), ('d', 86_400_000)];
+    let (number, unit) =
+        units.into_iter().find_map(|(suffix, unit)| Some((text.strip_suffix(suffix)?, unit)))?;
+    let number: u16 = number.parse().ok().filter(|number| *number > 0)?;
+    Some(Millis::from(number) * unit)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const VALID: &str = "providers:
+- name: okta
+  issuer: https://acme.example
+  clientId: tenon
+  rules:
+  - {group: ci-admins, role: admin}
+";
+
+    #[test]
+    fn omitted_lifetimes_have_defaults() {
+        let lifetimes =
+            Config::parse(&format!("{VALID}maxPersonalTokenLifetime: 30d")).unwrap().lifetimes;
+        assert_eq!((lifetimes.session, lifetimes.refresh_interval), (43_200_000, 1_800_000));
+        assert_eq!(lifetimes.personal_token, 30 * 86_400_000);
+    }
+
+    #[test]
+    fn errors_name_the_invalid_setting() {
+        for (old, new, expected) in [
+            ("https:", "http:", "must begin with https://"),
+            ("clientId", "clientID", "unknown field `clientID`"),
+            ("providers:", "sessionLifetime: 0h\nproviders:", "sessionLifetime"),
+            ("  rules:", "  scopes: [email]\n  rules:", "must contain openid"),
+            ("  rules:", "  parameters: {state: x}\n  rules:", "cannot contain state"),
+            ("role: admin", "role: backup", "use viewer, submitter, operator or admin"),
+            ("role: admin", "role: admin, namespace: web", "unknown field `namespace`"),
+            ("role: admin", "role: admin, namespaces: []", "at least one namespace"),
+            ("role: admin", "role: admin, namespaces: null", "expected a sequence"),
+            ("role: admin", "role: admin, namespaces: [Web]", "not a valid namespace"),
+            ("group: ci-admins", "groupPattern: 'a)|(b'", "not a valid regular expression"),
+            ("group: ci-admins, ", "", "either group or groupPattern"),
+        ] {
+            let error = Config::parse(&VALID.replace(old, new)).unwrap_err();
+            assert!(error.contains(expected), "{new}: {error}");
+        }
+    }
+}
