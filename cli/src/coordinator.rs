@@ -18,6 +18,7 @@ use tenon_reporter::otlp::{
     Destination, ExportError, LineExporter, MetricsExporter, Signal, SpanExporter,
 };
 use tenon_server::{Limits, ServerOptions, check_address, serve};
+use tenon_signin::SignIn;
 use tenon_trust::{PublicCertificate, SharedIdentity};
 use tenon_webclient::AllowedHosts;
 use tokio::net::TcpListener;
@@ -75,6 +76,7 @@ pub fn coordinator(
         let message = "--insecure: this coordinator belongs to a cluster with TLS and tokens";
         return Err(Failure::new(Exit::Usage, message).hint("start it without --insecure"));
     }
+    let sign_in = read_sign_in_config(args, secured)?;
     let mut options = node_options(args, &data_dir, address, secured)?;
     let servers = server.map(|server| urls(&[server])).transpose()?;
     if joins_cluster {
@@ -103,6 +105,7 @@ pub fn coordinator(
         is_secured: is_secured || joins_cluster,
         creates_secured_cluster: creates_cluster && secured,
         servers,
+        sign_in,
     };
     let result = runtime.block_on(serve_until_stopped(&startup, &node, listener, &url));
     // `stop` can also fail, because it writes unsaved data. If both steps fail, the first error is
@@ -120,6 +123,7 @@ struct Startup<'a> {
     /// Whether the coordinator creates a new cluster with TLS and tokens.
     creates_secured_cluster: bool,
     servers: Option<Vec<String>>,
+    sign_in: Option<Arc<SignIn>>,
 }
 
 async fn listen(args: &CoordinatorArgs, secured: bool) -> Result<TcpListener, Failure> {
@@ -209,6 +213,7 @@ async fn serve_until_stopped(
         insecure: args.insecure,
         identity: identity.clone(),
         public: web_certificate.clone(),
+        sign_in: startup.sign_in.clone(),
         audit,
         names,
         limits,
@@ -279,6 +284,22 @@ fn read_web_certificate(
     }
     let read = PublicCertificate::open(certificate, key);
     read.map(|read| Some(Arc::new(read))).map_err(|error| Failure::new(Exit::Usage, error))
+}
+
+/// Loads the file of `--sign-in-config`. Returns `None` if the option is not set.
+fn read_sign_in_config(
+    args: &CoordinatorArgs,
+    has_tls: bool,
+) -> Result<Option<Arc<SignIn>>, Failure> {
+    let Some(path) = &args.sign_in_config else { return Ok(None) };
+    if !has_tls {
+        let message =
+            "--sign-in-config requires TLS, which the cluster of this coordinator does not use";
+        return Err(Failure::new(Exit::Usage, message)
+            .hint("TLS can only be enabled for a new cluster: --bootstrap --tls"));
+    }
+    let config = SignIn::load(path).map_err(|it| Failure::new(Exit::Usage, &it).hint(it.hint()))?;
+    Ok(Some(Arc::new(config)))
 }
 
 /// Adds this coordinator to the cluster's members after it has joined with a token. Then keeps

@@ -18,6 +18,7 @@ mod events;
 mod last_node_file;
 mod logs;
 mod notice;
+mod people;
 mod ready;
 mod retention;
 pub mod route;

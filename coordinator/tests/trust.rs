@@ -132,7 +132,7 @@ async fn join_as_agent(url: &str, token: &str, name: &str) -> tenon_client::Resu
 async fn token_for(admin: &Client, role: &str, namespace: &str) -> String {
     let namespaces = vec![namespace.to_owned()];
     let (name, role) = ("ci".to_owned(), role.to_owned());
-    let request = CreateTokenRequest { name, role, namespaces, seconds: 0 };
+    let request = CreateTokenRequest { name, role, namespaces, ..CreateTokenRequest::default() };
     admin.create_token(request).await.unwrap().token
 }
 

@@ -2,13 +2,14 @@
 // the global keyboard shortcuts.
 
 import { html, render, useEffect, useState } from './base.js';
-import { connection, get, isSignedOut, reconnectNow, request } from './api.js';
+import { connection, get, isSignedOut, reconnectNow } from './api.js';
 import { ConfirmationDialog, activeDialog, currentUser, toastMessage, useApi, waitingItems } from './components.js';
 import { formatClockTime, sanitize } from './format.js';
 import { activeShortcuts, shortcutsSetting, useShortcuts } from './keys.js';
 import { PREFETCH_DELAY, Page, loadPage } from './loader.js';
 import { buildPath, currentRoute, navigate } from './route.js';
 import { prefetchRuns } from './runs.js';
+import { describeRoles, signOut } from './signin.js';
 
 const NAVIGATION_LINKS = [
   { page: '', href: '/', label: 'Runs', keys: 'g r' },
@@ -36,11 +37,6 @@ function Header({ page }) {
   const badges = useBadges();
   const user = currentUser.use();
   const isAnonymous = user && !user.name;
-  const signOut = async () => {
-    await request('/v1/session', { method: 'DELETE' }).catch(() => {});
-    currentUser.set(undefined);
-    isSignedOut.set(true);
-  };
   return html`<header>
     <a class="brand" href="/" aria-label="Tenon"><svg viewBox="0 0 16 16" aria-hidden="true"><path d="M2 2h12v4h-4v8H6V6H2z" /></svg><span>Tenon</span></a>
     <nav aria-label="Pages">${NAVIGATION_LINKS.map((link) => html`
@@ -50,7 +46,7 @@ function Header({ page }) {
     <details class="menu">
       <summary><span class="who">${isAnonymous ? 'Anonymous' : sanitize(user?.name.replace(/, browser$/, '') ?? '')}</span><span class="visually-hidden"> menu</span></summary>
       <div>
-        <p>${isAnonymous ? 'Authentication is disabled. Everyone who can open this page has full access.' : user ? `Signed in as ${sanitize(user.name)} with the role ${user.role}.` : 'You are not signed in.'}</p>
+        <p>${isAnonymous ? 'Authentication is disabled. Everyone who can open this page has full access.' : user ? `Signed in as ${sanitize(user.name)} with ${describeRoles(user)}.` : 'You are not signed in.'}</p>
         ${NAVIGATION_LINKS.filter((link) => link.isSecondary).map((link) => html`<a class="secondary" href=${link.href}>${link.label}</a>`)}
         <a href="/cluster">Cluster</a>
         <button onClick=${showShortcuts}>Keyboard shortcuts</button>

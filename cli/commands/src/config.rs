@@ -101,11 +101,16 @@ impl ConfigFile {
     }
 }
 
+/// Returns `$XDG_CONFIG_HOME`, or else `~/.config`.
+pub fn user_config_dir() -> Option<PathBuf> {
+    let dir = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    dir("XDG_CONFIG_HOME").or_else(|| dir("HOME").map(|home| home.join(".config")))
+}
+
 /// Reads all existing config files. If several files set the same key, the value in the first file
 /// is used.
 pub fn read_config_files() -> Result<Vec<ConfigFile>, Failure> {
-    let dir = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    let config = dir("XDG_CONFIG_HOME").or_else(|| dir("HOME").map(|home| home.join(".config")));
+    let config = user_config_dir();
     if let Some(path) = explicit_config_file() {
         let missing = || {
             let message = format!("--config {}: the file does not exist", path.display());

@@ -27,11 +27,13 @@ mod k3d;
 mod kubeconfig;
 pub mod log;
 mod log_lines;
+mod login;
 mod logs;
 pub mod machine;
 pub mod notify;
 mod other_tools;
 mod pages;
+mod people;
 mod pipelines_as_code;
 mod policy;
 mod project;
@@ -120,7 +122,7 @@ fn execute(coordinators: Option<&CoordinatorCommands>) -> Result<Exit, Failure> 
     // `--server ""` ignores the server from a variable or a config file.
     let server = cli.server.filter(|server| !server.trim().is_empty());
     let server = server.as_deref();
-    remote::set_access(cli.token.as_deref(), cli.ca.as_deref())?;
+    remote::set_access(cli.token.as_deref(), cli.ca.as_deref(), server)?;
     // Agents and coordinators run for a long time, so that an option without effect could stay
     // unnoticed.
     match &cli.command {
@@ -183,6 +185,9 @@ fn execute(coordinators: Option<&CoordinatorCommands>) -> Result<Exit, Failure> 
         Command::Images(args) => images::images(&args.command, &state_dir),
         Command::Repos(args) => repos::repos(&args.command, server),
         Command::Schedules(args) => schedules::schedules(&args.command, server),
+        Command::Login(args) => login::login(&args, server, cli.ca.as_deref()),
+        Command::Logout(args) => login::logout(&args, server, cli.ca.as_deref()),
+        Command::People(args) => people::people(&args.command, server),
         Command::Tokens(args) => trust::tokens(&args.command, server),
         Command::Certificates(args) => trust::certificates(&args.command, server),
         Command::Audit(args) => audit::audit(&args, server),

@@ -69,6 +69,8 @@ pub struct Api {
     pub limits: Limits,
     /// The audit log, or `None` if this server has none.
     pub audit: Option<Audit>,
+    /// The configuration of single sign-on, or `None` if only API tokens are accepted.
+    pub sign_in: Option<Arc<tenon_signin::SignIn>>,
     /// Whether this server also serves the web page.
     pub has_pages: bool,
     /// The interactive shell sessions that users have opened on agents through this coordinator.
@@ -270,8 +272,11 @@ impl Api {
         let word = if request.approved { "approved" } else { "rejected" };
         context.caller.add_audit_detail(format!("{word} task {:?}", request.task));
         let (by, roles) = context.caller.name_and_roles();
-        let decide = Decide::from_request(Time(now()), run, request, by, roles)?;
+        let mut decide = Decide::from_request(Time(now()), run, request, by, roles)?;
         self.check_run_access(&context, run).await?;
+        self.barrier(&context).await?;
+        let namespace = self.find_run(run).await?.namespace;
+        decide.decision.roles = context.caller.in_namespace(&namespace)?.name_and_roles().1;
         self.perform(decide, &context).await?;
         self.find_run(run).await
     }
@@ -375,7 +380,10 @@ impl Api {
             return Ok(());
         }
         let found = self.find_run(run).await?;
-        if caller.can_access(&found.namespace) { Ok(()) } else { Err(Fault::no_such_run(run)) }
+        match caller.can_view(&found.namespace) {
+            true => caller.check_namespace(&found.namespace),
+            false => Err(Fault::no_such_run(run)),
+        }
     }
 
     /// Reads a run without waiting for a quorum, so that the result may be slightly outdated.

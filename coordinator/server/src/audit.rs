@@ -29,7 +29,10 @@ pub fn describe_call(
     let refused = matches!(family, "denied" | "unauthenticated" | "peer");
     let mut about = caller.audit_details();
     let mut revealed = None;
-    if !is_mutating(name) && !refused {
+    if caller.is_emergency_admin() {
+        let object = if about.is_empty() { path.unwrap_or_default() } else { &about };
+        about = format!("{object} (emergency admin token)");
+    } else if !is_mutating(name) && !refused {
         // Agents and coordinators read sensitive data all the time as part of their work, so
         // only reads by users are logged.
         let is_read = outcome == "ok" && matches!(caller.identity, CallerIdentity::User { .. });
@@ -47,7 +50,7 @@ pub fn describe_call(
         about,
         outcome,
     };
-    let must_sync = !of_runs && !refused && revealed.is_none();
+    let must_sync = !of_runs && !refused && is_mutating(name);
     Some(AuditedCall { line, must_sync, refused, reveals: revealed })
 }
 

@@ -37,10 +37,12 @@ mod retention;
 mod schedules;
 mod session;
 mod shells;
+mod sign_in;
 mod sinks;
 mod submission;
 mod subscribe;
 mod subscription;
+mod tokens;
 mod trust;
 
 use std::net::SocketAddr;
@@ -52,6 +54,7 @@ use futures_util::{FutureExt, TryFutureExt};
 use tenon_coordinator::Handle;
 use tenon_coordinator::audit::Audit;
 use tenon_member::fault::{Fault, Result};
+use tenon_signin::SignIn;
 use tenon_trust::{PublicCertificate, SharedIdentity};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
@@ -122,6 +125,8 @@ pub struct ServerOptions {
     /// An additional, publicly trusted certificate for browsers. It is served for the host names
     /// that it covers.
     pub public: Option<Arc<PublicCertificate>>,
+    /// The configuration of single sign-on, or `None` if only API tokens are accepted.
+    pub sign_in: Option<Arc<SignIn>>,
     /// The audit log, or `None` if the server has none.
     pub audit: Option<Audit>,
     /// The host names that browsers may use to reach the server when TLS is disabled. IP addresses,
@@ -181,6 +186,7 @@ pub async fn serve(
     let authorization = Authorization {
         node: node.clone(),
         secured,
+        has_sign_in: options.sign_in.is_some(),
         audit: options.audit.clone(),
         names: options.names.into(),
     };
@@ -194,6 +200,7 @@ pub async fn serve(
         active_requests,
         limits: options.limits,
         audit: options.audit.clone(),
+        sign_in: options.sign_in.clone(),
         has_pages: options.pages.has_routes(),
         shells: Arc::default(),
         log_indexes: Arc::default(),
@@ -202,6 +209,9 @@ pub async fn serve(
     };
     let tasks = Arc::new(BackgroundTasks::default());
     tasks.spawn(api.search_index.clone().follow(api.node.clone(), shutdown.clone()));
+    if let Some(config) = options.sign_in {
+        tasks.spawn(sign_in::refresh_people(api.node.clone(), config));
+    }
     let routes =
         grpc::add_services(http::router(&api, options.pages).into(), &api, &tasks, authorization)?;
     drop(api);

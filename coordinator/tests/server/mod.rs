@@ -3,6 +3,7 @@
 
 mod abuse;
 mod browsers;
+mod grants;
 mod http;
 mod kubernetes;
 mod logs;

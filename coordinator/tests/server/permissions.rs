@@ -16,7 +16,7 @@ use tenon_server::access::now;
 use tenon_server::routes;
 use tenon_trust::tls::ExpectedCoordinator;
 use tenon_trust::{
-    ApiToken, Authority, Change, Grant, Identity, JoinToken, METHODS, Millis, Role, SecretHash,
+    ApiToken, Authority, Change, Grant, Identity, JoinToken, METHODS, Millis, SecretHash,
     SharedIdentity, Subject, Token, TokenKind,
 };
 use tonic::body::Body;
@@ -100,6 +100,14 @@ const PERMITTED_CLIENTS: &[(&str, &str)] = &[
     ("tenon.control.v1.Trust/CreateToken", "A"),
     ("tenon.control.v1.Trust/ListTokens", "A"),
     ("tenon.control.v1.Trust/RevokeToken", "A"),
+    ("tenon.control.v1.People/ListPeople", "A"),
+    ("tenon.control.v1.People/RevokePerson", "A"),
+    ("tenon.control.v1.People/CreatePersonalToken", "VSOAsd"),
+    ("tenon.control.v1.People/ListPersonalTokens", "VSOAsd"),
+    ("tenon.control.v1.People/RevokePersonalToken", "VSOAsd"),
+    ("http/sign-in-read", ALL_CLIENTS),
+    ("http/sign-in", ALL_CLIENTS),
+    ("http/confirm-login", "VSOAsd"),
     ("tenon.control.v1.Trust/CreateJoinToken", "AJ"),
     ("tenon.control.v1.Trust/ListCertificates", "OA"),
     ("tenon.control.v1.Trust/RevokeCertificate", "A"),
@@ -150,6 +158,16 @@ const PERMITTED_CLIENTS: &[(&str, &str)] = &[
 
 const ALL_CLIENTS: &str = "VSOAsdEMBJan0123";
 
+/// Returns the clients with a single grant whose permissions a client combines. Only `x` and `y`
+/// have several grants.
+fn single_grant_clients(client: char) -> Vec<char> {
+    match client {
+        'x' => vec!['d', 'V'],
+        'y' => vec!['s', 'B'],
+        other => vec![other],
+    }
+}
+
 /// A server with TLS and authentication, and the credentials of all kinds of clients.
 pub struct Secured {
     pub server: Server,
@@ -164,32 +182,28 @@ impl Secured {
         let mut secured = Secured { server, authority, callers: BTreeMap::new() };
         let pem = secured.authority.certificate().to_owned();
         secured.callers.insert('0', Access::of_user(None, Some(&pem)).unwrap());
-        for (name, role, namespace, expires) in [
-            ('V', Role::Viewer, None, None),
-            ('S', Role::Submitter, None, None),
-            ('O', Role::Operator, None, Some(now() + HOUR)),
-            ('A', Role::Admin, None, None),
-            ('s', Role::Submitter, Some("team"), None),
-            ('d', Role::Admin, Some("team"), None),
-            ('E', Role::Executor, None, None),
-            ('M', Role::Metrics, None, None),
-            ('B', Role::Backup, None, None),
-            ('J', Role::Join, None, None),
-            ('1', Role::Admin, None, None),
-            ('3', Role::Admin, None, Some(now() - 1)),
+        for (name, grants, expires) in [
+            ('V', "viewer", None),
+            ('S', "submitter", None),
+            ('O', "operator", Some(now() + HOUR)),
+            ('A', "admin", None),
+            ('s', "submitter:team", None),
+            ('d', "admin:team", None),
+            ('E', "executor", None),
+            ('M', "metrics", None),
+            ('B', "backup", None),
+            ('J', "join", None),
+            ('1', "admin", None),
+            ('3', "admin", Some(now() - 1)),
+            ('x', "admin:team viewer", None),
+            ('y', "submitter:team viewer:docs backup", None),
         ] {
             let token =
                 Token::random(TokenKind::Api, secured.authority.fingerprint().unwrap()).unwrap();
-            let namespaces = namespace.into_iter().map(str::to_owned).collect::<BTreeSet<_>>();
-            let record = ApiToken {
-                name: name.to_string(),
-                hash: SecretHash::of(&token.secret),
-                grant: Grant { role, namespaces },
-                created: now(),
-                expires,
-                created_by: "the test".to_owned(),
-                parent: None,
-            };
+            let mut grants = grants.split(' ').map(|grant| grant.parse::<Grant>().unwrap());
+            let (hash, grant) = (SecretHash::of(&token.secret), grants.next().unwrap());
+            let record = ApiToken::new(name.to_string(), hash, grant, now(), "the test".to_owned());
+            let record = ApiToken { additional_grants: grants.collect(), expires, ..record };
             secured.change(Change::AddToken(token.id.clone(), record)).await;
             if name == '1' {
                 secured.change(Change::RemoveToken(token.id.clone())).await;
@@ -325,7 +339,8 @@ async fn each_client_can_only_call_permitted_methods() {
         });
         for (method, path, name, is_grpc) in grpc.chain(http) {
             let refusal = secured.refusal(&channel, access, method, &path, is_grpc).await;
-            if refusal.is_none() != permitted_clients(&name).contains(*who) {
+            if refusal.is_none() != permitted_clients(&name).contains(&*single_grant_clients(*who))
+            {
                 wrong.push(format!("{who}: {method} {path}: {refusal:?}"));
             }
         }

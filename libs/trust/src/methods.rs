@@ -168,6 +168,14 @@ pub const METHODS: &[Method] = &[
     write("tenon.control.v1.Trust/CreateToken", ADMIN, NamespaceAccess::Cluster),
     reveal("tenon.control.v1.Trust/ListTokens", ADMIN, NamespaceAccess::Cluster, "tokens"),
     write("tenon.control.v1.Trust/RevokeToken", ADMIN, NamespaceAccess::Cluster),
+    read("tenon.control.v1.People/ListPeople", ADMIN, NamespaceAccess::Cluster),
+    write("tenon.control.v1.People/RevokePerson", ADMIN, NamespaceAccess::Cluster),
+    write("tenon.control.v1.People/CreatePersonalToken", VIEWER, NamespaceAccess::Unrestricted),
+    read("tenon.control.v1.People/ListPersonalTokens", VIEWER, NamespaceAccess::Unrestricted),
+    write("tenon.control.v1.People/RevokePersonalToken", VIEWER, NamespaceAccess::Unrestricted),
+    read("http/sign-in-read", MethodAccess::Anyone, NamespaceAccess::Unrestricted),
+    write("http/sign-in", MethodAccess::Anyone, NamespaceAccess::Unrestricted),
+    write("http/confirm-login", VIEWER, NamespaceAccess::Unrestricted),
     write("tenon.control.v1.Trust/CreateJoinToken", JOIN, NamespaceAccess::Cluster),
     read("tenon.control.v1.Trust/ListCertificates", OPERATOR, NamespaceAccess::Cluster),
     write("tenon.control.v1.Trust/RevokeCertificate", ADMIN, NamespaceAccess::Cluster),
@@ -279,9 +287,9 @@ mod tests {
     }
 
     #[test]
-    fn only_joining_and_webhooks_can_change_something_without_authentication() {
+    fn only_joining_signing_in_and_webhooks_can_change_something_without_authentication() {
         let open = METHODS.iter().filter(|it| it.right == MethodAccess::Anyone && it.mutates);
         let open: Vec<&str> = open.map(|it| it.name).collect();
-        assert_eq!(open, ["http/hooks", "tenon.control.v1.Trust/Join"]);
+        assert_eq!(open, ["http/hooks", "tenon.control.v1.Trust/Join", "http/sign-in"]);
     }
 }

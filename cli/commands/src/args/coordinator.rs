@@ -89,6 +89,11 @@ pub struct CoordinatorArgs {
     #[arg(long, value_name = "COMMAND", conflicts_with = "secrets_key", help_heading = SECURITY)]
     pub secrets_key_command: Option<String>,
 
+    /// YAML file with the identity providers for single sign-on, and the rules that map their groups
+    /// to roles; use the same file on all coordinators [default: only API tokens]
+    #[arg(long, value_name = "FILE", help_heading = SECURITY)]
+    pub sign_in_config: Option<PathBuf>,
+
     /// URL at which users and Git servers reach the cluster, e.g. https://ci.example.com; used in
     /// links to runs and for webhooks [default: the URL of --advertise]
     #[arg(long, value_name = "URL", help_heading = WEB)]

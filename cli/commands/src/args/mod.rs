@@ -21,6 +21,7 @@ mod inspect;
 mod k3d;
 mod kube;
 mod logs;
+mod people;
 mod policy;
 mod project;
 mod protect;
@@ -62,6 +63,7 @@ pub use inspect::{
 pub use k3d::{K3dArgs, K3dCommand, K3dStatusArgs, K3dUpArgs, TEKTON_RELEASE_URL};
 pub use kube::KubeArgs;
 pub use logs::{EventsArgs, EventsOutput, LogStart, LogsArgs};
+pub use people::{LoginArgs, LogoutArgs, PeopleArgs, PeopleCommand, TestRulesArgs};
 pub use policy::PolicyArgs;
 pub use project::{InitProjectArgs, SchemaArgs};
 pub use protect::{ProtectArgs, ProtectMode, RunsRestoreArgs, Size};
@@ -82,6 +84,7 @@ pub use shell::{OnFailureArgs, OnFailureChoice, ShellArgs};
 pub use sinks::{SinkChoice, SinksAddArgs, SinksArgs, SinksCommand};
 pub use steps::{StepsArgs, StepsCommand};
 pub use test_reports::{TestFilterArgs, TestsArgs, TestsCommand};
+pub use trust::TokensCreateArgs;
 pub use trust::{AuditArgs, CertificatesArgs, CertificatesCommand, TokensArgs, TokensCommand};
 
 /// The heading of the options that all commands have.
@@ -163,6 +166,9 @@ pub enum Command {
     Repos(ReposArgs),
     Schedules(SchedulesArgs),
     Cluster(ClusterArgs),
+    Login(LoginArgs),
+    Logout(LogoutArgs),
+    People(PeopleArgs),
     Tokens(TokensArgs),
     Certificates(CertificatesArgs),
     Audit(AuditArgs),

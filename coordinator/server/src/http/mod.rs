@@ -12,6 +12,7 @@ mod logs;
 mod openapi;
 mod pages;
 mod parameters;
+mod people;
 mod probes;
 mod query_parameters;
 mod repositories;
@@ -19,6 +20,7 @@ mod results;
 mod retention;
 mod runs;
 mod schedules;
+mod sign_in;
 mod sinks;
 mod table;
 mod trust;
@@ -40,6 +42,7 @@ use super::api::{Api, RequestContext};
 use super::audit::CalledMethod;
 use super::fault::http_status;
 use super::{deadline, kubernetes};
+pub use pages::percent_encode;
 use parameters::Parameters;
 
 /// An HTTP API request, with the context that its route handler needs.
@@ -66,7 +69,7 @@ type Handler = fn(ApiCall) -> BoxFuture<'static, Result<Response>>;
 /// the reason.
 pub fn denied_operations(caller: &Caller) -> BTreeMap<String, String> {
     let refused = |route: &table::Route| {
-        let fault = caller.check_method(route.permission).err()?;
+        let fault = caller.for_method(route.permission).err()?;
         Some((route.id.to_owned(), fault.0.message))
     };
     table::routes().filter_map(refused).collect()
@@ -115,10 +118,12 @@ async fn handle_request(
     let done = async move {
         let (parts, body) = request.into_parts();
         let mut query = Parameters::parse(&parts.uri)?;
-        query.refuse_unknown(route.parameters)?;
+        if route.id != sign_in::CALLBACK_OPERATION {
+            query.refuse_unknown(route.parameters)?;
+        }
         let stale = query.flag("stale")?.unwrap_or(false);
         let caller = parts.extensions.get::<Caller>().cloned().unwrap_or_else(Caller::unrestricted);
-        caller.check_method(route.permission)?;
+        let caller = caller.for_method(route.permission)?;
         if let (Some(_), Some(run)) = (sensitive_data(route.permission), path.get("id")) {
             caller.add_audit_detail(format!("run {run}"));
         }

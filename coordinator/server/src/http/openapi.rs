@@ -118,6 +118,7 @@ fn describe_status(status: u16) -> &'static str {
         200 => "Done.",
         201 => "A run was started.",
         202 => "The request was stored and will be processed.",
+        303 => "The browser is redirected.",
         _ => "The stream has ended, and no further events will follow.",
     }
 }

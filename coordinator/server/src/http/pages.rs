@@ -5,6 +5,7 @@ use axum::body::Body;
 use axum::http::header::{self, HeaderValue};
 use axum::response::Response;
 use tenon_member::fault::{Fault, Result};
+use tenon_proto::control::v1::WhoAmIResponse;
 
 use super::{ApiCall, content, json};
 use crate::pipelines::PipelineFilter;
@@ -40,17 +41,18 @@ pub async fn tests(mut call: ApiCall) -> Result<Response> {
 /// Handles `POST /v1/session`.
 pub async fn sign_in(call: ApiCall) -> Result<Response> {
     let token = call.api.begin_session(&call.context).await?;
-    session_response(&call, &token)
+    session_response(&call, &token, None)
 }
 
 /// Handles `DELETE /v1/session`.
 pub async fn sign_out(call: ApiCall) -> Result<Response> {
-    call.api.end_session(&call.context).await?;
-    session_response(&call, "")
+    let sign_out_url = call.api.end_session(&call.context).await?;
+    session_response(&call, "", sign_out_url)
 }
 
-fn session_response(call: &ApiCall, token: &str) -> Result<Response> {
-    let mut answer = json(&call.api.who_am_i(&call.context.caller));
+fn session_response(call: &ApiCall, token: &str, sign_out_url: Option<String>) -> Result<Response> {
+    let caller = call.api.who_am_i(&call.context.caller);
+    let mut answer = json(&WhoAmIResponse { sign_out_url, ..caller });
     let cookie =
         HeaderValue::from_str(&session::set_cookie_value(token)).map_err(Fault::internal)?;
     answer.headers_mut().insert(header::SET_COOKIE, cookie);
@@ -82,7 +84,7 @@ pub async fn file(mut call: ApiCall) -> Result<Response> {
 
 /// Percent-encodes a file name for a response header. Only ASCII letters, digits, `-`, `.` and `_`
 /// stay unchanged.
-fn percent_encode(name: &str) -> String {
+pub fn percent_encode(name: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
     let encode = |byte: u8| match is_plain(byte) {
         true => char::from(byte).to_string(),

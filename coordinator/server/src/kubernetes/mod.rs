@@ -163,7 +163,7 @@ fn verb(method: &Method, at: Option<&ObjectPath>, parameters: &[(String, String)
 
 impl KubernetesCall {
     async fn answer(
-        self,
+        mut self,
         target: Option<ApiResource>,
         verb: &'static str,
         permission: &'static str,
@@ -197,7 +197,7 @@ impl KubernetesCall {
                 if !allows || verb == "create" && !is_somewhere {
                     return Err(Status::method_not_allowed().into());
                 }
-                self.context.caller.check_method(permission)?;
+                self.context.caller = self.context.caller.for_method(permission)?;
                 let place = if at.kind.kind == namespaces::KIND { &at.name } else { &at.namespace };
                 if !place.is_empty() && !settings::is_public(&at, verb) {
                     self.context.caller.check_namespace(place)?;

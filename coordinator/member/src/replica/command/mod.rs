@@ -53,7 +53,7 @@ use crate::replica::Offer;
 /// It is incremented for each new command that the previous release cannot apply, or would apply
 /// differently. Such a command is only proposed once all coordinators support it. See
 /// [`Command::generation`].
-pub const GENERATION: u32 = 9;
+pub const GENERATION: u32 = 10;
 
 /// The first [`GENERATION`] of commands that supports executors for custom tasks.
 pub const EXECUTORS: u32 = 3;
@@ -69,6 +69,9 @@ pub const REFERENCES: u32 = 5;
 
 /// The first [`GENERATION`] of commands that supports session tokens for browsers.
 pub const SESSIONS: u32 = 5;
+
+/// The first [`GENERATION`] of commands that supports single sign-on and tokens with several grants.
+pub const SIGN_IN: u32 = 10;
 
 /// The first [`GENERATION`] of commands that supports retention rules for runs.
 pub const RETENTION: u32 = 5;
@@ -363,6 +366,7 @@ impl Command {
     pub fn generation(&self) -> u32 {
         match self {
             Command::Custom { .. } | Command::Decide(_) => EXECUTORS,
+            Command::Trust { change, .. } if change.needs_sign_in_support() => SIGN_IN,
             Command::Trust { change, .. } if change.grants_executor_role() => EXECUTORS,
             Command::Trust { change, .. } if change.adds_session_token() => SESSIONS,
             Command::Deliver(_) => SINKS,

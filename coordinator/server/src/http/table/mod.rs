@@ -3,6 +3,7 @@
 mod cluster;
 mod fleet;
 mod integrations;
+mod people;
 mod probes;
 mod results;
 mod runs;
@@ -98,6 +99,7 @@ pub fn routes() -> impl Iterator<Item = &'static Route> {
         fleet::routes(),
         integrations::routes(),
         cluster::routes(),
+        people::routes(),
         results::routes(),
         probes::routes(),
     ];
