@@ -7,6 +7,7 @@ import { Duration, RelativeTime } from './clocks.js';
 import { ErrorNotice, Loading, copyToClipboard, useApi, waitingItems } from './components.js';
 import { formatCount, pluralize, sanitize, shortenWaitReason } from './format.js';
 import { useShortcuts } from './keys.js';
+import { OriginLine, PullRequestLink, hasOrigin } from './origin.js';
 import { buildPath, currentRoute, historyState, navigate } from './route.js';
 import { StatusBadge, StatusIcon, isFinished } from './states.js';
 
@@ -29,13 +30,36 @@ const PROGRESS_INTERVAL = 4000;
 let cachedList;
 isSignedOut.watch(() => { cachedList = undefined; });
 
+/** The filters that the button "More filters" shows: the name in the page's URL, the label and the type of input. */
+const MORE_FILTERS = [
+  ['repository', 'Repository', 'text'], ['branch', 'Branch', 'text'], ['commit', 'Commit', 'text'], ['author', 'Author', 'text'],
+  ['ns', 'Namespace', 'text'], ['from', 'From date', 'date'], ['to', 'To date', 'date'],
+];
+
+/**
+ * Returns the start of a day in the browser's time zone, in the format of RFC 3339. An invalid date is returned
+ * unchanged, so that the API reports the error.
+ * @param {string} date A date such as `2026-11-22`.
+ * @param {number} daysLater
+ */
+function startOfDay(date, daysLater) {
+  const start = new Date(`${date}T00:00`);
+  start.setDate(start.getDate() + daysLater);
+  return Number.isNaN(start.getTime()) ? date : start.toISOString();
+}
+
 /**
  * Converts the filters in the page's URL to the query string for the API.
  * @param {URLSearchParams} params
  */
-const buildFilterQuery = (params) => buildQuery({
-  status: params.get('status') ?? '', namespace: params.get('ns') ?? '', name: params.get('q') ?? '', labels: params.get('label') ?? '',
-});
+function buildFilterQuery(params) {
+  const read = (/** @type {string} */ name) => params.get(name)?.trim() ?? '';
+  return buildQuery({
+    status: read('status'), namespace: read('ns'), search: read('q'), labels: read('label'),
+    repository: read('repository'), branch: read('branch'), commit: read('commit'), author: read('author'),
+    since: startOfDay(read('from'), 0), until: startOfDay(read('to'), 1),
+  });
+}
 
 /** @param {string} filters @param {string} paging */
 const buildListUrl = (filters, paging) => `/v1/runs${filters}${filters ? '&' : '?'}${paging}`;
@@ -144,7 +168,7 @@ export function RunListPage() {
     <${Filters} params=${params} />
     ${error && html`<${ErrorNotice} error=${error} reload=${reload} />`}
     ${!list && !error && html`<${Loading} />`}
-    ${isShown && (list.runs.length ? html`<${RunRows} key=${list.filters} list=${list} loadMore=${loadMore} />` : html`<${EmptyList} isFiltered=${list.filters !== ''} />`)}`;
+    ${isShown && (list.runs.length || list.next ? html`<${RunRows} key=${list.filters} list=${list} loadMore=${loadMore} />` : html`<${EmptyList} isFiltered=${list.filters !== ''} />`)}`;
 }
 
 /**
@@ -152,7 +176,7 @@ export function RunListPage() {
  * @param {number} direction
  */
 function moveFocus(direction) {
-  const rows = /** @type {HTMLElement[]} */ ([...document.querySelectorAll('.runs a')]);
+  const rows = /** @type {HTMLElement[]} */ ([...document.querySelectorAll('.runs li > a')]);
   const index = rows.indexOf(/** @type {HTMLElement} */ (document.activeElement));
   rows[index < 0 ? 0 : Math.min(rows.length - 1, Math.max(0, index + direction))]?.focus();
 }
@@ -186,6 +210,8 @@ function FailingPipelines() {
 /** @param {{ params: URLSearchParams }} props */
 function Filters({ params }) {
   const state = connection.use().state;
+  const [isExpanded, setExpanded] = useState(false);
+  const hasMoreFilters = MORE_FILTERS.some(([name]) => params.has(name));
   const applyFilter = (/** @type {any} */ event) => {
     const next = new URLSearchParams(params);
     next.set(event.target.name, event.target.value);
@@ -200,11 +226,14 @@ function Filters({ params }) {
   };
   const statuses = [['', 'Any status'], ['failed,timeout,infrafailed', 'Failed'], ['running', 'Running'], ['pending', 'Waiting'], ['succeeded', 'Succeeded'], ['cancelled', 'Cancelled']];
   return html`<form class="filters" role="search" onSubmit=${(/** @type {Event} */ event) => event.preventDefault()}>
-    <input name="q" type="search" placeholder="Search by name" aria-label="Name" value=${params.get('q') ?? ''} onInput=${applyFilterDebounced} />
+    <input name="q" type="search" placeholder="Search repository, branch, commit, author, title" aria-label="Search runs" value=${params.get('q') ?? ''} onInput=${applyFilterDebounced} />
     <select name="status" aria-label="Status" value=${params.get('status') ?? ''} onChange=${applyFilter}>
       ${statuses.map(([value, label]) => html`<option value=${value}>${label}</option>`)}</select>
-    <input name="ns" placeholder="Namespace" aria-label="Namespace" value=${params.get('ns') ?? ''} onChange=${applyFilter} autocapitalize="off" />
+    ${!hasMoreFilters && html`<button type="button" aria-expanded=${isExpanded} onClick=${() => setExpanded(!isExpanded)}>More filters</button>`}
+    ${hasMoreFilters && html`<button type="button" onClick=${() => navigate('/')}>Clear filters</button>`}
     <span class="live is-${state}" role="status">${state === 'live' ? 'live' : ''}</span>
+    ${(isExpanded || hasMoreFilters) && html`<div class="more-filters" onFocusIn=${() => setExpanded(true)}>${MORE_FILTERS.map(([name, label, type]) => html`<label>${label}
+      <input name=${name} type=${type} value=${params.get(name) ?? ''} onChange=${applyFilter} autocapitalize="off" /></label>`)}</div>`}
   </form>`;
 }
 
@@ -268,11 +297,13 @@ function RunRows({ list, loadMore }) {
     };
   }, [list]);
 
+  // All rows must have the same height, so each row gets an additional line if any run has an origin.
+  const hasOrigins = useMemo(() => list.runs.some(hasOrigin), [list.runs]);
   const waiting = new Map(waitingItems.use().map((item) => [item.runId, item]));
   const [from, to] = [Math.min(range[0], total), Math.min(range[1], total)];
   const padding = { paddingTop: `${from * rowHeight.current}px`, paddingBottom: `${(total - to) * rowHeight.current}px` };
   return html`
-    <ol class="runs" ref=${listElement} style=${padding} onPointerDown=${prefetchRun} aria-label="Runs, newest first">
+    <ol class=${hasOrigins ? 'runs has-origins' : 'runs'} ref=${listElement} style=${padding} onPointerDown=${prefetchRun} aria-label="Runs, newest first">
       ${list.runs.slice(from, to).map((run) => html`<${RunRow} key=${run.id} run=${run} wait=${waiting.get(run.id)} />`)}
     </ol>
     <p class="muted foot">${list.next ? `${formatCount(total)} runs loaded. Scroll down to load more.` : pluralize(total, 'run')}</p>`;
@@ -283,7 +314,7 @@ function RunRows({ list, loadMore }) {
  * @param {PointerEvent} event
  */
 function prefetchRun(event) {
-  const link = /** @type {HTMLElement} */ (event.target).closest('a');
+  const link = /** @type {HTMLAnchorElement | null} */ (/** @type {HTMLElement} */ (event.target).closest('.runs li > a'));
   if (link && event.pointerType === 'mouse') getShared(`/v1${link.pathname}/tasks`, 500).catch(() => {});
 }
 
@@ -306,5 +337,6 @@ function RunRow({ run, wait }) {
     <span class="counts">${taskCounts.filter(([, taskCount]) => taskCount).map(([taskStatus, taskCount]) => html`<span><${StatusIcon} status=${taskStatus} />${taskCount}</span>`)}</span>
     <span class="took"><${Duration} from=${run.startedAt} to=${run.endedAt} ms=${run.durationMs} /></span>
     <span class="when"><${RelativeTime} time=${run.createdAt} /></span>
-  </a></li>`, [run, status, waitReason]);
+    ${hasOrigin(run) && html`<${OriginLine} run=${run} />`}
+  </a>${run.pullRequest ? html`<${PullRequestLink} run=${run} />` : null}</li>`, [run, status, waitReason]);
 }

@@ -19,6 +19,7 @@ pub mod page_token;
 mod run_documents;
 mod run_facts;
 mod run_pipeline;
+mod run_search;
 pub mod runs;
 pub mod summary;
 pub mod test_reports;

@@ -7,12 +7,15 @@ use tenon_member::fault::{Fault, Result};
 use tenon_proto::control::v1::{ListRunsRequest, Run};
 
 use crate::page_token::PageToken;
+use crate::run_search::RunSearch;
 use crate::{Filter, fields};
 
 /// Default number of runs on a page.
 const DEFAULT_PAGE_SIZE: u32 = 100;
 /// Maximum number of runs on a page.
 const MAX_PAGE_SIZE: u32 = 1000;
+
+const DAY_MS: i64 = 24 * 3_600_000;
 
 const STATUSES: [&str; 7] =
     ["pending", "running", "succeeded", "failed", "infrafailed", "timeout", "cancelled"];
@@ -23,6 +26,7 @@ pub struct RunQuery {
     request: ListRunsRequest,
     filter: Filter,
     labels: LabelSelector,
+    search: RunSearch,
     since: Option<Time>,
     until: Option<Time>,
     /// Only runs that were accepted before this run are returned.
@@ -61,13 +65,16 @@ impl RunQuery {
             .hint("use key=value, key!=value, key or !key, separated by commas")
             .field("labels")
         })?;
-        let since = fields::time("since", &request.since)?;
-        let until = fields::time("until", &request.until)?;
+        let search = RunSearch::new(&request)?;
+        let since = parse_time_or_date("since", &request.since, 0)?;
+        let until = parse_time_or_date("until", &request.until, DAY_MS)?;
         let page = match request.page_size {
             0 => DEFAULT_PAGE_SIZE,
             size => size,
         } as usize;
-        let mut query = RunQuery { request, filter, labels, since, until, before: None, page };
+        // Starting at the end of the time range avoids reading all newer runs.
+        let before = until.and_then(first_id_at);
+        let mut query = RunQuery { request, filter, labels, search, since, until, before, page };
         if !query.request.page_token.is_empty() {
             query.before = Some(query.parse_token()?);
         }
@@ -97,6 +104,7 @@ impl RunQuery {
             && contains(&request.pipeline, &run.pipeline)
             && run.id.starts_with(&request.id_prefix.to_ascii_uppercase())
             && self.labels.matches(|key| run.labels.get(key).map(String::as_str))
+            && self.search.matches(run)
             && self.admits_time(run)
     }
 
@@ -145,6 +153,22 @@ pub fn read_filter(text: &str) -> Result<Filter> {
         }
         fault
     })
+}
+
+/// Parses a time in the format of RFC 3339, or a date such as `2026-11-22`. A date stands for the
+/// time `offset_ms` after the start of that day in UTC.
+fn parse_time_or_date(field: &str, text: &str, offset_ms: i64) -> Result<Option<Time>> {
+    match fields::time(field, &format!("{text}T00:00:00Z")) {
+        Ok(midnight) => Ok(midnight.map(|midnight| midnight.plus_millis(offset_ms))),
+        Err(_) => fields::time(field, text),
+    }
+}
+
+/// Returns the lowest ID of a run that is accepted at `time`, or `None` if a run ID cannot contain
+/// this time. A run ID consists of 48 bits for the time and 80 random bits.
+fn first_id_at(time: Time) -> Option<RunId> {
+    let bits = u128::try_from(time.0).ok()?.checked_mul(1 << 80)?;
+    Some(RunId(bits.into()))
 }
 
 /// The time when a run was accepted, which is part of its ID.
@@ -197,6 +221,21 @@ mod tests {
         assert!(admits(&|it| it.since = "2023-11-14T22:13:20Z".into()));
         assert!(!admits(&|it| it.since = "2023-11-14T22:13:21Z".into()));
         assert!(!admits(&|it| it.until = "2023-11-14T22:13:20Z".into()));
+    }
+
+    #[test]
+    fn a_range_of_dates_includes_its_first_and_last_day() {
+        let between = |since: &str, until: &str| {
+            let query = query(|it| (it.since, it.until) = (since.into(), until.into())).unwrap();
+            let is_read = query.before.is_none_or(|before| ID.parse::<RunId>().unwrap() < before);
+            is_read && query.admits(&run())
+        };
+        assert!(between("2023-11-14", "2023-11-14"));
+        assert!(between("", "2023-11-14T22:13:20.001Z"));
+        assert!(!between("2023-11-15", ""));
+        assert!(!between("", "2023-11-13"));
+        assert!(!between("", "1960-01-01"));
+        assert_eq!(query(|it| it.since = "2023-02-30".into()).unwrap_err().code(), "invalid/time");
     }
 
     #[test]

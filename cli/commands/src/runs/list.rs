@@ -1,8 +1,11 @@
 //! The command `tenon runs list`, which prints a table of runs.
 
+use std::ops::Range;
+
 use tenon_engine::Time;
 use tenon_proto::control::v1::{ListRunsRequest, Run, TaskCounts};
-use tenon_reporter::pretty::duration;
+use tenon_query::pipeline_key;
+use tenon_reporter::pretty::{duration, truncate, width};
 
 use super::{Project, RunOutput, RunSource};
 use crate::args::{Output, RunsListArgs};
@@ -12,15 +15,19 @@ use crate::terminal;
 
 /// The maximum number of runs in the table if the user sets no limit.
 const DEFAULT_ROWS: usize = 20;
+/// The number of characters of a commit ID that the table shows.
+const SHORT_COMMIT_LENGTH: usize = 7;
+const HEADING: [&str; 11] = [
+    "ID", "STATUS", "STARTED", "TOOK", "TASKS", "PROJECT", "REPO", "BRANCH", "COMMIT", "AUTHOR",
+    "NAME",
+];
+/// The columns for the repository, branch, commit and author.
+const ORIGIN_COLUMNS: Range<usize> = 6..10;
+
+type Row = [String; HEADING.len()];
 
 pub fn execute_list(runs: &dyn RunSource, args: &RunsListArgs) -> Result<Exit, Failure> {
-    let wanted = ListRunsRequest {
-        namespace: args.namespace.clone().unwrap_or_default(),
-        status: args.status.clone(),
-        labels: args.selector.clone().unwrap_or_default(),
-        filter: args.filter.clone().unwrap_or_default(),
-        ..ListRunsRequest::default()
-    };
+    let wanted = build_request(args)?;
     if args.output != Output::Pretty {
         // Programs rely on getting the runs of the whole machine.
         let limit = if args.all { args.limit.or(Some(usize::MAX)) } else { args.limit };
@@ -51,9 +58,8 @@ pub fn execute_list(runs: &dyn RunSource, args: &RunsListArgs) -> Result<Exit, F
         return Ok(Exit::Success);
     }
     let row = |run| format_row(run, if args.all { runs.project(run) } else { None });
-    let rows: Vec<[String; 7]> = found.iter().map(row).collect();
-    let heading = ["ID", "STATUS", "STARTED", "TOOK", "TASKS", "PROJECT", "NAME"];
-    terminal::print(&format_table(&heading, &rows))?;
+    let rows: Vec<Row> = found.iter().map(row).collect();
+    terminal::print(&format_rows(rows, terminal::size().columns))?;
     if !is_complete && args.limit.is_none() {
         terminal::note(&format!(
             "only the newest {limit} runs are shown; --limit N shows more, and --all shows the runs of all projects"
@@ -62,8 +68,67 @@ pub fn execute_list(runs: &dyn RunSource, args: &RunsListArgs) -> Result<Exit, F
     Ok(Exit::Success)
 }
 
-fn format_row(run: &Run, project: Option<String>) -> [String; 7] {
+fn build_request(args: &RunsListArgs) -> Result<ListRunsRequest, Failure> {
+    Ok(ListRunsRequest {
+        namespace: args.namespace.clone().unwrap_or_default(),
+        status: args.status.clone(),
+        labels: args.selector.clone().unwrap_or_default(),
+        filter: args.filter.clone().unwrap_or_default(),
+        search: args.search.clone().unwrap_or_default(),
+        repository: args.repository.clone().unwrap_or_default(),
+        branch: args.branch.clone().unwrap_or_default(),
+        pull_request: args.pull_request,
+        commit: args.commit.clone().unwrap_or_default(),
+        author: args.author.clone().unwrap_or_default(),
+        since: parse_time_option("--since", args.since.as_deref())?,
+        until: parse_time_option("--until", args.until.as_deref())?,
+        ..ListRunsRequest::default()
+    })
+}
+
+/// Converts the value of `--since` or `--until` to the date or time that the API expects.
+fn parse_time_option(option: &str, value: Option<&str>) -> Result<String, Failure> {
+    match value {
+        Some(date) if parse_time(&format!("{date}T00:00:00Z")).is_some() => Ok(date.to_owned()),
+        _ => crate::audit::parse_time(option, value)
+            .map_err(|failure| failure.hint("for example 24h, 2026-11-30 or 2026-11-30T09:00:00Z")),
+    }
+}
+
+/// Formats the table for a terminal with a width of `columns`. If the table is too wide, the
+/// repository, branch, commit and author of each run move to a second line.
+fn format_rows(mut rows: Vec<Row>, columns: usize) -> String {
+    let column_width = |at: usize| {
+        let widest = rows.iter().map(|row| width(&row[at])).max().filter(|widest| *widest > 0);
+        widest.map_or(0, |widest| widest.max(HEADING[at].len()) + 2)
+    };
+    if (0..HEADING.len()).map(column_width).sum::<usize>() <= columns {
+        return format_table(&HEADING, &rows);
+    }
+    let take_origin = |row: &mut Row| {
+        let cells = row[ORIGIN_COLUMNS].iter_mut().map(std::mem::take);
+        cells.filter(|cell| !cell.is_empty()).collect::<Vec<_>>().join("  ")
+    };
+    let origins: Vec<String> = rows.iter_mut().map(take_origin).collect();
+    let mut text = String::new();
+    // The first line is the heading, which has no origin.
+    let origins = std::iter::once(String::new()).chain(origins);
+    for (line, origin) in format_table(&HEADING, &rows).lines().zip(origins) {
+        text.push_str(&format!("{line}\n"));
+        if !origin.is_empty() {
+            text.push_str(&format!("  {}\n", truncate(&origin, columns.saturating_sub(2))));
+        }
+    }
+    text
+}
+
+fn format_row(run: &Run, project: Option<String>) -> Row {
     let began = run.started_at.as_ref().unwrap_or(&run.created_at);
+    let printable = |text: &str| text.replace(char::is_control, " ");
+    let branch = match run.pull_request {
+        Some(number) => format!("#{number} {}", run.branch),
+        None => pipeline_key(run).describe_branch(),
+    };
     [
         run.id.clone(),
         run.status.clone(),
@@ -71,6 +136,10 @@ fn format_row(run: &Run, project: Option<String>) -> [String; 7] {
         format_run_duration(run),
         format_task_counts(run.tasks.unwrap_or_default()),
         project.unwrap_or_default(),
+        printable(&run.repository),
+        printable(&branch),
+        printable(run.commit.get(..SHORT_COMMIT_LENGTH).unwrap_or(&run.commit)),
+        printable(&run.author),
         run.name.clone(),
     ]
 }
@@ -115,5 +184,29 @@ pub fn format_age(time: Time) -> String {
         60..3600 => format!("{}m ago", seconds / 60),
         3600..172_800 => format!("{}h ago", seconds / 3600),
         _ => format!("{}d ago", seconds / 86_400),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_narrow_terminal_shows_the_origin_of_a_run_on_a_second_line() {
+        let run = Run {
+            id: "01HF7YAT00000000000000000A".to_owned(),
+            name: "build-x7k2p".to_owned(),
+            status: "succeeded".to_owned(),
+            repository: "shop".to_owned(),
+            branch: "fix/cart".to_owned(),
+            pull_request: Some(7),
+            commit: "3f2a1bc99".to_owned(),
+            author: "Ann\u{1b}Lee".to_owned(),
+            ..Run::default()
+        };
+        let table = |columns| format_rows(vec![format_row(&run, None)], columns);
+        assert_eq!(table(80).lines().nth(2), Some("  shop  #7 fix/cart  3f2a1bc  Ann Lee"));
+        assert_eq!(table(200).lines().count(), 2);
+        assert!(table(200).contains("shop  #7 fix/cart  3f2a1bc  Ann Lee"));
     }
 }

@@ -1,0 +1,84 @@
+// Tests that the web page shows and finds the repository, branch, commit, author and pull request of runs.
+
+import assert from 'node:assert/strict';
+import { after, afterEach, before, describe } from 'node:test';
+
+import { TIMEOUT, World, browserTest, pipelineRunYaml, waitUntil } from './world.js';
+
+const PULL_REQUEST_URL = 'https://git.example.com/acme/shop/pull/7';
+
+/** @type {World} */
+let world;
+/** The IDs of the submitted runs. */
+const runs = {};
+
+/** Submits a run of the pipeline `build` with the labels and annotations that a repository would set. */
+async function submitBuild(name, { repository, branch, commit, author, title, pullRequest, url }) {
+  const prefix = 'pipelinesascode.tekton.dev';
+  const labels = { [`${prefix}/repository`]: repository, [`${prefix}/sha`]: commit, [`${prefix}/pull-request`]: pullRequest };
+  const annotations = {
+    [`${prefix}/source-branch`]: branch, [`${prefix}/branch`]: 'main', [`${prefix}/sha-title`]: title,
+    'tenon.dev/commit-author': author, 'tenon.dev/pull-request-url': url,
+  };
+  const metadata = `  labels: ${JSON.stringify(labels)}\n  annotations: ${JSON.stringify(annotations)}\n`;
+  const id = await world.submitRun(pipelineRunYaml(name, [['test', [['test', 'true']]]], metadata));
+  await world.waitForRun(id);
+  return id;
+}
+
+/** Waits until the list contains exactly these runs. */
+const waitForList = (page, ids) => waitUntil(
+  page,
+  (expected) => [...document.querySelectorAll('.runs li > a')].map((link) => link.pathname.split('/').pop()).join() === expected,
+  ids.join(),
+);
+
+before(async () => {
+  world = await World.start();
+  runs.blog = await submitBuild('build-b2c4d', { repository: 'blog', branch: 'main', commit: '9e8d7c6b5a', author: 'Bo Chen', title: 'Write a post' });
+  runs.forged = await submitBuild('build-f5g6h', {
+    repository: 'blog', branch: '<b>theme</b>', commit: '5a5a5a5a5a', author: '<img src=x onerror=alert(1)>', title: 'Try a theme', pullRequest: '8', url: 'javascript:alert(2)',
+  });
+  runs.request = await submitBuild('build-x7k2p', {
+    repository: 'shop', branch: 'fix/cart', commit: '3f2a1bc9d0', author: 'Ann Lee', title: 'Round prices', pullRequest: '7', url: PULL_REQUEST_URL,
+  });
+}, { timeout: 3 * TIMEOUT });
+
+after(() => world?.end(), { timeout: TIMEOUT });
+afterEach(async () => assert.deepEqual(await world.closePages(), []), { timeout: TIMEOUT });
+
+describe('the origin of a run', { concurrency: false }, () => {
+  browserTest('is shown on a phone, with a link to the pull request', async () => {
+    const page = await world.open('/', { width: 360 });
+    const row = page.getByRole('link', { name: /shop fix\/cart · 3f2a1bc · Ann Lee/ });
+    await row.waitFor();
+    assert.equal(await page.getByRole('link', { name: 'Pull request 7' }).getAttribute('href'), PULL_REQUEST_URL);
+    await page.getByText('PR #8').waitFor();
+    assert.equal(await page.locator('main img, a[href^="javascript:"]').count(), 0);
+    assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), 'the page must not scroll horizontally');
+
+    await row.click();
+    await page.getByText('fix/cart into main').waitFor();
+    assert.equal(await page.getByRole('link', { name: 'Pull request 7' }).getAttribute('href'), PULL_REQUEST_URL);
+    await page.getByRole('link', { name: 'shop', exact: true }).click();
+    await waitForList(page, [runs.request]);
+  });
+
+  browserTest('can be searched and filtered', async () => {
+    const page = await world.open('/');
+    for (const [words, found] of [['blog', [runs.forged, runs.blog]], ['3f2a', [runs.request]], ['chen POST', [runs.blog]], ['', [runs.request, runs.forged, runs.blog]]]) {
+      await page.getByLabel('Search runs').fill(words);
+      await waitForList(page, found);
+    }
+    await page.getByRole('button', { name: 'More filters' }).click();
+    await page.getByLabel('Branch', { exact: true }).fill('main');
+    await page.keyboard.press('Tab');
+    await waitForList(page, [runs.blog]);
+    await page.getByLabel('To date').fill('2020-01-01');
+    await page.getByText('No runs match the filters.').waitFor();
+    await page.getByLabel('To date').fill(await page.evaluate(() => new Date().toLocaleDateString('sv')));
+    await waitForList(page, [runs.blog]);
+    await page.getByRole('button', { name: 'Clear filters' }).click();
+    await waitForList(page, [runs.request, runs.forged, runs.blog]);
+  });
+});
