@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use tenon_backoff::Backoff;
 use tenon_engine::event::Status;
-use tenon_engine::{Event, Kind, RunId, Time};
+use tenon_engine::{Event, Kind, PipelineKey, RunId, Time};
 use tenon_excerpt::FailureCause;
 
 use crate::chat::ChatNotice;
@@ -33,6 +33,11 @@ pub trait RunLookup {
     /// Returns the labels of a run.
     fn labels(&mut self, run: RunId) -> BTreeMap<String, String>;
 
+    /// Returns the data that identifies the pipeline of a run. `None` if the run was deleted.
+    fn origin(&mut self, run: RunId) -> Option<RunOrigin> {
+        Some(RunOrigin { labels: self.labels(run), branch: None })
+    }
+
     /// Returns an object of a run by its name, without the values of Secrets. `None` if it does not
     /// exist anymore.
     fn object(&mut self, run: RunId, name: &str) -> Option<Value>;
@@ -41,6 +46,15 @@ pub trait RunLookup {
     fn failure_cause(&mut self, _run: RunId) -> Option<FailureCause> {
         None
     }
+}
+
+/// The stored data of a run from which its [`PipelineKey`] is derived.
+#[derive(Clone, Debug)]
+pub struct RunOrigin {
+    /// The labels of the run.
+    pub labels: BTreeMap<String, String>,
+    /// The exact name of the run's branch, if it is known.
+    pub branch: Option<String>,
 }
 
 /// The result of a request to a sink.
@@ -193,8 +207,8 @@ impl Delivery {
                 // A cancelled run does not show whether the pipeline works.
                 _ => continue,
             };
-            let name = event.pipeline_name().unwrap_or_default();
-            let pipeline = format!("{}/{name}", event.namespace.as_deref().unwrap_or("default"));
+            let Some(pipeline) = self.find_reported_pipeline(event, runs) else { continue };
+            let pipeline = pipeline.to_string();
             if known.broken.contains(&pipeline) == is_broken {
                 continue;
             }
@@ -206,6 +220,20 @@ impl Delivery {
             messages.push((Outgoing { turn, ..Outgoing::new(message) }, index + 1));
         }
         messages
+    }
+
+    /// Returns the pipeline of an event's run. Returns `None` if the chat gets no messages about
+    /// the run's branch, or if the run was deleted and its pipeline is therefore unknown.
+    fn find_reported_pipeline(
+        &self,
+        event: &Event,
+        runs: &mut dyn RunLookup,
+    ) -> Option<PipelineKey> {
+        let RunOrigin { labels, branch } = runs.origin(event.run_id?)?;
+        let namespace = event.namespace.as_deref().unwrap_or("default");
+        let name = event.pipeline_name().unwrap_or_default();
+        let pipeline = PipelineKey::new(namespace, name, &labels, branch.as_deref());
+        self.sink.reports_pipeline(&pipeline, &labels).then_some(pipeline)
     }
 
     /// Returns the next request to send, or `None` if no message is queued.

@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use tenon_engine::event::Status;
-use tenon_engine::{Event, Kind};
+use tenon_engine::{Event, Kind, PipelineKey};
 use url::Url;
 
 use crate::delivery::RunLookup;
@@ -91,6 +91,10 @@ pub struct Sink {
     pub labels: BTreeMap<String, String>,
     /// Restricts the events to runs and tasks with these outcomes. If empty, all events are sent.
     pub outcomes: Vec<Status>,
+    /// The branches about which a chat gets messages. A final `*` matches any text. If empty, only
+    /// the main branch of each repository is reported.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub branches: Vec<String>,
 }
 
 impl fmt::Debug for Sink {
@@ -160,7 +164,34 @@ impl Sink {
         if self.kinds.iter().any(|kind| matches!(kind, Kind::StepLog | Kind::SidecarLog)) {
             return wrong("kinds", "step output is not sent to sinks; read it with GET /v1/events");
         }
+        if !is_chat && !self.branches.is_empty() {
+            let message = "branches can only be selected for a chat; other sinks can select runs by their labels";
+            return wrong("branches", message);
+        }
+        if let Some(pattern) = self.branches.iter().find(|it| !is_branch_pattern(it)) {
+            let message = format!(
+                "{pattern:?} is not a valid branch; use a name such as main, or a prefix followed by *, such as release/*"
+            );
+            return wrong("branches", &message);
+        }
         Ok(())
+    }
+
+    /// Returns whether a chat gets messages about a pipeline. `labels` are the labels of its run.
+    pub(crate) fn reports_pipeline(
+        &self,
+        pipeline: &PipelineKey,
+        labels: &BTreeMap<String, String>,
+    ) -> bool {
+        if self.branches.is_empty() {
+            return pipeline.is_main_branch(labels);
+        }
+        let request = pipeline.pull_request.map(|number| format!("refs/pull/{number}"));
+        let branch = request.as_ref().unwrap_or(&pipeline.branch);
+        self.branches.iter().any(|pattern| match pattern.strip_suffix('*') {
+            Some(prefix) => branch.starts_with(prefix),
+            None => branch == pattern,
+        })
     }
 
     /// Returns whether the filters of the sink select this event.
@@ -181,4 +212,9 @@ impl Sink {
         let labels = event.run_id.map(|run| runs.labels(run)).unwrap_or_default();
         self.labels.iter().all(|(key, value)| labels.get(key) == Some(value))
     }
+}
+
+fn is_branch_pattern(pattern: &str) -> bool {
+    let name = pattern.strip_suffix('*').unwrap_or(pattern);
+    !pattern.is_empty() && !name.contains(|c: char| c == '*' || c.is_whitespace() || c.is_control())
 }

@@ -1,0 +1,93 @@
+//! Tests that chat messages distinguish repositories, branches and pull requests.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+use tenon_engine::event::Status::{self, Failed, Succeeded};
+use tenon_engine::{Event, Kind, RunId, Time};
+
+use crate::{Delivery, Format, Progress, RunLookup, RunOrigin, Sink, SinkResponse};
+
+/// The repository, branch, pull request and final status of a run of the pipeline `web/build`.
+type TestRun = (&'static str, &'static str, &'static str, Status);
+
+/// Stored runs. The ID of each run is its position.
+struct StoredRuns<'a>(&'a [TestRun]);
+
+impl RunLookup for StoredRuns<'_> {
+    fn labels(&mut self, _: RunId) -> BTreeMap<String, String> {
+        BTreeMap::new()
+    }
+
+    fn origin(&mut self, run: RunId) -> Option<RunOrigin> {
+        let (repository, branch, pull_request, _) = self.0[usize::try_from(run.0.0).unwrap()];
+        let labels = [("repository", repository), ("pull-request", pull_request)]
+            .map(|(key, value)| (format!("pipelinesascode.tekton.dev/{key}"), value.to_owned()));
+        Some(RunOrigin { labels: labels.into(), branch: Some(branch.to_owned()) })
+    }
+
+    fn object(&mut self, _: RunId, _: &str) -> Option<Value> {
+        None
+    }
+}
+
+fn chat(branches: &[&str]) -> Sink {
+    let branches = branches.iter().map(|branch| (*branch).to_owned()).collect();
+    Sink { format: Format::Slack, url: "https://example.com".into(), branches, ..Sink::default() }
+}
+
+/// Returns the headlines of the messages that a chat gets for these runs.
+fn headlines(sink: Sink, runs: &[TestRun]) -> Vec<String> {
+    let run_end = |(index, run): (u64, &TestRun)| {
+        let mut event = Event::new(Kind::RunEnd, Time(0));
+        event.run_id = Some(RunId(ulid::Ulid(index.into())));
+        event.namespace = Some("web".to_owned());
+        event.pipeline_run = Some("build".to_owned());
+        event.status = Some(run.3);
+        (index, event)
+    };
+    let mut delivery = Delivery::new("uid", sink, Progress::from(0), "http://c1:7070");
+    delivery.fill(100, (0..).zip(runs).map(run_end).collect(), &mut StoredRuns(runs));
+    let mut headlines = Vec::new();
+    while let Some(request) = delivery.request(Time(0)) {
+        let body: Value = serde_json::from_str(&request.body).unwrap();
+        headlines.push(body["text"].as_str().unwrap().split('*').nth(1).unwrap().to_owned());
+        delivery.handle_response(Time(0), &SinkResponse::Status { status: 200, retry_after: None });
+    }
+    headlines
+}
+
+#[test]
+fn only_a_success_of_the_same_repository_and_branch_fixes_a_pipeline() {
+    let runs = [
+        ("shop", "main", "", Failed),
+        ("blog", "main", "", Succeeded),
+        ("shop", "topic", "", Succeeded),
+        ("shop", "main", "7", Succeeded),
+        ("", "", "", Succeeded),
+        ("shop", "main", "", Failed),
+        ("shop", "main", "", Succeeded),
+    ];
+    let expected = ["web/build (shop, main) is broken", "web/build (shop, main) works again"];
+    assert_eq!(headlines(chat(&[]), &runs), expected);
+    assert_eq!(headlines(chat(&["*"]), &runs), expected);
+}
+
+#[test]
+fn a_chat_only_gets_messages_about_the_selected_branches() {
+    let runs = [("shop", "release/1", "", Failed), ("shop", "main", "7", Failed)];
+    assert!(headlines(chat(&[]), &runs).is_empty());
+    assert!(headlines(chat(&["main"]), &runs).is_empty());
+    assert_eq!(headlines(chat(&["release/*"]), &runs), ["web/build (shop, release/1) is broken"]);
+    let requests = headlines(chat(&["refs/pull/*"]), &runs);
+    assert_eq!(requests, ["web/build (shop, pull request 7) is broken"]);
+}
+
+#[test]
+fn invalid_branch_patterns_are_rejected() {
+    assert_eq!(chat(&["main", "release/*", "*"]).check(), Ok(()));
+    let webhook = Sink { format: Format::Webhook, ..chat(&["main"]) };
+    for sink in [chat(&[""]), chat(&["*-stable"]), chat(&["a b"]), webhook] {
+        assert_eq!(sink.check().unwrap_err().field, "branches");
+    }
+}
