@@ -80,6 +80,28 @@ fn runs_with_used_claims_are_kept() {
 }
 
 #[test]
+fn each_repository_and_pull_request_keeps_its_own_runs() {
+    let mut member = TestMember::new();
+    let run = member.add_finished_run(1, 10, None);
+    let record = member.replica.index().get(run).unwrap().unwrap();
+    let run_of = |repository: &str, pull_request: &str| {
+        let mut record = record.clone();
+        record.branch = Some("main".to_owned());
+        for (key, value) in [("repository", repository), ("pull-request", pull_request)] {
+            record.labels.insert(format!("pipelinesascode.tekton.dev/{key}"), value.to_owned());
+        }
+        record
+    };
+    let rules = [Rule { keep: Some(1), ..Rule::default() }];
+    let mut evaluator = RuleEvaluator::new(&rules, Time(20));
+    for run in [run_of("shop", "7"), run_of("shop", ""), run_of("blog", "")] {
+        assert_eq!(evaluator.evaluate(&run), RetentionDecision::Keep);
+    }
+    let why = "there are newer runs of team / blog / hello / main, and rule 1 keeps only 1";
+    assert_eq!(evaluator.evaluate(&run_of("blog", "")), RetentionDecision::Remove(why.to_owned()));
+}
+
+#[test]
 fn branches_and_pipelines_with_the_same_name_are_different_groups() {
     let mut member = TestMember::new();
     let run = member.add_finished_run(1, 10, None);

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use serde::{Deserialize, Serialize};
-use tenon_engine::{RunId, Time};
+use tenon_engine::{PipelineKey, RunId, Time};
 use tenon_labels::LabelSelector;
 
 use crate::archive::ArchiveFolder;
@@ -235,18 +235,28 @@ fn applies_to(rule: &Rule, labels: Option<&LabelSelector>, run: &RunRecord) -> b
         && labels.is_none_or(|it| it.matches(|key| run.labels.get(key).map(String::as_str)))
 }
 
+/// Returns the values that identify the group in which a rule counts a run. Pipelines and branches
+/// of different repositories are always in different groups, even if they have the same name.
 fn group_key(rule: &Rule, run: &RunRecord) -> Vec<String> {
+    let RunRecord { summary, labels, branch, .. } = run;
+    let key =
+        PipelineKey::new(&summary.namespace, summary.pipeline_name(), labels, branch.as_deref());
     let part = |per: &str| match per {
-        "namespace" => run.summary.namespace.clone(),
-        "pipeline" => run.summary.pipeline_name().to_owned(),
-        "branch" => run.branch.clone().unwrap_or_default(),
+        "namespace" => key.namespace.clone(),
+        "pipeline" => key.name.clone(),
+        "branch" => key.describe_branch(),
         label => {
-            let key = label.strip_prefix(LABEL_PREFIX).unwrap_or(label);
-            run.labels.get(key).cloned().unwrap_or_default()
+            let label = label.strip_prefix(LABEL_PREFIX).unwrap_or(label);
+            labels.get(label).cloned().unwrap_or_default()
         }
     };
-    match rule.per.is_empty() {
-        true => DEFAULT_GROUPING.iter().copied().map(part).collect(),
-        false => rule.per.iter().map(|per| part(per)).collect(),
+    let properties: Vec<&str> = match rule.per.is_empty() {
+        true => DEFAULT_GROUPING.to_vec(),
+        false => rule.per.iter().map(String::as_str).collect(),
+    };
+    let mut group: Vec<String> = properties.iter().copied().map(part).collect();
+    if let Some(at) = properties.iter().position(|per| matches!(*per, "pipeline" | "branch")) {
+        group.insert(at, key.repository.clone());
     }
+    group
 }
