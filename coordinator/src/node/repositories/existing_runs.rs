@@ -23,10 +23,10 @@ const MAX_SEARCHED_RUNS: usize = 20_000;
 /// A filter for the runs of a repository that are for the same branch or pull request.
 #[derive(Clone, Debug)]
 pub struct RelatedRuns {
+    namespace: String,
     /// The labels that a run must have.
     labels: BTreeMap<String, String>,
-    /// The source branch to match, or empty for any branch. It is compared with the run's
-    /// annotation, because the label may hold a shortened name.
+    /// The branch to match, or empty for any branch. Pull requests from this branch do not match.
     branch: String,
 }
 
@@ -46,57 +46,73 @@ impl RelatedRuns {
         let labels = labels.map(|(key, value)| {
             (format!("{PIPELINES_AS_CODE_PREFIX}{key}"), to_label_value(value))
         });
-        RelatedRuns { labels: labels.collect(), branch: branch.to_owned() }
+        RelatedRuns {
+            namespace: repository.namespace.clone(),
+            labels: labels.collect(),
+            branch: branch.to_owned(),
+        }
     }
 
     fn matches(&self, run: &Run) -> bool {
-        let source = run.labels.get(&format!("{PIPELINES_AS_CODE_PREFIX}source-branch"));
-        let is_branch = self.branch.is_empty() || source == Some(&to_label_value(&self.branch));
-        is_branch && self.labels.iter().all(|(key, value)| run.labels.get(key) == Some(value))
+        let is_branch =
+            self.branch.is_empty() || run.branch == self.branch && run.pull_request.is_none();
+        run.namespace == self.namespace
+            && is_branch
+            && self.labels.iter().all(|(key, value)| run.labels.get(key) == Some(value))
     }
 }
 
 impl RepositoryWorker {
     /// Cancels the matching active runs and returns how many were cancelled.
     ///
-    /// If `only_annotated` is set, a run must have the `cancel-in-progress` annotation. If `newest`
-    /// is given, a run must be older than `newest`.
+    /// If `only_annotated` is set, a run must have the `cancel-in-progress` annotation.
     pub(super) async fn cancel_runs(
         &self,
         related_runs: &RelatedRuns,
         only_annotated: bool,
-        newest: Option<RunId>,
     ) -> Result<usize, StepError> {
+        let found = self.find_active_runs(related_runs, only_annotated).await?;
+        let message = match only_annotated {
+            true => "the pull request was closed",
+            false => "a user commented /cancel",
+        };
+        self.cancel_all(&found, message).await?;
+        Ok(found.len())
+    }
+
+    /// Returns the matching runs that have not ended. If `only_annotated` is set, a run must have
+    /// the `cancel-in-progress` annotation.
+    pub(super) async fn find_active_runs(
+        &self,
+        related_runs: &RelatedRuns,
+        only_annotated: bool,
+    ) -> Result<Vec<Run>> {
         let (handle, related_runs) = (self.handle.clone(), related_runs.clone());
-        let found = move || -> Result<Vec<RunId>> {
+        blocking(move || {
             let mut found = Vec::new();
             for id in handle.live_runs()? {
-                let is_older = newest.is_none_or(|newest| id < newest);
-                if is_older
-                    && handle.get_run(id)?.is_some_and(|run| related_runs.matches(&run))
-                    && handle.matches_annotations(id, &related_runs.branch, only_annotated)?
+                if let Some(run) = handle.get_run(id)?.filter(|run| related_runs.matches(run))
+                    && (!only_annotated || handle.has_cancel_in_progress(id)?)
                 {
-                    found.push(id);
+                    found.push(run);
                 }
             }
             Ok(found)
-        };
-        let found = blocking(found).await?;
-        for run in &found {
-            let mode = CancelMode::CancelledRunFinally;
-            let message = match (newest, only_annotated) {
-                (Some(_), _) => "replaced by a newer run",
-                (None, true) => "the pull request was closed",
-                (None, false) => "a user commented /cancel",
-            };
-            let (time, run, message) = (now(), *run, message.to_owned());
-            let cancel = Cancel { time, run, mode, message, now: false, forget: false };
+        })
+        .await
+    }
+
+    /// Cancels runs, and lets their `finally` tasks run. Runs that have already ended are ignored.
+    pub(super) async fn cancel_all(&self, runs: &[Run], message: &str) -> Result<(), StepError> {
+        for run in runs.iter().filter_map(|run| run.id.parse().ok()) {
+            let (mode, message) = (CancelMode::CancelledRunFinally, message.to_owned());
+            let cancel = Cancel { time: now(), run, mode, message, now: false, forget: false };
             match self.handle.perform(cancel.into(), change_deadline()).await {
                 Err(fault) if fault.code() != "conflict/run-ended" => return Err(fault.into()),
                 _ => {}
             }
         }
-        Ok(found.len())
+        Ok(())
     }
 
     /// Returns the [`run_name_label`] of each PipelineRun that has succeeded for a commit.
@@ -116,7 +132,8 @@ impl RepositoryWorker {
         Ok(good.filter_map(|run| read(run, "original-prname")).collect())
     }
 
-    /// Deletes ended runs of a PipelineRun, except the latest `keep` runs.
+    /// Deletes ended runs of a PipelineRun, except the latest `keep` runs. The runs of the main
+    /// branch are counted separately, so that pull requests cannot displace them.
     pub(super) async fn delete_older_runs(
         &self,
         repository: &Repository,
@@ -124,9 +141,10 @@ impl RepositoryWorker {
         keep: u32,
     ) -> Result<(), StepError> {
         let related_runs = RelatedRuns::for_event(repository, &Event::default(), Some(name));
-        let related_runs = RelatedRuns { branch: String::new(), ..related_runs };
         let all = self.handle.find_related_runs(related_runs).await?;
-        let over = all.iter().filter(|run| run.ended_at.is_some()).skip(keep as usize);
+        let (main, others): (Vec<Run>, Vec<Run>) =
+            all.into_iter().filter(|run| run.ended_at.is_some()).partition(|run| run.main_branch);
+        let over = main.iter().skip(keep as usize).chain(others.iter().skip(keep as usize));
         for run in over.filter_map(|run| run.id.parse::<RunId>().ok()) {
             match self.handle.remove_run(run, true, change_deadline()).await {
                 // The run is still needed, or was already deleted.
@@ -164,16 +182,11 @@ impl Handle {
         blocking(visit).await
     }
 
-    /// Returns whether a run is for the source branch `branch`. With `only_annotated`, also checks
-    /// that it has the annotation `cancel-in-progress`.
-    fn matches_annotations(&self, run: RunId, branch: &str, only_annotated: bool) -> Result<bool> {
+    /// Returns whether the annotation `cancel-in-progress` of a run is `true`.
+    fn has_cancel_in_progress(&self, run: RunId) -> Result<bool> {
         let Some(found) = self.run_objects(run)? else { return Ok(false) };
         let metadata = found.objects.first().and_then(tenon_tekton::Object::metadata);
-        let read = |key: &str| {
-            metadata?.annotations.get(&format!("{PIPELINES_AS_CODE_PREFIX}{key}")).cloned()
-        };
-        let is_branch = branch.is_empty() || read("source-branch").as_deref() == Some(branch);
-        let is_willing = read("cancel-in-progress").as_deref() == Some("true");
-        Ok(is_branch && (is_willing || !only_annotated))
+        let key = format!("{PIPELINES_AS_CODE_PREFIX}cancel-in-progress");
+        Ok(metadata.and_then(|it| it.annotations.get(&key)).is_some_and(|value| value == "true"))
     }
 }

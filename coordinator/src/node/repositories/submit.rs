@@ -7,6 +7,7 @@ use tenon_forge::{
     CommentCommand, Delivery, Event, Forge, Repository, TriggerResult, split_owner_and_name,
     to_web_url,
 };
+use tenon_history::CommitDetails;
 use tenon_intake::as_code::{
     self, AnnotationResolver, PlaceholderFiller, PlaceholderValues, access_to_git, is_run,
 };
@@ -25,6 +26,7 @@ use tenon_tekton::references;
 use super::StepError;
 use super::annotation_files::AnnotationFiles;
 use super::checkout::Checkout;
+use super::run_origin::{commit_details, label_main_branch, scope_concurrency_key};
 use super::selection::{SelectedRun, create_failed_result};
 use crate::node::{Handle, StartedRun};
 
@@ -46,6 +48,8 @@ pub struct RunTrigger<'a> {
     /// The event in the form that is matched against the annotations of a PipelineRun.
     pub annotation_event: &'a as_code::TriggerEvent,
     pub checkout: &'a Checkout,
+    /// The main branch of the repository. `None` if it is unknown, or if the event is not a push.
+    pub main_branch: Option<&'a str>,
 }
 
 impl Handle {
@@ -61,26 +65,41 @@ impl Handle {
             Ok(sources) => sources,
             Err(findings) => return Ok(Err(findings)),
         };
-        let namespace = &trigger.repository.namespace;
-        let started = async {
-            // The files only contain this run. Errors in objects that it does not use are ignored.
-            let request = RunRequest { sources, run: Some(0), ..RunRequest::default() };
-            let mut prepared = self.prepare_single_run(request, namespace).await?;
-            self.set_metadata(&mut prepared, trigger, selected_run)?;
-            let key = trigger.delivery.idempotency_key(
-                trigger.repository,
-                trigger.event,
-                &selected_run.name,
-            );
-            let key = IdempotencyKey { key, request: IDEMPOTENCY_REQUEST.to_owned() };
-            self.submit_run(Box::new(prepared), Some(key), false, super::change_deadline()).await
+        let submit = |details| self.submit_files(trigger, selected_run, &sources, details);
+        let started = match submit(commit_details(trigger)).await {
+            // During an upgrade, the run starts without the details that older coordinators cannot
+            // store.
+            Err(fault) if fault.code() == "conflict/old-member" => {
+                submit(CommitDetails::default()).await
+            }
+            started => started,
         };
-        started.await.map(Ok).or_else(|fault| match fault.code().split('/').next() {
+        started.map(Ok).or_else(|fault| match fault.code().split('/').next() {
             Some("invalid" | "too-large" | "unsupported" | "gone" | "conflict") => {
                 Ok(Err(explain_rejection(&selected_run.name, &fault)))
             }
             _ => Err(StepError::Temporary(fault.to_string())),
         })
+    }
+
+    /// Submits the run in `sources`, whose template variables must already be replaced.
+    async fn submit_files(
+        &self,
+        trigger: &RunTrigger<'_>,
+        selected_run: &SelectedRun,
+        sources: &[Source],
+        details: CommitDetails,
+    ) -> Result<StartedRun, Fault> {
+        let RunTrigger { repository, delivery, event, .. } = *trigger;
+        // The files only contain this run. Errors in objects that it does not use are ignored.
+        let request =
+            RunRequest { sources: sources.to_vec(), run: Some(0), ..RunRequest::default() };
+        let mut prepared = self.prepare_single_run(request, &repository.namespace).await?;
+        self.set_metadata(&mut prepared, trigger, selected_run)?;
+        details.write_annotations(&mut prepared.submission.run.metadata_mut().annotations);
+        let key = delivery.idempotency_key(repository, event, &selected_run.name);
+        let key = IdempotencyKey { key, request: IDEMPOTENCY_REQUEST.to_owned() };
+        self.submit_run(Box::new(prepared), Some(key), false, super::change_deadline()).await
     }
 
     /// Replaces the template variables in the files, and adds the Tasks and Pipelines that
@@ -213,6 +232,8 @@ impl Handle {
             selected_run,
             &format!("{}/runs/{id}", self.public_url()),
         );
+        label_main_branch(metadata, trigger);
+        scope_concurrency_key(metadata, &trigger.event.source_branch)?;
         if metadata.generate_name.is_empty() {
             // The same PipelineRun can have many runs, so each needs a unique name.
             metadata.generate_name = format!("{}-", selected_run.name);

@@ -1,0 +1,154 @@
+//! Tests with two repositories whose pipelines have the same name. Lists, chat messages, retention
+//! and cancellation must keep their runs apart.
+
+use serde_json::{Value, json};
+use tenon_tests::wait_until;
+
+use super::world::{Repository, World, runs};
+use crate::resolvers::git::run as git;
+
+const NO_COMMIT: &str = "0000000000000000000000000000000000000000";
+
+/// Returns the PipelineRun `build`, which executes `script` for all pushes and pull requests.
+fn build(script: &str, annotations: &str) -> String {
+    format!(
+        "apiVersion: tekton.dev/v1
+kind: PipelineRun
+metadata:
+  name: build
+  annotations:
+    pipelinesascode.tekton.dev/on-event: '[push, pull_request]'
+    pipelinesascode.tekton.dev/on-target-branch: '[*]'
+    {annotations}
+spec: {{pipelineSpec: {{tasks: [{{name: t, taskSpec: {{steps: [{{name: s, image: busybox, script: '{script}'}}]}}}}]}}}}
+"
+    )
+}
+
+/// Returns the ID of the only run that a delivery has started.
+fn started_run(delivery: &Value) -> String {
+    let [("build", run)] = runs(delivery)[..] else { panic!("{delivery:#}") };
+    run.to_owned()
+}
+
+/// Pushes a new version of the PipelineRun to a branch, and returns the ID of its run.
+fn push(repository: &Repository<'_>, branch: &str, file: &str, title: &str) -> String {
+    let commit = repository.commit(branch, &[(".tekton/build.yaml", file)], title);
+    started_run(&repository.tells("push", &repository.push(branch, NO_COMMIT, &commit)))
+}
+
+/// Pushes a commit to a pull request without reporting it. Returns the state of the request.
+fn update_request(repository: &Repository<'_>, number: u32, file: &str, title: &str) -> Value {
+    repository.commit(&format!("topic-{number}"), &[(".tekton/build.yaml", file)], title);
+    repository.request(number, "main", &[])
+}
+
+/// Returns the IDs of the runs that `tenon runs list` finds with these options.
+fn list(world: &World, options: &[&str]) -> Vec<String> {
+    let found = world.fleet.json(&[&["runs", "list"], options].concat());
+    found.as_array().unwrap().iter().map(|run| run["id"].as_str().unwrap().to_owned()).collect()
+}
+
+/// Returns the headlines of the chat messages that the mock server has received.
+fn chat_headlines(world: &World) -> Vec<String> {
+    let messages = world.forge.asked().into_iter().filter(|request| request.path == "/chat");
+    let texts =
+        messages.map(|it| serde_json::from_slice::<Value>(&it.body).unwrap()["text"].take());
+    texts.map(|text| text.as_str().unwrap().split('*').nth(1).unwrap().to_owned()).collect()
+}
+
+#[test]
+fn lists_chat_messages_and_retention_keep_repositories_apart() {
+    let world = World::start();
+    let url = world.fleet.tenon.file("chat.url", &format!("{}/chat", world.forge.url));
+    let url = format!("@{}", url.display());
+    world.fleet.ask(&["sinks", "add", "chat", "--to", "slack", "--url", &url]).expect(0);
+    let (shop, blog) = (world.repository("shop", &[], &[]), world.repository("blog", &[], &[]));
+    // The main branch of the blog is `trunk`, although it also has a branch `main`.
+    let served_blog = world.fleet.tenon.dir().join("served/o/blog.git");
+    git(&served_blog, &["symbolic-ref", "HEAD", "refs/heads/trunk"]);
+    let (passing, failing) = (build("true", ""), build("false", ""));
+    let finish = |run: String| world.ended(&run)["id"].as_str().unwrap().to_owned();
+
+    let broken = finish(push(&shop, "main", &failing, "Break the cart"));
+    let blog_main = finish(push(&blog, "main", &failing, "Try a theme"));
+    let blog_trunk = finish(push(&blog, "trunk", &passing, "Write a post"));
+    let topic = finish(push(&shop, "fix/cart", &passing, "Try a repair"));
+    let request = update_request(&shop, 7, &passing, "Round prices");
+    let proposed = finish(started_run(&shop.changed("opened", &request)));
+    let blog_broken = finish(push(&blog, "trunk", &failing, "Break the feed"));
+    let fixed = finish(push(&shop, "main", &passing, "Repair the cart"));
+
+    wait_until("three chat messages", || chat_headlines(&world).len() >= 3);
+    let expected = [
+        "default/build (shop, main) is broken",
+        "default/build (blog, trunk) is broken",
+        "default/build (shop, main) works again",
+    ];
+    assert_eq!(chat_headlines(&world), expected);
+
+    let run = world.ended(&proposed);
+    let commit = request["head"]["sha"].as_str().unwrap();
+    let fields = ["repository", "branch", "commit", "author", "pullRequestUrl", "mainBranch"];
+    assert_eq!(
+        Value::from_iter(fields.map(|field| run[field].clone())),
+        json!(["shop", "topic-7", commit, "t", "https://github.com/o/r/pull/7", false])
+    );
+    assert_eq!(list(&world, &["--repository", "shop", "--branch", "main"]), [&*fixed, &*broken]);
+    assert_eq!(list(&world, &["--branch", "fix/cart", "--since", "24h"]), [&*topic]);
+    assert_eq!(list(&world, &["--search", "BLOG break"]), [&*blog_broken]);
+    assert_eq!(list(&world, &["--search", "theme", "--author", "octocat"]), [&*blog_main]);
+    for options in [["--search", "prices"], ["--commit", &commit[..7]], ["--pull-request", "7"]] {
+        assert_eq!(list(&world, &options), [&*proposed], "{options:?}");
+    }
+    assert!(list(&world, &["--until", "2020-01-01"]).is_empty());
+    world.fleet.ask(&["runs", "list", "--since", "2026-02-30"]).expect(2);
+    let table = world.fleet.ask(&["runs", "list", "--pull-request", "7"]).expect(0).stdout;
+    assert!(table.contains(&format!("shop  #7 topic-7  {}  t", &commit[..7])), "{table}");
+
+    let rules = json!({"rules": [{"keep": 1}]}).to_string();
+    let headers = "Content-Type: application/json\r\n";
+    let preview = world.client.ask("POST", "/v1/retention/test", headers, &rules).json();
+    let removed = preview["past"].as_array().unwrap_or_else(|| panic!("{preview}")).iter();
+    let removed: Vec<&str> = removed.map(|it| it["run"]["id"].as_str().unwrap()).collect();
+    assert_eq!(removed, [&*blog_trunk, &*broken]);
+}
+
+#[test]
+fn a_push_only_cancels_the_older_runs_of_its_own_pull_request() {
+    let world = World::start();
+    let (shop, blog) = (world.repository("shop", &[], &[]), world.repository("blog", &[], &[]));
+    let endless = build("sleep 600", "");
+    let report = |repository: &Repository<'_>, request: &Value| {
+        started_run(&repository.changed("synchronize", request))
+    };
+    let assert_replaced = |run: &str| assert_eq!(world.ended(run)["status"], "cancelled");
+
+    let of_blog = report(&blog, &update_request(&blog, 7, &endless, "First"));
+    let first_request = update_request(&shop, 7, &endless, "First");
+    let first = report(&shop, &first_request);
+    let delayed_request = update_request(&shop, 7, &endless, "Second");
+    let latest = report(&shop, &update_request(&shop, 7, &endless, "Third"));
+    assert_replaced(&first);
+
+    // Neither a late delivery nor a repeated delivery cancels the run of the latest commit.
+    assert_replaced(&report(&shop, &delayed_request));
+    assert_replaced(&report(&shop, &first_request));
+
+    let opted_out = build("sleep 600", "pipelinesascode.tekton.dev/cancel-in-progress: 'false'");
+    let kept =
+        ["First", "Second"].map(|it| report(&shop, &update_request(&shop, 8, &opted_out, it)));
+
+    // A concurrency key only applies within its repository.
+    let exclusive =
+        "tenon.dev/concurrency-key: deploy\n    tenon.dev/concurrency-policy: cancel-running";
+    let deploy = build("sleep 600", exclusive);
+    let shop_deployment = push(&shop, "main", &deploy, "Deploy");
+    let old_blog_deployment = push(&blog, "main", &deploy, "Deploy");
+    let blog_deployment = push(&blog, "main", &deploy, "Deploy again");
+    assert_replaced(&old_blog_deployment);
+
+    let active = [&blog_deployment, &shop_deployment, &kept[1], &kept[0], &latest, &of_blog];
+    assert_eq!(list(&world, &["--status", "running,pending"]), active.map(String::as_str));
+    world.fleet.ask(&["runs", "cancel", "--namespace", "default", "--yes"]).expect(0);
+}
