@@ -2,6 +2,7 @@
 //! commit status.
 
 mod forges;
+mod same_names;
 mod shapes;
 mod world;
 

@@ -10,6 +10,7 @@ import { RunSummary } from './excerpt.js';
 import { Workspaces } from './files.js';
 import { formatBytes, formatCount, formatValue, pluralize, sanitize, shortenWaitReason } from './format.js';
 import { useShortcuts } from './keys.js';
+import { OriginFacts } from './origin.js';
 import { LogPane, logScrollState } from './pane.js';
 import { buildPath, currentRoute, navigate } from './route.js';
 import { StatusBadge, isFinished, statusLabel } from './states.js';
@@ -226,16 +227,13 @@ const PIPELINES_AS_CODE_PREFIX = 'pipelinesascode.tekton.dev/';
 function RunHeader({ view, isLive }) {
   const { run, annotations = {} } = view;
   const annotation = (/** @type {string} */ name) => annotations[PIPELINES_AS_CODE_PREFIX + name];
-  const commitUrl = annotation('sha-url');
-  const commit = annotation('sha')?.slice(0, 7);
   const status = run.status === 'pending' && view.held ? 'held' : run.status;
   return html`<div class="head">
     <a class="back" href="/">Runs</a>
     <h1><${StatusBadge} status=${status} /> <span class="name"><span class="muted">${sanitize(run.namespace)} / </span>${sanitize(run.name)}</span></h1>
     ${annotation('sha-title') && html`<p class="title">${sanitize(annotation('sha-title'))}</p>`}
     <p class="muted facts">
-      ${commit && html`<span>${/^https?:/.test(commitUrl ?? '') ? html`<a href=${commitUrl} rel="noopener noreferrer" target="_blank">${sanitize(commit)}</a>` : sanitize(commit)}${annotation('branch') && html` on ${sanitize(annotation('branch'))}`}</span>`}
-      ${annotation('sender') && html`<span>by ${sanitize(annotation('sender'))}</span>`}
+      <${OriginFacts} run=${run} annotations=${annotations} />
       ${run.startedAt && html`<span>${isLive ? 'running for' : 'took'} <${Duration} from=${run.startedAt} to=${run.endedAt} ms=${run.durationMs} /></span>`}
       ${run.status === 'running' && html`<${TimeEstimate} run=${run} />`}
       <span><${RelativeTime} time=${run.createdAt} /></span>

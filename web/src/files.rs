@@ -30,7 +30,7 @@ macro_rules! files {
 }
 
 /// The files in the `page/` directory, embedded in the binary.
-static EMBEDDED: [Embedded; 42] = files![
+static EMBEDDED: [Embedded; 43] = files![
     "actions.js"
     "agents.js"
     "ansi.js"
@@ -54,6 +54,7 @@ static EMBEDDED: [Embedded; 42] = files![
     "log.js"
     "logrow.js"
     "main.js"
+    "origin.js"
     "pages.js"
     "pane.js"
     "queue.js"

@@ -36,7 +36,7 @@ pub fn audit(args: &AuditArgs, server: Option<&str>) -> Result<Exit, Failure> {
 
 /// Parses a time flag into an RFC 3339 timestamp. A duration means that long ago. Returns an empty
 /// string if the flag is not set.
-fn parse_time(flag: &str, text: Option<&str>) -> Result<String, Failure> {
+pub fn parse_time(flag: &str, text: Option<&str>) -> Result<String, Failure> {
     let Some(text) = text else { return Ok(String::new()) };
     if let Ok(ago) = GoDuration::parse(text) {
         return Ok(terminal::now().plus_millis(-ago.as_millis()).to_string());

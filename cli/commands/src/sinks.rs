@@ -95,6 +95,7 @@ fn create_request(args: &SinksAddArgs) -> Result<AddSinkRequest, Failure> {
         namespaces: args.namespace.clone(),
         labels: args.label.iter().map(label).collect::<Result<BTreeMap<_, _>, _>>()?,
         outcomes: args.outcome.clone(),
+        branches: args.branch.clone(),
     })
 }
 
@@ -149,6 +150,7 @@ fn format_sink(sink: &Sink) -> String {
     line("link", &sink.link);
     line("events", &sink.kinds.join(", "));
     line("outcomes", &sink.outcomes.join(", "));
+    line("branches", &sink.branches.join(", "));
     line("namespaces", &sink.namespaces.join(", "));
     for (key, value) in &sink.labels {
         line("label", &format!("{key}={value}"));

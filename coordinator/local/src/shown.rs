@@ -23,6 +23,7 @@ pub fn summary_with_labels(
     branch: Option<&str>,
 ) -> Run {
     let key = PipelineKey::new(&summary.namespace, summary.pipeline_name(), labels, branch);
+    let label = |key: &str| labels.get(key).cloned().unwrap_or_default();
     let created = i64::try_from(summary.id.0.timestamp_ms()).unwrap_or(i64::MAX);
     Run {
         id: summary.id.to_string(),
@@ -49,6 +50,13 @@ pub fn summary_with_labels(
         repository: key.repository,
         branch: key.branch,
         pull_request: key.pull_request,
+        pull_request_url: summary.commit.pull_request_url.clone(),
+        commit: label("pipelinesascode.tekton.dev/sha"),
+        commit_title: summary.commit.title.clone(),
+        author: match summary.commit.author.as_str() {
+            "" => label("pipelinesascode.tekton.dev/sender"),
+            author => author.to_owned(),
+        },
         exit_code: summary.exit_code,
         rerun_of: summary.rerun_of.map(|run| run.to_string()),
         last_seq: summary.last_seq,

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tenon_engine::command::RunObject;
 use tenon_engine::{Submission, Time};
-use tenon_history::Summary;
+use tenon_history::{CommitDetails, Summary};
 use tenon_tekton::Object;
 use tenon_tekton::k8s::ObjectMeta;
 use tenon_tekton::yaml_out::to_yaml;
@@ -42,7 +42,15 @@ pub fn summary_of(submission: &Submission, time: Time) -> Summary {
         metadata.annotations.get(RESULT_ANNOTATION).filter(|name| name.len() < MAX_RESULT_BYTES);
     let result = result.cloned();
     let new = Summary::new(submission.run_id, &metadata.namespace, &metadata.name, kind, time);
-    Summary { title, result, ..new }
+    Summary { title, result, commit: commit_details_of(submission), ..new }
+}
+
+/// Returns the details of a submitted run's commit.
+pub fn commit_details_of(submission: &Submission) -> CommitDetails {
+    CommitDetails::from_annotations(match &submission.run {
+        RunObject::PipelineRun(run) => &run.metadata.annotations,
+        RunObject::TaskRun(run) => &run.metadata.annotations,
+    })
 }
 
 /// Returns the namespace of a submitted run.

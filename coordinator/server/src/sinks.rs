@@ -203,6 +203,7 @@ fn parse_sink(request: AddSinkRequest) -> Result<Sink> {
         link: request.link,
         namespaces: request.namespaces,
         labels: request.labels,
+        branches: request.branches,
     })
 }
 
@@ -232,6 +233,7 @@ fn sink_info(stored: &StoredObject, states: &SinkStates, newest: u64) -> Result<
         link: sink.link,
         namespaces: sink.namespaces,
         labels: sink.labels,
+        branches: sink.branches,
         state: state.to_owned(),
         because,
         since: time(since),

@@ -15,7 +15,9 @@ use tenon_member::event_log::events_of;
 use tenon_member::fault::{Fault, Result};
 use tenon_member::replica::{RunIndex, StoredObject};
 use tenon_member::threads::apply_thread::now;
-use tenon_sinks::{Delivery, Health, Request, RunLookup, Sink, SinkResponse, SinkState, Step};
+use tenon_sinks::{
+    Delivery, Health, Request, RunLookup, RunOrigin, Sink, SinkResponse, SinkState, Step,
+};
 use tenon_webclient::{AllowedHosts, Client, Options, Request as WebRequest};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
@@ -232,6 +234,11 @@ struct NodeRunLookup {
 impl RunLookup for NodeRunLookup {
     fn labels(&mut self, run: RunId) -> BTreeMap<String, String> {
         self.index.get(run).ok().flatten().map(|record| record.labels).unwrap_or_default()
+    }
+
+    fn origin(&mut self, run: RunId) -> Option<RunOrigin> {
+        let record = self.index.get(run).ok()??;
+        Some(RunOrigin { labels: record.labels, branch: record.branch })
     }
 
     fn object(&mut self, run: RunId, name: &str) -> Option<Value> {

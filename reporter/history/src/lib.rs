@@ -11,6 +11,7 @@
 //! If a run has no `run-end` event and no writer, its status is `interrupted`.
 
 mod cached_results;
+mod commit_details;
 pub mod error;
 mod find;
 mod log;
@@ -22,6 +23,7 @@ mod store;
 mod summary;
 mod writer;
 
+pub use commit_details::CommitDetails;
 pub use error::{Error, Result};
 pub use prune::{PrunePolicy, PrunedRun};
 pub use reader::{ReadResult, RunReader, StoredEvent};

@@ -11,6 +11,8 @@ use tenon_engine::test_summary::TestSummary;
 use tenon_engine::usage::ResourceUsage;
 use tenon_engine::{RunId, Time};
 
+use crate::CommitDetails;
+
 /// The status of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -130,6 +132,9 @@ pub struct Summary {
     /// The title of the commit for which the run was started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub title: Option<String>,
+    /// The author, title and pull request of the commit. Empty for runs from earlier releases.
+    #[serde(default, skip_serializing_if = "CommitDetails::is_empty")]
+    pub commit: CommitDetails,
     /// The name under which the run is grouped in the Tekton Results API, in the form
     /// `NAMESPACE/results/NAME`. It is read from an annotation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -179,6 +184,7 @@ impl Summary {
             usage: None,
             tests: BTreeMap::new(),
             title: None,
+            commit: CommitDetails::default(),
             result: None,
             failed_task: None,
             exit_code: None,

@@ -82,6 +82,7 @@ impl World {
         let forge = Server::start(move |question| answer(&shown.0, &shown.1, &root, question));
         let hub = format!("hub.artifact-hub-urls={}", forge.url);
         let args = ["--allow-reference-host", forge.address(), "--resolver-setting", &hub];
+        let args = [&args[..], &["--allow-sink-host", forge.address()]].concat();
         let fleet = Fleet::start_on(tenon, 1, &args);
         fleet.tenon.file("secret", SECRET);
         fleet.tenon.file("token", TOKEN);

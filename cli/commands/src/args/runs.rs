@@ -71,6 +71,7 @@ fn parse_limit(text: &str) -> Result<usize, String> {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     tenon runs list --all\n  \
+    tenon runs list --repository shop --branch main --since 24h\n  \
     tenon runs list --limit 5 --status failed -o json")]
 pub struct RunsListArgs {
     /// List all runs on this machine; the default is the newest 20 of the current project
@@ -91,6 +92,41 @@ pub struct RunsListArgs {
     /// List only runs in this namespace
     #[arg(long, value_name = "NAME")]
     pub namespace: Option<String>,
+
+    /// List only runs that contain all of these words in their name, repository, branch, commit,
+    /// author or title; the search ignores case
+    #[arg(long, value_name = "WORDS")]
+    pub search: Option<String>,
+
+    /// List only runs of the repository with this name
+    #[arg(long, alias = "repo", value_name = "NAME")]
+    pub repository: Option<String>,
+
+    /// List only runs of this branch or tag, and of pull requests from this branch
+    #[arg(long, value_name = "NAME")]
+    pub branch: Option<String>,
+
+    /// List only runs of the pull request with this number
+    #[arg(long, value_name = "NUMBER")]
+    pub pull_request: Option<u64>,
+
+    /// List only runs of the commit whose ID begins with these characters
+    #[arg(long, value_name = "ID")]
+    pub commit: Option<String>,
+
+    /// List only runs whose author has this text in their name or login name
+    #[arg(long, value_name = "NAME")]
+    pub author: Option<String>,
+
+    /// List only runs that were created since this date (UTC) or time, e.g. 2026-11-22,
+    /// 2026-11-22T09:00:00Z, or 24h for 24 hours ago
+    #[arg(long, value_name = "TIME")]
+    pub since: Option<String>,
+
+    /// List only runs that were created up to this date (UTC) or time, e.g. 2026-11-22,
+    /// 2026-11-22T09:00:00Z, or 24h for 24 hours ago
+    #[arg(long, value_name = "TIME")]
+    pub until: Option<String>,
 
     /// List only runs with matching labels, e.g. team=web,!keep for runs with the label team=web
     /// and without the label keep

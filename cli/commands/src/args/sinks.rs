@@ -116,6 +116,11 @@ pub struct SinksAddArgs {
     #[arg(short, long, value_name = "KEY=VALUE")]
     pub label: Vec<String>,
 
+    /// Send chat messages about this branch, e.g. main, 'release/*', or '*' for all branches and
+    /// pull requests; can be repeated [default: the main branch of each repository]
+    #[arg(long, value_name = "BRANCH")]
+    pub branch: Vec<String>,
+
     /// Send only events about the end of runs and tasks with this status: succeeded, failed,
     /// infrafailed (failed because of a machine), timeout or cancelled; can be repeated
     #[arg(long, value_name = "STATUS", value_delimiter = ',')]

@@ -205,6 +205,11 @@ impl Checkout {
         Ok(output.status.success().then(text))
     }
 
+    /// Returns the output of `git ls-remote` for the repository's refs with these names.
+    pub async fn list_remote_refs(&self, names: &[&str]) -> Result<String, StepError> {
+        self.run_required(&[&["ls-remote", "--symref", "--", ORIGIN], names].concat()).await
+    }
+
     /// Returns all YAML files below `.tekton/`.
     pub async fn read_pipeline_files(&self) -> Result<Vec<Source>, StepError> {
         let list = ["ls-tree", "-r", "-z", "--name-only", &self.commit, "--", ".tekton/"];

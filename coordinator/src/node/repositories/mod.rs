@@ -17,9 +17,11 @@ mod existing_runs;
 mod failures;
 mod forge_requests;
 mod reruns;
+mod run_origin;
 mod selection;
 mod start_runs;
 mod submit;
+mod superseded_runs;
 #[cfg(test)]
 mod tests;
 

@@ -4,7 +4,6 @@
 //! Each step can be repeated by the same leader or by the next one. The files of a commit never
 //! change, and the idempotency keys prevent a run from starting twice.
 
-use tenon_engine::RunId;
 use tenon_forge::{
     CommentCommand, CommitState, Delivery, Event, EventKind, Forge, Repository, Stage,
     StatusReport, TriggerResult, find_first_delivery, is_same_server,
@@ -16,6 +15,7 @@ use tenon_tekton::load::{PIPELINES_AS_CODE_PREFIX, Source};
 use super::checkout::Checkout;
 use super::existing_runs::RelatedRuns;
 use super::forge_requests::{complete_comment_event, fetch_pull_request, find_missing_permission};
+use super::run_origin::find_main_branch;
 use super::selection::{SelectedRun, Selection, select_runs};
 use super::submit::{
     DELIVERY_LABEL, RunTrigger, event_params, repository_urls, run_name_label, to_label_value,
@@ -104,9 +104,8 @@ impl RepositoryWorker {
             return Ok(());
         }
         if event.kind == EventKind::Closed {
-            let ended = self
-                .cancel_runs(&RelatedRuns::for_event(repository, event, None), true, None)
-                .await?;
+            let ended =
+                self.cancel_runs(&RelatedRuns::for_event(repository, event, None), true).await?;
             outcome.add_message(event, format!("cancelled {ended} runs with cancel-in-progress"));
             return Ok(());
         }
@@ -146,7 +145,7 @@ impl RepositoryWorker {
                 return Ok(());
             }
             let related_runs = RelatedRuns::for_event(repository, event, name.as_deref());
-            let ended = self.cancel_runs(&related_runs, false, None).await?;
+            let ended = self.cancel_runs(&related_runs, false).await?;
             outcome.add_message(event, format!("cancelled {ended} runs"));
             return Ok(());
         }
@@ -209,12 +208,14 @@ impl RepositoryWorker {
                 .await?;
             runs.retain(|run| !succeeded.contains(&run_name_label(&run.name)));
         }
+        let main_branch = find_main_branch(&checkout, event).await?;
         let trigger = RunTrigger {
             repository,
             delivery,
             event,
             annotation_event: &annotation_event,
             checkout: &checkout,
+            main_branch: main_branch.as_deref(),
         };
         for run in &runs {
             match self.start_run(&trigger, run, outcome).await {
@@ -305,15 +306,7 @@ impl RepositoryWorker {
             return Ok(());
         }
         outcome.findings.push(finding);
-        if run.cancels {
-            let newest = started.id.parse::<RunId>().ok();
-            self.cancel_runs(
-                &RelatedRuns::for_event(repository, event, Some(&run.name)),
-                false,
-                newest,
-            )
-            .await?;
-        }
+        self.cancel_superseded_runs(trigger, run, &started).await?;
         let name = repository.commit_status_name(Some(&run.name));
         outcome.reports.push(StatusReport {
             run: Some(started.id),

@@ -46,6 +46,7 @@ pub use submit::{IdempotencyKey, Submit};
 
 use crate::Coordinator;
 use crate::fault::Result;
+use crate::history::commit_details_of;
 use crate::replica::Offer;
 
 /// The version of the command set that this release supports.
@@ -53,7 +54,7 @@ use crate::replica::Offer;
 /// It is incremented for each new command that the previous release cannot apply, or would apply
 /// differently. Such a command is only proposed once all coordinators support it. See
 /// [`Command::generation`].
-pub const GENERATION: u32 = 9;
+pub const GENERATION: u32 = 10;
 
 /// The first [`GENERATION`] of commands that supports executors for custom tasks.
 pub const EXECUTORS: u32 = 3;
@@ -72,6 +73,9 @@ pub const SESSIONS: u32 = 5;
 
 /// The first [`GENERATION`] of commands that supports retention rules for runs.
 pub const RETENTION: u32 = 5;
+
+/// The first command [`GENERATION`] that stores the author and title of a run's commit.
+pub const COMMIT_DETAILS: u32 = 10;
 
 /// The first [`GENERATION`] of commands that can record which log lines were sent to an
 /// OpenTelemetry backend.
@@ -372,6 +376,8 @@ impl Command {
             Command::Logged { .. } => LINES,
             Command::ChangeObject(_) => 2,
             Command::ClearCache(_) => CACHE,
+            // An older coordinator would store a different summary of the run.
+            Command::Submit(it) if !commit_details_of(&it.submission).is_empty() => COMMIT_DETAILS,
             // An older coordinator would run the task instead of using its cached result.
             Command::Submit(it) if it.submission.is_remembered() => CACHE,
             Command::Resolve(_) => REFERENCES,
