@@ -3,17 +3,16 @@
 use tenon_consensus::{PeerState, Role, Status};
 use tenon_engine::explain::Explanation;
 use tenon_engine::plan;
-use tenon_local::shown::summary;
+use tenon_local::shown::summary_with_labels;
 use tenon_member::replica::{Member, RunRecord};
 use tenon_proto::control::v1::{ExplainRunResponse, Member as WireMember, Run, TaskExplanation};
 
 /// Converts the record of a run to the summary that the API returns.
 pub(crate) fn to_api_run(record: &RunRecord) -> Run {
     Run {
-        labels: record.labels.clone(),
         rerun_of: record.rerun_of.map(|run| run.to_string()),
         last_seq: record.last_seq,
-        ..summary(&record.summary)
+        ..summary_with_labels(&record.summary, &record.labels, record.branch.as_deref())
     }
 }
 

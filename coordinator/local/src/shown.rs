@@ -1,9 +1,11 @@
 //! Converts the summaries of runs and the results of cached tasks to messages of the API. `tenon
 //! run` and the coordinators of a cluster use this code.
 
-use tenon_engine::Time;
+use std::collections::BTreeMap;
+
 use tenon_engine::task_cache::CachedResult;
 use tenon_engine::test_summary::{TestFailure, TestSummary};
+use tenon_engine::{PipelineKey, Time};
 use tenon_history::{RunStatus, Summary};
 use tenon_proto::control::v1::{
     CachedTask, Run, RunTests, RunUsage, TaskCounts, TaskTests, TestCase,
@@ -11,6 +13,16 @@ use tenon_proto::control::v1::{
 
 /// Converts the summary of a run to the type that the API returns.
 pub fn summary(summary: &Summary) -> Run {
+    summary_with_labels(summary, &summary.labels, None)
+}
+
+/// Like [`summary`], but for a run of a cluster, which stores the labels and the branch separately.
+pub fn summary_with_labels(
+    summary: &Summary,
+    labels: &BTreeMap<String, String>,
+    branch: Option<&str>,
+) -> Run {
+    let key = PipelineKey::new(&summary.namespace, summary.pipeline_name(), labels, branch);
     let created = i64::try_from(summary.id.0.timestamp_ms()).unwrap_or(i64::MAX);
     Run {
         id: summary.id.to_string(),
@@ -32,7 +44,11 @@ pub fn summary(summary: &Summary) -> Run {
             running: summary.tasks.running,
             cancelled: summary.tasks.cancelled,
         }),
-        labels: summary.labels.clone(),
+        labels: labels.clone(),
+        main_branch: key.is_main_branch(labels),
+        repository: key.repository,
+        branch: key.branch,
+        pull_request: key.pull_request,
         exit_code: summary.exit_code,
         rerun_of: summary.rerun_of.map(|run| run.to_string()),
         last_seq: summary.last_seq,

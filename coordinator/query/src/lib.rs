@@ -18,6 +18,7 @@ pub mod lines;
 pub mod page_token;
 mod run_documents;
 mod run_facts;
+mod run_pipeline;
 pub mod runs;
 pub mod summary;
 pub mod test_reports;
@@ -28,4 +29,5 @@ pub use index::{
 };
 pub use run_documents::{ResultsRecord, RunDocuments};
 pub use run_facts::{LOG_TYPE, RecordRole, RunFacts, created, is_name, type_of};
+pub use run_pipeline::pipeline_key;
 pub use summary::{RecordStatistics, StatisticsSample};
