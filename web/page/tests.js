@@ -3,8 +3,9 @@
 import { html, useEffect } from './base.js';
 import { RelativeTime } from './clocks.js';
 import { ErrorNotice, Loading, useApi } from './components.js';
-import { sanitize } from './format.js';
-import { buildPath } from './route.js';
+import { pluralize, sanitize } from './format.js';
+import { pipelineSource, trendsUrl } from './pipeline.js';
+import { buildPath, currentRoute } from './route.js';
 import { StatusIcon } from './states.js';
 
 /** @typedef {import('api').components['schemas']['TestView']} Test */
@@ -19,18 +20,24 @@ const MAX_OUTCOMES = 12;
 
 export default function TestsPage() {
   const { data, error, reload } = useApi('/v1/tests', { interval: 15_000 });
+  const showsAllBranches = currentRoute.use().query.get('branches') === 'all';
   useEffect(() => { document.title = 'Tests · Tenon'; }, []);
   if (!data) return error ? html`<${ErrorNotice} error=${error} reload=${reload} />` : html`<${Loading} />`;
   /** @type {Test[]} */
-  const tests = data.tests;
+  const allTests = data.tests;
+  const mainBranchTests = allTests.filter((test) => test.mainBranch);
+  const tests = showsAllBranches ? allTests : mainBranchTests;
+  const otherCount = allTests.length - mainBranchTests.length;
   return html`<h1>Tests</h1>
-    ${!tests.length && html`<div class="notice"><p>No tests have failed recently. To see the failed tests of a Task here, set its annotation${' '}
+    ${otherCount > 0 && html`<p>${showsAllBranches ? html`<a href="/tests">Show only main branches</a>`
+      : html`This page shows the main branches. <a href="/tests?branches=all">Also show ${pluralize(otherCount, 'test')} from other branches and pull requests</a>`}</p>`}
+    ${!allTests.length && html`<div class="notice"><p>No tests have failed recently. To see the failed tests of a Task here, set its annotation${' '}
       <code>tenon.dev/test-reports</code> to the location of its test reports.</p></div>`}
     ${SECTIONS.map((section) => {
       const rows = tests.filter((test) => test.state === section.state);
       return rows.length > 0 && html`<section key=${section.state} aria-label=${section.title}>
         <h2>${section.title} <span class="muted">${rows.length}${section.description && ` · ${section.description}`}</span></h2>
-        <ul class="table">${rows.map((test) => html`<${TestRow} key=${`${test.namespace}/${test.pipeline}/${test.task}/${test.name}`} test=${test} iconStatus=${section.iconStatus} />`)}</ul>
+        <ul class="table">${rows.map((test) => html`<${TestRow} key=${`${trendsUrl(test, test.pipeline)}/${test.task}/${test.name}`} test=${test} iconStatus=${section.iconStatus} />`)}</ul>
       </section>`;
     })}`;
 }
@@ -41,7 +48,7 @@ function TestRow({ test, iconStatus }) {
   const sourceLocation = test.file && `${test.file}${test.line ? `:${test.line}` : ''}`;
   return html`<li><a href=${buildPath('runs', lastFailedRun, test.task, '-')}>
     <${StatusIcon} status=${iconStatus} />
-    <span class="name is-whole">${sanitize(test.name)}<small class="muted">${sanitize(test.namespace)} / ${sanitize(test.pipeline)} › ${sanitize(test.task)}</small></span>
+    <span class="name is-whole">${sanitize(test.name)}<small class="muted">${pipelineSource(test)} › ${sanitize(test.pipeline)} › ${sanitize(test.task)}</small></span>
     <span class="muted wide">${sanitize(test.message)}${sourceLocation && html`<small>${sanitize(sourceLocation)}</small>`}</span>
     <span class="outcomes" title="Failed in ${test.failed} of ${test.runs} runs">
       ${test.outcomes.slice(0, MAX_OUTCOMES).reverse().map((outcome) => html`<i class="is-${outcome.status}" />`)}<span class="visually-hidden">failed in ${test.failed} of ${test.runs} runs</span></span>

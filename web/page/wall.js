@@ -1,9 +1,11 @@
 // The wall dashboard for large screens. Failing pipelines come first and have larger tiles.
 
 import { html, useEffect } from './base.js';
+import { buildQuery } from './api.js';
 import { RelativeTime } from './clocks.js';
 import { ErrorNotice, Loading, useApi } from './components.js';
 import { formatClockTime, sanitize } from './format.js';
+import { pipelineSource, trendsUrl } from './pipeline.js';
 import { buildPath, currentRoute } from './route.js';
 import { StatusIcon } from './states.js';
 
@@ -13,8 +15,9 @@ import { StatusIcon } from './states.js';
 const pipelineStatus = (pipeline) => (pipeline.brokenSince ? 'failed' : pipeline.runs[0]?.status ?? 'skipped');
 
 export default function WallPage() {
-  const namespace = currentRoute.use().query.get('ns') ?? '';
-  const { data, error, reload } = useApi(`/v1/pipelines${namespace && `?namespace=${encodeURIComponent(namespace)}`}`, { interval: 5000 });
+  const { query } = currentRoute.use();
+  const filters = { namespace: query.get('ns') ?? '', allBranches: query.get('branches') === 'all' };
+  const { data, error, reload } = useApi(`/v1/pipelines${buildQuery(filters)}`, { interval: 5000 });
   useEffect(() => { document.title = 'Wall · Tenon'; }, []);
   if (!data) return error ? html`<${ErrorNotice} error=${error} reload=${reload} />` : html`<${Loading} />`;
   /** @type {Pipeline[]} */
@@ -22,11 +25,13 @@ export default function WallPage() {
   const failing = pipelines.filter((pipeline) => pipeline.brokenSince).sort((a, b) => ((a.brokenSince ?? '') < (b.brokenSince ?? '') ? 1 : -1));
   const healthy = pipelines.filter((pipeline) => !pipeline.brokenSince);
   return html`<h1 class="visually-hidden">Pipelines</h1>
-    <ul class="tiles">${[...failing, ...healthy].map((pipeline) => html`<li key=${`${pipeline.namespace}/${pipeline.name}`} class="is-${pipeline.brokenSince ? 'bad' : 'fine'}">
+    <ul class="tiles">${[...failing, ...healthy].map((pipeline) => html`<li key=${trendsUrl(pipeline, pipeline.name)} class="is-${pipeline.brokenSince ? 'bad' : 'fine'}">
       <a href=${buildPath('runs', pipeline.runs[0]?.id ?? '')}><${StatusIcon} status=${pipelineStatus(pipeline)} />
-        <span><span class="muted">${sanitize(pipeline.namespace)}</span><b>${sanitize(pipeline.name)}</b>
+        <span><span class="muted">${pipelineSource(pipeline)}</span><b>${sanitize(pipeline.name)}</b>
         ${pipeline.brokenSince && html`<span>failing since ${formatClockTime(pipeline.brokenSince)}</span>`}
-        ${!pipeline.brokenSince && pipeline.runs[0] && html`<small><${RelativeTime} time=${pipeline.runs[0].createdAt} /></small>`}</span></a></li>`)}</ul>
-    ${!pipelines.length && html`<p>No runs yet.</p>`}
-    <p class="foot">${failing.length} failing · ${healthy.length} OK <span class="muted">${error ? `Update failed: ${error.message}` : `Updated at ${formatClockTime(new Date().toISOString())}`}</span></p>`;
+        ${!pipeline.brokenSince && pipeline.runs[0] && html`<small><${RelativeTime} time=${pipeline.runs[0].createdAt} /></small>`}</span></a>
+      <a class="to-trends" href=${trendsUrl(pipeline, pipeline.name)} aria-label="Trends of ${sanitize(pipeline.name)} in ${pipelineSource(pipeline)}">Trends</a></li>`)}</ul>
+    ${!pipelines.length && html`<p>${filters.allBranches ? 'No runs yet.' : 'No runs on a main branch yet.'}</p>`}
+    <p class="foot">${failing.length} failing · ${healthy.length} OK <span class="muted">${error ? `Update failed: ${error.message}` : `Updated at ${formatClockTime(new Date().toISOString())}`}</span>${' '}
+      <a href="/wall${buildQuery({ ns: filters.namespace, branches: filters.allBranches ? '' : 'all' })}">${filters.allBranches ? 'Show only main branches' : 'Show all branches'}</a></p>`;
 }

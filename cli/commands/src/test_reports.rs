@@ -2,6 +2,7 @@
 
 use tenon_proto::control::v1::ListRunsRequest;
 use tenon_query::test_reports::{TestHistory, TestView};
+use tenon_reporter::pretty::escape_controls;
 
 use crate::args::{TestFilterArgs, TestsCommand};
 use crate::exit::{Exit, Failure};
@@ -41,8 +42,14 @@ fn find_tests(runs: &dyn RunSource, among: &TestFilterArgs) -> Result<Vec<TestVi
     let mut found = TestHistory::default();
     runs.list(wanted, Some(among.runs))?.iter().for_each(|run| found.add(run));
     let mut tests = found.told().tests;
-    let is_wanted = |test: &TestView| among.pipeline.as_ref().is_none_or(|it| *it == test.pipeline);
-    tests.retain(is_wanted);
+    let matches = |filter: &Option<String>, value| filter.as_ref().is_none_or(|it| *it == value);
+    tests.retain(|test| {
+        let key = test.pipeline_key();
+        matches(&among.pipeline, key.name)
+            && matches(&among.repository, key.repository)
+            && matches(&among.branch, key.branch)
+    });
+    tests.sort_by_key(|test| !test.main_branch);
     Ok(tests)
 }
 
@@ -50,6 +57,14 @@ fn format_tests(tests: &[TestView]) -> String {
     if tests.is_empty() {
         return "no test has failed recently\n".to_owned();
     }
+    // Each repository and branch has its own table, because further columns would leave no room for
+    // the names of the tests.
+    let groups = tests.chunk_by(|one, other| format_source(one) == format_source(other));
+    groups.map(format_group).collect::<Vec<_>>().join("\n")
+}
+
+/// Formats the tests of one repository and branch as a table with a title.
+fn format_group(tests: &[TestView]) -> String {
     let rows: Vec<[String; 5]> = tests
         .iter()
         .map(|test| {
@@ -58,7 +73,19 @@ fn format_tests(tests: &[TestView]) -> String {
             [test.state.clone(), test.since.clone(), often, place, test.name.clone()]
         })
         .collect();
-    format_table(&["STATE", "SINCE", "FAILED", "TASK", "TEST"], &rows)
+    let table = format_table(&["STATE", "SINCE", "FAILED", "TASK", "TEST"], &rows);
+    match tests.first().map(format_source).filter(|source| !source.is_empty()) {
+        Some(source) => format!("{source}\n{table}"),
+        None => table,
+    }
+}
+
+/// Returns the repository and the branch of a test, such as `shop, main`. The text is empty if the
+/// runs have neither.
+fn format_source(test: &TestView) -> String {
+    let mut parts = vec![test.repository.clone(), test.pipeline_key().describe_branch()];
+    parts.retain(|part| !part.is_empty());
+    escape_controls(&parts.join(", ")).into_owned()
 }
 
 fn format_test(test: &TestView) -> String {
@@ -68,6 +95,7 @@ fn format_test(test: &TestView) -> String {
             text.push_str(&format!("  {name:<9}{value}\n"));
         }
     };
+    line("source", &format_source(test));
     line("task", &format!("{}/{}/{}", test.namespace, test.pipeline, test.task));
     line("since", &format!("{}  run {}", test.since, test.since_run));
     line("failed", &format!("in {} of {} runs", test.failed, test.runs));

@@ -5,8 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use schemars::JsonSchema;
 use serde::Serialize;
+use tenon_engine::PipelineKey;
 use tenon_proto::control::v1::{Run, TaskTests, TestCase};
-use tenon_tekton::names::without_random_suffix;
+
+use crate::pipeline_key;
 
 /// Maximum number of runs of each task that are evaluated.
 const MAX_REPORTS: usize = 100;
@@ -17,7 +19,7 @@ const MAX_OUTCOMES: usize = 20;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TestsView {
-    /// The tests, sorted by namespace, pipeline, task and name.
+    /// The tests, sorted by namespace, repository, branch, pipeline, task and name.
     pub tests: Vec<TestView>,
 }
 
@@ -30,6 +32,17 @@ pub struct TestView {
     /// The name of the Pipeline. For runs without a Pipeline name, the common beginning of their
     /// generated names.
     pub pipeline: String,
+    /// The name of the repository. Empty for runs without a repository.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub repository: String,
+    /// The branch of the runs. Empty for runs without a branch.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub branch: String,
+    /// The number of the pull request for which the runs were started.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pull_request: Option<u64>,
+    /// Whether the runs are for the main branch of their repository, or have no branch.
+    pub main_branch: bool,
     /// The name of the task that runs the test.
     pub task: String,
     /// The name of the test in the test reports.
@@ -59,6 +72,19 @@ pub struct TestView {
     pub outcomes: Vec<TestOutcome>,
 }
 
+impl TestView {
+    /// Returns the key of the pipeline that runs the test.
+    pub fn pipeline_key(&self) -> PipelineKey {
+        PipelineKey {
+            namespace: self.namespace.clone(),
+            repository: self.repository.clone(),
+            branch: self.branch.clone(),
+            pull_request: self.pull_request,
+            name: self.pipeline.clone(),
+        }
+    }
+}
+
 /// The outcome of a test in one run.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -76,21 +102,21 @@ struct Report {
     run: String,
     ended_at: String,
     failures: BTreeMap<String, TestCase>,
+    is_main_branch: bool,
     /// Whether the report names only some of the failed tests. In this case, the outcome of all
     /// other tests is unknown.
     is_cut: bool,
 }
 
-/// The test reports of each task. Runs must be added in reverse chronological order.
+/// The test reports by pipeline and task. Runs must be added in reverse chronological order.
 #[derive(Default)]
-pub struct TestHistory(BTreeMap<(String, String, String), Vec<Report>>);
+pub struct TestHistory(BTreeMap<(PipelineKey, String), Vec<Report>>);
 
 impl TestHistory {
     /// Adds the test reports of a run.
     pub fn add(&mut self, run: &Run) {
         for tests in run.tests.iter().flat_map(|tests| &tests.tasks) {
-            let key = (run.namespace.clone(), pipeline_of(run).to_owned(), tests.task.clone());
-            let reports = self.0.entry(key).or_default();
+            let reports = self.0.entry((pipeline_key(run), tests.task.clone())).or_default();
             if reports.len() < MAX_REPORTS {
                 reports.push(Report::of(run, tests));
             }
@@ -100,15 +126,21 @@ impl TestHistory {
     /// Summarizes the recent outcomes of each test that failed at least once.
     pub fn told(self) -> TestsView {
         let mut tests = Vec::new();
-        for ((namespace, pipeline, task), reports) in self.0 {
+        for ((key, task), reports) in self.0 {
             let names: BTreeSet<&String> =
                 reports.iter().flat_map(|it| it.failures.keys()).collect();
-            tests.extend(names.into_iter().filter_map(|name| {
-                let (namespace, pipeline) = (namespace.clone(), pipeline.clone());
-                let base =
-                    TestView { namespace, pipeline, task: task.clone(), ..TestView::default() };
-                summarize_test(name, &reports, base)
-            }));
+            let base = TestView {
+                namespace: key.namespace,
+                pipeline: key.name,
+                repository: key.repository,
+                branch: key.branch,
+                pull_request: key.pull_request,
+                main_branch: reports.first().is_some_and(|newest| newest.is_main_branch),
+                task,
+                ..TestView::default()
+            };
+            let summarize = |name: &String| summarize_test(name, &reports, base.clone());
+            tests.extend(names.into_iter().filter_map(summarize));
         }
         TestsView { tests }
     }
@@ -120,6 +152,7 @@ impl Report {
         Report {
             run: run.id.clone(),
             ended_at: run.ended_at.clone().unwrap_or_default(),
+            is_main_branch: run.main_branch,
             failures: tests.failures.iter().map(|it| (it.name.clone(), it.clone())).collect(),
             is_cut: (tests.failed as usize) > named,
         }
@@ -133,15 +166,6 @@ impl Report {
             None if self.is_cut => None,
             None => Some("passed"),
         }
-    }
-}
-
-/// The name of the run's Pipeline. Without a Pipeline, the name of the run without the suffix that
-/// `generateName` added.
-pub fn pipeline_of(run: &Run) -> &str {
-    match run.pipeline.as_str() {
-        own if !own.is_empty() && own != run.name => own,
-        _ => without_random_suffix(&run.name),
     }
 }
 
@@ -227,5 +251,29 @@ mod tests {
         assert_eq!(evaluate_runs(&["", "~a", ""]), ["a flaky 1 0/3"]);
         assert_eq!(evaluate_runs(&["a"]), ["a broken 0 1/1"]);
         assert!(evaluate_runs(&["", ""]).is_empty());
+    }
+
+    #[test]
+    fn a_test_stays_broken_if_it_only_passes_in_another_repository_or_branch() {
+        let mut history = TestHistory::default();
+        for (repository, branch, failed) in
+            [("blog", "main", 0), ("shop", "fix", 0), ("shop", "main", 1)]
+        {
+            let failure = TestCase { name: "login".to_owned(), ..TestCase::default() };
+            let failures = vec![failure; failed as usize];
+            let tasks = vec![TaskTests { failed, failures, ..TaskTests::default() }];
+            let label = "pipelinesascode.tekton.dev/repository".to_owned();
+            history.add(&Run {
+                namespace: "team".to_owned(),
+                pipeline: "ci".to_owned(),
+                labels: [(label, repository.to_owned())].into(),
+                branch: branch.to_owned(),
+                tests: Some(RunTests { tasks }),
+                ..Run::default()
+            });
+        }
+        let [test] = &history.told().tests[..] else { panic!("expected one test") };
+        assert_eq!(test.pipeline_key().to_string(), "team/ci (shop, main)");
+        assert_eq!((test.state.as_str(), test.runs), ("broken", 1));
     }
 }

@@ -1,15 +1,16 @@
 //! Statistics about the newest runs of each Pipeline.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use schemars::JsonSchema;
 use serde::Serialize;
 use tenon_coordinator::Handle;
+use tenon_engine::PipelineKey;
 use tenon_member::fault::Result;
 use tenon_proto::control::v1::Run;
-use tenon_query::fields;
-use tenon_query::test_reports::pipeline_of;
+use tenon_query::comparison::differ_only_in_branch;
+use tenon_query::{fields, pipeline_key};
 
 use crate::api::{Api, RequestContext};
 
@@ -20,7 +21,7 @@ const MAX_RUNS_PER_PIPELINE: usize = 10;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PipelinesView {
-    /// The Pipelines, sorted by namespace and name.
+    /// The Pipelines, sorted by namespace, repository, branch and name.
     pub pipelines: Vec<PipelineView>,
 }
 
@@ -32,9 +33,21 @@ pub struct PipelineView {
     pub namespace: String,
     /// The name of the Pipeline. If the runs do not contain it, the common prefix of their names.
     pub name: String,
+    /// The name of the repository. Empty for runs without a repository.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub repository: String,
+    /// The branch of the runs. Empty for runs without a branch.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub branch: String,
+    /// The number of the pull request for which the runs were started.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pull_request: Option<u64>,
+    /// Whether the runs are for the main branch of their repository, or have no branch.
+    pub main_branch: bool,
     /// The newest runs, newest first. At most ten.
     pub runs: Vec<Outcome>,
-    /// The median duration of the recent successful runs, in milliseconds.
+    /// The median duration of the recent successful runs, in milliseconds. If the request selects a
+    /// run whose branch has no successful runs, the other branches of the repository are used.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub usual_ms: Option<i64>,
     /// The end time of the first failed run since the last success (RFC 3339). Empty if the latest
@@ -71,18 +84,21 @@ impl Api {
             let run = self.read(&context, id, move |node: &Handle| node.get_run(id)).await?;
             found.only = Some(pipeline_key(&run));
         }
-        let mut told = self
+        let mut view = self
             .visit_recent_runs(wanted.namespace, &context, found, PipelineCollector::add)
             .await?
             .finish();
-        if wanted.broken {
-            told.pipelines.retain(|pipeline| !pipeline.broken_since.is_empty());
+        if !wanted.all_branches && wanted.run.is_empty() {
+            view.pipelines.retain(|pipeline| pipeline.main_branch);
         }
-        Ok(told)
+        if wanted.broken {
+            view.pipelines.retain(|pipeline| !pipeline.broken_since.is_empty());
+        }
+        Ok(view)
     }
 }
 
-/// A filter for the Pipelines in a response. An empty field matches all Pipelines.
+/// A filter for the Pipelines in a response. An empty string matches all Pipelines.
 #[derive(Debug, Default)]
 pub struct PipelineFilter {
     /// The namespace of the runs.
@@ -92,13 +108,8 @@ pub struct PipelineFilter {
     /// Whether only broken Pipelines match. A Pipeline is broken if the latest run to end has
     /// failed.
     pub broken: bool,
-}
-
-/// The namespace and the name of a Pipeline.
-type PipelineKey = (String, String);
-
-fn pipeline_key(run: &Run) -> PipelineKey {
-    (run.namespace.clone(), pipeline_of(run).to_owned())
+    /// Whether all branches and pull requests match. By default, only main branches match.
+    pub all_branches: bool,
 }
 
 /// Groups runs by Pipeline. The runs are added from the newest to the oldest.
@@ -107,13 +118,16 @@ struct PipelineCollector {
     /// The Pipeline that was requested, or `None` if all Pipelines were requested.
     only: Option<PipelineKey>,
     seen: BTreeMap<PipelineKey, CollectedPipeline>,
+    /// The durations of recent successful runs on the other branches of the requested Pipeline, in
+    /// milliseconds.
+    other_branch_durations: Vec<i64>,
 }
 
 #[derive(Default)]
 struct CollectedPipeline {
     view: PipelineView,
     /// The durations of the recent successful runs, in milliseconds.
-    durations: VecDeque<i64>,
+    durations: Vec<i64>,
     /// Whether a successful run was found. Failures of older runs then do not matter, because the
     /// Pipeline has worked since.
     is_mended: bool,
@@ -122,10 +136,16 @@ struct CollectedPipeline {
 impl PipelineCollector {
     fn add(&mut self, run: &Run) -> ControlFlow<()> {
         let key = pipeline_key(run);
-        if self.only.as_ref().is_some_and(|only| *only != key) {
+        if let Some(only) = self.only.as_ref().filter(|only| **only != key) {
+            if differ_only_in_branch(only, &key) {
+                add_duration(&mut self.other_branch_durations, run);
+            }
             return ControlFlow::Continue(());
         }
         let seen = self.seen.entry(key).or_default();
+        if seen.view.runs.is_empty() {
+            seen.view.main_branch = run.main_branch;
+        }
         if seen.view.runs.len() < MAX_RUNS_PER_PIPELINE {
             seen.view.runs.push(Outcome {
                 id: run.id.clone(),
@@ -134,13 +154,9 @@ impl PipelineCollector {
                 duration_ms: run.duration_ms,
             });
         }
+        add_duration(&mut seen.durations, run);
         match run.status.as_str() {
-            "succeeded" => {
-                seen.is_mended = true;
-                if seen.durations.len() < MAX_RUNS_PER_PIPELINE {
-                    seen.durations.extend(run.duration_ms);
-                }
-            }
+            "succeeded" => seen.is_mended = true,
             "failed" | "timeout" | "infrafailed" if !seen.is_mended => {
                 seen.view.broken_since = run.ended_at.clone().unwrap_or_default();
             }
@@ -154,14 +170,30 @@ impl PipelineCollector {
     }
 
     fn finish(self) -> PipelinesView {
-        let told = self.seen.into_iter().map(|((namespace, name), seen)| {
-            let mut durations = Vec::from(seen.durations);
-            durations.sort_unstable();
-            let usual_ms = durations.get(durations.len() / 2).copied();
-            PipelineView { namespace, name, usual_ms, ..seen.view }
+        let fallback_ms = median(self.other_branch_durations);
+        let views = self.seen.into_iter().map(|(key, seen)| PipelineView {
+            namespace: key.namespace,
+            name: key.name,
+            repository: key.repository,
+            branch: key.branch,
+            pull_request: key.pull_request,
+            usual_ms: median(seen.durations).or(fallback_ms),
+            ..seen.view
         });
-        PipelinesView { pipelines: told.collect() }
+        PipelinesView { pipelines: views.collect() }
     }
+}
+
+/// Adds the duration of a run to `durations` if the run succeeded and the list is not full.
+fn add_duration(durations: &mut Vec<i64>, run: &Run) {
+    if run.status == "succeeded" && durations.len() < MAX_RUNS_PER_PIPELINE {
+        durations.extend(run.duration_ms);
+    }
+}
+
+fn median(mut durations: Vec<i64>) -> Option<i64> {
+    durations.sort_unstable();
+    durations.get(durations.len() / 2).copied()
 }
 
 #[cfg(test)]
@@ -207,5 +239,28 @@ mod tests {
             (0..20).rev().take_while(|it| found.add(&run(*it, "docs", "succeeded")).is_continue());
         assert_eq!(looked.count(), 9, "the search stops after ten runs");
         assert_eq!(found.finish().pipelines.len(), 1);
+    }
+
+    #[test]
+    fn the_first_run_of_a_branch_gets_the_usual_duration_of_the_other_branches() {
+        let run = |name: &str, branch: &str, status: &str, duration_ms| Run {
+            name: name.to_owned(),
+            branch: branch.to_owned(),
+            status: status.to_owned(),
+            duration_ms,
+            ..Run::default()
+        };
+        let first = run("api", "fix", "running", None);
+        let mut collector =
+            PipelineCollector { only: Some(pipeline_key(&first)), ..PipelineCollector::default() };
+        for run in [
+            first,
+            run("docs", "main", "succeeded", Some(9)),
+            run("api", "main", "succeeded", Some(5)),
+        ] {
+            assert!(collector.add(&run).is_continue());
+        }
+        let [api] = &collector.finish().pipelines[..] else { panic!("expected one pipeline") };
+        assert_eq!((api.branch.as_str(), api.runs.len(), api.usual_ms), ("fix", 1, Some(5)));
     }
 }

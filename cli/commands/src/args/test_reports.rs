@@ -71,6 +71,14 @@ pub struct TestFilterArgs {
     #[arg(long, value_name = "NAME")]
     pub pipeline: Option<String>,
 
+    /// Use only the test reports of runs from this repository
+    #[arg(long, value_name = "NAME")]
+    pub repository: Option<String>,
+
+    /// Use only the test reports of runs for this branch
+    #[arg(long, value_name = "NAME")]
+    pub branch: Option<String>,
+
     /// Number of runs whose test reports are used, starting with the newest run
     #[arg(long, default_value_t = 500, value_name = "N")]
     pub runs: usize,
