@@ -1,0 +1,148 @@
+//! Computes the status, duration and waiting time of each task of a run from the run's events.
+
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
+
+use tenon_engine::{Event, Kind};
+use tenon_reporter::pretty::{label, value_text};
+
+/// The kinds of events that [`task_outcomes`] needs.
+pub const TASK_EVENT_KINDS: [&str; 3] = ["task-start", "task-end", "task-skip"];
+
+/// The outcome of a task, or of one combination of a task with a matrix.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TaskOutcome {
+    /// The name of the task in the pipeline.
+    pub task: String,
+    /// The name of the task with the params of its matrix combination, such as `test(os=linux)`.
+    pub label: String,
+    /// The name of the TaskRun. Empty if the task was skipped.
+    pub task_run: String,
+    /// The status from the task's last event, or `running` if the task has not ended.
+    pub status: String,
+    /// The time from the start of the first attempt to the end of the last one, in milliseconds.
+    pub duration_ms: Option<i64>,
+    /// The period in which the task waited for its first agent, in milliseconds since the Unix
+    /// epoch.
+    pub waiting: Range<i64>,
+    /// The results of the task by name. Arrays and objects are JSON text.
+    pub results: BTreeMap<String, String>,
+}
+
+/// Returns the outcomes of a run's tasks, in the order in which the tasks started or were skipped.
+pub fn task_outcomes(events: &[Event]) -> Vec<TaskOutcome> {
+    let mut outcomes = Vec::new();
+    // The position in `outcomes` and the time of the first event, by task and TaskRun.
+    let mut first_events = HashMap::new();
+    let is_task_event =
+        |event: &&Event| matches!(event.kind, Kind::TaskStart | Kind::TaskEnd | Kind::TaskSkip);
+    for event in events.iter().filter(is_task_event) {
+        let key = (&event.task, &event.task_run, event.matrix.as_ref().map(|cell| cell.index));
+        let (position, started) = *first_events.entry(key).or_insert_with(|| {
+            outcomes.push(TaskOutcome::running(event));
+            (outcomes.len() - 1, event.time.0)
+        });
+        if event.kind != Kind::TaskStart {
+            outcomes[position].finish(event, started);
+        }
+    }
+    outcomes
+}
+
+impl TaskOutcome {
+    fn running(event: &Event) -> TaskOutcome {
+        // The events of an inline TaskRun contain the generated name of the run as the task name.
+        let task = match event.pipeline_run {
+            Some(_) => event.task.as_deref(),
+            None => event.pipeline_name(),
+        };
+        let task = task.unwrap_or_default();
+        TaskOutcome {
+            task: task.to_owned(),
+            label: label(task, event.matrix.as_ref(), usize::MAX),
+            task_run: event.task_run.clone().unwrap_or_default(),
+            status: "running".to_owned(),
+            ..TaskOutcome::default()
+        }
+    }
+
+    fn finish(&mut self, event: &Event, started: i64) {
+        self.status = event.status.as_ref().map(value_text).unwrap_or_default();
+        if event.kind == Kind::TaskSkip {
+            return;
+        }
+        let ended = event.time.0;
+        self.duration_ms = Some((ended - started).max(0));
+        let ready = event.task_duration_ms.map_or(started, |total| ended - total);
+        self.waiting = ready.min(started)..started;
+        let results = event.results.iter().flatten();
+        self.results = results.map(|(name, value)| (name.clone(), value_text(value))).collect();
+    }
+}
+
+/// Returns how long at least one of the tasks was waiting for an agent, in milliseconds.
+pub fn total_wait_ms(tasks: &[TaskOutcome]) -> i64 {
+    let mut periods: Vec<&Range<i64>> = tasks.iter().map(|task| &task.waiting).collect();
+    periods.sort_unstable_by_key(|period| period.start);
+    let (mut total, mut counted_until) = (0, i64::MIN);
+    for period in periods {
+        total += (period.end - period.start.max(counted_until)).max(0);
+        counted_until = counted_until.max(period.end);
+    }
+    total
+}
+
+#[cfg(test)]
+mod tests {
+    use tenon_engine::Time;
+    use tenon_engine::event::Status;
+
+    use super::*;
+
+    fn event(kind: Kind, task: &str, time: i64) -> Event {
+        Event {
+            pipeline_run: Some("ci".to_owned()),
+            task: Some(task.to_owned()),
+            task_run: Some(format!("ci-{task}")),
+            ..Event::new(kind, Time(time))
+        }
+    }
+
+    fn end(task: &str, time: i64, task_duration_ms: i64) -> Event {
+        Event {
+            status: Some(Status::Succeeded),
+            task_duration_ms: Some(task_duration_ms),
+            ..event(Kind::TaskEnd, task, time)
+        }
+    }
+
+    #[test]
+    fn the_duration_includes_retries_but_not_the_wait_for_the_first_agent() {
+        let start = |time| event(Kind::TaskStart, "unit", time);
+        let outcomes = task_outcomes(&[start(30), start(50), end("unit", 100, 90)]);
+        let [unit] = &outcomes[..] else { panic!("{outcomes:?}") };
+        assert_eq!((unit.status.as_str(), unit.duration_ms), ("succeeded", Some(70)));
+        assert_eq!(unit.waiting, 10..30);
+    }
+
+    #[test]
+    fn overlapping_waits_are_counted_once() {
+        let outcomes = task_outcomes(&[
+            event(Kind::TaskStart, "a", 10),
+            event(Kind::TaskStart, "b", 30),
+            end("a", 40, 40),
+            end("b", 50, 50),
+            event(Kind::TaskStart, "c", 55),
+            end("c", 60, 10),
+        ]);
+        assert_eq!(total_wait_ms(&outcomes), 35);
+    }
+
+    #[test]
+    fn the_task_of_an_inline_task_run_has_the_same_name_in_each_run() {
+        let name = Some("lint-x7k2p".to_owned());
+        let start =
+            Event { task: name.clone(), task_run: name, ..Event::new(Kind::TaskStart, Time(0)) };
+        assert_eq!(task_outcomes(&[start])[0].label, "lint");
+    }
+}

@@ -1,0 +1,189 @@
+//! Status badges: public images that show whether the latest run of a pipeline succeeded.
+//!
+//! A request for an image needs no credentials. Instead, its URL contains a random token that only
+//! exists while the badge exists. The URL and the image contain no names.
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use tenon_coordinator::node::ObjectChange;
+use tenon_engine::Time;
+use tenon_member::fault::{Fault, Result};
+use tenon_member::replica::ObjectKey;
+use tenon_proto::control::v1::{
+    AddBadgeRequest, Badge, ListBadgesRequest, ListBadgesResponse, PipelineSelector,
+    RemoveBadgeRequest,
+};
+use tenon_query::fields;
+use tenon_query::index::RunResult;
+use tenon_query::trends::{to_key, to_selector};
+
+use crate::access::now;
+use crate::api::{Api, RequestContext};
+
+/// The kind under which the cluster stores badges.
+const BADGE_KIND: &str = "Badge";
+/// The number of random bytes in the token of a badge.
+const TOKEN_BYTES: usize = 18;
+/// The number of hash bytes in the ID of a badge.
+const ID_BYTES: usize = 8;
+
+/// A badge in the form in which the cluster stores it.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct StoredBadge {
+    id: String,
+    pipeline: PipelineSelector,
+    /// The random part of the image's URL.
+    token: String,
+    created_by: String,
+    created_at: Time,
+}
+
+impl StoredBadge {
+    /// Creates a badge with a new token. The ID is derived from the pipeline, so that a pipeline
+    /// cannot have two badges.
+    fn new(pipeline: PipelineSelector, created_by: String) -> Result<StoredBadge> {
+        let PipelineSelector { namespace, name, repository, branch, pull_request } = &pipeline;
+        let identity = serde_json::to_vec(&(namespace, name, repository, branch, pull_request));
+        let hash = Sha256::digest(identity.map_err(Fault::internal)?);
+        let token = tenon_trust::random_bytes::<TOKEN_BYTES>().map_err(Fault::internal)?;
+        Ok(StoredBadge {
+            id: hash[..ID_BYTES].iter().map(|byte| format!("{byte:02x}")).collect(),
+            pipeline,
+            token: URL_SAFE_NO_PAD.encode(token),
+            created_by,
+            created_at: Time(now()),
+        })
+    }
+
+    fn object_key(&self) -> ObjectKey {
+        ObjectKey::new(BADGE_KIND, &self.pipeline.namespace, &self.id)
+    }
+
+    fn describe(&self) -> String {
+        format!("badge {} of {}", self.id, to_key(&self.pipeline))
+    }
+}
+
+impl Api {
+    /// Adds a badge for a pipeline. If the pipeline already has a badge, returns that badge.
+    pub async fn add_badge(
+        &self,
+        request: AddBadgeRequest,
+        context: RequestContext,
+    ) -> Result<Badge> {
+        let selector = request.pipeline.unwrap_or_default();
+        if selector.name.is_empty() {
+            let message = "a badge needs the name of a pipeline";
+            return Err(Fault::new("invalid/pipeline", message).field("pipeline.name"));
+        }
+        let key = self.select_pipeline(selector, &context).await?;
+        let badge = StoredBadge::new(to_selector(&key), context.caller.name_and_roles().0)?;
+        context.caller.add_audit_detail(badge.describe());
+        match self.write_stored(badge.object_key(), &badge, 0, &context).await {
+            Ok(()) => Ok(self.badge_message(badge)),
+            Err(fault) if fault.code() == "conflict/object-exists" => {
+                let (existing, _) = self.read_stored(badge.object_key()).await?.ok_or(fault)?;
+                Ok(self.badge_message(existing))
+            }
+            Err(fault) => Err(fault),
+        }
+    }
+
+    /// Lists the badges in the namespaces that the caller can access.
+    pub async fn list_badges(
+        &self,
+        request: ListBadgesRequest,
+        context: RequestContext,
+    ) -> Result<ListBadgesResponse> {
+        let namespace = Some(request.namespace).filter(|name| !name.is_empty());
+        if let Some(namespace) = &namespace {
+            context.caller.check_namespace(fields::namespace(namespace)?)?;
+        }
+        let badges = self.accessible_badges(namespace, &context).await?;
+        let badges = badges.into_iter().map(|badge| self.badge_message(badge)).collect();
+        Ok(ListBadgesResponse { badges })
+    }
+
+    /// Removes a badge, so that its URL stops working.
+    pub async fn remove_badge(
+        &self,
+        request: RemoveBadgeRequest,
+        context: RequestContext,
+    ) -> Result<Badge> {
+        let badges = self.accessible_badges(None, &context).await?;
+        let badge = badges.into_iter().find(|badge| badge.id == request.id).ok_or_else(|| {
+            Fault::new("not-found/badge", format!("there is no badge with the ID {:?}", request.id))
+                .hint("`tenon badges list` shows the IDs of all badges")
+        })?;
+        context.caller.add_audit_detail(badge.describe());
+        let change = ObjectChange { key: badge.object_key(), content: None, expected: None };
+        self.before_deadline(&context, self.node.change_object(change, context.deadline)).await?;
+        Ok(self.badge_message(badge))
+    }
+
+    /// Returns the SVG image of the badge with this token. The error is the same for all tokens
+    /// that belong to no badge, including those of removed badges.
+    pub async fn badge_image(&self, token: &str, context: RequestContext) -> Result<String> {
+        self.barrier(&context).await?;
+        // Hashes are compared so that the response time reveals nothing about valid tokens.
+        let hash = Sha256::digest(token);
+        let badges = self.read_all::<StoredBadge>(BADGE_KIND, None).await?;
+        let badge = badges.into_iter().find(|badge| Sha256::digest(&badge.token) == hash);
+        let badge = badge.ok_or_else(|| Fault::new("not-found/badge", "there is no such badge"))?;
+        let key = to_key(&badge.pipeline);
+        let context = RequestContext { stale: true, ..context };
+        let latest = self.read_history(&context, move |_, search_index| {
+            Ok(search_index.read(|index| {
+                let mut results = index.ended_runs(&key).map(|run| run.result);
+                results.find(|result| *result != RunResult::Cancelled)
+            }))
+        });
+        Ok(render_image(latest.await?))
+    }
+
+    async fn accessible_badges(
+        &self,
+        namespace: Option<String>,
+        context: &RequestContext,
+    ) -> Result<Vec<StoredBadge>> {
+        self.barrier(context).await?;
+        let mut badges = self.read_all::<StoredBadge>(BADGE_KIND, namespace).await?;
+        badges.retain(|badge| context.caller.can_access(&badge.pipeline.namespace));
+        Ok(badges)
+    }
+
+    fn badge_message(&self, badge: StoredBadge) -> Badge {
+        let path = format!("/badges/{}/status.svg", badge.token);
+        let url = format!("{}{path}", self.node.public_url());
+        Badge {
+            id: badge.id,
+            pipeline: Some(badge.pipeline),
+            markdown: format!("![Build status]({url})"),
+            path,
+            url,
+            created_by: badge.created_by,
+            created_at: badge.created_at.to_string(),
+        }
+    }
+}
+
+/// Returns the SVG image for the result of a pipeline's latest run.
+fn render_image(result: Option<RunResult>) -> String {
+    let (status, color) = match result {
+        Some(RunResult::Succeeded) => ("passing", "#1a7f37"),
+        Some(RunResult::Failed) => ("failing", "#c02a1c"),
+        Some(RunResult::Cancelled) | None => ("unknown", "#6e7781"),
+    };
+    format!(
+        r##"<svg xmlns="http://www.w3.org/2000/svg" width="100" height="20" role="img" aria-label="build: {status}">
+<title>build: {status}</title>
+<clipPath id="corners"><rect width="100" height="20" rx="3"/></clipPath>
+<g clip-path="url(#corners)"><rect width="40" height="20" fill="#444d56"/><rect x="40" width="60" height="20" fill="{color}"/></g>
+<g fill="#fff" font-family="Verdana,DejaVu Sans,sans-serif" font-size="11" text-anchor="middle"><text x="20" y="14">build</text><text x="70" y="14">{status}</text></g>
+</svg>
+"##
+    )
+}
