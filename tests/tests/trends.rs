@@ -1,0 +1,119 @@
+//! Tests of trends, comparisons and badges with two repositories whose pipelines have the same name.
+
+use serde_json::{Value, json};
+use tenon_tests::fleet::Fleet;
+use tenon_tests::{Tenon, http_get};
+
+/// Returns a run of the pipeline `ci`, with the labels that a push to a repository adds. Its only
+/// test fails unless `code` is 0.
+fn push(repository: &str, branch: &str, code: u8) -> String {
+    format!(
+        r#"
+apiVersion: tekton.dev/v1
+kind: PipelineRun
+metadata:
+  generateName: ci-
+  labels:
+    pipelinesascode.tekton.dev/repository: {repository}
+    pipelinesascode.tekton.dev/branch: {branch}
+  annotations: {{pipelinesascode.tekton.dev/sha: commit-{code}}}
+spec:
+  params: [{{name: code, value: "{code}"}}]
+  workspaces: [{{name: reports, emptyDir: {{}}}}]
+  pipelineSpec:
+    workspaces: [{{name: reports}}]
+    params: [{{name: code}}]
+    tasks:
+    - name: version
+      taskSpec:
+        results: [{{name: number}}]
+        steps:
+        - {{name: print, image: "busybox:1.{code}", script: "printf 1.{code} > $(results.number.path)"}}
+    - name: unit
+      runAfter: [version]
+      workspaces: [{{name: reports}}]
+      taskSpec:
+        workspaces: [{{name: reports}}]
+        metadata: {{annotations: {{tenon.dev/test-reports: "*.tap"}}}}
+        steps:
+        - name: test
+          image: busybox
+          workingDir: $(workspaces.reports.path)
+          script: |
+            test {code} = 0 && result=ok || result='not ok'
+            printf '1..1\n%s 1 - login\n' "$result" > unit.tap
+            exit {code}
+"#
+    )
+}
+
+/// Checks the comparison of a failed run with the previous successful run.
+fn assert_failure_is_explained(comparison: &Value) {
+    let change = |name, before, after| json!({"name": name, "before": before, "after": after});
+    assert_eq!(comparison["source"][0], change("repository", "shop", "shop"));
+    assert_eq!(comparison["source"][2], change("commit", "commit-0", "commit-1"));
+    assert_eq!(comparison["params"], json!([change("code", "0", "1")]));
+    assert_eq!(comparison["results"], json!([change("version.number", "1.0", "1.1")]));
+    let image = change("version/print", "busybox:1.0", "busybox:1.1");
+    assert_eq!(comparison["images"], json!([image]));
+    assert_eq!(comparison["tests"], json!([{"name": "unit: login", "after": "failed"}]));
+    let unit = &comparison["tasks"][1];
+    assert_eq!([&unit["before"]["status"], &unit["after"]["status"]], ["succeeded", "failed"]);
+}
+
+#[test]
+fn a_success_in_another_repository_or_branch_does_not_hide_a_failure() {
+    let fleet = Fleet::start_on(Tenon::host(), 1, &[]);
+    let server = fleet.servers();
+    let get = |path: &str| http_get(server.trim_start_matches("http://"), path);
+    let get_json = |path: &str| serde_json::from_str::<Value>(&get(path).unwrap()).unwrap();
+    fleet.run(&push("shop", "main", 0), &[]).expect(0);
+    fleet.run(&push("shop", "main", 1), &[]).expect(5);
+    let failed = fleet.json(&["runs", "show", "latest"])["id"].as_str().unwrap().to_owned();
+    fleet.run(&push("blog", "main", 0), &[]).expect(0);
+    fleet.run(&push("shop", "fix", 0), &[]).expect(0);
+    fleet.run(&push("blog", "draft", 1), &[]).expect(5);
+
+    let broken = |query: &str| -> Vec<String> {
+        let response = get_json(&format!("/v1/pipelines?broken=true{query}"));
+        let pipelines = response["pipelines"].as_array().unwrap().iter();
+        pipelines.map(|it| format!("{} {}", it["repository"], it["branch"])).collect()
+    };
+    assert_eq!(broken(""), [r#""shop" "main""#]);
+    assert_eq!(broken("&allBranches=true"), [r#""blog" "draft""#, r#""shop" "main""#]);
+    let tests = fleet.json(&["tests", "list", "--repository", "shop"]);
+    assert_eq!([&tests[0]["state"], &tests[0]["branch"]], ["broken", "main"]);
+
+    let ambiguous = fleet.ask(&["trends", "ci"]).expect(2);
+    assert!(ambiguous.stderr.contains("default/ci (blog); default/ci (shop)"));
+    let trends = fleet.json(&["trends", "ci", "--repository", "shop"]);
+    let weeks = trends["weeks"].as_array().unwrap();
+    let total = |key: &str| weeks.iter().map(|week| week[key].as_u64().unwrap()).sum::<u64>();
+    assert_eq!([total("succeeded"), total("failed"), total("sampledRuns")], [1, 1, 2]);
+    assert_eq!(get_json(&format!("/v1/trends?run={failed}"))["tasks"], trends["tasks"]);
+
+    let comparison = fleet.json(&["runs", "compare", &failed]);
+    assert_failure_is_explained(&comparison);
+    assert_eq!(get_json(&format!("/v1/runs/{failed}/comparison")), comparison);
+
+    let add_badge = || fleet.json(&["badges", "add", "ci", "--repository", "shop"]);
+    let badge = add_badge();
+    assert_eq!(add_badge(), badge, "a pipeline has only one badge");
+    let path = badge["path"].as_str().unwrap();
+    assert!(get(path).unwrap().contains(">failing<"));
+    fleet.run(&push("shop", "main", 0), &[]).expect(0);
+    assert!(get(path).unwrap().contains(">passing<"));
+    fleet.ask(&["badges", "remove", badge["id"].as_str().unwrap()]).expect(0);
+    assert_ne!(add_badge()["path"], path);
+    assert_eq!(get(path), None, "the URL of a removed badge stays invalid");
+}
+
+#[test]
+fn local_runs_can_be_compared() {
+    let tenon = Tenon::host();
+    tenon.run(&push("shop", "main", 0), &[]).expect(0);
+    assert!(tenon.tenon(&["runs", "compare"]).expect(2).stderr.contains("--baseline"));
+    tenon.run(&push("shop", "main", 1), &[]).expect(5);
+    let output = tenon.tenon(&["runs", "compare", "-o", "json"]).expect(0);
+    assert_failure_is_explained(&serde_json::from_str(&output.stdout).unwrap());
+}
