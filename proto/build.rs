@@ -8,7 +8,7 @@ use prost_build::Config;
 use prost_types::FileDescriptorSet;
 use prost_types::field_descriptor_proto::{Label, Type};
 
-const FILES: [&str; 19] = [
+const FILES: [&str; 20] = [
     "tekton/results/v1alpha2/api.proto",
     "tenon/agent/v1/blobs.proto",
     "tenon/agent/v1/session.proto",
@@ -19,6 +19,7 @@ const FILES: [&str; 19] = [
     "tenon/control/v1/schedules.proto",
     "tenon/control/v1/runs.proto",
     "tenon/control/v1/retention.proto",
+    "tenon/control/v1/trends.proto",
     "tenon/control/v1/events.proto",
     "tenon/control/v1/logs.proto",
     "tenon/control/v1/cluster.proto",
@@ -142,5 +143,5 @@ fn results_json(files: &FileDescriptorSet, config: &mut Config) {
 }
 
 fn is_part_of_request(name: &str) -> bool {
-    ["ParamValue", "WorkspaceSource", "ManifestFile"].contains(&name)
+    ["ParamValue", "WorkspaceSource", "ManifestFile", "PipelineSelector"].contains(&name)
 }

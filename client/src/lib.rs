@@ -22,6 +22,7 @@ mod ready;
 mod retention;
 pub mod route;
 mod shell;
+mod trends;
 
 pub use access::{Access, Authority};
 pub use calls::BackupError;

@@ -55,5 +55,6 @@ mod steps;
 mod support;
 mod telemetry;
 mod traces;
+mod trends;
 mod watch;
 mod workspaces;

@@ -3,7 +3,7 @@
 // Dates are formatted without `Intl`, because initializing it takes longer than rendering a page.
 const MONTHS = ['Jan', 'Feb', 'Mar', 'Apr', 'May', 'Jun', 'Jul', 'Aug', 'Sep', 'Oct', 'Nov', 'Dec'];
 /** @param {Date} time */
-const formatDay = (time) => `${time.getDate()} ${MONTHS[time.getMonth()]}`;
+export const formatDay = (time) => `${time.getDate()} ${MONTHS[time.getMonth()]}`;
 /** @param {number} part */
 const padTwoDigits = (part) => String(part).padStart(2, '0');
 
@@ -29,6 +29,20 @@ export function formatDuration(ms) {
   const [days, hours, minutes] = [Math.floor(wholeSeconds / 86400), Math.floor(wholeSeconds / 3600) % 24, Math.floor(wholeSeconds / 60) % 60];
   if (days) return `${days}d ${hours}h`;
   return hours ? `${hours}h ${padTwoDigits(minutes)}m` : `${minutes}m ${padTwoDigits(wholeSeconds % 60)}s`;
+}
+
+/**
+ * Formats the difference between two durations, such as `+12s (+40%)`. Returns '' if a duration is unknown, or if the
+ * difference is less than 0.1 seconds.
+ * @param {number | null | undefined} beforeMs
+ * @param {number | null | undefined} afterMs
+ */
+export function formatDurationChange(beforeMs, afterMs) {
+  if (beforeMs == null || afterMs == null || Math.abs(afterMs - beforeMs) < 100) return '';
+  const [sign, difference] = [afterMs < beforeMs ? '−' : '+', Math.abs(afterMs - beforeMs)];
+  // A percentage of a very short duration would be misleading.
+  const percent = beforeMs < 1000 ? '' : ` (${sign}${Math.floor((100 * difference) / beforeMs)}%)`;
+  return `${sign}${formatDuration(difference)}${percent}`;
 }
 
 /**

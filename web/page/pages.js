@@ -14,6 +14,8 @@ export const PAGE_MODULES = {
   queue: ['queue.js', 'actions.js'],
   agents: ['agents.js'],
   wall: ['wall.js'],
+  trends: ['trends.js', 'chart.js'],
+  compare: ['compare.js'],
   tests: ['tests.js'],
   triggers: ['triggers.js'],
   cluster: ['cluster.js'],

@@ -239,6 +239,8 @@ function RunHeader({ view, isLive }) {
       ${run.startedAt && html`<span>${isLive ? 'running for' : 'took'} <${Duration} from=${run.startedAt} to=${run.endedAt} ms=${run.durationMs} /></span>`}
       ${run.status === 'running' && html`<${TimeEstimate} run=${run} />`}
       <span><${RelativeTime} time=${run.createdAt} /></span>
+      <span><a href=${`/trends?run=${run.id}`}>Trends</a></span>
+      ${!isLive && html`<span><a href=${`/compare?run=${run.id}`}>Compare</a></span>`}
       ${run.rerunOf && html`<span>rerun of <a href=${buildPath('runs', run.rerunOf)}>an earlier run</a></span>`}
     </p>
   </div>`;

@@ -7,6 +7,7 @@ import { Duration, RelativeTime } from './clocks.js';
 import { ErrorNotice, Loading, copyToClipboard, useApi, waitingItems } from './components.js';
 import { formatCount, pluralize, sanitize, shortenWaitReason } from './format.js';
 import { useShortcuts } from './keys.js';
+import { pipelineSource } from './pipeline.js';
 import { buildPath, currentRoute, historyState, navigate } from './route.js';
 import { StatusBadge, StatusIcon, isFinished } from './states.js';
 
@@ -176,7 +177,7 @@ function FailingPipelines() {
     <ul>${failing.slice(0, 6).map((pipeline) => {
       const failed = pipeline.runs.find((run) => ['failed', 'timeout', 'infrafailed'].includes(run.status));
       return html`<li><a href=${buildPath('runs', failed?.id ?? '')}><${StatusIcon} status="failed" />
-        <span class="name"><span class="muted">${sanitize(pipeline.namespace)} / </span>${sanitize(pipeline.name)}</span>
+        <span class="name">${sanitize(pipeline.name)} <span class="muted">${pipelineSource(pipeline)}</span></span>
         <small><${RelativeTime} time=${pipeline.brokenSince} /></small></a></li>`;
     })}</ul>
     ${failing.length > 6 && html`<a class="rest" href="/wall">${failing.length - 6} more</a>`}

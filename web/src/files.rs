@@ -30,14 +30,16 @@ macro_rules! files {
 }
 
 /// The files in the `page/` directory, embedded in the binary.
-static EMBEDDED: [Embedded; 42] = files![
+static EMBEDDED: [Embedded; 46] = files![
     "actions.js"
     "agents.js"
     "ansi.js"
     "api.js"
     "base.js"
+    "chart.js"
     "clocks.js"
     "cluster.js"
+    "compare.js"
     "components.js"
     "excerpt.js"
     "files.js"
@@ -56,6 +58,7 @@ static EMBEDDED: [Embedded; 42] = files![
     "main.js"
     "pages.js"
     "pane.js"
+    "pipeline.js"
     "queue.js"
     "route.js"
     "run.js"
@@ -66,6 +69,7 @@ static EMBEDDED: [Embedded; 42] = files![
     "tasklist.js"
     "tasks.js"
     "tests.js"
+    "trends.js"
     "triggers.js"
     "vendor/LICENSE.htm"
     "vendor/LICENSE.preact"

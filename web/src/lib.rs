@@ -19,7 +19,7 @@ use files::Files;
 
 /// The routes of the single-page web UI. They all serve the same HTML document, and JavaScript
 /// renders the matching view.
-const PAGE_ROUTES: [&str; 11] = [
+const PAGE_ROUTES: [&str; 13] = [
     "/",
     "/runs/{run}",
     "/runs/{run}/{task}/{step}",
@@ -27,6 +27,8 @@ const PAGE_ROUTES: [&str; 11] = [
     "/agents",
     "/agents/{name}",
     "/wall",
+    "/trends",
+    "/compare",
     "/cluster",
     "/signin",
     "/tests",

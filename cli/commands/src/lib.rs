@@ -8,6 +8,7 @@ mod agent;
 mod agents;
 pub mod args;
 mod audit;
+mod badges;
 mod claims;
 mod cluster;
 mod complete;
@@ -52,6 +53,7 @@ mod steps;
 mod task_names;
 pub mod terminal;
 mod test_reports;
+mod trends;
 mod trust;
 mod usage_errors;
 
@@ -162,6 +164,8 @@ fn execute(coordinators: Option<&CoordinatorCommands>) -> Result<Exit, Failure> 
         Command::Tests(args) => {
             test_reports::tests(&*runs::open(server, &state_dir)?, &args.command)
         }
+        Command::Trends(args) => trends::trends(&args, server),
+        Command::Badges(args) => badges::badges(&args.command, server),
         Command::Shell(args) => shell::execute_shell(&args, server, &state_dir),
         Command::Events(args) => events::print_events(&*runs::open(server, &state_dir)?, &args),
         Command::Coordinator(args) => {

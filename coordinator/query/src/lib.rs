@@ -11,6 +11,7 @@
 //!
 //! This crate is pure: it has no I/O and no clock.
 
+pub mod comparison;
 pub mod fields;
 pub mod filter;
 pub mod index;
@@ -21,7 +22,9 @@ mod run_facts;
 mod run_pipeline;
 pub mod runs;
 pub mod summary;
+pub mod task_outcomes;
 pub mod test_reports;
+pub mod trends;
 
 pub use filter::{Filter, FilterError, FilterResult, FilteredRecord};
 pub use index::{

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tenon_engine::{RunId, Time};
+use tenon_engine::{PipelineKey, RunId, Time};
 use tenon_member::replica::Children;
 use tenon_proto::control::v1::Run;
 
@@ -76,6 +76,10 @@ pub struct RunFacts {
     /// The name of the Pipeline, or the name of the run if its Pipeline is inline. Empty for a
     /// TaskRun.
     pub pipeline: String,
+    /// The key of the pipeline to which the run belongs.
+    pub key: PipelineKey,
+    /// Whether the run is for the main branch of its repository.
+    pub is_main_branch: bool,
     /// The status as a number; see [`status_number`].
     pub status: i32,
     /// The reason of the condition `Succeeded`.
@@ -123,6 +127,8 @@ impl RunFacts {
             name: run.name.clone(),
             // The API returns the name of the Task here if the run is a TaskRun.
             pipeline: if run.kind == "PipelineRun" { run.pipeline.clone() } else { String::new() },
+            key: crate::pipeline_key(run),
+            is_main_branch: run.main_branch,
             status: status_number(&run.status),
             reason: reason.to_owned(),
             started: time(&run.started_at).unwrap_or(created(id)),

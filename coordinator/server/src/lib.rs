@@ -9,6 +9,7 @@ mod active_requests;
 mod api;
 mod audit;
 mod background_tasks;
+mod badges;
 mod batch;
 mod cached_tasks;
 mod claims;
@@ -41,6 +42,7 @@ mod sinks;
 mod submission;
 mod subscribe;
 mod subscription;
+mod trends;
 mod trust;
 
 use std::net::SocketAddr;

@@ -11,6 +11,7 @@ mod permissions;
 mod results;
 mod session;
 mod streams;
+mod trends;
 
 use std::net::SocketAddr;
 use std::ops::ControlFlow;

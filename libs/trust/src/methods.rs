@@ -109,6 +109,12 @@ pub const METHODS: &[Method] = &[
     read("tenon.control.v1.Retention/TestRetention", OPERATOR, NamespaceAccess::Cluster),
     write("tenon.control.v1.Retention/PinRun", OPERATOR, NamespaceAccess::Namespace),
     write("tenon.control.v1.Retention/UnpinRun", OPERATOR, NamespaceAccess::Namespace),
+    read("tenon.control.v1.Trends/GetTrends", VIEWER, NamespaceAccess::Namespace),
+    write("tenon.control.v1.Trends/AddBadge", OPERATOR, NamespaceAccess::Namespace),
+    read("tenon.control.v1.Trends/ListBadges", VIEWER, NamespaceAccess::Namespace),
+    write("tenon.control.v1.Trends/RemoveBadge", OPERATOR, NamespaceAccess::Namespace),
+    // The random token in the URL of a badge takes the place of credentials.
+    read("http/badge", MethodAccess::Anyone, NamespaceAccess::Unrestricted),
     write("tenon.control.v1.Cluster/Init", ADMIN, NamespaceAccess::Cluster),
     read(
         "tenon.control.v1.Cluster/Status",

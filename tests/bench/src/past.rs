@@ -15,9 +15,10 @@ use crate::setting::Setting;
 const ROOT: &str = "/apis/results.tekton.dev/v1alpha2/parents/-/results/-/records";
 /// The measured requests. The search for a single run asks for the second oldest one, which is
 /// found last.
-const ASKED: [(&str, &str); 3] = [
+const ASKED: [(&str, &str); 4] = [
     ("first page", "?order_by=create_time%20desc"),
     ("a run by its name", "?filter=data_type==TASK_RUN%26%26data.metadata.name=='old-1'"),
+    ("trends of a pipeline", "/v1/trends?pipeline=old-1"),
     (
         "figures by day",
         "/summary?summary=total,succeeded,failed,avg_duration&group_by=day&filter=data_type==TASK_RUN",
@@ -66,9 +67,10 @@ pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
 /// Returns the duration of a request in milliseconds. An empty result is an error.
 async fn ask(cluster: &Cluster, path: &str) -> Result<f64> {
     let began = Instant::now();
-    let answer = fetch(cluster.port(0), &format!("{ROOT}{path}"), "application/json").await;
+    let root = if path.starts_with("/v1/") { "" } else { ROOT };
+    let answer = fetch(cluster.port(0), &format!("{root}{path}"), "application/json").await;
     let (answer, took) = (answer.map_err(|error| error.to_string())?, began.elapsed());
-    match answer.contains("\"uid\"") || answer.contains("\"group_value\"") {
+    match ["\"uid\"", "\"group_value\"", "\"weeks\""].iter().any(|key| answer.contains(key)) {
         true => Ok(took.as_secs_f64() * 1000.0),
         false => Err(format!("{path}: nothing was found: {answer}")),
     }

@@ -35,6 +35,7 @@ mod shell;
 mod sinks;
 mod steps;
 mod test_reports;
+mod trends;
 mod trust;
 
 use std::path::PathBuf;
@@ -82,6 +83,7 @@ pub use shell::{OnFailureArgs, OnFailureChoice, ShellArgs};
 pub use sinks::{SinkChoice, SinksAddArgs, SinksArgs, SinksCommand};
 pub use steps::{StepsArgs, StepsCommand};
 pub use test_reports::{TestFilterArgs, TestsArgs, TestsCommand};
+pub use trends::{BadgesArgs, BadgesCommand, PipelineScopeArgs, RunsCompareArgs, TrendsArgs};
 pub use trust::{AuditArgs, CertificatesArgs, CertificatesCommand, TokensArgs, TokensCommand};
 
 /// The heading of the options that all commands have.
@@ -148,6 +150,8 @@ pub enum Command {
     Runs(RunsArgs),
     Logs(LogsArgs),
     Tests(TestsArgs),
+    Trends(TrendsArgs),
+    Badges(BadgesArgs),
     Shell(ShellArgs),
     Events(EventsArgs),
     Coordinator(Box<CoordinatorArgs>),

@@ -42,6 +42,7 @@ pub enum RunsCommand {
     Rerun(RunsRerunArgs),
     Release(RunsReleaseArgs),
     Explain(RunsExplainArgs),
+    Compare(super::RunsCompareArgs),
     #[command(alias = "download")]
     Files(RunsFilesArgs),
     Restore(RunsRestoreArgs),

@@ -3,6 +3,7 @@
 
 pub mod approval;
 pub mod cancel;
+mod compare;
 mod current_project;
 mod explain;
 mod files;
@@ -256,6 +257,7 @@ pub fn execute_runs(
         RunsCommand::Reject(args) => approval::execute_decision(runs, args, false),
         RunsCommand::Rerun(args) => runs.rerun(&runs.find(&args.run)?, args),
         RunsCommand::Explain(args) => explain::execute_explain(runs, args),
+        RunsCommand::Compare(args) => compare::execute_compare(runs, args),
         RunsCommand::Files(args) => files::execute_files(runs, args),
         RunsCommand::Wait(args) => wait::execute_wait(runs, args),
         RunsCommand::Remove(args) => removal::execute_remove(runs, args),

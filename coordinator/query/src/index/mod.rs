@@ -1,12 +1,15 @@
 //! An index of all runs in memory, which needs about 200 bytes for each run.
 
 mod columns;
+mod pipelines;
 mod select;
 mod texts;
 
 use tenon_engine::RunId;
 
 use crate::run_facts::RunFacts;
+use pipelines::PipelineColumns;
+pub use pipelines::{EndedRun, IndexedPipeline, RunResult};
 pub use select::{CandidateRun, ListPosition, SearchScope, SearchTimeout, SortField, SortOrder};
 use texts::InternedTexts;
 
@@ -39,12 +42,14 @@ struct Row {
     labels: Box<[(u32, u32)]>,
     namespace: u32,
     pipeline: u32,
+    key: PipelineColumns,
     reason: u32,
     /// The interned list of the run's child objects ([`tenon_member::replica::Children`]), or
     /// [`UNKNOWN_CHILDREN`].
     children: u32,
     status: u8,
     is_pipeline_run: bool,
+    is_main_branch: bool,
     is_removed: bool,
 }
 
@@ -104,6 +109,7 @@ impl Index {
             labels: labels.collect(),
             namespace: texts.intern(&facts.namespace),
             pipeline: texts.intern(&facts.pipeline),
+            key: PipelineColumns::new(&facts.key, |text| texts.intern(text)),
             reason: texts.intern(&facts.reason),
             children: facts
                 .children
@@ -111,6 +117,7 @@ impl Index {
                 .map_or(UNKNOWN_CHILDREN, |children| texts.intern(children.as_str())),
             status: u8::try_from(facts.status).unwrap_or_default(),
             is_pipeline_run: facts.kind == "PipelineRun",
+            is_main_branch: facts.is_main_branch,
             is_removed: false,
         }
     }
@@ -169,6 +176,7 @@ impl Index {
         for row in &mut self.rows {
             let new = &mut self.texts;
             let ids = [&mut row.namespace, &mut row.pipeline, &mut row.reason];
+            row.key.ids_mut().into_iter().for_each(|id| *id = new.intern(old.get(*id)));
             let labels = row.labels.iter_mut().flat_map(|(key, value)| [key, value]);
             let result = Some(&mut row.result).filter(|it| **it != OWN_RESULT);
             let children = Some(&mut row.children).filter(|it| **it != UNKNOWN_CHILDREN);

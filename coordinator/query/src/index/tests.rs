@@ -24,6 +24,8 @@ fn facts(number: u64) -> RunFacts {
     let event = format!("event-{}", number / 4);
     let uid = run.object_uid(kind, &name);
     RunFacts {
+        key: tenon_engine::PipelineKey::default(),
+        is_main_branch: true,
         run,
         result: if number < 40 { uid.clone() } else { event },
         uid,

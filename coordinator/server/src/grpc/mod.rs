@@ -41,6 +41,7 @@ mod retention;
 mod schedules;
 mod shells;
 mod sinks;
+mod trends;
 mod trust;
 
 use std::pin::Pin;
@@ -66,6 +67,7 @@ use tenon_proto::control::v1::retention_server::RetentionServer;
 use tenon_proto::control::v1::schedules_server::SchedulesServer;
 use tenon_proto::control::v1::shells_server::ShellsServer;
 use tenon_proto::control::v1::sinks_server::SinksServer;
+use tenon_proto::control::v1::trends_server::TrendsServer;
 use tenon_proto::control::v1::trust_server::TrustServer;
 use tenon_proto::executor::v1::executors_server::ExecutorsServer;
 use tenon_proto::raft::v1::peers_server::PeersServer;
@@ -141,6 +143,7 @@ pub fn add_services(
         .add_service(ClusterServer::new(service.clone()))
         .add_service(LogsServer::new(service.clone()).send_compressed(CompressionEncoding::Zstd))
         .add_service(RetentionServer::new(service.clone()))
+        .add_service(TrendsServer::new(service.clone()))
         .add_service(FleetServer::new(service.clone()))
         .add_service(ClaimsServer::new(service.clone()))
         .add_service(RepositoriesServer::new(service.clone()))

@@ -21,6 +21,7 @@ mod runs;
 mod schedules;
 mod sinks;
 mod table;
+mod trends;
 mod trust;
 
 use std::collections::{BTreeMap, HashMap};

@@ -27,6 +27,7 @@ pub async fn pipelines(mut call: ApiCall) -> Result<Response> {
         namespace: call.query.text("namespace")?,
         run: call.query.text("run")?,
         broken: call.query.flag("broken")?.unwrap_or_default(),
+        all_branches: call.query.flag("allBranches")?.unwrap_or_default(),
     };
     Ok(json(&call.api.pipelines(wanted, call.context).await?))
 }

@@ -225,7 +225,28 @@ pub const PIPELINES: &[Parameter] = &[
     text("namespace", "Only this namespace"),
     text("run", "Only the Pipeline of this run"),
     flag("broken", "Only Pipelines whose most recently finished run has failed"),
+    flag("allBranches", "Also other branches than the main branch, and pull requests"),
 ];
+
+/// Query parameters of `GET /v1/trends`.
+pub const TRENDS: &[Parameter] = &[
+    text("pipeline", "Name of the pipeline"),
+    text("namespace", "Namespace of the pipeline"),
+    text("repository", "Repository of the pipeline; empty for runs without a repository"),
+    text("branch", "Branch of the pipeline; default: the main branch of the repository"),
+    number("pullRequest", "Number of the pull request whose runs are used"),
+    text("run", "ID of a run whose pipeline is used; overrides the other filters"),
+    number("weeks", "Number of calendar weeks, including the current one; default 8, at most 53"),
+];
+
+/// Query parameters of `GET /v1/runs/{id}/comparison`.
+pub const COMPARISON: &[Parameter] = &[text(
+    "baseline",
+    "ID of the run to compare with; default: the previous successful run of the same pipeline",
+)];
+
+/// Query parameters of `GET /v1/badges`.
+pub const BADGES: &[Parameter] = NAMESPACE;
 
 /// Query parameters of `GET /v1/tests`.
 pub const TESTS: &[Parameter] = NAMESPACE;

@@ -159,7 +159,7 @@ fn indexing() -> Fault {
 impl Api {
     /// Calls `read` with the coordinator and the search index, once both reflect all writes
     /// acknowledged before the request.
-    async fn read_history<T: Send + 'static>(
+    pub(crate) async fn read_history<T: Send + 'static>(
         &self,
         context: &RequestContext,
         read: impl FnOnce(&Handle, &SearchIndex) -> Result<T> + Send + 'static,

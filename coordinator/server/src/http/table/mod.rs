@@ -6,6 +6,7 @@ mod integrations;
 mod probes;
 mod results;
 mod runs;
+mod trends;
 
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 
@@ -95,6 +96,7 @@ const POST: Route = Route { method: "POST", ..GET };
 pub fn routes() -> impl Iterator<Item = &'static Route> {
     let all = [
         runs::routes(),
+        trends::routes(),
         fleet::routes(),
         integrations::routes(),
         cluster::routes(),
