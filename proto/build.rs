@@ -19,6 +19,7 @@ const FILES: [&str; 20] = [
     "tenon/control/v1/schedules.proto",
     "tenon/control/v1/runs.proto",
     "tenon/control/v1/retention.proto",
+    "tenon/control/v1/trends.proto",
     "tenon/control/v1/events.proto",
     "tenon/control/v1/logs.proto",
     "tenon/control/v1/cluster.proto",
@@ -143,5 +144,5 @@ fn results_json(files: &FileDescriptorSet, config: &mut Config) {
 }
 
 fn is_part_of_request(name: &str) -> bool {
-    ["ParamValue", "RoleGrant", "WorkspaceSource", "ManifestFile"].contains(&name)
+    ["ParamValue", "RoleGrant", "WorkspaceSource", "ManifestFile", "PipelineSelector"].contains(&name)
 }

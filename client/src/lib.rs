@@ -23,6 +23,7 @@ mod ready;
 mod retention;
 pub mod route;
 mod shell;
+mod trends;
 
 pub use access::{Access, Authority};
 pub use calls::BackupError;

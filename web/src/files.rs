@@ -30,14 +30,16 @@ macro_rules! files {
 }
 
 /// The files in the `page/` directory, embedded in the binary.
-static EMBEDDED: [Embedded; 43] = files![
+static EMBEDDED: [Embedded; 47] = files![
     "actions.js"
     "agents.js"
     "ansi.js"
     "api.js"
     "base.js"
+    "chart.js"
     "clocks.js"
     "cluster.js"
+    "compare.js"
     "components.js"
     "excerpt.js"
     "files.js"
@@ -57,6 +59,7 @@ static EMBEDDED: [Embedded; 43] = files![
     "origin.js"
     "pages.js"
     "pane.js"
+    "pipeline.js"
     "queue.js"
     "route.js"
     "run.js"
@@ -67,6 +70,7 @@ static EMBEDDED: [Embedded; 43] = files![
     "tasklist.js"
     "tasks.js"
     "tests.js"
+    "trends.js"
     "triggers.js"
     "vendor/LICENSE.htm"
     "vendor/LICENSE.preact"

@@ -9,6 +9,7 @@ mod active_requests;
 mod api;
 mod audit;
 mod background_tasks;
+mod badges;
 mod batch;
 mod cached_tasks;
 mod claims;
@@ -43,6 +44,7 @@ mod submission;
 mod subscribe;
 mod subscription;
 mod tokens;
+mod trends;
 mod trust;
 
 use std::net::SocketAddr;

@@ -36,6 +36,7 @@ mod shell;
 mod sinks;
 mod steps;
 mod test_reports;
+mod trends;
 mod trust;
 
 use std::path::PathBuf;
@@ -85,6 +86,7 @@ pub use sinks::{SinkChoice, SinksAddArgs, SinksArgs, SinksCommand};
 pub use steps::{StepsArgs, StepsCommand};
 pub use test_reports::{TestFilterArgs, TestsArgs, TestsCommand};
 pub use trust::TokensCreateArgs;
+pub use trends::{BadgesArgs, BadgesCommand, PipelineScopeArgs, RunsCompareArgs, TrendsArgs};
 pub use trust::{AuditArgs, CertificatesArgs, CertificatesCommand, TokensArgs, TokensCommand};
 
 /// The heading of the options that all commands have.
@@ -151,6 +153,8 @@ pub enum Command {
     Runs(RunsArgs),
     Logs(LogsArgs),
     Tests(TestsArgs),
+    Trends(TrendsArgs),
+    Badges(BadgesArgs),
     Shell(ShellArgs),
     Events(EventsArgs),
     Coordinator(Box<CoordinatorArgs>),

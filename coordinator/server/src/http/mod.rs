@@ -23,6 +23,7 @@ mod schedules;
 mod sign_in;
 mod sinks;
 mod table;
+mod trends;
 mod trust;
 
 use std::collections::{BTreeMap, HashMap};

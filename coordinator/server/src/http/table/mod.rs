@@ -7,6 +7,7 @@ mod people;
 mod probes;
 mod results;
 mod runs;
+mod trends;
 
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 
@@ -96,6 +97,7 @@ const POST: Route = Route { method: "POST", ..GET };
 pub fn routes() -> impl Iterator<Item = &'static Route> {
     let all = [
         runs::routes(),
+        trends::routes(),
         fleet::routes(),
         integrations::routes(),
         cluster::routes(),
