@@ -1,5 +1,8 @@
 //! Commands in comments on pull requests and commits, such as `/retest`.
 
+/// The command and the argument that approve the author of a pull request as a contributor.
+const ALWAYS: (&str, &str) = ("/ok-to-test", "always");
+
 /// A slash command in a comment, such as `/test`. The optional argument names one of the
 /// PipelineRuns defined in the repository.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,13 +22,21 @@ impl CommentCommand {
     /// Returns the first command in a comment. A command must be at the beginning of a line.
     pub fn parse(comment: &str) -> Option<CommentCommand> {
         let (command, mut words) = find_command(comment)?;
-        let name = words.find(|word| !word.contains([':', '='])).map(str::to_owned);
+        let is_option = |word: &str| word.contains([':', '=']) || (command, word) == ALWAYS;
+        let name = words.find(|word| !is_option(word)).map(str::to_owned);
         Some(match command {
             "/test" => CommentCommand::Test(name),
             "/retest" => CommentCommand::Retest(name),
             "/cancel" => CommentCommand::Cancel(name),
             _ => CommentCommand::OkToTest(name),
         })
+    }
+
+    /// Returns whether a comment contains `/ok-to-test always`, which also approves all later pull
+    /// requests of the same author.
+    pub fn approves_contributor(comment: &str) -> bool {
+        find_command(comment)
+            .is_some_and(|(command, mut words)| words.any(|word| (command, word) == ALWAYS))
     }
 
     /// Parses the template variable assignments in a comment command, such as `level=3` in `/test

@@ -110,6 +110,9 @@ pub struct StatusReport {
     pub text: String,
     /// The state that was last sent to the forge. `None` if none was sent.
     pub told: Option<CommitState>,
+    /// The description that was last sent while the run waited for a person. Empty if the last
+    /// status was about anything else.
+    pub told_waiting: String,
     /// The reason why the forge permanently rejected the status. Empty if the status was not
     /// rejected.
     pub refused: String,

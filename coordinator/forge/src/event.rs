@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::json::has_skip_marker;
+use crate::review::Review;
 
 /// The kind of an event.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,6 +69,12 @@ pub struct Event {
     /// The forge's ID of the user who pushed to someone else's pull request. `sender` holds this
     /// user's login name.
     pub pusher: String,
+    /// The forge's permanent ID of the pull request's author. Unlike a login name, this ID can never
+    /// pass to another person. Empty if the event does not contain it.
+    pub author_account: String,
+    /// The forge's permanent ID of the user who triggered an event of a pull request. Empty if the
+    /// event does not contain it.
+    pub sender_account: String,
     /// The current labels of the pull request.
     pub labels: Vec<String>,
     /// The web URL of the target repository, which receives the push or pull request.
@@ -97,6 +104,9 @@ pub struct Event {
     /// The ID of the first delivery that reported this event. Later deliveries of the same event
     /// start no second run.
     pub first: String,
+    /// The decision about a pull request that needed an approval. `None` if nobody has decided.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub review: Option<Review>,
 }
 
 impl Event {
@@ -132,14 +142,32 @@ impl Event {
         self.kind == EventKind::Comment || !self.comment.is_empty()
     }
 
+    /// Returns the user who opened the pull request or wrote the comment.
+    pub fn author(&self) -> ForgeUser<'_> {
+        let account = if self.is_comment() { "" } else { &self.author_account };
+        ForgeUser { id: &self.author, name: &self.author_name, account }
+    }
+
+    /// Returns whether the commit is on a branch or tag of the repository itself, which only users
+    /// with write permission can change.
+    pub fn is_own_code(&self) -> bool {
+        let branch = &self.target_branch;
+        match self.kind {
+            // A comment on a commit can name any Git reference, including that of a pull request.
+            EventKind::Push => !branch.starts_with("refs/") || branch.starts_with("refs/tags/"),
+            // The button "Re-run" only works for branches of the repository itself.
+            _ => self.is_on_own_branch || self.is_rerun,
+        }
+    }
+
     /// Returns the users whose write permission must be verified before the event may start runs.
     ///
     /// This includes the author, unless the event already shows that they are trusted. It also
     /// includes anyone else who pushed to the pull request.
     pub fn users_to_check(&self) -> Vec<ForgeUser<'_>> {
-        let author = ForgeUser { id: &self.author, name: &self.author_name };
-        let pusher = ForgeUser { id: &self.pusher, name: &self.sender };
-        let author = (self.standing == AuthorTrust::Unknown).then_some(author);
+        let pusher =
+            ForgeUser { id: &self.pusher, name: &self.sender, account: &self.sender_account };
+        let author = (self.standing == AuthorTrust::Unknown).then(|| self.author());
         let pusher = (!self.pusher.is_empty()).then_some(pusher);
         author.into_iter().chain(pusher).collect()
     }
@@ -163,6 +191,25 @@ pub struct ForgeUser<'a> {
     pub id: &'a str,
     /// The login name, which is also used in `OWNERS` files. Empty if unknown.
     pub name: &'a str,
+    /// The permanent ID of the user's account. Empty if unknown.
+    pub account: &'a str,
+}
+
+impl<'a> ForgeUser<'a> {
+    /// Returns the permanent ID of the user's account, or `login:NAME` if the event contains no such
+    /// ID. Returns `None` if the event does not identify the user.
+    pub fn stable_id(self) -> Option<String> {
+        match (self.account, self.id) {
+            ("", "") => None,
+            ("", login) => Some(format!("login:{login}")),
+            (account, _) => Some(account.to_owned()),
+        }
+    }
+
+    /// Returns the login name of the user, or the ID if the name is unknown.
+    pub fn display_name(self) -> &'a str {
+        if self.name.is_empty() { self.id } else { self.name }
+    }
 }
 
 /// The type of the event that is sent when a pull request gets a new label.

@@ -85,6 +85,7 @@ fn parse_pull_request_event(body: &Value) -> Result<Event, String> {
     };
     let mut event = parse_pull_request(request);
     event.sender = text(body, "sender.login");
+    event.sender_account = text(body, "sender.id");
     event.before = text(body, "before");
     // A user who adds a label did not push the commits.
     if event.sender != event.author && !["labeled", "label_updated"].contains(&&*action) {
@@ -231,6 +232,7 @@ pub fn parse_pull_request(request: &Value) -> Event {
         page: text(request, "html_url"),
         author: text(request, "user.login"),
         author_name: text(request, "user.login"),
+        author_account: text(request, "user.id"),
         labels: labels(request, "labels"),
         source_url,
         target_url,

@@ -67,6 +67,8 @@ fn parse_merge_request_event(body: &Value) -> Result<Event, String> {
         event.pusher = std::mem::replace(&mut event.author, author);
         event.author_name.clear();
     }
+    event.author_account.clone_from(&event.author);
+    event.sender_account = text(body, "user.id");
     event.skipped = has_skip_marker(&text(body, "object_attributes.last_commit.message"));
     event.before = text(body, "object_attributes.oldrev");
     let action = text(body, "object_attributes.action");

@@ -25,6 +25,7 @@ mod json;
 mod missed_pushes;
 mod permissions;
 mod repository;
+mod review;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -47,5 +48,6 @@ pub use permissions::{
     find_open_pull_request, parse_permission,
 };
 pub use repository::Repository;
+pub use review::{Contributor, HeldRequest, PULL_REQUEST_APPROVERS, Review};
 pub use status::{CommitState, CommitStatus, build_status_calls, parse_check_run_id};
 pub use webhook::{WebhookContent, WebhookRequest};

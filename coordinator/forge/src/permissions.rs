@@ -142,6 +142,7 @@ pub fn add_pull_request_details(event: &mut Event, body: &str) {
         source_branch: request.source_branch,
         source_url: request.source_url,
         target_url: request.target_url,
+        is_on_own_branch: request.is_on_own_branch,
         labels: request.labels,
         ..std::mem::take(event)
     };

@@ -164,7 +164,9 @@ fn an_agit_pull_request_is_not_on_a_branch_of_the_repository() {
     };
     let agit = opened("refs/pull/7/head", "");
     assert!(!agit.is_on_own_branch && opened("topic", "topic").is_on_own_branch);
-    assert_eq!(agit.users_to_check(), [ForgeUser { id: "author", name: "author" }]);
+    let [ForgeUser { id: "author", name: "author", .. }] = agit.users_to_check()[..] else {
+        panic!("only the author must be checked: {agit:?}")
+    };
     for header in [("x-gitea-event-type", "push"), ("x-github-event", "push")] {
         let push = json!({"ref": "refs/for/main", "before": "b1", "after": "c1"});
         assert!(matches!(meaning(header, &push), WebhookContent::Nothing(_)), "{header:?}");
