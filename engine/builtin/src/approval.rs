@@ -9,6 +9,9 @@ use crate::when::TaskTime;
 
 /// The prefix that marks a role in the list of approvers, such as `role:operator`.
 const ROLE_PREFIX: &str = "role:";
+/// The text that separates the status message of a waiting task from the arguments of the command
+/// that answers the task.
+pub const ANSWER_HINT: &str = ". Answer with: tenon runs approve ";
 
 /// The settings of an approval task: who can answer, and how many answers are needed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -180,6 +183,13 @@ impl ApprovalConditions {
         ApprovalState::Open { message: self.describe_open(&yes, &ignored, until), until }
     }
 
+    /// Returns whether an answer counts: it must come from an approver, and before the deadline.
+    /// `start` is the time when the task started.
+    pub fn accepts(&self, decision: &ApprovalDecision<'_>, start: Time) -> bool {
+        self.can_decide(decision)
+            && self.deadline.is_none_or(|deadline| decision.time <= deadline.to_time(start))
+    }
+
     fn can_decide(&self, decision: &ApprovalDecision<'_>) -> bool {
         self.approvers.is_empty()
             || self.approvers.iter().any(|approver| match approver.strip_prefix(ROLE_PREFIX) {
@@ -219,6 +229,30 @@ impl ApprovalConditions {
             ));
         }
         text
+    }
+}
+
+/// The parts of the status message of an approval task that is still waiting.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct OpenApproval<'a> {
+    /// The question that the approvers see. Empty if the task has none.
+    pub question: &'a str,
+    /// The people and roles that can answer, such as `ana or any operator`. `None` if everyone can.
+    pub approvers: Option<&'a str>,
+}
+
+impl OpenApproval<'_> {
+    /// Parses the explanation of a running task. Returns `None` if the task is not an approval task
+    /// that waits for answers.
+    pub fn parse(explanation: &str) -> Option<OpenApproval<'_>> {
+        let (message, _) = explanation.rsplit_once(ANSWER_HINT)?;
+        let message = message.split_once("Waiting: ").map_or(message, |(_, rest)| rest);
+        let (question, conditions) = message.rsplit_once("waits for ")?;
+        let conditions = conditions.split(';').next()?;
+        Some(OpenApproval {
+            question: question.trim_end().trim_end_matches(':'),
+            approvers: conditions.split_once(" by ").map(|(_, approvers)| approvers),
+        })
     }
 }
 
@@ -273,6 +307,27 @@ mod tests {
         // Answers after the task has been approved have no effect.
         decisions.push(decision("ana", 5, false));
         assert_eq!(decide(&fields, &decisions, 9), approved);
+    }
+
+    #[test]
+    fn the_question_and_the_approvers_are_parsed_from_the_status_message() {
+        let several =
+            json!({"approvers": ["ana", "role:operator"], "approvals": 2, "message": "Go"});
+        for (fields, question, approvers) in [
+            (json!({}), "", None),
+            (json!({"message": "Who waits for v2?"}), "Who waits for v2?", None),
+            (several, "Go", Some("ana or any operator")),
+        ] {
+            let answers = [decision("dan", 1, true), decision("ana", 2, true)];
+            let answers = if approvers.is_some() { &answers[..] } else { &[] };
+            let ApprovalState::Open { message, .. } = decide(&fields, answers, 9) else { panic!() };
+            let explanation = format!("executor tenon runs it: Waiting: {message}{ANSWER_HINT}ID");
+            assert_eq!(
+                OpenApproval::parse(&explanation),
+                Some(OpenApproval { question, approvers })
+            );
+        }
+        assert_eq!(OpenApproval::parse("waits for an agent"), None);
     }
 
     #[test]

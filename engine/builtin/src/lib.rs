@@ -5,6 +5,7 @@
 //! performs I/O.
 
 pub mod approval;
+pub mod approval_log;
 mod check;
 #[cfg(feature = "drivers")]
 pub mod drivers;

@@ -6,7 +6,8 @@ use tenon_engine::Time;
 use tenon_executor::{Answer, Ended, Executor, Outcome, Task, Trouble};
 
 use super::{invalid_task, now, still_waiting, time_until};
-use crate::approval::{ApprovalConditions, ApprovalDecision, ApprovalState};
+use crate::approval::{ANSWER_HINT, ApprovalConditions, ApprovalDecision, ApprovalState};
+use crate::approval_log::format_decision;
 use crate::fields::TaskFields;
 
 /// Interval between two checks of an approval task. It is long, because each new answer triggers a
@@ -38,12 +39,16 @@ impl Executor for ApprovalExecutor {
                 message: &it.message,
             })
             .collect();
-        match approval.decide(&decisions, Time(task.started_ms), now()) {
+        let start = Time(task.started_ms);
+        // The log has one line for each answer, so its length is the number of logged answers.
+        let new_lines = decisions
+            .iter()
+            .skip(usize::try_from(task.lines).unwrap_or(usize::MAX))
+            .map(|decision| format_decision(decision, !approval.accepts(decision, start)));
+        let answer = match approval.decide(&decisions, start, now()) {
             ApprovalState::Open { message, until: end } => {
                 let (run, name) = (&task.run_id, task.pipeline_task());
-                let message = format!(
-                    "{message}. Answer with: tenon runs approve {run} --task {name} (or reject)"
-                );
+                let message = format!("{message}{ANSWER_HINT}{run} --task {name} (or reject)");
                 still_waiting(message, end.map_or(CHECK_INTERVAL, time_until).min(CHECK_INTERVAL))
             }
             ApprovalState::Approved { by, at, message } => Ok(Answer::succeeded()
@@ -53,7 +58,8 @@ impl Executor for ApprovalExecutor {
             ApprovalState::Refused { reason, message } => {
                 Ok(Answer::failed_for_good(message).reason(reason))
             }
-        }
+        };
+        Ok(answer?.lines(new_lines))
     }
 
     async fn kill(&self, _: &Task, _: &str) -> Result<Ended, Trouble> {
