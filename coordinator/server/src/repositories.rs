@@ -18,7 +18,7 @@ use tenon_query::fields;
 use tenon_tekton::duration::GoDuration;
 use tenon_tekton::names::is_subdomain;
 
-use super::access::now;
+use super::access::{Caller, now};
 use super::api::{Api, RequestContext};
 
 /// Minimum interval, in milliseconds, at which the cluster can check a Git repository for new
@@ -29,6 +29,11 @@ fn no_such_repository(name: &str) -> Fault {
     Fault::new("not-found/repository", format!("repository {name:?} does not exist"))
         .hint("`tenon repos list` lists all repositories, and `tenon repos add` adds one")
         .field("name")
+}
+
+/// Fails if the caller lacks the role that is needed to change the settings of repositories.
+pub fn check_operator(caller: &Caller) -> Result<()> {
+    caller.check_method("tenon.control.v1.Repositories/AddRepository")
 }
 
 impl Api {
@@ -127,7 +132,8 @@ impl Api {
         Ok(self.repository_message(&self.find_repository(&request.name, &context).await?.0))
     }
 
-    /// Removes a Git repository from the cluster, together with its stored webhook deliveries.
+    /// Removes a Git repository from the cluster, together with its webhook deliveries, its Secrets
+    /// and its approved contributors.
     pub async fn remove_repository(
         &self,
         request: RemoveRepositoryRequest,
@@ -138,7 +144,7 @@ impl Api {
         let change =
             ObjectChange { key: repository_key(&name), content: None, expected: Some(version) };
         self.before_deadline(&context, self.node.change_object(change, context.deadline)).await?;
-        // If a repository with the same name is added later, it must not get the old deliveries.
+        // If a repository with the same name is added later, it must not get the old objects.
         let namespace = delivery_key(&name, "").namespace;
         self.before_deadline(&context, self.node.clear_namespace(&namespace, context.deadline))
             .await?;

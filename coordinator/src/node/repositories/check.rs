@@ -9,15 +9,17 @@ use tenon_intake::as_code;
 use tenon_member::fault::{Fault, Result};
 use tenon_proto::control::v1::RepositoryCheck;
 use tenon_tekton::flags::FeatureFlags;
+use tenon_tekton::load::Source;
 use tenon_webclient::{Client, Options};
 
 use super::checkout::Checkout;
 use super::forge_requests::{read_outcome, send, with_token};
+use super::secrets::SecretReference;
 use super::selection::select_runs;
 use crate::node::Handle;
 
 fn check(what: &str, good: bool, message: impl Into<String>) -> RepositoryCheck {
-    RepositoryCheck { what: what.to_owned(), good, message: message.into() }
+    RepositoryCheck { what: what.to_owned(), good, message: message.into(), command: String::new() }
 }
 
 impl Handle {
@@ -39,7 +41,8 @@ impl Handle {
             Ok(checkout) => {
                 let title = &checkout.title;
                 checks.push(check("git", true, format!("the latest commit is \"{title}\"")));
-                checks.push(match checkout.read_pipeline_files().await {
+                let files = checkout.read_pipeline_files().await;
+                checks.push(match &files {
                     Err(error) => check("files", false, error.to_string()),
                     Ok(files) if files.is_empty() => check(
                         "files",
@@ -48,13 +51,16 @@ impl Handle {
                     ),
                     Ok(files) => {
                         let event = as_code::TriggerEvent::new(as_code::TriggerKind::Push, "main");
-                        let selection = select_runs(&files, &FeatureFlags::default(), &event, None);
+                        let selection = select_runs(files, &FeatureFlags::default(), &event, None);
                         match selection.findings.iter().find(|it| it.failed) {
                             Some(wrong) => check("files", false, &wrong.why),
                             None => check("files", true, format!("{} files can be read", files.len())),
                         }
                     }
                 });
+                checks.extend(
+                    self.check_secrets(repository, files.as_deref().unwrap_or_default()).await?,
+                );
             }
         }
         checks.push(match repository.forge_api(None) {
@@ -91,5 +97,31 @@ impl Handle {
             });
         }
         Ok(checks)
+    }
+
+    /// Returns a failed check for each Secret or key that the files need but that is not stored.
+    async fn check_secrets(
+        &self,
+        repository: &Repository,
+        files: &[Source],
+    ) -> Result<Vec<RepositoryCheck>> {
+        let missing = self.find_missing_secrets(repository, files).await?;
+        if missing.is_empty() && !files.is_empty() {
+            return Ok(vec![check("secrets", true, "the files refer to no missing Secret")]);
+        }
+        let describe = |SecretReference { name, key, location }| {
+            let key = key.as_deref();
+            let subject = key.map_or(String::new(), |key| format!("the key {key} of "));
+            let message = format!("{location} needs {subject}the Secret {name}");
+            let key = key.unwrap_or("KEY");
+            // The names come from the repository's files, and must not inject shell syntax.
+            let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+            let command = match name.chars().chain(key.chars()).all(is_plain) {
+                true => format!("tenon secrets set {name}:{key} --repository {}", repository.name),
+                false => String::new(),
+            };
+            RepositoryCheck { command, ..check("secrets", false, message) }
+        };
+        Ok(missing.into_iter().map(describe).collect())
     }
 }

@@ -4,6 +4,8 @@
 use std::sync::Arc;
 
 use tenon_backoff::Backoff;
+use tenon_builtin::approval::OpenApproval;
+use tenon_engine::RunId;
 use tenon_excerpt::FailureCause;
 use tenon_forge::{
     CallOutcome, CommitState, CommitStatus, Delivery, Repository, RepositoryApi, Stage,
@@ -15,6 +17,7 @@ use tokio::time::{Duration, Instant};
 use super::forge_requests::{read_outcome, send};
 use super::{FORGE_BACKOFF, MAX_TOKEN_AGE, RepositoryWorker, StepError, lock};
 use crate::blocking;
+use crate::node::Handle;
 use crate::object_keys::delivery_key;
 use crate::run_records::find_failure_cause;
 
@@ -31,11 +34,32 @@ fn describe(cause: &FailureCause) -> String {
     }
 }
 
+/// Returns the commit status description for a run that waits for its release or for an approval.
+/// Returns `None` for other runs. Blocks the thread.
+fn describe_wait_for_person(handle: &Handle, id: RunId) -> Result<Option<String>> {
+    let Some(run) = handle.get_run(id)?.filter(|run| run.ended_at.is_none()) else {
+        return Ok(None);
+    };
+    if run.status == "pending" {
+        let found = handle.run_objects_as_json(id, Some(&run.kind))?;
+        let object = found.and_then(|found| found.objects.into_iter().next()).unwrap_or_default();
+        let is_held = object["spec"]["status"].as_str().is_some_and(|it| it.ends_with("Pending"));
+        return Ok(is_held.then(|| "Pending release by a submitter in Tenon".to_owned()));
+    }
+    let tasks = handle.explain_run(id)?.map(|it| it.tasks).unwrap_or_default();
+    Ok(tasks.iter().filter(|task| task.state == "running").find_map(|task| {
+        let approvers = OpenApproval::parse(&task.why)?.approvers.unwrap_or("a submitter");
+        Some(format!("Pending approval of {} by {approvers} in Tenon", task.task))
+    }))
+}
+
 /// The commit status that the forge should show.
 struct ExpectedStatus {
     verdict: CommitState,
     text: String,
     page: String,
+    /// Whether the run is in progress, but cannot continue until a person decides.
+    waits_for_person: bool,
 }
 
 impl RepositoryWorker {
@@ -89,8 +113,9 @@ impl RepositoryWorker {
             }
         };
         for report in &mut delivery.reports {
-            let expected = self.expected_status(report).await?;
-            if report.told == Some(expected.verdict) {
+            let expected = self.expected_status(&repository, report).await?;
+            let waiting = if expected.waits_for_person { &*expected.text } else { "" };
+            if report.told == Some(expected.verdict) && report.told_waiting == waiting {
                 continue;
             }
             if !refused.is_empty() {
@@ -144,6 +169,7 @@ impl RepositoryWorker {
                 }
             }
             report.told = Some(expected.verdict);
+            waiting.clone_into(&mut report.told_waiting);
             if let (Some(keep), true) = (report.keep, expected.verdict != CommitState::Running) {
                 let name = report.name.rsplit(" / ").next().unwrap_or_default();
                 if let Err(error) = self.delete_older_runs(&repository, name, keep).await {
@@ -192,15 +218,30 @@ impl RepositoryWorker {
         *times += 1;
     }
 
-    async fn expected_status(&self, report: &StatusReport) -> Result<ExpectedStatus> {
+    async fn expected_status(
+        &self,
+        repository: &Repository,
+        report: &StatusReport,
+    ) -> Result<ExpectedStatus> {
         let base = self.handle.public_url();
         let Some(run) = &report.run else {
             let (verdict, text) =
                 (report.verdict.unwrap_or(CommitState::Failed), report.text.clone());
-            return Ok(ExpectedStatus { verdict, text, page: base });
+            let page = match (verdict, report.request) {
+                (CommitState::Held, Some(number)) => {
+                    format!("{base}/waiting?repository={}&request={number}", repository.name)
+                }
+                _ => base,
+            };
+            return Ok(ExpectedStatus { verdict, text, page, waits_for_person: false });
         };
-        let page = format!("{base}/runs/{run}");
         let (handle, id) = (self.handle.clone(), run.parse().unwrap_or_default());
+        if let Some(text) = blocking(move || describe_wait_for_person(&handle, id)).await? {
+            // The state stays "running", because GitLab does not let a status return to "pending".
+            let (verdict, page) = (CommitState::Running, format!("{base}/waiting?run={run}"));
+            return Ok(ExpectedStatus { verdict, text, page, waits_for_person: true });
+        }
+        let (handle, page) = (self.handle.clone(), format!("{base}/runs/{run}"));
         let was_reported = report.told == Some(CommitState::Failed);
         let found = blocking(move || {
             let Some(mut run) = handle.get_run(id)? else { return Ok(None) };
@@ -224,6 +265,6 @@ impl RepositoryWorker {
                 _ => (CommitState::Failed, run.message),
             },
         };
-        Ok(ExpectedStatus { verdict, text, page })
+        Ok(ExpectedStatus { verdict, text, page, waits_for_person: false })
     }
 }

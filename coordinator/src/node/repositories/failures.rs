@@ -57,7 +57,7 @@ pub fn record_failure(delivery: &mut Delivery, error: &StepError, now_ms: i64) {
     delivery.message = error.to_string();
     let is_over = match error {
         StepError::Temporary(_) | StepError::RateLimited(..) => {
-            now_ms - delivery.received_ms > RETRY_PERIOD_MS && delivery.again == 0
+            now_ms - delivery.last_requested_ms() > RETRY_PERIOD_MS && delivery.again == 0
         }
         StepError::MissingCommit(_) => delivery.tries >= MAX_FETCH_ATTEMPTS,
         StepError::Permanent(_) => true,

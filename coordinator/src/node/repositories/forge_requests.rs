@@ -121,40 +121,33 @@ pub async fn complete_comment_event(
     Ok(())
 }
 
-/// Checks whether an event is authorized to start runs. Returns the reason if it is not, and `None`
-/// if it is.
-///
-/// Every user responsible for the event's commits or comment must have write permission or be
-/// listed in the repository's `OWNERS` file.
+/// Checks whether a user who is responsible for an event has write permission, or is listed in the
+/// repository's `OWNERS` file. Returns the reason if neither is the case.
 pub async fn find_missing_permission(
     client: &Client,
     repository: &Repository,
     forge: Option<Forge>,
     event: &Event,
+    user: ForgeUser<'_>,
     checkout: &Checkout,
 ) -> Result<Option<String>, StepError> {
     // The branch shows that a user with write permission pushed the commits. It says nothing about
     // the author of a comment.
     let is_pushed_by_member = event.is_on_own_branch && event.kind == EventKind::Request;
-    for user in event.users_to_check() {
-        let permission = fetch_permission(client, repository, forge, user).await?;
-        let is_allowed = match permission {
-            Permission::Write => true,
-            Permission::NoMember | Permission::Unknown if is_pushed_by_member => true,
-            _ => is_in_owners_file(checkout, user).await?,
-        };
-        if !is_allowed {
-            let name = if user.name.is_empty() { &event.sender } else { user.name };
-            return Ok(Some(match permission {
-                Permission::Unknown => format!(
-                    "the forge does not tell whether {name} has write permission; check the token with `tenon repos test {}`",
-                    repository.name
-                ),
-                _ => format!("{name} has no write permission"),
-            }));
-        }
-    }
-    Ok(None)
+    let permission = fetch_permission(client, repository, forge, user).await?;
+    let is_allowed = match permission {
+        Permission::Write => true,
+        Permission::NoMember | Permission::Unknown if is_pushed_by_member => true,
+        _ => is_in_owners_file(checkout, user).await?,
+    };
+    let name = if user.name.is_empty() { &event.sender } else { user.name };
+    Ok((!is_allowed).then(|| match permission {
+        Permission::Unknown => format!(
+            "the forge does not tell whether {name} has write permission; check the token with `tenon repos test {}`",
+            repository.name
+        ),
+        _ => format!("{name} has no write permission"),
+    }))
 }
 
 async fn fetch_permission(

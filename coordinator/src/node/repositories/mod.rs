@@ -8,6 +8,7 @@
 //! two leaders perform the same step, each run still starts only once, and one leader cannot store
 //! its result.
 
+pub(super) mod activity;
 mod annotation_files;
 mod branches;
 mod check;
@@ -16,7 +17,10 @@ mod commit_statuses;
 mod existing_runs;
 mod failures;
 mod forge_requests;
+pub mod keys;
 mod reruns;
+mod reviews;
+pub(super) mod secrets;
 mod selection;
 mod start_runs;
 mod submit;
@@ -30,6 +34,8 @@ use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+pub use tenon_builtin::approval::OpenApproval;
+pub use tenon_builtin::approval_log::parse_decision;
 use tenon_consensus::Role;
 use tenon_forge::{Delivery, Repository, Stage};
 use tenon_member::fault::{Fault, Result};
@@ -403,9 +409,13 @@ impl RepositoryWorker {
     }
 
     /// Deletes processed deliveries of a repository that are too old, or that exceed the maximum
-    /// number of stored deliveries.
+    /// number of stored deliveries. Keeps the deliveries of pull requests that wait for an approval.
     async fn delete_old_deliveries(&self, name: &str) -> Result<()> {
-        let all = self.deliveries_of(name).await?;
+        // The order of these reads matters: an approval first changes the stage of a delivery, and
+        // then removes its pull request from the list.
+        let held = self.prune_held_requests(name).await?;
+        let mut all = self.deliveries_of(name).await?;
+        all.retain(|it| !held.contains(&it.id));
         let too_many = all.len().saturating_sub(MAX_STORED_DELIVERIES);
         let before = now().0 - MAX_DELIVERY_AGE_MS;
         let old = all.iter().enumerate().filter(|(at, it)| {

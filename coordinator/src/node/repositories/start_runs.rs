@@ -4,9 +4,11 @@
 //! Each step can be repeated by the same leader or by the next one. The files of a commit never
 //! change, and the idempotency keys prevent a run from starting twice.
 
+use std::ops::ControlFlow;
+
 use tenon_engine::RunId;
 use tenon_forge::{
-    CommentCommand, CommitState, Delivery, Event, EventKind, Forge, Repository, Stage,
+    CommentCommand, CommitState, Delivery, Event, EventKind, Forge, Repository, Review, Stage,
     StatusReport, TriggerResult, find_first_delivery, is_same_server,
 };
 use tenon_intake::as_code::{self, TriggerDecision, WebhookPayload, answer};
@@ -15,7 +17,8 @@ use tenon_tekton::load::{PIPELINES_AS_CODE_PREFIX, Source};
 
 use super::checkout::Checkout;
 use super::existing_runs::RelatedRuns;
-use super::forge_requests::{complete_comment_event, fetch_pull_request, find_missing_permission};
+use super::forge_requests::{complete_comment_event, fetch_pull_request};
+use super::reviews::{Authorization, create_held_status};
 use super::selection::{SelectedRun, Selection, select_runs};
 use super::submit::{
     DELIVERY_LABEL, RunTrigger, event_params, repository_urls, run_name_label, to_label_value,
@@ -99,6 +102,7 @@ impl RepositoryWorker {
         outcome: &mut DeliveryOutcome,
     ) -> Result<(), StepError> {
         let forge = delivery.forge;
+        self.remove_outdated_request(repository, delivery, event).await?;
         if event.kind == EventKind::Deleted {
             outcome.add_message(event, "deleted branches start no runs");
             return Ok(());
@@ -139,8 +143,8 @@ impl RepositoryWorker {
             event.title.clone_from(&checkout.title);
         }
         if let Some(CommentCommand::Cancel(name)) = &command {
-            if let Some(why) =
-                find_missing_permission(&self.client, repository, forge, event, &checkout).await?
+            if let Authorization::Missing(why) =
+                self.authorize(repository, delivery, event, &checkout).await?
             {
                 outcome.add_message(event, why);
                 return Ok(());
@@ -181,22 +185,11 @@ impl RepositoryWorker {
         if runs.is_empty() {
             return Ok(());
         }
-        if let Some(why) =
-            find_missing_permission(&self.client, repository, forge, event, &checkout).await?
-        {
-            match event.kind {
-                EventKind::Push => outcome.add_message(event, why),
-                _ => require_approval(repository, event, &why, &runs, outcome),
-            }
-            return Ok(());
-        }
-        if let Some(CommentCommand::OkToTest(commit)) = &command
-            && let Some(why) =
-                self.check_reviewed_commit(repository, delivery, event, commit.as_deref()).await?
-        {
-            outcome.add_message(event, why);
-            return Ok(());
-        }
+        let admission = self.admit(repository, delivery, event, &checkout, &runs, outcome).await?;
+        let ControlFlow::Continue(review) = admission else { return Ok(()) };
+        // Only the runs record this approval. If the delivery stored it, a repetition of the
+        // delivery would ignore that the approval of a contributor was withdrawn.
+        let event = &Event { review, ..event.clone() };
         if event.kind == EventKind::Push && !event.anew {
             self.leave_runs_to_pull_request(repository, delivery, event, &mut runs, outcome).await;
         }
@@ -223,7 +216,64 @@ impl RepositoryWorker {
                 started => started?,
             }
         }
-        if is_comment { self.record_approval(repository, event, outcome).await } else { Ok(()) }
+        // Every comment that may start runs also approves the commit.
+        let by_comment = || {
+            is_comment.then(|| Review {
+                by: event.sender.clone(),
+                approved: true,
+                ..Review::default()
+            })
+        };
+        if let Some(review) = event.review.clone().or_else(by_comment) {
+            outcome.reports.extend(self.conclude_review(repository, event, &review).await?);
+        }
+        Ok(())
+    }
+
+    /// Decides whether the selected runs of an event may start. If they may, returns the approval
+    /// that they needed, if any. Otherwise, adds the reason to the outcome.
+    async fn admit(
+        &self,
+        repository: &Repository,
+        delivery: &Delivery,
+        event: &Event,
+        checkout: &Checkout,
+        runs: &[SelectedRun],
+        outcome: &mut DeliveryOutcome,
+    ) -> Result<ControlFlow<(), Option<Review>>, StepError> {
+        match self.authorize(repository, delivery, event, checkout).await? {
+            Authorization::Missing(why) if event.kind == EventKind::Push => {
+                outcome.add_message(event, why);
+            }
+            Authorization::Missing(why) => {
+                self.hold_request(repository, delivery, event, &why).await?;
+                require_approval(repository, event, &why, runs, outcome);
+            }
+            Authorization::Rejected(review) => {
+                outcome.add_message(event, review.describe());
+                outcome.reports.extend(self.conclude_review(repository, event, &review).await?);
+            }
+            Authorization::Granted(review) => {
+                let Some(CommentCommand::OkToTest(commit)) = CommentCommand::parse(&event.comment)
+                else {
+                    return Ok(ControlFlow::Continue(review));
+                };
+                let commit = commit.as_deref();
+                if let Some(why) =
+                    self.check_reviewed_commit(repository, delivery, event, commit).await?
+                {
+                    outcome.add_message(event, why);
+                    return Ok(ControlFlow::Break(()));
+                }
+                let (review, remark) =
+                    self.accept_approving_comment(repository, delivery, event).await?;
+                if let Some(remark) = remark {
+                    outcome.add_message(event, remark);
+                }
+                return Ok(ControlFlow::Continue(Some(review).filter(|_| event.number.is_some())));
+            }
+        }
+        Ok(ControlFlow::Break(()))
     }
 
     /// Fetches the commit of an event. A comment on a commit is only valid for the head of its
@@ -256,27 +306,6 @@ impl RepositoryWorker {
                 event.target_branch, newest.commit
             )),
         })
-    }
-
-    /// Updates the commit status "pending approval" after a user has approved the commit.
-    async fn record_approval(
-        &self,
-        repository: &Repository,
-        event: &Event,
-        outcome: &mut DeliveryOutcome,
-    ) -> Result<(), StepError> {
-        let all = self.deliveries_of(&repository.name).await?;
-        let is_held =
-            |it: &&StatusReport| it.verdict == Some(CommitState::Held) && it.commit == event.commit;
-        if let Some(held) = all.iter().flat_map(|it| &it.reports).find(is_held) {
-            outcome.reports.push(StatusReport {
-                shown_as: held.shown_as.clone(),
-                verdict: Some(CommitState::Succeeded),
-                text: format!("approved by {}", event.sender),
-                ..StatusReport::new(event, &event.commit, repository.commit_status_name(None))
-            });
-        }
-        Ok(())
     }
 
     async fn start_run(
@@ -321,31 +350,6 @@ impl RepositoryWorker {
             ..StatusReport::new(event, &checkout.commit, name)
         });
         Ok(())
-    }
-
-    /// Returns an error message if the pull request may have changed after the user reviewed it and
-    /// commented `/ok-to-test`.
-    async fn check_reviewed_commit(
-        &self,
-        repository: &Repository,
-        delivery: &Delivery,
-        event: &Event,
-        commit: Option<&str>,
-    ) -> Result<Option<String>, StepError> {
-        let help = format!("review it, and comment /ok-to-test {}", event.commit);
-        if let Some(commit) = commit {
-            let is_it = commit.len() >= 7 && event.commit.starts_with(commit);
-            return Ok((!is_it).then(|| format!("the pull request has a new commit; {help}")));
-        }
-        let all = self.deliveries_of(&repository.name).await?;
-        let is_earlier = |it: &&Delivery| it.received_ms <= delivery.received_ms;
-        let earlier = all.iter().filter(is_earlier).flat_map(|it| &it.events);
-        let mut known =
-            earlier.filter(|it| it.kind == EventKind::Request && it.number == event.number);
-        let is_known =
-            known.any(|it| event.commit.starts_with(&it.commit) && !it.commit.is_empty());
-        Ok((!is_known)
-            .then(|| format!("the pull request may have changed since your comment; {help}")))
     }
 
     /// Drops the runs of a push that also match an open pull request for the same commit. The pull
@@ -399,11 +403,7 @@ fn require_approval(
         ..TriggerResult::default()
     };
     outcome.findings.extend(runs.iter().map(held));
-    outcome.reports.push(StatusReport {
-        verdict: Some(CommitState::Held),
-        text: "Pending approval: a user with write permission must comment /ok-to-test".to_owned(),
-        ..StatusReport::new(event, &event.commit, repository.commit_status_name(None))
-    });
+    outcome.reports.push(create_held_status(repository, event));
 }
 
 /// Sets a commit status which says that the run will start later.

@@ -1,0 +1,93 @@
+//! The API operation that shows who approved a run's tasks or pull request, and who started the run
+//! again.
+
+use tenon_coordinator::node::repositories::parse_decision;
+use tenon_engine::RunId;
+use tenon_member::fault::Result;
+use tenon_proto::control::v1::{GetRunActivityRequest, RunActivity, RunDecision, SubscribeRequest};
+use tenon_query::fields;
+
+use crate::access::Caller;
+use crate::api::{Api, RequestContext};
+use crate::event_buffer::{DecodedEvent, DecodedEvents};
+use crate::queue::find_approvals;
+use crate::subscription::StreamItem;
+
+/// Returns the name under which a caller's decisions and reruns are recorded. A person has the same
+/// name in a browser session as on the command line.
+pub fn person_name(caller: &Caller) -> String {
+    let (name, _) = caller.name_and_roles();
+    name.strip_suffix(", browser").unwrap_or(&name).to_owned()
+}
+
+impl Api {
+    /// Returns the approvals and rejections of a run, and the person who started it again.
+    pub async fn get_run_activity(
+        &self,
+        request: GetRunActivityRequest,
+        context: RequestContext,
+    ) -> Result<RunActivity> {
+        let run = fields::run_id(&request.id)?;
+        let (mut activity, approvals) = self
+            .read(&context, run, move |node| {
+                Ok(Some((node.submitted_activity(run)?, find_approvals(node, run)?)))
+            })
+            .await?;
+        if !approvals.is_empty() {
+            activity.decisions.extend(self.read_task_decisions(run, approvals, &context).await?);
+        }
+        Ok(activity)
+    }
+
+    /// Reads the answers from the logs of a run's Approval tasks. `approvals` contains the names of
+    /// their CustomRuns.
+    async fn read_task_decisions(
+        &self,
+        run: RunId,
+        approvals: Vec<String>,
+        context: &RequestContext,
+    ) -> Result<Vec<RunDecision>> {
+        let request = SubscribeRequest {
+            run: run.to_string(),
+            kinds: vec!["step-log".to_owned()],
+            tasks: approvals.clone(),
+            ..SubscribeRequest::default()
+        };
+        let mut events = self.subscribe::<DecodedEvents>(request, context).await?;
+        let mut decisions: Vec<RunDecision> = Vec::new();
+        // The filter of the subscription also matches an ordinary task whose name equals the name
+        // of a CustomRun.
+        let is_approval = |it: &&DecodedEvent| {
+            it.event.task_run.as_ref().is_some_and(|name| approvals.contains(name))
+        };
+        loop {
+            let batch = match self.before_deadline(context, events.next()).await? {
+                StreamItem::Batch(batch) => batch,
+                StreamItem::Idle(_) => continue,
+                StreamItem::End => return Ok(decisions),
+            };
+            for decision in batch.iter().filter(is_approval).flat_map(parse_decisions) {
+                // Each combination of a matrix logs the same answer.
+                if !decisions.contains(&decision) {
+                    decisions.push(decision);
+                }
+            }
+        }
+    }
+}
+
+fn parse_decisions(decoded: &DecodedEvent) -> impl Iterator<Item = RunDecision> {
+    let task = decoded.event.task.clone().unwrap_or_default();
+    decoded.lines().filter_map(move |line| {
+        let logged = parse_decision(line.text)?;
+        Some(RunDecision {
+            subject: format!("task {task}"),
+            task: task.clone(),
+            by: logged.by,
+            time: logged.time,
+            approved: logged.approved,
+            message: logged.message,
+            ignored: logged.is_ignored,
+        })
+    })
+}

@@ -1,0 +1,305 @@
+//! API operations that set, list and remove the stored Secrets of namespaces and repositories. No
+//! response or error contains a value.
+
+use std::ops::ControlFlow;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+use tenon_coordinator::blocking;
+use tenon_coordinator::node::ObjectChange;
+use tenon_coordinator::node::repositories::keys::{REPOSITORY_SECRET, repository_scope};
+use tenon_engine::RunId;
+use tenon_member::fault::{Fault, Result};
+use tenon_member::replica::{ObjectKey, StoredObject};
+use tenon_proto::control::v1::{
+    ListSecretsRequest, ListSecretsResponse, RemoveSecretRequest, RemoveSecretResponse,
+    SecretSummary, SetSecretRequest,
+};
+use tenon_query::fields;
+use tenon_tekton::names::is_subdomain;
+
+use crate::api::{Api, RequestContext};
+use crate::repositories::check_operator;
+
+/// The kind under which the cluster stores the Secrets of namespaces.
+const SECRET: &str = "Secret";
+/// The maximum size of a value in bytes. Kubernetes has the same limit for a whole Secret.
+const MAX_VALUE_BYTES: usize = 1 << 20;
+/// The maximum length of a key in bytes, as in Kubernetes.
+const MAX_KEY_BYTES: usize = 253;
+
+/// The namespace or the repository to which a Secret belongs.
+struct SecretOwner {
+    namespace: String,
+    /// The name of the repository, or empty for a Secret of the namespace.
+    repository: String,
+}
+
+impl SecretOwner {
+    fn key(&self, name: &str) -> ObjectKey {
+        match &*self.repository {
+            "" => ObjectKey::new(SECRET, &self.namespace, name),
+            repository => ObjectKey::new(REPOSITORY_SECRET, &repository_scope(repository), name),
+        }
+    }
+
+    fn describe(&self) -> String {
+        match &*self.repository {
+            "" => format!("the namespace {}", self.namespace),
+            repository => format!("the repository {repository}"),
+        }
+    }
+
+    fn summarize(&self, secret: &StoredObject) -> SecretSummary {
+        let keys = secret.content["data"].as_object().into_iter().flat_map(|data| data.keys());
+        let mut keys: Vec<String> = keys.cloned().collect();
+        keys.sort();
+        SecretSummary {
+            namespace: self.namespace.clone(),
+            repository: self.repository.clone(),
+            name: secret.key.name.clone(),
+            keys,
+            created_at: secret.created.to_string(),
+        }
+    }
+}
+
+impl Api {
+    /// Sets the value of one key of a Secret, and creates the Secret if it does not exist.
+    pub async fn set_secret(
+        &self,
+        request: SetSecretRequest,
+        context: RequestContext,
+    ) -> Result<SecretSummary> {
+        let SetSecretRequest { namespace, repository, name, key, .. } = &request;
+        check_name(name)?;
+        check_key(key)?;
+        let value = encode_value(&request)?;
+        if !repository.is_empty() {
+            check_operator(&context.caller)?;
+            self.node.check_review_support().await?;
+        }
+        let owner = self.find_secret_owner(namespace, repository, &context).await?;
+        context.caller.add_audit_detail(format!("Secret {name}, key {key}"));
+        let set_value = |stored: Option<Value>| {
+            let mut secret = stored.unwrap_or_else(|| new_secret(&owner, name));
+            check_mutable(&secret, name)?;
+            secret["data"][key] = value.as_str().into();
+            Ok(Some(secret))
+        };
+        Ok(owner.summarize(&self.update_secret(owner.key(name), &set_value, &context).await?))
+    }
+
+    /// Removes a Secret, or one of its keys.
+    pub async fn remove_secret(
+        &self,
+        request: RemoveSecretRequest,
+        context: RequestContext,
+    ) -> Result<RemoveSecretResponse> {
+        let RemoveSecretRequest { namespace, repository, name, key } = &request;
+        check_name(name)?;
+        if !key.is_empty() {
+            check_key(key)?;
+        }
+        let owner = self.find_secret_owner(namespace, repository, &context).await?;
+        context.caller.add_audit_detail(format!("Secret {name}"));
+        let not_found = |message: String| {
+            Fault::new("not-found/secret", message).hint("`tenon secrets list` lists all Secrets")
+        };
+        let remove = |stored: Option<Value>| {
+            let mut secret = stored
+                .ok_or_else(|| not_found(format!("{} has no Secret {name}", owner.describe())))?;
+            if key.is_empty() {
+                return Ok(None);
+            }
+            check_mutable(&secret, name)?;
+            let is_last = secret["data"].as_object().is_some_and(|data| data.len() == 1);
+            let removed = secret["data"].as_object_mut().and_then(|data| data.remove(key));
+            removed.ok_or_else(|| not_found(format!("the Secret {name} has no key {key}")))?;
+            Ok((!is_last).then_some(secret))
+        };
+        self.update_secret(owner.key(name), &remove, &context).await?;
+        Ok(RemoveSecretResponse {})
+    }
+
+    /// Lists the names and keys of the Secrets that the caller can access.
+    pub async fn list_secrets(
+        &self,
+        request: ListSecretsRequest,
+        context: RequestContext,
+    ) -> Result<ListSecretsResponse> {
+        let ListSecretsRequest { mut namespace, repository } = request;
+        if !namespace.is_empty() || !repository.is_empty() {
+            namespace = self.find_secret_owner(&namespace, &repository, &context).await?.namespace;
+        }
+        let mut secrets = Vec::new();
+        for stored in self.read_secrets(SECRET, None).await? {
+            let namespace = stored.key.namespace.clone();
+            secrets.push(SecretOwner { namespace, repository: String::new() }.summarize(&stored));
+        }
+        let repositories = self.visible_repositories(&context).await?.into_iter();
+        for it in repositories.filter(|it| repository.is_empty() || it.name == repository) {
+            let scope = Some(repository_scope(&it.name));
+            let stored = self.read_secrets(REPOSITORY_SECRET, scope).await?;
+            let owner = SecretOwner { namespace: it.namespace, repository: it.name };
+            secrets.extend(stored.iter().map(|secret| owner.summarize(secret)));
+        }
+        secrets.retain(|it| {
+            context.caller.can_access(&it.namespace)
+                && (namespace.is_empty() || it.namespace == namespace)
+        });
+        secrets.sort_by(|one, other| one.namespace.cmp(&other.namespace));
+        Ok(ListSecretsResponse { secrets })
+    }
+
+    /// Fails if a run uses the Secrets of a repository and the caller is not an operator. A shell in
+    /// such a run would reveal the values.
+    pub(super) async fn check_shell_secrets(
+        &self,
+        run: RunId,
+        context: &RequestContext,
+    ) -> Result<()> {
+        let node = self.node.clone();
+        if !blocking(move || node.has_repository_secrets(run)).await? {
+            return Ok(());
+        }
+        let allowed = match check_operator(&context.caller) {
+            Ok(()) => self.check_run_visible(&context.caller, run).await,
+            denied => denied,
+        };
+        allowed.map_err(|_| {
+            let message = format!(
+                "run {run} uses Secrets of its repository, so only an operator can open a shell in it"
+            );
+            Fault::new("denied/repository-secrets", message)
+        })
+    }
+
+    /// Determines the namespace or repository that a request refers to. Fails if the caller has no
+    /// access to it.
+    async fn find_secret_owner(
+        &self,
+        namespace: &str,
+        repository: &str,
+        context: &RequestContext,
+    ) -> Result<SecretOwner> {
+        if repository.is_empty() {
+            let namespace = context.caller.resolve_namespace(namespace);
+            let namespace = fields::namespace(&namespace)?.to_owned();
+            context.caller.add_audit_detail(format!("namespace {namespace}"));
+            context.caller.check_namespace(&namespace)?;
+            self.barrier(context).await?;
+            return Ok(SecretOwner { namespace, repository: String::new() });
+        }
+        let (found, _) = self.find_repository(repository, context).await?;
+        if !namespace.is_empty() && namespace != found.namespace {
+            let message = format!(
+                "the repository {repository} belongs to the namespace {}, not to {namespace:?}",
+                found.namespace
+            );
+            return Err(Fault::new("invalid/namespace", message)
+                .hint("omit the namespace if you specify a repository")
+                .field("namespace"));
+        }
+        Ok(SecretOwner { namespace: found.namespace, repository: found.name })
+    }
+
+    async fn read_secrets(
+        &self,
+        kind: &'static str,
+        scope: Option<String>,
+    ) -> Result<Vec<StoredObject>> {
+        let node = self.node.clone();
+        blocking(move || {
+            let mut secrets = Vec::new();
+            node.visit_stored_objects(kind, scope.as_deref(), &mut |secret| {
+                secrets.push(secret);
+                ControlFlow::Continue(())
+            })?;
+            Ok(secrets)
+        })
+        .await
+    }
+
+    /// Replaces a stored Secret with the result of `update`, or removes it if the result is `None`.
+    /// Retries if another request changes the Secret at the same time.
+    async fn update_secret(
+        &self,
+        key: ObjectKey,
+        update: &(dyn Fn(Option<Value>) -> Result<Option<Value>> + Sync),
+        context: &RequestContext,
+    ) -> Result<StoredObject> {
+        const CONFLICTS: [&str; 3] =
+            ["conflict/object-changed", "conflict/object-exists", "not-found/object"];
+        loop {
+            let (stored, version) = self.read_stored::<Value>(key.clone()).await?.unzip();
+            let (content, expected) = (update(stored)?, Some(version.unwrap_or_default()));
+            let change = ObjectChange { key: key.clone(), content, expected };
+            let change = self.node.change_object(change, context.deadline);
+            match self.before_deadline(context, change).await {
+                Err(fault) if CONFLICTS.contains(&fault.code()) => {}
+                changed => return changed,
+            }
+        }
+    }
+}
+
+fn new_secret(owner: &SecretOwner, name: &str) -> Value {
+    let metadata = json!({"name": name, "namespace": owner.namespace});
+    json!({"apiVersion": "v1", "kind": SECRET, "metadata": metadata, "type": "Opaque", "data": {}})
+}
+
+fn check_mutable(secret: &Value, name: &str) -> Result<()> {
+    if secret["immutable"] != true {
+        return Ok(());
+    }
+    Err(Fault::new("conflict/immutable", format!("the Secret {name} is immutable"))
+        .hint("remove the whole Secret, and then set its keys again"))
+}
+
+/// Checks the name of a Secret. The error omits the name, because it may be a misplaced value.
+fn check_name(name: &str) -> Result<()> {
+    if is_subdomain(name) {
+        return Ok(());
+    }
+    Err(Fault::new("invalid/secret-name", "the name of the Secret is invalid")
+        .hint(
+            "use lower-case letters, digits, dashes and dots; the first and last character must \
+             be a letter or digit",
+        )
+        .field("name"))
+}
+
+/// Checks a key of a Secret. The error omits the key, because it may be a misplaced value.
+fn check_key(key: &str) -> Result<()> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    let is_file_name = !key.is_empty() && key != "." && !key.starts_with("..");
+    if is_file_name && key.len() <= MAX_KEY_BYTES && key.bytes().all(is_allowed) {
+        return Ok(());
+    }
+    Err(Fault::new("invalid/secret-key", "the key of the Secret is invalid")
+        .hint(format!("use 1 to {MAX_KEY_BYTES} letters, digits, dashes, underscores and dots"))
+        .field("key"))
+}
+
+/// Checks the value in a request, and returns it in Base64.
+fn encode_value(request: &SetSecretRequest) -> Result<String> {
+    let invalid = |message: &str| Fault::new("invalid/secret-value", message).field("value");
+    let value = match (&*request.value, &*request.value_base64) {
+        ("", "") => {
+            return Err(invalid("the value of the Secret is empty")
+                .hint("to delete a value, use `tenon secrets remove`"));
+        }
+        (text, "") => text.as_bytes().to_vec(),
+        ("", encoded) => {
+            STANDARD.decode(encoded).map_err(|_| invalid("valueBase64 is not valid Base64"))?
+        }
+        _ => return Err(invalid("the request must not contain both value and valueBase64")),
+    };
+    if value.len() > MAX_VALUE_BYTES {
+        let message = format!("the value of a Secret can have at most {MAX_VALUE_BYTES} bytes");
+        return Err(Fault::new("too-large/secret", message).field("value"));
+    }
+    Ok(STANDARD.encode(value))
+}

@@ -1,0 +1,68 @@
+//! Tests of the permissions that depend on the content of a request: the Secrets of repositories,
+//! permanent approvals of contributors, and tokens that are limited to a namespace.
+
+use axum::http::Request;
+use serde_json::{Value, json};
+use tonic::body::Body;
+use tower::ServiceExt;
+
+use super::Limits;
+use super::permissions::Secured;
+
+/// Sends an HTTP request as one of the test's clients, and returns the JSON response. A request with
+/// a body is a POST request.
+async fn send(secured: &Secured, client: char, path: &str, body: Option<Value>) -> Value {
+    let access = &secured.callers[&client];
+    let request = Request::builder()
+        .method(if body.is_some() { "POST" } else { "GET" })
+        .uri(path)
+        .header("authorization", access.header().unwrap().to_str().unwrap())
+        .header("content-type", "application/json")
+        .body(Body::new(body.map(|body| body.to_string()).unwrap_or_default()))
+        .unwrap();
+    let response = secured.dial(access).await.unwrap().oneshot(request).await.unwrap();
+    let body = axum::body::to_bytes(axum::body::Body::new(response.into_body()), 1 << 20);
+    serde_json::from_slice(&body.await.unwrap()).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn secrets_and_reviews_respect_the_role_and_the_namespaces_of_the_caller() {
+    let secured = Secured::start(Limits::default()).await;
+    let post = async |client, path, body| send(&secured, client, path, Some(body)).await;
+    let repository =
+        json!({"url": "file:///nonexistent/app.git", "namespace": "shop", "poll": "0"});
+    post('O', "/v1/repositories", repository).await;
+
+    // The clients `s` and `d` are a submitter and an admin of the namespace `team`.
+    for (client, namespace, repository, code) in [
+        ('S', "", "app", Some("denied/role")),
+        ('d', "", "app", Some("not-found/repository")),
+        ('s', "shop", "", Some("denied/namespace")),
+        ('O', "team", "app", Some("invalid/namespace")),
+        ('O', "", "app", None),
+        ('S', "shop", "", None),
+        ('s', "", "", None),
+    ] {
+        let request = json!({"namespace": namespace, "repository": repository, "name": "deploy",
+            "key": "token", "value": "hunter2"});
+        let response = post(client, "/v1/secrets", request).await;
+        assert_eq!(response["code"].as_str(), code, "{client}: {response}");
+    }
+    for (client, expected) in [('V', &["shop", "shop", "team"][..]), ('s', &["team"])] {
+        let list = send(&secured, client, "/v1/secrets", None).await;
+        let secrets = list["secrets"].as_array().unwrap().iter();
+        assert_eq!(secrets.map(|it| it["namespace"].clone()).collect::<Vec<_>>(), expected);
+    }
+
+    for (client, always, code) in [
+        ('S', true, "denied/role"),
+        ('s', false, "not-found/repository"),
+        ('S', false, "not-found/pull-request"),
+        ('O', true, "not-found/pull-request"),
+    ] {
+        let request = json!({"repository": "app", "number": 7, "commit": "5f0c1d2",
+            "approved": true, "always": always});
+        assert_eq!(post(client, "/v1/reviews", request).await["code"], code, "{client}");
+    }
+    secured.server.stop().await;
+}
