@@ -7,14 +7,15 @@ use tenon_client::Client;
 use tenon_proto::control::v1::{
     AddRepositoryRequest, Delivery, GetRepositoryRequest, ListDeliveriesRequest,
     ListRepositoriesRequest, ParamValue, RemoveRepositoryRequest, RepeatDeliveryRequest,
-    Repository, TestRepositoryRequest,
+    Repository, RepositoryCheck, TestRepositoryRequest,
 };
+use tenon_reporter::pretty::escape_controls;
 
 use crate::args::{ReposAddArgs, ReposCommand, ReposDeliveriesArgs};
 use crate::exit::{Exit, Failure};
 use crate::inspect::{format_table, print_output};
 use crate::remote::{needs_cluster, with_cluster};
-use crate::{input, terminal};
+use crate::{input, reviews, terminal};
 
 /// Executes a subcommand of `tenon repos`.
 pub fn repos(command: &ReposCommand, server: Option<&str>) -> Result<Exit, Failure> {
@@ -40,16 +41,7 @@ async fn execute(client: &Client, command: &ReposCommand) -> Result<Exit, Failur
         ReposCommand::Test(args) => {
             let name = args.name.clone();
             let checks = client.test_repository(TestRepositoryRequest { name }).await?.checks;
-            print_output(args.output, &checks, || {
-                let line = |it: &tenon_proto::control::v1::RepositoryCheck| {
-                    let good = if it.good { "ok" } else { "failed" };
-                    [it.what.clone(), good.to_owned(), it.message.clone()]
-                };
-                format_table(
-                    &["WHAT", "STATE", "FOUND"],
-                    &checks.iter().map(line).collect::<Vec<_>>(),
-                )
-            })?;
+            print_output(args.output, &checks, || format_checks(&checks))?;
             if checks.iter().any(|it| !it.good) {
                 return Ok(Exit::Environment);
             }
@@ -63,6 +55,14 @@ async fn execute(client: &Client, command: &ReposCommand) -> Result<Exit, Failur
             );
         }
         ReposCommand::Deliveries(args) => show_deliveries(client, args).await?,
+        ReposCommand::Approve(args) => {
+            reviews::decide_pull_request(client, &args.request, Some(args)).await?;
+        }
+        ReposCommand::Reject(args) => {
+            reviews::decide_pull_request(client, &args.request, None).await?;
+        }
+        ReposCommand::Contributors(args) => reviews::list_contributors(client, args).await?,
+        ReposCommand::Withdraw(args) => reviews::withdraw_contributor(client, args).await?,
         ReposCommand::Remove(args) => {
             let name = args.name.clone();
             client.remove_repository(RemoveRepositoryRequest { name }).await?;
@@ -176,6 +176,25 @@ async fn show_deliveries(client: &Client, args: &ReposDeliveriesArgs) -> Result<
     }
     let all = client.list_deliveries(ListDeliveriesRequest { repository }).await?.deliveries;
     print_output(args.output, &all, || format_deliveries(&all))
+}
+
+/// Formats the results of `tenon repos test`. The table cuts long messages on a terminal, so the
+/// commands that set missing Secrets follow it on lines of their own.
+fn format_checks(checks: &[RepositoryCheck]) -> String {
+    let row = |it: &RepositoryCheck| {
+        let state = if it.good { "ok" } else { "failed" };
+        [it.what.clone(), state.to_owned(), escape_controls(&it.message).into_owned()]
+    };
+    let mut text =
+        format_table(&["WHAT", "STATE", "FOUND"], &checks.iter().map(row).collect::<Vec<_>>());
+    let mut commands = checks.iter().filter(|it| !it.command.is_empty()).peekable();
+    if commands.peek().is_some() {
+        text.push_str("\nTo fix the failed checks, run:\n");
+    }
+    for check in commands {
+        text.push_str(&format!("  {}\n", check.command));
+    }
+    text
 }
 
 fn format_repositories(all: &[Repository]) -> String {

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 
 use super::Output;
+use super::reviews::{ReposApproveArgs, ReposContributorsArgs, ReposRejectArgs, ReposWithdrawArgs};
 
 /// Start runs on a Tenon cluster when somebody pushes to a Git repository or opens a pull request
 ///
@@ -30,6 +31,10 @@ pub enum ReposCommand {
     Test(ReposTestArgs),
     Hook(ReposHookArgs),
     Deliveries(ReposDeliveriesArgs),
+    Approve(ReposApproveArgs),
+    Reject(ReposRejectArgs),
+    Contributors(ReposContributorsArgs),
+    Withdraw(ReposWithdrawArgs),
     Remove(ReposRemoveArgs),
 }
 
@@ -139,7 +144,7 @@ pub struct ReposShowArgs {
     pub output: Output,
 }
 
-/// Check whether the cluster can read a repository and set commit statuses
+/// Check whether the cluster can read a repository and set commit statuses, and list missing Secrets
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  tenon repos test app")]
 pub struct ReposTestArgs {
@@ -183,7 +188,8 @@ pub struct ReposDeliveriesArgs {
 
 /// Remove a repository, so that its events start no more runs
 ///
-/// Runs that it has started are not removed.
+/// The Secrets and the approved contributors of the repository are removed too. Runs that it has
+/// started are not removed.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  tenon repos remove app")]
 pub struct ReposRemoveArgs {

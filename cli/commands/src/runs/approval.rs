@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use tenon_engine::custom::Decision;
 use tenon_engine::{RunId, Time};
 use tenon_history::{RunFile, Store};
+use tenon_proto::control::v1::{RunActivity, RunDecision};
 
 use super::{RunOutput, RunSource};
 use crate::args::RunsDecideArgs;
@@ -100,6 +101,28 @@ impl ApprovalDecision {
         }
         Err(Failure::new(Exit::Environment, format!("the process of run {run} does not respond")))
     }
+}
+
+/// Returns the decisions that the process of a local run has accepted.
+pub fn load_activity(store: &Store, run: RunId) -> RunActivity {
+    let responses: Vec<DecisionResponse> = read_json_lines(store, run, RunFile::Heard);
+    let is_accepted = |decision: &ApprovalDecision| {
+        responses.iter().any(|response| response.id == decision.id && response.refused.is_none())
+    };
+    let convert = |decision: ApprovalDecision| RunDecision {
+        subject: match &*decision.task {
+            "" => "the waiting task".to_owned(),
+            task => format!("task {task}"),
+        },
+        task: decision.task,
+        by: decision.by,
+        time: decision.time.to_seconds_string(),
+        approved: decision.approved,
+        message: decision.message,
+        ignored: false,
+    };
+    let decisions = ApprovalDecision::load_all(store, run).into_iter().filter(is_accepted);
+    RunActivity { decisions: decisions.map(convert).collect(), ..RunActivity::default() }
 }
 
 fn to_json_line(value: &impl Serialize) -> Vec<u8> {

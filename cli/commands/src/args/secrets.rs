@@ -1,0 +1,114 @@
+//! The arguments of `tenon secrets`, which manages the Secrets that a cluster stores.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+use super::Output;
+
+/// Store passwords and tokens on a Tenon cluster, so that runs can use them as Secrets
+///
+/// A Secret has a name and one or more keys with values. It belongs to a namespace or to a
+/// repository. No command shows the values.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    tenon secrets set deploy:token --repository app\n  \
+    tenon secrets list")]
+pub struct SecretsArgs {
+    /// The subcommand to execute.
+    #[command(subcommand)]
+    pub command: SecretsCommand,
+}
+
+/// The subcommands of `tenon secrets`.
+#[derive(Debug, Subcommand)]
+pub enum SecretsCommand {
+    Set(SecretsSetArgs),
+    List(SecretsListArgs),
+    Remove(SecretsRemoveArgs),
+}
+
+/// The options that select the namespace or the repository of a Secret.
+#[derive(Debug, Args)]
+pub struct SecretOwnerArgs {
+    /// Namespace of the Secret; every run in the namespace can use it [default: "default", or the
+    /// only namespace that the token permits]
+    #[arg(short, long, value_name = "NAME")]
+    pub namespace: Option<String>,
+
+    /// Repository of the Secret; only runs that the cluster starts for the branches and tags of
+    /// this repository can use it
+    #[arg(long, value_name = "NAME")]
+    pub repository: Option<String>,
+}
+
+/// Set the value of one key of a Secret, and create the Secret if it does not exist
+///
+/// The command reads the value from stdin. On a terminal, it asks for the value and hides your
+/// input. If stdin contains a single line, the line break at its end is removed. The value is never
+/// an argument, because other users of this machine can read command lines.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    tenon secrets set deploy:token --repository app\n  \
+    tenon secrets set deploy:token --from-env DEPLOY_TOKEN -n shop\n  \
+    tenon secrets set signing:key.pem --from-file key.pem")]
+pub struct SecretsSetArgs {
+    /// Name of the Secret and the key to set, e.g. deploy:token
+    #[arg(value_name = "NAME:KEY")]
+    pub secret: String,
+
+    /// Values that were passed as arguments by mistake. They are accepted here so that the error
+    /// message does not repeat them.
+    #[arg(hide = true)]
+    pub misplaced: Vec<String>,
+
+    /// Read the value from this file, and store its content unchanged
+    #[arg(long, value_name = "FILE")]
+    pub from_file: Option<PathBuf>,
+
+    /// Read the value from this environment variable
+    #[arg(long, value_name = "VARIABLE", conflicts_with = "from_file")]
+    pub from_env: Option<String>,
+
+    /// The namespace or the repository of the Secret.
+    #[command(flatten)]
+    pub owner: SecretOwnerArgs,
+
+    /// Output format
+    #[arg(short, long, value_enum, default_value = "pretty", value_name = "FORMAT")]
+    pub output: Output,
+}
+
+/// List the names and keys of the stored Secrets, without their values
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  tenon secrets list --repository app")]
+pub struct SecretsListArgs {
+    /// List only the Secrets of this namespace and of its repositories
+    #[arg(short, long, value_name = "NAME")]
+    pub namespace: Option<String>,
+
+    /// List only the Secrets of this repository and of its namespace
+    #[arg(long, value_name = "NAME")]
+    pub repository: Option<String>,
+
+    /// Output format
+    #[arg(short, long, value_enum, default_value = "pretty", value_name = "FORMAT")]
+    pub output: Output,
+}
+
+/// Remove a Secret, or one of its keys
+///
+/// Existing runs keep their copy of the Secret, and so do their reruns.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    tenon secrets remove deploy --repository app\n  \
+    tenon secrets remove deploy:token")]
+pub struct SecretsRemoveArgs {
+    /// Name of the Secret; add :KEY to remove only one key, e.g. deploy:token
+    #[arg(value_name = "NAME[:KEY]")]
+    pub secret: String,
+
+    /// The namespace or the repository of the Secret.
+    #[command(flatten)]
+    pub owner: SecretOwnerArgs,
+}

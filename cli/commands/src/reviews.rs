@@ -1,0 +1,137 @@
+//! The command `tenon waiting`, and the subcommands of `tenon repos` that approve pull requests and
+//! contributors.
+
+use serde::Deserialize;
+use tenon_client::Client;
+use tenon_engine::Time;
+use tenon_proto::control::v1::{
+    Contributor, DecidePullRequestRequest, ListContributorsRequest, ListWaitingRequest,
+    WaitingItem, WithdrawContributorRequest,
+};
+use tenon_reporter::pretty::escape_controls;
+
+use crate::args::{
+    PullRequestArgs, ReposApproveArgs, ReposContributorsArgs, ReposWithdrawArgs, WaitingArgs,
+};
+use crate::exit::{Exit, Failure};
+use crate::inspect::{format_table, print_output};
+use crate::remote::{needs_cluster, with_cluster};
+use crate::runs::format_age;
+use crate::terminal;
+
+/// Executes `tenon waiting`.
+pub fn list_waiting(args: &WaitingArgs, server: Option<&str>) -> Result<Exit, Failure> {
+    let server = server.ok_or_else(|| needs_cluster("waiting"))?;
+    let request = ListWaitingRequest { namespace: args.namespace.clone().unwrap_or_default() };
+    let list =
+        with_cluster(server, async |remote| Ok(remote.client.list_waiting(request).await?))?;
+    print_output(args.output, &list.items, || match list.items.is_empty() {
+        true => "nothing is waiting for a person\n".to_owned(),
+        false => list.items.iter().map(format_item).collect::<Vec<_>>().join("\n"),
+    })?;
+    if list.more {
+        terminal::note("the list is incomplete, because too many runs are in progress");
+    }
+    Ok(Exit::Success)
+}
+
+/// Formats a waiting item with the people who can decide, and the command that lets it continue.
+fn format_item(item: &WaitingItem) -> String {
+    let WaitingItem { namespace, run, run_id, task, .. } = item;
+    let (subject, command) = match &item.pull_request {
+        Some(request) => {
+            let (repository, number) = (&request.repository, request.number);
+            (
+                format!("pull request {number} of {repository} by {}", request.author),
+                format!("tenon repos approve {repository} {number} {:.12}", request.commit),
+            )
+        }
+        None if task.is_empty() => {
+            (format!("pending run {namespace}/{run}"), format!("tenon runs release {run_id}"))
+        }
+        None => (
+            format!("task {task} of {namespace}/{run}"),
+            format!("tenon runs approve {run_id} --task {task}"),
+        ),
+    };
+    let mut text = format!("{}  ({})\n", escape_controls(&subject), format_time_ago(&item.since));
+    let url = item.pull_request.as_ref().map_or("", |request| &request.url);
+    for (name, value) in [
+        ("title", &*item.title),
+        ("link", url),
+        ("approvers", &item.approvers),
+        ("command", &command),
+    ] {
+        if !value.is_empty() {
+            text.push_str(&format!("  {name:<11}{}\n", escape_controls(value)));
+        }
+    }
+    text
+}
+
+/// Formats a time (RFC 3339) as the time that has passed since then, such as `5m ago`.
+pub fn format_time_ago(time: &str) -> String {
+    Time::deserialize(serde_json::Value::from(time)).map_or_else(|_| time.to_owned(), format_age)
+}
+
+/// Executes `tenon repos approve`, or `tenon repos reject` if `approval` is `None`.
+pub async fn decide_pull_request(
+    client: &Client,
+    args: &PullRequestArgs,
+    approval: Option<&ReposApproveArgs>,
+) -> Result<(), Failure> {
+    let always = approval.is_some_and(|approval| approval.always);
+    let request = DecidePullRequestRequest {
+        repository: args.name.clone(),
+        number: args.number,
+        commit: approval.map(|approval| approval.commit.clone()).unwrap_or_default(),
+        approved: approval.is_some(),
+        always,
+        message: args.message.clone().unwrap_or_default(),
+    };
+    let decided = client.decide_pull_request(request).await?.pull_request.unwrap_or_default();
+    print_output(args.output, &decided, || {
+        let verb = if approval.is_some() { "approved" } else { "rejected" };
+        let (name, number) = (&args.name, args.number);
+        let mut text =
+            format!("{verb} pull request {number} of {name} at {:.12}\n", decided.commit);
+        if always {
+            let author = escape_controls(&decided.author);
+            text.push_str(&format!("later pull requests of {author} need no approval\n"));
+        }
+        text
+    })
+}
+
+/// Executes `tenon repos contributors`.
+pub async fn list_contributors(
+    client: &Client,
+    args: &ReposContributorsArgs,
+) -> Result<(), Failure> {
+    let request = ListContributorsRequest { repository: args.name.clone().unwrap_or_default() };
+    let all = client.list_contributors(request).await?.contributors;
+    print_output(args.output, &all, || {
+        if all.is_empty() {
+            return "there are no approved contributors: approve one with `tenon repos approve --always`\n".to_owned();
+        }
+        let row = |it: &Contributor| {
+            [&it.repository, &it.name, &it.id, &it.approved_by, &format_time_ago(&it.approved_at)]
+                .map(|cell| escape_controls(cell).into_owned())
+        };
+        let heading = ["REPOSITORY", "CONTRIBUTOR", "USER ID", "APPROVED BY", "APPROVED"];
+        format_table(&heading, &all.iter().map(row).collect::<Vec<_>>())
+    })
+}
+
+/// Executes `tenon repos withdraw`.
+pub async fn withdraw_contributor(
+    client: &Client,
+    args: &ReposWithdrawArgs,
+) -> Result<(), Failure> {
+    let request =
+        WithdrawContributorRequest { repository: args.name.clone(), user: args.user.clone() };
+    let Contributor { name, repository, .. } = client.withdraw_contributor(request).await?;
+    let name = escape_controls(&name);
+    terminal::remark(&format!("pull requests of {name} in {repository} need an approval again"));
+    Ok(())
+}

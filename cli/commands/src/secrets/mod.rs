@@ -1,0 +1,100 @@
+//! The command `tenon secrets`: sets, lists and removes the Secrets that a cluster stores.
+
+mod value;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use tenon_proto::control::v1::{
+    ListSecretsRequest, RemoveSecretRequest, SecretSummary, SetSecretRequest,
+};
+
+use crate::args::{SecretsCommand, SecretsListArgs, SecretsRemoveArgs, SecretsSetArgs};
+use crate::exit::{Exit, Failure};
+use crate::inspect::{format_table, print_output};
+use crate::remote::{needs_cluster, with_cluster};
+use crate::reviews::format_time_ago;
+use crate::terminal;
+
+/// Executes a subcommand of `tenon secrets`.
+pub fn secrets(command: &SecretsCommand, server: Option<&str>) -> Result<Exit, Failure> {
+    let server = server.ok_or_else(|| needs_cluster("secrets"))?;
+    match command {
+        SecretsCommand::Set(args) => set_secret(args, server)?,
+        SecretsCommand::List(args) => list_secrets(args, server)?,
+        SecretsCommand::Remove(args) => remove_secret(args, server)?,
+    }
+    Ok(Exit::Success)
+}
+
+fn set_secret(args: &SecretsSetArgs, server: &str) -> Result<(), Failure> {
+    if args.secret.contains('=') || !args.misplaced.is_empty() {
+        let message = "the value of a Secret must not be an argument, because other users of this \
+                       machine can read command lines";
+        return Err(Failure::new(Exit::Usage, message).hint(
+            "pass only NAME:KEY, and enter the value at the prompt, or use stdin, --from-file or \
+             --from-env",
+        ));
+    }
+    let (name, Some(key)) = split_name_and_key(&args.secret)? else {
+        return Err(Failure::new(Exit::Usage, "the key of the Secret is missing")
+            .hint("specify the Secret as NAME:KEY, for example deploy:token"));
+    };
+    let request = SetSecretRequest {
+        namespace: args.owner.namespace.clone().unwrap_or_default(),
+        repository: args.owner.repository.clone().unwrap_or_default(),
+        name: name.to_owned(),
+        key: key.to_owned(),
+        value: String::new(),
+        value_base64: STANDARD.encode(value::read_value(args)?),
+    };
+    let secret =
+        with_cluster(server, async |remote| Ok(remote.client.set_secret(request).await?))?;
+    print_output(args.output, &secret, || match &*secret.repository {
+        "" => format!("stored {name}:{key} for the namespace {}\n", secret.namespace),
+        repository => format!("stored {name}:{key} for the repository {repository}\n"),
+    })
+}
+
+fn list_secrets(args: &SecretsListArgs, server: &str) -> Result<(), Failure> {
+    let request = ListSecretsRequest {
+        namespace: args.namespace.clone().unwrap_or_default(),
+        repository: args.repository.clone().unwrap_or_default(),
+    };
+    let list =
+        with_cluster(server, async |remote| Ok(remote.client.list_secrets(request).await?))?;
+    print_output(args.output, &list.secrets, || {
+        if list.secrets.is_empty() {
+            return "there are no Secrets: set one with `tenon secrets set NAME:KEY`\n".to_owned();
+        }
+        let row = |it: &SecretSummary| {
+            let (created, keys) = (format_time_ago(&it.created_at), it.keys.join(", "));
+            [it.namespace.clone(), it.repository.clone(), it.name.clone(), created, keys]
+        };
+        let heading = ["NAMESPACE", "REPOSITORY", "NAME", "CREATED", "KEYS"];
+        format_table(&heading, &list.secrets.iter().map(row).collect::<Vec<_>>())
+    })
+}
+
+fn remove_secret(args: &SecretsRemoveArgs, server: &str) -> Result<(), Failure> {
+    let (name, key) = split_name_and_key(&args.secret)?;
+    let request = RemoveSecretRequest {
+        namespace: args.owner.namespace.clone().unwrap_or_default(),
+        repository: args.owner.repository.clone().unwrap_or_default(),
+        name: name.to_owned(),
+        key: key.unwrap_or_default().to_owned(),
+    };
+    with_cluster(server, async |remote| Ok(remote.client.remove_secret(request).await?))?;
+    terminal::remark(&format!("removed {}", args.secret));
+    Ok(())
+}
+
+/// Splits `NAME` or `NAME:KEY`. An empty key is an error, so that an unset shell variable cannot
+/// select the whole Secret.
+fn split_name_and_key(text: &str) -> Result<(&str, Option<&str>), Failure> {
+    match text.split_once(':') {
+        None => Ok((text, None)),
+        Some((_, "")) => Err(Failure::new(Exit::Usage, "the key after the colon is empty")
+            .hint("specify the Secret as NAME:KEY, for example deploy:token")),
+        Some((name, key)) => Ok((name, Some(key))),
+    }
+}

@@ -1,0 +1,150 @@
+//! Tests of `tenon secrets`, and of which runs get the Secrets of a repository.
+
+use std::fs::File;
+use std::process::Command;
+
+use serde_json::{Value, json};
+use tenon_tests::terminal::Terminal;
+use tenon_tests::{CommandOutput, finish};
+
+use super::reviews::{push_to_fork, wait_for_run};
+use super::world::{World, runs};
+
+/// A run that prints the length of the Secret's value, because the value itself would be masked.
+const RUN: &str = "apiVersion: tekton.dev/v1
+kind: PipelineRun
+metadata:
+  generateName: deploy-
+  labels: {pipelinesascode.tekton.dev/repository: app}
+  annotations:
+    pipelinesascode.tekton.dev/on-event: '[push, pull_request]'
+    pipelinesascode.tekton.dev/on-target-branch: '[main]'
+    pipelinesascode.tekton.dev/repository: app
+spec:
+  workspaces: [{name: scratch, emptyDir: {}}]
+  pipelineSpec:
+    workspaces: [{name: scratch}]
+    tasks:
+    - name: t
+      taskSpec:
+        steps:
+        - name: s
+          image: busybox
+          env: [{name: TOKEN, valueFrom: {secretKeyRef: {name: deploy, key: token}}}]
+          script: 'echo \"token $TOKEN has ${#TOKEN} bytes\"'
+";
+
+const OF_NAMESPACE: &str = "value-of-the-namespace";
+const OF_REPOSITORY: &str = "repository-value";
+
+fn set_command(world: &World, args: &[&str]) -> Command {
+    let server = world.fleet.servers();
+    world.fleet.tenon.command(&[&["secrets", "set", "--server", &server], args].concat())
+}
+
+fn set_from_stdin(world: &World, args: &[&str], input: &str) -> CommandOutput {
+    let input = File::open(world.fleet.tenon.file("input", input)).unwrap();
+    finish(set_command(world, args).stdin(input).spawn().unwrap())
+}
+
+fn assert_value(world: &World, run: &str, value: &str) {
+    world.ended(run);
+    let log = world.log(run);
+    assert!(log.contains(&format!("token *** has {} bytes", value.len())), "{value}: {log}");
+}
+
+fn post(world: &World, path: &str, body: &Value) -> Value {
+    world.client.ask("POST", path, "Content-Type: application/json\r\n", &body.to_string()).json()
+}
+
+#[test]
+fn only_runs_of_the_repository_itself_get_its_secret() {
+    let world = World::start();
+    let [app, other] = ["app", "other"]
+        .map(|name| world.repository(name, &["--forge", "github"], &[(".tekton/run.yaml", RUN)]));
+    let tested = || world.fleet.ask(&["repos", "test", "app"]).stdout;
+    let missing = tested();
+    assert!(missing.contains("run.yaml:20 needs the key token of the Secret deploy"), "{missing}");
+    assert!(missing.contains("tenon secrets set deploy:token --repository app\n"), "{missing}");
+
+    let mut prompt = Terminal::start(set_command(&world, &["deploy:token", "--repository", "app"]));
+    prompt.until("input is hidden");
+    prompt.type_in(&format!("{OF_REPOSITORY}\r"));
+    assert!(!prompt.until("stored deploy:token for the repository app").contains(OF_REPOSITORY));
+    prompt.finish().expect(0);
+    assert!(tested().contains("no missing Secret"));
+    set_from_stdin(&world, &["deploy:token"], &format!("{OF_NAMESPACE}\n")).expect(0);
+
+    let [pushed, pushed_to_other] = [&app, &other].map(|repository| {
+        let commit = repository.commit("main", &[], "Deploy");
+        let delivery = repository.tells("push", &repository.push("main", &"0".repeat(40), &commit));
+        wait_for_run(&world, &repository.name, &delivery)
+    });
+    assert_value(&world, &pushed, OF_REPOSITORY);
+    assert_value(&world, &pushed_to_other, OF_NAMESPACE);
+    let submitted = post(&world, "/v1/runs", &json!({"manifest": RUN}));
+    assert_value(&world, submitted["run"]["id"].as_str().unwrap(), OF_NAMESPACE);
+
+    // A rerun keeps the Secret, but cannot combine it with other files.
+    let path = format!("/v1/runs/{pushed}/rerun");
+    let rerun = post(&world, &path, &json!({}));
+    assert_value(&world, rerun["run"]["id"].as_str().unwrap(), OF_REPOSITORY);
+    let replaced = json!({"workspaces": [{"name": "scratch", "source": "emptyDir"}]});
+    assert_eq!(post(&world, &path, &replaced)["code"], "conflict/repository-secrets");
+
+    // A pull request gets the Secret from a branch of the repository, but never from a fork.
+    app.commit("topic-1", &[], "Change it");
+    app.request(1, "main", &[]);
+    assert_value(&world, runs(&app.said(1, "MEMBER", "/test", "created"))[0].1, OF_REPOSITORY);
+    let (commit, held) = push_to_fork(&world, &app, 2, ("eve", 42));
+    world.fleet.ask(&["repos", "approve", "app", "2", &commit]).expect(0);
+    assert_value(&world, &wait_for_run(&world, "app", &held), OF_NAMESPACE);
+    assert_value(&world, runs(&app.said(2, "MEMBER", "/test", "created"))[0].1, OF_NAMESPACE);
+
+    world.fleet.ask(&["repos", "remove", "app"]).expect(0);
+    world.fleet.ask(&["repos", "add", &format!("{}/o/app.git", world.forge.url)]).expect(0);
+    let left = world.fleet.json(&["secrets", "list", "--repository", "app"]);
+    assert_eq!((left.as_array().unwrap().len(), &left[0]["repository"]), (1, &json!("")));
+}
+
+#[test]
+fn secrets_are_shared_with_the_kubernetes_api_and_their_values_are_never_shown() {
+    let world = World::start();
+    let tenon = |args: &[&str]| world.fleet.ask(&[&["secrets"], args].concat());
+    let secrets = "/api/v1/namespaces/default/secrets";
+    let created = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "deploy"},
+        "stringData": {"user": "hunter2-user"}});
+    post(&world, secrets, &created);
+    let file = world.fleet.tenon.file("key.pem", "hunter2\nline\n").display().to_string();
+    tenon(&["set", "deploy:key.pem", "--from-file", &file]).expect(0);
+    let mut from_variable = set_command(&world, &["deploy:token", "--from-env", "VALUE"]);
+    finish(from_variable.env("VALUE", "hunter2-token").spawn().unwrap()).expect(0);
+    let data = || world.client.get(&format!("{secrets}/deploy"))["data"].clone();
+    assert_eq!(data(), json!({"key.pem": "", "token": "", "user": ""}));
+    let listed = tenon(&["list"]).expect(0).stdout;
+    assert!(listed.contains("key.pem, token, user") && !listed.contains("hunter2"), "{listed}");
+
+    for (args, input, error) in [
+        (&["deploy:token=hunter2"][..], "x", "must not be an argument"),
+        (&["deploy:token", "hunter2"], "x", "must not be an argument"),
+        (&["deploy:token", "--from-env", "hunter2"], "x", "the variable is not set"),
+        (&["deploy:token", "--from-file", "hunter2"], "x", "No such file"),
+        (&["deploy"], "hunter2", "the key of the Secret is missing"),
+        (&["deploy:token"], "\n", "invalid/secret-value"),
+        (&["deploy:token"], &"hunter2".repeat(200_000), "larger than 1 MiB"),
+        (&["Deploy:token"], "hunter2", "invalid/secret-name"),
+        (&["deploy:../token"], "hunter2", "invalid/secret-key"),
+        (&["deploy:token", "-n", "repository/app"], "hunter2", "invalid/namespace"),
+        (&["deploy:token", "--repository", "app"], "hunter2", "not-found/repository"),
+    ] {
+        let refused = set_from_stdin(&world, args, input).expect(2).stderr;
+        assert!(refused.contains(error) && !refused.contains("hunter2"), "{args:?}: {refused}");
+    }
+
+    tenon(&["remove", "deploy:"]).expect(2);
+    tenon(&["remove", "deploy:token"]).expect(0);
+    assert_eq!(data(), json!({"key.pem": "", "user": ""}));
+    tenon(&["remove", "deploy"]).expect(0);
+    assert!(tenon(&["remove", "deploy"]).stderr.contains("not-found/secret"));
+    assert!(tenon(&["list"]).expect(0).stdout.contains("there are no Secrets"));
+}
