@@ -1,0 +1,99 @@
+// The Secrets page: lists the names and keys of the stored Secrets, and sets or removes their values. The server never
+// sends a value to the page.
+
+import { html, useEffect, useRef, useState } from './base.js';
+import { buildQuery, post, request, toApiError } from './api.js';
+import { ActionButton, DenialReasons, ErrorNotice, Loading, activeDialog, showToast, useApi, useDenialReason } from './components.js';
+import { sanitize } from './format.js';
+import { buildPath } from './route.js';
+
+/** @typedef {import('api').components['schemas']} Schemas */
+/** @typedef {Schemas['SecretSummary']} Secret */
+
+/** @param {Secret} secret */
+const describeOwner = (secret) => sanitize(secret.repository ? `repository ${secret.repository}` : `namespace ${secret.namespace}`);
+
+export default function SecretsPage() {
+  const { data, error, reload } = useApi('/v1/secrets', { interval: 15_000 });
+  const repositories = useApi('/v1/repositories').data?.repositories ?? [];
+  useEffect(() => { document.title = 'Secrets · Tenon'; }, []);
+  if (!data) return error ? html`<${ErrorNotice} error=${error} reload=${reload} />` : html`<${Loading} />`;
+  /** @type {Secret[]} */
+  const secrets = data.secrets;
+  return html`<h1>Secrets</h1>
+    <p class="muted">Stored values are never shown. To replace a value, set the same key again.</p>
+    ${!secrets.length && html`<div class="notice"><p>There are no Secrets yet.</p></div>`}
+    <ul class="entries">${secrets.flatMap((secret) => (secret.keys.length ? secret.keys : ['']).map((key) => html`
+      <li key=${[secret.namespace, secret.repository, secret.name, key].join('/')}>
+        <span><b>${sanitize(secret.name)}</b>${key && `:${sanitize(key)}`}<br /><span class="muted">${describeOwner(secret)}</span></span>
+        <${ActionButton} for="removeSecret" onClick=${() => confirmRemoval(secret, key, reload)}>Remove<//></li>`))}</ul>
+    <${SecretForm} repositories=${repositories} reload=${reload} />
+    <${DenialReasons} operations=${['setSecret', 'removeSecret']} />`;
+}
+
+/** @param {Secret} secret @param {string} key @param {() => void} reload */
+function confirmRemoval(secret, key, reload) {
+  activeDialog.set({
+    title: `Remove ${sanitize([secret.name, key].filter(Boolean).join(':'))} from the ${describeOwner(secret)}?`,
+    description: 'The value cannot be restored. New runs that need it will fail.',
+    confirmLabel: 'Remove',
+    isDestructive: true,
+    onConfirm: async () => {
+      await request(buildPath('v1', 'secrets', secret.name) + buildQuery({ namespace: secret.namespace, repository: secret.repository, key }), { method: 'DELETE' });
+      showToast('Removed');
+      reload();
+    },
+  });
+}
+
+/**
+ * Returns the content of a file in Base64.
+ * @param {File} file
+ */
+async function readBase64(file) {
+  const bytes = new Uint8Array(await file.arrayBuffer());
+  return btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(''));
+}
+
+/** @param {{ repositories: Schemas['Repository'][], reload: () => void }} props */
+function SecretForm({ repositories, reload }) {
+  const [repository, setRepository] = useState('');
+  const [isBusy, setBusy] = useState(false);
+  const [error, setError] = useState(/** @type {import('./api.js').ApiError | undefined} */ (undefined));
+  const valueInput = useRef(/** @type {HTMLInputElement | null} */ (null));
+  const fileInput = useRef(/** @type {HTMLInputElement | null} */ (null));
+  const isDenied = Boolean(useDenialReason()('setSecret'));
+  const submit = async (/** @type {SubmitEvent} */ event) => {
+    event.preventDefault();
+    const form = new FormData(/** @type {HTMLFormElement} */ (event.target));
+    const [namespace, name, key] = ['namespace', 'name', 'key'].map((field) => String(form.get(field) ?? '').trim());
+    const file = fileInput.current?.files?.[0];
+    setBusy(true);
+    setError(undefined);
+    try {
+      await post('/v1/secrets', { namespace, repository, name, key, value: valueInput.current?.value, valueBase64: file && await readBase64(file) });
+      for (const input of [valueInput.current, fileInput.current]) if (input) input.value = '';
+      showToast('Saved');
+      reload();
+    } catch (cause) {
+      setError(toApiError(cause));
+    }
+    setBusy(false);
+  };
+  const plainText = { autocomplete: 'off', autocapitalize: 'none', spellcheck: false };
+  return html`<form class="secret-form" onSubmit=${submit} aria-labelledby="set-secret">
+    <h2 id="set-secret">Set a value</h2>
+    <label class="field">Available to<select onChange=${(/** @type {any} */ event) => setRepository(event.target.value)}>
+      <option value="">All runs of a namespace</option>
+      ${repositories.map((entry) => html`<option key=${entry.name} value=${entry.name}>Repository ${sanitize(entry.name)}</option>`)}</select></label>
+    ${repository
+      ? html`<p class="muted">Pull requests from forks do not get the Secrets of a repository.</p>`
+      : html`<label class="field">Namespace<input name="namespace" placeholder="default" ...${plainText} /></label>`}
+    <label class="field">Secret name<input name="name" required placeholder="deploy" ...${plainText} /></label>
+    <label class="field">Key<input name="key" required placeholder="token" ...${plainText} /></label>
+    <label class="field">Value (one line)<input ref=${valueInput} type="password" autocomplete="new-password" /></label>
+    <label class="field">Or a file, for several lines or binary data<input ref=${fileInput} type="file" /></label>
+    ${error && html`<${ErrorNotice} error=${error} />`}
+    <p class="buttons start"><button type="submit" class="strong" disabled=${isBusy || isDenied}>Save</button></p>
+  </form>`;
+}
