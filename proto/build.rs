@@ -8,7 +8,7 @@ use prost_build::Config;
 use prost_types::FileDescriptorSet;
 use prost_types::field_descriptor_proto::{Label, Type};
 
-const FILES: [&str; 19] = [
+const FILES: [&str; 21] = [
     "tekton/results/v1alpha2/api.proto",
     "tenon/agent/v1/blobs.proto",
     "tenon/agent/v1/session.proto",
@@ -16,6 +16,8 @@ const FILES: [&str; 19] = [
     "tenon/executor/v1/executors.proto",
     "tenon/raft/v1/peers.proto",
     "tenon/control/v1/repositories.proto",
+    "tenon/control/v1/reviews.proto",
+    "tenon/control/v1/secrets.proto",
     "tenon/control/v1/schedules.proto",
     "tenon/control/v1/runs.proto",
     "tenon/control/v1/retention.proto",

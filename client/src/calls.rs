@@ -9,7 +9,9 @@ use tenon_proto::control::v1::control_client::ControlClient;
 use tenon_proto::control::v1::files_client::FilesClient;
 use tenon_proto::control::v1::fleet_client::FleetClient;
 use tenon_proto::control::v1::repositories_client::RepositoriesClient;
+use tenon_proto::control::v1::reviews_client::ReviewsClient;
 use tenon_proto::control::v1::schedules_client::SchedulesClient;
+use tenon_proto::control::v1::secrets_client::SecretsClient;
 use tenon_proto::control::v1::sinks_client::SinksClient;
 use tenon_proto::control::v1::trust_client::TrustClient;
 use tenon_proto::control::v1::{
@@ -45,6 +47,12 @@ use tenon_proto::control::v1::{
 use tenon_proto::control::v1::{
     ClearCachedTasksRequest, ClearCachedTasksResponse, ListCachedTasksRequest,
     ListCachedTasksResponse,
+};
+use tenon_proto::control::v1::{
+    Contributor, DecidePullRequestRequest, DecidePullRequestResponse, GetRunActivityRequest,
+    ListContributorsRequest, ListContributorsResponse, ListSecretsRequest, ListSecretsResponse,
+    ListWaitingRequest, ListWaitingResponse, RemoveSecretRequest, RemoveSecretResponse,
+    RunActivity, SecretSummary, SetSecretRequest, WithdrawContributorRequest,
 };
 use tokio::time::Instant;
 use tonic::transport::Channel;
@@ -85,6 +93,14 @@ fn sinks(channel: Channel) -> SinksClient<Channel> {
 
 fn repositories(channel: Channel) -> RepositoriesClient<Channel> {
     RepositoriesClient::new(channel).max_decoding_message_size(MAX_MESSAGE)
+}
+
+fn reviews(channel: Channel) -> ReviewsClient<Channel> {
+    ReviewsClient::new(channel).max_decoding_message_size(MAX_MESSAGE)
+}
+
+fn secrets(channel: Channel) -> SecretsClient<Channel> {
+    SecretsClient::new(channel).max_decoding_message_size(MAX_MESSAGE)
 }
 
 fn schedules(channel: Channel) -> SchedulesClient<Channel> {
@@ -193,6 +209,22 @@ calls! {
     remove_schedule: RemoveScheduleRequest => RemoveScheduleResponse, schedules, IfRefused;
     /// Pauses a schedule, or resumes it.
     pause_schedule: PauseScheduleRequest => Schedule, schedules, Always;
+    /// Lists the pull requests, approval tasks and pending runs that wait for a person.
+    list_waiting: ListWaitingRequest => ListWaitingResponse, reviews, Always;
+    /// Approves or rejects the runs of a pull request whose author has no write permission.
+    decide_pull_request: DecidePullRequestRequest => DecidePullRequestResponse, reviews, IfRefused;
+    /// Lists the contributors whose pull requests start runs without an approval.
+    list_contributors: ListContributorsRequest => ListContributorsResponse, reviews, Always;
+    /// Withdraws the approval of a contributor.
+    withdraw_contributor: WithdrawContributorRequest => Contributor, reviews, IfRefused;
+    /// Returns the approvals and rejections of a run, and the person who started it again.
+    get_run_activity: GetRunActivityRequest => RunActivity, reviews, Always;
+    /// Sets the value of one key of a stored Secret.
+    set_secret: SetSecretRequest => SecretSummary, secrets, Always;
+    /// Lists the names and keys of the stored Secrets, without their values.
+    list_secrets: ListSecretsRequest => ListSecretsResponse, secrets, Always;
+    /// Removes a stored Secret, or one of its keys.
+    remove_secret: RemoveSecretRequest => RemoveSecretResponse, secrets, IfRefused;
     /// Adds a Git repository whose events, such as pushes, start runs. Changes the settings if the
     /// repository already exists.
     add_repository: AddRepositoryRequest => AddRepositoryResponse, repositories, IfRefused;

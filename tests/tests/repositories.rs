@@ -2,6 +2,8 @@
 //! commit status.
 
 mod forges;
+mod reviews;
+mod secrets;
 mod shapes;
 mod world;
 

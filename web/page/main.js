@@ -12,12 +12,14 @@ import { prefetchRuns } from './runs.js';
 
 const NAVIGATION_LINKS = [
   { page: '', href: '/', label: 'Runs', keys: 'g r' },
+  { page: 'waiting', href: '/waiting', label: 'Waiting', keys: 'g p' },
   { page: 'queue', href: '/queue', label: 'Queue', keys: 'g q' },
   { page: 'agents', href: '/agents', label: 'Agents', keys: 'g a' },
-  { page: 'wall', href: '/wall', label: 'Wall', keys: 'g w' },
+  { page: 'wall', href: '/wall', label: 'Wall', keys: 'g w', isSecondary: true },
   // On narrow screens, secondary links move into the menu.
   { page: 'tests', href: '/tests', label: 'Tests', keys: 'g t', isSecondary: true },
   { page: 'triggers', href: '/triggers', label: 'Triggers', keys: 'g s', isSecondary: true },
+  { page: 'secrets', href: '/secrets', label: 'Secrets', keys: 'g k', isSecondary: true },
 ];
 
 /** Returns the badges for the navigation links: the queue length and the number of unhealthy agents. */

@@ -8,7 +8,7 @@
  */
 export const PAGE_MODULES = {
   run: [
-    'run.js', 'actions.js', 'ansi.js', 'excerpt.js', 'files.js', 'graph.js', 'layout.js', 'lines.js', 'log.js',
+    'run.js', 'actions.js', 'activity.js', 'ansi.js', 'excerpt.js', 'files.js', 'graph.js', 'layout.js', 'lines.js', 'log.js',
     'logrow.js', 'pane.js', 'tasklist.js', 'tasks.js',
   ],
   queue: ['queue.js', 'actions.js'],
@@ -16,5 +16,7 @@ export const PAGE_MODULES = {
   wall: ['wall.js'],
   tests: ['tests.js'],
   triggers: ['triggers.js'],
+  waiting: ['waiting.js', 'actions.js'],
+  secrets: ['secrets.js'],
   cluster: ['cluster.js'],
 };

@@ -3,6 +3,7 @@
 
 import { createStore, html, useEffect, useLayoutEffect, useRef, useState } from './base.js';
 import { confirmCancel, confirmDecision, confirmRelease, confirmRerun } from './actions.js';
+import { RunActivity } from './activity.js';
 import { get, getShared, isTabVisible, subscribeToEvents, toApiError } from './api.js';
 import { Duration, RelativeTime, RemainingTime } from './clocks.js';
 import { ActionButton, DenialReasons, ErrorNotice, Loading, useApi } from './components.js';
@@ -165,6 +166,7 @@ function RunLayout({ view, selection, isExplicit }) {
     <${RunHeader} view=${view} isLive=${isLive} />
     <div class="about">
       <${PendingApprovals} view=${view} />
+      <${RunActivity} view=${view} />
       <${RunSummary} view=${view} failedStep=${findFailedStep(view)} />
       <${FailedTests} run=${run} />
     </div>

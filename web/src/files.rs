@@ -30,8 +30,9 @@ macro_rules! files {
 }
 
 /// The files in the `page/` directory, embedded in the binary.
-static EMBEDDED: [Embedded; 42] = files![
+static EMBEDDED: [Embedded; 45] = files![
     "actions.js"
+    "activity.js"
     "agents.js"
     "ansi.js"
     "api.js"
@@ -60,6 +61,7 @@ static EMBEDDED: [Embedded; 42] = files![
     "route.js"
     "run.js"
     "runs.js"
+    "secrets.js"
     "signin.js"
     "states.js"
     "style.css"
@@ -72,6 +74,7 @@ static EMBEDDED: [Embedded; 42] = files![
     "vendor/hooks.js"
     "vendor/htm.js"
     "vendor/preact.js"
+    "waiting.js"
     "wall.js"
 ];
 

@@ -19,11 +19,13 @@ use files::Files;
 
 /// The routes of the single-page web UI. They all serve the same HTML document, and JavaScript
 /// renders the matching view.
-const PAGE_ROUTES: [&str; 11] = [
+const PAGE_ROUTES: [&str; 13] = [
     "/",
     "/runs/{run}",
     "/runs/{run}/{task}/{step}",
     "/queue",
+    "/waiting",
+    "/secrets",
     "/agents",
     "/agents/{name}",
     "/wall",

@@ -41,9 +41,11 @@ pub mod references;
 pub mod remote;
 mod repos;
 mod retention;
+mod reviews;
 mod run;
 mod runs;
 mod schedules;
+mod secrets;
 pub mod secrets_key;
 mod shell;
 pub mod signals;
@@ -182,6 +184,8 @@ fn execute(coordinators: Option<&CoordinatorCommands>) -> Result<Exit, Failure> 
         Command::Cache(args) => references::cache::cache(&args.command, &state_dir, server),
         Command::Images(args) => images::images(&args.command, &state_dir),
         Command::Repos(args) => repos::repos(&args.command, server),
+        Command::Waiting(args) => reviews::list_waiting(&args, server),
+        Command::Secrets(args) => secrets::secrets(&args.command, server),
         Command::Schedules(args) => schedules::schedules(&args.command, server),
         Command::Tokens(args) => trust::tokens(&args.command, server),
         Command::Certificates(args) => trust::certificates(&args.command, server),

@@ -242,7 +242,8 @@ impl Api {
             bytes
         })?;
         let workspaces = request.workspaces.into_iter().map(|it| (it.name, it.source)).collect();
-        let again = RerunOptions { from_failed: request.from_failed, workspaces };
+        let by = crate::run_activity::person_name(&context.caller);
+        let again = RerunOptions { from_failed: request.from_failed, workspaces, by };
         let rerun = self.node.rerun_run(run, again, once, context.deadline);
         let started = self.before_deadline(&context, rerun).await?;
         Ok(RerunRunResponse { run: Some(started.run), replayed: started.replayed })

@@ -163,7 +163,7 @@ fn is_custom(task: &TaskExplanation) -> bool {
 }
 
 /// Returns the names of the CustomRuns of a run that wait for the approval of a person.
-fn find_approvals(node: &Handle, run: RunId) -> Result<Vec<String>> {
+pub fn find_approvals(node: &Handle, run: RunId) -> Result<Vec<String>> {
     let found = node.run_objects_as_json(run, Some("CustomRun"))?;
     let objects = found.map(|found| found.objects).unwrap_or_default();
     let asks = |object: &Value| {

@@ -183,6 +183,7 @@ impl Api {
         let run = fields::run_id(&attempt.run_id)?;
         self.check_run_access(context, run).await?;
         self.barrier(context).await?;
+        self.check_shell_secrets(run, context).await?;
         let node = self.node.clone();
         let wanted = attempt.clone();
         let mut order = self

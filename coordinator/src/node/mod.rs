@@ -41,7 +41,7 @@ mod objects;
 mod options;
 mod peers;
 pub mod references;
-mod repositories;
+pub mod repositories;
 mod requests;
 mod retention;
 mod run_index;

@@ -14,11 +14,13 @@ use tokio::time::Instant;
 
 use super::Handle;
 use super::membership::to_wall_clock;
+use super::repositories::keys::REPOSITORY_SECRET;
 use crate::blocking;
 use crate::object_keys::{DELIVERY, REPOSITORY, SCHEDULE};
 
 /// The kinds of objects that are encrypted before they are stored.
-const ENCRYPTED_KINDS: [&str; 6] = ["ConfigMap", "Secret", SINK, REPOSITORY, DELIVERY, SCHEDULE];
+const ENCRYPTED_KINDS: [&str; 7] =
+    ["ConfigMap", "Secret", REPOSITORY_SECRET, SINK, REPOSITORY, DELIVERY, SCHEDULE];
 
 /// The new content of an object, as a JSON value and in its stored form.
 struct NewContent {

@@ -17,6 +17,7 @@ use super::Handle;
 use super::agents::explain_agents;
 use super::documents::document;
 use super::membership::{stopping_error, to_wall_clock};
+use super::repositories::{activity, secrets};
 use crate::{api_types, blocking};
 
 /// The options for rerunning a run.
@@ -28,6 +29,8 @@ pub struct RerunOptions {
     /// The workspaces to bind to a new source instead of reusing the earlier run's files, as
     /// `(name, source)` pairs.
     pub workspaces: Vec<(String, String)>,
+    /// The name of the person who starts the rerun.
+    pub by: String,
 }
 
 impl RerunOptions {
@@ -109,6 +112,10 @@ impl Handle {
                 return Err(Fault::new("conflict/unresolved", message)
                     .hint("submit the original files again"));
             }
+            if is_new {
+                secrets::check_rebinding(run, &materials)?;
+            }
+            activity::annotate_rerun(&mut submission, &again.by);
             let claims = submission.claims().filter(|(name, _)| again.rebinds(name));
             let begun_anew: Vec<String> = claims.map(|(_, claim)| claim).collect();
             tenon_intake::rebind(RequestOrigin::Api, &again.workspaces, &mut submission.run)?;

@@ -136,7 +136,7 @@ impl Handle {
         let started = async {
             let request =
                 RunRequest { sources, params: schedule.params.clone(), ..RunRequest::default() };
-            let run = self.prepare_single_run(request, &schedule.namespace).await?;
+            let run = self.prepare_single_run(request, &schedule.namespace, Vec::new()).await?;
             let key = IdempotencyKey {
                 key: schedule.key(planned),
                 request: IDEMPOTENCY_REQUEST.to_owned(),

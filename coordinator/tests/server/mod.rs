@@ -9,6 +9,7 @@ mod logs;
 mod openapi;
 mod permissions;
 mod results;
+mod secrets;
 mod session;
 mod streams;
 

@@ -22,7 +22,9 @@ pub use style::{Paint, Style, status_words, task_paint};
 pub use summary::value_text;
 pub use tasks::{label, slow_pulls};
 pub use tenon_journal::output::format_size;
-pub use text::{duration, first_line, pad, remove_control_characters, truncate, width, wrap};
+pub use text::{
+    duration, escape_controls, first_line, pad, remove_control_characters, truncate, width, wrap,
+};
 
 use partial_lines::{IncompleteLine, PartialLines};
 use progress::ProgressDisplay;

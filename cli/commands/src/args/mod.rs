@@ -27,10 +27,12 @@ mod protect;
 mod repos;
 mod resolver;
 mod retention;
+mod reviews;
 mod run;
 mod runs;
 mod schedules;
 mod secret;
+mod secrets;
 mod shell;
 mod sinks;
 mod steps;
@@ -68,6 +70,9 @@ pub use protect::{ProtectArgs, ProtectMode, RunsRestoreArgs, Size};
 pub use repos::{ReposAddArgs, ReposArgs, ReposCommand, ReposDeliveriesArgs};
 pub use resolver::{CacheArgs, CacheCommand, CachedTasksArgs, ResolverArgs};
 pub use retention::{RetentionArgs, RetentionCommand};
+pub use reviews::{
+    PullRequestArgs, ReposApproveArgs, ReposContributorsArgs, ReposWithdrawArgs, WaitingArgs,
+};
 pub use run::{BackendChoice, CommandLineOptions, RunArgs};
 pub use runs::{
     CancelChoice, RunsArgs, RunsCancelArgs, RunsCommand, RunsDecideArgs, RunsExplainArgs,
@@ -78,6 +83,9 @@ pub use schedules::{
     MissedChoice, OverlapChoice, SchedulesAddArgs, SchedulesArgs, SchedulesCommand,
 };
 pub use secret::SecretArgs;
+pub use secrets::{
+    SecretsArgs, SecretsCommand, SecretsListArgs, SecretsRemoveArgs, SecretsSetArgs,
+};
 pub use shell::{OnFailureArgs, OnFailureChoice, ShellArgs};
 pub use sinks::{SinkChoice, SinksAddArgs, SinksArgs, SinksCommand};
 pub use steps::{StepsArgs, StepsCommand};
@@ -161,6 +169,8 @@ pub enum Command {
     Cache(CacheArgs),
     Images(ImagesArgs),
     Repos(ReposArgs),
+    Waiting(WaitingArgs),
+    Secrets(SecretsArgs),
     Schedules(SchedulesArgs),
     Cluster(ClusterArgs),
     Tokens(TokensArgs),

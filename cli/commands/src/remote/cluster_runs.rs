@@ -9,11 +9,11 @@ use tenon_blobs::{Error as BlobError, Options as BlobOptions, SnapshotId};
 use tenon_engine::Time;
 use tenon_history::PrunePolicy;
 use tenon_proto::control::v1::{
-    CancelRunRequest, DecideRunRequest, ExplainRunRequest, GetRunObjectsRequest, GetRunRequest,
-    ListRunWorkspacesRequest, ListRunsRequest, LogMarks, LogMarksRequest, LogPage, PinRunRequest,
-    ReadLogRequest, ReleaseRunRequest, RemoveRunRequest, RerunRunRequest, Run, RunWorkspace,
-    SearchLogsRequest, SearchLogsResponse, SubscribeRequest, TestRetentionRequest, UnpinRunRequest,
-    WorkspaceSource,
+    CancelRunRequest, DecideRunRequest, ExplainRunRequest, GetRunActivityRequest,
+    GetRunObjectsRequest, GetRunRequest, ListRunWorkspacesRequest, ListRunsRequest, LogMarks,
+    LogMarksRequest, LogPage, PinRunRequest, ReadLogRequest, ReleaseRunRequest, RemoveRunRequest,
+    RerunRunRequest, Run, RunActivity, RunWorkspace, SearchLogsRequest, SearchLogsResponse,
+    SubscribeRequest, TestRetentionRequest, UnpinRunRequest, WorkspaceSource,
 };
 use tenon_reporter::filter::Filter;
 use tenon_reporter::pretty::format_size;
@@ -254,6 +254,20 @@ impl RunSource for ClusterRuns {
         let (id, task, message) = (run.id.clone(), decision.task.clone(), decision.message.clone());
         let request = DecideRunRequest { id, task, approved: decision.approved, message };
         self.ask(self.remote.client.decide_run(request))
+    }
+
+    fn activity(&self, run: &Run) -> Result<RunActivity, Failure> {
+        let request = GetRunActivityRequest { id: run.id.clone() };
+        match self.runtime.block_on(self.remote.client.get_run_activity(request)) {
+            // Older coordinators do not know the method, and the documents of old runs may be gone.
+            Err(error)
+                if ["unsupported/method", "denied/method", "gone/history"]
+                    .contains(&error.code()) =>
+            {
+                Ok(RunActivity::default())
+            }
+            activity => Ok(activity?),
+        }
     }
 
     fn release(&self, text: &str) -> Result<Run, Failure> {

@@ -304,6 +304,10 @@ impl RunSource for LocalRuns {
         Ok(told)
     }
 
+    fn activity(&self, run: &Run) -> Result<tenon_proto::control::v1::RunActivity, Failure> {
+        Ok(super::approval::load_activity(&self.store, parse_id(run)?))
+    }
+
     fn release(&self, _text: &str) -> Result<Run, Failure> {
         Err(remote::needs_cluster("runs release"))
     }

@@ -1,6 +1,7 @@
 //! The command `tenon runs`. Its subcommands access runs through the trait [`RunSource`], which has
 //! one implementation for the runs of this machine and one for the runs of a cluster.
 
+mod activity;
 pub mod approval;
 pub mod cancel;
 mod current_project;
@@ -25,8 +26,8 @@ use serde::Serialize;
 use tenon_engine::Time;
 use tenon_history::{PrunePolicy, ReadResult, Store, StoredEvent};
 use tenon_proto::control::v1::{
-    ListRunsRequest, LogMarks, LogMarksRequest, LogPage, ReadLogRequest, Run, SearchLogsRequest,
-    SearchLogsResponse,
+    ListRunsRequest, LogMarks, LogMarksRequest, LogPage, ReadLogRequest, Run, RunActivity,
+    SearchLogsRequest, SearchLogsResponse,
 };
 use tenon_reporter::filter::Filter;
 use tenon_reporter::follow::{EventDisplay, FollowResult, Source, follow};
@@ -118,6 +119,9 @@ pub trait RunSource {
 
     /// Approves or rejects a task that waits for approval.
     fn decide(&self, run: &Run, decision: &ApprovalDecision) -> Result<Run, Failure>;
+
+    /// Returns the approvals and rejections of a run, and the person who started it again.
+    fn activity(&self, run: &Run) -> Result<RunActivity, Failure>;
 
     /// Starts a pending run. `text` is its ID or name.
     fn release(&self, text: &str) -> Result<Run, Failure>;

@@ -1,19 +1,32 @@
 //! The command `tenon runs show`, which prints the details of a run.
 
-use tenon_proto::control::v1::RunUsage;
+use serde::Serialize;
+use tenon_proto::control::v1::{RunActivity, RunUsage};
 use tenon_reporter::follow::Screen;
 use tenon_reporter::pretty::{Options, format_size};
 
+use super::activity::format_activity;
 use super::{EventQuery, EventRecipient, RunOutput, RunSource, is_in_progress};
 use crate::args::{Output, RunsShowArgs};
 use crate::exit::{Exit, Failure};
 use crate::logs::StaticTerminal;
 use crate::terminal;
 
+/// A run as `tenon runs show -o json` prints it.
+#[derive(Serialize)]
+struct RunDetails<'a> {
+    #[serde(flatten)]
+    run: RunOutput<'a>,
+    activity: RunActivity,
+}
+
 pub fn execute_show(runs: &dyn RunSource, args: &RunsShowArgs) -> Result<Exit, Failure> {
     let run = runs.find(&args.run)?;
     let text = match args.output {
-        Output::Json => terminal::to_json(&RunOutput::new(&run))?,
+        Output::Json => terminal::to_json(&RunDetails {
+            run: RunOutput::new(&run),
+            activity: runs.activity(&run)?,
+        })?,
         Output::Yaml => runs.objects(&run)?,
         Output::Pretty => {
             let head = format!(
@@ -35,7 +48,9 @@ pub fn execute_show(runs: &dyn RunSource, args: &RunsShowArgs) -> Result<Exit, F
                     String::from_utf8_lossy(&text).into_owned()
                 }
             };
-            head + &tasks + &format_usage(run.usage.unwrap_or_default())
+            head + &format_activity(&runs.activity(&run)?)
+                + &tasks
+                + &format_usage(run.usage.unwrap_or_default())
         }
     };
     terminal::print(&text)?;

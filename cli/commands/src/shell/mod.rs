@@ -19,6 +19,7 @@ use tenon_agent::shell::ShellRequest;
 use tenon_history::{RunFile, RunStatus, Store, Summary};
 use tenon_local::ended_run::EndedRun;
 use tenon_proto::agent::v1::{TaskInvocation, report};
+pub use terminal::RawMode;
 
 use crate::args::ShellArgs;
 use crate::claims::claim_directories;

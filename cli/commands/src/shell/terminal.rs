@@ -136,10 +136,10 @@ fn wait_for_input(unwanted: &PipeReader) -> bool {
 
 /// A guard that puts the terminal in raw mode, so that keys reach the shell unchanged. Dropping it
 /// restores the previous mode.
-struct RawMode(libc::termios);
+pub struct RawMode(libc::termios);
 
 impl RawMode {
-    fn enter() -> io::Result<RawMode> {
+    pub fn enter() -> io::Result<RawMode> {
         // SAFETY: termios is a plain struct, for which all zeroes is a valid value. The calls only
         // read or write it.
         unsafe {

@@ -38,7 +38,9 @@ mod peers;
 mod repositories;
 mod results;
 mod retention;
+mod reviews;
 mod schedules;
+mod secrets;
 mod shells;
 mod sinks;
 mod trust;
@@ -63,7 +65,9 @@ use tenon_proto::control::v1::fleet_server::FleetServer;
 use tenon_proto::control::v1::logs_server::LogsServer;
 use tenon_proto::control::v1::repositories_server::RepositoriesServer;
 use tenon_proto::control::v1::retention_server::RetentionServer;
+use tenon_proto::control::v1::reviews_server::ReviewsServer;
 use tenon_proto::control::v1::schedules_server::SchedulesServer;
+use tenon_proto::control::v1::secrets_server::SecretsServer;
 use tenon_proto::control::v1::shells_server::ShellsServer;
 use tenon_proto::control::v1::sinks_server::SinksServer;
 use tenon_proto::control::v1::trust_server::TrustServer;
@@ -144,6 +148,8 @@ pub fn add_services(
         .add_service(FleetServer::new(service.clone()))
         .add_service(ClaimsServer::new(service.clone()))
         .add_service(RepositoriesServer::new(service.clone()))
+        .add_service(ReviewsServer::new(service.clone()))
+        .add_service(SecretsServer::new(service.clone()))
         .add_service(SchedulesServer::new(service.clone()).max_decoding_message_size(manifest))
         .add_service(SinksServer::new(service.clone()))
         .add_service(

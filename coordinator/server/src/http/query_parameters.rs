@@ -67,6 +67,25 @@ pub const REPOSITORIES: &[Parameter] = &[text("namespace", "Only this namespace"
 /// Query parameters of the routes below `/v1/deliveries`.
 pub const DELIVERIES: &[Parameter] = &[text("repository", "Only this repository")];
 
+/// Query parameters of `GET /v1/waiting`.
+pub const WAITING: &[Parameter] = &[text("namespace", "Only this namespace")];
+
+/// Query parameters of `GET /v1/contributors`.
+pub const CONTRIBUTORS: &[Parameter] = &[text("repository", "Only this repository")];
+
+/// Query parameters of `GET /v1/secrets`.
+pub const SECRETS: &[Parameter] = &[
+    text("namespace", "Only this namespace"),
+    text("repository", "Only the Secrets of this repository and of its namespace"),
+];
+
+/// Query parameters of `DELETE /v1/secrets/{name}`.
+pub const REMOVE_SECRET: &[Parameter] = &[
+    text("namespace", "Namespace of the Secret"),
+    text("repository", "Repository of the Secret, if it belongs to one"),
+    text("key", "Remove only this key of the Secret"),
+];
+
 /// Query parameters of `GET /v1/runs`.
 pub const LIST_RUNS: &[Parameter] = &[
     text("namespace", "Only this namespace"),

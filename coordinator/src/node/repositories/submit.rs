@@ -65,7 +65,8 @@ impl Handle {
         let started = async {
             // The files only contain this run. Errors in objects that it does not use are ignored.
             let request = RunRequest { sources, run: Some(0), ..RunRequest::default() };
-            let mut prepared = self.prepare_single_run(request, namespace).await?;
+            let secrets = self.secrets_for_event(trigger.repository, trigger.event).await?;
+            let mut prepared = self.prepare_single_run(request, namespace, secrets).await?;
             self.set_metadata(&mut prepared, trigger, selected_run)?;
             let key = trigger.delivery.idempotency_key(
                 trigger.repository,
@@ -162,15 +163,19 @@ impl Handle {
     }
 
     /// Prepares the only run of a request. Its remote references are resolved later, after the run
-    /// was accepted.
+    /// was accepted. The named `secrets` take precedence over the Secrets of the namespace.
     pub(in crate::node) async fn prepare_single_run(
         &self,
         request: RunRequest,
         namespace: &str,
+        secrets: Vec<(String, Source)>,
     ) -> Result<PreparedRun, Fault> {
         let request =
             RunRequest { namespace: namespace.to_owned(), front: RequestOrigin::Api, ..request };
-        let draft = RequestDraft::new(request, now());
+        let mut draft = RequestDraft::new(request, now());
+        for (name, secret) in secrets {
+            draft.add(namespace, "Secret", &name, secret);
+        }
         let (draft, mut runs) = self.prepare(draft, namespace.to_owned()).await?;
         match (runs.pop(), runs.is_empty()) {
             (Some(mut run), true) => {
@@ -213,6 +218,7 @@ impl Handle {
             selected_run,
             &format!("{}/runs/{id}", self.public_url()),
         );
+        super::activity::annotate_event(&mut metadata.annotations, trigger.event);
         if metadata.generate_name.is_empty() {
             // The same PipelineRun can have many runs, so each needs a unique name.
             metadata.generate_name = format!("{}-", selected_run.name);

@@ -5,6 +5,7 @@ mod fleet;
 mod integrations;
 mod probes;
 mod results;
+mod reviews;
 mod runs;
 
 use schemars::{JsonSchema, Schema, SchemaGenerator};
@@ -97,6 +98,7 @@ pub fn routes() -> impl Iterator<Item = &'static Route> {
         runs::routes(),
         fleet::routes(),
         integrations::routes(),
+        reviews::routes(),
         cluster::routes(),
         results::routes(),
         probes::routes(),
