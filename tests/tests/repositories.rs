@@ -3,6 +3,8 @@
 
 mod forges;
 mod same_names;
+mod reviews;
+mod secrets;
 mod shapes;
 mod world;
 

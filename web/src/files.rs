@@ -30,8 +30,9 @@ macro_rules! files {
 }
 
 /// The files in the `page/` directory, embedded in the binary.
-static EMBEDDED: [Embedded; 47] = files![
+static EMBEDDED: [Embedded; 50] = files![
     "actions.js"
+    "activity.js"
     "agents.js"
     "ansi.js"
     "api.js"
@@ -64,6 +65,7 @@ static EMBEDDED: [Embedded; 47] = files![
     "route.js"
     "run.js"
     "runs.js"
+    "secrets.js"
     "signin.js"
     "states.js"
     "style.css"
@@ -77,6 +79,7 @@ static EMBEDDED: [Embedded; 47] = files![
     "vendor/hooks.js"
     "vendor/htm.js"
     "vendor/preact.js"
+    "waiting.js"
     "wall.js"
 ];
 

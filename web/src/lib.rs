@@ -24,6 +24,8 @@ const PAGE_ROUTES: [&str; 13] = [
     "/runs/{run}",
     "/runs/{run}/{task}/{step}",
     "/queue",
+    "/waiting",
+    "/secrets",
     "/agents",
     "/agents/{name}",
     "/wall",

@@ -21,7 +21,6 @@ mod run_documents;
 mod run_facts;
 mod run_pipeline;
 mod run_search;
-mod run_pipeline;
 pub mod runs;
 pub mod summary;
 pub mod task_outcomes;

@@ -10,6 +10,7 @@ mod logs;
 mod openapi;
 mod permissions;
 mod results;
+mod secrets;
 mod session;
 mod streams;
 mod trends;

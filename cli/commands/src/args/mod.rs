@@ -28,10 +28,12 @@ mod protect;
 mod repos;
 mod resolver;
 mod retention;
+mod reviews;
 mod run;
 mod runs;
 mod schedules;
 mod secret;
+mod secrets;
 mod shell;
 mod sinks;
 mod steps;
@@ -71,6 +73,9 @@ pub use protect::{ProtectArgs, ProtectMode, RunsRestoreArgs, Size};
 pub use repos::{ReposAddArgs, ReposArgs, ReposCommand, ReposDeliveriesArgs};
 pub use resolver::{CacheArgs, CacheCommand, CachedTasksArgs, ResolverArgs};
 pub use retention::{RetentionArgs, RetentionCommand};
+pub use reviews::{
+    PullRequestArgs, ReposApproveArgs, ReposContributorsArgs, ReposWithdrawArgs, WaitingArgs,
+};
 pub use run::{BackendChoice, CommandLineOptions, RunArgs};
 pub use runs::{
     CancelChoice, RunsArgs, RunsCancelArgs, RunsCommand, RunsDecideArgs, RunsExplainArgs,
@@ -81,6 +86,9 @@ pub use schedules::{
     MissedChoice, OverlapChoice, SchedulesAddArgs, SchedulesArgs, SchedulesCommand,
 };
 pub use secret::SecretArgs;
+pub use secrets::{
+    SecretsArgs, SecretsCommand, SecretsListArgs, SecretsRemoveArgs, SecretsSetArgs,
+};
 pub use shell::{OnFailureArgs, OnFailureChoice, ShellArgs};
 pub use sinks::{SinkChoice, SinksAddArgs, SinksArgs, SinksCommand};
 pub use steps::{StepsArgs, StepsCommand};
@@ -168,6 +176,8 @@ pub enum Command {
     Cache(CacheArgs),
     Images(ImagesArgs),
     Repos(ReposArgs),
+    Waiting(WaitingArgs),
+    Secrets(SecretsArgs),
     Schedules(SchedulesArgs),
     Cluster(ClusterArgs),
     Login(LoginArgs),

@@ -39,7 +39,9 @@ mod people;
 mod repositories;
 mod results;
 mod retention;
+mod reviews;
 mod schedules;
+mod secrets;
 mod shells;
 mod sinks;
 mod trends;
@@ -66,7 +68,9 @@ use tenon_proto::control::v1::logs_server::LogsServer;
 use tenon_proto::control::v1::people_server::PeopleServer;
 use tenon_proto::control::v1::repositories_server::RepositoriesServer;
 use tenon_proto::control::v1::retention_server::RetentionServer;
+use tenon_proto::control::v1::reviews_server::ReviewsServer;
 use tenon_proto::control::v1::schedules_server::SchedulesServer;
+use tenon_proto::control::v1::secrets_server::SecretsServer;
 use tenon_proto::control::v1::shells_server::ShellsServer;
 use tenon_proto::control::v1::sinks_server::SinksServer;
 use tenon_proto::control::v1::trends_server::TrendsServer;
@@ -149,6 +153,8 @@ pub fn add_services(
         .add_service(FleetServer::new(service.clone()))
         .add_service(ClaimsServer::new(service.clone()))
         .add_service(RepositoriesServer::new(service.clone()))
+        .add_service(ReviewsServer::new(service.clone()))
+        .add_service(SecretsServer::new(service.clone()))
         .add_service(SchedulesServer::new(service.clone()).max_decoding_message_size(manifest))
         .add_service(SinksServer::new(service.clone()))
         .add_service(PeopleServer::new(service.clone()))

@@ -181,15 +181,19 @@ impl Handle {
     }
 
     /// Prepares the only run of a request. Its remote references are resolved later, after the run
-    /// was accepted.
+    /// was accepted. The named `secrets` take precedence over the Secrets of the namespace.
     pub(in crate::node) async fn prepare_single_run(
         &self,
         request: RunRequest,
         namespace: &str,
+        secrets: Vec<(String, Source)>,
     ) -> Result<PreparedRun, Fault> {
         let request =
             RunRequest { namespace: namespace.to_owned(), front: RequestOrigin::Api, ..request };
-        let draft = RequestDraft::new(request, now());
+        let mut draft = RequestDraft::new(request, now());
+        for (name, secret) in secrets {
+            draft.add(namespace, "Secret", &name, secret);
+        }
         let (draft, mut runs) = self.prepare(draft, namespace.to_owned()).await?;
         match (runs.pop(), runs.is_empty()) {
             (Some(mut run), true) => {
@@ -234,6 +238,7 @@ impl Handle {
         );
         label_main_branch(metadata, trigger);
         scope_concurrency_key(metadata, &trigger.event.source_branch)?;
+        super::activity::annotate_event(&mut metadata.annotations, trigger.event);
         if metadata.generate_name.is_empty() {
             // The same PipelineRun can have many runs, so each needs a unique name.
             metadata.generate_name = format!("{}-", selected_run.name);

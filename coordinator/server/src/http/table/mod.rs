@@ -6,6 +6,7 @@ mod integrations;
 mod people;
 mod probes;
 mod results;
+mod reviews;
 mod runs;
 mod trends;
 
@@ -100,6 +101,7 @@ pub fn routes() -> impl Iterator<Item = &'static Route> {
         trends::routes(),
         fleet::routes(),
         integrations::routes(),
+        reviews::routes(),
         cluster::routes(),
         people::routes(),
         results::routes(),
