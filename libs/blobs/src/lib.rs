@@ -3,6 +3,7 @@
 //! - [`save`] splits the files of a directory into chunks, and writes the chunks that are missing
 //!   to a [`ChunkStore`]. The result is a [`SnapshotId`].
 //! - [`restore`] makes a directory equal to a snapshot.
+//! - [`SnapshotFiles`] and [`ContentReader`] read single files of a snapshot.
 //! - A [`LocalStore`] stores chunks in files on a local disk. An [`ObjectStore`] stores them at an
 //!   address with `s3://`, `gs://`, `az://`, `http://`, `file://` or `memory://`. Other crates can
 //!   implement [`ChunkStore`] too.
@@ -12,6 +13,7 @@
 
 mod chunk;
 mod error;
+mod files;
 mod filter;
 mod ignore;
 mod index;
@@ -29,6 +31,7 @@ mod sys;
 
 pub use chunk::{ChunkId, EncodedChunk, MAX_CHUNK, MAX_PACKED, SnapshotId};
 pub use error::Error;
+pub use files::{ContentReader, SnapshotFile, SnapshotFiles};
 pub use filter::{Filter, FoundEntry};
 pub use ignore::Ignore;
 pub use index::SnapshotIndex;
