@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::Time;
+use crate::artifacts::SavedArtifact;
 use crate::preparation::Preparation;
 use crate::test_summary::TestSummary;
 use crate::usage::ResourceUsage;
@@ -87,6 +88,14 @@ pub enum Report {
         /// A summary of the test reports.
         tests: Box<TestSummary>,
     },
+    /// The agent has saved the files that the task keeps for download. The engine ignores this
+    /// report, because the coordinator stores artifacts separately from runs.
+    ArtifactsSaved {
+        /// The time at which the files were saved, by the agent's clock.
+        time: Time,
+        /// The artifacts that the agent has saved, or tried to save.
+        artifacts: Vec<SavedArtifact>,
+    },
     /// The attempt has ended, and the agent has removed everything that it created for the attempt.
     /// This is the last report about an attempt.
     Ended {
@@ -116,6 +125,7 @@ impl Report {
             | Report::Output { time, .. }
             | Report::SidecarStarted { time, .. }
             | Report::SidecarEnded { time, .. }
+            | Report::ArtifactsSaved { time, .. }
             | Report::Ended { time, .. } => believe(time),
             Report::Prepared { time, prepared } => {
                 believe(time);
@@ -144,6 +154,7 @@ impl Report {
             | Report::SidecarEnded { time, .. }
             | Report::Prepared { time, .. }
             | Report::Tested { time, .. }
+            | Report::ArtifactsSaved { time, .. }
             | Report::Ended { time, .. } => *time,
         }
     }

@@ -1,13 +1,12 @@
 //! Finds test reports by glob patterns in the directories of an attempt.
 
-use std::collections::BTreeSet;
 use std::io::Read as _;
 use std::os::fd::AsRawFd as _;
 
 use tenon_steps::TaskDirectories;
 
 use super::encoding::decode;
-use crate::pod::PodPlan;
+use crate::task_files::WritableMounts;
 
 /// The maximum number of files and directories that are examined in a search for test reports.
 const MAX_ENTRIES: usize = 20_000;
@@ -17,19 +16,6 @@ const MAX_REPORTS: usize = 1_000;
 const MAX_REPORT_BYTES: u64 = 32 << 20;
 /// The maximum depth of subdirectories in which test reports are searched.
 const MAX_DEPTH: usize = 16;
-/// The directory in which the steps of a task create its results.
-const RESULTS_DIR: &str = "/tekton/results";
-/// The directory that contains the workspaces of a task, unless the Task specifies another path.
-const WORKSPACES_DIR: &str = "/workspace/";
-
-/// The directories of an attempt that can contain test reports.
-pub struct ReportDirectories {
-    /// The paths of the directories in containers and on this machine, starting with the longest
-    /// path.
-    binds: Vec<(String, String)>,
-    /// The directories in which a pattern without a leading slash is searched, in this order.
-    bases: Vec<String>,
-}
 
 /// A test report that was found by a pattern.
 pub struct ReportFile {
@@ -37,41 +23,6 @@ pub struct ReportFile {
     pub name: String,
     local_path: String,
     root: String,
-}
-
-impl ReportDirectories {
-    /// Returns the directories in which the steps of an attempt can write test reports.
-    pub fn of(plan: &PodPlan) -> ReportDirectories {
-        let mut binds = BTreeSet::new();
-        for bind in plan.steps.iter().flat_map(|step| &step.binds) {
-            if let Some(source) = bind.source.to_str().filter(|_| !bind.read_only && !bind.on_host)
-            {
-                binds.insert((bind.target.clone(), source.to_owned()));
-            }
-        }
-        let working = plan.steps.iter().filter_map(|step| step.working_dir.clone());
-        let workspaces = binds.iter().map(|(target, _)| target.clone());
-        let workspaces = workspaces.filter(|target| target.starts_with(WORKSPACES_DIR));
-        let mut bases: Vec<String> = Vec::new();
-        for base in working.chain(workspaces).chain([RESULTS_DIR.to_owned()]) {
-            if !bases.contains(&base) {
-                bases.push(base);
-            }
-        }
-        let mut binds: Vec<_> = binds.into_iter().collect();
-        binds.sort_by_key(|(target, _)| std::cmp::Reverse(target.len()));
-        ReportDirectories { binds, bases }
-    }
-
-    /// Converts the path of a file in containers to a directory on this machine and the path below
-    /// it. Returns `None` if the file is not in one of the directories.
-    fn find(&self, path: &str) -> Option<(&str, String)> {
-        self.binds.iter().find_map(|(target, source)| {
-            let rest = path.strip_prefix(target.trim_end_matches('/'))?;
-            (rest.is_empty() || rest.starts_with('/'))
-                .then(|| (source.as_str(), rest.trim_matches('/').to_owned()))
-        })
-    }
 }
 
 impl ReportFile {
@@ -99,7 +50,7 @@ impl ReportFile {
 /// and then in the results. Only the first directory with a match is used.
 pub fn find(
     patterns: &str,
-    places: &ReportDirectories,
+    places: &WritableMounts,
     warnings: &mut Vec<String>,
 ) -> Vec<ReportFile> {
     let mut found = Vec::new();
@@ -132,12 +83,7 @@ pub fn find(
 }
 
 /// Searches for files that match a pattern with an absolute path.
-fn search(
-    places: &ReportDirectories,
-    pattern: &str,
-    left: &mut usize,
-    found: &mut Vec<ReportFile>,
-) {
+fn search(places: &WritableMounts, pattern: &str, left: &mut usize, found: &mut Vec<ReportFile>) {
     let parts: Vec<&str> = pattern.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
     let fixed = parts.iter().take_while(|part| !part.contains(['*', '?'])).count();
     // The last part is the file name, even if it contains no wildcard.
@@ -247,7 +193,7 @@ mod tests {
         std::fs::write(dir.path().join("outside.xml"), "<secret/>").unwrap();
         std::os::unix::fs::symlink("../outside.xml", root.join("away.xml")).unwrap();
         let source = root.to_str().unwrap().to_owned();
-        let places = ReportDirectories {
+        let places = WritableMounts {
             binds: vec![("/workspace/source".to_owned(), source)],
             bases: vec!["/elsewhere".to_owned(), "/workspace/source".to_owned()],
         };

@@ -16,6 +16,7 @@ use crate::clock::now_ms;
 use crate::containers::Attempt;
 use crate::mask::Masker;
 use crate::pod::PodPlan;
+use crate::task_files::WritableMounts;
 
 /// The annotation of a Task that contains the glob patterns of its test reports.
 pub const ANNOTATION: &str = "tenon.dev/test-reports";
@@ -54,7 +55,7 @@ pub async fn report_tests(attempt: &Attempt<'_>, plan: &PodPlan) {
     if plan.test_reports.is_empty() {
         return;
     }
-    let (patterns, places) = (plan.test_reports.clone(), files::ReportDirectories::of(plan));
+    let (patterns, places) = (plan.test_reports.clone(), WritableMounts::from_plan(plan));
     let read = tokio::task::spawn_blocking(move || read_reports(&patterns, &places)).await;
     let (tested, mut warnings) = read.unwrap_or_default();
     for warning in &warnings {
@@ -91,10 +92,7 @@ fn shorten_message(message: &str) -> String {
 
 /// Reads all test reports of a task. Returns their combined summary, or `None` if there are no
 /// reports, and warnings about unreadable reports.
-fn read_reports(
-    patterns: &str,
-    places: &files::ReportDirectories,
-) -> (Option<Tested>, Vec<String>) {
+fn read_reports(patterns: &str, places: &WritableMounts) -> (Option<Tested>, Vec<String>) {
     let mut warnings = Vec::new();
     let mut all: Option<Tested> = None;
     for file in files::find(patterns, places, &mut warnings) {

@@ -98,6 +98,11 @@ impl Workspaces {
         self.store.is_some()
     }
 
+    /// Returns the chunk store of the cluster, or `None` if the agent does not belong to a cluster.
+    pub fn chunk_store(&self) -> Option<Arc<dyn ChunkStore>> {
+        self.store.as_ref().map(|store| store.chunks.clone())
+    }
+
     /// Restores the claims that an attempt needs. If this fails, returns the outcome with which the
     /// attempt ends.
     pub async fn prepare(
@@ -380,7 +385,7 @@ impl ClaimStore {
 /// Retries an operation after transient errors until it succeeds, `stop` fires, or
 /// [`RETRY_TIMEOUT`] expires. The timeout is not enforced while the agent is disconnected from the
 /// cluster.
-async fn retry<T: Send + 'static>(
+pub(crate) async fn retry<T: Send + 'static>(
     stop: &CancellationToken,
     lease: &LeaseView,
     work: impl Fn(&Options) -> tenon_blobs::Result<T> + Send + Sync + 'static,

@@ -27,7 +27,7 @@ impl TaskRunState {
             self.started(ctx, report.time());
         }
         match report {
-            Report::Started { .. } => AttemptChange::None,
+            Report::Started { .. } | Report::ArtifactsSaved { .. } => AttemptChange::None,
             Report::StepStarted { time, step } => {
                 if let Some(index) = self.step_index(&step) {
                     self.step_started(ctx, index, time);

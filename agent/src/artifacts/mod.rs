@@ -1,0 +1,142 @@
+//! Saves the artifacts of an attempt after its last step, and reports them to the coordinators.
+//!
+//! Each artifact becomes a snapshot in the chunk store. Steps are not trusted: files outside of the
+//! task's directories are never read, and all sizes are limited.
+
+mod reports;
+mod select;
+
+use std::collections::HashSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use tenon_blobs::{ChunkStore, Filter, LocalStore, Options};
+use tenon_journal::output::format_size;
+use tenon_proto::agent::v1::{ArtifactRequest, ArtifactsSaved, SavedArtifact, report};
+
+use crate::clock::now_ms;
+use crate::containers::Attempt;
+use crate::failure::Failure;
+use crate::mask::Masker;
+use crate::pod::PodPlan;
+use crate::task_files::WritableMounts;
+use crate::workspaces::retry;
+use select::{SelectedFiles, select_files};
+
+/// The annotation of a Task that declares its artifacts.
+pub const ANNOTATION: &str = "tenon.dev/artifacts";
+/// The reason in the status of a TaskRun that has failed because a required artifact is missing.
+const MISSING_ARTIFACT: &str = "ArtifactNotSaved";
+/// The disk space in bytes that the artifacts of a local run leave free for its events.
+const MIN_FREE_BYTES: u64 = 100_000_000;
+
+/// Saves and reports the artifacts of an attempt whose steps have ended. Fails if the steps have
+/// succeeded, but a required artifact was not saved.
+pub async fn save_artifacts(attempt: &Attempt<'_>, plan: &PodPlan) -> Result<(), Failure> {
+    let has_failed = attempt.failed.get().is_some() || attempt.cancel.stop.is_cancelled();
+    // A restarted agent does not know whether a step has failed before the restart.
+    let may_have_failed = has_failed || attempt.adopted;
+    let is_due = |it: &&ArtifactRequest| {
+        (it.on_success && !has_failed) || (it.on_failure && may_have_failed)
+    };
+    let (mut artifacts, mut result) = (Vec::new(), Ok(()));
+    for request in plan.artifacts.iter().filter(is_due) {
+        attempt.sink.progress(&format!("saving artifact {}", request.name), 0, 0);
+        let mut artifact = match save_artifact(attempt, plan, request).await {
+            Ok(Some(artifact)) => artifact,
+            Ok(None) if request.ignore_missing => continue,
+            Ok(None) => unsaved(plan, &format!("no file matches {}", request.paths.join(", "))),
+            Err(problem) => unsaved(plan, &problem),
+        };
+        (artifact.name, artifact.retention_days) = (request.name.clone(), request.retention_days);
+        if artifact.problem.is_empty() {
+            let size = format_size(artifact.bytes);
+            attempt.sink.note(&format!("saved artifact {} ({size})", request.name)).await;
+        } else {
+            let message = format!("artifact {} was not saved: {}", request.name, artifact.problem);
+            if request.required && request.on_success && !has_failed {
+                result = Err(Failure::Refused { reason: MISSING_ARTIFACT.to_owned(), message });
+            } else {
+                attempt.sink.note(&format!("warning: {message}")).await;
+            }
+        }
+        artifacts.push(artifact);
+    }
+    if !artifacts.is_empty() {
+        let saved = report::What::ArtifactsSaved(ArtifactsSaved { artifacts });
+        attempt.sink.report(now_ms(), saved, None).await;
+    }
+    result
+}
+
+/// Creates the report for an artifact whose files were not saved.
+fn unsaved(plan: &PodPlan, problem: &str) -> SavedArtifact {
+    let masker = Masker::new(plan.secrets.iter().map(Vec::as_slice));
+    SavedArtifact { problem: masker.mask(problem), ..SavedArtifact::default() }
+}
+
+/// Saves one artifact. Returns `None` if no file matches its paths.
+async fn save_artifact(
+    attempt: &Attempt<'_>,
+    plan: &PodPlan,
+    request: &ArtifactRequest,
+) -> Result<Option<SavedArtifact>, String> {
+    if !request.problem.is_empty() {
+        return Err(request.problem.clone());
+    }
+    let (mounts, wanted) = (WritableMounts::from_plan(plan), request.clone());
+    let selected = tokio::task::spawn_blocking(move || select_files(&wanted, &mounts)).await;
+    let Some(selected) = selected.map_err(|error| error.to_string())?? else { return Ok(None) };
+    let bytes = selected.files.values().fold(0, |sum: u64, size| sum.saturating_add(*size));
+    if bytes > request.max_bytes {
+        return Err(format!(
+            "its files have {}, but {}",
+            format_size(bytes),
+            request.limit_message
+        ));
+    }
+    let store = open_store(attempt, request)?;
+    let upload = move |options: &Options| upload(&selected, &*store, options);
+    let saved = retry(&attempt.cancel.unwanted, &attempt.cancel.lease, upload).await;
+    let saved = saved.map_err(|error| format!("{error} [{}]", error.code()))?;
+    // A task that shares the workspace may have enlarged the files in the meantime.
+    Ok(Some(SavedArtifact { bytes: saved.bytes.max(bytes), ..saved }))
+}
+
+/// Returns the chunk store of the cluster, or a store in the directory of a local run.
+fn open_store(
+    attempt: &Attempt<'_>,
+    request: &ArtifactRequest,
+) -> Result<Arc<dyn ChunkStore>, String> {
+    match (attempt.sink.chunk_store(), request.local_directory.as_str()) {
+        (Some(store), _) => Ok(store),
+        (None, "") => Err("this agent has no storage for artifacts".to_owned()),
+        (None, directory) => match LocalStore::open(Path::new(directory), MIN_FREE_BYTES) {
+            Ok(store) => Ok(Arc::new(store)),
+            Err(error) => Err(error.to_string()),
+        },
+    }
+}
+
+/// Writes the selected files to the store as a snapshot, and looks for reports among them.
+fn upload(
+    selected: &SelectedFiles,
+    store: &dyn ChunkStore,
+    options: &Options,
+) -> tenon_blobs::Result<SavedArtifact> {
+    let paths = selected.files.keys().flat_map(|path| path.ancestors());
+    let paths: HashSet<PathBuf> = paths.map(Path::to_owned).collect();
+    let filter = Filter::new(move |entry| paths.contains(entry.path));
+    let options = Options { filter, shared: true, unfinished: true, ..options.clone() };
+    let saved = tenon_blobs::save(Path::new(&selected.root_path()), store, None, &options)?;
+    let (covered_lines, coverable_lines) = reports::measure_coverage(selected).unwrap_or_default();
+    Ok(SavedArtifact {
+        snapshot: saved.id.to_string(),
+        bytes: saved.bytes,
+        files: saved.files,
+        page: reports::find_page(selected).unwrap_or_default(),
+        covered_lines,
+        coverable_lines,
+        ..SavedArtifact::default()
+    })
+}

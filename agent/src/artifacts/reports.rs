@@ -1,0 +1,117 @@
+//! Recognises the reports in an artifact that the web page shows: HTML pages, and line coverage in
+//! the formats Cobertura and LCOV.
+
+use std::collections::HashMap;
+use std::io::{BufRead, BufReader, Read as _};
+use std::path::Path;
+
+use quick_xml::Reader;
+use quick_xml::events::Event;
+use tenon_steps::TaskDirectories;
+
+use super::select::SelectedFiles;
+
+/// The maximum number of files in an artifact that are checked for coverage data.
+const MAX_CANDIDATES: usize = 1_000;
+/// The maximum size of a coverage report in bytes. Larger reports are ignored.
+const MAX_REPORT_BYTES: u64 = 64 << 20;
+
+/// Returns the start page of the HTML report in an artifact. This is the HTML file that is closest
+/// to the root, preferably an `index.html`.
+pub fn find_page(selected: &SelectedFiles) -> Option<String> {
+    let pages = selected.files.keys().filter(|path| has_extension(path, &["html", "htm"]));
+    let page = pages.min_by_key(|path| (path.iter().count(), !path.ends_with("index.html")))?;
+    page.to_str().map(str::to_owned)
+}
+
+/// Returns the numbers of executed and of executable lines in the coverage reports of an artifact.
+///
+/// Reports of the same format are added up. Tools often write the same data in both formats, so LCOV
+/// reports are only used if there is no Cobertura report.
+pub fn measure_coverage(selected: &SelectedFiles) -> Option<(u64, u64)> {
+    sum_reports(selected, &["xml"], parse_cobertura)
+        .or_else(|| sum_reports(selected, &["info", "lcov"], parse_lcov))
+}
+
+fn sum_reports(
+    selected: &SelectedFiles,
+    extensions: &[&str],
+    parse: fn(&mut dyn BufRead) -> Option<(u64, u64)>,
+) -> Option<(u64, u64)> {
+    let root = selected.root_path();
+    let directories = TaskDirectories::new([&*root], &root);
+    let files = selected.files.iter();
+    let files =
+        files.filter(|(path, size)| has_extension(path, extensions) && **size <= MAX_REPORT_BYTES);
+    let reports = files.take(MAX_CANDIDATES).filter_map(|(path, _)| {
+        let file = directories.file(path.to_str()?).ok()?;
+        parse(&mut BufReader::new(file.take(MAX_REPORT_BYTES)))
+    });
+    let valid = reports.filter(|(covered, total)| *total > 0 && covered <= total);
+    valid.reduce(|sum, next| (sum.0.saturating_add(next.0), sum.1.saturating_add(next.1)))
+}
+
+fn has_extension(path: &Path, extensions: &[&str]) -> bool {
+    path.extension().is_some_and(|found| extensions.iter().any(|it| found.eq_ignore_ascii_case(it)))
+}
+
+/// Reads the line counts from the root element of a Cobertura report.
+fn parse_cobertura(input: &mut dyn BufRead) -> Option<(u64, u64)> {
+    let (mut reader, mut buffer) = (Reader::from_reader(input), Vec::new());
+    loop {
+        match reader.read_event_into(&mut buffer).ok()? {
+            Event::Start(root) | Event::Empty(root) => {
+                let number = |name: &str| {
+                    let value = root.try_get_attribute(name).ok()??.value;
+                    std::str::from_utf8(&value).ok()?.parse().ok()
+                };
+                let counts = number("lines-covered").zip(number("lines-valid"));
+                return counts.filter(|_| root.name().as_ref() == b"coverage");
+            }
+            Event::Eof => return None,
+            _ => buffer.clear(),
+        }
+    }
+}
+
+/// Counts the lines in an LCOV tracefile. A source file can have several records, one for each test.
+fn parse_lcov(input: &mut dyn BufRead) -> Option<(u64, u64)> {
+    let mut sources: HashMap<String, HashMap<u32, bool>> = HashMap::new();
+    let mut current = None;
+    for line in input.lines() {
+        let line = line.ok()?;
+        if let Some(path) = line.strip_prefix("SF:") {
+            current = Some(sources.entry(path.to_owned()).or_default());
+        } else if let (Some(data), Some(lines)) = (line.strip_prefix("DA:"), current.as_mut()) {
+            let mut fields = data.trim().split(',');
+            let (number, hits) = (fields.next()?.parse().ok()?, fields.next()?);
+            *lines.entry(number).or_default() |= hits != "0";
+        }
+    }
+    let lines = sources.values().flat_map(HashMap::values);
+    Some(lines.fold((0, 0), |(covered, total), is_hit| (covered + u64::from(*is_hit), total + 1)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cobertura_reports_are_recognised_by_their_root_element() {
+        let parse = |text: &str| parse_cobertura(&mut text.as_bytes());
+        let report = "<?xml version=\"1.0\"?>\n<!DOCTYPE coverage SYSTEM \"coverage-04.dtd\">\n\
+                      <coverage lines-valid=\"8\" lines-covered=\"6\"><packages/></coverage>";
+        assert_eq!(parse(report), Some((6, 8)));
+        for other in ["", "<testsuite/>", "<coverage lines-valid=\"x\"/>", "<coverage"] {
+            assert_eq!(parse(other), None, "{other}");
+        }
+    }
+
+    #[test]
+    fn a_line_in_several_lcov_records_counts_once() {
+        let report = "SF:a.c\nDA:1,0\nDA:2,0\nend_of_record\nSF:b.c\nDA:1,3,hash\nend_of_record\n\
+                      SF:a.c\nDA:1,2\nend_of_record\n";
+        assert_eq!(parse_lcov(&mut report.as_bytes()), Some((2, 3)));
+        assert_eq!(parse_lcov(&mut "SF:a.c\nDA:x".as_bytes()), None);
+    }
+}

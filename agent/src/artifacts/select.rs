@@ -1,0 +1,270 @@
+//! Selects the files of an artifact by glob patterns.
+//!
+//! As in `actions/upload-artifact`, the root of an artifact is the deepest directory that contains
+//! all patterns. The search never leaves the mount of this directory, and skips symbolic links.
+
+use std::collections::BTreeMap;
+use std::os::fd::{AsRawFd as _, OwnedFd};
+use std::path::{Path, PathBuf};
+
+use tenon_blobs::Ignore;
+use tenon_proto::agent::v1::ArtifactRequest;
+use tenon_steps::TaskDirectories;
+
+use crate::task_files::WritableMounts;
+
+/// The maximum number of files in one artifact.
+const MAX_FILES: usize = 100_000;
+/// The maximum number of files and directories that are examined for one artifact.
+const MAX_ENTRIES: usize = 2_000_000;
+
+/// The files that belong to an artifact.
+pub struct SelectedFiles {
+    /// The root directory of the artifact.
+    pub root: OwnedFd,
+    /// The sizes of the files in bytes, by their paths relative to the root.
+    pub files: BTreeMap<PathBuf, u64>,
+}
+
+impl SelectedFiles {
+    /// Returns a path of the root directory that stays valid even if a step renames the directory.
+    pub fn root_path(&self) -> String {
+        descriptor_path(&self.root)
+    }
+}
+
+fn descriptor_path(directory: &OwnedFd) -> String {
+    format!("/proc/self/fd/{}", directory.as_raw_fd())
+}
+
+/// Returns the files that match the paths of an artifact, or `None` if no file matches.
+///
+/// Relative paths are searched in the working directories of the steps, then in the workspaces, and
+/// then in the results. Only the first directory with a match is used.
+pub fn select_files(
+    request: &ArtifactRequest,
+    mounts: &WritableMounts,
+) -> Result<Option<SelectedFiles>, String> {
+    let mut is_in_a_mount = false;
+    for base in &mounts.bases {
+        let patterns = Patterns::new(request, base);
+        let Some((mount, below)) = mounts.find(&format!("/{}", patterns.root.join("/"))) else {
+            continue;
+        };
+        is_in_a_mount = true;
+        if let Some(selected) = search(&patterns, mount, &below)? {
+            return Ok(Some(selected));
+        }
+    }
+    match is_in_a_mount {
+        true => Ok(None),
+        false => Err(format!(
+            "all paths of an artifact must be in the same writable workspace or volume, but its \
+             paths are {}",
+            request.paths.join(", ")
+        )),
+    }
+}
+
+/// Searches the directory `below` in a mount. If `below` is a file, searches its parent.
+fn search(patterns: &Patterns, mount: &str, below: &str) -> Result<Option<SelectedFiles>, String> {
+    let directories = TaskDirectories::new([mount], mount);
+    let mut container_root: PathBuf = patterns.root.iter().collect();
+    let mut root = directories.existing(&format!("{mount}/{below}"));
+    if root.is_err() && !below.is_empty() {
+        let parent = below.rsplit_once('/').map_or("", |(parent, _)| parent);
+        root = directories.existing(&format!("{mount}/{parent}"));
+        container_root.pop();
+    }
+    let Ok(root) = root else { return Ok(None) };
+    let root_path = descriptor_path(&root);
+    let mut search = FileSearch {
+        patterns,
+        directories: TaskDirectories::new([&*root_path], &root_path),
+        container_root,
+        files: BTreeMap::new(),
+        entries: 0,
+    };
+    let is_included = matches(&patterns.included, &search.container_root, true);
+    let mut pending = vec![(PathBuf::new(), is_included)];
+    while let Some((directory, is_included)) = pending.pop() {
+        pending.extend(search.visit(&directory, is_included)?);
+    }
+    Ok((!search.files.is_empty()).then_some(SelectedFiles { root, files: search.files }))
+}
+
+/// The patterns of an artifact. They match absolute paths in the containers.
+struct Patterns {
+    /// The components of the longest path without wildcards with which all patterns start.
+    root: Vec<String>,
+    included: Ignore,
+    excluded: Ignore,
+    /// Matches the directories that can contain included files.
+    ancestors: Ignore,
+    /// Matches the hidden names that may be included.
+    allowed_hidden: Ignore,
+}
+
+impl Patterns {
+    /// Resolves the paths of an artifact against the directory `base`.
+    fn new(request: &ArtifactRequest, base: &str) -> Patterns {
+        let (mut included, mut excluded) = (Vec::new(), Vec::new());
+        for path in &request.paths {
+            match path.strip_prefix('!') {
+                Some(path) => excluded.push(components(base, path)),
+                None => included.push(components(base, path)),
+            }
+        }
+        let is_literal = |name: &&String| !name.contains(['*', '?', '[']);
+        let first = included.first().into_iter().flatten().take_while(is_literal).enumerate();
+        let root =
+            first.take_while(|(at, name)| included.iter().all(|it| it.get(*at) == Some(name)));
+        let prefixes = included.iter().flat_map(|names| (1..names.len()).map(|end| &names[..end]));
+        let hidden = included.iter().flatten().filter(|name| name.starts_with('.')).cloned();
+        let hidden = hidden.chain(request.include_hidden.then(|| "*".to_owned()));
+        Patterns {
+            root: root.map(|(_, name)| name.clone()).collect(),
+            included: to_matcher(included.iter().map(Vec::as_slice)),
+            excluded: to_matcher(excluded.iter().map(Vec::as_slice)),
+            ancestors: to_matcher(prefixes),
+            allowed_hidden: Ignore::parse(hidden.collect::<Vec<_>>().join("\n").as_bytes()),
+        }
+    }
+}
+
+/// Splits a path into the components of an absolute path without `.` and `..`.
+fn components(base: &str, path: &str) -> Vec<String> {
+    let base = if path.starts_with('/') { "" } else { base };
+    let mut names: Vec<String> = Vec::new();
+    for name in base.split('/').chain(path.split('/')) {
+        match name {
+            "" | "." => {}
+            ".." => drop(names.pop()),
+            "**" if names.last().is_some_and(|last| last == "**") => {}
+            name => names.push(name.to_owned()),
+        }
+    }
+    names
+}
+
+fn to_matcher<'a>(patterns: impl Iterator<Item = &'a [String]>) -> Ignore {
+    let lines: Vec<String> = patterns.map(|names| format!("/{}", names.join("/"))).collect();
+    Ignore::parse(lines.join("\n").as_bytes())
+}
+
+fn matches(patterns: &Ignore, path: &Path, is_directory: bool) -> bool {
+    patterns.decide(path, is_directory) == Some(true)
+}
+
+/// The state of a search in the root directory of an artifact.
+struct FileSearch<'a> {
+    patterns: &'a Patterns,
+    directories: TaskDirectories,
+    /// The path of the root directory in the containers, without the leading slash.
+    container_root: PathBuf,
+    files: BTreeMap<PathBuf, u64>,
+    /// The number of examined files and directories.
+    entries: usize,
+}
+
+impl FileSearch<'_> {
+    /// Adds the matching files of one directory. Returns the subdirectories to search, each with a
+    /// flag that says whether a pattern includes the whole subdirectory.
+    fn visit(
+        &mut self,
+        directory: &Path,
+        is_included: bool,
+    ) -> Result<Vec<(PathBuf, bool)>, String> {
+        let shown = self.container_root.join(directory);
+        let failed = |why: String| format!("cannot list the directory /{}: {why}", shown.display());
+        let opened = self.directories.existing(&Path::new(".").join(directory).to_string_lossy());
+        let opened = opened.map_err(|error| failed(error.to_string()))?;
+        let entries = std::fs::read_dir(descriptor_path(&opened));
+        let (patterns, mut subdirectories) = (self.patterns, Vec::new());
+        for entry in entries.map_err(|error| failed(error.to_string()))?.flatten() {
+            self.count_entry()?;
+            let Ok(metadata) = entry.metadata() else { continue };
+            let (name, is_directory) = (PathBuf::from(entry.file_name()), metadata.is_dir());
+            let in_container = shown.join(&name);
+            let is_hidden = name.to_string_lossy().starts_with('.')
+                && !matches(&patterns.allowed_hidden, &name, is_directory);
+            if is_hidden || matches(&patterns.excluded, &in_container, is_directory) {
+                continue;
+            }
+            let is_included =
+                is_included || matches(&patterns.included, &in_container, is_directory);
+            if is_directory && (is_included || matches(&patterns.ancestors, &in_container, true)) {
+                subdirectories.push((directory.join(name), is_included));
+            } else if is_included && metadata.is_file() {
+                self.files.insert(directory.join(name), metadata.len());
+            }
+        }
+        Ok(subdirectories)
+    }
+
+    fn count_entry(&mut self) -> Result<(), String> {
+        self.entries += 1;
+        if self.files.len() > MAX_FILES || self.entries > MAX_ENTRIES {
+            return Err(format!(
+                "the paths cover too many files; an artifact can have at most {MAX_FILES}, so use \
+                 narrower paths or pack the files into an archive"
+            ));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the selected files of a sample workspace, separated by spaces.
+    fn select(paths: &str) -> Result<String, String> {
+        let dir = tempfile::tempdir().unwrap();
+        let source = dir.path().join("source");
+        for file in ["app", "dist/a.js", "dist/.env", "dist/x/b.js", "dist/x/b.map", "../outside"] {
+            std::fs::create_dir_all(source.join(file).parent().unwrap()).unwrap();
+            std::fs::write(source.join(file), file).unwrap();
+        }
+        std::os::unix::fs::symlink("../../outside", source.join("dist/link.js")).unwrap();
+        std::os::unix::fs::symlink("..", source.join("up")).unwrap();
+        let mounts = WritableMounts {
+            binds: vec![("/workspace/source".to_owned(), source.to_str().unwrap().to_owned())],
+            bases: vec!["/elsewhere".to_owned(), "/workspace/source".to_owned()],
+        };
+        let paths = paths.split(' ').map(str::to_owned).collect();
+        let selected = select_files(&ArtifactRequest { paths, ..Default::default() }, &mounts)?;
+        let files = selected.iter().flat_map(|it| it.files.keys());
+        Ok(files.map(|path| path.to_str().unwrap()).collect::<Vec<_>>().join(" "))
+    }
+
+    #[test]
+    fn paths_are_relative_to_the_deepest_common_directory() {
+        for (paths, expected) in [
+            ("app", "app"),
+            ("dist/x/b.js", "b.js"),
+            ("./dist/", "a.js x/b.js x/b.map"),
+            ("dist !**/*.map", "a.js x/b.js"),
+            ("dist !dist/x", "a.js"),
+            ("**/*.js", "dist/a.js dist/x/b.js"),
+            ("dist/*.js", "a.js"),
+            ("d*/x", "dist/x/b.js dist/x/b.map"),
+            ("app /workspace/source/dist/[ab].js", "app dist/a.js"),
+            ("dist/.env", ".env"),
+            (". !dist", "app"),
+            ("missing/*", ""),
+        ] {
+            assert_eq!(select(paths).unwrap(), expected, "{paths}");
+        }
+    }
+
+    #[test]
+    fn files_outside_of_the_task_are_never_selected() {
+        for paths in ["dist/link.js", "up", "up/outside", "up/*", "*/outside"] {
+            assert_eq!(select(paths).unwrap(), "", "{paths}");
+        }
+        for paths in ["../outside", "/etc/passwd", "app /etc/passwd"] {
+            assert!(select(paths).unwrap_err().contains("same writable workspace"), "{paths}");
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! Artifacts: files that a task saves at its end, so that users can download them later.
+//!
+//! This module determines which artifacts an attempt declares. Tekton also uses the word
+//! "artifacts", for the digests that steps record for provenance. Those are unrelated; see
+//! [`crate::report::ArtifactFiles`].
+
+mod declaration;
+
+use serde::{Deserialize, Serialize};
+use tenon_tekton::params::task_replacements;
+use tenon_tekton::substitute::Replacements;
+use tenon_tekton::v1::ParamValue;
+
+use crate::taskrun::TaskRunState;
+use crate::{AttemptId, Engine};
+pub use declaration::{ArtifactSpec, MAX_ARTIFACTS, MissingFiles, SaveCondition, parse};
+
+/// The annotation of a Task or TaskRun that declares its artifacts.
+pub const ANNOTATION: &str = "tenon.dev/artifacts";
+/// The param that declares artifacts in the same format as [`ANNOTATION`]. A Pipeline can pass it to
+/// any Task.
+pub const PARAM: &str = "tenon-artifacts";
+/// The maximum length of an artifact's name, in bytes.
+pub const MAX_NAME_LENGTH: usize = 200;
+
+/// An artifact that an agent has saved, or tried to save.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct SavedArtifact {
+    pub name: String,
+    /// The ID of the snapshot with the files, or `None` if the files were not saved.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub snapshot: Option<String>,
+    /// The total size of the files in bytes.
+    pub bytes: u64,
+    /// The number of files.
+    pub files: u64,
+    /// The retention that the task has specified, in days. 0 selects the default of the cluster.
+    pub retention_days: u32,
+    /// The path of the start page, if the artifact contains an HTML report.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub page: Option<String>,
+    /// The numbers of executed and of executable lines, if the artifact contains a coverage report.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub coverage: Option<(u64, u64)>,
+    /// The reason why the files were not saved.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
+}
+
+impl Engine {
+    /// Returns the artifacts that an attempt declares, with unique names and without variables. If
+    /// the declaration is invalid, returns an error message for the user.
+    pub fn declared_artifacts(&self, attempt: &AttemptId) -> Result<Vec<ArtifactSpec>, String> {
+        let Some(task_run) = self.task_run_of(attempt) else { return Ok(Vec::new()) };
+        let mut specs = parse_declarations(task_run)?;
+        if specs.is_empty() {
+            return Ok(specs);
+        }
+        let variables = variables(task_run);
+        for spec in &mut specs {
+            spec.name = resolve_name(&spec.name, task_run, &variables);
+            variables.apply_to_list(&mut spec.paths);
+            spec.paths = spec.paths.iter().flat_map(|paths| declaration::lines(paths)).collect();
+        }
+        // A param with an empty default value turns an artifact off.
+        specs.retain(|spec| !spec.paths.is_empty());
+        declaration::check_list(&specs)?;
+        Ok(specs)
+    }
+
+    /// Returns the name that the task of an attempt has in events.
+    pub fn task_name(&self, attempt: &AttemptId) -> Option<&str> {
+        self.task_run_of(attempt).map(|task_run| task_run.task.as_str())
+    }
+
+    fn task_run_of(&self, attempt: &AttemptId) -> Option<&TaskRunState> {
+        self.runs.get(&attempt.run)?.task_run(&attempt.task_run)
+    }
+}
+
+/// Parses the annotation and the param of a TaskRun that declare artifacts.
+fn parse_declarations(task_run: &TaskRunState) -> Result<Vec<ArtifactSpec>, String> {
+    let mut specs = Vec::new();
+    if let Some(text) = task_run.object.metadata.annotations.get(ANNOTATION) {
+        specs = parse(text).map_err(|why| format!("invalid annotation {ANNOTATION}: {why}"))?;
+    }
+    let given = task_run.object.spec.params.iter().find(|param| param.name == PARAM);
+    let declared = task_run.resolved.spec.params.iter().find(|param| param.name == PARAM);
+    let parsed = match given.map(|it| &it.value).or(declared.and_then(|it| it.default.as_ref())) {
+        None => return Ok(specs),
+        Some(ParamValue::String(text)) => parse(text),
+        Some(ParamValue::Array(paths)) => parse(&paths.join("\n")),
+        Some(ParamValue::Object(_)) => Err("use a string or an array, not an object".to_owned()),
+    };
+    specs.extend(parsed.map_err(|why| format!("invalid param {PARAM}: {why}"))?);
+    Ok(specs)
+}
+
+/// Returns the variables that the names and paths of artifacts can contain.
+fn variables(task_run: &TaskRunState) -> Replacements {
+    let spec = &task_run.resolved.spec;
+    let mut variables = task_replacements(&spec.params, &task_run.object.spec.params);
+    for binding in &task_run.object.spec.workspaces {
+        let declared = spec.workspaces.iter().find(|it| it.name == binding.name);
+        let path = match declared.map(|it| it.mount_path.as_str()) {
+            None | Some("") => format!("/workspace/{}", binding.name),
+            Some(path) => path.to_owned(),
+        };
+        variables.set(format!("workspaces.{}.path", binding.name), path);
+    }
+    variables
+}
+
+/// Returns the final name of an artifact, which is safe to use as a file name.
+///
+/// The default name is that of the task. In a matrix, a name without variables gets the values of
+/// the combination as a suffix, so that the combinations have different names.
+fn resolve_name(declared: &str, task_run: &TaskRunState, variables: &Replacements) -> String {
+    let default = task_run.matrix.as_ref().map_or(&task_run.task, |cell| &cell.parent);
+    let mut name = variables.apply(declared).into_owned();
+    if name.trim().is_empty() {
+        name.clone_from(default);
+    }
+    if let Some(cell) = task_run.matrix.as_ref().filter(|_| !declared.contains("$(")) {
+        for value in cell.params.values() {
+            if let ParamValue::String(value) = value {
+                name = format!("{name}-{value}");
+            }
+        }
+    }
+    sanitize_name(&name)
+}
+
+/// Converts a text to the name of an artifact. Replaces the characters that are unsafe in file names
+/// and terminals with dashes, and limits the length.
+pub fn sanitize_name(text: &str) -> String {
+    let is_safe = |c: char| c.is_alphanumeric() || "._+=@, ".contains(c);
+    let safe = text.trim().trim_start_matches('.').chars();
+    let mut name: String = safe.map(|c| if is_safe(c) { c } else { '-' }).collect();
+    name.truncate(name.floor_char_boundary(MAX_NAME_LENGTH));
+    if name.is_empty() { "artifact".to_owned() } else { name }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_safe_as_file_names() {
+        assert_eq!(sanitize_name("app-linux/arm64 (ü)"), "app-linux-arm64 -ü-");
+        assert_eq!(sanitize_name("../x\u{1b}[2J"), "-x--2J");
+        assert_eq!(sanitize_name(".."), "artifact");
+        assert_eq!(sanitize_name(&"ü".repeat(300)).len(), MAX_NAME_LENGTH);
+    }
+}
