@@ -1,10 +1,10 @@
 //! Deletion of workspace chunks that are no longer needed, and copying of missing ones.
 //!
 //! Each node regularly compares its chunks with the replicated state. It fetches missing chunks
-//! from other nodes. The following snapshots are needed: those of persistent claims, of cached
-//! tasks, of runs in progress, and of ended runs that can be resumed or repeated or whose files can
-//! be downloaded. Chunks that were stored or requested recently are always kept, because their
-//! snapshot may not be known yet.
+//! from other nodes. The following snapshots are needed: those of artifacts, of persistent claims,
+//! of cached tasks, of runs in progress, and of ended runs that can be resumed or repeated or whose
+//! files can be downloaded. Chunks that were stored or requested recently are always kept, because
+//! their snapshot may not be known yet.
 
 use std::collections::{BTreeSet, HashSet};
 use std::ops::ControlFlow;
@@ -14,6 +14,7 @@ use std::time::Duration;
 use tenon_blobs::{ChunkId, ChunkStore, EncodedChunk, Error, SnapshotId, chunks_of};
 use tenon_consensus::Role;
 use tenon_engine::Time;
+use tenon_member::artifacts::ArtifactFilter;
 use tenon_member::coordinator::{KEEP_CLAIMS_MS, Request};
 use tenon_member::fault::Result;
 use tenon_member::replica::RunRecord;
@@ -85,6 +86,9 @@ impl Handle {
         // deleted.
         self.request(Request::Read, now().plus_millis(CONFIRM_TIMEOUT_MS)).await?;
         let leads = member.standing.raft().role == Role::Leader;
+        if leads && let Err(error) = self.remove_expired_artifacts().await {
+            tracing::warn!(%error, "cannot remove expired artifacts; will retry");
+        }
         if matches!(member.blobs, Blobs::Shared(_)) && !leads {
             return Ok(());
         }
@@ -101,6 +105,9 @@ impl Handle {
         let clock = self.age_clock().await?;
         let handle = self.clone();
         blocking(move || {
+            let artifacts = member.artifacts.list(ArtifactFilter::default(), usize::MAX, &|_| true);
+            let snapshots = artifacts.iter().filter_map(|it| it.saved.snapshot.as_deref());
+            needed.extend(snapshots.filter_map(parse_snapshot_id));
             member.index.visit(None, &mut |record| {
                 let now = record.summary.ended.map_or_else(now, |ended| clock.now_since(ended));
                 needed.extend(snapshots_of(&record, now));

@@ -6,6 +6,7 @@
 //! single node. A chunk can be read from any node. Chunks are deleted when the replicated state no
 //! longer refers to them ([`chunk_cleanup`]).
 
+mod artifacts;
 mod chunk_cleanup;
 mod cluster;
 

@@ -1,0 +1,132 @@
+//! An index of all artifacts in memory, by ID, run and namespace. The apply thread updates it, and
+//! other threads read it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tenon_engine::RunId;
+use tenon_proto::control::v1::NamespaceArtifacts;
+
+use super::ArtifactRecord;
+
+/// An index of all artifacts. Clones are cheap and share their content.
+#[derive(Clone, Default)]
+pub struct ArtifactIndex(Arc<Mutex<IndexTables>>);
+
+#[derive(Default)]
+struct IndexTables {
+    records: BTreeMap<u64, Arc<ArtifactRecord>>,
+    by_run: BTreeSet<(RunId, u64)>,
+    by_namespace: BTreeMap<String, NamespaceEntry>,
+}
+
+/// The IDs and the total size of the artifacts in one namespace.
+#[derive(Default)]
+struct NamespaceEntry {
+    ids: BTreeSet<u64>,
+    bytes: u64,
+}
+
+/// Selects artifacts from the index. The default selects all artifacts.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ArtifactFilter<'a> {
+    pub namespace: Option<&'a str>,
+    pub run: Option<RunId>,
+    /// Selects only artifacts with a lower ID, which are older.
+    pub before: Option<u64>,
+}
+
+impl ArtifactIndex {
+    /// Returns the artifact with this ID, or `None` if it does not exist.
+    pub fn get(&self, id: u64) -> Option<Arc<ArtifactRecord>> {
+        self.tables().records.get(&id).cloned()
+    }
+
+    /// Returns up to `limit` artifacts that match both `filter` and `accepts`, newest first.
+    pub fn list(
+        &self,
+        filter: ArtifactFilter<'_>,
+        limit: usize,
+        accepts: &dyn Fn(&ArtifactRecord) -> bool,
+    ) -> Vec<Arc<ArtifactRecord>> {
+        let tables = self.tables();
+        let before = filter.before.unwrap_or(u64::MAX);
+        let find = |id: &u64| tables.records.get(id);
+        let records: Box<dyn Iterator<Item = _>> = match (filter.run, filter.namespace) {
+            (Some(run), _) => {
+                let ids = tables.by_run.range((run, 0)..(run, before)).rev();
+                Box::new(ids.filter_map(|(_, id)| find(id)))
+            }
+            (None, Some(namespace)) => {
+                let entry = tables.by_namespace.get(namespace).into_iter();
+                Box::new(entry.flat_map(|it| it.ids.range(..before).rev()).filter_map(find))
+            }
+            (None, None) => Box::new(tables.records.range(..before).rev().map(|(_, it)| it)),
+        };
+        let records = records.filter(|it| filter.namespace.is_none_or(|name| name == it.namespace));
+        records.filter(|record| accepts(record)).take(limit).cloned().collect()
+    }
+
+    /// Returns all artifacts of a run, newest first.
+    pub fn list_run(&self, run: RunId) -> Vec<Arc<ArtifactRecord>> {
+        self.list(ArtifactFilter { run: Some(run), ..Default::default() }, usize::MAX, &|_| true)
+    }
+
+    /// Returns the total size of the artifacts in a namespace, in bytes before compression.
+    pub fn namespace_bytes(&self, namespace: &str) -> u64 {
+        self.tables().by_namespace.get(namespace).map_or(0, |entry| entry.bytes)
+    }
+
+    /// Returns the number of all artifacts, and their total size in bytes.
+    pub fn totals(&self) -> (u64, u64) {
+        let tables = self.tables();
+        (tables.records.len() as u64, tables.by_namespace.values().map(|it| it.bytes).sum())
+    }
+
+    /// Returns the number and size of the artifacts in each namespace, sorted by namespace.
+    pub fn usage(&self) -> Vec<NamespaceArtifacts> {
+        let to_usage = |(namespace, entry): (&String, &NamespaceEntry)| NamespaceArtifacts {
+            namespace: namespace.clone(),
+            artifacts: entry.ids.len() as u64,
+            bytes: entry.bytes,
+        };
+        self.tables().by_namespace.iter().map(to_usage).collect()
+    }
+
+    pub(crate) fn insert(&self, record: ArtifactRecord) {
+        self.tables().insert(record);
+    }
+
+    pub(crate) fn remove(&self, id: u64) {
+        let mut tables = self.tables();
+        let Some(record) = tables.records.remove(&id) else { return };
+        tables.by_run.remove(&(record.run, id));
+        let Some(entry) = tables.by_namespace.get_mut(&record.namespace) else { return };
+        entry.ids.remove(&id);
+        entry.bytes -= record.saved.bytes;
+        if entry.ids.is_empty() {
+            tables.by_namespace.remove(&record.namespace);
+        }
+    }
+
+    /// Replaces the whole content at once, so that readers never see a partial index.
+    pub(crate) fn replace(&self, records: Vec<ArtifactRecord>) {
+        let mut tables = IndexTables::default();
+        records.into_iter().for_each(|record| tables.insert(record));
+        *self.tables() = tables;
+    }
+
+    fn tables(&self) -> MutexGuard<'_, IndexTables> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl IndexTables {
+    fn insert(&mut self, record: ArtifactRecord) {
+        self.by_run.insert((record.run, record.id));
+        let entry = self.by_namespace.entry(record.namespace.clone()).or_default();
+        entry.ids.insert(record.id);
+        entry.bytes += record.saved.bytes;
+        self.records.insert(record.id, Arc::new(record));
+    }
+}
