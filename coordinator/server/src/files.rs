@@ -54,11 +54,18 @@ pub struct FileView {
     pub target: String,
 }
 
-/// Reads the chunks of workspace snapshots from the cluster. The methods block the thread, and must
+/// Reads the chunks of snapshots from the cluster. The methods block the thread, and must
 /// not be called on an async worker thread.
-struct ClusterChunks {
+pub struct ClusterChunks {
     node: Handle,
     runtime: tokio::runtime::Handle,
+}
+
+impl ClusterChunks {
+    /// Creates a store that reads through this coordinator. Must be called in an async runtime.
+    pub fn new(node: &Handle) -> ClusterChunks {
+        ClusterChunks { node: node.clone(), runtime: tokio::runtime::Handle::current() }
+    }
 }
 
 impl ChunkStore for ClusterChunks {
@@ -149,10 +156,7 @@ impl Api {
         let Ok(snapshot) = workspace.snapshot.parse::<SnapshotId>() else {
             return none(format!("the files of workspace {name} were not saved yet"));
         };
-        Ok((
-            snapshot,
-            ClusterChunks { node: self.node.clone(), runtime: tokio::runtime::Handle::current() },
-        ))
+        Ok((snapshot, ClusterChunks::new(&self.node)))
     }
 }
 

@@ -1,0 +1,79 @@
+//! The HTTP routes below `/v1/artifacts` and `/v1/artifact-storage`.
+
+use axum::body::Body;
+use axum::http::header;
+use axum::response::{IntoResponse, Redirect, Response};
+use tenon_member::fault::{Fault, Result};
+use tenon_proto::control::v1::{
+    GetArtifactRequest, GetArtifactStorageRequest, ListArtifactsRequest, RemoveArtifactRequest,
+    SetArtifactLimitsRequest,
+};
+
+use super::pages::attachment;
+use super::{ApiCall, artifact_viewer, json};
+
+fn artifact_id(call: &mut ApiCall) -> Result<u64> {
+    let id = call.path.remove("artifact").unwrap_or_default();
+    id.parse().map_err(|_| {
+        Fault::new("invalid/artifact", format!("{id:?} is not the ID of an artifact"))
+            .hint("the ID is a number; GET /v1/artifacts lists all artifacts")
+    })
+}
+
+pub async fn list(mut call: ApiCall) -> Result<Response> {
+    let request = ListArtifactsRequest {
+        namespace: call.query.text("namespace")?,
+        run: call.query.text("run")?,
+        name: call.query.text("name")?,
+        page_size: call.query.number("pageSize")?.unwrap_or_default(),
+        page_token: call.query.text("pageToken")?,
+    };
+    Ok(json(&call.api.list_artifacts(request, call.context).await?))
+}
+
+pub async fn get(mut call: ApiCall) -> Result<Response> {
+    let request = GetArtifactRequest { id: artifact_id(&mut call)? };
+    Ok(json(&call.api.get_artifact(request, call.context).await?))
+}
+
+pub async fn remove(mut call: ApiCall) -> Result<Response> {
+    let request = RemoveArtifactRequest { id: artifact_id(&mut call)? };
+    Ok(json(&call.api.remove_artifact(request, call.context).await?))
+}
+
+pub async fn storage(call: ApiCall) -> Result<Response> {
+    Ok(json(&call.api.get_artifact_storage(GetArtifactStorageRequest {}, call.context).await?))
+}
+
+pub async fn set_limits(mut call: ApiCall) -> Result<Response> {
+    let request: SetArtifactLimitsRequest = call.json().await?;
+    Ok(json(&call.api.set_artifact_limits(request, call.context).await?))
+}
+
+/// Responds with the file that the parameter `path` selects, with the only file of the artifact, or
+/// with an archive of all files.
+pub async fn download(mut call: ApiCall) -> Result<Response> {
+    let id = artifact_id(&mut call)?;
+    let record = call.api.find_artifact(id, &call.context).await?;
+    let content = call.api.before_deadline(&call.context, call.api.open_artifact(&record)).await?;
+    let file = match (call.query.optional("path")?, content.files.all()) {
+        (Some(path), _) => content.find(&path)?,
+        (None, [only]) => only.clone(),
+        (None, _) => {
+            let name = format!("{}.tar.gz", record.saved.name);
+            return attachment(&name, Body::from_stream(content.stream_archive()));
+        }
+    };
+    let name = file.path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+    let length = [(header::CONTENT_LENGTH, file.size.to_string())];
+    Ok((length, attachment(&name, Body::from_stream(content.stream_file(file)))?).into_response())
+}
+
+/// Redirects to a temporary address at which a browser can show a file of the artifact.
+pub async fn view(mut call: ApiCall) -> Result<Response> {
+    let id = artifact_id(&mut call)?;
+    let record = call.api.find_artifact(id, &call.context).await?;
+    let path = call.query.optional("path")?.or_else(|| record.saved.page.clone());
+    let address = artifact_viewer::address(&call.api.create_ticket(record.id)?, path.as_deref());
+    Ok(([(header::CACHE_CONTROL, "no-store")], Redirect::to(&address)).into_response())
+}
