@@ -1,0 +1,195 @@
+//! The command `tenon artifacts`: lists, downloads and removes the files that tasks have saved, either
+//! on this machine or on a cluster.
+
+mod cluster;
+mod local;
+mod output;
+
+use std::path::{Path, PathBuf};
+
+use serde_json::json;
+use tenon_blobs::{ChunkStore, Options, RestoreResult, SnapshotId};
+use tenon_engine::artifacts::sanitize_name;
+use tenon_proto::control::v1::{Artifact, ListArtifactsRequest, NamespaceArtifacts};
+use tenon_reporter::pretty::format_size;
+
+use crate::args::{
+    ArtifactsCommand, ArtifactsDownloadArgs, ArtifactsListArgs, ArtifactsRemoveArgs,
+};
+use crate::exit::{Exit, Failure};
+use crate::inspect::print_output;
+use crate::runs::{self, RunSource, check_empty_directory};
+use crate::{machine, remote, terminal};
+
+/// Access to stored artifacts, either on this machine or on a cluster.
+trait ArtifactSource {
+    /// Lists at most `limit` artifacts that match the request, newest first.
+    fn list(&self, request: ListArtifactsRequest, limit: usize) -> Result<Vec<Artifact>, Failure>;
+
+    /// Writes the files of an artifact to a new directory.
+    fn download(&self, download: &Download) -> Result<(), Failure>;
+
+    fn remove(&self, artifact: &Artifact) -> Result<(), Failure>;
+
+    /// Returns the storage in use by namespace, and the limit of each namespace in bytes, if any.
+    fn usage(&self) -> Result<(Vec<NamespaceArtifacts>, Option<u64>), Failure>;
+}
+
+/// An artifact with the directory to which it is downloaded.
+#[derive(Clone)]
+struct Download {
+    artifact: Artifact,
+    snapshot: SnapshotId,
+    directory: PathBuf,
+}
+
+impl Download {
+    /// Writes the files to the directory. They belong to the current user.
+    fn restore(
+        &self,
+        store: &dyn ChunkStore,
+        options: &Options,
+    ) -> tenon_blobs::Result<RestoreResult> {
+        let options = Options { umask: Some(machine::umask()), ..options.clone() };
+        tenon_blobs::restore(self.snapshot, &self.directory, store, None, &options)
+    }
+}
+
+/// Executes a subcommand of `tenon artifacts`.
+pub fn execute_artifacts(
+    command: &ArtifactsCommand,
+    server: Option<&str>,
+    state_dir: &Path,
+) -> Result<Exit, Failure> {
+    let source: Box<dyn ArtifactSource> = match server {
+        Some(server) => Box::new(cluster::ClusterArtifacts { server }),
+        None => Box::new(local::LocalArtifacts::new(state_dir)),
+    };
+    let runs = || runs::open(server, state_dir);
+    match command {
+        ArtifactsCommand::List(args) => list(&*source, &*runs()?, args)?,
+        ArtifactsCommand::Download(args) => download(&*source, &*runs()?, args)?,
+        ArtifactsCommand::Remove(args) => remove(&*source, &*runs()?, args)?,
+        ArtifactsCommand::Usage(args) => {
+            let (namespaces, limit) = source.usage()?;
+            print_output(args.output, &namespaces, || output::format_usage(&namespaces, limit))?;
+        }
+        ArtifactsCommand::Limits(args) => {
+            let server = server.ok_or_else(|| remote::needs_cluster("artifacts limits"))?;
+            let storage = cluster::update_limits(server, args)?;
+            print_output(args.output, &storage, || output::format_limits(&storage))?;
+        }
+    }
+    Ok(Exit::Success)
+}
+
+fn list(
+    source: &dyn ArtifactSource,
+    runs: &dyn RunSource,
+    args: &ArtifactsListArgs,
+) -> Result<(), Failure> {
+    let run = args.run.as_deref().map(|run| runs.find(run)).transpose()?;
+    let request = ListArtifactsRequest {
+        namespace: args.namespace.clone().unwrap_or_default(),
+        run: run.map(|run| run.id).unwrap_or_default(),
+        name: args.name.clone().unwrap_or_default(),
+        ..ListArtifactsRequest::default()
+    };
+    let mut artifacts = source.list(request, args.limit.saturating_add(1))?;
+    let has_more = artifacts.len() > args.limit;
+    artifacts.truncate(args.limit);
+    print_output(args.output, &artifacts, || output::format_list(&artifacts, args.run.is_none()))?;
+    if has_more {
+        terminal::note("there are more artifacts; use --limit to list them");
+    }
+    Ok(())
+}
+
+/// Returns the artifacts of a run that have one of the given names, or all of its artifacts if there
+/// are no names. Fails if a name is unknown.
+fn select(
+    source: &dyn ArtifactSource,
+    runs: &dyn RunSource,
+    run: &str,
+    names: &[String],
+) -> Result<Vec<Artifact>, Failure> {
+    let run = runs.find(run)?;
+    let request = ListArtifactsRequest { run: run.id, ..ListArtifactsRequest::default() };
+    let mut artifacts = source.list(request, usize::MAX)?;
+    if artifacts.is_empty() {
+        return Err(Failure::new(Exit::Usage, format!("run {} has no artifacts", run.name))
+            .hint("a task saves the files that its annotation tenon.dev/artifacts names"));
+    }
+    artifacts.sort_by(|one, other| one.name.cmp(&other.name));
+    if let Some(unknown) = names.iter().find(|name| artifacts.iter().all(|it| it.name != **name)) {
+        let known: Vec<&str> = artifacts.iter().map(|it| it.name.as_str()).collect();
+        return Err(Failure::new(
+            Exit::Usage,
+            format!("run {} has no artifact {unknown:?}", run.name),
+        )
+        .hint(format!("its artifacts are {}", known.join(", "))));
+    }
+    artifacts.retain(|artifact| names.is_empty() || names.contains(&artifact.name));
+    Ok(artifacts)
+}
+
+fn download(
+    source: &dyn ArtifactSource,
+    runs: &dyn RunSource,
+    args: &ArtifactsDownloadArgs,
+) -> Result<(), Failure> {
+    let downloads = plan_downloads(&select(source, runs, &args.run, &args.names)?, args)?;
+    std::fs::create_dir_all(&args.to).map_err(|error| {
+        Failure::new(Exit::Usage, format!("cannot create {}: {error}", args.to.display()))
+    })?;
+    let (mut results, mut text) = (Vec::new(), String::new());
+    for download in &downloads {
+        source.download(download)?;
+        let Download { artifact: Artifact { name, files, bytes, .. }, directory, .. } = download;
+        results.push(json!({"name": name, "directory": directory, "files": files, "bytes": bytes}));
+        let (files, size) = (output::count(*files, "file"), format_size(*bytes));
+        text += &format!("downloaded {name} to {} ({files}, {size})\n", directory.display());
+    }
+    print_output(args.output, &results, || text)
+}
+
+/// Chooses a directory for each artifact, and checks that no existing file would be overwritten.
+///
+/// Artifacts without files are skipped with a note, unless the user has named them or the run has no
+/// others.
+fn plan_downloads(
+    artifacts: &[Artifact],
+    args: &ArtifactsDownloadArgs,
+) -> Result<Vec<Download>, Failure> {
+    let may_skip = args.names.is_empty() && artifacts.iter().any(|it| it.snapshot.is_some());
+    let mut downloads = Vec::new();
+    for artifact in artifacts {
+        let Some(snapshot) = artifact.snapshot.as_ref().and_then(|id| id.parse().ok()) else {
+            let message = output::describe_problem(artifact);
+            if !may_skip {
+                return Err(Failure::new(Exit::Usage, message));
+            }
+            terminal::note(&message);
+            continue;
+        };
+        let name = sanitize_name(&artifact.name);
+        let is_unique = artifacts.iter().filter(|other| other.name == artifact.name).count() == 1;
+        let directory =
+            args.to.join(if is_unique { name } else { format!("{name}-{}", artifact.id) });
+        check_empty_directory(&directory)
+            .map_err(|failure| failure.hint("select another directory with --to"))?;
+        downloads.push(Download { artifact: artifact.clone(), snapshot, directory });
+    }
+    Ok(downloads)
+}
+
+fn remove(
+    source: &dyn ArtifactSource,
+    runs: &dyn RunSource,
+    args: &ArtifactsRemoveArgs,
+) -> Result<(), Failure> {
+    let artifacts = select(source, runs, &args.run, &args.names)?;
+    artifacts.iter().try_for_each(|artifact| source.remove(artifact))?;
+    let describe = |it: &Artifact| format!("removed {} ({})\n", it.name, format_size(it.bytes));
+    print_output(args.output, &artifacts, || artifacts.iter().map(describe).collect())
+}
