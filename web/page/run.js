@@ -4,6 +4,7 @@
 import { createStore, html, useEffect, useLayoutEffect, useRef, useState } from './base.js';
 import { confirmCancel, confirmDecision, confirmRelease, confirmRerun } from './actions.js';
 import { get, getShared, isTabVisible, subscribeToEvents, toApiError } from './api.js';
+import { RunArtifacts } from './artifacts.js';
 import { Duration, RelativeTime, RemainingTime } from './clocks.js';
 import { ActionButton, DenialReasons, ErrorNotice, Loading, useApi } from './components.js';
 import { RunSummary } from './excerpt.js';
@@ -169,7 +170,7 @@ function RunLayout({ view, selection, isExplicit }) {
       <${FailedTests} run=${run} />
     </div>
     <${RunActions} run=${run} isLive=${isLive} held=${view.held} />
-    <div class="left"><${TaskList} view=${view} selection=${displayed} /><${RunDetails} view=${view} /></div>
+    <div class="left"><${TaskList} view=${view} selection=${displayed} /><${RunArtifacts} run=${run} isLive=${isLive} /><${RunDetails} view=${view} /></div>
     ${(isExplicit || isSideBySide) && html`<${LogPane} view=${view} selection=${displayed} />`}
   </div>`;
 }
