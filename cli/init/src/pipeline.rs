@@ -47,6 +47,19 @@ pub struct Task {
     pub env: Vec<(String, EnvValue)>,
     pub steps: Vec<Step>,
     pub sidecars: Vec<Sidecar>,
+    pub artifacts: Vec<Artifact>,
+    /// The glob patterns of the test reports that the task writes.
+    pub test_reports: Vec<String>,
+}
+
+/// Files that Tenon saves at the end of a task, so that users can download them.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Artifact {
+    pub name: String,
+    /// Paths or glob patterns. A pattern that starts with `!` excludes files.
+    pub paths: Vec<String>,
+    /// Further keys of the artifact's entry in the annotation `tenon.dev/artifacts`, with their values.
+    pub options: Vec<(&'static str, String)>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -134,10 +147,22 @@ impl Task {
         }
     }
 
+    /// Adds an artifact. If the task already has one with this name, a number is appended to the name.
+    pub fn add_artifact(&mut self, mut artifact: Artifact) {
+        let mut used = self.artifacts.iter().map(|other| other.name.clone()).collect();
+        artifact.name = reserve_name(&artifact.name, &mut used);
+        self.artifacts.push(artifact);
+    }
+
     /// Replaces all references to a param with its value.
     pub fn inline_param(&mut self, name: &str, value: &str) {
         let reference = param_reference(name);
         let mut texts = vec![&mut self.image];
+        texts.extend(&mut self.test_reports);
+        for Artifact { name, paths, .. } in &mut self.artifacts {
+            texts.push(name);
+            texts.extend(paths);
+        }
         texts.extend(self.steps.iter_mut().map(|step| &mut step.script));
         let mut env: Vec<_> = self.env.iter_mut().collect();
         for sidecar in &mut self.sidecars {

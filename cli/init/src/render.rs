@@ -133,7 +133,28 @@ impl Writer {
         }
     }
 
+    fn annotations(&mut self, task: &Task) {
+        if !task.artifacts.is_empty() || !task.test_reports.is_empty() {
+            self.line(6, "metadata:\n  annotations:");
+        }
+        if !task.test_reports.is_empty() {
+            self.field(10, "tenon.dev/test-reports", &task.test_reports.join(", "));
+        }
+        if !task.artifacts.is_empty() {
+            self.line(10, "tenon.dev/artifacts: |");
+        }
+        for artifact in &task.artifacts {
+            self.field(12, "- name", &artifact.name);
+            self.line(14, &format!("path: {}", list(&artifact.paths)));
+            artifact
+                .options
+                .iter()
+                .for_each(|(key, value)| self.line(14, &format!("{key}: {value}")));
+        }
+    }
+
     fn task_spec(&mut self, task: &Task) {
+        self.annotations(task);
         if let Some(params) = task.matrix.first() {
             self.line(6, "params:");
             params.keys().for_each(|name| self.field(6, "- name", name));

@@ -204,3 +204,37 @@ fn invalid_workflows_are_rejected_with_the_cause() {
         assert_eq!(create(&[(FILE, &text), ("go.mod", "")]).names(), ["go"]);
     }
 }
+
+#[test]
+fn upload_steps_become_artifacts() {
+    let file = "\
+on: push
+jobs:
+  build:
+    strategy: {matrix: {os: [a, b]}}
+    steps:
+    - run: make
+    - uses: actions/upload-artifact@v4
+      with:
+        name: app-${{ matrix.os }}
+        path: \"dist\\n!dist/*.map\"
+        retention-days: 5
+        if-no-files-found: error
+    - {uses: actions/upload-artifact@v4, if: failure(), with: {path: '*.log'}}
+    - {uses: actions/upload-artifact@v4, with: {name: outside, path: /tmp/x}}
+";
+    let created = create(&[(".github/workflows/ci.yml", file)]);
+    let annotations = &created.task("build")["taskSpec"]["metadata"]["annotations"];
+    let expected = "\
+- name: app-$(params.os)
+  path: [dist, \"!dist/*.map\"]
+  when: on-success
+  retention-days: 5
+  if-no-files-found: error
+- name: artifact
+  path: [\"*.log\"]
+  when: on-failure
+";
+    assert_eq!(annotations["tenon.dev/artifacts"], expected);
+    created.assert_note(".github/workflows/ci.yml:14", "outside of the project");
+}

@@ -110,3 +110,35 @@ fn invalid_files_are_rejected_with_the_cause() {
         assert!(error.contains(expected), "{error}");
     }
 }
+
+#[test]
+fn artifacts_and_reports_become_annotations() {
+    let file = "\
+unit:
+  script: [make]
+  variables: {OUT: out}
+  artifacts:
+    paths: [$OUT/, $CI_PROJECT_DIR/log.txt, $UNKNOWN/x]
+    exclude: ['out/**/*.o']
+    expire_in: 1 week
+    when: on_failure
+    reports:
+      junit: report.xml
+      coverage_report: {coverage_format: cobertura, path: coverage.xml}
+";
+    let created = create(&[(".gitlab-ci.yml", file)]);
+    let annotations = &created.task("unit")["taskSpec"]["metadata"]["annotations"];
+    let expected = "\
+- name: unit
+  path: [out/, log.txt, \"!out/**/*.o\"]
+  when: on-failure
+  include-hidden-files: true
+  retention-days: 7
+- name: unit-coverage
+  path: [coverage.xml]
+  retention-days: 7
+";
+    assert_eq!(annotations["tenon.dev/artifacts"], expected);
+    assert_eq!(annotations["tenon.dev/test-reports"], "report.xml");
+    created.assert_note(".gitlab-ci.yml:5", "unknown variable");
+}

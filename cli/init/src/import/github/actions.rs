@@ -2,7 +2,7 @@
 
 use super::context::{JobContext, Target, UnknownExpression};
 use super::expression::split_template;
-use super::setup;
+use super::{artifacts, setup};
 use crate::import::script::path_pattern;
 use crate::import::yaml::Node;
 use crate::project::is_inside;
@@ -41,7 +41,11 @@ pub fn translate(context: &mut JobContext<'_>, step: &Node) -> Translation {
         "actions/cache" | "actions/cache/restore" | "actions/cache/save" => {
             cache(context, step, inputs, &name)?
         }
-        "actions/upload-artifact" => upload_artifact(context, inputs)?,
+        "actions/upload-artifact" => {
+            let action = upload_artifact(context, inputs)?;
+            artifacts::declare(context, step, inputs);
+            action
+        }
         "actions/download-artifact" => download_artifact(context, inputs)?,
         // The task already has a cache for Cargo and Gradle.
         "swatinem/rust-cache" | "gradle/actions/setup-gradle" => Action::Setup(Vec::new()),
@@ -111,13 +115,6 @@ fn checkout(context: &mut JobContext<'_>, inputs: &Node) -> Translation {
 fn paths(context: &mut JobContext<'_>, inputs: &Node) -> Result<Vec<String>, UnknownExpression> {
     let Some(node) = inputs.get("path") else { return Ok(Vec::new()) };
     let text = context.expand(node.text().unwrap_or_default(), Target::Text)?;
-    if text.lines().any(|line| line.trim().starts_with('!')) {
-        context.note(
-            node,
-            "init/field",
-            "paths that start with `!` are ignored, so no files are excluded",
-        );
-    }
     let paths =
         text.lines().map(str::trim).filter(|it| !it.is_empty() && !it.starts_with(['#', '!']));
     Ok(paths.map(str::to_owned).collect())
@@ -128,6 +125,12 @@ fn cache(context: &mut JobContext<'_>, step: &Node, inputs: &Node, action: &str)
     // key does not need the checksums of `hashFiles`.
     context.steps.extend(step.text_of("id").map(str::to_owned));
     let mut paths = paths(context, inputs)?;
+    if let Some(node) = inputs.get("path")
+        && node.text().unwrap_or_default().lines().any(|line| line.trim().starts_with('!'))
+    {
+        let message = "paths that start with `!` are ignored, so no files are excluded";
+        context.note(node, "init/field", message);
+    }
     paths.retain(|path| !CACHED_DIRECTORIES.iter().any(|it| path.starts_with(it)));
     if paths.is_empty() {
         return Ok(Action::Setup(Vec::new()));
@@ -156,6 +159,8 @@ fn cache(context: &mut JobContext<'_>, step: &Node, inputs: &Node, action: &str)
     }]))
 }
 
+/// Returns the command that copies the files of an artifact to the directory from which later tasks
+/// read them.
 fn upload_artifact(context: &mut JobContext<'_>, inputs: &Node) -> Translation {
     let name = context.word(inputs.text_of("name").unwrap_or("artifact"))?;
     let paths = paths(context, inputs)?;

@@ -4,6 +4,7 @@
 //! request, or for a push to a branch other than the default one.
 
 mod actions;
+mod artifacts;
 mod context;
 mod expression;
 mod matrix;

@@ -1,5 +1,6 @@
 //! Translates the jobs of a GitLab CI file.
 
+mod artifacts;
 mod config;
 mod rules;
 mod variables;
@@ -115,6 +116,7 @@ fn add_variants(
         add_services(node, &own.with_params, &mut script, notes);
         let instance = instance_id(combination);
         add_commands(node, &artifact_name(&job.id, &instance), sources, &mut script, notes);
+        artifacts::declare(&job.id, node, &own.with_params, &mut script.task, notes);
         add_secrets(&mut script);
         let task = &mut script.task;
         task.may_fail =
@@ -154,7 +156,6 @@ fn check_supported(job: &Node) -> Result<(), &'static str> {
 fn note_ignored_fields(job: &Node, rule: &Node, notes: &mut Vec<Note>) {
     let artifacts = job.get("artifacts");
     let nested = [
-        ("exclude", artifacts.and_then(|it| it.get("exclude"))),
         ("untracked", artifacts.and_then(|it| it.get("untracked"))),
         ("dotenv", artifacts.and_then(|it| it.get("reports")?.get("dotenv"))),
         ("exit_codes", job.get("allow_failure").and_then(|it| it.get("exit_codes"))),
