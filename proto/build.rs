@@ -8,8 +8,9 @@ use prost_build::Config;
 use prost_types::FileDescriptorSet;
 use prost_types::field_descriptor_proto::{Label, Type};
 
-const FILES: [&str; 19] = [
+const FILES: [&str; 21] = [
     "tekton/results/v1alpha2/api.proto",
+    "tenon/agent/v1/artifacts.proto",
     "tenon/agent/v1/blobs.proto",
     "tenon/agent/v1/session.proto",
     "tenon/agent/v1/shells.proto",
@@ -26,6 +27,7 @@ const FILES: [&str; 19] = [
     "tenon/control/v1/claims.proto",
     "tenon/control/v1/sinks.proto",
     "tenon/control/v1/trust.proto",
+    "tenon/control/v1/artifacts.proto",
     "tenon/control/v1/files.proto",
     "tenon/control/v1/shells.proto",
 ];
@@ -37,7 +39,8 @@ const JSON: &str = "tenon.control.v1";
 const RESULTS: &str = "tekton.results.v1alpha2";
 
 /// Messages with binary data. They are only sent over gRPC, and have no JSON form.
-const NOT_JSON: [&str; 4] = ["EventBatch", "BackupChunk", "ProbeRequest", "BackupRequest"];
+const NOT_JSON: [&str; 5] =
+    ["EventBatch", "BackupChunk", "ProbeRequest", "BackupRequest", "GetArtifactChunksRequest"];
 
 fn main() -> Result<(), Box<dyn Error>> {
     for directory in ["tenon", "tekton", "google"] {
@@ -61,6 +64,11 @@ fn main() -> Result<(), Box<dyn Error>> {
         .btree_map([".tenon.control.v1", ".tekton.results"]);
     json(&files, &mut config);
     results_json(&files, &mut config);
+    // An agent stores these requests as JSON, so that it still knows them after a restart.
+    config.message_attribute(
+        ".tenon.agent.v1.ArtifactRequest",
+        "#[derive(serde::Serialize, serde::Deserialize)]\n#[serde(default)]",
+    );
     config.field_attribute(
         ".tenon.control.v1.ParamValue.value",
         "#[serde(deserialize_with = \"crate::json::text_or_json\")]\n\

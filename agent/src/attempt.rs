@@ -2,8 +2,10 @@
 //! runs, and ends with exactly one final report.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use tenon_blobs::ChunkStore;
 use tenon_proto::agent::v1::{
     AttemptId, Ended, Infra, Progress, RunSpec, Started, Stopped, TaskInvocation, ended, report,
 };
@@ -48,6 +50,7 @@ pub(crate) async fn run(
     sink: &AttemptSink,
     cancel: &Cancel,
 ) {
+    sink.chunk_store.get_or_init(|| workspaces.chunk_store());
     let may_begin = async {
         let permit = slots.acquire().await.ok();
         cancel.lease.wait().await;
@@ -108,6 +111,7 @@ pub(crate) async fn adopt(
     sink: &AttemptSink,
     cancel: &Cancel,
 ) {
+    sink.chunk_store.get_or_init(|| workspaces.chunk_store());
     // The attempt is already running, so it does not wait for a free slot.
     let _permit = slots.try_acquire();
     sink.report(now_ms(), report::What::Started(Started {}), None).await;
@@ -141,11 +145,14 @@ pub(crate) struct AttemptSink {
     pub(crate) attempt: AttemptId,
     pub(crate) reports: mpsc::Sender<AttemptMessage>,
     preparing: PreparationTimer,
+    /// The chunk store of the cluster. It is set when the attempt starts or is resumed.
+    chunk_store: OnceLock<Option<Arc<dyn ChunkStore>>>,
 }
 
 impl AttemptSink {
     pub(crate) fn new(attempt: AttemptId, reports: mpsc::Sender<AttemptMessage>) -> AttemptSink {
-        AttemptSink { attempt, reports, preparing: PreparationTimer::default() }
+        let preparing = PreparationTimer::default();
+        AttemptSink { attempt, reports, preparing, chunk_store: OnceLock::new() }
     }
 
     /// Reports the end of the attempt, and waits until the report is stored safely. Only then can
@@ -210,6 +217,10 @@ impl Sink for AttemptSink {
 
     fn pulled(&self, image: &str, since_ms: i64) {
         self.preparing.pulled(image, since_ms);
+    }
+
+    fn chunk_store(&self) -> Option<Arc<dyn ChunkStore>> {
+        self.chunk_store.get()?.clone()
     }
 
     fn progress(&self, what: &str, done: u64, total: u64) {

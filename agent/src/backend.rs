@@ -189,6 +189,10 @@ pub trait Sink: Send + Sync {
     fn pulled(&self, image: &str, since_ms: i64) {
         let _ = (image, since_ms);
     }
+    /// Returns the chunk store of the cluster for artifacts, or `None` if there is no cluster.
+    fn chunk_store(&self) -> Option<Arc<dyn tenon_blobs::ChunkStore>> {
+        None
+    }
 }
 
 /// Tells an attempt when to stop, and whether the agent's lease allows it to run.

@@ -6,6 +6,7 @@
 //! makes no decisions about pipelines; that is the task of the engine.
 
 mod agent;
+mod artifacts;
 mod attempt;
 pub mod backend;
 pub mod clock;
@@ -37,6 +38,7 @@ pub mod record;
 mod session;
 pub mod shell;
 pub mod spool;
+mod task_files;
 mod test_reports;
 mod user_shells;
 mod workspaces;

@@ -10,6 +10,7 @@
 //! verifies that the server belongs to the right cluster before it sends a secret.
 
 mod access;
+mod artifacts;
 mod calls;
 mod client;
 pub mod connect;

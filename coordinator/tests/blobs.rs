@@ -1,6 +1,8 @@
 //! Tests of workspace chunks in a cluster: which chunks are deleted, and how a node replaces chunks
 //! that its disk has lost.
 
+mod artifacts;
+
 use std::fs;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;

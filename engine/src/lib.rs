@@ -5,6 +5,7 @@
 //! the same state and the same events (invariant 2).
 
 mod admission;
+pub mod artifacts;
 pub mod claims;
 pub mod cluster_run;
 pub mod command;

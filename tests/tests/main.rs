@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
+mod artifacts;
 mod asked;
 mod bad_input;
 mod boxed;

@@ -17,6 +17,7 @@ const NAVIGATION_LINKS = [
   { page: 'wall', href: '/wall', label: 'Wall', keys: 'g w' },
   // On narrow screens, secondary links move into the menu.
   { page: 'tests', href: '/tests', label: 'Tests', keys: 'g t', isSecondary: true },
+  { page: 'artifacts', href: '/artifacts', label: 'Artifacts', keys: 'g f', isSecondary: true },
   { page: 'triggers', href: '/triggers', label: 'Triggers', keys: 'g s', isSecondary: true },
 ];
 

@@ -9,10 +9,11 @@
 export const PAGE_MODULES = {
   run: [
     'run.js', 'actions.js', 'ansi.js', 'excerpt.js', 'files.js', 'graph.js', 'layout.js', 'lines.js', 'log.js',
-    'logrow.js', 'pane.js', 'tasklist.js', 'tasks.js',
+    'logrow.js', 'pane.js', 'tasklist.js', 'tasks.js', 'artifacts.js',
   ],
   queue: ['queue.js', 'actions.js'],
   agents: ['agents.js'],
+  artifacts: ['artifacts.js'],
   wall: ['wall.js'],
   tests: ['tests.js'],
   triggers: ['triggers.js'],

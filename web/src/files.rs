@@ -30,11 +30,12 @@ macro_rules! files {
 }
 
 /// The files in the `page/` directory, embedded in the binary.
-static EMBEDDED: [Embedded; 42] = files![
+static EMBEDDED: [Embedded; 43] = files![
     "actions.js"
     "agents.js"
     "ansi.js"
     "api.js"
+    "artifacts.js"
     "base.js"
     "clocks.js"
     "cluster.js"

@@ -19,7 +19,7 @@ use files::Files;
 
 /// The routes of the single-page web UI. They all serve the same HTML document, and JavaScript
 /// renders the matching view.
-const PAGE_ROUTES: [&str; 11] = [
+const PAGE_ROUTES: [&str; 12] = [
     "/",
     "/runs/{run}",
     "/runs/{run}/{task}/{step}",
@@ -29,6 +29,7 @@ const PAGE_ROUTES: [&str; 11] = [
     "/wall",
     "/cluster",
     "/signin",
+    "/artifacts",
     "/tests",
     "/triggers",
 ];

@@ -24,6 +24,7 @@ use serde::{Deserialize, Serialize};
 use tenon_proto::agent::v1::{AttemptId, Ran, TaskInvocation, ended::Outcome};
 use tenon_tekton::pod::Pod;
 
+use crate::artifacts::save_artifacts;
 use crate::backend::{BackendOptions, BoxFuture, Cancel, Sink};
 use crate::entrypoint_binary;
 use crate::failure::Failure;
@@ -254,6 +255,7 @@ async fn begin<C: Containers>(
     let place = machine_context(containers, task, &pod).await;
     let attempt = containers.attempt();
     *plan = pod::build(&attempt.dir, &place, task, &pod)?;
+    plan.artifacts.clone_from(&task.artifacts);
     if pod.breakpoints.is_some() {
         pod::breakpoints::save(&attempt.dir, task)?;
     }
@@ -313,9 +315,12 @@ async fn resume<C: Containers>(
 async fn end<C: Containers>(
     mut containers: C,
     plan: &PodPlan,
-    ran: Result<(), Failure>,
+    mut ran: Result<(), Failure>,
 ) -> Outcome {
     test_reports::report_tests(containers.attempt(), plan).await;
+    if matches!(ran, Ok(()) | Err(Failure::Stopped)) {
+        ran = ran.and(save_artifacts(containers.attempt(), plan).await);
+    }
     let kept = containers.end(plan, &ran).await;
     let Attempt { options, id, dir, sink, .. } = containers.attempt();
     if options.keep {

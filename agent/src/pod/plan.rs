@@ -49,6 +49,9 @@ pub struct PodPlan {
     /// The glob patterns that select the files with test reports.
     #[serde(default)]
     pub test_reports: String,
+    /// The artifacts that are saved after the last step.
+    #[serde(default)]
+    pub artifacts: Vec<tenon_proto::agent::v1::ArtifactRequest>,
     /// Problems that the user should know about, but that do not prevent the attempt from running.
     pub warnings: Vec<String>,
     /// The image IDs that produced the task's cached result, keyed by image name. `None` if the

@@ -188,8 +188,9 @@ fn size_limit(pod: &Pod, volume: &Volume) -> Option<u64> {
     let has_parts = mounts.any(|mount| {
         mount.name == volume.name && !(mount.sub_path.is_empty() && mount.sub_path_expr.is_empty())
     });
-    let is_read_by_agent =
-        pod.breakpoints.is_some() || pod.annotations.contains_key(test_reports::ANNOTATION);
+    let is_read_by_agent = pod.breakpoints.is_some()
+        || pod.annotations.contains_key(test_reports::ANNOTATION)
+        || pod.annotations.contains_key(crate::artifacts::ANNOTATION);
     limit.filter(|&bytes| bytes > 0 && !has_parts && !is_read_by_agent)
 }
 

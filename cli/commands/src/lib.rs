@@ -7,6 +7,7 @@ mod age;
 mod agent;
 mod agents;
 pub mod args;
+mod artifacts;
 mod audit;
 mod claims;
 mod cluster;
@@ -158,6 +159,7 @@ fn execute(coordinators: Option<&CoordinatorCommands>) -> Result<Exit, Failure> 
             graph::graph(&args)
         }
         Command::Runs(args) => runs::execute_runs(&args.command, server, &state_dir),
+        Command::Artifacts(args) => artifacts::execute_artifacts(&args.command, server, &state_dir),
         Command::Logs(args) => logs::print_logs(&*runs::open(server, &state_dir)?, &args),
         Command::Tests(args) => {
             test_reports::tests(&*runs::open(server, &state_dir)?, &args.command)

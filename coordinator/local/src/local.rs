@@ -192,6 +192,7 @@ impl LocalCoordinator {
         let standing = Arc::<CoordinatorStatus>::default();
         // The only member has all data.
         standing.all_know.store(true, Ordering::Relaxed);
+        standing.all_support_artifacts.store(true, Ordering::Relaxed);
         let running = RunningThreads::start(
             core,
             log,

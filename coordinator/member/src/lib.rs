@@ -6,6 +6,7 @@
 //! it; in tests, the simulation does. The rules of pipelines are part of `tenon-engine`.
 
 pub mod archive;
+pub mod artifacts;
 pub mod coordinator;
 mod duties;
 pub mod entry;

@@ -123,6 +123,14 @@ impl Recorder {
         }
     }
 
+    /// Returns the directories of the runs in `tenon run`, or `None` in a cluster.
+    pub(crate) fn local_store(&self) -> Option<&Store> {
+        match self {
+            Recorder::Log(_) => None,
+            Recorder::Directories(runs) => Some(&runs.store),
+        }
+    }
+
     /// Returns the event log of a cluster, or `None` in `tenon run`.
     pub fn log(&mut self) -> Option<&mut EventLog> {
         match self {

@@ -76,6 +76,10 @@ pub fn report_from_wire(report: proto::Report) -> Result<(AttemptId, Report), Mi
             Report::Prepared { time, prepared: Box::new(prepared_from_wire(prepared)) }
         }
         What::Tested(tested) => Report::Tested { time, tests: Box::new(tested_from_wire(tested)) },
+        What::ArtifactsSaved(saved) => {
+            let artifacts = crate::artifacts::wire::saved_from_wire(saved);
+            Report::ArtifactsSaved { time, artifacts }
+        }
         What::Ended(ended) => {
             use proto::ended::Outcome as Wire;
             let outcome = match ended.outcome.ok_or(MissingField("the outcome"))? {

@@ -75,6 +75,8 @@ pub struct Api {
     pub shells: Arc<Shells>,
     /// The cache of log indexes, which locate a run's output lines by line number.
     pub log_indexes: Arc<LogIndexCache>,
+    /// The cache of the lists of files in recently opened artifacts.
+    pub artifact_manifests: Arc<crate::artifacts::ManifestCache>,
     /// The search index of all runs, for the Tekton Results API and for filtered lists of runs.
     pub search_index: Arc<SearchIndex>,
     /// The cache of the newest runs, for statistics about pipelines and tests.

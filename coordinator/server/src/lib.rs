@@ -7,6 +7,7 @@
 pub mod access;
 mod active_requests;
 mod api;
+mod artifacts;
 mod audit;
 mod background_tasks;
 mod batch;
@@ -197,6 +198,7 @@ pub async fn serve(
         has_pages: options.pages.has_routes(),
         shells: Arc::default(),
         log_indexes: Arc::default(),
+        artifact_manifests: Arc::default(),
         search_index: Arc::default(),
         recent_runs: Arc::default(),
     };

@@ -114,6 +114,7 @@ impl Handle {
         let (raft, state) = (member.standing.raft(), member.standing.state());
         let fleet = member.standing.fleet();
         let (blob_chunks, blob_bytes) = member.blobs.size();
+        let (artifacts, artifact_bytes) = member.artifacts.totals();
         let tasks = [("running", fleet.placed), ("waiting", state.waiting)];
         Gauges {
             term: raft.term,
@@ -138,6 +139,8 @@ impl Handle {
             not_ready_agents: fleet.not_ready_agents,
             slots: fleet.slots,
             queued_runs: state.queued_runs,
+            artifacts,
+            artifact_bytes,
             blob_chunks,
             blob_bytes,
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tenon_consensus::Role;
-use tenon_member::command::PREPARING;
+use tenon_member::command::{ARTIFACTS, PREPARING};
 use tenon_member::coordinator::RequestError;
 use tenon_proto::control::v1::StatusRequest;
 use tokio::time::timeout;
@@ -28,6 +28,9 @@ pub(super) async fn watch_members(node: Weak<Shared>) {
     while let Some(shared) = node.upgrade() {
         let handle = Handle { shared };
         let Some(member) = handle.member().filter(|member| !*member.ended.borrow()) else { return };
+        // Followers check this too, so that a new leader accepts artifacts from its first moment.
+        let is_supported = handle.check_generation(&member, ARTIFACTS).await.is_ok();
+        member.standing.all_support_artifacts.store(is_supported, Ordering::Relaxed);
         let leads = member.standing.raft().role == Role::Leader;
         let all_know = leads && handle.check_generation(&member, PREPARING).await.is_ok();
         member.standing.all_know.store(all_know, Ordering::Relaxed);

@@ -165,6 +165,8 @@ pub struct MemberNode {
     pub index: RunIndex,
     /// An index that finds runs by the names of their objects.
     pub names: RunNames,
+    /// The index of all artifacts.
+    pub artifacts: tenon_member::artifacts::ArtifactIndex,
     /// The stored objects, such as Tasks and Secrets.
     pub objects: Objects,
     /// The recent changes of runs and objects.
@@ -304,6 +306,7 @@ impl Shared {
         let snapshots = SnapshotSource::new(disk.clone(), dir.join("snapshots"), events.journal());
         let index = replica.index().clone();
         let names = replica.names().clone();
+        let artifacts = replica.artifacts().clone();
         let objects = replica.objects().clone();
         let changes = replica.changes().clone();
         let trust = replica.trust().clone();
@@ -406,6 +409,7 @@ impl Shared {
             identity,
             index,
             names,
+            artifacts,
             objects,
             changes,
             events,

@@ -58,7 +58,7 @@ impl TestAgent {
         self.outbox.send(AgentMessage { message: Some(message) }).await.unwrap();
     }
 
-    async fn report(&mut self, attempt: &AttemptId, what: What) {
+    pub async fn report(&mut self, attempt: &AttemptId, what: What) {
         self.number += 1;
         let report = Report {
             number: self.number,

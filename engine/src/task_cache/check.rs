@@ -1,4 +1,4 @@
-//! Validation of the cache annotations in documents, before a run is submitted.
+//! Validation of the cache and artifact annotations in documents, before a run is submitted.
 
 use std::collections::BTreeMap;
 
@@ -7,6 +7,7 @@ use tenon_tekton::load::{Diagnostic, Document, Severity};
 use tenon_tekton::v1::{PipelineSpec, TaskSpec};
 
 use super::recipe::{CACHE, MODE, OFF, REFRESH, check_spec};
+use crate::artifacts;
 
 /// The code of warnings about cache annotations with an invalid value.
 const INVALID_ANNOTATION: &str = "cache/annotation";
@@ -14,7 +15,7 @@ const INVALID_ANNOTATION: &str = "cache/annotation";
 /// cached.
 const UNKNOWN_CONTENT: &str = "cache/unknown-content";
 
-/// Returns warnings about cache annotations that are wrong or have no effect.
+/// Returns warnings about cache and artifact annotations that are wrong or have no effect.
 pub fn check(documents: &[Document]) -> Vec<Diagnostic> {
     let mut found = Vec::new();
     for document in documents {
@@ -87,6 +88,12 @@ fn check_task(
                 format!("{before}metadata.annotations[{key}]"),
             ));
         }
+    }
+    let key = artifacts::ANNOTATION;
+    if let Some(Err(why)) = annotations.get(key).map(|text| artifacts::parse(text)) {
+        let message = format!("the annotation {key} is invalid, so no artifacts are saved: {why}");
+        let path = format!("{before}metadata.annotations[{key}]");
+        add_warning(("artifacts/annotation", message, path));
     }
     let is_cached = annotations.get(CACHE).is_some_and(|said| said.trim() == "true");
     if let Some(why) = spec.filter(|_| is_cached).and_then(|it| check_spec(it, annotations).err()) {

@@ -41,6 +41,8 @@ pub enum RunFile {
     /// The responses of waiting tasks to the answers in the `Words` file, such as approvals.
     /// Contains one response per line.
     Heard,
+    /// The list of the artifacts that the tasks of the run have saved.
+    Artifacts,
     /// The reason why the run is protected from removal when old runs are pruned.
     Pin,
 }
@@ -53,6 +55,7 @@ impl RunFile {
             RunFile::Ending => "ending.json",
             RunFile::Words => "words.jsonl",
             RunFile::Heard => "heard.jsonl",
+            RunFile::Artifacts => "artifacts.json",
             RunFile::Pin => "pin.txt",
         }
     }

@@ -6,6 +6,7 @@
 //! missed goal is reported, but is not an error.
 
 mod agent;
+mod artifacts;
 mod cached;
 mod cluster;
 mod connected;
@@ -60,6 +61,7 @@ const SUITES: [(&str, &[&str]); 2] = [
             "failover",
             "footprint",
             "objects",
+            "artifacts",
             "past",
             "logs",
         ],
@@ -97,6 +99,7 @@ async fn measure(setting: &Setting) -> Result<()> {
             "failover" => failover::measure(setting).await?,
             "footprint" => footprint::measure(setting).await?,
             "objects" => objects::measure(setting).await?,
+            "artifacts" => artifacts::measure(setting).await?,
             "past" => past::measure(setting).await?,
             "logs" => logs::measure(setting).await?,
             "start" => start::measure(setting).await?,

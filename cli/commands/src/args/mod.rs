@@ -9,6 +9,7 @@
 
 mod agent;
 mod agents;
+mod artifacts;
 mod claims;
 mod cluster;
 mod coordinator;
@@ -43,6 +44,10 @@ use clap::{ArgAction, Parser, Subcommand, ValueEnum};
 
 pub use agent::{AgentArgs, GuardArgs, LeaseExpiry};
 pub use agents::{AgentsArgs, AgentsCommand};
+pub use artifacts::{
+    ArtifactsArgs, ArtifactsCommand, ArtifactsDownloadArgs, ArtifactsLimitsArgs, ArtifactsListArgs,
+    ArtifactsRemoveArgs,
+};
 pub use claims::{ClaimsArgs, ClaimsCommand, ClaimsRemoveArgs};
 pub use cluster::{
     BackupArgs, ClusterArgs, ClusterCommand, InitArgs, KubeconfigArgs, RecoverArgs, RestoreArgs,
@@ -147,6 +152,7 @@ pub enum Command {
     Graph(GraphArgs),
     Runs(RunsArgs),
     Logs(LogsArgs),
+    Artifacts(ArtifactsArgs),
     Tests(TestsArgs),
     Shell(ShellArgs),
     Events(EventsArgs),

@@ -26,6 +26,7 @@ pub use cluster_runs::ClusterRuns;
 pub use find_run::find_run;
 pub use notice_output::NoticeOutput;
 pub use submit_run::submit_runs;
+pub use transfer::transfer;
 pub use upload::ignored_files;
 
 /// The name of the file that caches the most recently responsive coordinators, so that the next
@@ -42,6 +43,8 @@ pub struct Remote {
     pub client: Client,
     /// Prints notes about the connection, such as retries.
     pub notices: Arc<NoticeOutput>,
+    /// The ID of the artifact whose chunks [`transfer`] downloads, or `None` for workspace files.
+    pub artifact: Option<u64>,
 }
 
 /// Connects to a cluster, and calls `work` with the connection. If no coordinator responds, fails
@@ -87,7 +90,7 @@ impl Remote {
         let client = Client::new(&[servers], options)?;
         client.remember_node(&default_state_dir().join(NODES_FILE));
         client.seek_leader();
-        Ok(Remote { client, notices })
+        Ok(Remote { client, notices, artifact: None })
     }
 }
 

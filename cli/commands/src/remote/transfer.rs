@@ -9,6 +9,7 @@ use std::time::Duration;
 use tenon_blobs::{ChunkId, ChunkStore, EncodedChunk, Error, Options};
 use tenon_client::{Client, Error as ClientError};
 use tenon_proto::agent::v1::{ChunkIds, Chunks, PackedChunk};
+use tenon_proto::control::v1::GetArtifactChunksRequest;
 use tenon_reporter::pretty::truncate;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -57,7 +58,7 @@ pub async fn transfer<T: Send + 'static>(
     work: impl FnOnce(&dyn ChunkStore, &Options) -> tenon_blobs::Result<T> + Send + 'static,
     text: impl Fn(u64) -> String,
 ) -> Result<T, TransferError> {
-    let store = Arc::new(RemoteChunkStore::new(&remote.client));
+    let store = Arc::new(RemoteChunkStore::new(remote));
     let options = Options { threads: CONCURRENT_REQUESTS, ..options };
     let stop = options.cancel.clone();
     let (done, mut ended) = oneshot::channel();
@@ -121,6 +122,7 @@ impl TransferError {
 /// Stores and loads parts of files (chunks) with requests to the coordinators of a cluster.
 struct RemoteChunkStore {
     client: Client,
+    artifact: Option<u64>,
     runtime: Handle,
     cancel: CancellationToken,
     /// The first error that a request to the cluster has returned, or `None`.
@@ -130,9 +132,10 @@ struct RemoteChunkStore {
 }
 
 impl RemoteChunkStore {
-    fn new(client: &Client) -> RemoteChunkStore {
+    fn new(remote: &Remote) -> RemoteChunkStore {
         RemoteChunkStore {
-            client: client.with_time(ATTEMPT_TIMEOUT, TOTAL_TIMEOUT),
+            client: remote.client.with_time(ATTEMPT_TIMEOUT, TOTAL_TIMEOUT),
+            artifact: remote.artifact,
             runtime: Handle::current(),
             cancel: CancellationToken::new(),
             failure: Mutex::default(),
@@ -190,7 +193,13 @@ impl ChunkStore for RemoteChunkStore {
         let mut chunks = Vec::with_capacity(ids.len());
         for ids in ids.chunks(CHUNKS_PER_DOWNLOAD) {
             let wanted = ChunkIds { ids: ids.iter().map(|id| id.0.to_vec()).collect() };
-            let answer = self.request("fetch files", self.client.get_chunks(wanted))?;
+            let answer = match self.artifact {
+                None => self.request("fetch files", self.client.get_chunks(wanted))?,
+                Some(id) => {
+                    let wanted = GetArtifactChunksRequest { id, chunks: Some(wanted) };
+                    self.request("fetch files", self.client.get_artifact_chunks(wanted))?
+                }
+            };
             // A wrong chunk is detected later by its hash.
             for (id, chunk) in ids.iter().zip(answer.chunks) {
                 self.moved.fetch_add(chunk.packed.len() as u64, Ordering::Relaxed);

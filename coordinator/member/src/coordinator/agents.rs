@@ -344,9 +344,10 @@ impl Coordinator {
     }
 
     pub(super) fn send_to_agents(&mut self, messages: Vec<(SessionId, Box<CoordinatorMessage>)>) {
-        self.outputs.extend(
-            messages.into_iter().map(|(session, message)| Output::ToAgent(session, message)),
-        );
+        for (session, mut message) in messages {
+            crate::artifacts::wire::add_requests(&self.replica, &mut message);
+            self.outputs.push(Output::ToAgent(session, message));
+        }
     }
 
     pub(super) fn send_to_agent(

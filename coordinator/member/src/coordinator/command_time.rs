@@ -63,6 +63,7 @@ fn request_time(command: &mut Command) -> Option<&mut Time> {
         | Command::Traced { time, .. }
         | Command::Logged { time, .. }
         | Command::Deliver(Deliver { time, .. })
+        | Command::ChangeArtifacts(crate::command::ChangeArtifacts { time, .. })
         | Command::ClearCache(ClearCache { time, .. })
         | Command::Forget(Forget { time, .. })
         | Command::Retain(Retain { time, .. })

@@ -338,6 +338,8 @@ impl LeaderDuties {
             claims_of: of_others.map(|used| (used.name.clone(), used.owner.to_string())).collect(),
             claim_uses: self.claim_uses(&uses),
             traceparents: engine.traceparents(attempt).into_iter().collect(),
+            // The coordinator adds the artifacts, because their limits are not part of the engine.
+            artifacts: Vec::new(),
             remembering: engine
                 .cached_images(attempt)
                 .map(|images| Remembering { images: images.into_iter().collect() }),

@@ -56,13 +56,17 @@ pub struct Gauges {
     pub slots: u64,
     /// The number of runs that are waiting because their concurrency group has reached its limit.
     pub queued_runs: u64,
+    /// The number of stored artifacts.
+    pub artifacts: u64,
+    /// The total size in bytes of the files in all artifacts, before compression.
+    pub artifact_bytes: u64,
     /// The number of chunks of saved workspaces that this coordinator stores.
     pub blob_chunks: u64,
     /// The size in bytes of the chunks of saved workspaces that this coordinator stores.
     pub blob_bytes: u64,
 }
 
-pub(super) const GAUGES: [GaugeDefinition; 26] = [
+pub(super) const GAUGES: [GaugeDefinition; 28] = [
     ("tenon_raft_term", "Current Raft term", |it| it.term),
     ("tenon_raft_is_leader", "1 if this coordinator is the leader", |it| it.is_leader.into()),
     ("tenon_raft_has_leader", "1 if this coordinator knows a leader", |it| it.has_leader.into()),
@@ -106,6 +110,8 @@ pub(super) const GAUGES: [GaugeDefinition; 26] = [
     ("tenon_runs_queued", "Runs that wait because their concurrency group is full", |it| {
         it.queued_runs
     }),
+    ("tenon_artifacts", "Stored artifacts", |it| it.artifacts),
+    ("tenon_artifacts_bytes", "Size of all artifacts before compression", |it| it.artifact_bytes),
     ("tenon_blobs_chunks", "Workspace chunks on this coordinator", |it| it.blob_chunks),
     ("tenon_blobs_bytes", "Size of the workspace chunks on this coordinator", |it| it.blob_bytes),
     ("tekton_pipelines_controller_running_pipelineruns", "Runs in progress", |it| it.active_runs),

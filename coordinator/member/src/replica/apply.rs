@@ -152,6 +152,7 @@ impl Replica {
                 return Ok(Reply::Done { index });
             }
             Command::ChangeAgent(it) => return Ok(self.change_agent(index, time, it, effects)),
+            Command::ChangeArtifacts(it) => return Ok(self.change_artifacts(index, it)),
             Command::ChangeClaim(it) => return Ok(self.change_claim(index, time, it, effects)),
             Command::ChangeObject(it) => return self.change_object(index, time, it),
             Command::Report { agent, incarnation, number, attempt, report, .. } => {
@@ -283,6 +284,9 @@ impl Replica {
         if forged {
             effects.forged.extend(teller.filter(|_| next).map(|teller| (teller, attempt)));
             return Ok(Reply::Done { index });
+        }
+        if let (true, Report::ArtifactsSaved { artifacts, .. }) = (next, &report) {
+            self.add_artifacts(time, &attempt, artifacts)?;
         }
         if next || bugs::is_on(bugs::Bug::ApplyTwice) {
             self.apply_to_engine(

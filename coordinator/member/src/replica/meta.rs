@@ -8,6 +8,7 @@ use tenon_engine::{RunId, Time};
 use tenon_sinks::SinkState;
 
 use super::agents::AgentRecord;
+use crate::artifacts::ArtifactSettings;
 use crate::retention::rules::RetentionSettings;
 
 /// The unique ID of a cluster. Coordinators refuse messages that contain the ID of another cluster.
@@ -95,6 +96,9 @@ pub struct Meta {
     /// The retention rules, the pinned runs, and the state of the archive.
     #[serde(default)]
     pub retention: RetentionSettings,
+    /// The limits for artifacts, and the ID of the latest artifact.
+    #[serde(default, skip_serializing_if = "ArtifactSettings::is_default")]
+    pub artifacts: ArtifactSettings,
     /// The Raft IDs of the coordinators whose disks are nearly full.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub full_disks: BTreeSet<u64>,

@@ -12,6 +12,7 @@
 mod agent_lifecycle;
 mod agents;
 mod apply;
+mod artifacts;
 mod changes;
 mod children;
 pub mod command;
@@ -64,6 +65,7 @@ pub use record::RunRecord;
 pub use reply::Reply;
 pub use trust::TrustView;
 
+use crate::artifacts::ArtifactIndex;
 use crate::entry::RequestId;
 use crate::error::{Error, Result};
 use crate::recorder::Recorder;
@@ -146,6 +148,7 @@ pub struct Replica {
     /// The stored idempotency keys, names of runs, and objects.
     values: Overlay,
     names: RunNames,
+    artifacts: ArtifactIndex,
     objects: Objects,
     changes: Changes,
     /// The runs and objects changed by the log entry currently being applied.
@@ -191,6 +194,7 @@ impl Replica {
             store,
             recorder,
             names: RunNames::new(values.clone()),
+            artifacts: ArtifactIndex::default(),
             objects: Objects::new(values.clone()),
             values,
             changes: Changes::after(0),
@@ -209,6 +213,7 @@ impl Replica {
         replica.load_trust()?;
         replica.load_runs()?;
         replica.load_names()?;
+        replica.load_artifacts()?;
         replica.reset_changes();
         Ok(replica)
     }

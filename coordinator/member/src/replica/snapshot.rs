@@ -210,6 +210,7 @@ impl Replica {
         self.load_trust()?;
         self.load_runs()?;
         self.load_names()?;
+        self.load_artifacts()?;
         self.reset_changes();
         let next = self.meta.next_record;
         if let Some(log) = self.recorder.log() {

@@ -320,6 +320,9 @@ impl ApplyThread {
                 if !self.links.standing.all_know.load(Ordering::Relaxed) {
                     remove_unsupported_reports(&mut message);
                 }
+                if !self.links.standing.all_support_artifacts.load(Ordering::Relaxed) {
+                    crate::artifacts::wire::remove_reports(&mut message);
+                }
                 let standing = &self.links.standing;
                 let orders = self.output.filter(session, &mut message, &self.coordinator, standing);
                 if let Some(agent) = self.sessions.get(&session) {

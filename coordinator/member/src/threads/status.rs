@@ -25,6 +25,8 @@ pub struct CoordinatorStatus {
     /// True if every coordinator supports the newest kinds of agent reports. While false, the
     /// content of such reports is dropped, because older coordinators could not apply it.
     pub all_know: AtomicBool,
+    /// True if every coordinator supports artifacts. While false, reports about them are dropped.
+    pub all_support_artifacts: AtomicBool,
     /// The number of stored runs at the last full scan. Only available on the leader.
     pub runs: AtomicU64,
     /// The limits for stored data, and the free space on the disk.

@@ -26,6 +26,7 @@ macro_rules! implement_service {
 }
 
 mod agents;
+mod artifacts;
 mod blobs;
 mod cluster;
 mod control;
@@ -54,6 +55,7 @@ use tenon_proto::DESCRIPTORS;
 use tenon_proto::agent::v1::agents_server::AgentsServer;
 use tenon_proto::agent::v1::blobs_server::BlobsServer;
 use tenon_proto::agent::v1::shells_server::ShellsServer as AgentShellsServer;
+use tenon_proto::control::v1::artifacts_server::ArtifactsServer;
 use tenon_proto::control::v1::claims_server::ClaimsServer;
 use tenon_proto::control::v1::cluster_server::ClusterServer;
 use tenon_proto::control::v1::control_server::ControlServer;
@@ -142,6 +144,7 @@ pub fn add_services(
         .add_service(LogsServer::new(service.clone()).send_compressed(CompressionEncoding::Zstd))
         .add_service(RetentionServer::new(service.clone()))
         .add_service(FleetServer::new(service.clone()))
+        .add_service(ArtifactsServer::new(service.clone()))
         .add_service(ClaimsServer::new(service.clone()))
         .add_service(RepositoriesServer::new(service.clone()))
         .add_service(SchedulesServer::new(service.clone()).max_decoding_message_size(manifest))

@@ -2,6 +2,8 @@
 //! routes, so that they always agree.
 
 mod agents;
+mod artifact_viewer;
+mod artifacts;
 pub mod body;
 mod cached;
 mod claims;
@@ -92,6 +94,7 @@ pub fn router(api: &Api, pages: Router) -> Router {
     router
         .with_state(api.clone())
         .merge(kubernetes::router(api))
+        .merge(artifact_viewer::router(api))
         .merge(pages)
         .fallback(not_found)
         .method_not_allowed_fallback(|request: Request| async move {

@@ -69,8 +69,12 @@ pub async fn file(mut call: ApiCall) -> Result<Response> {
     let [run, name] = ["id", "workspace"].map(|part| call.path.remove(part).unwrap_or_default());
     let path = call.query.text("path")?;
     let pieces = call.api.read_file(&run, &name, &path, call.context).await?;
-    let mut answer = content("application/octet-stream", Body::from_stream(pieces));
-    let file = path.rsplit('/').next().unwrap_or_default();
+    attachment(path.rsplit('/').next().unwrap_or_default(), Body::from_stream(pieces))
+}
+
+/// Creates a response that a browser saves under the name `file` instead of displaying it.
+pub fn attachment(file: &str, body: Body) -> Result<Response> {
+    let mut answer = content("application/octet-stream", body);
     let kept = format!("attachment; filename*=UTF-8''{}", percent_encode(file));
     let kept = HeaderValue::from_str(&kept).map_err(Fault::internal)?;
     answer.headers_mut().insert(header::CONTENT_DISPOSITION, kept);
@@ -82,7 +86,7 @@ pub async fn file(mut call: ApiCall) -> Result<Response> {
 
 /// Percent-encodes a file name for a response header. Only ASCII letters, digits, `-`, `.` and `_`
 /// stay unchanged.
-fn percent_encode(name: &str) -> String {
+pub fn percent_encode(name: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
     let encode = |byte: u8| match is_plain(byte) {
         true => char::from(byte).to_string(),

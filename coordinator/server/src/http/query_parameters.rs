@@ -58,6 +58,18 @@ pub const SUBMIT: &[Parameter] = &[
     text("backend", "cluster, to run on a Kubernetes cluster with Tekton; only with a YAML body"),
 ];
 
+/// Query parameters of `GET /v1/artifacts`.
+pub const LIST_ARTIFACTS: &[Parameter] = &[
+    text("namespace", "Only this namespace"),
+    text("run", "Only the artifacts of the run with this ID"),
+    text("name", "Only artifacts with this text in their name"),
+    number("pageSize", "Maximum number of artifacts in the response; default 100, at most 10000"),
+    text("pageToken", "The nextPageToken of the previous response"),
+];
+
+/// Query parameters of the routes that download or show an artifact.
+pub const ARTIFACT_FILE: &[Parameter] = &[text("path", "Only this file of the artifact")];
+
 /// Query parameters of `GET /v1/schedules`.
 pub const SCHEDULES: &[Parameter] = &[text("namespace", "Only this namespace")];
 

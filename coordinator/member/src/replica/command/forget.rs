@@ -82,6 +82,7 @@ impl Replica {
     pub(in crate::replica) fn remove_run(&mut self, record: &RunRecord, time: Time) -> Result<()> {
         let run = record.summary.id;
         self.remove_metadata_changes(run)?;
+        self.remove_artifacts_of_run(run);
         self.index.forgotten().insert(run, ());
         self.index.recent().remove(&run);
         self.dirty.remove(&run);

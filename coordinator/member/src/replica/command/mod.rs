@@ -11,6 +11,7 @@
 mod cancel;
 mod cancel_task;
 mod change_agent;
+mod change_artifacts;
 mod change_claim;
 mod change_metadata;
 mod change_object;
@@ -31,6 +32,7 @@ use tenon_engine::{AttemptId, Report, RunId, Time};
 pub use cancel::Cancel;
 pub use cancel_task::CancelTask;
 pub use change_agent::{AgentChange, ChangeAgent};
+pub use change_artifacts::{ArtifactChange, ChangeArtifacts};
 pub use change_claim::{ChangeClaim, ClaimChange};
 pub use change_metadata::{ChangeMetadata, MetadataChange, MetadataChanges};
 pub use change_object::{ChangeObject, LARGEST_OBJECT, ObjectChange};
@@ -53,13 +55,16 @@ use crate::replica::Offer;
 /// It is incremented for each new command that the previous release cannot apply, or would apply
 /// differently. Such a command is only proposed once all coordinators support it. See
 /// [`Command::generation`].
-pub const GENERATION: u32 = 9;
+pub const GENERATION: u32 = 10;
 
 /// The first [`GENERATION`] of commands that supports executors for custom tasks.
 pub const EXECUTORS: u32 = 3;
 
 /// The first [`GENERATION`] of commands that supports sinks, which send events to other systems.
 pub const SINKS: u32 = 5;
+
+/// The first [`GENERATION`] of commands that supports artifacts.
+pub const ARTIFACTS: u32 = 10;
 
 /// The first [`GENERATION`] of commands that supports cached results of tasks.
 pub const CACHE: u32 = 4;
@@ -147,6 +152,8 @@ pub enum Command {
     },
     /// Cordons, drains or removes an agent.
     ChangeAgent(ChangeAgent),
+    /// Removes artifacts or changes their limits.
+    ChangeArtifacts(ChangeArtifacts),
     /// Creates or removes a storage claim that can be used by several runs.
     ChangeClaim(ChangeClaim),
     /// Stores or removes an object that runs can refer to by name, such as a Task or a Secret.
@@ -328,6 +335,7 @@ impl Command {
             | Command::Defer { time, .. }
             | Command::Agent { time, .. }
             | Command::ChangeAgent(ChangeAgent { time, .. })
+            | Command::ChangeArtifacts(ChangeArtifacts { time, .. })
             | Command::ChangeClaim(ChangeClaim { time, .. })
             | Command::ChangeObject(ChangeObject { time, .. })
             | Command::Report { time, .. }
@@ -372,6 +380,7 @@ impl Command {
             Command::Logged { .. } => LINES,
             Command::ChangeObject(_) => 2,
             Command::ClearCache(_) => CACHE,
+            Command::ChangeArtifacts(_) => ARTIFACTS,
             // An older coordinator would run the task instead of using its cached result.
             Command::Submit(it) if it.submission.is_remembered() => CACHE,
             Command::Resolve(_) => REFERENCES,
@@ -472,4 +481,4 @@ macro_rules! commands {
     };
 }
 
-commands! { Submit Cancel CancelTask ChangeMetadata Decide Release Resolve ChangeAgent ChangeClaim ChangeObject Deliver ClearCache Forget Retain ReportDisk }
+commands! { Submit Cancel CancelTask ChangeMetadata Decide Release Resolve ChangeAgent ChangeArtifacts ChangeClaim ChangeObject Deliver ClearCache Forget Retain ReportDisk }

@@ -1,5 +1,6 @@
 //! The table of all HTTP routes. The router and the OpenAPI document are generated from it.
 
+mod artifacts;
 mod cluster;
 mod fleet;
 mod integrations;
@@ -95,6 +96,7 @@ const POST: Route = Route { method: "POST", ..GET };
 pub fn routes() -> impl Iterator<Item = &'static Route> {
     let all = [
         runs::routes(),
+        artifacts::routes(),
         fleet::routes(),
         integrations::routes(),
         cluster::routes(),
