@@ -30,12 +30,13 @@ macro_rules! files {
 }
 
 /// The files in the `page/` directory, embedded in the binary.
-static EMBEDDED: [Embedded; 50] = files![
+static EMBEDDED: [Embedded; 51] = files![
     "actions.js"
     "activity.js"
     "agents.js"
     "ansi.js"
     "api.js"
+    "artifacts.js"
     "base.js"
     "chart.js"
     "clocks.js"

@@ -19,7 +19,7 @@ use files::Files;
 
 /// The routes of the single-page web UI. They all serve the same HTML document, and JavaScript
 /// renders the matching view.
-const PAGE_ROUTES: [&str; 13] = [
+const PAGE_ROUTES: [&str; 14] = [
     "/",
     "/runs/{run}",
     "/runs/{run}/{task}/{step}",
@@ -33,6 +33,7 @@ const PAGE_ROUTES: [&str; 13] = [
     "/compare",
     "/cluster",
     "/signin",
+    "/artifacts",
     "/tests",
     "/triggers",
 ];

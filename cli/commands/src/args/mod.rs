@@ -9,6 +9,7 @@
 
 mod agent;
 mod agents;
+mod artifacts;
 mod claims;
 mod cluster;
 mod coordinator;
@@ -47,6 +48,10 @@ use clap::{ArgAction, Parser, Subcommand, ValueEnum};
 
 pub use agent::{AgentArgs, GuardArgs, LeaseExpiry};
 pub use agents::{AgentsArgs, AgentsCommand};
+pub use artifacts::{
+    ArtifactsArgs, ArtifactsCommand, ArtifactsDownloadArgs, ArtifactsLimitsArgs, ArtifactsListArgs,
+    ArtifactsRemoveArgs,
+};
 pub use claims::{ClaimsArgs, ClaimsCommand, ClaimsRemoveArgs};
 pub use cluster::{
     BackupArgs, ClusterArgs, ClusterCommand, InitArgs, KubeconfigArgs, RecoverArgs, RestoreArgs,
@@ -160,6 +165,7 @@ pub enum Command {
     Graph(GraphArgs),
     Runs(RunsArgs),
     Logs(LogsArgs),
+    Artifacts(ArtifactsArgs),
     Tests(TestsArgs),
     Trends(TrendsArgs),
     Badges(BadgesArgs),

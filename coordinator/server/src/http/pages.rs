@@ -72,8 +72,12 @@ pub async fn file(mut call: ApiCall) -> Result<Response> {
     let [run, name] = ["id", "workspace"].map(|part| call.path.remove(part).unwrap_or_default());
     let path = call.query.text("path")?;
     let pieces = call.api.read_file(&run, &name, &path, call.context).await?;
-    let mut answer = content("application/octet-stream", Body::from_stream(pieces));
-    let file = path.rsplit('/').next().unwrap_or_default();
+    attachment(path.rsplit('/').next().unwrap_or_default(), Body::from_stream(pieces))
+}
+
+/// Creates a response that a browser saves under the name `file` instead of displaying it.
+pub fn attachment(file: &str, body: Body) -> Result<Response> {
+    let mut answer = content("application/octet-stream", body);
     let kept = format!("attachment; filename*=UTF-8''{}", percent_encode(file));
     let kept = HeaderValue::from_str(&kept).map_err(Fault::internal)?;
     answer.headers_mut().insert(header::CONTENT_DISPOSITION, kept);

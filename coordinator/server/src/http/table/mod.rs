@@ -1,5 +1,6 @@
 //! The table of all HTTP routes. The router and the OpenAPI document are generated from it.
 
+mod artifacts;
 mod cluster;
 mod fleet;
 mod integrations;
@@ -99,6 +100,7 @@ pub fn routes() -> impl Iterator<Item = &'static Route> {
     let all = [
         runs::routes(),
         trends::routes(),
+        artifacts::routes(),
         fleet::routes(),
         integrations::routes(),
         reviews::routes(),
