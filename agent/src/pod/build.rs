@@ -105,6 +105,7 @@ pub fn build(
         std::fs::write(dir.ready_file(), b"")?;
     }
     let volumes = volumes::make(dir, machine, pod, &materials)?;
+    let token_files = super::token_files::find(dir, pod)?;
     let fs_group = super::fs_group::apply(pod, &machine.claims, &volumes)?;
     let mut warnings = super::volume_warnings::find(&pod.volumes, &volumes);
     if !dir.private_in_memory() {
@@ -129,6 +130,7 @@ pub fn build(
         dir,
         has_secrets: !materials.secrets.is_empty()
             || !task.mask.is_empty()
+            || !token_files.is_empty()
             || !machine.default_env.secrets.is_empty(),
         machine,
         pod,
@@ -149,6 +151,7 @@ pub fn build(
         host_network: pod.host_network,
         test_reports: pod.annotations.get(test_reports::ANNOTATION).cloned().unwrap_or_default(),
         fs_group,
+        token_files,
         warnings,
         remembering: task.remembering.clone().map(|it| it.images.into_iter().collect()),
         ..PodPlan::default()

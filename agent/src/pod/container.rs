@@ -58,7 +58,7 @@ pub fn step_plan(
         &step.compute_resources,
     )?;
     native::set_environment(&mut env, step, index);
-    env.add_defaults(&context.machine.default_env.variables);
+    super::env::add_default_variables(context.machine, &mut env);
     let sees_credentials = native::sees_credentials(step);
     let entry = entry(context, false, index, &step.script, &step.command, &step.args, &env)?;
     let mut mounts = Mounts::of(context, &step.volume_mounts, &env)?;
@@ -164,7 +164,7 @@ pub fn sidecar_plan(
         &sidecar.env,
         &sidecar.compute_resources,
     )?;
-    env.add_defaults(&context.machine.default_env.variables);
+    super::env::add_default_variables(context.machine, &mut env);
     let entry =
         entry(context, true, index, &sidecar.script, &sidecar.command, &sidecar.args, &env)?;
     let mut mounts = Mounts::of(context, &sidecar.volume_mounts, &env)?;

@@ -323,6 +323,10 @@ impl PodDir {
         let record = dir.join("record");
         fs::File::create(&record)?;
         fs::set_permissions(&record, fs::Permissions::from_mode(0o666))?;
+        // The agent creates the mask file, so that it can read the file regardless of the user and
+        // the umask of the container.
+        let mask = fs::File::create(dir.join(crate::record::MASK_FILE))?;
+        mask.set_permissions(fs::Permissions::from_mode(0o666))?;
         Ok(record)
     }
 

@@ -10,6 +10,8 @@ use tenon_tekton::pod::Pod;
 use super::container::container_name;
 use super::expand::expand;
 use super::{Env, Materials, PodRefusal, quantity};
+use super::{MachineContext, RECORD_DIR, VisibleFiles};
+use crate::record::MASK_FILE;
 
 /// Returns the environment variables that the Task specifies for a container. `container` is the
 /// name of the container: `step-<name>` or `sidecar-<name>`.
@@ -60,6 +62,15 @@ pub fn environment(
         }
     }
     Ok(built)
+}
+
+/// Adds the variables that a container gets on this machine, unless the task sets them itself.
+pub fn add_default_variables(machine: &MachineContext, env: &mut Env) {
+    env.add_defaults(&machine.default_env.variables);
+    // The agent cannot read a mask file that a container writes on another machine.
+    if machine.visible_files != VisibleFiles::Copies {
+        env.add_defaults(&[("TENON_MASK_FILE".to_owned(), format!("{RECORD_DIR}/{MASK_FILE}"))]);
+    }
 }
 
 /// Returns the environment variables that identify the current task attempt to a step.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use tenon_proto::agent::v1::{AttemptId, TaskInvocation};
+use tenon_tekton::external_secret::ExternalSecret;
 use tenon_tekton::k8s::{ConfigMap, ObjectMeta, Secret};
 use tenon_tekton::secrets;
 
@@ -93,7 +94,11 @@ impl Materials {
             // The error message could contain a part of the Secret, so it is not used.
             let secret: Secret = serde_json::from_str(json)
                 .map_err(|_| refuse(&"a Secret of this run is not a valid Secret object"))?;
-            let values = secrets::values(&secret).map_err(|error| refuse(&error))?;
+            let mut values = secrets::values(&secret).map_err(|error| refuse(&error))?;
+            // In a shell for an ended attempt, external secrets are not fetched and are empty.
+            if let Some(external) = ExternalSecret::from_placeholder(&secret) {
+                values.extend(external.data.into_keys().map(|key| (key, Vec::new())));
+            }
             materials.secrets.insert(
                 secret.metadata.name.clone(),
                 SecretValues { kind: secret.r#type, metadata: secret.metadata, values },

@@ -19,6 +19,7 @@ mod paths;
 mod plan;
 mod quantity;
 mod scripts;
+mod token_files;
 mod volume_warnings;
 mod volumes;
 
@@ -35,6 +36,7 @@ pub use plan::{
     Bind, ContainerCommand, ContainerKind, ContainerPlan, Env, Identity, PodPlan, PodRefusal,
     Probes, PullPolicy, Resources, SPEC_FILE, Tmpfs,
 };
+pub use token_files::TokenFile;
 pub use volumes::user_directories;
 
 /// The directory in a container that contains the instructions for the entrypoint.

@@ -14,7 +14,7 @@ use tenon_entrypoint::Spec;
 use tenon_tekton::k8s::{Lifecycle, Probe};
 use tenon_tekton::pod::Dns;
 
-use super::GroupedVolumes;
+use super::{GroupedVolumes, TokenFile};
 use crate::policy::Rights;
 
 /// The name of the file in [`ContainerPlan::spec_dir`] that tells the entrypoint what to run.
@@ -44,6 +44,16 @@ pub struct PodPlan {
     pub fs_group: Option<GroupedVolumes>,
     /// The secret values that are masked in the output of the containers.
     pub secrets: Vec<Vec<u8>>,
+    /// The values of external secrets, which are also masked in results.
+    #[serde(default)]
+    pub external_secrets: Vec<Vec<u8>>,
+    /// The files that contain ID tokens.
+    #[serde(default)]
+    pub token_files: Vec<TokenFile>,
+    /// The reason why an ID token is missing or is not renewed. It is added to the message of a
+    /// failed step. Empty if there is no such problem.
+    #[serde(default)]
+    pub token_warning: String,
     /// The contents of `.dockerconfigjson` files, with the credentials for pulling images.
     pub pull_configs: Vec<Vec<u8>>,
     /// The glob patterns that select the files with test reports.

@@ -11,13 +11,6 @@ use super::volumes::VolumeLocation;
 pub fn find(volumes: &[Volume], locations: &BTreeMap<String, VolumeLocation>) -> Vec<String> {
     let warning = |volume: &Volume| {
         let name = &volume.name;
-        let mut sources = volume.projected.iter().flat_map(|projected| &projected.sources);
-        if sources.any(|source| source.service_account_token.is_some()) {
-            return Some(format!(
-                "the ServiceAccount token in the volume \"{name}\" is an empty file, because only a \
-                 Kubernetes cluster can issue tokens"
-            ));
-        }
         let empty_dir = volume.empty_dir.as_ref().filter(|dir| dir.medium == "Memory")?;
         let is_ignored =
             empty_dir.size_limit.is_some() && locations.get(name)?.size_limit.is_none();

@@ -312,7 +312,7 @@ fn projected(
     if let Some(source) = &projection.downward_api {
         return downward(pod, &source.items, mode);
     }
-    // Many Tasks mount a token that only an optional feature reads, such as keyless signing.
+    // The file stays empty until the agent has received a token from the cluster.
     if let Some(token) = &projection.service_account_token {
         return project(&[(token.path.clone(), Vec::new())].into(), &[], mode, None, String::new);
     }
@@ -360,14 +360,18 @@ pub fn write_values(root: &Path, values: &BTreeMap<String, Vec<u8>>) -> Result<(
 fn write_files(root: &Path, files: &[VolumeFile]) -> Result<(), BuildError> {
     make_dir(root, 0o755)?;
     for file in files {
-        let (parent, name) = file.path.rsplit_once('/').unwrap_or(("", &file.path));
-        let directory =
-            paths::below(root, parent).map_err(|error| path_error(&file.path, error))?;
-        let path = directory.join(safe_name(name)?);
+        let path = file_in_volume(root, &file.path)?;
         fs::write(&path, &file.contents)?;
         fs::set_permissions(&path, fs::Permissions::from_mode(file.mode))?;
     }
     Ok(())
+}
+
+/// Returns the location of a file in the volume at `root`, and creates its parent directories.
+pub(super) fn file_in_volume(root: &Path, path: &str) -> Result<PathBuf, BuildError> {
+    let (parent, name) = path.rsplit_once('/').unwrap_or(("", path));
+    let directory = paths::below(root, parent).map_err(|error| path_error(path, error))?;
+    Ok(directory.join(safe_name(name)?))
 }
 
 /// Converts an I/O error on a Task-specified path to a `BuildError`. An invalid path is reported as

@@ -19,6 +19,7 @@ use tokio::sync::mpsc;
 use super::inotify::{Inotify, Waker};
 use super::lines::OutputPosition;
 use super::mark::{self, Mark, PendingMark};
+use super::masker::{AttemptMasker, MaskFile};
 use super::tail::{ChunkState, RecordTail};
 use crate::mask::Masker;
 use crate::pod::ContainerPlan;
@@ -152,7 +153,7 @@ impl Drop for RecordFollower {
 /// events to `out`.
 pub fn follow(
     records: &[RecordFile],
-    masker: Masker,
+    secrets: AttemptMasker,
     out: mpsc::Sender<RecordEvent>,
 ) -> io::Result<RecordFollower> {
     let mut inotify = Inotify::new()?;
@@ -163,8 +164,19 @@ pub fn follow(
         followed.push(RecordTail::new(record, watch)?);
     }
     let commands = Arc::new(Mutex::new(FollowerCommands::default()));
-    let mut work =
-        FollowerThread { inotify, commands: commands.clone(), masker, out, tails: followed };
+    let mut mask_files: Vec<_> = records.iter().map(|it| MaskFile::beside(&it.path)).collect();
+    // After a restart of the agent, steps that have already ended may have added values.
+    mask_files.iter_mut().for_each(|file| file.load_changes(&secrets));
+    let (masker, tails) = (secrets.current(), followed);
+    let mut work = FollowerThread {
+        inotify,
+        commands: commands.clone(),
+        secrets,
+        mask_files,
+        masker,
+        out,
+        tails,
+    };
     let thread = std::thread::Builder::new().name("records".to_owned()).spawn(move || {
         if let Err(error) = work.run() {
             tracing::error!(%error, "cannot read the record files of an attempt");
@@ -179,6 +191,9 @@ struct ReceiverDropped;
 struct FollowerThread {
     inotify: Inotify,
     commands: Arc<Mutex<FollowerCommands>>,
+    secrets: AttemptMasker,
+    mask_files: Vec<MaskFile>,
+    /// The masker for the values that were known when output was last read.
     masker: Masker,
     out: mpsc::Sender<RecordEvent>,
     tails: Vec<RecordTail>,
@@ -224,6 +239,7 @@ impl FollowerThread {
             }
             // All data is read before the end of the container is handled.
             while !self.tails[index].has_ended && self.tails[index].read()? {
+                self.update_masker();
                 if self.read_frames(index).is_err() {
                     return Ok(Err(ReceiverDropped));
                 }
@@ -243,6 +259,14 @@ impl FollowerThread {
             earlier_step_runs |= !sidecar && !self.tails[index].has_ended;
         }
         Ok(Ok(()))
+    }
+
+    /// Loads new secret values. This must happen after output was read and before it is masked, so
+    /// that the masker knows every value that was added before the output was written.
+    fn update_masker(&mut self) {
+        let running = self.mask_files.iter_mut().zip(&self.tails).filter(|(_, it)| !it.has_ended);
+        running.for_each(|(file, _)| file.load_changes(&self.secrets));
+        self.masker = self.secrets.current();
     }
 
     fn read_frames(&mut self, index: usize) -> Result<(), ReceiverDropped> {
@@ -422,7 +446,12 @@ mod tests {
 
     /// Reads up to `most` events from a finished record file. Returns the lines, the final
     /// position, and whether the end of the file was reached.
-    fn take(path: &Path, from: Mark, masker: &Masker, most: usize) -> (Vec<Line>, Mark, bool) {
+    fn take(
+        path: &Path,
+        from: Mark,
+        masker: &AttemptMasker,
+        most: usize,
+    ) -> (Vec<Line>, Mark, bool) {
         let (out, mut followed) = mpsc::channel(1);
         let record = RecordFile { path: path.to_owned(), sidecar: false, from: from.clone() };
         let follower = follow(&[record], masker.clone(), out).unwrap();
@@ -485,7 +514,7 @@ mod tests {
             }
             frames.push(Frame::Ended { time_ms: 99, ended: Ended::default() });
             write(&path, &frames);
-            let masker = Masker::new([&b"s3cr3t"[..]]);
+            let masker = AttemptMasker::new(&[b"s3cr3t".to_vec()]);
             let (whole, _, _) = take(&path, Mark::default(), &masker, usize::MAX);
 
             let (mut lines, mut mark, mut over) = (Vec::new(), Mark::default(), false);
@@ -514,7 +543,7 @@ mod tests {
         }
         write(&path, &[Frame::Ended { time_ms: 2, ended: Ended::default() }]);
         let full = fs::metadata(&path).unwrap().blocks();
-        let (whole, _, _) = take(&path, Mark::default(), &Masker::default(), usize::MAX);
+        let (whole, _, _) = take(&path, Mark::default(), &AttemptMasker::default(), usize::MAX);
         assert_eq!(whole.len(), 1_000_000);
         assert_eq!(fs::metadata(&path).unwrap().blocks(), full);
     }

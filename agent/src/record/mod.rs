@@ -4,10 +4,12 @@ mod follow;
 mod inotify;
 mod lines;
 pub mod mark;
+mod masker;
 mod reports;
 mod tail;
 
 pub use follow::{RecordEvent, RecordFile, RecordFollower, follow};
 pub use lines::{LONGEST_LINE, LineSplitter, OutputPosition};
 pub use mark::{IncompleteLine, Mark, PendingMark};
+pub use masker::{AttemptMasker, MASK_FILE};
 pub use reports::{ContainerDetails, NEVER_STARTED, output, sidecar_ended, step_ended};

@@ -4,10 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use tenon_tekton::external_secret::ExternalSecret;
 use tenon_tekton::k8s::{ConfigMap, EnvFromSource, EnvVar, Secret, Volume};
 use tenon_tekton::pod::Pod;
 
-use super::RequestDraft;
+use super::{RequestDraft, VerifiedOrigin};
 
 /// The Secrets, ConfigMaps and other data of a run that are stored separately from its submission.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -22,6 +23,9 @@ pub struct RunMaterials {
     /// The original request. It is only kept until all remote objects of the run have been fetched.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub draft: Option<Box<RequestDraft>>,
+    /// The Git event that started the run, or `None` if a user or a schedule started it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<VerifiedOrigin>,
 }
 
 /// The ConfigMaps and Secrets that a Pod uses, as JSON objects.
@@ -31,6 +35,8 @@ pub struct PodMaterials {
 }
 
 impl RunMaterials {
+    /// Returns whether there is nothing that requires encryption. The origin does not count: it is
+    /// not secret, and only clusters with a key have repositories.
     pub fn is_empty(&self) -> bool {
         self.config_maps.is_empty()
             && self.secrets.is_empty()
@@ -59,11 +65,14 @@ impl RunMaterials {
         }
     }
 
-    /// Returns all ConfigMaps and Secrets of the run.
+    /// Returns all ConfigMaps and Secrets of the run, for a Kubernetes cluster. The placeholders of
+    /// external secrets are omitted, because they would hide the real Secrets of that cluster.
     pub fn all(&self) -> PodMaterials {
+        let mut secrets = all_names(&self.secrets);
+        secrets.retain(|name| ExternalSecret::from_placeholder(&self.secrets[*name]).is_none());
         PodMaterials {
             config_maps_json: to_json(&self.config_maps, &all_names(&self.config_maps)),
-            secrets_json: to_json(&self.secrets, &all_names(&self.secrets)),
+            secrets_json: to_json(&self.secrets, &secrets),
         }
     }
 

@@ -9,7 +9,9 @@ use std::collections::BTreeSet;
 use serde_json::json;
 use tenon_engine::Time;
 use tenon_engine::resolved::Reference;
+use tenon_tekton::external_secret::{self, ExternalSecret};
 use tenon_tekton::load::{Bundle, Document, Node, Source, Value, parse_values};
+use tenon_tekton::object::Object;
 use tenon_tekton::references;
 use tenon_tekton::signed::checksum;
 
@@ -81,9 +83,14 @@ fn add_objects(
     mut references: Vec<ObjectName>,
 ) -> Result<()> {
     let mut seen = BTreeSet::new();
+    let mut secrets = Vec::new();
     while let Some((kind, name)) = references.pop() {
-        if bundle.find(kind, &name).is_some() || !seen.insert((kind, name.clone())) {
+        let known = bundle.find(kind, &name);
+        if known.is_some_and(|it| !is_placeholder(it)) || !seen.insert((kind, name.clone())) {
             continue;
+        }
+        if kind == "Secret" {
+            secrets.push(name.clone());
         }
         if name.contains("$(") {
             // The value of the variable may only be known after some tasks have ended. Add all
@@ -97,11 +104,52 @@ fn add_objects(
         check_diagnostics(&input)?;
         for document in input.bundle.documents {
             collect_references(&document, &mut references);
-            // An existing document takes precedence.
-            let _ = bundle.insert(document);
+            insert_stored(bundle, document);
         }
     }
+    secrets.retain(|name| bundle.find("Secret", name).is_none());
+    add_external_secrets(request, namespace, bundle, shelf, &secrets);
     Ok(())
+}
+
+/// Returns whether a document is the placeholder Secret of an ExternalSecret.
+fn is_placeholder(document: &Document) -> bool {
+    matches!(&document.object, Object::Secret(it) if ExternalSecret::from_placeholder(it).is_some())
+}
+
+/// Adds a stored object to the documents of a request. An existing document takes precedence,
+/// except that a Secret replaces an ExternalSecret with the same name.
+fn insert_stored(bundle: &mut Bundle, stored: Document) {
+    let is_replaced = |it: &&mut Document| {
+        stored.object.kind() == "Secret" && it.name() == stored.name() && is_placeholder(it)
+    };
+    match bundle.documents.iter_mut().find(is_replaced) {
+        Some(placeholder) => *placeholder = stored,
+        None => drop(bundle.insert(stored)),
+    }
+}
+
+/// Adds the stored ExternalSecrets that provide the `missing` Secrets. All ExternalSecrets of the
+/// namespace are read, because the name of the Secret can differ from that of its ExternalSecret.
+fn add_external_secrets(
+    request: &RunRequest,
+    namespace: &str,
+    bundle: &mut Bundle,
+    shelf: &mut dyn StoredObjects,
+    missing: &[String],
+) {
+    if missing.is_empty() {
+        return;
+    }
+    for name in shelf.names(namespace, external_secret::KIND) {
+        let Some(source) = shelf.get(namespace, external_secret::KIND, &name) else { continue };
+        for document in check(&[source], &request.flags).bundle.documents {
+            if missing.iter().any(|wanted| can_match(document.name(), wanted)) {
+                // An existing document takes precedence.
+                let _ = bundle.insert(document);
+            }
+        }
+    }
 }
 
 /// Finds the object for a reference that uses Tekton's resolver `cluster`. This resolver reads

@@ -1,0 +1,116 @@
+//! The masker of a running attempt, which can learn new secret values at any time.
+//!
+//! *Late* values are those that the coordinators do not know: ID tokens, external secrets, and the
+//! values that steps write to their mask files. The agent must therefore also remove them from
+//! results, which the coordinators store.
+
+use std::collections::BTreeSet;
+use std::fs::{self, OpenOptions};
+use std::io::Read as _;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tenon_proto::agent::v1::StepEnded;
+
+use crate::mask::Masker;
+
+/// The name of the file to which a container appends values that must be masked, one per line. It
+/// is in the same directory as the container's record file.
+pub const MASK_FILE: &str = "mask";
+/// Maximum number of bytes that are read from a mask file.
+const MAX_MASK_FILE_BYTES: u64 = 1 << 20;
+
+/// The secret values of an attempt. All clones share the same values.
+#[derive(Clone, Default)]
+pub struct AttemptMasker(Arc<Mutex<State>>);
+
+#[derive(Default)]
+struct State {
+    initial: Vec<Vec<u8>>,
+    late: BTreeSet<Vec<u8>>,
+    /// The masker for both the initial and the late values.
+    all: Masker,
+}
+
+impl AttemptMasker {
+    /// Creates a masker for the secret values that the coordinators know.
+    pub fn new(initial: &[Vec<u8>]) -> AttemptMasker {
+        let all = Masker::new(initial.iter().map(Vec::as_slice));
+        let state = State { initial: initial.to_vec(), late: BTreeSet::new(), all };
+        AttemptMasker(Arc::new(Mutex::new(state)))
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds late secret values.
+    pub fn add(&self, values: impl IntoIterator<Item = Vec<u8>>) {
+        let mut state = self.state();
+        let known = state.late.len();
+        state.late.extend(values.into_iter().filter(|value| !value.is_empty()));
+        if state.late.len() > known {
+            state.all = Masker::new(state.initial.iter().chain(&state.late).map(Vec::as_slice));
+        }
+    }
+
+    /// Adds each line of a text as a late secret value.
+    pub fn add_lines(&self, text: &[u8]) {
+        self.add(text.split(|byte| *byte == b'\n').map(<[u8]>::to_vec));
+    }
+
+    /// Returns a masker for all values that are known at this moment.
+    pub fn current(&self) -> Masker {
+        self.state().all.clone()
+    }
+
+    /// Returns the late secret values.
+    pub fn late_values(&self) -> Vec<Vec<u8>> {
+        self.state().late.iter().cloned().collect()
+    }
+
+    /// Replaces the late secret values in the results, artifacts and message of a step with `***`.
+    pub fn mask_results(&self, step: &mut StepEnded) {
+        let masker = Masker::new(self.state().late.iter().map(Vec::as_slice));
+        let results = step.task_results.values_mut().chain(step.step_results.values_mut());
+        let others = [&mut step.message, &mut step.step_artifacts, &mut step.task_artifacts];
+        for text in results.chain(others) {
+            *text = masker.mask(text);
+        }
+    }
+}
+
+/// The file to which one container appends values that must be masked.
+pub(super) struct MaskFile {
+    path: PathBuf,
+    /// The size and modification time that the file had when it was last read.
+    seen: Option<(u64, Option<std::time::SystemTime>)>,
+}
+
+impl MaskFile {
+    /// Returns the mask file of the container with the given record file.
+    pub fn beside(record: &Path) -> MaskFile {
+        MaskFile { path: record.with_file_name(MASK_FILE), seen: None }
+    }
+
+    /// Adds the lines of the file to `masker` if the file has changed.
+    pub fn load_changes(&mut self, masker: &AttemptMasker) {
+        let metadata = fs::symlink_metadata(&self.path).ok().filter(fs::Metadata::is_file);
+        let state = metadata.map(|it| (it.len(), it.modified().ok()));
+        if state.is_none() || state == self.seen {
+            return;
+        }
+        self.seen = state;
+        // The container controls the file, and could replace it with a link or a pipe.
+        let mut options = OpenOptions::new();
+        options.read(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK);
+        let mut text = Vec::new();
+        let file = options.open(&self.path);
+        if let Err(error) = file.and_then(|it| it.take(MAX_MASK_FILE_BYTES).read_to_end(&mut text))
+        {
+            tracing::warn!(%error, "cannot read the values that a step wants to mask");
+        }
+        masker.add_lines(&text);
+    }
+}
