@@ -8,9 +8,10 @@ use prost_build::Config;
 use prost_types::FileDescriptorSet;
 use prost_types::field_descriptor_proto::{Label, Type};
 
-const FILES: [&str; 19] = [
+const FILES: [&str; 21] = [
     "tekton/results/v1alpha2/api.proto",
     "tenon/agent/v1/blobs.proto",
+    "tenon/agent/v1/credentials.proto",
     "tenon/agent/v1/session.proto",
     "tenon/agent/v1/shells.proto",
     "tenon/executor/v1/executors.proto",
@@ -19,6 +20,7 @@ const FILES: [&str; 19] = [
     "tenon/control/v1/schedules.proto",
     "tenon/control/v1/runs.proto",
     "tenon/control/v1/retention.proto",
+    "tenon/control/v1/id_tokens.proto",
     "tenon/control/v1/events.proto",
     "tenon/control/v1/logs.proto",
     "tenon/control/v1/cluster.proto",

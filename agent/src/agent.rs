@@ -55,6 +55,8 @@ pub struct AgentOptions {
     /// The maximum number of shells that users of the cluster can have open on this agent at the
     /// same time.
     pub shells: usize,
+    /// The sources of ID tokens and external secrets.
+    pub credentials: crate::CredentialSources,
 }
 
 /// An agent, which receives attempts from coordinators and executes them on one backend.
@@ -146,6 +148,7 @@ impl Agent {
         };
         let images = self.backend.images().await;
         let mut agent = AgentOptions { images, ..self.options };
+        agent.credentials.set_cluster(&options);
         agent.floor.places = self.backend.disk_paths().await;
         let (floor, health) = (agent.floor.clone(), self.backend.health());
         let options = ServeOptions { floor, health, ..options };

@@ -9,6 +9,7 @@ use tenon_proto::agent::v1::{
 };
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
+use crate::CredentialSources;
 use crate::backend::{Backend, BoxFuture, Cancel, Sink};
 use crate::clock::now_ms;
 use crate::preparation::PreparationTimer;
@@ -141,11 +142,18 @@ pub(crate) struct AttemptSink {
     pub(crate) attempt: AttemptId,
     pub(crate) reports: mpsc::Sender<AttemptMessage>,
     preparing: PreparationTimer,
+    credentials: CredentialSources,
 }
 
 impl AttemptSink {
     pub(crate) fn new(attempt: AttemptId, reports: mpsc::Sender<AttemptMessage>) -> AttemptSink {
-        AttemptSink { attempt, reports, preparing: PreparationTimer::default() }
+        let (preparing, credentials) = Default::default();
+        AttemptSink { attempt, reports, preparing, credentials }
+    }
+
+    /// Gives the attempt access to ID tokens and external secrets.
+    pub(crate) fn with_credentials(self, credentials: &CredentialSources) -> AttemptSink {
+        AttemptSink { credentials: credentials.clone(), ..self }
     }
 
     /// Reports the end of the attempt, and waits until the report is stored safely. Only then can
@@ -206,6 +214,10 @@ impl Sink for AttemptSink {
             // The main loop runs longer than the attempts, so the channel is open.
             let _ = self.reports.send(AttemptMessage::Report(Box::new(reported))).await;
         })
+    }
+
+    fn credential_sources(&self) -> CredentialSources {
+        self.credentials.clone()
     }
 
     fn pulled(&self, image: &str, since_ms: i64) {

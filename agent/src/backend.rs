@@ -189,6 +189,10 @@ pub trait Sink: Send + Sync {
     fn pulled(&self, image: &str, since_ms: i64) {
         let _ = (image, since_ms);
     }
+    /// Returns the sources from which the attempt gets ID tokens and external secrets.
+    fn credential_sources(&self) -> crate::CredentialSources {
+        crate::CredentialSources::default()
+    }
 }
 
 /// Tells an attempt when to stop, and whether the agent's lease allows it to run.

@@ -15,6 +15,7 @@ mod client;
 pub mod connect;
 mod error;
 mod events;
+mod id_tokens;
 mod last_node_file;
 mod logs;
 mod notice;

@@ -7,6 +7,7 @@
 pub mod concise_syntax;
 pub mod duration;
 pub mod embed;
+pub mod external_secret;
 pub mod flags;
 pub mod graph;
 pub mod k8s;

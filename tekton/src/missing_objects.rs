@@ -98,6 +98,7 @@ impl MissingObjectCheck<'_> {
             return;
         };
         let keys = data_keys(&there.object);
+        let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
         if !keys.contains(&key) {
             let help = match nearest(key, keys.iter().copied()) {
                 Some(near) => format!("did you mean {near:?}?"),
@@ -156,13 +157,18 @@ fn is_literal_name(name: &str) -> bool {
     !name.is_empty() && !name.contains("$(") && !name.contains("{{")
 }
 
-fn data_keys(object: &Object) -> Vec<&str> {
+fn data_keys(object: &Object) -> Vec<String> {
+    if let Object::Secret(secret) = object
+        && let Some(external) = crate::external_secret::ExternalSecret::from_placeholder(secret)
+    {
+        return external.data.into_keys().collect();
+    }
     let keys: Vec<&String> = match object {
         Object::Secret(it) => it.data.keys().chain(it.string_data.keys()).collect(),
         Object::ConfigMap(it) => it.data.keys().chain(it.binary_data.keys()).collect(),
         _ => Vec::new(),
     };
-    keys.into_iter().map(String::as_str).collect()
+    keys.into_iter().cloned().collect()
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ mod cluster_access;
 mod clusters;
 mod conformance;
 mod containers;
+mod credentials;
 mod deploy;
 mod dev;
 mod docker_setups;

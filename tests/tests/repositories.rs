@@ -3,7 +3,7 @@
 
 mod forges;
 mod shapes;
-mod world;
+pub mod world;
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;

@@ -65,6 +65,11 @@ impl TestEnvironment {
                 ("python3", "python3"),
             ],
         )?;
+        // An independent library that verifies ID tokens.
+        let packages = std::path::Path::new("/usr/lib/python3/dist-packages");
+        if !packages.join("jwt").exists() || !packages.join("cryptography").exists() {
+            debian_packages::install(ask, &["python3-jwt", "python3-cryptography"])?;
+        }
         let registries = Registries::start()?;
         let prometheus = debian_packages::unpack_program("prometheus", "usr/bin")?;
         let kubectl = debian_packages::unpack_program("kubernetes-client", "usr/bin/kubectl")?;

@@ -35,7 +35,6 @@ use super::state::{
 };
 use crate::backend::{BoxFuture, Cancel, Sink};
 use crate::failure::Failure;
-use crate::mask::Masker;
 use crate::pod::{Materials, PodDir};
 use crate::record::{self, ContainerDetails, Mark, RecordEvent, RecordFile, RecordFollower, mark};
 
@@ -217,7 +216,7 @@ impl<'a> FollowedAttempt<'a> {
                 from,
             });
         }
-        let masker = Masker::new(plan.secrets.iter().map(Vec::as_slice));
+        let masker = record::AttemptMasker::new(&plan.secrets);
         let (out, followed) = mpsc::channel(EVENT_QUEUE_CAPACITY);
         let follower = record::follow(&records, masker, out)?;
         Ok(FollowedAttempt {

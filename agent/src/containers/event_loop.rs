@@ -12,10 +12,9 @@ use tokio::time::Instant;
 use super::{Attempt, ContainerEvent, Containers, Signal};
 use crate::backend::BoxFuture;
 use crate::failure::Failure;
-use crate::mask::Masker;
 use crate::pod::{ContainerPlan, PodPlan};
 use crate::probe;
-use crate::record::{self, Mark, RecordEvent, RecordFile, RecordFollower};
+use crate::record::{self, AttemptMasker, Mark, RecordEvent, RecordFile, RecordFollower};
 
 /// The maximum number of containers of an attempt that are started in parallel.
 const MAX_PARALLEL_STARTS: usize = 4;
@@ -35,7 +34,7 @@ const SIDECAR_KILL_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) async fn run_containers<C: Containers>(
     containers: &C,
     plan: &PodPlan,
-    masker: Masker,
+    masker: AttemptMasker,
     marks: &BTreeMap<u32, Mark>,
     started: Vec<bool>,
 ) -> Result<(), Failure> {
@@ -77,6 +76,9 @@ pub(super) struct ContainerLoop<'a, C> {
     pub containers: Vec<ContainerState<'a>>,
     steps: usize,
     pub follower: RecordFollower,
+    pub masker: AttemptMasker,
+    /// The reason why an ID token is missing, see [`PodPlan::token_warning`].
+    pub token_warning: &'a str,
     pub record_events: mpsc::Receiver<RecordEvent>,
     events: BoxStream<'a, Result<ContainerEvent, Failure>>,
     work: FuturesUnordered<BoxFuture<'a, FinishedWork>>,
@@ -107,7 +109,7 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
     fn new(
         backend: &'a C,
         plan: &'a PodPlan,
-        masker: Masker,
+        masker: AttemptMasker,
         marks: &BTreeMap<u32, Mark>,
         started: Vec<bool>,
     ) -> Result<ContainerLoop<'a, C>, Failure> {
@@ -115,7 +117,7 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
         let records = RecordFile::of_all(plan.containers(), marks);
         backend.copy_records(&records)?;
         let (out, record_events) = mpsc::channel(EVENT_QUEUE_CAPACITY);
-        let follower = record::follow(&records, masker, out)?;
+        let follower = record::follow(&records, masker.clone(), out)?;
         let gate_open = plan.sidecars.is_empty()
             || std::fs::metadata(attempt.dir.ready_file()).is_ok_and(|file| file.len() > 0);
         let container =
@@ -148,6 +150,8 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
             containers,
             steps,
             follower,
+            masker,
+            token_warning: &plan.token_warning,
             record_events,
             events: backend.events(),
             work: FuturesUnordered::new(),

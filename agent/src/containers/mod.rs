@@ -25,15 +25,16 @@ use tenon_proto::agent::v1::{AttemptId, Ran, TaskInvocation, ended::Outcome};
 use tenon_tekton::pod::Pod;
 
 use crate::backend::{BackendOptions, BoxFuture, Cancel, Sink};
+use crate::credentials::external_secrets;
+use crate::credentials::id_tokens::TokenWriter;
 use crate::entrypoint_binary;
 use crate::failure::Failure;
-use crate::mask::Masker;
 use crate::owner::OWNER_FILE;
 use crate::pod::{
     self, Claims, DefaultEnv, MachineContext, PodDir, PodPlan, VisibleFiles, attempt_key, runs_dir,
 };
 use crate::probe::SidecarAccess;
-use crate::record::{ContainerDetails, Mark, RecordFile, mark};
+use crate::record::{AttemptMasker, ContainerDetails, Mark, RecordFile, mark};
 use crate::test_reports;
 pub use shell::{InteractiveContainers, open_shell, shell_options};
 
@@ -253,19 +254,48 @@ async fn begin<C: Containers>(
     })?;
     let place = machine_context(containers, task, &pod).await;
     let attempt = containers.attempt();
-    *plan = pod::build(&attempt.dir, &place, task, &pod)?;
+    let sources = attempt.sink.credential_sources();
+    let resolved = external_secrets::resolve(&sources, task, attempt.cancel).await?;
+    let built = pod::build(&attempt.dir, &place, &resolved.task, &pod);
+    *plan = built.map_err(|error| resolved.explain(error.into()))?;
     if pod.breakpoints.is_some() {
-        pod::breakpoints::save(&attempt.dir, task)?;
+        pod::breakpoints::save(&attempt.dir, &resolved.task)?;
     }
-    let masker = Masker::new(plan.secrets.iter().map(Vec::as_slice));
+    plan.external_secrets = resolved.values;
+    let (masker, tokens) = create_masker_and_token_writer(attempt, plan);
+    tokens.write_first_tokens(plan, place.visible_files, attempt.cancel).await?;
     for warning in &plan.warnings {
         tracing::warn!(task_run = %attempt.id.task_run, "{warning}");
         attempt.sink.note(&format!("warning: {warning}")).await;
     }
+    let ran = tokio::select! {
+        ran = create_and_run(containers, plan, masker.clone()) => ran,
+        never = tokens.keep_renewing(&plan.token_files, false) => match never {},
+    };
+    plan.secrets.extend(masker.late_values());
+    ran
+}
+
+fn create_masker_and_token_writer(
+    attempt: &Attempt<'_>,
+    plan: &PodPlan,
+) -> (AttemptMasker, TokenWriter) {
+    let masker = AttemptMasker::new(&plan.secrets);
+    masker.add(plan.external_secrets.iter().cloned());
+    let sources = attempt.sink.credential_sources();
+    let tokens = TokenWriter::new(&sources, &attempt.id, &attempt.dir, &masker);
+    (masker, tokens)
+}
+
+async fn create_and_run<C: Containers>(
+    containers: &mut C,
+    plan: &PodPlan,
+    masker: AttemptMasker,
+) -> Result<(), Failure> {
     let of_backend = containers.prepare(plan).await?;
     let attempt = containers.attempt();
     if attempt.options.owner.is_agent() {
-        attempt.dir.save(&Saved { plan: &*plan, of_backend: &of_backend })?;
+        attempt.dir.save(&Saved { plan, of_backend: &of_backend })?;
         attempt.dir.begin(&attempt.id)?;
     }
     containers.create(plan, of_backend).await?;
@@ -300,12 +330,18 @@ async fn resume<C: Containers>(
     let saved: Option<Saved<PodPlan, C::Saved>> = containers.attempt().dir.saved();
     let saved = saved.ok_or_else(Failure::lost_specification)?;
     *plan = saved.plan;
+    let (masker, tokens) = create_masker_and_token_writer(containers.attempt(), plan);
     if (0..plan.containers().count()).all(|index| mark::of(marks, index).end_reported) {
+        plan.secrets.extend(masker.late_values());
         return Ok(());
     }
     let started = containers.find(plan, saved.of_backend).await?;
-    let masker = Masker::new(plan.secrets.iter().map(Vec::as_slice));
-    event_loop::run_containers(containers, plan, masker, marks, started).await
+    let ran = tokio::select! {
+        ran = event_loop::run_containers(containers, plan, masker.clone(), marks, started) => ran,
+        never = tokens.keep_renewing(&plan.token_files, true) => match never {},
+    };
+    plan.secrets.extend(masker.late_values());
+    ran
 }
 
 /// Removes the containers of an attempt, or tells the user which ones were kept for inspection.

@@ -86,7 +86,7 @@ impl<C: Containers> ContainerLoop<'_, C> {
         &mut self,
         index: usize,
         time_ms: i64,
-        ended: Ended,
+        mut ended: Ended,
         marked: PendingMark,
     ) -> Result<(), Failure> {
         let by_signal = !(0..128).contains(&ended.exit_code) && ended.ending == Ending::Error;
@@ -98,13 +98,19 @@ impl<C: Containers> ContainerLoop<'_, C> {
         if !plan.is_sidecar() && matches!(ended.ending, Ending::Error | Ending::TimeoutExceeded) {
             self.attempt.failed.get_or_init(|| (index, ended.exit_code));
         }
-        let what = match plan.is_sidecar() {
+        if ended.ending == Ending::Error && ended.message.is_empty() {
+            self.token_warning.clone_into(&mut ended.message);
+        }
+        let mut what = match plan.is_sidecar() {
             true => {
                 let stopped = self.sidecars_until.is_some();
                 record::sidecar_ended(&plan.name, ended.exit_code, stopped, details)
             }
             false => record::step_ended(&plan.name, ended, details),
         };
+        if let What::StepEnded(step) = &mut what {
+            self.masker.mask_results(step);
+        }
         self.attempt.sink.report(time_ms, what, Some(marked)).await;
         match plan.is_sidecar() {
             true => self.mark_ready(index),

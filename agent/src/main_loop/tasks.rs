@@ -29,6 +29,7 @@ impl MainLoop {
         let cancel = self.cancel();
         self.active.insert(attempt.clone(), cancel.clone());
         let sink = AttemptSink::new(attempt.clone(), self.reports.clone());
+        let sink = sink.with_credentials(&self.options.credentials);
         let unprepared = || RunSpec { run_id: attempt.run_id.clone(), ..RunSpec::default() };
         let run = self.runs.entry(attempt.run_id.clone()).or_insert_with(unprepared).clone();
         // Claims that outlive a run have their own owner ID. The hello message lists these IDs

@@ -74,6 +74,7 @@ pub fn agent(args: &AgentArgs, server: Option<&str>, state_dir: &Path) -> Result
         },
         house_every: Some(Duration::from_secs(args.house.housekeeping_seconds)),
         shells: args.shells as usize,
+        credentials: tenon_agent::CredentialSources::new(args.external_secrets_command.clone()),
     };
     runtime()?.block_on(async {
         let dir = data_dir.join("tls");

@@ -19,6 +19,7 @@ mod events;
 mod executors;
 pub mod exit;
 mod graph;
+mod id_tokens;
 mod images;
 mod input;
 mod inspect;
@@ -174,6 +175,7 @@ fn execute(coordinators: Option<&CoordinatorCommands>) -> Result<Exit, Failure> 
         }
         Command::Agent(args) => agent::agent(&args, server, &state_dir),
         Command::Retention(args) => retention::retention(&args.command, server),
+        Command::IdTokens(args) => id_tokens::id_tokens(&args.command, server),
         Command::Agents(args) => agents::agents(&args.command, server),
         Command::Executors(args) => executors::executors(&args.command, server),
         Command::Claims(args) => claims::claims(&args.command, &state_dir, server),

@@ -143,6 +143,7 @@ pub fn add_pull_request_details(event: &mut Event, body: &str) {
         source_url: request.source_url,
         target_url: request.target_url,
         labels: request.labels,
+        is_on_own_branch: request.is_on_own_branch,
         ..std::mem::take(event)
     };
 }

@@ -96,6 +96,12 @@ const fn ignored(
     ResourceKind { group, version, plural, singular, kind, is_ignored: true, ..CORE_KIND }
 }
 
+const fn external_secrets(version: &'static str) -> ResourceKind {
+    use tenon_tekton::external_secret::{GROUP, KIND};
+    let (plural, singular) = ("externalsecrets", "externalsecret");
+    ResourceKind { group: GROUP, version, plural, singular, kind: KIND, ..CORE_KIND }
+}
+
 const fn rbac(plural: &'static str, singular: &'static str, kind: &'static str) -> ResourceKind {
     ignored("rbac.authorization.k8s.io", "v1", plural, singular, kind)
 }
@@ -289,6 +295,8 @@ pub static ALL: &[ResourceKind] = &[
         home: ObjectOrigin::Virtual,
         ..CORE_KIND
     },
+    external_secrets("v1"),
+    external_secrets("v1beta1"),
     rbac("roles", "role", "Role"),
     rbac("rolebindings", "rolebinding", "RoleBinding"),
     without_namespace(rbac("clusterroles", "clusterrole", "ClusterRole")),

@@ -31,3 +31,4 @@ pub use duties::SessionId;
 pub use error::{Error, Result};
 pub use replica::command;
 pub use waiting::Token;
+pub use wire::attempt_from_wire;

@@ -102,6 +102,7 @@ impl ChildRunControl for NodeRuns {
                 children::prepare(family, &run, RequestOrigin::Api, now(), &mut || disk.entropy());
             Ok(prepared.map(|(draft, mut prepared)| {
                 draft.leave_to_cluster(&mut prepared);
+                prepared.materials.origin.clone_from(&materials.origin);
                 prepared
             }))
         };

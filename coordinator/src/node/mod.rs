@@ -32,6 +32,7 @@ mod event_source;
 mod executors;
 mod full_disks;
 mod handle;
+mod id_tokens;
 pub mod identity;
 mod log_export;
 mod log_recovery;

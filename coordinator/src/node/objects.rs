@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use tenon_intake::RunSeed;
-use tenon_member::command::{ChangeObject, Command, LARGEST_OBJECT, ObjectChange as Change, SINK};
+use tenon_member::command::{
+    ChangeObject, Command, ID_TOKEN_ISSUER, LARGEST_OBJECT, ObjectChange as Change, SINK,
+};
 use tenon_member::coordinator::RequestError;
 use tenon_member::fault::{Fault, Result};
 use tenon_member::replica::{ObjectKey, ObjectRecord, Reply, StoredObject, seal_content};
@@ -18,7 +20,8 @@ use crate::blocking;
 use crate::object_keys::{DELIVERY, REPOSITORY, SCHEDULE};
 
 /// The kinds of objects that are encrypted before they are stored.
-const ENCRYPTED_KINDS: [&str; 6] = ["ConfigMap", "Secret", SINK, REPOSITORY, DELIVERY, SCHEDULE];
+const ENCRYPTED_KINDS: [&str; 7] =
+    ["ConfigMap", "Secret", ID_TOKEN_ISSUER, SINK, REPOSITORY, DELIVERY, SCHEDULE];
 
 /// The new content of an object, as a JSON value and in its stored form.
 struct NewContent {

@@ -284,7 +284,10 @@ impl Handle {
             None => Err(Fault::internal("the stored documents of the run are missing")),
         };
         let outcome = match outcome {
-            Ok(complete) => self.propose_result(complete).await,
+            Ok(mut complete) => {
+                complete.materials.origin.clone_from(&held.materials.origin);
+                self.propose_result(complete).await
+            }
             Err(fault) => Err(fault),
         };
         let Err(fault) = outcome else { return };

@@ -101,7 +101,9 @@ impl Handle {
         let handle = self.clone();
         let is_new = !again.workspaces.is_empty();
         let prepare = move || -> Result<PreparedRun> {
-            let (mut submission, materials, record) = handle.submission(run)?;
+            let (mut submission, mut materials, record) = handle.submission(run)?;
+            // With other files in its workspaces, the run no longer represents the verified commit.
+            materials.origin.take_if(|origin| is_new && !origin.from_fork);
             if submission.to_resolve {
                 let message = format!(
                     "the references of run {run} were not fetched yet, or could not be fetched"

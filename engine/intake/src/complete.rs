@@ -111,6 +111,7 @@ pub(super) fn collect_materials(bundle: &Bundle) -> RunMaterials {
         }),
         whole: None,
         draft: None,
+        origin: None,
     }
 }
 

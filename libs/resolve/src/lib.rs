@@ -22,6 +22,7 @@ pub use fetch::registry::{
     FindCredentials, MANIFEST_MEDIA_TYPES, RegistryCredentials, RegistrySession,
 };
 pub use plan::{FetchPlan, Image, plan};
+pub use process::{ProgramOutput, run as run_program};
 pub use reference::{RefSource, Reference, ResolvedObject, redact};
 pub use resolver::{Options, Resolver};
 pub use secrets::Secrets;

@@ -109,6 +109,22 @@ pub const METHODS: &[Method] = &[
     read("tenon.control.v1.Retention/TestRetention", OPERATOR, NamespaceAccess::Cluster),
     write("tenon.control.v1.Retention/PinRun", OPERATOR, NamespaceAccess::Namespace),
     write("tenon.control.v1.Retention/UnpinRun", OPERATOR, NamespaceAccess::Namespace),
+    read("tenon.control.v1.IdTokens/GetIssuer", VIEWER, NamespaceAccess::Cluster),
+    write("tenon.control.v1.IdTokens/SetIssuer", ADMIN, NamespaceAccess::Cluster),
+    write("tenon.control.v1.IdTokens/RotateIssuerKey", ADMIN, NamespaceAccess::Cluster),
+    read("http/issuer-documents", MethodAccess::Anyone, NamespaceAccess::Unrestricted),
+    // These methods count as changes, so that the audit log records every call.
+    write("tenon.agent.v1.Credentials/IssueToken", MethodAccess::Agent, NamespaceAccess::Cluster),
+    write(
+        "tenon.agent.v1.Credentials/AuthorizeSecrets",
+        MethodAccess::Agent,
+        NamespaceAccess::Cluster,
+    ),
+    write(
+        "tenon.agent.v1.Credentials/RecordSecretRead",
+        MethodAccess::Agent,
+        NamespaceAccess::Cluster,
+    ),
     write("tenon.control.v1.Cluster/Init", ADMIN, NamespaceAccess::Cluster),
     read(
         "tenon.control.v1.Cluster/Status",
@@ -241,7 +257,7 @@ pub const METHODS: &[Method] = &[
     // The Kubernetes API. Its requests for runs and claims need the permissions of the
     // corresponding methods above.
     read("http/kubernetes", VIEWER, NamespaceAccess::Unrestricted),
-    read("http/objects-read", VIEWER, NamespaceAccess::Namespace),
+    reveal("http/objects-read", VIEWER, NamespaceAccess::Namespace, "objects"),
     write("http/objects-write", SUBMITTER, NamespaceAccess::Namespace),
     write("http/objects-delete", OPERATOR, NamespaceAccess::Namespace),
     write("http/namespaces", OPERATOR, NamespaceAccess::Cluster),

@@ -13,6 +13,7 @@ mod defaults;
 mod diagnostic;
 mod edit;
 mod encoding;
+mod external_secrets;
 mod field_hints;
 mod foreign_objects;
 mod go;
@@ -126,9 +127,14 @@ pub fn load_filled(
         is_pipelines_as_code: is_for_pipelines_as_code(sources),
         loaded: LoadResult::default(),
         ignored: IgnoredObjects::default(),
+        external_secrets: Vec::new(),
     };
     for source in sources {
         loader.load_source(&Arc::new(source.clone()));
+    }
+    for placeholder in loader.external_secrets {
+        // A Secret with the same name takes precedence.
+        let _ = loader.loaded.bundle.insert(placeholder);
     }
     loader.loaded.diagnostics.extend(loader.ignored.into_warning());
     loader.loaded
@@ -142,6 +148,8 @@ struct Loader<'a> {
     is_pipelines_as_code: bool,
     loaded: LoadResult,
     ignored: IgnoredObjects,
+    /// The placeholder Secrets for the ExternalSecrets in the files.
+    external_secrets: Vec<Document>,
 }
 
 impl Loader<'_> {
@@ -175,6 +183,9 @@ impl Loader<'_> {
     fn load_document(&mut self, source: &Arc<Source>, index: usize, mut root: Node) {
         if root.is_null() {
             return;
+        }
+        if external_secrets::is_external_secret(&root) {
+            return self.load_external_secret(source, index, root);
         }
         let text = |key| root.get(key).and_then(Node::as_str);
         if let (Some(kind), Some(api_version)) = (text("kind"), text("apiVersion"))
@@ -224,6 +235,20 @@ impl Loader<'_> {
         if let Err((document, first)) = self.loaded.bundle.insert(document) {
             let found = Diagnostic::duplicate(&document, first);
             self.loaded.diagnostics.push(found);
+        }
+    }
+
+    fn load_external_secret(&mut self, source: &Arc<Source>, index: usize, root: Node) {
+        match external_secrets::to_placeholder(&root) {
+            Ok(secret) => self.external_secrets.push(Document {
+                source: Arc::clone(source),
+                index,
+                root,
+                object: Object::Secret(Box::new(secret)),
+                declared_api_version: "v1".to_owned(),
+                v1beta1_fields: Vec::new(),
+            }),
+            Err(found) => self.loaded.diagnostics.push(Diagnostic::from_decode(found, source)),
         }
     }
 

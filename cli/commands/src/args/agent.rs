@@ -99,6 +99,13 @@ pub struct AgentArgs {
     #[arg(long, value_name = "FILE", help_heading = EXECUTION)]
     pub image_map: Option<PathBuf>,
 
+    /// Program that fetches the values of ExternalSecrets from a secret store such as Vault
+    ///
+    /// The agent runs the program without a shell and without arguments. docs/external-secrets.md
+    /// describes its input and output.
+    #[arg(long, value_name = "PROGRAM", help_heading = EXECUTION)]
+    pub external_secrets_command: Option<PathBuf>,
+
     /// Do not delete the containers and directories of completed tasks, so that you can inspect
     /// them
     #[arg(long, help_heading = EXECUTION)]

@@ -16,6 +16,7 @@ mod dev;
 mod executors;
 mod git_event;
 mod housekeeping;
+mod id_tokens;
 mod images;
 mod inspect;
 mod k3d;
@@ -52,6 +53,7 @@ pub use dev::{DevArgs, DevCommand, DevDownArgs, DevStatusArgs, DevUpArgs};
 pub use executors::{ExecutorsArgs, ExecutorsCommand};
 pub use git_event::{EventArgs, EventChoice};
 pub use housekeeping::HousekeepingArgs;
+pub use id_tokens::{IdTokensArgs, IdTokensCommand};
 pub use images::{
     ImagesArgs, ImagesCommand, ImagesLoadArgs, ImagesPruneArgs, ImagesPullArgs, ImagesRemoveArgs,
 };
@@ -151,7 +153,7 @@ pub enum Command {
     Shell(ShellArgs),
     Events(EventsArgs),
     Coordinator(Box<CoordinatorArgs>),
-    Agent(AgentArgs),
+    Agent(Box<AgentArgs>),
     Agents(AgentsArgs),
     Executors(ExecutorsArgs),
     Claims(ClaimsArgs),
@@ -165,6 +167,7 @@ pub enum Command {
     Cluster(ClusterArgs),
     Tokens(TokensArgs),
     Certificates(CertificatesArgs),
+    IdTokens(IdTokensArgs),
     Audit(AuditArgs),
     Dev(DevArgs),
     K3d(K3dArgs),

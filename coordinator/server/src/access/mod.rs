@@ -224,7 +224,8 @@ fn shown_token(request: &Request) -> Option<Option<String>> {
 fn grpc_method(path: &str) -> Option<&str> {
     let name = path.strip_prefix('/')?;
     let (service, rest) = name.split_once('/')?;
-    (service.contains('.') && !rest.is_empty()).then_some(name)
+    // Paths below `/.well-known/` are HTTP routes.
+    (service.contains('.') && !service.starts_with('.') && !rest.is_empty()).then_some(name)
 }
 
 fn is_grpc(request: &Request) -> bool {

@@ -33,6 +33,7 @@ mod events;
 mod executors;
 mod fleet;
 mod health;
+mod id_tokens;
 mod logs;
 mod peers;
 mod repositories;
@@ -53,6 +54,7 @@ use tenon_member::fault::{Fault, Result};
 use tenon_proto::DESCRIPTORS;
 use tenon_proto::agent::v1::agents_server::AgentsServer;
 use tenon_proto::agent::v1::blobs_server::BlobsServer;
+use tenon_proto::agent::v1::credentials_server::CredentialsServer;
 use tenon_proto::agent::v1::shells_server::ShellsServer as AgentShellsServer;
 use tenon_proto::control::v1::claims_server::ClaimsServer;
 use tenon_proto::control::v1::cluster_server::ClusterServer;
@@ -60,6 +62,7 @@ use tenon_proto::control::v1::control_server::ControlServer;
 use tenon_proto::control::v1::events_server::EventsServer;
 use tenon_proto::control::v1::files_server::FilesServer;
 use tenon_proto::control::v1::fleet_server::FleetServer;
+use tenon_proto::control::v1::id_tokens_server::IdTokensServer;
 use tenon_proto::control::v1::logs_server::LogsServer;
 use tenon_proto::control::v1::repositories_server::RepositoriesServer;
 use tenon_proto::control::v1::retention_server::RetentionServer;
@@ -141,6 +144,8 @@ pub fn add_services(
         .add_service(ClusterServer::new(service.clone()))
         .add_service(LogsServer::new(service.clone()).send_compressed(CompressionEncoding::Zstd))
         .add_service(RetentionServer::new(service.clone()))
+        .add_service(IdTokensServer::new(service.clone()))
+        .add_service(CredentialsServer::new(service.clone()))
         .add_service(FleetServer::new(service.clone()))
         .add_service(ClaimsServer::new(service.clone()))
         .add_service(RepositoriesServer::new(service.clone()))

@@ -8,6 +8,7 @@ mod claims;
 mod cluster;
 mod compression;
 mod events;
+mod id_tokens;
 mod logs;
 mod openapi;
 mod pages;

@@ -36,8 +36,7 @@ pub fn permission_for(kind: &ResourceKind, verb: &str) -> &'static str {
     let is_read = ["get", "list", "watch"].contains(&verb);
     match (kind.kind, verb) {
         ("PipelineRun" | "TaskRun" | "CustomRun" | "Pod" | "Event", _) => match verb {
-            "get" => "tenon.control.v1.Control/GetRunObjects",
-            "list" => "tenon.control.v1.Control/ListRuns",
+            "get" | "list" => "tenon.control.v1.Control/GetRunObjects",
             "watch" => "tenon.control.v1.Events/Subscribe",
             "create" => "tenon.control.v1.Control/Submit",
             "delete" => "tenon.control.v1.Control/RemoveRun",

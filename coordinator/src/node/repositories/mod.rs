@@ -16,6 +16,7 @@ mod commit_statuses;
 mod existing_runs;
 mod failures;
 mod forge_requests;
+mod origin;
 mod reruns;
 mod selection;
 mod start_runs;

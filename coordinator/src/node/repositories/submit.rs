@@ -67,6 +67,8 @@ impl Handle {
             let request = RunRequest { sources, run: Some(0), ..RunRequest::default() };
             let mut prepared = self.prepare_single_run(request, namespace).await?;
             self.set_metadata(&mut prepared, trigger, selected_run)?;
+            prepared.materials.origin =
+                Some(super::origin::verified_origin(trigger, &selected_run.name));
             let key = trigger.delivery.idempotency_key(
                 trigger.repository,
                 trigger.event,

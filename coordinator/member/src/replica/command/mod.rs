@@ -53,7 +53,7 @@ use crate::replica::Offer;
 /// It is incremented for each new command that the previous release cannot apply, or would apply
 /// differently. Such a command is only proposed once all coordinators support it. See
 /// [`Command::generation`].
-pub const GENERATION: u32 = 9;
+pub const GENERATION: u32 = 10;
 
 /// The first [`GENERATION`] of commands that supports executors for custom tasks.
 pub const EXECUTORS: u32 = 3;
@@ -72,6 +72,12 @@ pub const SESSIONS: u32 = 5;
 
 /// The first [`GENERATION`] of commands that supports retention rules for runs.
 pub const RETENTION: u32 = 5;
+
+/// The first command [`GENERATION`] that records the origin of runs, which ID tokens depend on.
+pub const ID_TOKENS: u32 = 10;
+
+/// The kind of the stored object that contains the settings and keys for ID tokens.
+pub const ID_TOKEN_ISSUER: &str = "IdTokenIssuer";
 
 /// The first [`GENERATION`] of commands that can record which log lines were sent to an
 /// OpenTelemetry backend.
@@ -368,6 +374,8 @@ impl Command {
             Command::Deliver(_) => SINKS,
             // An older coordinator would not send events to the sink.
             Command::ChangeObject(it) if it.key.kind == SINK => SINKS,
+            // An older leader would not record that a run belongs to a pull request from a fork.
+            Command::ChangeObject(it) if it.key.kind == ID_TOKEN_ISSUER => ID_TOKENS,
             Command::Retain(_) => RETENTION,
             Command::Logged { .. } => LINES,
             Command::ChangeObject(_) => 2,

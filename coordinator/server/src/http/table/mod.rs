@@ -2,6 +2,7 @@
 
 mod cluster;
 mod fleet;
+mod id_tokens;
 mod integrations;
 mod probes;
 mod results;
@@ -98,6 +99,7 @@ pub fn routes() -> impl Iterator<Item = &'static Route> {
         fleet::routes(),
         integrations::routes(),
         cluster::routes(),
+        id_tokens::routes(),
         results::routes(),
         probes::routes(),
     ];
