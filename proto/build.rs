@@ -8,10 +8,11 @@ use prost_build::Config;
 use prost_types::FileDescriptorSet;
 use prost_types::field_descriptor_proto::{Label, Type};
 
-const FILES: [&str; 24] = [
+const FILES: [&str; 26] = [
     "tekton/results/v1alpha2/api.proto",
     "tenon/agent/v1/artifacts.proto",
     "tenon/agent/v1/blobs.proto",
+    "tenon/agent/v1/credentials.proto",
     "tenon/agent/v1/session.proto",
     "tenon/agent/v1/shells.proto",
     "tenon/executor/v1/executors.proto",
@@ -23,6 +24,7 @@ const FILES: [&str; 24] = [
     "tenon/control/v1/runs.proto",
     "tenon/control/v1/retention.proto",
     "tenon/control/v1/trends.proto",
+    "tenon/control/v1/id_tokens.proto",
     "tenon/control/v1/events.proto",
     "tenon/control/v1/logs.proto",
     "tenon/control/v1/cluster.proto",

@@ -11,6 +11,7 @@ use tenon_proto::agent::v1::{
 };
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
+use crate::CredentialSources;
 use crate::backend::{Backend, BoxFuture, Cancel, Sink};
 use crate::clock::now_ms;
 use crate::preparation::PreparationTimer;
@@ -147,12 +148,18 @@ pub(crate) struct AttemptSink {
     preparing: PreparationTimer,
     /// The chunk store of the cluster. It is set when the attempt starts or is resumed.
     chunk_store: OnceLock<Option<Arc<dyn ChunkStore>>>,
+    credentials: CredentialSources,
 }
 
 impl AttemptSink {
     pub(crate) fn new(attempt: AttemptId, reports: mpsc::Sender<AttemptMessage>) -> AttemptSink {
-        let preparing = PreparationTimer::default();
-        AttemptSink { attempt, reports, preparing, chunk_store: OnceLock::new() }
+        let (preparing, chunk_store, credentials) = Default::default();
+        AttemptSink { attempt, reports, preparing, chunk_store, credentials }
+    }
+
+    /// Gives the attempt access to ID tokens and external secrets.
+    pub(crate) fn with_credentials(self, credentials: &CredentialSources) -> AttemptSink {
+        AttemptSink { credentials: credentials.clone(), ..self }
     }
 
     /// Reports the end of the attempt, and waits until the report is stored safely. Only then can
@@ -213,6 +220,10 @@ impl Sink for AttemptSink {
             // The main loop runs longer than the attempts, so the channel is open.
             let _ = self.reports.send(AttemptMessage::Report(Box::new(reported))).await;
         })
+    }
+
+    fn credential_sources(&self) -> CredentialSources {
+        self.credentials.clone()
     }
 
     fn pulled(&self, image: &str, since_ms: i64) {

@@ -193,6 +193,10 @@ pub trait Sink: Send + Sync {
     fn chunk_store(&self) -> Option<Arc<dyn tenon_blobs::ChunkStore>> {
         None
     }
+    /// Returns the sources from which the attempt gets ID tokens and external secrets.
+    fn credential_sources(&self) -> crate::CredentialSources {
+        crate::CredentialSources::default()
+    }
 }
 
 /// Tells an attempt when to stop, and whether the agent's lease allows it to run.

@@ -18,6 +18,7 @@ mod cluster_access;
 mod clusters;
 mod conformance;
 mod containers;
+mod credentials;
 mod deploy;
 mod dev;
 mod docker_setups;

@@ -6,7 +6,7 @@ mod same_names;
 mod reviews;
 mod secrets;
 mod shapes;
-mod world;
+pub mod world;
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;

@@ -18,6 +18,7 @@ mod existing_runs;
 mod failures;
 mod forge_requests;
 pub mod keys;
+mod origin;
 mod reruns;
 mod run_origin;
 mod reviews;

@@ -94,7 +94,10 @@ impl Handle {
         // The files only contain this run. Errors in objects that it does not use are ignored.
         let request =
             RunRequest { sources: sources.to_vec(), run: Some(0), ..RunRequest::default() };
-        let mut prepared = self.prepare_single_run(request, &repository.namespace).await?;
+        let secrets = self.secrets_for_event(repository, trigger.event).await?;
+        let mut prepared = self.prepare_single_run(request, &repository.namespace, secrets).await?;
+        prepared.materials.origin =
+            Some(super::origin::verified_origin(trigger, &selected_run.name));
         self.set_metadata(&mut prepared, trigger, selected_run)?;
         details.write_annotations(&mut prepared.submission.run.metadata_mut().annotations);
         let key = delivery.idempotency_key(repository, event, &selected_run.name);

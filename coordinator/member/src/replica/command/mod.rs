@@ -85,6 +85,12 @@ pub const RETENTION: u32 = 5;
 /// The first command [`GENERATION`] that stores the author and title of a run's commit.
 pub const COMMIT_DETAILS: u32 = 10;
 
+/// The first command [`GENERATION`] that records the origin of runs, which ID tokens depend on.
+pub const ID_TOKENS: u32 = 10;
+
+/// The kind of the stored object that contains the settings and keys for ID tokens.
+pub const ID_TOKEN_ISSUER: &str = "IdTokenIssuer";
+
 /// The first [`GENERATION`] of commands that can record which log lines were sent to an
 /// OpenTelemetry backend.
 pub const LINES: u32 = 6;
@@ -384,6 +390,8 @@ impl Command {
             Command::Deliver(_) => SINKS,
             // An older coordinator would not send events to the sink.
             Command::ChangeObject(it) if it.key.kind == SINK => SINKS,
+            // An older leader would not record that a run belongs to a pull request from a fork.
+            Command::ChangeObject(it) if it.key.kind == ID_TOKEN_ISSUER => ID_TOKENS,
             Command::Retain(_) => RETENTION,
             Command::Logged { .. } => LINES,
             Command::ChangeObject(_) => 2,

@@ -3,6 +3,7 @@
 mod artifacts;
 mod cluster;
 mod fleet;
+mod id_tokens;
 mod integrations;
 mod people;
 mod probes;
@@ -106,6 +107,7 @@ pub fn routes() -> impl Iterator<Item = &'static Route> {
         reviews::routes(),
         cluster::routes(),
         people::routes(),
+        id_tokens::routes(),
         results::routes(),
         probes::routes(),
     ];
