@@ -15,8 +15,8 @@ use tenon_trust::{
 use crate::exit::{Exit, Failure};
 use crate::terminal;
 
-/// The delay before retrying a failed request to join the cluster. Certificate renewals wait 30
-/// times as long.
+/// The delay before retrying a failed request to join the cluster. Certificate renewals wait up
+/// to 30 times as long.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// Timeout of the request that shows whether the cluster still accepts a certificate.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,6 +36,14 @@ impl From<tenon_trust::Error> for Failure {
     }
 }
 
+/// The certificate with which an agent authenticates itself.
+pub struct AgentIdentity {
+    /// The certificate and its private key.
+    pub identity: SharedIdentity,
+    /// Whether the agent has just joined the cluster to get this certificate.
+    pub is_new: bool,
+}
+
 /// Returns the certificate with which an agent authenticates itself.
 ///
 /// If the agent has no valid certificate, it joins the cluster with the join token and gets a new
@@ -45,7 +53,7 @@ pub async fn join_as_agent(
     name: &str,
     servers: &[String],
     token: Option<&str>,
-) -> Result<Option<SharedIdentity>, Failure> {
+) -> Result<Option<AgentIdentity>, Failure> {
     let stored = files::read(dir).map_err(|error| {
         Failure::from(error).hint(format!(
             "remove {}, and start the agent with --join and a new token of `tenon tokens join --agent {name}`",
@@ -67,11 +75,11 @@ pub async fn join_as_agent(
         let identity = SharedIdentity::new(identity);
         let why = match (until <= terminal::now().0, token) {
             (true, _) => format!("the certificate of agent {name} expired at {}", Time(until)),
-            (false, None) => return Ok(Some(identity)),
+            (false, None) => return Ok(Some(AgentIdentity { identity, is_new: false })),
             (false, Some(token)) => {
                 check_cluster(dir, name, servers, &identity, token).await?;
                 if !is_revoked(servers, &identity).await {
-                    return Ok(Some(identity));
+                    return Ok(Some(AgentIdentity { identity, is_new: false }));
                 }
                 format!("the certificate of agent {name} was revoked")
             }
@@ -89,13 +97,15 @@ pub async fn join_as_agent(
     let (identity, _) = join(servers, token, asked).await.map_err(|failure| match unusable {
         Some(why) => {
             let message = format!("{why}, and joining again failed: {}", failure.message);
-            Failure { message, ..failure }.hint(REJOIN_HINT)
+            let failure = Failure { message, ..failure };
+            // The cluster's hint is more specific, for example if a pool is full.
+            if failure.hint.is_some() { failure } else { failure.hint(REJOIN_HINT) }
         }
         None => failure,
     })?;
     files::write(dir, &identity)?;
     terminal::note(&format!("joined the cluster as agent {name}"));
-    Ok(Some(SharedIdentity::new(identity)))
+    Ok(Some(AgentIdentity { identity: SharedIdentity::new(identity), is_new: true }))
 }
 
 /// Fails if the certificate of the agent and the join token belong to different clusters.
@@ -181,7 +191,10 @@ pub async fn renew_certificates(dir: &Path, servers: &[String], identity: &Share
         }
         if let Err(failure) = renew_once(dir, servers, identity).await {
             terminal::note(&format!("cannot renew the certificate: {}", failure.message));
-            tokio::time::sleep(RETRY_INTERVAL * 30).await;
+            // A short-lived certificate must not expire during the delay.
+            let left = identity.current().certificate().until - terminal::now().0;
+            let delay = u64::try_from(left / 4).map_or(Duration::MAX, Duration::from_millis);
+            tokio::time::sleep(delay.clamp(RETRY_INTERVAL, RETRY_INTERVAL * 30)).await;
         }
     }
 }

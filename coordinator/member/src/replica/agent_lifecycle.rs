@@ -92,11 +92,13 @@ impl Replica {
         silent_ms: Option<u64>,
         effects: &mut ApplyEffects,
     ) -> Result<()> {
+        let is_pool_agent = self.is_pool_agent(&agent);
         let Some(known) = self.meta.agents.get_mut(&agent) else { return Ok(()) };
         if known.incarnation != incarnation || known.down {
             return Ok(());
         }
         (known.down, known.stopped) = (true, silent_ms.is_none());
+        known.lost_at = is_pool_agent.then_some(time);
         let lease_ms = known.lease_ms;
         let loss = match silent_ms.map(|millis| millis / 1000) {
             Some(seconds) => LossReason {
@@ -111,6 +113,9 @@ impl Replica {
         self.end_attempts(index, time, &agent, &loss, &[], effects)?;
         self.record_agent_down(time, &agent, lease_ms, &loss, effects)?;
         effects.decided.insert(agent.clone());
+        if is_pool_agent && silent_ms.is_none() {
+            self.remove_pool_agents(vec![agent.clone()], time, effects);
+        }
         effects.lost.push(agent);
         Ok(())
     }

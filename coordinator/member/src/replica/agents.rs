@@ -3,6 +3,7 @@
 //!
 //! The record of a removed agent is kept. If the agent connects again, its reports continue with
 //! the next number, and earlier processes of the agent are still recognised as outdated.
+//! Only the records of pool agents are deleted, see `agent_pools.rs`.
 
 use std::collections::BTreeMap;
 
@@ -49,6 +50,9 @@ pub struct AgentRecord {
     /// True if the agent was shut down normally, instead of being lost because of a failure.
     #[serde(default)]
     pub stopped: bool,
+    /// The time at which the agent was last declared lost. It is only set for pool agents.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_at: Option<Time>,
 }
 
 /// A request to drain an agent before shutdown. The agent receives no new attempts, and can be shut
@@ -121,6 +125,11 @@ impl Offer {
     /// Returns true if the agent can take new attempts, because its disk and its backend are ready.
     pub fn is_ready(&self) -> bool {
         self.not_ready_because.is_empty()
+    }
+
+    /// Returns true if the agent offers no slots, because it is about to exit.
+    pub fn is_leaving(&self) -> bool {
+        self.slots == 0
     }
 }
 
