@@ -15,7 +15,7 @@ use std::time::Duration;
 use tenon_client::connect::said_at_ms;
 use tenon_proto::agent::v1::{
     AgentMessage, AttemptId, CoordinatorMessage, EndRun, Hello, Infra, RunSpec, agent_message,
-    coordinator_message, ended,
+    coordinator_message, ended, report,
 };
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::{Id, JoinSet};
@@ -34,9 +34,11 @@ use crate::spool::{RecoveredSpool, Spool, SpoolError, SpoolProgress};
 use crate::workspaces::Workspaces;
 
 mod lease_manager;
+mod leaving;
 mod tasks;
 
 use lease_manager::{DeferredCommand, LeaseManager};
+pub(crate) use leaving::Leaving;
 
 /// The version of the protocol between agent and coordinator that this agent supports.
 const PROTOCOL_VERSION: u32 = 2;
@@ -83,6 +85,7 @@ pub(crate) struct MainLoop {
     /// The pending flush requests. Each holds a report number, and a channel to notify once that
     /// report is durably stored.
     waiting_flushes: VecDeque<(u64, oneshot::Sender<()>)>,
+    leaving: Leaving,
     stopping: bool,
     /// Whether the cluster knows that this agent has shut down.
     goodbye_acknowledged: bool,
@@ -168,6 +171,7 @@ impl MainLoop {
             heartbeats: None,
             last_report: 0,
             waiting_flushes: VecDeque::new(),
+            leaving: Leaving::default(),
             stopping: false,
             goodbye_acknowledged: false,
             housekeeping: JoinSet::new(),
@@ -190,6 +194,13 @@ impl MainLoop {
         let mut farewell = None;
         let mut looks = self.options.house_every.map(tokio::time::interval);
         loop {
+            self.update_leaving();
+            if self.has_fewer_slots() {
+                (inbox, outbox) = (None, None);
+            }
+            if self.can_leave_offline() {
+                shutdown.cancel();
+            }
             if inbox.is_none() {
                 // The next session repeats the commands that were not executed yet.
                 self.lease_manager.deferred.clear();
@@ -226,12 +237,14 @@ impl MainLoop {
                         (inbox, outbox) = (None, None);
                     }
                 }
+                reason = self.leaving.next_reason(), if !self.stopping => self.leave(&reason),
                 heard = receive(&mut inbox) => match heard {
                     Some(message) => self.handle_message(message)?,
                     None => (inbox, outbox) = (None, None),
                 },
                 next = sessions.recv(), if inbox.is_none() && more_sessions => match next {
                     Some(session) => {
+                        self.announce_slots();
                         self.outgoing.begin_session(self.hello());
                         if session.heartbeats.is_none() {
                             self.outgoing.accept_session(false);
@@ -304,7 +317,7 @@ impl MainLoop {
         let options = &self.options;
         Hello {
             name: options.name.clone(),
-            slots: u32::try_from(options.slots).unwrap_or(u32::MAX),
+            slots: u32::try_from(self.offered_slots()).unwrap_or(u32::MAX),
             backends: vec![self.backend.name().to_owned()],
             running: self
                 .active
@@ -344,6 +357,7 @@ impl MainLoop {
                 self.outgoing.spool.acknowledge(welcome.acknowledged);
                 self.outgoing.accept_session(true);
                 self.apply_welcome(&welcome);
+                self.confirm_slots();
             }
             Some(Message::Prepare(RunSpec { run_id, output: Some(order), .. })) => {
                 self.outgoing.output_orders.set(run_id, order.dropped_because);
@@ -402,6 +416,9 @@ impl MainLoop {
             AttemptMessage::Report(reported) => {
                 let UnnumberedReport { attempt, time_ms, mut what, marked, safe } = *reported;
                 self.replace_expired_outcome(&attempt, &mut what);
+                if matches!(what, report::What::Ended(_)) {
+                    self.count_ended_task();
+                }
                 let number = self.outgoing.report(attempt, time_ms, what, marked);
                 self.last_report = number;
                 self.waiting_flushes.extend(safe.map(|safe| (number, safe)));

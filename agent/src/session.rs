@@ -5,6 +5,7 @@
 
 use std::cell::Cell;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -13,7 +14,8 @@ use tenon_client::route::Route;
 use tenon_client::{Access, Error};
 use tenon_proto::agent::v1::agents_client::AgentsClient;
 use tenon_proto::agent::v1::{
-    AgentMessage, CoordinatorMessage, Heartbeat, Welcome, agent_message, coordinator_message,
+    AgentMessage, CoordinatorMessage, Goodbye, Heartbeat, Welcome, agent_message,
+    coordinator_message,
 };
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
@@ -125,6 +127,10 @@ pub(crate) async fn run_sessions(
             run_session(&next.url, &options, &sessions, shells, &mut cluster, &mut welcomed).await;
         let error = match lost {
             SessionEnd::Never(error) => error,
+            SessionEnd::Closed => {
+                route.worked(&next.url);
+                continue;
+            }
             SessionEnd::After(error) => {
                 route.worked(&next.url);
                 told = false;
@@ -156,6 +162,8 @@ enum SessionEnd {
     Never(Error),
     /// The connection broke after the coordinator had accepted the agent.
     After(Error),
+    /// The agent's main loop closed the session, for example to announce fewer slots.
+    Closed,
 }
 
 /// Connects the agent to the coordinator at `url`, and returns when the connection has ended.
@@ -185,11 +193,18 @@ async fn run_session(
     let (first, mut hello_said) = (sent_heartbeats.clone(), false);
     let (floor, health) = (options.floor.clone(), options.health.clone());
     let mut first_due = false;
+    let said_goodbye = Arc::new(AtomicBool::new(false));
+    let goodbye_flag = said_goodbye.clone();
     let said = futures_util::stream::poll_fn(move |context| {
         if std::mem::take(&mut first_due) {
             return Poll::Ready(Some(heartbeat(&first, &floor, &health)));
         }
         let next = said.poll_recv(context);
+        if let Poll::Ready(Some(AgentMessage { message })) = &next
+            && matches!(message, Some(agent_message::Message::Goodbye(_)))
+        {
+            goodbye_flag.store(true, Ordering::Relaxed);
+        }
         if matches!(next, Poll::Ready(Some(_))) && !std::mem::replace(&mut hello_said, true) {
             first_due = true;
         }
@@ -259,8 +274,17 @@ async fn run_session(
         }
     };
     tokio::select! {
-        error = listens => SessionEnd::After(error),
-        () = heard.closed() => SessionEnd::After(connection_error(url, "the session has ended")),
+        biased;
+        () = heard.closed() => SessionEnd::Closed,
+        error = listens => {
+            // The cluster confirms the goodbye of a pool agent by deleting its certificate.
+            if said_goodbye.load(Ordering::Relaxed) && error.code() == "unavailable/distrusted" {
+                let message = Some(coordinator_message::Message::Goodbye(Goodbye {}));
+                let _ = heard.send(CoordinatorMessage { message }).await;
+                return SessionEnd::Closed;
+            }
+            SessionEnd::After(error)
+        }
         why = beating => SessionEnd::After(connection_error(url, why)),
     }
 }

@@ -43,6 +43,9 @@ impl MainLoop {
             attempt::run(&*backend, &workspaces, &slots, &run, &task, &sink, &cancel).await;
         });
         self.task_attempts.insert(handle.id(), attempt);
+        if self.leaving.is_interrupted {
+            self.stop_all();
+        }
     }
 
     pub(super) fn stop(&mut self, stop: &Stop) {

@@ -1,5 +1,6 @@
 //! The command `tenon agent`: runs an agent of a cluster until a signal stops it.
 
+mod departure;
 mod kubernetes;
 
 use std::collections::HashMap;
@@ -16,11 +17,13 @@ use tenon_agent::{Agent, AgentOptions, ConnectionChange, ServeOptions};
 use tenon_client::Access;
 use tenon_client::connect::urls;
 use tenon_tekton::validate::label_faults;
+use tenon_trust::is_pool_serial;
 use tokio::signal::unix::SignalKind;
 use tokio_util::sync::CancellationToken;
 
 use crate::args::{AgentArgs, BackendChoice, GuardArgs, HousekeepingArgs, LeaseExpiry};
 use crate::exit::{Exit, Failure};
+use crate::joining::AgentIdentity;
 use crate::policy::create_policy;
 use crate::remote::{needs_cluster, runtime};
 use crate::run::backend::{self, BackendConfig};
@@ -38,12 +41,12 @@ const RESTART_DELAY: Duration = Duration::from_secs(60);
 pub fn agent(args: &AgentArgs, server: Option<&str>, state_dir: &Path) -> Result<Exit, Failure> {
     log::start_logging(args.log);
     kubernetes::check_flags(args)?;
+    departure::check_flags(args)?;
     let servers = urls(&[server.ok_or_else(|| needs_cluster("agent"))?])?;
     let name = args.name.clone().unwrap_or_else(machine::name);
     let data_dir = create_data_dir(args, &name, state_dir)?;
-    let spool = SpoolOptions { data_dir: data_dir.clone(), limit: args.spool_mib << 20 };
-    let (spool, found) = DiskSpool::open(&spool, || random::new_id().to_string())
-        .map_err(|error| Failure::new(Exit::Environment, format!("{error} [{}]", error.code())))?;
+    let spool_options = SpoolOptions { data_dir: data_dir.clone(), limit: args.spool_mib << 20 };
+    let mut spool = open_spool(&spool_options)?;
     let policy = create_policy(&args.policy, "tenon agent")?;
     let on_cluster = args.backend == BackendChoice::Cluster;
     let slots = || if on_cluster { kubernetes::DEFAULT_SLOTS } else { machine::slots() };
@@ -57,10 +60,10 @@ pub fn agent(args: &AgentArgs, server: Option<&str>, state_dir: &Path) -> Result
     if on_cluster && !labels.contains_key(kubernetes::CLUSTER_LABEL) {
         labels.extend(kubernetes::cluster_label(&args.kube));
     }
-    let options = AgentOptions {
+    let mut options = AgentOptions {
         name,
         slots: args.slots.map_or_else(slots, |slots| slots as usize),
-        incarnation: found.incarnation.clone(),
+        incarnation: spool.1.incarnation.clone(),
         labels,
         taints: args.taint.iter().map(ToString::to_string).collect(),
         cpu_millis: args.cpus.map_or_else(cpu_millis, |cpus| (cpus * 1000.0) as u64),
@@ -86,8 +89,7 @@ pub fn agent(args: &AgentArgs, server: Option<&str>, state_dir: &Path) -> Result
             }
             Err(failure) => return Err(failure),
         };
-        let spool = (spool, found);
-        let Some(identity) = identity else {
+        let Some(AgentIdentity { identity, is_new }) = identity else {
             if servers.iter().all(|server| server.starts_with("https://")) {
                 let message = "the agent has no certificate for this cluster";
                 return Err(Failure::new(Exit::Usage, message)
@@ -95,6 +97,16 @@ pub fn agent(args: &AgentArgs, server: Option<&str>, state_dir: &Path) -> Result
             }
             return serve(args, options, servers, Access::default(), data_dir, spool).await;
         };
+        if is_pool_serial(&identity.current().certificate().serial) {
+            if is_new {
+                // The cluster has no record of a new pool agent, so its reports must start at 1.
+                spool = reset_spool(spool, &spool_options)?;
+                options.incarnation.clone_from(&spool.1.incarnation);
+            }
+            if !args.label.is_empty() || !args.taint.is_empty() {
+                terminal::note("--label and --taint are ignored, because the pool token sets them");
+            }
+        }
         let access = Access::of_machine(identity.clone());
         tokio::select! {
             ended = serve(args, options, servers.clone(), access, data_dir, spool) => ended,
@@ -102,6 +114,24 @@ pub fn agent(args: &AgentArgs, server: Option<&str>, state_dir: &Path) -> Result
             () = joining::renew_certificates(&dir, &servers, &identity) => Ok(Exit::Success),
         }
     })
+}
+
+fn open_spool(options: &SpoolOptions) -> Result<(DiskSpool, RecoveredSpool), Failure> {
+    DiskSpool::open(options, || random::new_id().to_string())
+        .map_err(|error| Failure::new(Exit::Environment, format!("{error} [{}]", error.code())))
+}
+
+/// Deletes the agent's stored reports, and opens an empty spool with a new incarnation.
+fn reset_spool(
+    (spool, found): (DiskSpool, RecoveredSpool),
+    options: &SpoolOptions,
+) -> Result<(DiskSpool, RecoveredSpool), Failure> {
+    drop(spool);
+    DiskSpool::forget(&options.data_dir, &found.incarnation).map_err(|error| {
+        let dir = options.data_dir.display();
+        Failure::new(Exit::Environment, format!("cannot delete the old reports in {dir}: {error}"))
+    })?;
+    open_spool(options)
 }
 
 /// Creates the data directory of the agent if necessary, and returns its absolute path.
@@ -156,8 +186,7 @@ async fn serve(
     data_dir: PathBuf,
     (spool, found): (DiskSpool, RecoveredSpool),
 ) -> Result<Exit, Failure> {
-    let mut terminate = listen(SignalKind::terminate())?;
-    let mut interrupt = listen(SignalKind::interrupt())?;
+    let mut signals = departure::AgentSignals::listen(args.finish_on_sigterm)?;
     let owner = Owner::Agent {
         incarnation: options.incarnation.clone(),
         data_dir: format!("{}#{}", data_dir.display(), directory_id(&data_dir)?),
@@ -200,8 +229,11 @@ async fn serve(
         backend: backend.name(),
         owner: owner.name(),
     };
-    let agent =
-        Agent::new(options, Arc::clone(&backend)).with_spool(spool, found).with_guard(guard);
+    let finish = CancellationToken::new();
+    let agent = Agent::new(options, Arc::clone(&backend))
+        .with_spool(spool, found)
+        .with_guard(guard)
+        .with_departure(departure::options(args, finish.clone()));
     let serving = agent.serve(
         ServeOptions { servers, access, ..ServeOptions::default() },
         shutdown.clone(),
@@ -216,8 +248,7 @@ async fn serve(
     let ended = loop {
         tokio::select! {
             ended = &mut serving => break ended,
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
+            () = signals.wait_for_stop(&finish) => {}
         }
         if shutdown.is_cancelled() {
             terminal::note("exiting immediately; the next start of the agent cleans up");

@@ -129,6 +129,7 @@ fn state(record: &AgentRecord, attempts: u32) -> &'static str {
         record if record.down => "down",
         record if record.drain.is_some() && attempts == 0 => "drained",
         record if record.drain.is_some() => "draining",
+        record if record.offer.is_leaving() => "draining",
         record if record.cordoned => "cordoned",
         record if !record.offer.is_ready() => "not-ready",
         _ => "up",

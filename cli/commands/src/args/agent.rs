@@ -1,17 +1,20 @@
 //! The arguments of `tenon agent`, and of the guard process that each agent starts.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Parser, ValueEnum};
 use tenon_engine::plan::Taint;
 
 use super::{BackendChoice, HousekeepingArgs, KubeArgs, PolicyArgs};
+use crate::age::parse_age;
 use crate::log::LogLevel;
 
 // The headings in the help text of `tenon agent`. The shared groups of options have further
 // headings.
 const CAPACITY: &str = "Capacity and placement";
 const EXECUTION: &str = "Steps and images";
+const AUTOSCALING: &str = "Autoscaling";
 const STATE: &str = "Data and leases";
 
 /// Run an agent, which executes the tasks of a Tenon cluster on this machine
@@ -19,8 +22,9 @@ const STATE: &str = "Data and leases";
 /// The agent connects to the coordinators that --server names, so it needs no open port. If another
 /// coordinator becomes the leader, the agent connects to that one.
 ///
-/// On SIGTERM, the agent stops its tasks and exits. After a crash, start it again with the same
-/// data directory: it continues the tasks whose containers still exist.
+/// On SIGTERM, the agent stops its tasks and exits. On SIGUSR1, it first lets its running tasks
+/// finish. After a crash, start it again with the same data directory: it continues the tasks whose
+/// containers still exist.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     tenon agent --server http://10.0.0.1:7070,http://10.0.0.2:7070\n  \
@@ -33,7 +37,7 @@ pub struct AgentArgs {
     #[arg(long, value_name = "NAME")]
     pub name: Option<String>,
 
-    /// Join a secured cluster with this token, which `tenon tokens join` has created
+    /// Join a secured cluster with this token, from `tenon tokens join` or `tenon pools create`
     ///
     /// The agent uses the token only if it has no valid certificate yet.
     #[arg(long, value_name = "TOKEN", hide_default_value = true)]
@@ -125,6 +129,24 @@ pub struct AgentArgs {
     #[arg(long, value_enum, default_value = "freeze", value_name = "WHAT", help_heading = STATE)]
     pub on_lease_expiry: LeaseExpiry,
 
+    /// Exit after the agent has had no tasks for this time, e.g. 10m [default: never]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, help_heading = AUTOSCALING)]
+    pub exit_when_idle: Option<Duration>,
+
+    /// Accept only this number of tasks, and exit when they have finished [default: no limit]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..),
+          help_heading = AUTOSCALING)]
+    pub exit_after_tasks: Option<u32>,
+
+    /// On SIGTERM, let running tasks finish before exiting; a second SIGTERM stops them
+    #[arg(long, help_heading = AUTOSCALING)]
+    pub finish_on_sigterm: bool,
+
+    /// Shell command that exits with 0 if this machine is about to be shut down; the agent runs it
+    /// every 5 seconds, and on success moves its tasks to other agents and exits
+    #[arg(long, value_name = "COMMAND", help_heading = AUTOSCALING)]
+    pub interruption_command: Option<String>,
+
     /// When the agent deletes images and volumes.
     #[command(flatten)]
     pub house: HousekeepingArgs,
@@ -134,7 +156,15 @@ pub struct AgentArgs {
     pub policy: PolicyArgs,
 }
 
-fn parse_cpus(text: &str) -> Result<f64, String> {
+/// Parses a duration of at least one second, such as `90s`, `10m` or `30d`.
+pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {
+    match parse_age(text)? {
+        millis @ 1000.. => Ok(Duration::from_millis(millis.unsigned_abs())),
+        _ => Err("the duration must be at least 1s".to_owned()),
+    }
+}
+
+pub(super) fn parse_cpus(text: &str) -> Result<f64, String> {
     let cpus = text.parse::<f64>().ok().filter(|cpus| (0.001..=1e6).contains(cpus));
     cpus.ok_or_else(|| {
         "the number of CPUs must be between 0.001 and 1000000, for example 3.5".to_owned()
