@@ -7,15 +7,18 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenon_proto::agent::v1::{AgentMessage, CoordinatorMessage};
+use futures_util::FutureExt;
+use tenon_proto::agent::v1::{AgentMessage, CoordinatorMessage, PrepareExitRequest};
 use tenon_tekton::pod::HostPermission;
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::backend::Backend;
+use crate::departure::{DepartureOptions, prepare_exit, watch_for_interruption};
 use crate::guard::{Guard, GuardOptions, OnExpiry};
 use crate::housekeeping::disk::FreeSpaceLimit;
-use crate::main_loop::{MainLoop, Session};
+use crate::main_loop::{Leaving, MainLoop, Session};
 use crate::session::{ConnectionChange, ServeOptions, SessionError, run_sessions};
 use crate::spool::{DiskSpool, RecoveredSpool, Spool};
 use crate::user_shells::UserShells;
@@ -63,12 +66,13 @@ pub struct Agent {
     backend: Arc<dyn Backend>,
     spool: Option<(DiskSpool, RecoveredSpool)>,
     guard: Option<GuardOptions>,
+    departure: DepartureOptions,
 }
 
 impl Agent {
     /// Creates an agent. It does nothing until [`Agent::run`] or [`Agent::serve`] is called.
     pub fn new(options: AgentOptions, backend: Arc<dyn Backend>) -> Agent {
-        Agent { options, backend, spool: None, guard: None }
+        Agent { options, backend, spool: None, guard: None, departure: DepartureOptions::default() }
     }
 
     /// Makes the agent persist its reports on disk, so that it can resume running tasks after a
@@ -81,6 +85,11 @@ impl Agent {
     /// lease expires, even if the agent itself has crashed.
     pub fn with_guard(self, guard: GuardOptions) -> Agent {
         Agent { guard: Some(guard), ..self }
+    }
+
+    /// Sets the conditions under which the agent finishes its tasks and leaves the cluster.
+    pub fn with_departure(self, departure: DepartureOptions) -> Agent {
+        Agent { departure, ..self }
     }
 
     /// Runs the agent for a coordinator in the same process, until `inbox` is closed or `shutdown`
@@ -104,7 +113,8 @@ impl Agent {
         }
     }
 
-    /// Connects to the leader of a cluster and works for it until `shutdown` fires.
+    /// Connects to the leader of a cluster and works for it until `shutdown` fires, or until the
+    /// agent has left the cluster (see [`Agent::with_departure`]).
     ///
     /// If a session breaks, the attempts keep running, and the next session receives the missing
     /// reports. On `shutdown`, the agent stops all attempts with a grace period. If the cluster
@@ -115,6 +125,8 @@ impl Agent {
         shutdown: CancellationToken,
         on_change: impl FnMut(ConnectionChange),
     ) -> Result<(), SessionError> {
+        // The agent cancels this token itself when it leaves the cluster.
+        let shutdown = shutdown.child_token();
         let (sessions, arriving) = mpsc::channel(1);
         if let Some(guard) = &mut self.guard
             && guard.on_expiry == OnExpiry::Freeze
@@ -152,15 +164,33 @@ impl Agent {
         let (access, ending) = (options.access.clone(), shutdown.child_token());
         let (backend, copies) = (self.backend.clone(), workspaces.clone());
         let shells = UserShells::new(backend, copies, access, agent.shells, ending);
+        let (interruption, mut watcher) = (CancellationToken::new(), JoinSet::new());
+        if let Some(command) = self.departure.interruption_command.clone() {
+            watcher.spawn(watch_for_interruption(command, interruption.clone()));
+        }
+        let (leaving, drained) = Leaving::new(self.departure, interruption);
+        let request = PrepareExitRequest {
+            agent: agent.name.clone(),
+            incarnation: agent.incarnation.clone(),
+            saved: Vec::new(),
+        };
+        let exit = prepare_exit(request, options.clone(), workspaces.clone(), drained, &shutdown);
         let mut work = MainLoop::fleet(agent, self.backend, workspaces, spool, guard, on_expiry);
         work.resume_recovered(found, left);
-        let work = work.run(arriving, shutdown);
+        work.set_leaving(leaving);
+        let work = async {
+            // The main loop and the preparation for the exit each end the other one.
+            let run = work.run(arriving, shutdown.clone()).inspect(|_| shutdown.cancel());
+            let (ended, left) = tokio::join!(run, exit.inspect(|_| shutdown.cancel()));
+            ended.map_err(SessionError::from).and(left)
+        };
         tokio::pin!(work);
         let ended = tokio::select! {
-            ended = &mut work => ended.map_err(SessionError::from),
+            ended = &mut work => ended,
             refused = run_sessions(options, sessions, &shells, on_change) => {
-                let ended = work.await;
-                ended.map_err(SessionError::from).and(Err(refused))
+                // The cluster deletes the certificate of a pool agent that has said goodbye.
+                let has_left = shutdown.is_cancelled() && refused.code == "denied/revoked";
+                work.await.and(if has_left { Ok(()) } else { Err(refused) })
             }
         };
         shells.end().await;

@@ -11,6 +11,7 @@ pub mod backend;
 pub mod clock;
 pub mod cluster;
 mod containers;
+mod departure;
 pub mod detect;
 pub mod docker;
 pub mod doctor;
@@ -42,6 +43,7 @@ mod user_shells;
 mod workspaces;
 
 pub use agent::{Agent, AgentOptions};
+pub use departure::DepartureOptions;
 pub use image_map::{ImageMap, ImageMapError};
 pub use session::{ConnectionChange, ServeOptions, SessionError};
 pub use tenon_tekton::mask;

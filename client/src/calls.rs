@@ -114,6 +114,7 @@ macro_rules! calls {
         }
     };
 }
+pub(crate) use calls;
 
 calls! {
     /// Returns a run.

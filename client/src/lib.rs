@@ -18,6 +18,7 @@ mod events;
 mod last_node_file;
 mod logs;
 mod notice;
+mod pools;
 mod ready;
 mod retention;
 pub mod route;

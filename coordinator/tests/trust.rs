@@ -1,6 +1,8 @@
 //! Tests of a cluster with authentication: creation, joining, permissions and attacks, over real
 //! connections.
 
+mod pools;
+
 use tempfile::TempDir;
 use tenon_client::{Access, Client, Options};
 use tenon_coordinator::node::{ClusterChange, TLS_DIR};
@@ -40,9 +42,14 @@ struct SecureNode {
 impl SecureNode {
     /// Starts the first node of a cluster, and returns the first admin token.
     async fn found() -> (SecureNode, String) {
+        SecureNode::found_with(|_| {}).await
+    }
+
+    /// Starts the first node of a cluster with changed options.
+    async fn found_with(change: fn(&mut NodeOptions)) -> (SecureNode, String) {
         let dir = TempDir::new().unwrap();
         let (listener, url) = listen().await;
-        let node = start(dir.path(), &url, SealKey::new([7; 32])).await;
+        let node = start(dir.path(), &url, SealKey::new([7; 32]), change).await;
         let handle = node.handle();
         let deadline = Instant::now() + TEST_TIMEOUT;
         handle.change_cluster(ClusterChange::Init { peers: Vec::new() }, deadline).await.unwrap();
@@ -58,7 +65,7 @@ impl SecureNode {
         let (identity, joined) = join(first, token, asked).await.unwrap();
         files::write(&dir.path().join(TLS_DIR), &identity).unwrap();
         let key = SealKey::parse(&joined.secrets_key).unwrap();
-        let node = start(dir.path(), &url, key).await;
+        let node = start(dir.path(), &url, key, |_| {}).await;
         SecureNode::serve(node, dir, listener, url)
     }
 
@@ -95,9 +102,15 @@ async fn listen() -> (TcpListener, String) {
     (listener, url)
 }
 
-async fn start(dir: &std::path::Path, url: &str, key: SealKey) -> Node {
+async fn start(
+    dir: &std::path::Path,
+    url: &str,
+    key: SealKey,
+    change: fn(&mut NodeOptions),
+) -> Node {
     let usual = NodeOptions::new(dir.to_owned(), "node", url);
-    let options = NodeOptions { key: Some(key), ..usual };
+    let mut options = NodeOptions { key: Some(key), ..usual };
+    change(&mut options);
     let runtime = tokio::runtime::Handle::current();
     tokio::task::spawn_blocking(move || Node::start(options, runtime).unwrap()).await.unwrap()
 }
@@ -302,7 +315,7 @@ async fn a_node_replaces_its_lost_certificate() {
     let stopping = node.node.take().unwrap();
     tokio::task::spawn_blocking(move || stopping.stop()).await.unwrap().unwrap();
 
-    let again = start(&dir, &url, SealKey::new([7; 32])).await;
+    let again = start(&dir, &url, SealKey::new([7; 32]), |_| {}).await;
     let made = again.handle().ensure_identity().unwrap().unwrap().current();
     assert_ne!(made.certificate().serial, before.certificate().serial);
     assert_eq!(made.certificate().subject, before.certificate().subject);

@@ -225,6 +225,13 @@ impl RunClaims {
         }
     }
 
+    /// Records that a snapshot contains the current files of the claim with this key.
+    pub(crate) fn set_snapshot(&mut self, key: &str, snapshot: &str) {
+        if let Some(claim) = self.0.get_mut(key) {
+            claim.files = Files::Saved(snapshot.to_owned());
+        }
+    }
+
     pub(crate) fn get(&self, namespace: &str, name: &str) -> Option<&Claim> {
         match self.0.is_empty() {
             true => None,

@@ -133,6 +133,17 @@ pub enum Command {
         /// An explanation for users of why the attempt waits.
         message: String,
     },
+    /// Records that a leaving agent has saved a PersistentVolumeClaim of which it had the only copy.
+    SaveClaim {
+        /// The time at which the snapshot was reported.
+        time: Time,
+        /// The name of the agent.
+        agent: String,
+        /// The directory that the agent has saved.
+        directory: crate::shared::ClaimDirectory,
+        /// The ID of the snapshot.
+        snapshot: String,
+    },
     /// Applies all timeouts that have expired by the given time.
     Tick {
         /// The current time, by which timeouts are checked.
@@ -166,6 +177,7 @@ impl Command {
             | Command::Resolve { time, .. }
             | Command::Unresolved { time, .. }
             | Command::Defer { time, .. }
+            | Command::SaveClaim { time, .. }
             | Command::Tick { time }
             | Command::Abandon { time, .. } => *time,
         }

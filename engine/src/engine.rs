@@ -144,6 +144,9 @@ impl Engine {
                     run.defer(now, &mut log, &attempt, reason, message);
                 });
             }
+            Command::SaveClaim { agent, directory, snapshot, .. } => {
+                self.record_saved_claim(now, &agent, &directory, &snapshot);
+            }
             Command::Tick { .. } => {
                 for run in self.due.expired_keys(now) {
                     self.change(run, now, |run, now| run.tick(now, &mut log));
@@ -230,6 +233,13 @@ impl Engine {
             }
         }
         work
+    }
+
+    /// Returns the code of the latest recorded reason why an attempt waits for an agent, such as
+    /// `infra/no-room`.
+    pub fn wait_reason(&self, attempt: &AttemptId) -> Option<&str> {
+        let task_run = self.runs.get(&attempt.run)?.task_run(&attempt.task_run)?;
+        Some(&task_run.attempt.waits.as_ref()?.reason)
     }
 
     /// Returns the runs that may have changed since the last call. Removed runs are included;

@@ -10,6 +10,8 @@
 //! Agents store each home of a shared claim in its own directory, which is named after a unique ID.
 //! Old directories are therefore never reused by mistake, and can be deleted at any time.
 
+mod unsaved;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -22,6 +24,7 @@ use crate::run::Run;
 use crate::taskrun::WrittenClaims;
 use crate::work::Requirements;
 use crate::{Engine, RunId, StateError, Time};
+pub use unsaved::ClaimDirectory;
 
 /// A PersistentVolumeClaim that was created by a user and outlives runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod asked;
+mod autoscaling;
 mod bad_input;
 mod boxed;
 mod breakpoints;

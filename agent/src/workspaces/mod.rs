@@ -9,6 +9,7 @@
 mod chunks;
 mod marker;
 mod notes;
+mod unsaved;
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};

@@ -34,6 +34,7 @@ mod other_tools;
 mod pages;
 mod pipelines_as_code;
 mod policy;
+mod pools;
 mod project;
 mod protect;
 mod random;
@@ -175,6 +176,7 @@ fn execute(coordinators: Option<&CoordinatorCommands>) -> Result<Exit, Failure> 
         Command::Agent(args) => agent::agent(&args, server, &state_dir),
         Command::Retention(args) => retention::retention(&args.command, server),
         Command::Agents(args) => agents::agents(&args.command, server),
+        Command::Pools(args) => pools::pools(&args.command, server),
         Command::Executors(args) => executors::executors(&args.command, server),
         Command::Claims(args) => claims::claims(&args.command, &state_dir, server),
         Command::Sinks(args) => sinks::sinks(&args.command, server),

@@ -7,6 +7,7 @@
 
 pub mod archive;
 pub mod coordinator;
+pub mod demand;
 mod duties;
 pub mod entry;
 mod error;

@@ -7,6 +7,7 @@
 mod gauges;
 mod machine;
 mod page;
+mod pools;
 
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -28,6 +29,7 @@ use crate::run_metrics::RunMetrics;
 use gauges::GAUGES;
 pub use gauges::Gauges;
 pub use machine::{Machine, MachineMeasurement};
+pub use pools::PoolMetrics;
 
 /// The metrics of a coordinator. Counters and histograms are updated directly; the values of gauges
 /// are passed in when the metrics are read.
@@ -66,6 +68,8 @@ pub struct Metrics {
     pub runs: RunMetrics,
     /// Metrics that are measured at regular intervals, such as free disk space.
     pub machine: Machine,
+    /// Metrics about the demand for the agents of each pool.
+    pub pools: PoolMetrics,
     last_backup: AtomicU64,
     snapshots: Counter<u64>,
     sink_messages: Counter<u64>,
@@ -191,6 +195,7 @@ impl Metrics {
         Metrics {
             runs: RunMetrics::new(it),
             machine: Machine::new(it),
+            pools: PoolMetrics::new(it),
             last_backup: AtomicU64::default(),
             log_sync,
             apply,

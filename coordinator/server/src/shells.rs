@@ -3,7 +3,7 @@
 //! shell. The coordinator forwards the messages between both calls without interpreting them.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tenon_coordinator::blocking;
@@ -71,13 +71,38 @@ pub struct AgentEnd {
     _ended: DropGuard,
 }
 
+/// Receives the shell requests for one session of an agent. Dropping it unregisters the session.
+pub struct ShellRequests {
+    shells: Arc<Shells>,
+    agent: String,
+    requests: mpsc::Receiver<ShellCall>,
+}
+
+impl ShellRequests {
+    /// Waits for the next request. Returns `None` if the agent has opened a newer session.
+    pub async fn recv(&mut self) -> Option<ShellCall> {
+        self.requests.recv().await
+    }
+}
+
+impl Drop for ShellRequests {
+    fn drop(&mut self) {
+        self.requests.close();
+        let mut agents = lock(&self.shells.agents);
+        if agents.get(&self.agent).is_some_and(|session| session.calls.is_closed()) {
+            agents.remove(&self.agent);
+        }
+    }
+}
+
 impl Shells {
     /// Registers a connected agent for shell requests. Returns the channel on which its requests
     /// arrive.
-    pub fn register_agent(&self, agent: String, shells: u32) -> mpsc::Receiver<ShellCall> {
+    pub fn register_agent(self: &Arc<Self>, agent: String, shells: u32) -> ShellRequests {
         let (calls, requests) = mpsc::channel(MAX_QUEUED_CALLS);
-        lock(&self.agents).insert(agent, AgentSession { calls, supports_shells: shells > 0 });
-        requests
+        let session = AgentSession { calls, supports_shells: shells > 0 };
+        lock(&self.agents).insert(agent.clone(), session);
+        ShellRequests { shells: self.clone(), agent, requests }
     }
 
     /// Asks an agent to open a shell, and waits for the agent to connect back.

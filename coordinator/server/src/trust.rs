@@ -44,6 +44,9 @@ impl Api {
         let hash = token.secret.hash();
         context.caller.add_audit_detail(format!("join token {}", token.id));
         let authority = self.node.authority()?;
+        if let Some(joined) = self.join_pool(&token, &request, &context).await? {
+            return Ok(joined);
+        }
         if !request.agent.is_empty() {
             context.caller.add_audit_detail(format!("agent {}", request.agent));
             let subject = Subject::Agent(request.agent.clone());
@@ -95,7 +98,11 @@ impl Api {
             ));
         };
         let authority = self.node.authority()?;
-        let issued = self.issue(&authority, &request.certificate_request, &with.subject, &[])?;
+        let issued =
+            match self.renew_pool_certificate(&context.caller, &request.certificate_request)? {
+                Some(issued) => issued,
+                None => self.issue(&authority, &request.certificate_request, &with.subject, &[])?,
+            };
         let (with, serial, until) = (with.serial.clone(), issued.1.serial, issued.1.until);
         self.change_trust(Change::Renew { agent, with, serial, until }, &context).await?;
         Ok(RenewResponse { certificate: issued.0 })
@@ -259,6 +266,12 @@ impl Api {
     ) -> Result<RevokeTokenResponse> {
         context.caller.add_audit_detail(format!("token {}", request.id));
         let trust = self.node.trust().borrow().clone();
+        if trust.pools.tokens.contains_key(&request.id) {
+            let change =
+                tenon_trust::PoolChange::RevokeTokens { ids: vec![request.id], disconnect: false };
+            self.change_trust(Change::Pool(change), &context).await?;
+            return Ok(RevokeTokenResponse {});
+        }
         if !trust.tokens.contains_key(&request.id) && !trust.join_tokens.contains_key(&request.id) {
             let message = format!("token {:?} does not exist", request.id);
             return Err(

@@ -247,8 +247,7 @@ impl Handle {
         };
         let adopted = tokio::time::timeout_at(deadline, client.adopt(request)).await;
         let adopted = adopted.map_err(|_| unreachable("it did not respond in time".to_owned()))?;
-        let adopted =
-            adopted.map_err(|status| Fault(Box::new(tenon_proto::status::from_status(&status))))?;
+        let adopted = adopted.map_err(|status| transport::new_node_error(url, &status))?;
         new.name = adopted.into_inner().name;
         let is_member = move |status: &Status| status.conf_state.contains(id);
         let change = vec![(ChangeKind::AddLearner, id)];

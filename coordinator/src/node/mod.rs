@@ -40,6 +40,7 @@ mod membership;
 mod objects;
 mod options;
 mod peers;
+mod pools;
 pub mod references;
 mod repositories;
 mod requests;
@@ -427,6 +428,7 @@ impl Shared {
         self.runtime.spawn(blobs::maintain_chunks(Arc::downgrade(self)));
         self.runtime.spawn(retention::delete_old_runs(Arc::downgrade(self)));
         self.runtime.spawn(command_support::watch_members(Arc::downgrade(self)));
+        self.runtime.spawn(pools::maintain_pools(Arc::downgrade(self)));
         self.runtime.spawn(disk::measure(Arc::downgrade(self)));
         self.runtime.spawn(full_disks::watch(Arc::downgrade(self)));
         self.runtime.spawn(full_disks::free_space(Arc::downgrade(self)));

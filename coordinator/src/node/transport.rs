@@ -10,6 +10,7 @@ use std::time::Duration;
 use tenon_backoff::Backoff;
 use tenon_client::Access;
 use tenon_consensus::{NodeId, Outgoing};
+use tenon_member::fault::Fault;
 use tenon_member::replica::Member;
 use tenon_member::threads::raft_thread::RaftInput;
 use tenon_proto::control::v1::StatusRequest;
@@ -244,6 +245,19 @@ fn describe_status(status: &Status) -> String {
     reason
 }
 
+/// Converts the failure of a request to a new node. A broken connection becomes an error that
+/// clients may retry, and errors from the node itself stay unchanged.
+pub(super) fn new_node_error(url: &str, status: &Status) -> Fault {
+    let error = tenon_proto::status::from_status(status);
+    if !error.code.ends_with("/transport") && error.code != "unavailable/cancelled" {
+        return Fault(Box::new(error));
+    }
+    let message =
+        format!("the connection to the new node at {url} broke: {}", describe_status(status));
+    Fault::new("unavailable/new-node", message)
+        .hint("check that `tenon coordinator` is running there, and repeat the command")
+}
+
 /// Connects to the node with this ID. Uses TLS if this node has a certificate.
 pub(super) async fn connect(
     url: &str,
@@ -294,4 +308,18 @@ async fn open_channel(
     };
     let access = certificate.cloned().map(Access::of_machine).unwrap_or_default();
     access.dial(url, expect, tune).await.map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_broken_connection_to_a_new_node_can_be_retried() {
+        for broken in [Status::unknown("transport error"), Status::internal("h2 protocol error")] {
+            assert_eq!(new_node_error("http://c2:7070", &broken).code(), "unavailable/new-node");
+        }
+        let refusal = tenon_proto::status::to_status(&Fault::new("conflict/protocol", "old").0);
+        assert_eq!(new_node_error("http://c2:7070", &refusal).code(), "conflict/protocol");
+    }
 }

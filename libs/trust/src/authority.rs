@@ -10,6 +10,7 @@ use time::{Duration, OffsetDateTime};
 
 use crate::certificate::{COORDINATOR, Certificate, Subject, node_dns_name};
 use crate::error::{Error, Result};
+use crate::pools::POOL_SERIAL_PREFIX;
 use crate::token::Fingerprint;
 use crate::{Millis, random};
 
@@ -87,12 +88,38 @@ impl Authority {
         now: Millis,
         until: Millis,
     ) -> Result<String> {
+        let params = certificate_params(subject.valid_since(now, until), until)?;
+        self.sign(request, subject, hosts, params)
+    }
+
+    /// Issues a PEM certificate for an agent of a pool. Its serial number identifies it as a pool
+    /// certificate, see [`crate::is_pool_serial`].
+    pub fn issue_for_pool(
+        &self,
+        request: &str,
+        agent: &str,
+        now: Millis,
+        until: Millis,
+    ) -> Result<String> {
+        let subject = Subject::Agent(agent.to_owned());
+        let mut params = certificate_params(subject.valid_since(now, until), until)?;
+        let serial = [POOL_SERIAL_PREFIX, &random::bytes::<16>()?].concat();
+        params.serial_number = Some(SerialNumber::from_slice(&serial));
+        self.sign(request, &subject, &[], params)
+    }
+
+    fn sign(
+        &self,
+        request: &str,
+        subject: &Subject,
+        hosts: &[String],
+        mut params: CertificateParams,
+    ) -> Result<String> {
         if let Subject::Agent(name) = subject {
             Subject::check_agent(name)?;
         }
         let wrong = |error: rcgen::Error| Error::Request(error.to_string());
         let request = CertificateSigningRequestParams::from_pem(request).map_err(wrong)?;
-        let mut params = certificate_params(subject.valid_since(now, until), until)?;
         let text = |text: &str| {
             text.try_into().map_err(|_| Error::Request(format!("the name {text:?} is not ASCII")))
         };

@@ -15,6 +15,7 @@ mod expiry;
 pub mod files;
 mod identity;
 mod methods;
+mod pools;
 mod public;
 mod random;
 mod reset;
@@ -29,6 +30,10 @@ pub use error::{Error, Result};
 pub use expiry::CertificateExpiries;
 pub use identity::{Identity, SharedIdentity};
 pub use methods::{METHODS, Method, MethodAccess, NamespaceAccess, method};
+pub use pools::{
+    POOL_LABEL, PoolAgent, PoolChange, PoolJoin, PoolLimits, PoolToken, Pools, is_pool_serial,
+    parse_network,
+};
 pub use public::PublicCertificate;
 pub use random::bytes as random_bytes;
 pub use reset::AdminReset;

@@ -137,6 +137,10 @@ pub const METHODS: &[Method] = &[
     write("tenon.control.v1.Fleet/DrainAgent", OPERATOR, NamespaceAccess::Cluster),
     write("tenon.control.v1.Fleet/RemoveAgent", OPERATOR, NamespaceAccess::Cluster),
     read("tenon.control.v1.Fleet/ListExecutors", VIEWER, NamespaceAccess::Unrestricted),
+    write("tenon.control.v1.Pools/CreatePoolToken", ADMIN, NamespaceAccess::Cluster),
+    read("tenon.control.v1.Pools/ListPoolTokens", OPERATOR, NamespaceAccess::Cluster),
+    write("tenon.control.v1.Pools/RevokePoolTokens", ADMIN, NamespaceAccess::Cluster),
+    read("tenon.control.v1.Pools/GetDemand", METRICS, NamespaceAccess::Cluster),
     read("tenon.control.v1.Claims/ListClaims", VIEWER, NamespaceAccess::Namespace),
     read("tenon.control.v1.Claims/GetClaim", VIEWER, NamespaceAccess::Namespace),
     write("tenon.control.v1.Claims/CreateClaim", SUBMITTER, NamespaceAccess::Namespace),
@@ -177,6 +181,7 @@ pub const METHODS: &[Method] = &[
     // An executor receives only runs from the namespaces of its token.
     read("tenon.executor.v1.Executors/Serve", EXECUTOR, NamespaceAccess::Namespace),
     read("tenon.agent.v1.Agents/Session", MethodAccess::Agent, NamespaceAccess::Cluster),
+    read("tenon.agent.v1.Departures/PrepareExit", MethodAccess::Agent, NamespaceAccess::Cluster),
     read("tenon.agent.v1.Shells/Serve", MethodAccess::Agent, NamespaceAccess::Cluster),
     // Chunks of files do not appear in the audit log, because they are numerous and have no visible
     // effect on their own. They belong to no namespace; access is checked for the run that uses

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Millis;
 use crate::certificate::Subject;
+use crate::pools::{PoolChange, Pools, is_pool_serial};
 use crate::role::{Grant, Role};
 use crate::token::{SecretHash, Token, TokenKind};
 
@@ -34,6 +35,9 @@ pub struct Trust {
     /// is the Raft ID, and the value is the time at which the token was used.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub joining: BTreeMap<u64, Millis>,
+    /// The reusable join tokens of agent pools, and the agents that have joined with them.
+    #[serde(default, skip_serializing_if = "Pools::is_empty")]
+    pub pools: Pools,
     /// The valid and revoked certificates of each agent, by agent name.
     #[serde(default)]
     pub agents: BTreeMap<String, AgentCertificates>,
@@ -167,6 +171,8 @@ pub enum Change {
         /// The time at which the new certificate expires.
         until: Millis,
     },
+    /// Changes the tokens or agents of a pool.
+    Pool(PoolChange),
     /// Revokes all certificates of an agent, so that it loses access to the cluster.
     Revoke {
         /// The name of the agent.
@@ -208,6 +214,9 @@ pub enum ChangeError {
     /// The name belongs to another agent, which has a valid certificate.
     #[error("another agent with this name has a valid certificate")]
     NameTaken,
+    /// The pool already has the maximum number of agents that its token allows.
+    #[error("the pool already has its maximum number of agents")]
+    PoolFull,
     /// The certificate with which the agent authenticated itself was revoked.
     #[error("the certificate was revoked")]
     Revoked,
@@ -247,6 +256,7 @@ impl ChangeError {
             ChangeError::Purpose(_) => "denied/token-purpose",
             ChangeError::OtherName => "denied/agent-name",
             ChangeError::NameTaken => "conflict/agent-name",
+            ChangeError::PoolFull => "denied/pool-full",
             ChangeError::Revoked => "denied/revoked",
             ChangeError::UnknownAgent => "not-found/agent",
         }
@@ -263,6 +273,9 @@ impl Trust {
         next_node: &mut u64,
     ) -> Result<ChangeResult, ChangeError> {
         self.remove_expired(now);
+        if let Some(result) = self.change_pool_certificates(&change, now) {
+            return result.map(|()| ChangeResult::Done);
+        }
         match change {
             Change::Found(record) => match &self.authority {
                 None => self.authority = Some(record),
@@ -306,6 +319,7 @@ impl Trust {
                 }
                 self.agents.entry(agent).or_default().serials.insert(serial, until);
             }
+            Change::Pool(change) => self.change_pools(change, now)?,
             Change::Revoke { agent } => {
                 let record = self.agents.get_mut(&agent).ok_or(ChangeError::UnknownAgent)?;
                 record.revoked.append(&mut record.serials);
@@ -328,9 +342,11 @@ impl Trust {
             !known.shut_out
                 && known.serials.iter().any(|(known, until)| *until > now && *known != serial)
         });
+        let is_in_pool = self.pools.agents.contains_key(&agent);
         let token = self.find_usable_join_token(token, hash, false, &serial, now)?;
         match &token.agent {
             Some(only) if *only != agent => return Err(ChangeError::OtherName),
+            _ if is_in_pool => return Err(ChangeError::NameTaken),
             None if taken => return Err(ChangeError::NameTaken),
             _ => {}
         }
@@ -426,6 +442,9 @@ impl Trust {
     /// Returns true if the certificate of an agent has not been revoked. The caller must have
     /// checked the signature of the certificate before.
     pub fn trusts_agent(&self, agent: &str, serial: &str) -> bool {
+        if is_pool_serial(serial) {
+            return self.pools.trusts(agent, serial);
+        }
         match self.agents.get(agent) {
             Some(record) => !record.shut_out && !record.revoked.contains_key(serial),
             // An agent without a record may have joined after the backup from which the record was

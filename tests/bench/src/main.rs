@@ -7,6 +7,7 @@
 
 mod agent;
 mod cached;
+mod churn;
 mod cluster;
 mod connected;
 mod etcd;
@@ -64,7 +65,7 @@ const SUITES: [(&str, &[&str]); 2] = [
             "logs",
         ],
     ),
-    ("fleet", &["start", "lines", "connected", "secured"]),
+    ("fleet", &["start", "lines", "connected", "secured", "churn"]),
 ];
 
 fn main() -> ExitCode {
@@ -101,6 +102,7 @@ async fn measure(setting: &Setting) -> Result<()> {
             "logs" => logs::measure(setting).await?,
             "start" => start::measure(setting).await?,
             "lines" => lines::measure(setting).await?,
+            "churn" => churn::measure(setting).await?,
             "connected" => connected::measure(setting).await?,
             _ => secured::measure(setting).await?,
         };

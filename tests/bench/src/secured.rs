@@ -36,18 +36,7 @@ pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
         Process::start(command, "c1", &dir.with_extension("log"))
     };
     let mut process = node()?;
-    let began = Instant::now();
-    let token = loop {
-        match std::fs::read_to_string(dir.join("admin.token")) {
-            Ok(token) if !token.trim().is_empty() => break token,
-            _ if began.elapsed() > PATIENCE => {
-                return Err("the node has made no cluster".to_owned());
-            }
-            _ => sleep(LOOK).await,
-        }
-    };
-    let access = Access::of_user(Some(token.trim()), None).map_err(|error| error.to_string())?;
-    let client = client(&url, access)?;
+    let client = admin_client(&url, &dir).await?;
     let mut joined = Vec::new();
     while joined.len() < agents {
         let mut joining = JoinSet::new();
@@ -83,6 +72,21 @@ pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
     )])
 }
 
+/// Waits until a new coordinator has written its admin token, and returns a client with this token.
+pub async fn admin_client(url: &str, dir: &std::path::Path) -> Result<Client> {
+    let began = Instant::now();
+    let token = loop {
+        match std::fs::read_to_string(dir.join("admin.token")) {
+            Ok(token) if !token.trim().is_empty() => break token,
+            _ if began.elapsed() > PATIENCE => {
+                return Err("the node has made no cluster".to_owned());
+            }
+            _ => sleep(LOOK).await,
+        }
+    };
+    client(url, Access::of_user(Some(token.trim()), None).map_err(|error| error.to_string())?)
+}
+
 fn client(url: &str, access: Access) -> Result<Client> {
     let options = Options { access, ..Options::default() };
     Client::new(&[url], options).map_err(|error| error.to_string())
@@ -91,20 +95,26 @@ fn client(url: &str, access: Access) -> Result<Client> {
 /// Lets a simulated agent join the cluster, and returns its certificate.
 async fn join(admin: Client, url: String, number: usize) -> Result<(usize, Access)> {
     let told = |error: tenon_client::Error| format!("join: {error}");
-    let wrong = |error: tenon_trust::Error| format!("join: {error}");
     let made = admin.create_join_token(CreateJoinTokenRequest::default()).await.map_err(told)?;
+    Ok((number, join_with(&url, made.token, Fleet::name(number)).await?))
+}
+
+/// Joins the cluster with a token as the agent with this name, and returns the agent's credentials.
+pub async fn join_with(url: &str, text: String, agent: String) -> Result<Access> {
+    let told = |error: tenon_client::Error| format!("join: {error}");
+    let wrong = |error: tenon_trust::Error| format!("join: {error}");
     let own = SigningRequest::new().map_err(wrong)?;
-    let token = Token::parse(TokenKind::Join, &made.token).map_err(wrong)?;
+    let token = Token::parse(TokenKind::Join, &text).map_err(wrong)?;
     let request = JoinRequest {
-        token: made.token,
+        token: text,
         certificate_request: own.request,
-        agent: Fleet::name(number),
+        agent,
         ..JoinRequest::default()
     };
-    let joined = client(&url, Access::of_newcomer(&token))?.join(request).await.map_err(told)?;
+    let joined = client(url, Access::of_newcomer(&token))?.join(request).await.map_err(told)?;
     let identity =
         Identity::new(&joined.authority, &joined.certificate, &own.key).map_err(wrong)?;
-    Ok((number, Access::of_machine(SharedIdentity::new(identity))))
+    Ok(Access::of_machine(SharedIdentity::new(identity)))
 }
 
 /// Returns the number of connected agents.

@@ -22,6 +22,7 @@ mod k3d;
 mod kube;
 mod logs;
 mod policy;
+mod pools;
 mod project;
 mod protect;
 mod repos;
@@ -63,6 +64,7 @@ pub use k3d::{K3dArgs, K3dCommand, K3dStatusArgs, K3dUpArgs, TEKTON_RELEASE_URL}
 pub use kube::KubeArgs;
 pub use logs::{EventsArgs, EventsOutput, LogStart, LogsArgs};
 pub use policy::PolicyArgs;
+pub use pools::{PoolsArgs, PoolsCommand, PoolsCreateArgs, PoolsDemandArgs};
 pub use project::{InitProjectArgs, SchemaArgs};
 pub use protect::{ProtectArgs, ProtectMode, RunsRestoreArgs, Size};
 pub use repos::{ReposAddArgs, ReposArgs, ReposCommand, ReposDeliveriesArgs};
@@ -151,8 +153,9 @@ pub enum Command {
     Shell(ShellArgs),
     Events(EventsArgs),
     Coordinator(Box<CoordinatorArgs>),
-    Agent(AgentArgs),
+    Agent(Box<AgentArgs>),
     Agents(AgentsArgs),
+    Pools(PoolsArgs),
     Executors(ExecutorsArgs),
     Claims(ClaimsArgs),
     Retention(RetentionArgs),

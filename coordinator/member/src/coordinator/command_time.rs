@@ -26,6 +26,13 @@ pub(super) fn correct_command_time(command: &mut Command, now: Time) {
             token.created = token.created.saturating_add(offset);
             token.expires = token.expires.saturating_add(offset);
         }
+        Command::Trust {
+            change: Change::Pool(tenon_trust::PoolChange::AddToken(_, token)),
+            ..
+        } => {
+            token.created = token.created.saturating_add(offset);
+            token.expires = token.expires.saturating_add(offset);
+        }
         // Coordinators compare this expiry time with their wall clocks. It is only moved to an
         // earlier time, never to a later one.
         Command::Trust { change: Change::AddToken(_, token), .. } if offset < 0 => {
@@ -47,6 +54,7 @@ fn request_time(command: &mut Command) -> Option<&mut Time> {
         Command::Submit(Submit { time, .. })
         | Command::ChangeAgent(ChangeAgent { time, .. })
         | Command::ChangeClaim(ChangeClaim { time, .. })
+        | Command::SaveClaims(crate::command::SaveClaims { time, .. })
         | Command::ChangeObject(ChangeObject { time, .. })
         | Command::Decide(Decide { time, .. })
         | Command::Cancel(Cancel { time, .. })

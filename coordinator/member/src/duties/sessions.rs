@@ -212,6 +212,7 @@ impl LeaderDuties {
     /// Updates the scheduler's view of an agent: its capacity and whether it accepts new attempts.
     pub(crate) fn update_agent(&mut self, name: &str, engine: &Engine, agents: &Agents) {
         self.plan_due = true;
+        self.draining.remove(name);
         let record = agents.get(name);
         if record.is_some_and(|record| record.removed) {
             // A removed agent gets no attempts until it connects again, even if its old session is
@@ -231,6 +232,7 @@ impl LeaderDuties {
         let closed = match record {
             _ if session.is_none() => Some(UnavailableReason::Down),
             Some(record) if record.drain.is_some() => Some(UnavailableReason::Draining),
+            _ if offer.is_leaving() => Some(UnavailableReason::Draining),
             Some(record) if record.cordoned => Some(UnavailableReason::Cordoned),
             _ => session.and_then(|session| find_closed_reason(&session.hello)),
         };

@@ -153,6 +153,7 @@ impl Replica {
             }
             Command::ChangeAgent(it) => return Ok(self.change_agent(index, time, it, effects)),
             Command::ChangeClaim(it) => return Ok(self.change_claim(index, time, it, effects)),
+            Command::SaveClaims(it) => return self.save_claims(index, time, it, effects),
             Command::ChangeObject(it) => return self.change_object(index, time, it),
             Command::Report { agent, incarnation, number, attempt, report, .. } => {
                 return self.apply_report(
@@ -212,6 +213,9 @@ impl Replica {
                 self.record_events(vec![event], effects)?;
                 effects.leader = Some((node, term));
                 return Ok(Reply::Done { index });
+            }
+            Command::Trust { change: tenon_trust::Change::Pool(change), .. } => {
+                return Ok(Reply::Trust(self.change_pools(change, time, effects)));
             }
             Command::Trust { change, .. } => {
                 return Ok(Reply::Trust(self.change_trust(change, time)));

@@ -10,6 +10,7 @@
 //! write a persist point while further entries are applied ([`persist`]).
 
 mod agent_lifecycle;
+mod agent_pools;
 mod agents;
 mod apply;
 mod changes;

@@ -37,6 +37,7 @@ use super::audit::describe_call;
 use super::fault::to_status;
 use super::http::fault_response;
 use super::kubernetes;
+use super::pools::wait_for_pool_certificate;
 use super::session;
 pub use origin::is_web_socket;
 use revocable_body::{RevocableBody, Termination};
@@ -74,6 +75,9 @@ pub async fn authorize(
     next: Next,
 ) -> Response {
     let connection = request.extensions().get::<ConnectionInfo>().cloned();
+    if let Err(fault) = wait_for_pool_certificate(&authorization.node, connection.as_ref()).await {
+        return to_status(fault).into_http();
+    }
     let trust = authorization.node.trust();
     let from = connection.as_ref().map(|connection| connection.from);
     let identity = match authorization.secured {

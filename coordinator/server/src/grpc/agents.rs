@@ -36,9 +36,10 @@ impl Agents for Service {
         let caller = caller(&request);
         let mut inbound = request.into_inner();
         let open = async {
-            let hello = receive_hello(&mut inbound, self.api.limits.hello_timeout).await?;
+            let mut hello = receive_hello(&mut inbound, self.api.limits.hello_timeout).await?;
             caller.add_audit_detail(format!("as agent {}", hello.name));
             caller.check_agent_name(&hello.name)?;
+            self.api.enforce_pool_limits(&caller, &mut hello)?;
             let (agent, shells) = (hello.name.clone(), hello.shells);
             let session = self.api.node.begin_session(hello).await?;
             Ok((session, self.api.shells.register_agent(agent, shells)))

@@ -35,6 +35,7 @@ mod fleet;
 mod health;
 mod logs;
 mod peers;
+mod pools;
 mod repositories;
 mod results;
 mod retention;
@@ -53,6 +54,7 @@ use tenon_member::fault::{Fault, Result};
 use tenon_proto::DESCRIPTORS;
 use tenon_proto::agent::v1::agents_server::AgentsServer;
 use tenon_proto::agent::v1::blobs_server::BlobsServer;
+use tenon_proto::agent::v1::departures_server::DeparturesServer;
 use tenon_proto::agent::v1::shells_server::ShellsServer as AgentShellsServer;
 use tenon_proto::control::v1::claims_server::ClaimsServer;
 use tenon_proto::control::v1::cluster_server::ClusterServer;
@@ -61,6 +63,7 @@ use tenon_proto::control::v1::events_server::EventsServer;
 use tenon_proto::control::v1::files_server::FilesServer;
 use tenon_proto::control::v1::fleet_server::FleetServer;
 use tenon_proto::control::v1::logs_server::LogsServer;
+use tenon_proto::control::v1::pools_server::PoolsServer;
 use tenon_proto::control::v1::repositories_server::RepositoriesServer;
 use tenon_proto::control::v1::retention_server::RetentionServer;
 use tenon_proto::control::v1::schedules_server::SchedulesServer;
@@ -142,6 +145,8 @@ pub fn add_services(
         .add_service(LogsServer::new(service.clone()).send_compressed(CompressionEncoding::Zstd))
         .add_service(RetentionServer::new(service.clone()))
         .add_service(FleetServer::new(service.clone()))
+        .add_service(PoolsServer::new(service.clone()))
+        .add_service(DeparturesServer::new(service.clone()))
         .add_service(ClaimsServer::new(service.clone()))
         .add_service(RepositoriesServer::new(service.clone()))
         .add_service(SchedulesServer::new(service.clone()).max_decoding_message_size(manifest))

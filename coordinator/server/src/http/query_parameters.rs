@@ -58,6 +58,19 @@ pub const SUBMIT: &[Parameter] = &[
     text("backend", "cluster, to run on a Kubernetes cluster with Tekton; only with a YAML body"),
 ];
 
+/// Query parameters of `GET /v1/demand`.
+pub const DEMAND: &[Parameter] = &[
+    text("selector", "Only agents that have these labels, and tasks that require them"),
+    text("pool", "Only the agents of this pool, and the tasks that they can run"),
+    number("slots", "Number of tasks that a new agent runs at the same time"),
+    number("cpuMillis", "CPU capacity of a new agent in thousandths of a CPU"),
+    number("memoryBytes", "Memory of a new agent in bytes"),
+];
+
+/// Query parameters of `DELETE /v1/pool-tokens/{name}`.
+pub const REVOKE_POOL_TOKENS: &[Parameter] =
+    &[flag("disconnect", "Also revoke the certificates of the agents that joined with the tokens")];
+
 /// Query parameters of `GET /v1/schedules`.
 pub const SCHEDULES: &[Parameter] = &[text("namespace", "Only this namespace")];
 

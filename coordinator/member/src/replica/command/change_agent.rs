@@ -76,7 +76,10 @@ impl Replica {
             return Reply::AgentInUse(attempts);
         }
         if record.decide(time, change) {
-            effects.decided.insert(agent);
+            effects.decided.insert(agent.clone());
+        }
+        if change == AgentChange::Remove && self.is_pool_agent(&agent) {
+            self.remove_pool_agents(vec![agent], time, effects);
         }
         Reply::Done { index }
     }

@@ -22,6 +22,7 @@ mod release;
 mod report_disk;
 mod resolve;
 mod retain;
+mod save_claims;
 mod submit;
 
 use serde::{Deserialize, Serialize};
@@ -42,6 +43,7 @@ pub use release::Release;
 pub use report_disk::ReportDisk;
 pub use resolve::Resolve;
 pub use retain::{Retain, RetentionChange};
+pub use save_claims::SaveClaims;
 pub use submit::{IdempotencyKey, Submit};
 
 use crate::Coordinator;
@@ -53,10 +55,14 @@ use crate::replica::Offer;
 /// It is incremented for each new command that the previous release cannot apply, or would apply
 /// differently. Such a command is only proposed once all coordinators support it. See
 /// [`Command::generation`].
-pub const GENERATION: u32 = 9;
+pub const GENERATION: u32 = 10;
 
 /// The first [`GENERATION`] of commands that supports executors for custom tasks.
 pub const EXECUTORS: u32 = 3;
+
+/// The first command [`GENERATION`] that supports agent pools, and agents that save their storage
+/// claims before they leave.
+pub const ELASTIC_AGENTS: u32 = 10;
 
 /// The first [`GENERATION`] of commands that supports sinks, which send events to other systems.
 pub const SINKS: u32 = 5;
@@ -149,6 +155,8 @@ pub enum Command {
     ChangeAgent(ChangeAgent),
     /// Creates or removes a storage claim that can be used by several runs.
     ChangeClaim(ChangeClaim),
+    /// Records the snapshots that an agent has saved before it leaves the cluster.
+    SaveClaims(SaveClaims),
     /// Stores or removes an object that runs can refer to by name, such as a Task or a Secret.
     ChangeObject(ChangeObject),
     /// Applies an agent's report about an attempt. A report that was already applied has no effect.
@@ -329,6 +337,7 @@ impl Command {
             | Command::Agent { time, .. }
             | Command::ChangeAgent(ChangeAgent { time, .. })
             | Command::ChangeClaim(ChangeClaim { time, .. })
+            | Command::SaveClaims(SaveClaims { time, .. })
             | Command::ChangeObject(ChangeObject { time, .. })
             | Command::Report { time, .. }
             | Command::Skip { time, .. }
@@ -365,6 +374,8 @@ impl Command {
             Command::Custom { .. } | Command::Decide(_) => EXECUTORS,
             Command::Trust { change, .. } if change.grants_executor_role() => EXECUTORS,
             Command::Trust { change, .. } if change.adds_session_token() => SESSIONS,
+            Command::Trust { change: tenon_trust::Change::Pool(_), .. }
+            | Command::SaveClaims(_) => ELASTIC_AGENTS,
             Command::Deliver(_) => SINKS,
             // An older coordinator would not send events to the sink.
             Command::ChangeObject(it) if it.key.kind == SINK => SINKS,

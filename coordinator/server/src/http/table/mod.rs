@@ -3,6 +3,7 @@
 mod cluster;
 mod fleet;
 mod integrations;
+mod pools;
 mod probes;
 mod results;
 mod runs;
@@ -96,6 +97,7 @@ pub fn routes() -> impl Iterator<Item = &'static Route> {
     let all = [
         runs::routes(),
         fleet::routes(),
+        pools::routes(),
         integrations::routes(),
         cluster::routes(),
         results::routes(),
