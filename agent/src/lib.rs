@@ -13,6 +13,7 @@ pub mod clock;
 pub mod cluster;
 mod containers;
 mod credentials;
+mod departure;
 pub mod detect;
 pub mod docker;
 pub mod doctor;
@@ -46,6 +47,7 @@ mod workspaces;
 
 pub use agent::{Agent, AgentOptions};
 pub use credentials::CredentialSources;
+pub use departure::DepartureOptions;
 pub use image_map::{ImageMap, ImageMapError};
 pub use session::{ConnectionChange, ServeOptions, SessionError};
 pub use tenon_tekton::mask;

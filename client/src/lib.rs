@@ -21,6 +21,7 @@ mod last_node_file;
 mod logs;
 mod notice;
 mod people;
+mod pools;
 mod ready;
 mod retention;
 pub mod route;

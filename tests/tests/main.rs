@@ -5,6 +5,7 @@
 
 mod artifacts;
 mod asked;
+mod autoscaling;
 mod bad_input;
 mod boxed;
 mod breakpoints;

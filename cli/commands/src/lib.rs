@@ -39,6 +39,7 @@ mod pages;
 mod people;
 mod pipelines_as_code;
 mod policy;
+mod pools;
 mod project;
 mod protect;
 mod random;
@@ -187,6 +188,7 @@ fn execute(coordinators: Option<&CoordinatorCommands>) -> Result<Exit, Failure> 
         Command::Retention(args) => retention::retention(&args.command, server),
         Command::IdTokens(args) => id_tokens::id_tokens(&args.command, server),
         Command::Agents(args) => agents::agents(&args.command, server),
+        Command::Pools(args) => pools::pools(&args.command, server),
         Command::Executors(args) => executors::executors(&args.command, server),
         Command::Claims(args) => claims::claims(&args.command, &state_dir, server),
         Command::Sinks(args) => sinks::sinks(&args.command, server),

@@ -8,6 +8,7 @@
 pub mod archive;
 pub mod artifacts;
 pub mod coordinator;
+pub mod demand;
 mod duties;
 pub mod entry;
 mod error;

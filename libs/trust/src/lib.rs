@@ -18,6 +18,7 @@ mod grants;
 mod identity;
 mod methods;
 mod people;
+mod pools;
 mod public;
 mod random;
 mod reset;
@@ -35,6 +36,10 @@ pub use grants::{Grants, Scope};
 pub use identity::{Identity, SharedIdentity};
 pub use methods::{METHODS, Method, MethodAccess, NamespaceAccess, method};
 pub use people::{LOGIN_TIMEOUT_MS, NewSession, PendingLogin, PeopleChange, Person};
+pub use pools::{
+    POOL_LABEL, PoolAgent, PoolChange, PoolJoin, PoolLimits, PoolToken, Pools, is_pool_serial,
+    parse_network,
+};
 pub use public::PublicCertificate;
 pub use random::bytes as random_bytes;
 pub use reset::AdminReset;

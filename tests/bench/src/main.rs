@@ -8,6 +8,7 @@
 mod agent;
 mod artifacts;
 mod cached;
+mod churn;
 mod cluster;
 mod connected;
 mod etcd;
@@ -66,7 +67,7 @@ const SUITES: [(&str, &[&str]); 2] = [
             "logs",
         ],
     ),
-    ("fleet", &["start", "lines", "connected", "secured"]),
+    ("fleet", &["start", "lines", "connected", "secured", "churn"]),
 ];
 
 fn main() -> ExitCode {
@@ -104,6 +105,7 @@ async fn measure(setting: &Setting) -> Result<()> {
             "logs" => logs::measure(setting).await?,
             "start" => start::measure(setting).await?,
             "lines" => lines::measure(setting).await?,
+            "churn" => churn::measure(setting).await?,
             "connected" => connected::measure(setting).await?,
             _ => secured::measure(setting).await?,
         };

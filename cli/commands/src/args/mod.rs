@@ -25,6 +25,7 @@ mod kube;
 mod logs;
 mod people;
 mod policy;
+mod pools;
 mod project;
 mod protect;
 mod repos;
@@ -75,6 +76,7 @@ pub use kube::KubeArgs;
 pub use logs::{EventsArgs, EventsOutput, LogStart, LogsArgs};
 pub use people::{LoginArgs, LogoutArgs, PeopleArgs, PeopleCommand, TestRulesArgs};
 pub use policy::PolicyArgs;
+pub use pools::{PoolsArgs, PoolsCommand, PoolsCreateArgs, PoolsDemandArgs};
 pub use project::{InitProjectArgs, SchemaArgs};
 pub use protect::{ProtectArgs, ProtectMode, RunsRestoreArgs, Size};
 pub use repos::{ReposAddArgs, ReposArgs, ReposCommand, ReposDeliveriesArgs};
@@ -176,6 +178,7 @@ pub enum Command {
     Coordinator(Box<CoordinatorArgs>),
     Agent(Box<AgentArgs>),
     Agents(AgentsArgs),
+    Pools(PoolsArgs),
     Executors(ExecutorsArgs),
     Claims(ClaimsArgs),
     Retention(RetentionArgs),

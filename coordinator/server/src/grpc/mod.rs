@@ -38,6 +38,7 @@ mod id_tokens;
 mod logs;
 mod peers;
 mod people;
+mod pools;
 mod repositories;
 mod results;
 mod retention;
@@ -60,6 +61,7 @@ use tenon_proto::DESCRIPTORS;
 use tenon_proto::agent::v1::agents_server::AgentsServer;
 use tenon_proto::agent::v1::blobs_server::BlobsServer;
 use tenon_proto::agent::v1::credentials_server::CredentialsServer;
+use tenon_proto::agent::v1::departures_server::DeparturesServer;
 use tenon_proto::agent::v1::shells_server::ShellsServer as AgentShellsServer;
 use tenon_proto::control::v1::artifacts_server::ArtifactsServer;
 use tenon_proto::control::v1::claims_server::ClaimsServer;
@@ -71,6 +73,7 @@ use tenon_proto::control::v1::fleet_server::FleetServer;
 use tenon_proto::control::v1::id_tokens_server::IdTokensServer;
 use tenon_proto::control::v1::logs_server::LogsServer;
 use tenon_proto::control::v1::people_server::PeopleServer;
+use tenon_proto::control::v1::pools_server::PoolsServer;
 use tenon_proto::control::v1::repositories_server::RepositoriesServer;
 use tenon_proto::control::v1::retention_server::RetentionServer;
 use tenon_proto::control::v1::reviews_server::ReviewsServer;
@@ -159,6 +162,8 @@ pub fn add_services(
         .add_service(CredentialsServer::new(service.clone()))
         .add_service(FleetServer::new(service.clone()))
         .add_service(ArtifactsServer::new(service.clone()))
+        .add_service(PoolsServer::new(service.clone()))
+        .add_service(DeparturesServer::new(service.clone()))
         .add_service(ClaimsServer::new(service.clone()))
         .add_service(RepositoriesServer::new(service.clone()))
         .add_service(ReviewsServer::new(service.clone()))

@@ -6,6 +6,7 @@ mod fleet;
 mod id_tokens;
 mod integrations;
 mod people;
+mod pools;
 mod probes;
 mod results;
 mod reviews;
@@ -103,6 +104,7 @@ pub fn routes() -> impl Iterator<Item = &'static Route> {
         trends::routes(),
         artifacts::routes(),
         fleet::routes(),
+        pools::routes(),
         integrations::routes(),
         reviews::routes(),
         cluster::routes(),
