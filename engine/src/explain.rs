@@ -10,6 +10,7 @@ use tenon_tekton::v1::ParamValue;
 
 use crate::event::Status;
 use crate::pipeline::{Child, PipelineState, PipelineTaskState};
+use crate::plan::QUOTA_REASON_PREFIX;
 use crate::run::Run;
 use crate::task_cache::TaskCache;
 use crate::taskrun::{AttemptPhase, TaskRunState};
@@ -151,6 +152,10 @@ pub struct TaskRunExplanation {
     /// waiting for an agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requirements: Option<Requirements>,
+    /// The reason code of the latest `task-queued` event, such as `quota/cpu`. `None` unless the
+    /// TaskRun is waiting for an agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wait_reason: Option<String>,
 }
 
 impl Run {
@@ -299,6 +304,9 @@ impl Run {
             }
             AttemptPhase::Waiting => {
                 let message = match &attempt.waits {
+                    Some(waits) if waits.reason.starts_with(QUOTA_REASON_PREFIX) => {
+                        waits.message.clone()
+                    }
                     Some(waits) => format!("waits for an agent: {}", waits.message),
                     None => "waits for an agent".to_owned(),
                 };
@@ -347,6 +355,7 @@ impl Run {
             deadline: task_run.timeout_deadline(),
             step,
             requirements: waiting.then(|| self.requirements(task_run).as_ref().clone()),
+            wait_reason: attempt.waits.as_ref().filter(|_| waiting).map(|it| it.reason.clone()),
         }
     }
 

@@ -1,4 +1,4 @@
-// The queue page: waiting tasks and runs, grouped by what they are waiting for.
+// The queue page: waiting tasks and runs, grouped by what they are waiting for, and the usage of quotas.
 
 import { html, useEffect } from './base.js';
 import { confirmDecision, confirmRelease } from './actions.js';
@@ -9,6 +9,7 @@ import { buildPath } from './route.js';
 import { StatusIcon } from './states.js';
 
 /** @typedef {import('api').components['schemas']['WaitingView']} WaitingItem */
+/** @typedef {import('api').components['schemas']['Quota']} Quota */
 
 /** Maximum number of rows in each section. */
 const MAX_ROWS = 300;
@@ -18,8 +19,15 @@ const DEFAULT_PRIORITY = 50;
 const SECTIONS = [
   { waitsFor: ['approval', 'release'], title: 'Waiting for approval or release', iconStatus: 'held' },
   { waitsFor: ['agent'], title: 'Waiting for an agent', iconStatus: 'waiting' },
+  { waitsFor: ['quota'], title: 'Waiting for a quota', iconStatus: 'waiting' },
   { waitsFor: ['runs'], title: 'Waiting for other runs', iconStatus: 'waiting' },
 ];
+
+/**
+ * The display names of the resources that a quota can limit.
+ * @type {Record<string, string>}
+ */
+const QUOTA_LABELS = { pods: 'Running tasks', 'requests.cpu': 'CPU', 'requests.memory': 'Memory', 'count/pipelineruns.tekton.dev': 'Unfinished runs', 'requests.storage': 'Storage' };
 
 export default function QueuePage() {
   const { data, error, reload } = useApi('/v1/queue', { interval: 3000 });
@@ -41,6 +49,7 @@ export default function QueuePage() {
       </section>`;
     })}
     ${data.more && html`<p class="muted">This list is incomplete, because too many runs are in progress.</p>`}
+    <${QuotaSection} />
     <${DenialReasons} operations=${['decideRun', 'releaseRun']} />`;
 }
 
@@ -61,4 +70,16 @@ function QueueRow({ item, iconStatus, rank }) {
       ${item.waitsFor === 'release' && html`<${ActionButton} for="releaseRun" kind="strong" onClick=${() => confirmRelease(run)}>Release<//>`}
     </span>
   </li>`;
+}
+
+/** Shows each limit of each quota with its usage. Renders nothing if there are no quotas. */
+function QuotaSection() {
+  /** @type {Quota[]} */
+  const quotas = useApi('/v1/quotas', { interval: 5000 }).data?.quotas ?? [];
+  const rows = quotas.flatMap(({ namespace, name, limits = [] }) => limits.map((limit) => html`<li key=${`${namespace}/${name}/${limit.resource}`}>
+    <a><span></span><span class="name"><span class="muted">${sanitize(namespace)} / </span>${QUOTA_LABELS[limit.resource ?? ''] ?? limit.resource}</span>
+      <span class="wide ${limit.warning ? 'state is-wait' : 'muted'}">${sanitize(limit.warning || (limit.holders && `Used by ${limit.holders}`))}</span>
+      <span class="load"><i style=${{ width: `${Math.min(100, limit.percent ?? 0)}%` }} /></span>
+      <span class="when figure">${limit.summary}</span></a></li>`));
+  return rows.length > 0 && html`<section aria-label="Quotas"><h2>Quotas</h2><ul class="table">${rows}</ul></section>`;
 }

@@ -235,8 +235,12 @@ pub static ALL: &[ResourceKind] = &[
         ..ignored("", "v1", "limitranges", "limitrange", "LimitRange")
     },
     ResourceKind {
+        plural: "resourcequotas",
+        singular: "resourcequota",
+        kind: "ResourceQuota",
         short_names: &["quota"],
-        ..ignored("", "v1", "resourcequotas", "resourcequota", "ResourceQuota")
+        columns: columns::RESOURCE_QUOTAS,
+        ..CORE_KIND
     },
     pipeline_runs("v1"),
     task_runs("v1"),

@@ -1,5 +1,5 @@
-//! Lists everything that is waiting in all runs: for an agent, for the decision of a person, or for
-//! other runs.
+//! Lists everything that is waiting in all runs: for an agent, for a quota, for the decision of a
+//! person, or for other runs.
 
 use schemars::JsonSchema;
 use serde::de::IntoDeserializer;
@@ -7,7 +7,7 @@ use serde::de::value::StrDeserializer;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tenon_coordinator::{Handle, blocking};
-use tenon_engine::plan::{Claimant, in_turns, turn};
+use tenon_engine::plan::{Claimant, QUOTA_REASON_PREFIX, in_turns, turn};
 use tenon_engine::{RunId, Time};
 use tenon_member::fault::Result;
 use tenon_proto::control::v1::{ExplainRunResponse, Run, TaskExplanation};
@@ -50,8 +50,9 @@ pub struct WaitingView {
     /// The name of the TaskRun or CustomRun. Empty if the whole run is waiting.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub task_run: String,
-    /// The reason for waiting: `agent` (no agent is free), `approval` (a user must approve),
-    /// `release` (a user must start the pending run) or `runs` (other runs must end first).
+    /// The reason for waiting: `agent` (no agent is free), `quota` (the namespace has reached a
+    /// limit), `approval` (a user must approve), `release` (a user must start the pending run) or
+    /// `runs` (other runs must end first).
     pub waits_for: String,
     /// The time when the wait began (RFC 3339).
     pub since: String,
@@ -111,6 +112,7 @@ fn collect_waiting(node: &Handle, caller: &Caller, until: Instant) -> Result<Que
             if tasks.iter().any(is_custom) { find_approvals(node, id)? } else { Vec::new() };
         for task in tasks {
             let waits_for = match task.state.as_str() {
+                "unplaced" if task.wait_reason().starts_with(QUOTA_REASON_PREFIX) => "quota",
                 "unplaced" => "agent",
                 "running" if approvals.contains(&task.task_run) => "approval",
                 _ => continue,

@@ -239,13 +239,13 @@ fn refusal_message(
 }
 
 /// Formats a number of CPUs, such as `2` or `0.5`.
-fn cpu(millis: u64) -> String {
+pub(super) fn cpu(millis: u64) -> String {
     let text = format!("{}.{:03}", millis / 1000, millis % 1000);
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
 /// Formats a size, such as `1.5 GiB` or `512 MiB`.
-fn memory(bytes: u64) -> String {
+pub(super) fn memory(bytes: u64) -> String {
     const UNITS: [(&str, u32); 4] = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)];
     let unit = UNITS.iter().find(|(_, shift)| bytes >> shift > 0);
     let Some((name, shift)) = unit else { return format!("{bytes} bytes") };

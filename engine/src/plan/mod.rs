@@ -16,6 +16,7 @@ mod fit;
 mod fleet;
 mod messages;
 mod queue;
+pub mod quota;
 mod taints;
 #[cfg(test)]
 mod tests;
@@ -178,12 +179,40 @@ pub struct WaitExplanation {
     pub could_fit: bool,
     /// The position of the attempt in the queue for agents.
     pub position: QueuePosition,
+    /// The quota for which the attempt waits. `None` if the attempt waits for an agent.
+    pub quota: Option<QuotaWait>,
+}
+
+/// The limit of a quota that makes an attempt wait.
+#[derive(Clone, Debug, PartialEq)]
+pub struct QuotaWait {
+    /// The resource whose limit is reached.
+    pub resource: quota::QuotaResource,
+    /// The runs that use the most of the resource, as a text for users. It can be empty.
+    pub holders: String,
+}
+
+/// The prefix of all reason codes for attempts that wait for a quota.
+pub const QUOTA_REASON_PREFIX: &str = "quota/";
+
+impl WaitExplanation {
+    /// Returns the reason as a stable code for programs, such as `infra/no-room` or `quota/cpu`.
+    pub fn reason(&self) -> String {
+        match (&self.quota, self.could_fit) {
+            (Some(quota), _) => format!("{QUOTA_REASON_PREFIX}{}", quota.resource.label()),
+            (None, true) => "infra/no-room".to_owned(),
+            (None, false) => "infra/no-agent".to_owned(),
+        }
+    }
 }
 
 impl std::fmt::Display for WaitExplanation {
     /// Writes the message for users, followed by the position in the queue.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&self.message)?;
+        if let Some(quota) = self.quota.as_ref().filter(|quota| !quota.holders.is_empty()) {
+            write!(f, "; used by {}", quota.holders)?;
+        }
         let QueuePosition { ahead, waiting } = self.position;
         if waiting > 1 {
             write!(f, "; {ahead} ahead of it in its namespace, {waiting} waiting in total")?;

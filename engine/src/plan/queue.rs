@@ -39,6 +39,13 @@ pub struct QueuePosition {
 /// The position of an attempt in the queue of its namespace: its sort key and its ID.
 pub(super) type QueueKey = (i64, Arc<AttemptId>);
 
+impl WaitingAttempt {
+    /// Returns the position of this attempt in the queue of its namespace.
+    pub(super) fn queue_key(&self) -> QueueKey {
+        (turn(self.requirements.priority, self.since), Arc::new(self.attempt.clone()))
+    }
+}
+
 /// The key that groups attempts with identical requirements, so that the scheduler only checks one
 /// attempt per group. It includes the run ID if the attempt uses that run's own
 /// PersistentVolumeClaims.
@@ -214,6 +221,13 @@ impl Queue {
         let shapes = lane.into_iter().flat_map(|lane| lane.by_shape.values());
         let ahead = shapes.map(|places| places.range(..&place).count()).sum();
         QueuePosition { ahead, waiting }
+    }
+
+    /// Discards the unspent credits of a namespace that cannot place an attempt now.
+    pub(super) fn reset_credits(&mut self, namespace: &str) {
+        if let Some(lane) = self.lanes.get_mut(namespace) {
+            lane.deficit = 0;
+        }
     }
 
     /// Returns all namespaces in the order of their turns, starting after the namespace `last`.

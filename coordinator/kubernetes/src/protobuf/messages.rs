@@ -230,6 +230,37 @@ impl ServiceAccount {
 }
 
 #[derive(Message)]
+pub struct ResourceQuota {
+    #[prost(message, optional, tag = "1")]
+    pub metadata: Option<ObjectMeta>,
+    #[prost(message, optional, tag = "2")]
+    pub spec: Option<ResourceQuotaSpec>,
+}
+
+#[derive(Message)]
+pub struct ResourceQuotaSpec {
+    #[prost(btree_map = "string, message", tag = "1")]
+    pub hard: BTreeMap<String, Quantity>,
+    #[prost(string, repeated, tag = "2")]
+    pub scopes: Vec<String>,
+}
+
+#[derive(Message, PartialEq)]
+pub struct Quantity {
+    #[prost(string, tag = "1")]
+    pub text: String,
+}
+
+impl ResourceQuota {
+    pub fn into_json(self) -> Value {
+        let ResourceQuotaSpec { hard, scopes } = self.spec.unwrap_or_default();
+        let hard = hard.into_iter().map(|(resource, limit)| (resource, limit.text)).collect();
+        let spec = object([("hard", string_map(hard)), ("scopes", scopes.into())]);
+        with_metadata(self.metadata, [("spec", spec)])
+    }
+}
+
+#[derive(Message)]
 pub struct SelfSubjectAccessReview {
     #[prost(message, optional, tag = "1")]
     pub metadata: Option<ObjectMeta>,

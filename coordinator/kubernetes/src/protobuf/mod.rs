@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::body;
 use crate::status::Status;
 use messages::{
-    ConfigMap, DeleteOptions, Envelope, Namespace, Secret, SelfSubjectAccessReview,
+    ConfigMap, DeleteOptions, Envelope, Namespace, ResourceQuota, Secret, SelfSubjectAccessReview,
     SelfSubjectReview, SelfSubjectRulesReview, ServiceAccount,
 };
 
@@ -40,6 +40,7 @@ pub fn read(body: &[u8]) -> Result<Value, Status> {
         "Namespace" => decode::<Namespace>(raw)?.into_json(),
         "Secret" => decode::<Secret>(raw)?.into_json(),
         "ConfigMap" => decode::<ConfigMap>(raw)?.into_json(),
+        "ResourceQuota" => decode::<ResourceQuota>(raw)?.into_json(),
         "ServiceAccount" => decode::<ServiceAccount>(raw)?.into_json(),
         "SelfSubjectAccessReview" => decode::<SelfSubjectAccessReview>(raw)?.into_json(),
         "SelfSubjectRulesReview" => decode::<SelfSubjectRulesReview>(raw)?.into_json(),

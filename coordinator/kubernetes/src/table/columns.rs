@@ -79,6 +79,9 @@ pub const PERSISTENT_VOLUME_CLAIMS: &[TableColumn] = &[
     wide(column("VolumeMode", |it, _| text_or(text(it, "/spec/volumeMode"), "<unset>").into())),
 ];
 
+pub const RESOURCE_QUOTAS: &[TableColumn] =
+    &[NAME, AGE, column("Request", |it, _| quota_usage(it).into())];
+
 pub const PODS: &[TableColumn] = &[
     NAME,
     column("Ready", |it, _| ready_containers(it).into()),
@@ -141,6 +144,16 @@ fn access_modes(claim: &Value) -> String {
     };
     let modes: Vec<&str> = list(claim, "/spec/accessModes").iter().filter_map(short).collect();
     modes.join(",")
+}
+
+/// Returns the usage and the limit of each resource in a ResourceQuota, such as `pods: 1/10`.
+fn quota_usage(quota: &Value) -> String {
+    let limits = quota["status"]["hard"].as_object().into_iter().flatten();
+    let entries = limits.map(|(resource, hard)| {
+        let used = quota["status"]["used"][resource].as_str().unwrap_or("?");
+        format!("{resource}: {used}/{}", hard.as_str().unwrap_or_default())
+    });
+    entries.collect::<Vec<_>>().join(", ")
 }
 
 fn ready_containers(pod: &Value) -> String {

@@ -10,6 +10,7 @@ mod draining;
 pub(crate) mod executors;
 mod placing;
 mod queued;
+mod quotas;
 mod references;
 mod sessions;
 
@@ -83,6 +84,10 @@ pub(crate) struct LeaderDuties {
     /// attempts has changed.
     plan_due: bool,
     queued: QueuedEvents,
+    /// Whether the scheduler has the quotas that are currently stored.
+    has_current_quotas: bool,
+    /// The attempts that must fail because they can never fit into their quota, with the messages.
+    rejections: BTreeMap<AttemptId, String>,
     /// Agents that are being drained and have a deadline, which the leader must check.
     draining: BTreeSet<String>,
     /// The connected custom task executors and their scheduled calls.
@@ -158,6 +163,7 @@ impl LeaderDuties {
         self.references.set(run, false);
         self.without_grace_period.remove(&run);
         self.set_waiting(run, Vec::new());
+        self.board.release_quota(run);
         self.executors.set_work(run, "", Vec::new(), 0);
         self.plan_due = true;
         for agent in self.informed_agents.remove(&run).into_iter().flatten() {
@@ -274,6 +280,7 @@ impl LeaderDuties {
             }
         }
         self.plan_due = true;
+        self.apply_quota(engine, run, &mut waiting);
         self.set_waiting(run, waiting);
         let (namespace, _) = engine.name_of(run).unwrap_or_default();
         self.executors.set_work(run, namespace, custom, steady);

@@ -130,6 +130,9 @@ impl LeaderDuties {
         let due = self.queued.take_due(now);
         let mut explanations = self.board.explain(&due);
         explanations.retain(|told| self.queued.set_reason(&told.attempt, &told.message));
+        // Events omit the runs that use a quota, because these names would soon be outdated.
+        let quotas = explanations.iter_mut().filter_map(|told| told.quota.as_mut());
+        quotas.for_each(|quota| quota.holders.clear());
         explanations
     }
 }

@@ -4,6 +4,7 @@
 //! capacity counts as used until the leader calls [`Scheduler::settle`], after the corresponding
 //! command was applied or rejected.
 
+mod quotas;
 mod reservations;
 mod round;
 
@@ -13,6 +14,7 @@ use std::sync::Arc;
 use super::fit::CLUSTER_NAME_LABEL;
 use super::fleet::Fleet;
 use super::queue::{Queue, QueuePosition};
+use super::quota::ledger::QuotaLedger;
 use super::{Agent, ClaimLocation, Packing, WaitExplanation, WaitingAttempt, messages};
 use crate::work::{Requirements, Usage};
 use crate::{AttemptId, RunId, Time};
@@ -32,6 +34,8 @@ pub struct Scheduler {
     /// yet.
     pending: BTreeMap<String, Usage>,
     under_way: BTreeMap<AttemptId, PendingPlacement>,
+    /// The limits and the usage of each namespace that has a quota.
+    quotas: BTreeMap<String, QuotaLedger>,
     /// The PersistentVolumeClaims affected by placements that have not been applied yet. Each value
     /// holds the destination agent and the number of such placements. The key contains the owning
     /// run's ID, or the ID of a shared claim.
@@ -55,7 +59,7 @@ pub struct Scheduler {
 #[derive(Clone, Debug)]
 struct PendingPlacement {
     agent: String,
-    usage: Usage,
+    requirements: Arc<Requirements>,
     /// The keys under which the attempt's PersistentVolumeClaims are stored in
     /// [`Scheduler::homes`].
     claims: Vec<(RunId, String)>,
@@ -134,9 +138,12 @@ impl Scheduler {
     /// Stops tracking a pending placement after its command was applied or rejected. The capacity
     /// held for the placement is released.
     pub fn settle(&mut self, attempt: &AttemptId) {
-        let Some(PendingPlacement { agent, usage, claims }) = self.under_way.remove(attempt) else {
-            return;
-        };
+        let Some(placement) = self.under_way.remove(attempt) else { return };
+        let PendingPlacement { agent, requirements, claims } = placement;
+        let usage = requirements.usage();
+        if let Some(ledger) = quotas::ledger_mut(&mut self.quotas, &requirements) {
+            ledger.remove_pending(usage);
+        }
         for key in claims {
             if let Some((_, count)) = self.homes.get_mut(&key) {
                 *count -= 1;
@@ -196,7 +203,7 @@ impl Scheduler {
     /// queue are ignored.
     pub fn explain(&self, attempts: &[AttemptId]) -> Vec<WaitExplanation> {
         let mut known: BTreeMap<&Arc<Requirements>, (String, bool)> = BTreeMap::new();
-        let mut explanations = Vec::new();
+        let (mut explanations, mut blockers) = (Vec::new(), BTreeMap::new());
         for attempt in attempts {
             let Some(waiting) = self.queue.get(attempt) else { continue };
             let requirements = self.with_claim_locations(attempt, &waiting.requirements);
@@ -212,14 +219,16 @@ impl Scheduler {
                 });
                 messages::explain(agents, &requirements, seat)
             };
-            let (mut message, could_fit) =
+            let (message, could_fit) =
                 known.entry(&waiting.requirements).or_insert_with(explain).clone();
+            let (quota_message, quota) = self.explain_quota(waiting, &mut blockers).unzip();
+            let mut message = quota_message.unwrap_or(message);
             if self.queue.is_in_backoff(waiting) {
                 message.push_str("; after several infrastructure failures, it waits a few seconds before the next attempt");
             }
             let position = self.queue.position(attempt);
             let attempt = attempt.clone();
-            explanations.push(WaitExplanation { attempt, message, could_fit, position });
+            explanations.push(WaitExplanation { attempt, message, could_fit, position, quota });
         }
         explanations
     }

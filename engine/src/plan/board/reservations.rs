@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::Scheduler;
+use super::quotas::QuotaDecision;
 use super::round::SchedulingRound;
 use crate::plan::queue::{NamespaceQueue, cost};
 use crate::plan::{Agent, fit};
@@ -39,6 +40,7 @@ impl Scheduler {
             waiting.zip(agent).is_some_and(|(waiting, agent)| {
                 let needs = self.with_claim_locations(attempt, &waiting.requirements);
                 fit::check_idle_agent(agent, &needs).is_ok()
+                    && self.exceeded_quota(attempt, &needs).is_none()
             })
         };
         let holds: Vec<(String, AttemptId)> =
@@ -106,7 +108,7 @@ impl Scheduler {
     }
 
     /// Returns the first attempt of a namespace that has waited long enough for a reservation, and
-    /// that at least one agent could run.
+    /// that at least one agent could run. Attempts that wait for a quota get no reservation.
     fn first_overdue_attempt(
         &self,
         lane: &NamespaceQueue,
@@ -121,8 +123,12 @@ impl Scheduler {
             if since.plus_millis(RESERVATION_DELAY_MS) > now {
                 return None;
             }
-            if !self.hopeless.contains(requirements) {
-                return Some((place.1.clone(), requirements.clone()));
+            match self.check_quota(&place.1, requirements) {
+                QuotaDecision::Block => return None,
+                QuotaDecision::Allow if !self.hopeless.contains(requirements) => {
+                    return Some((place.1.clone(), requirements.clone()));
+                }
+                QuotaDecision::Allow | QuotaDecision::Skip => {}
             }
             after = Some(place.clone());
         }

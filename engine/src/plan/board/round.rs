@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use super::quotas::{QuotaDecision, ledger_mut};
 use super::{PendingPlacement, Scheduler, claim_keys};
 use crate::plan::fit::{self, PlacementObstacle};
 use crate::plan::fleet::Candidates;
@@ -88,6 +89,17 @@ impl Scheduler {
                 return true;
             }
             let (place, requirements) = (place.clone(), requirements.clone());
+            match self.check_quota(&place.1, &requirements) {
+                QuotaDecision::Allow => {}
+                QuotaDecision::Skip => {
+                    *skipped = Some(place);
+                    continue;
+                }
+                QuotaDecision::Block => {
+                    self.queue.reset_credits(namespace);
+                    return false;
+                }
+            }
             match self.find_agent(&place.1, &requirements, wave) {
                 Some(agent) => {
                     self.last = Some(namespace.clone());
@@ -182,8 +194,11 @@ impl Scheduler {
         }
         let pending = self.pending.entry(agent.to_owned()).or_default();
         *pending = pending.plus(usage);
-        self.under_way
-            .insert(attempt.clone(), PendingPlacement { agent: agent.to_owned(), usage, claims });
+        if let Some(ledger) = ledger_mut(&mut self.quotas, &requirements) {
+            ledger.add_pending(usage);
+        }
+        let placement = PendingPlacement { agent: agent.to_owned(), requirements, claims };
+        self.under_way.insert(attempt.clone(), placement);
         self.update_usage(agent);
         wave.placements.push(Placement { attempt: attempt.clone(), agent: agent.to_owned() });
     }

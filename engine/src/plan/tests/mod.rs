@@ -3,6 +3,7 @@
 mod clusters;
 mod examples;
 mod properties;
+mod quotas;
 
 use std::sync::Arc;
 

@@ -1,0 +1,35 @@
+// Tests how the queue page shows quotas and the tasks that wait for them.
+
+import assert from 'node:assert/strict';
+import { after, afterEach, before } from 'node:test';
+
+import { TIMEOUT, World, browserTest, pipelineRunYaml } from './world.js';
+
+/** @type {World} */
+let world;
+
+before(async () => { world = await World.start(); }, { timeout: 2 * TIMEOUT });
+after(() => world?.end(), { timeout: TIMEOUT });
+afterEach(async () => assert.deepEqual(await world.closePages(), []), { timeout: TIMEOUT });
+
+browserTest('the queue page shows which run uses the quota that a task waits for', async () => {
+  const body = JSON.stringify({ namespace: 'web', hard: { pods: '1', 'count/pipelineruns.tekton.dev': '2', 'requests.storage': '1Gi' } });
+  await world.request('/v1/quotas', { method: 'POST', headers: { 'content-type': 'application/json' }, body });
+  for (const name of ['first', 'second']) await world.submitRun(pipelineRunYaml(name, [['build', [['wait', 'sleep 600']]]]));
+
+  for (const width of [1440, 390]) {
+    const page = await world.open('/queue', { width });
+    const waiting = page.getByRole('region', { name: 'Waiting for a quota' });
+    await waiting.getByText('namespace web uses 1 task of its quota of 1 task; used by first').waitFor();
+    const quotas = page.getByRole('region', { name: 'Quotas' });
+    await quotas.getByText('Used by first (1 task)').waitFor();
+    await quotas.getByText('uses 100% of its quota for unfinished runs').waitFor();
+    assert.equal(await page.getByRole('region', { name: 'Waiting for an agent' }).count(), 0);
+    assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth));
+  }
+
+  await world.request('/v1/quotas/web/default', { method: 'DELETE' });
+  const page = await world.open('/queue');
+  await page.getByRole('heading', { name: 'Queue' }).waitFor();
+  await page.getByRole('region', { name: 'Waiting for a quota' }).waitFor({ state: 'detached' });
+});
