@@ -16,8 +16,10 @@ use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::{Channel, Endpoint, Uri};
+use tower::BoxError;
 
 use crate::error::{Error, Result};
+use crate::proxy::{Proxy, ProxySettings, host_of};
 
 /// The credentials of a client, and the certificate authority that it trusts. The default value has
 /// no credentials, for clusters without TLS and tokens.
@@ -105,13 +107,24 @@ impl Access {
         request
     }
 
-    /// Connects to the coordinator at `url`, with TLS if the URL starts with `https://`. `tune` can
-    /// set further options of the connection.
+    /// Connects directly to the coordinator at `url`, with TLS if the URL starts with `https://`.
+    /// `tune` can set further options of the connection. This method never uses a proxy.
     ///
     /// Returns an error if the URL starts with `http://` although the client has credentials,
     /// because they must not be sent without encryption.
     pub async fn dial(
         &self,
+        url: &str,
+        expect: ExpectedCoordinator,
+        tune: impl FnOnce(Endpoint) -> Endpoint,
+    ) -> Result<Channel> {
+        self.dial_through(None, url, expect, tune).await
+    }
+
+    /// Connects like [`Access::dial`], but through a tunnel if `proxy` is set.
+    pub(crate) async fn dial_through(
+        &self,
+        proxy: Option<Proxy>,
         url: &str,
         expect: ExpectedCoordinator,
         tune: impl FnOnce(Endpoint) -> Endpoint,
@@ -126,9 +139,19 @@ impl Access {
                 ));
             }
             let endpoint = tune(Endpoint::from_shared(url.to_owned()).map_err(invalid_url)?);
-            return endpoint.connect().await.map_err(|error| Error::unreachable(url, &error));
+            let connected = match proxy {
+                Some(proxy) => {
+                    let connect = tower::service_fn(move |_: Uri| {
+                        let proxy = proxy.clone();
+                        async move { proxy.open_tunnel().await.map(TokioIo::new) }
+                    });
+                    endpoint.connect_with_connector(connect).await
+                }
+                None => endpoint.connect().await,
+            };
+            return connected.map_err(|error| Error::unreachable(url, &error));
         }
-        let connector = Arc::new(self.tls_connector(url, &uri, expect)?);
+        let connector = Arc::new(self.tls_connector(proxy, url, &uri, expect)?);
         let connect = tower::service_fn(move |_: Uri| {
             let connector = Arc::clone(&connector);
             async move { connector.connect().await.map(TokioIo::new) }
@@ -150,9 +173,9 @@ impl Access {
         if uri.scheme_str() != Some("https") {
             return Ok(None);
         }
-        let connected =
-            self.tls_connector(url, &uri, ExpectedCoordinator::AnyNode)?.connect().await;
-        let stream = connected.map_err(|error| Error::unreachable(url, &error))?;
+        let proxy = ProxySettings::current().proxy_for(url)?;
+        let connector = self.tls_connector(proxy, url, &uri, ExpectedCoordinator::AnyNode)?;
+        let stream = connector.connect().await.map_err(|error| Error::unreachable(url, &*error))?;
         let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let is_node = certificates.first().is_some_and(|it| Certificate::of_der(it).is_ok());
         let certificate = match &self.anchor {
@@ -172,6 +195,7 @@ impl Access {
     /// certificate.
     fn tls_connector(
         &self,
+        proxy: Option<Proxy>,
         url: &str,
         uri: &Uri,
         expect: ExpectedCoordinator,
@@ -183,12 +207,11 @@ impl Access {
         let identity = self.identity.as_ref().map(SharedIdentity::current);
         let config = tls::client(anchor, identity.as_deref(), expect)
             .map_err(|_| Error::Access("the CA certificate of the cluster cannot be used"))?;
-        let host = uri.host().unwrap_or_default();
-        let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
+        let host = host_of(uri).to_owned();
         let name = ServerName::try_from(host.clone())
             .map_err(|_| refuse("the URL contains no host name"))?;
         let connector = TlsConnector::from(Arc::new(config));
-        Ok(AddressConnector { connector, host, port: uri.port_u16().unwrap_or(443), name })
+        Ok(AddressConnector { connector, proxy, host, port: uri.port_u16().unwrap_or(443), name })
     }
 }
 
@@ -205,15 +228,25 @@ pub struct Authority {
 /// Opens TLS connections to one address.
 struct AddressConnector {
     connector: TlsConnector,
+    proxy: Option<Proxy>,
     host: String,
     port: u16,
     name: ServerName<'static>,
 }
 
 impl AddressConnector {
-    async fn connect(&self) -> std::io::Result<TlsStream<TcpStream>> {
-        let stream = TcpStream::connect((self.host.as_str(), self.port)).await?;
-        stream.set_nodelay(true)?;
-        self.connector.connect(self.name.clone(), stream).await
+    async fn connect(&self) -> Result<TlsStream<TcpStream>, BoxError> {
+        let Some(proxy) = &self.proxy else {
+            let stream = TcpStream::connect((self.host.as_str(), self.port)).await?;
+            stream.set_nodelay(true)?;
+            return Ok(self.connector.connect(self.name.clone(), stream).await?);
+        };
+        match self.connector.connect(self.name.clone(), proxy.open_tunnel().await?).await {
+            Ok(stream) => Ok(stream),
+            Err(failure) => {
+                let explained = proxy.explain_tls_failure(self.name.clone(), &failure).await;
+                Err(explained.map_or_else(|| failure.into(), BoxError::from))
+            }
+        }
     }
 }

@@ -9,6 +9,7 @@ use tonic::transport::{Channel, Endpoint, Uri};
 
 use crate::access::Access;
 use crate::error::{Error, Result};
+use crate::proxy::ProxySettings;
 
 /// Timeout for opening a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -16,6 +17,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// within about three seconds that a coordinator hangs.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
+/// The connect timeout, ping interval and ping timeout for connections through a proxy. A busy
+/// proxy can delay data for longer than the usual timeouts allow.
+const PROXY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The TCP keepalive interval for agent connections. Agents detect an unresponsive coordinator with
 /// their own heartbeats.
 const TCP_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(60);
@@ -69,29 +73,37 @@ fn parse_url(text: &str) -> Result<String> {
     Ok(full_url.trim_end_matches('/').to_owned())
 }
 
-/// Connects to the coordinator at `url`. Frequent HTTP/2 pings detect if it hangs.
+/// Connects to the coordinator at `url`, through a proxy if the [`ProxySettings`] select one.
+/// Frequent HTTP/2 pings detect if the coordinator hangs.
 pub async fn connect(url: &str, access: &Access) -> Result<Channel> {
+    let proxy = ProxySettings::current().proxy_for(url)?;
+    let has_proxy = proxy.is_some();
+    let (interval, timeout) =
+        if has_proxy { (PROXY_TIMEOUT, PROXY_TIMEOUT) } else { (PING_INTERVAL, PING_TIMEOUT) };
     let tune = |endpoint: Endpoint| {
-        set_common_options(endpoint)
-            .http2_keep_alive_interval(PING_INTERVAL)
-            .keep_alive_timeout(PING_TIMEOUT)
+        set_common_options(endpoint, has_proxy)
+            .http2_keep_alive_interval(interval)
+            .keep_alive_timeout(timeout)
             .keep_alive_while_idle(true)
     };
-    access.dial(url, ExpectedCoordinator::AnyNode, tune).await
+    access.dial_through(proxy, url, ExpectedCoordinator::AnyNode, tune).await
 }
 
-/// Connects an agent to the coordinator at `url`. This connection does not need frequent HTTP/2
-/// pings, because the agent's own heartbeats detect if the coordinator hangs.
+/// Connects an agent to the coordinator at `url`, through a proxy if the [`ProxySettings`] select
+/// one. This connection does not need frequent HTTP/2 pings, because the agent's own heartbeats
+/// detect if the coordinator hangs.
 pub async fn connect_for_session(url: &str, access: &Access) -> Result<Channel> {
+    let proxy = ProxySettings::current().proxy_for(url)?;
+    let has_proxy = proxy.is_some();
     let tune = |endpoint: Endpoint| {
-        set_common_options(endpoint).tcp_keepalive(Some(TCP_KEEPALIVE_INTERVAL))
+        set_common_options(endpoint, has_proxy).tcp_keepalive(Some(TCP_KEEPALIVE_INTERVAL))
     };
-    access.dial(url, ExpectedCoordinator::AnyNode, tune).await
+    access.dial_through(proxy, url, ExpectedCoordinator::AnyNode, tune).await
 }
 
-fn set_common_options(endpoint: Endpoint) -> Endpoint {
+fn set_common_options(endpoint: Endpoint, has_proxy: bool) -> Endpoint {
     endpoint
-        .connect_timeout(CONNECT_TIMEOUT)
+        .connect_timeout(if has_proxy { PROXY_TIMEOUT } else { CONNECT_TIMEOUT })
         .tcp_nodelay(true)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
