@@ -8,7 +8,7 @@ use prost_build::Config;
 use prost_types::FileDescriptorSet;
 use prost_types::field_descriptor_proto::{Label, Type};
 
-const FILES: [&str; 19] = [
+const FILES: [&str; 20] = [
     "tekton/results/v1alpha2/api.proto",
     "tenon/agent/v1/blobs.proto",
     "tenon/agent/v1/session.proto",
@@ -24,6 +24,7 @@ const FILES: [&str; 19] = [
     "tenon/control/v1/cluster.proto",
     "tenon/control/v1/agents.proto",
     "tenon/control/v1/claims.proto",
+    "tenon/control/v1/quotas.proto",
     "tenon/control/v1/sinks.proto",
     "tenon/control/v1/trust.proto",
     "tenon/control/v1/files.proto",

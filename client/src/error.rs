@@ -5,6 +5,8 @@ use std::error::Error as _;
 use tenon_proto::control::v1::{self as control, Detail};
 use tenon_proto::status::from_status;
 
+use crate::proxy::ProxyError;
+
 /// The result type of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -40,6 +42,14 @@ pub enum Error {
         /// The reason why the connection failed.
         message: String,
     },
+    /// A coordinator could not be reached through the HTTP proxy.
+    #[error("{url}: {error}")]
+    Proxy {
+        /// The URL of the coordinator.
+        url: String,
+        /// The reason why the connection failed.
+        error: ProxyError,
+    },
     /// No coordinator has accepted the request before its timeout expired.
     #[error("the cluster did not respond within {seconds} s: {}", describe_failures(.tried, .last))]
     Deadline {
@@ -69,6 +79,7 @@ impl Error {
             Error::Access(_) => "invalid/access",
             Error::Refused(error) => &error.code,
             Error::Unreachable { .. } => "unavailable/transport",
+            Error::Proxy { error, .. } => error.code(),
             Error::Deadline { .. } => "unavailable/cluster",
             Error::Answer { .. } => "internal/answer",
         }
@@ -84,6 +95,7 @@ impl Error {
             Error::Unreachable { .. } => {
                 Some("check that the coordinator is running, and that the address is correct")
             }
+            Error::Proxy { error, .. } => Some(error.hint()),
             Error::Deadline { last, .. } => last.hint(),
             _ => None,
         }
@@ -111,6 +123,7 @@ impl Error {
     pub fn is_passing(&self) -> bool {
         match self {
             Error::Unreachable { .. } => true,
+            Error::Proxy { error, .. } => error.is_transient(),
             // If the cluster has no disk space, a retry within seconds does not help.
             Error::Refused(error)
                 if matches!(&*error.code, "overloaded/blobs-full" | "overloaded/disk-full") =>
@@ -142,8 +155,12 @@ impl Error {
         Error::Refused(Box::new(error))
     }
 
-    pub(crate) fn unreachable(url: &str, error: &dyn std::error::Error) -> Error {
-        Error::Unreachable { url: url.to_owned(), message: find_cause(error) }
+    pub(crate) fn unreachable(url: &str, error: &(dyn std::error::Error + 'static)) -> Error {
+        let mut causes = std::iter::successors(Some(error), |&error| error.source());
+        match causes.find_map(|cause| cause.downcast_ref::<ProxyError>()) {
+            Some(error) => Error::Proxy { url: url.to_owned(), error: error.clone() },
+            None => Error::Unreachable { url: url.to_owned(), message: find_cause(error) },
+        }
     }
 }
 
@@ -158,7 +175,7 @@ fn describe_failures(tried: &[String], last: &Error) -> String {
 
 /// Returns the message of the innermost error, which is the actual cause. The outer errors only
 /// name the failed operation.
-fn find_cause(error: &dyn std::error::Error) -> String {
+pub(crate) fn find_cause(error: &dyn std::error::Error) -> String {
     let mut cause = error;
     while let Some(source) = cause.source() {
         cause = source;

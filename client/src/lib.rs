@@ -18,6 +18,8 @@ mod events;
 mod last_node_file;
 mod logs;
 mod notice;
+pub mod proxy;
+mod quotas;
 mod ready;
 mod retention;
 pub mod route;

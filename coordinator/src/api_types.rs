@@ -54,6 +54,9 @@ pub(crate) fn to_api_explanation(
                 since: task_run.since.map(|since| since.to_string()).unwrap_or_default(),
                 priority: needs.map(|needs| needs.priority.into()).unwrap_or_default(),
                 cpu_millis: needs.map(|needs| needs.cpu_millis).unwrap_or_default(),
+                wait_reason: plan
+                    .map(plan::WaitExplanation::reason)
+                    .or(task_run.wait_reason.clone()),
             });
         }
     }

@@ -133,6 +133,15 @@ pub enum Command {
         /// An explanation for users of why the attempt waits.
         message: String,
     },
+    /// Fails a waiting attempt that needs more than the whole quota of its namespace.
+    Reject {
+        /// The time at which the command takes effect.
+        time: Time,
+        /// The attempt that fails.
+        attempt: AttemptId,
+        /// The error message for users.
+        message: String,
+    },
     /// Applies all timeouts that have expired by the given time.
     Tick {
         /// The current time, by which timeouts are checked.
@@ -166,6 +175,7 @@ impl Command {
             | Command::Resolve { time, .. }
             | Command::Unresolved { time, .. }
             | Command::Defer { time, .. }
+            | Command::Reject { time, .. }
             | Command::Tick { time }
             | Command::Abandon { time, .. } => *time,
         }

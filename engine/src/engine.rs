@@ -144,6 +144,9 @@ impl Engine {
                     run.defer(now, &mut log, &attempt, reason, message);
                 });
             }
+            Command::Reject { attempt: id, message, .. } => {
+                self.change(id.run, now, |run, now| run.reject(now, &mut log, &id, message));
+            }
             Command::Tick { .. } => {
                 for run in self.due.expired_keys(now) {
                     self.change(run, now, |run, now| run.tick(now, &mut log));

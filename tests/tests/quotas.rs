@@ -27,7 +27,7 @@ spec:
 }
 
 fn start_long_run(fleet: &Fleet, name: &str, cpu: &str) -> CommandOutput {
-    fleet.run(&pipeline_run(name, cpu, "sleep 600"), &["-n", "web", "--detach"])
+    fleet.run(&pipeline_run(name, cpu, "sleep 600"), &["--namespace", "web", "--detach"])
 }
 
 fn wait_for_task(fleet: &Fleet, run: &str, field: &str, expected: &str) {
@@ -59,9 +59,10 @@ fn a_task_waits_for_its_quota_even_after_the_leader_has_changed() {
         serde_json::from_str::<Value>(&queue)
             .is_ok_and(|it| it["waiting"][0]["waitsFor"] == "quota")
     });
-    fleet.run(&pipeline_run("other", "150m", "true"), &["-n", "docs"]).expect(0);
+    fleet.run(&pipeline_run("other", "150m", "true"), &["--namespace", "docs"]).expect(0);
 
-    let too_large = fleet.run(&pipeline_run("large", "400m", "true"), &["-n", "web", "-o", "json"]);
+    let too_large =
+        fleet.run(&pipeline_run("large", "400m", "true"), &["--namespace", "web", "-o", "json"]);
     let events = too_large.events();
     let end = events.iter().find(|event| event["kind"] == "task-end").unwrap();
     assert_eq!(end["reason"], "ExceededResourceQuota", "{end}");
@@ -83,7 +84,7 @@ fn a_task_waits_for_its_quota_even_after_the_leader_has_changed() {
 fn new_runs_are_refused_at_the_limit_for_runs_or_storage() {
     let fleet = Fleet::start(1);
     fleet.ask(&["quotas", "set", "web", "--runs", "1"]).expect(0);
-    let once = ["-n", "web", "--detach", "--idempotency-key", "once"];
+    let once = ["--namespace", "web", "--detach", "--idempotency-key", "once"];
     let first = pipeline_run("first", "0", "sleep 600");
     let accepted = fleet.run(&first, &once).expect(0);
     assert!(accepted.stderr.contains("uses 100% of its quota for unfinished runs"), "{accepted:?}");
@@ -103,7 +104,7 @@ fn new_runs_are_refused_at_the_limit_for_runs_or_storage() {
     wait_for_task(&fleet, "first", "state", "ended");
     wait_until("the removal", || fleet.ask(&["runs", "remove", "first"]).code == 0);
     let short = pipeline_run("second", "0", "true");
-    wait_until("free storage", || fleet.run(&short, &["-n", "web"]).code == 0);
+    wait_until("free storage", || fleet.run(&short, &["--namespace", "web"]).code == 0);
 }
 
 #[test]

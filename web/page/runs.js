@@ -288,7 +288,7 @@ function prefetchRun(event) {
 }
 
 /** The status to display for a waiting run, by what the run is waiting for. */
-const WAIT_STATUSES = { approval: 'approval', release: 'held', agent: 'waiting', runs: 'waiting' };
+const WAIT_STATUSES = { approval: 'approval', release: 'held', agent: 'waiting', quota: 'waiting', runs: 'waiting' };
 
 /** @param {{ run: Run, wait?: import('api').components['schemas']['WaitingView'] }} props */
 function RunRow({ run, wait }) {

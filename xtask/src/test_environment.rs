@@ -47,6 +47,8 @@ impl TestEnvironment {
                 ("slirp4netns", "slirp4netns"),
                 ("promtool", "prometheus"),
                 ("kubectl", "kubernetes-client"),
+                // Agents and commands behind an HTTP proxy.
+                ("tinyproxy", "tinyproxy-bin"),
                 // Coordinators with clocks that jump.
                 ("faketime", "faketime"),
                 // A file system with reflinks.

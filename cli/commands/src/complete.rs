@@ -215,6 +215,7 @@ fn newest_runs() -> Option<Vec<(String, String)>> {
     let text = |name: &str| line.get_one::<String>(name).map(String::as_str);
     let ca = line.get_one::<PathBuf>("ca");
     remote::set_access(text("token"), ca.map(PathBuf::as_path)).ok()?;
+    tenon_client::proxy::ProxySettings::new(text("proxy")).install();
     let state_dir = line.get_one::<PathBuf>("state_dir").cloned();
     let state_dir = state_dir.unwrap_or_else(tenon_history::default_state_dir);
     let server = text("server").filter(|server| !server.trim().is_empty());

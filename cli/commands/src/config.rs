@@ -12,6 +12,7 @@ use clap::builder::BoolishValueParser;
 use clap::error::{ContextKind, ContextValue};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
+use tenon_client::proxy::{ProxySettings, hide_password};
 use tenon_intake::did_you_mean;
 use tenon_tekton::load::{Diagnostic, Severity, Source, Span};
 use toml::Spanned;
@@ -176,9 +177,14 @@ fn describe_option(
     let raw = matches.try_get_raw(arg.get_id().as_str()).ok().flatten();
     let values: Vec<String> =
         raw.into_iter().flatten().map(|value| value.to_string_lossy().into_owned()).collect();
+    if let Some((variable, url)) = ProxySettings::current().inherited().filter(|_| long == "proxy")
+    {
+        return Some(format!("# proxy = {url:?}  # {variable}\n"));
+    }
     // Tokens are secret.
     let values = match (long, values.is_empty()) {
         ("token" | "join", false) => vec!["***".to_owned()],
+        ("proxy", false) => values.iter().map(|url| hide_password(url)).collect(),
         _ => values,
     };
     let variable = format!("{prefix}_{}", long.to_uppercase().replace('-', "_"));

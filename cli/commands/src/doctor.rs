@@ -11,7 +11,7 @@ use crate::args::{DoctorArgs, KubeArgs};
 use crate::exit::{Exit, Failure};
 use crate::inspect::print_output;
 use crate::protect::{ProtectionStore, disk_usage};
-use crate::remote::runtime;
+use crate::remote::{check_connections, runtime};
 use crate::terminal;
 
 /// The column of the output in which the message of each check starts.
@@ -35,7 +35,7 @@ impl From<tenon_agent::doctor::Check> for CheckResult {
 }
 
 /// Executes the command `tenon doctor`.
-pub fn doctor(args: &DoctorArgs, state_dir: &Path) -> Result<Exit, Failure> {
+pub fn doctor(args: &DoctorArgs, server: Option<&str>, state_dir: &Path) -> Result<Exit, Failure> {
     let data_dir = state_dir.join("agent");
     let state = check_state_directory(state_dir);
     let mut docker_works = true;
@@ -56,6 +56,7 @@ pub fn doctor(args: &DoctorArgs, state_dir: &Path) -> Result<Exit, Failure> {
     findings.splice(0..0, [state, report_disk_usage(state_dir)]);
     findings.push(host);
     findings.extend(check_kubernetes(&data_dir, &args.kube)?);
+    findings.extend(check_connections(server)?.into_iter().map(CheckResult::from));
     let value = serde_json::json!({"ok": works, "checks": findings});
     print_output(args.output, &value, || {
         let style = terminal::stdout_style();

@@ -36,6 +36,7 @@ mod pipelines_as_code;
 mod policy;
 mod project;
 mod protect;
+mod quotas;
 mod random;
 pub mod references;
 pub mod remote;
@@ -59,6 +60,7 @@ use std::process::ExitCode;
 
 use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches, Parser};
+use tenon_client::proxy::{DIRECT, ProxySettings};
 
 use args::{Cli, Command, CommandLineOptions, GuardArgs};
 use exit::{Exit, Failure};
@@ -121,6 +123,9 @@ fn execute(coordinators: Option<&CoordinatorCommands>) -> Result<Exit, Failure> 
     let server = cli.server.filter(|server| !server.trim().is_empty());
     let server = server.as_deref();
     remote::set_access(cli.token.as_deref(), cli.ca.as_deref())?;
+    // Coordinators always connect to each other directly.
+    let is_coordinator = matches!(cli.command, Command::Coordinator(_));
+    ProxySettings::new(if is_coordinator { Some(DIRECT) } else { cli.proxy.as_deref() }).install();
     // Agents and coordinators run for a long time, so that an option without effect could stay
     // unnoticed.
     match &cli.command {
@@ -177,6 +182,7 @@ fn execute(coordinators: Option<&CoordinatorCommands>) -> Result<Exit, Failure> 
         Command::Agents(args) => agents::agents(&args.command, server),
         Command::Executors(args) => executors::executors(&args.command, server),
         Command::Claims(args) => claims::claims(&args.command, &state_dir, server),
+        Command::Quotas(args) => quotas::quotas(&args.command, server),
         Command::Sinks(args) => sinks::sinks(&args.command, server),
         Command::Steps(args) => steps::steps(&args.command),
         Command::Cache(args) => references::cache::cache(&args.command, &state_dir, server),
@@ -189,7 +195,7 @@ fn execute(coordinators: Option<&CoordinatorCommands>) -> Result<Exit, Failure> 
         Command::Cluster(args) => cluster::cluster(&args.command, server, coordinators),
         Command::Dev(args) => dev::dev(&args.command, &state_dir, coordinators),
         Command::K3d(args) => k3d::k3d(&args.command, &state_dir),
-        Command::Doctor(args) => doctor::doctor(&args, &state_dir),
+        Command::Doctor(args) => doctor::doctor(&args, server, &state_dir),
         Command::Schema(args) => project::schema(&args),
         Command::Version(args) => inspect::version(&args),
         Command::Completions(args) => pages::completions(&args),

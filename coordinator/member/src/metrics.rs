@@ -7,6 +7,7 @@
 mod gauges;
 mod machine;
 mod page;
+mod quotas;
 
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -28,6 +29,7 @@ use crate::run_metrics::RunMetrics;
 use gauges::GAUGES;
 pub use gauges::Gauges;
 pub use machine::{Machine, MachineMeasurement};
+pub use quotas::{QuotaGauges, QuotaSample};
 
 /// The metrics of a coordinator. Counters and histograms are updated directly; the values of gauges
 /// are passed in when the metrics are read.
@@ -66,6 +68,8 @@ pub struct Metrics {
     pub runs: RunMetrics,
     /// Metrics that are measured at regular intervals, such as free disk space.
     pub machine: Machine,
+    /// The limits and the usage of quotas.
+    pub quotas: QuotaGauges,
     last_backup: AtomicU64,
     snapshots: Counter<u64>,
     sink_messages: Counter<u64>,
@@ -191,6 +195,7 @@ impl Metrics {
         Metrics {
             runs: RunMetrics::new(it),
             machine: Machine::new(it),
+            quotas: QuotaGauges::new(it),
             last_backup: AtomicU64::default(),
             log_sync,
             apply,

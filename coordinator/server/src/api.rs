@@ -152,7 +152,7 @@ impl Api {
             SubmitRequest { idempotency_key: None, traceparent: None, ..request.clone() }
                 .encode_to_vec()
         })?;
-        let (prepared, warnings) = self.prepare(request, &context).await?;
+        let (prepared, mut warnings) = self.prepare(request, &context).await?;
         let namespace = tenon_member::history::namespace_of(&prepared.submission);
         context.caller.add_audit_detail(format!("namespace {namespace}"));
         context.caller.check_namespace(&namespace)?;
@@ -163,6 +163,7 @@ impl Api {
             )
             .await?;
         context.caller.add_audit_detail(format!("run {}", started.run.id));
+        warnings.extend(self.quota_warnings(namespace).await);
         let page = if self.has_pages { format!("/runs/{}", started.run.id) } else { String::new() };
         let page_url = match self.node.has_public_url() && !page.is_empty() {
             true => format!("{}{page}", self.node.public_url()),

@@ -28,6 +28,7 @@ mod old_page_tokens;
 mod overview;
 mod pipelines;
 mod queue;
+mod quotas;
 mod recent_runs;
 pub mod record_selector;
 mod repositories;

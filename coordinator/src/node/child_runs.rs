@@ -117,7 +117,9 @@ impl ChildRunControl for NodeRuns {
         match self.0.submit_run(Box::new(prepared), Some(key), false, deadline).await {
             Ok(started) => Ok(Ok(ChildRun { id: started.run.id, end: None })),
             Err(fault) => match fault.code().split('/').next() {
-                Some("invalid" | "too-large" | "unsupported") => Ok(Err(fault.to_string())),
+                Some("invalid" | "too-large" | "unsupported" | "denied") => {
+                    Ok(Err(fault.to_string()))
+                }
                 _ => Err(to_trouble(fault)),
             },
         }

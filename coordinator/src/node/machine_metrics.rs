@@ -46,6 +46,7 @@ impl Handle {
                 }),
             };
             self.metrics().machine.show(measured);
+            self.measure_quotas().await;
             tokio::time::sleep(MEASURE_INTERVAL).await;
         }
     }

@@ -40,6 +40,7 @@ mod membership;
 mod objects;
 mod options;
 mod peers;
+pub mod quotas;
 pub mod references;
 mod repositories;
 mod requests;
@@ -146,6 +147,7 @@ struct Shared {
     /// cluster.
     empty_trust: TrustView,
     chunk_peers: blobs::PeerConnections,
+    storage_cache: quotas::StorageCache,
     /// The HTTP client for external servers.
     web_client: OnceLock<tenon_webclient::Client>,
     /// The settings for fetching remote references.
@@ -214,6 +216,7 @@ impl Node {
             audit: OnceLock::new(),
             empty_trust: TrustView::default(),
             chunk_peers: blobs::PeerConnections::default(),
+            storage_cache: quotas::StorageCache::default(),
             web_client: OnceLock::new(),
             reference_settings: OnceLock::new(),
             sends_spans: AtomicBool::new(false),

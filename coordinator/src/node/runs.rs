@@ -72,6 +72,7 @@ impl Handle {
         deadline: Instant,
     ) -> Result<StartedRun> {
         let member = self.require_member()?;
+        self.check_storage_quota(history::namespace_of(&prepared.submission), key.as_ref()).await?;
         self.add_policies(&mut prepared.submission, deadline).await?;
         let mut submit = Submit::new(now(), prepared, key, self.options().key.as_ref())?;
         submit.only = only;

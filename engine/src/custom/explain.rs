@@ -55,6 +55,7 @@ impl CustomRunState {
             deadline: self.deadline(),
             step: None,
             requirements: None,
+            wait_reason: None,
         }
     }
 }

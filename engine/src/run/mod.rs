@@ -4,6 +4,7 @@
 mod cache;
 mod child_pipelines;
 mod objects;
+mod reject;
 mod resolve;
 mod submit;
 mod trusted;

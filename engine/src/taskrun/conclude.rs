@@ -257,7 +257,7 @@ impl TaskRunState {
 
     /// Ends the attempt with this outcome. If the task can be retried, the next attempt joins the
     /// queue. Otherwise, the TaskRun ends.
-    pub(super) fn conclude(
+    pub(crate) fn conclude(
         &mut self,
         ctx: &mut Context<'_>,
         time: Time,

@@ -133,7 +133,9 @@ impl Tasks {
         }
         match event.kind {
             Kind::TaskQueued => {
-                row.progress = Some("waiting for an agent".to_owned());
+                let is_quota = event.reason.as_ref().is_some_and(|it| it.starts_with("quota/"));
+                let subject = if is_quota { "the quota of the namespace" } else { "an agent" };
+                row.progress = Some(format!("waiting for {subject}"));
             }
             Kind::TaskMessage => row.progress.clone_from(&event.message),
             Kind::TaskStart => {

@@ -1,3 +1,4 @@
 //! Helpers that several tests share.
 
+pub mod secured;
 pub mod tls;

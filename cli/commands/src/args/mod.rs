@@ -24,6 +24,7 @@ mod logs;
 mod policy;
 mod project;
 mod protect;
+mod quotas;
 mod repos;
 mod resolver;
 mod retention;
@@ -65,6 +66,7 @@ pub use logs::{EventsArgs, EventsOutput, LogStart, LogsArgs};
 pub use policy::PolicyArgs;
 pub use project::{InitProjectArgs, SchemaArgs};
 pub use protect::{ProtectArgs, ProtectMode, RunsRestoreArgs, Size};
+pub use quotas::{QuotasArgs, QuotasCommand, QuotasSetArgs};
 pub use repos::{ReposAddArgs, ReposArgs, ReposCommand, ReposDeliveriesArgs};
 pub use resolver::{CacheArgs, CacheCommand, CachedTasksArgs, ResolverArgs};
 pub use retention::{RetentionArgs, RetentionCommand};
@@ -119,6 +121,11 @@ pub struct Cli {
     #[arg(long, global = true, value_name = "FILE", help_heading = GLOBAL)]
     pub ca: Option<PathBuf>,
 
+    /// HTTP proxy for connections to the Tenon cluster, e.g. http://proxy:3128, or `none` to
+    /// connect directly [default: $HTTPS_PROXY for https:// URLs of other machines]
+    #[arg(long, global = true, value_name = "URL", hide_default_value = true, help_heading = GLOBAL)]
+    pub proxy: Option<String>,
+
     /// Directory in which Tenon stores runs and caches on this machine [default:
     /// $XDG_STATE_HOME/tenon, or ~/.local/state/tenon]
     #[arg(long, global = true, value_name = "DIR", help_heading = GLOBAL)]
@@ -155,6 +162,7 @@ pub enum Command {
     Agents(AgentsArgs),
     Executors(ExecutorsArgs),
     Claims(ClaimsArgs),
+    Quotas(QuotasArgs),
     Retention(RetentionArgs),
     Sinks(SinksArgs),
     Steps(StepsArgs),

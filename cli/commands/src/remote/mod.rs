@@ -4,6 +4,7 @@
 
 mod access;
 mod cluster_runs;
+mod connection_check;
 mod event_position;
 mod event_stream;
 mod find_run;
@@ -23,6 +24,7 @@ use crate::exit::{Exit, Failure};
 
 pub use access::{access, set_access};
 pub use cluster_runs::ClusterRuns;
+pub use connection_check::check_connections;
 pub use find_run::find_run;
 pub use notice_output::NoticeOutput;
 pub use submit_run::submit_runs;

@@ -83,6 +83,9 @@ pub async fn submit_runs(
             answer = remote.client.submit(one) => {
                 let answer = answer?;
                 answer.warnings.iter().filter(|it| it.code == MISSING).for_each(print_warning);
+                for warning in answer.warnings.iter().filter(|it| it.code.starts_with("quota/")) {
+                    terminal::remark(&format!("warning: {}", warning.message));
+                }
                 if args.output == Output::Pretty && !args.quiet && !answer.page.is_empty() {
                     let url = match answer.page_url.is_empty() {
                         true => format!("{}{}", remote.client.current_node(), answer.page),

@@ -186,6 +186,7 @@ impl TaskHistory {
             Kind::TaskQueued if event.reason.as_deref() == Some(IDENTICAL_TASK) => {
                 ("queued", event.message.clone().unwrap_or_default())
             }
+            Kind::TaskQueued if said.starts_with("quota/") => ("unplaced", said),
             Kind::TaskQueued => ("unplaced", format!("waits for an agent: {said}")),
             Kind::TaskRetry => ("queued", format!("failed and is retried: {said}")),
             Kind::TaskLost => ("unplaced", format!("is assigned to another agent: {said}")),

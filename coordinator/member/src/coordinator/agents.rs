@@ -359,6 +359,7 @@ impl Coordinator {
     }
 
     pub(super) fn do_leader_work(&mut self) -> Result<()> {
+        self.duties.load_quotas(&self.replica)?;
         let mut messages = Vec::new();
         for run in self.duties.take_changed() {
             if self.replica.engine().contains(run) {
@@ -390,10 +391,13 @@ impl Coordinator {
             let place = Command::Place { time: self.now, attempt: attempt.clone(), agent };
             self.propose(place, OwnProposal::Place(attempt));
         }
+        for (attempt, message) in self.duties.take_rejections() {
+            let reject = Command::Reject { time: self.now, attempt: attempt.clone(), message };
+            self.propose(reject, OwnProposal::Place(attempt));
+        }
         for told in self.duties.take_explanations(self.now) {
             let message = told.to_string();
-            let reason = if told.could_fit { "infra/no-room" } else { "infra/no-agent" };
-            let (time, attempt, reason) = (self.now, told.attempt, reason.to_owned());
+            let (time, reason, attempt) = (self.now, told.reason(), told.attempt);
             let defer = Command::Defer { time, attempt, reason, message };
             self.propose(defer, OwnProposal::Other);
         }

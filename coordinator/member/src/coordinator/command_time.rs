@@ -57,6 +57,7 @@ fn request_time(command: &mut Command) -> Option<&mut Time> {
         | Command::Resolve(Resolve { time, .. })
         | Command::Unresolved { time, .. }
         | Command::Abandon { time, .. }
+        | Command::Reject { time, .. }
         | Command::NewNode { time }
         | Command::Move { time, .. }
         | Command::Trust { time, .. }

@@ -331,6 +331,9 @@ impl Coordinator {
         for agent in effects.lost {
             self.leases.remove(&agent);
         }
+        if effects.quotas_changed {
+            self.duties.invalidate_quotas();
+        }
         for attempt in effects.unplaced {
             self.duties.retry_placement(&attempt);
         }

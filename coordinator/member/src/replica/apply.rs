@@ -144,6 +144,12 @@ impl Replica {
                 )?;
                 run
             }
+            Command::Reject { attempt, message, .. } => {
+                let reject = tenon_engine::Command::Reject { time, attempt, message };
+                return self
+                    .apply_to_engine(index, reject, effects)
+                    .map(|()| Reply::Done { index });
+            }
             Command::Agent { agent, incarnation, running, offer, lease_ms, term: led, .. } => {
                 if led == term {
                     let process = AgentProcess { agent, incarnation, offer: *offer, lease_ms };
@@ -153,7 +159,7 @@ impl Replica {
             }
             Command::ChangeAgent(it) => return Ok(self.change_agent(index, time, it, effects)),
             Command::ChangeClaim(it) => return Ok(self.change_claim(index, time, it, effects)),
-            Command::ChangeObject(it) => return self.change_object(index, time, it),
+            Command::ChangeObject(it) => return self.change_object(index, time, it, effects),
             Command::Report { agent, incarnation, number, attempt, report, .. } => {
                 return self.apply_report(
                     index,

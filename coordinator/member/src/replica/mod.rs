@@ -31,6 +31,7 @@ mod persist;
 mod persist_point;
 #[cfg(test)]
 mod persist_tests;
+mod quotas;
 pub(crate) mod ranges;
 mod record;
 mod reply;
@@ -124,6 +125,8 @@ pub struct ApplyEffects {
     pub left_behind: BTreeSet<UnusedDirectory>,
     /// The Raft ID and the term of the new leader, if the leader has changed.
     pub leader: Option<(u64, u64)>,
+    /// True if a quota may have been stored or removed.
+    pub quotas_changed: bool,
     /// The number of events that were added to the event log.
     pub events: u64,
     /// Results of finished runs and tasks, which are counted in the metrics.

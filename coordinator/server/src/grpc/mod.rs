@@ -35,6 +35,7 @@ mod fleet;
 mod health;
 mod logs;
 mod peers;
+mod quotas;
 mod repositories;
 mod results;
 mod retention;
@@ -61,6 +62,7 @@ use tenon_proto::control::v1::events_server::EventsServer;
 use tenon_proto::control::v1::files_server::FilesServer;
 use tenon_proto::control::v1::fleet_server::FleetServer;
 use tenon_proto::control::v1::logs_server::LogsServer;
+use tenon_proto::control::v1::quotas_server::QuotasServer;
 use tenon_proto::control::v1::repositories_server::RepositoriesServer;
 use tenon_proto::control::v1::retention_server::RetentionServer;
 use tenon_proto::control::v1::schedules_server::SchedulesServer;
@@ -143,6 +145,7 @@ pub fn add_services(
         .add_service(RetentionServer::new(service.clone()))
         .add_service(FleetServer::new(service.clone()))
         .add_service(ClaimsServer::new(service.clone()))
+        .add_service(QuotasServer::new(service.clone()))
         .add_service(RepositoriesServer::new(service.clone()))
         .add_service(SchedulesServer::new(service.clone()).max_decoding_message_size(manifest))
         .add_service(SinksServer::new(service.clone()))

@@ -10,6 +10,7 @@ mod errors;
 mod logs;
 mod namespaces;
 mod permissions;
+mod quotas;
 mod read;
 mod responses;
 mod runs;
@@ -218,7 +219,8 @@ impl KubernetesCall {
                 let format =
                     accept::objects(self.header(header::ACCEPT), IncludedObject::default())?;
                 self.refresh().await?;
-                let found = self.get(&at).await?;
+                let (node, found) = (self.state.api.node.clone(), self.get(&at).await?);
+                let found = blocking(move || quotas::with_usage(&node, found)).await?;
                 Ok(responses::object_response(StatusCode::OK, at.kind, &found.value, format))
             }
             "list" | "watch" => {

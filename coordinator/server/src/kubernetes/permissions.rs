@@ -48,6 +48,8 @@ pub fn permission_for(kind: &ResourceKind, verb: &str) -> &'static str {
         }
         ("PersistentVolumeClaim", "delete") => "tenon.control.v1.Claims/RemoveClaim",
         ("PersistentVolumeClaim", _) => "tenon.control.v1.Claims/ListClaims",
+        ("ResourceQuota", "delete") => "tenon.control.v1.Quotas/RemoveQuota",
+        ("ResourceQuota", _) if !is_read => "tenon.control.v1.Quotas/SetQuota",
         (ACCESS_REVIEW | RULES_REVIEW | SELF_REVIEW, _) => "tenon.control.v1.Trust/WhoAmI",
         // Objects without a namespace belong to the whole cluster.
         _ if !kind.namespaced && !is_read => NAMESPACES,

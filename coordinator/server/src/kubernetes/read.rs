@@ -17,7 +17,7 @@ use tenon_query::page_token::PageToken;
 
 use super::cache::{CachedObject, ObjectSource, WatchCache, load_run};
 use super::errors::Result;
-use super::{namespaces, settings};
+use super::{namespaces, quotas, settings};
 use crate::access::{Caller, now};
 use crate::old_page_tokens;
 
@@ -164,6 +164,8 @@ pub fn read_page(
             let own = own.iter().map(|name| namespaces::implicit_namespace(name));
             items.extend(own.filter(|it| wanted.matches(it)).map(implicit_object));
         }
+        let items = items.into_iter().map(|it| quotas::with_usage(node, it));
+        let items = items.collect::<Result<_, _>>()?;
         let version = ResourceVersion::complete(index);
         return Ok(ListPage { items, version, next: String::new(), end });
     }

@@ -25,7 +25,7 @@ use super::cache::{CachedObject, SourceObjects, convert_stored, to_complete_obje
 use super::errors::{KubernetesError, Result};
 use super::read::to_api_version;
 use super::responses::{add_warnings, current_time, json, object_response};
-use super::{KubernetesCall, claims, namespaces, permissions, runs, secrets, settings};
+use super::{KubernetesCall, claims, namespaces, permissions, quotas, runs, secrets, settings};
 
 /// Maximum number of attempts for a write that hits a conflict: a generated name that is taken, or
 /// a concurrent update during a patch.
@@ -87,11 +87,12 @@ async fn create(
     loop {
         tries += 1;
         let fresh = NewObjectValues { now: current_time(), random: random() };
-        let ValidatedObject { object: new, mut warnings } =
+        let ValidatedObject { object: mut new, mut warnings } =
             write::create(&at, body.clone(), options, &flags, &fresh)?;
         at.name =
             new.pointer("/metadata/name").and_then(Value::as_str).unwrap_or_default().to_owned();
         settings::check(&at, &new)?;
+        quotas::activate(&at, &mut new, &mut warnings)?;
         let made = create_object(call, &at, new, options, &mut warnings).await;
         let is_taken = matches!(&made, Err(KubernetesError::Fault(fault))
             if ["conflict/run-exists", "conflict/object-exists"].contains(&fault.code()));
@@ -267,9 +268,10 @@ async fn change(
         }
     };
     let flags = settings::feature_flags(call).await?;
-    let ValidatedObject { object: new, warnings } =
+    let ValidatedObject { object: mut new, mut warnings } =
         write::update(at, &before, new, options, &flags)?;
     settings::check(at, &new)?;
+    quotas::activate(at, &mut new, &mut warnings)?;
     let answer = |value: &Value| {
         Ok(add_warnings(object_response(StatusCode::OK, at.kind, value, format), &warnings))
     };

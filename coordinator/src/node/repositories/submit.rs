@@ -76,7 +76,7 @@ impl Handle {
             self.submit_run(Box::new(prepared), Some(key), false, super::change_deadline()).await
         };
         started.await.map(Ok).or_else(|fault| match fault.code().split('/').next() {
-            Some("invalid" | "too-large" | "unsupported" | "gone" | "conflict") => {
+            Some("invalid" | "too-large" | "unsupported" | "gone" | "conflict" | "denied") => {
                 Ok(Err(explain_rejection(&selected_run.name, &fault)))
             }
             _ => Err(StepError::Temporary(fault.to_string())),

@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tenon_engine::Time;
+use tenon_engine::plan::quota;
 
 use super::forget::REPETITION_PERIOD_MS;
 use crate::error::Result;
-use crate::replica::{ChangedSubject, ObjectKey, ObjectRecord, Replica, Reply};
+use crate::replica::{ApplyEffects, ChangedSubject, ObjectKey, ObjectRecord, Replica, Reply};
 
 /// Maximum size in bytes of the content of a stored object.
 pub const LARGEST_OBJECT: usize = 3 << 20;
@@ -55,7 +56,9 @@ impl Replica {
         index: u64,
         time: Time,
         ChangeObject { time: made, key, expected, change, content }: ChangeObject,
+        effects: &mut ApplyEffects,
     ) -> Result<Reply> {
+        effects.quotas_changed |= key.kind == quota::object::KIND || change == ObjectChange::Clear;
         self.meta
             .removed_objects
             .retain(|_, created| created.plus_millis(REPETITION_PERIOD_MS) > time);

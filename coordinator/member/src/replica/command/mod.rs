@@ -26,6 +26,7 @@ mod submit;
 
 use serde::{Deserialize, Serialize};
 use tenon_engine::custom::CustomTaskUpdate;
+use tenon_engine::plan::quota;
 use tenon_engine::{AttemptId, Report, RunId, Time};
 
 pub use cancel::Cancel;
@@ -53,7 +54,7 @@ use crate::replica::Offer;
 /// It is incremented for each new command that the previous release cannot apply, or would apply
 /// differently. Such a command is only proposed once all coordinators support it. See
 /// [`Command::generation`].
-pub const GENERATION: u32 = 9;
+pub const GENERATION: u32 = 10;
 
 /// The first [`GENERATION`] of commands that supports executors for custom tasks.
 pub const EXECUTORS: u32 = 3;
@@ -87,6 +88,9 @@ pub const UNRESOLVED: u32 = 7;
 /// The first command [`GENERATION`] that lets coordinators report a nearly full disk.
 pub const FULL_DISKS: u32 = 8;
 
+/// The first command [`GENERATION`] that enforces the quotas of namespaces.
+pub const QUOTAS: u32 = 10;
+
 /// The first command [`GENERATION`] that lets clients cancel an individual TaskRun or edit a run's
 /// metadata.
 pub const SINGLE_OBJECTS: u32 = 9;
@@ -119,6 +123,15 @@ pub enum Command {
         #[serde(default = "default_defer_reason")]
         reason: String,
         /// The reason as a text for users.
+        message: String,
+    },
+    /// Fails a waiting attempt that needs more than the whole quota of its namespace.
+    Reject {
+        /// The time at which the command takes effect.
+        time: Time,
+        /// The attempt that fails.
+        attempt: AttemptId,
+        /// The error message for users.
         message: String,
     },
     /// Registers a newly connected agent, or updates its capacity or lease.
@@ -326,6 +339,7 @@ impl Command {
             Command::Submit(Submit { time, .. })
             | Command::Place { time, .. }
             | Command::Defer { time, .. }
+            | Command::Reject { time, .. }
             | Command::Agent { time, .. }
             | Command::ChangeAgent(ChangeAgent { time, .. })
             | Command::ChangeClaim(ChangeClaim { time, .. })
@@ -368,6 +382,9 @@ impl Command {
             Command::Deliver(_) => SINKS,
             // An older coordinator would not send events to the sink.
             Command::ChangeObject(it) if it.key.kind == SINK => SINKS,
+            // An older coordinator would accept runs that exceed the quota.
+            Command::ChangeObject(it) if it.key.kind == quota::object::KIND => QUOTAS,
+            Command::Reject { .. } => QUOTAS,
             Command::Retain(_) => RETENTION,
             Command::Logged { .. } => LINES,
             Command::ChangeObject(_) => 2,

@@ -109,6 +109,9 @@ impl Replica {
         if only && let Some(other) = self.names.of(&key)?.first() {
             return Ok(Reply::RunExists { key, run: *other });
         }
+        if let Some(fault) = self.check_run_quota(&summary.namespace)? {
+            return Ok(Reply::QuotaExceeded(fault));
+        }
         if let Some((id, key)) = &name {
             let record = KeyRecord { run, request: key.request.clone() };
             self.values.put(id.clone(), record.encode());

@@ -4,6 +4,7 @@ mod cluster;
 mod fleet;
 mod integrations;
 mod probes;
+mod quotas;
 mod results;
 mod runs;
 
@@ -96,6 +97,7 @@ pub fn routes() -> impl Iterator<Item = &'static Route> {
     let all = [
         runs::routes(),
         fleet::routes(),
+        quotas::routes(),
         integrations::routes(),
         cluster::routes(),
         results::routes(),

@@ -31,6 +31,11 @@ impl CachedObject {
         Arc::new(CachedObject { value, size, lines: Mutex::default() })
     }
 
+    /// Returns a copy of the object with other content, which must include the `resourceVersion`.
+    pub fn with_value(&self, value: Value) -> Arc<CachedObject> {
+        Arc::new(CachedObject { value, size: self.size, lines: Mutex::default() })
+    }
+
     /// Returns whether the object equals `value`, ignoring `resourceVersion`. `value` does not
     /// contain that field.
     pub fn equals(&self, value: &Value) -> bool {
