@@ -22,6 +22,8 @@ mod logs;
 mod notice;
 mod people;
 mod pools;
+pub mod proxy;
+mod quotas;
 mod ready;
 mod retention;
 pub mod route;

@@ -147,6 +147,9 @@ impl Engine {
             Command::SaveClaim { agent, directory, snapshot, .. } => {
                 self.record_saved_claim(now, &agent, &directory, &snapshot);
             }
+            Command::Reject { attempt: id, message, .. } => {
+                self.change(id.run, now, |run, now| run.reject(now, &mut log, &id, message));
+            }
             Command::Tick { .. } => {
                 for run in self.due.expired_keys(now) {
                     self.change(run, now, |run, now| run.tick(now, &mut log));

@@ -8,6 +8,7 @@ mod gauges;
 mod machine;
 mod page;
 mod pools;
+mod quotas;
 
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -30,6 +31,7 @@ use gauges::GAUGES;
 pub use gauges::Gauges;
 pub use machine::{Machine, MachineMeasurement};
 pub use pools::PoolMetrics;
+pub use quotas::{QuotaGauges, QuotaSample};
 
 /// The metrics of a coordinator. Counters and histograms are updated directly; the values of gauges
 /// are passed in when the metrics are read.
@@ -70,6 +72,8 @@ pub struct Metrics {
     pub machine: Machine,
     /// Metrics about the demand for the agents of each pool.
     pub pools: PoolMetrics,
+    /// The limits and the usage of quotas.
+    pub quotas: QuotaGauges,
     last_backup: AtomicU64,
     snapshots: Counter<u64>,
     sink_messages: Counter<u64>,
@@ -196,6 +200,7 @@ impl Metrics {
             runs: RunMetrics::new(it),
             machine: Machine::new(it),
             pools: PoolMetrics::new(it),
+            quotas: QuotaGauges::new(it),
             last_backup: AtomicU64::default(),
             log_sync,
             apply,

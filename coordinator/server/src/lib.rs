@@ -34,6 +34,7 @@ mod overview;
 mod pipelines;
 mod pools;
 mod queue;
+mod quotas;
 mod recent_runs;
 pub mod record_selector;
 mod repositories;

@@ -42,6 +42,7 @@ mod objects;
 mod options;
 mod peers;
 mod pools;
+pub mod quotas;
 pub mod references;
 pub mod repositories;
 mod requests;
@@ -148,6 +149,7 @@ struct Shared {
     /// cluster.
     empty_trust: TrustView,
     chunk_peers: blobs::PeerConnections,
+    storage_cache: quotas::StorageCache,
     /// The HTTP client for external servers.
     web_client: OnceLock<tenon_webclient::Client>,
     /// The settings for fetching remote references.
@@ -218,6 +220,7 @@ impl Node {
             audit: OnceLock::new(),
             empty_trust: TrustView::default(),
             chunk_peers: blobs::PeerConnections::default(),
+            storage_cache: quotas::StorageCache::default(),
             web_client: OnceLock::new(),
             reference_settings: OnceLock::new(),
             sends_spans: AtomicBool::new(false),

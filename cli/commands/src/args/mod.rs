@@ -28,6 +28,7 @@ mod policy;
 mod pools;
 mod project;
 mod protect;
+mod quotas;
 mod repos;
 mod resolver;
 mod retention;
@@ -79,6 +80,7 @@ pub use policy::PolicyArgs;
 pub use pools::{PoolsArgs, PoolsCommand, PoolsCreateArgs, PoolsDemandArgs};
 pub use project::{InitProjectArgs, SchemaArgs};
 pub use protect::{ProtectArgs, ProtectMode, RunsRestoreArgs, Size};
+pub use quotas::{QuotasArgs, QuotasCommand, QuotasSetArgs};
 pub use repos::{ReposAddArgs, ReposArgs, ReposCommand, ReposDeliveriesArgs};
 pub use resolver::{CacheArgs, CacheCommand, CachedTasksArgs, ResolverArgs};
 pub use retention::{RetentionArgs, RetentionCommand};
@@ -141,6 +143,11 @@ pub struct Cli {
     #[arg(long, global = true, value_name = "FILE", help_heading = GLOBAL)]
     pub ca: Option<PathBuf>,
 
+    /// HTTP proxy for connections to the Tenon cluster, e.g. http://proxy:3128, or `none` to
+    /// connect directly [default: $HTTPS_PROXY for https:// URLs of other machines]
+    #[arg(long, global = true, value_name = "URL", hide_default_value = true, help_heading = GLOBAL)]
+    pub proxy: Option<String>,
+
     /// Directory in which Tenon stores runs and caches on this machine [default:
     /// $XDG_STATE_HOME/tenon, or ~/.local/state/tenon]
     #[arg(long, global = true, value_name = "DIR", help_heading = GLOBAL)]
@@ -181,6 +188,7 @@ pub enum Command {
     Pools(PoolsArgs),
     Executors(ExecutorsArgs),
     Claims(ClaimsArgs),
+    Quotas(QuotasArgs),
     Retention(RetentionArgs),
     Sinks(SinksArgs),
     Steps(StepsArgs),

@@ -39,6 +39,7 @@ mod logs;
 mod peers;
 mod people;
 mod pools;
+mod quotas;
 mod repositories;
 mod results;
 mod retention;
@@ -74,6 +75,7 @@ use tenon_proto::control::v1::id_tokens_server::IdTokensServer;
 use tenon_proto::control::v1::logs_server::LogsServer;
 use tenon_proto::control::v1::people_server::PeopleServer;
 use tenon_proto::control::v1::pools_server::PoolsServer;
+use tenon_proto::control::v1::quotas_server::QuotasServer;
 use tenon_proto::control::v1::repositories_server::RepositoriesServer;
 use tenon_proto::control::v1::retention_server::RetentionServer;
 use tenon_proto::control::v1::reviews_server::ReviewsServer;
@@ -165,6 +167,7 @@ pub fn add_services(
         .add_service(PoolsServer::new(service.clone()))
         .add_service(DeparturesServer::new(service.clone()))
         .add_service(ClaimsServer::new(service.clone()))
+        .add_service(QuotasServer::new(service.clone()))
         .add_service(RepositoriesServer::new(service.clone()))
         .add_service(ReviewsServer::new(service.clone()))
         .add_service(SecretsServer::new(service.clone()))

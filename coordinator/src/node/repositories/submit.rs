@@ -75,7 +75,7 @@ impl Handle {
             started => started,
         };
         started.map(Ok).or_else(|fault| match fault.code().split('/').next() {
-            Some("invalid" | "too-large" | "unsupported" | "gone" | "conflict") => {
+            Some("invalid" | "too-large" | "unsupported" | "gone" | "conflict" | "denied") => {
                 Ok(Err(explain_rejection(&selected_run.name, &fault)))
             }
             _ => Err(StepError::Temporary(fault.to_string())),

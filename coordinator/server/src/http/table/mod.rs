@@ -8,6 +8,7 @@ mod integrations;
 mod people;
 mod pools;
 mod probes;
+mod quotas;
 mod results;
 mod reviews;
 mod runs;
@@ -105,6 +106,7 @@ pub fn routes() -> impl Iterator<Item = &'static Route> {
         artifacts::routes(),
         fleet::routes(),
         pools::routes(),
+        quotas::routes(),
         integrations::routes(),
         reviews::routes(),
         cluster::routes(),
