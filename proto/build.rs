@@ -8,7 +8,7 @@ use prost_build::Config;
 use prost_types::FileDescriptorSet;
 use prost_types::field_descriptor_proto::{Label, Type};
 
-const FILES: [&str; 29] = [
+const FILES: &[&str] = &[
     "tekton/results/v1alpha2/api.proto",
     "tenon/agent/v1/artifacts.proto",
     "tenon/agent/v1/blobs.proto",
@@ -159,5 +159,6 @@ fn results_json(files: &FileDescriptorSet, config: &mut Config) {
 }
 
 fn is_part_of_request(name: &str) -> bool {
-    ["ParamValue", "RoleGrant", "WorkspaceSource", "ManifestFile", "PipelineSelector"].contains(&name)
+    ["ParamValue", "RoleGrant", "WorkspaceSource", "ManifestFile", "PipelineSelector"]
+        .contains(&name)
 }

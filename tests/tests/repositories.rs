@@ -2,8 +2,8 @@
 //! commit status.
 
 mod forges;
-mod same_names;
 mod reviews;
+mod same_names;
 mod secrets;
 mod shapes;
 pub mod world;

@@ -19,7 +19,7 @@ use files::Files;
 
 /// The routes of the single-page web UI. They all serve the same HTML document, and JavaScript
 /// renders the matching view.
-const PAGE_ROUTES: [&str; 14] = [
+const PAGE_ROUTES: [&str; 16] = [
     "/",
     "/runs/{run}",
     "/runs/{run}/{task}/{step}",

@@ -144,7 +144,6 @@ pub fn add_pull_request_details(event: &mut Event, body: &str) {
         target_url: request.target_url,
         is_on_own_branch: request.is_on_own_branch,
         labels: request.labels,
-        is_on_own_branch: request.is_on_own_branch,
         ..std::mem::take(event)
     };
 }

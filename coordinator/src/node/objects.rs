@@ -21,8 +21,16 @@ use crate::blocking;
 use crate::object_keys::{DELIVERY, REPOSITORY, SCHEDULE};
 
 /// The kinds of objects that are encrypted before they are stored.
-const ENCRYPTED_KINDS: [&str; 8] =
-    ["ConfigMap", "Secret", REPOSITORY_SECRET, ID_TOKEN_ISSUER, SINK, REPOSITORY, DELIVERY, SCHEDULE];
+const ENCRYPTED_KINDS: [&str; 8] = [
+    "ConfigMap",
+    "Secret",
+    REPOSITORY_SECRET,
+    ID_TOKEN_ISSUER,
+    SINK,
+    REPOSITORY,
+    DELIVERY,
+    SCHEDULE,
+];
 
 /// The new content of an object, as a JSON value and in its stored form.
 struct NewContent {

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use crate::Millis;
 use crate::api_token::ApiToken;
 use crate::certificate::Subject;
-use crate::pools::{PoolChange, Pools, is_pool_serial};
 use crate::people::{PendingLogin, PeopleChange, Person};
+use crate::pools::{PoolChange, Pools, is_pool_serial};
 use crate::role::Role;
 use crate::token::SecretHash;
 

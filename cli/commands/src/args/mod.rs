@@ -104,8 +104,8 @@ pub use shell::{OnFailureArgs, OnFailureChoice, ShellArgs};
 pub use sinks::{SinkChoice, SinksAddArgs, SinksArgs, SinksCommand};
 pub use steps::{StepsArgs, StepsCommand};
 pub use test_reports::{TestFilterArgs, TestsArgs, TestsCommand};
-pub use trust::TokensCreateArgs;
 pub use trends::{BadgesArgs, BadgesCommand, PipelineScopeArgs, RunsCompareArgs, TrendsArgs};
+pub use trust::TokensCreateArgs;
 pub use trust::{AuditArgs, CertificatesArgs, CertificatesCommand, TokensArgs, TokensCommand};
 
 /// The heading of the options that all commands have.

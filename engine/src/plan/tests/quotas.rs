@@ -123,7 +123,9 @@ fn temporary_timing() {
         for _ in 0..3 {
             let mut s = Scheduler::default();
             (0..100).for_each(|n| s.set_agent(agent(&format!("a{n}"), 50, 0)));
-            if with { set_limit(&mut s, QuotaResource::Cpu, 100_000_000); }
+            if with {
+                set_limit(&mut s, QuotaResource::Cpu, 100_000_000);
+            }
             (1..=5000).for_each(|run| s.wait(waiting(run, needs())));
             let t = std::time::Instant::now();
             assert_eq!(schedule(&mut s, 0).len(), 5000);
