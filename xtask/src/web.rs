@@ -58,9 +58,18 @@ pub fn check() -> Result {
     let options =
         ["--test", "--test-concurrency=2", "--test-timeout=600000", "--test-reporter=spec"];
     let mut tests = create_test_command("node", options)?;
-    tests.args(["unit.test.js", "browser.test.js", "large.test.js"]);
+    tests.args(find_test_files()?);
     tests.env("TENON", target_dir().join("debug/tenon"));
     run(tests)
+}
+
+/// Returns the paths of all files `*.test.js` in the folder with the tests of the web page.
+fn find_test_files() -> Result<Vec<PathBuf>> {
+    let folder = test_folder()?;
+    let entries = std::fs::read_dir(&folder)
+        .map_err(|error| format!("cannot list {}: {error}", folder.display()))?;
+    let paths = entries.flatten().map(|entry| entry.path());
+    Ok(paths.filter(|path| path.to_string_lossy().ends_with(".test.js")).collect())
 }
 
 /// Builds Tenon, and then checks the types of the web page and runs its tests.
