@@ -48,6 +48,14 @@ pub use revocable_body::{StreamErrorFormat, wait_until_invalid};
 /// Browsers need this because they cannot set headers on WebSocket requests.
 pub const TOKEN_PROTOCOL_PREFIX: &str = "base64url.bearer.authorization.k8s.io.";
 
+/// The gRPC methods that can revoke the caller's own token. Their response is still delivered, so
+/// that the caller learns that the revocation has succeeded.
+const REVOKING_METHODS: [&str; 3] = [
+    "tenon.control.v1.People/RevokePerson",
+    "tenon.control.v1.People/RevokePersonalToken",
+    "tenon.control.v1.Trust/RevokeToken",
+];
+
 /// The outcome of a request, such as an error code, for the audit log. It is attached to responses
 /// whose headers do not reveal the outcome.
 #[derive(Clone)]
@@ -123,6 +131,7 @@ pub async fn authorize(
         audit.log_call(call).await;
     }
     match caller.identity {
+        _ if name.as_deref().is_some_and(|name| REVOKING_METHODS.contains(&name)) => response,
         CallerIdentity::User { .. } | CallerIdentity::Machine(_) => {
             let termination = match response.extensions().get::<StreamErrorFormat>() {
                 _ if is_grpc => Termination::GrpcStatus,
