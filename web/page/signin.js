@@ -100,7 +100,8 @@ function ConfirmLogin({ code }) {
     <h1>Confirm tenon login</h1>
     <p>A command line on <b>${login.host}</b> (${login.address}) wants to act as <b>${user.name}</b>, with ${describeRoles(user)}.</p>
     ${!login.isSameAddress && html`<div class="notice"><p>The request comes from a different IP address than this browser. This is normal if you use SSH or another device.</p></div>`}
-    <p>Confirm only if you ran <code>tenon login</code> yourself, and your terminal shows the code <b>${login.code}</b>.</p>
+    <p>Confirm only if you ran <code>tenon login</code> yourself, and your terminal shows this code:</p>
+    <p><b>${login.code}</b></p>
     <p class="buttons start">
       <button class="strong" disabled=${state === 'sending'} onClick=${() => decide(true)}>Confirm</button>
       <button disabled=${state === 'sending'} onClick=${() => decide(false)}>Reject</button>
