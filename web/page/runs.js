@@ -34,7 +34,7 @@ isSignedOut.watch(() => { cachedList = undefined; });
 /** The filters that the button "More filters" shows: the name in the page's URL, the label and the type of input. */
 const MORE_FILTERS = [
   ['repository', 'Repository', 'text'], ['branch', 'Branch', 'text'], ['commit', 'Commit', 'text'], ['author', 'Author', 'text'],
-  ['ns', 'Namespace', 'text'], ['from', 'From date', 'date'], ['to', 'To date', 'date'],
+  ['from', 'From date', 'date'], ['to', 'To date', 'date'], ['ns', 'Namespace', 'text'],
 ];
 
 /**
@@ -227,7 +227,7 @@ function Filters({ params }) {
   };
   const statuses = [['', 'Any status'], ['failed,timeout,infrafailed', 'Failed'], ['running', 'Running'], ['pending', 'Waiting'], ['succeeded', 'Succeeded'], ['cancelled', 'Cancelled']];
   return html`<form class="filters" role="search" onSubmit=${(/** @type {Event} */ event) => event.preventDefault()}>
-    <input name="q" type="search" placeholder="Search repository, branch, commit, author, title" aria-label="Search runs" value=${params.get('q') ?? ''} onInput=${applyFilterDebounced} />
+    <input name="q" type="search" placeholder="Search name, branch, commit, author" aria-label="Search runs" value=${params.get('q') ?? ''} onInput=${applyFilterDebounced} />
     <select name="status" aria-label="Status" value=${params.get('status') ?? ''} onChange=${applyFilter}>
       ${statuses.map(([value, label]) => html`<option value=${value}>${label}</option>`)}</select>
     ${!hasMoreFilters && html`<button type="button" aria-expanded=${isExpanded} onClick=${() => setExpanded(!isExpanded)}>More filters</button>`}
