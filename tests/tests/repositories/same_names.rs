@@ -71,8 +71,8 @@ fn lists_chat_messages_and_retention_keep_repositories_apart() {
     let finish = |run: String| world.ended(&run)["id"].as_str().unwrap().to_owned();
 
     let broken = finish(push(&shop, "main", &failing, "Break the cart"));
-    let blog_main = finish(push(&blog, "main", &failing, "Try a theme"));
     let blog_trunk = finish(push(&blog, "trunk", &passing, "Write a post"));
+    let blog_main = finish(push(&blog, "main", &failing, "Try a theme"));
     let topic = finish(push(&shop, "fix/cart", &passing, "Try a repair"));
     let request = update_request(&shop, 7, &passing, "Round prices");
     let proposed = finish(started_run(&shop.changed("opened", &request)));
