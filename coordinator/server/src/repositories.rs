@@ -31,9 +31,10 @@ fn no_such_repository(name: &str) -> Fault {
         .field("name")
 }
 
-/// Fails if the caller lacks the role that is needed to change the settings of repositories.
-pub fn check_operator(caller: &Caller) -> Result<()> {
-    caller.check_method("tenon.control.v1.Repositories/AddRepository")
+/// Limits a caller to the namespaces in which it may change the settings of repositories. Fails if
+/// there is no such namespace.
+pub fn as_operator(caller: &Caller) -> Result<Caller> {
+    caller.for_method("tenon.control.v1.Repositories/AddRepository")
 }
 
 impl Api {

@@ -23,8 +23,7 @@ use tenon_query::fields;
 use crate::access::now;
 use crate::api::{Api, RequestContext};
 use crate::queue::WaitingView;
-use crate::repositories::check_operator;
-use crate::run_activity::person_name;
+use crate::repositories::as_operator;
 
 /// The maximum length of a comment on a decision, in bytes.
 const MAX_MESSAGE_BYTES: usize = 4096;
@@ -62,15 +61,15 @@ impl Api {
     pub async fn decide_pull_request(
         &self,
         request: DecidePullRequestRequest,
-        context: RequestContext,
+        mut context: RequestContext,
     ) -> Result<DecidePullRequestResponse> {
         check_decision(&request)?;
         if request.always {
-            check_operator(&context.caller)?;
+            context.caller = as_operator(&context.caller)?;
         }
         let (repository, _) = self.find_repository(&request.repository, &context).await?;
         let held = self.find_held_request(&repository, &request).await?;
-        let (by, message) = (person_name(&context.caller), request.message.trim().to_owned());
+        let (by, message) = (context.caller.name_and_roles().0, request.message.trim().to_owned());
         let review = Review { by, time_ms: now(), approved: request.approved, message };
         let verb = if review.approved { "approved" } else { "rejected" };
         let detail = format!("{verb} pull request {} at {}", request.number, held.event.commit);

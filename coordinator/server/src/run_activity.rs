@@ -7,18 +7,10 @@ use tenon_member::fault::Result;
 use tenon_proto::control::v1::{GetRunActivityRequest, RunActivity, RunDecision, SubscribeRequest};
 use tenon_query::fields;
 
-use crate::access::Caller;
 use crate::api::{Api, RequestContext};
 use crate::event_buffer::{DecodedEvent, DecodedEvents};
 use crate::queue::find_approvals;
 use crate::subscription::StreamItem;
-
-/// Returns the name under which a caller's decisions and reruns are recorded. A person has the same
-/// name in a browser session as on the command line.
-pub fn person_name(caller: &Caller) -> String {
-    let (name, _) = caller.name_and_roles();
-    name.strip_suffix(", browser").unwrap_or(&name).to_owned()
-}
 
 impl Api {
     /// Returns the approvals and rejections of a run, and the person who started it again.

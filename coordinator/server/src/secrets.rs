@@ -20,7 +20,7 @@ use tenon_query::fields;
 use tenon_tekton::names::is_subdomain;
 
 use crate::api::{Api, RequestContext};
-use crate::repositories::check_operator;
+use crate::repositories::as_operator;
 
 /// The kind under which the cluster stores the Secrets of namespaces.
 const SECRET: &str = "Secret";
@@ -70,14 +70,14 @@ impl Api {
     pub async fn set_secret(
         &self,
         request: SetSecretRequest,
-        context: RequestContext,
+        mut context: RequestContext,
     ) -> Result<SecretSummary> {
         let SetSecretRequest { namespace, repository, name, key, .. } = &request;
         check_name(name)?;
         check_key(key)?;
         let value = encode_value(&request)?;
         if !repository.is_empty() {
-            check_operator(&context.caller)?;
+            context.caller = as_operator(&context.caller)?;
             self.node.check_review_support().await?;
         }
         let owner = self.find_secret_owner(namespace, repository, &context).await?;
@@ -164,9 +164,9 @@ impl Api {
         if !blocking(move || node.has_repository_secrets(run)).await? {
             return Ok(());
         }
-        let allowed = match check_operator(&context.caller) {
-            Ok(()) => self.check_run_visible(&context.caller, run).await,
-            denied => denied,
+        let allowed = match as_operator(&context.caller) {
+            Ok(operator) => self.check_run_visible(&operator, run).await,
+            Err(denied) => Err(denied),
         };
         allowed.map_err(|_| {
             let message = format!(
