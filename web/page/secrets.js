@@ -86,9 +86,9 @@ function SecretForm({ repositories, reload }) {
     <label class="field">Available to<select onChange=${(/** @type {any} */ event) => setRepository(event.target.value)}>
       <option value="">All runs of a namespace</option>
       ${repositories.map((entry) => html`<option key=${entry.name} value=${entry.name}>Repository ${sanitize(entry.name)}</option>`)}</select></label>
-    ${repository
+    <div>${repository
       ? html`<p class="muted">Pull requests from forks do not get the Secrets of a repository.</p>`
-      : html`<label class="field">Namespace<input name="namespace" placeholder="default" ...${plainText} /></label>`}
+      : html`<label class="field">Namespace<input name="namespace" placeholder="default" ...${plainText} /></label>`}</div>
     <label class="field">Secret name<input name="name" required placeholder="deploy" ...${plainText} /></label>
     <label class="field">Key<input name="key" required placeholder="token" ...${plainText} /></label>
     <label class="field">Value (one line)<input ref=${valueInput} type="password" autocomplete="new-password" /></label>
