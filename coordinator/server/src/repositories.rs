@@ -31,8 +31,8 @@ fn no_such_repository(name: &str) -> Fault {
         .field("name")
 }
 
-/// Limits a caller to the namespaces in which it may change the settings of repositories. Fails if
-/// there is no such namespace.
+/// Returns the caller, limited to the namespaces in which it may change the settings of
+/// repositories. Fails if there are no such namespaces.
 pub fn as_operator(caller: &Caller) -> Result<Caller> {
     caller.for_method("tenon.control.v1.Repositories/AddRepository")
 }
