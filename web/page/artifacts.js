@@ -4,7 +4,7 @@
 import { html, useEffect, useRef, useState } from './base.js';
 import { buildQuery, request } from './api.js';
 import { ActionButton, ErrorNotice, Loading, activeDialog, useApi } from './components.js';
-import { formatBytes, formatCount, formatExactTime, pluralize, sanitize } from './format.js';
+import { formatCount, formatExactTime, pluralize, sanitize } from './format.js';
 import { buildPath, currentRoute, navigate } from './route.js';
 
 /** @typedef {import('api').components['schemas']} Schemas */
@@ -17,6 +17,16 @@ const MAX_RUN_ARTIFACTS = 50;
 /** Number of files of an artifact that are listed until the user chooses to show all. */
 const INITIAL_FILE_COUNT = 200;
 const DAY = 86_400_000;
+
+/**
+ * Formats a size with decimal units, in which `tenon artifacts` shows and sets the storage limits.
+ * @param {number} bytes
+ */
+function formatSize(bytes) {
+  const units = ['B', 'kB', 'MB', 'GB', 'TB'];
+  const power = Math.min(Math.floor((String(bytes).length - 1) / 3), units.length - 1);
+  return `${Number((bytes / 1000 ** power).toFixed(1))} ${units[power]}`;
+}
 
 /**
  * Shows the test results, the coverage and the artifacts of a run.
@@ -66,7 +76,7 @@ function ArtifactRow({ artifact, onRemove }) {
     <p class="muted">
       ${onRemove && html`<a href=${buildPath('runs', artifact.run)}>${sanitize(artifact.namespace)} / ${sanitize(artifact.runName)}</a>`}
       <span>task ${sanitize(artifact.task)}</span>
-      ${!artifact.problem && html`<span>${formatBytes(artifact.bytes)}</span><span title=${formatExactTime(artifact.expiresAt)}>${describeExpiry(artifact)}</span>`}</p>
+      ${!artifact.problem && html`<span>${formatSize(artifact.bytes)}</span><span title=${formatExactTime(artifact.expiresAt)}>${describeExpiry(artifact)}</span>`}</p>
     ${!artifact.problem && html`<details class="files" onToggle=${(/** @type {any} */ event) => setShowsFiles(event.target.open)}>
       <summary>${pluralize(artifact.files, 'file')}</summary>${showsFiles && html`<${ArtifactFiles} apiPath=${apiPath} />`}</details>`}
   </li>`;
@@ -92,7 +102,7 @@ function ArtifactFiles({ apiPath }) {
   const files = data.files;
   return html`<ul>${files.slice(0, showsAll ? undefined : INITIAL_FILE_COUNT).map((file) => html`<li key=${file.path}>
       <a href="${apiPath}/view${buildQuery({ path: file.path })}" target="_blank" rel="noopener noreferrer">${sanitize(file.path)}</a>
-      <span class="muted">${formatBytes(file.bytes)}</span></li>`)}</ul>
+      <span class="muted">${formatSize(file.bytes)}</span></li>`)}</ul>
     ${!showsAll && files.length > INITIAL_FILE_COUNT && html`<button onClick=${() => setShowsAll(true)}>Show ${pluralize(files.length, 'file')}</button>`}
     ${data.artifact.files > files.length && html`<p class="muted">This list is incomplete. The download contains all files.</p>`}`;
 }
@@ -116,9 +126,9 @@ function StorageUsage({ storage }) {
     <ul>${storage.namespaces.map(({ namespace, artifacts, bytes }) => html`<li key=${namespace}><p>
       <a href="/artifacts${buildQuery({ namespace })}">${sanitize(namespace)}</a>
       <meter value=${bytes} max=${storage.maxNamespaceBytes} aria-label="Storage of ${sanitize(namespace)}" />
-      <span class="muted">${formatBytes(bytes)} of ${formatBytes(storage.maxNamespaceBytes)} in ${pluralize(artifacts, 'artifact')}</span></p></li>`)}</ul>
-    <p class="muted">One artifact can have up to ${formatBytes(storage.maxArtifactBytes)}, and all artifacts of the cluster up to${' '}
-      ${formatBytes(storage.maxClusterBytes)}. By default, an artifact is kept for ${pluralize(storage.defaultRetentionDays, 'day')}.</p></section>`;
+      <span class="muted">${formatSize(bytes)} of ${formatSize(storage.maxNamespaceBytes)} in ${pluralize(artifacts, 'artifact')}</span></p></li>`)}</ul>
+    <p class="muted">One artifact can have up to ${formatSize(storage.maxArtifactBytes)}, and all artifacts of the cluster up to${' '}
+      ${formatSize(storage.maxClusterBytes)}. By default, an artifact is kept for ${pluralize(storage.defaultRetentionDays, 'day')}.</p></section>`;
 }
 
 export default function ArtifactsPage() {
