@@ -118,10 +118,12 @@ fn is_placeholder(document: &Document) -> bool {
 }
 
 /// Adds a stored object to the documents of a request. An existing document takes precedence,
-/// except that a Secret replaces an ExternalSecret with the same name.
+/// except that a Secret with values replaces an ExternalSecret with the same name.
 fn insert_stored(bundle: &mut Bundle, stored: Document) {
+    let has_values = matches!(&stored.object,
+        Object::Secret(it) if !it.data.is_empty() || !it.string_data.is_empty());
     let is_replaced = |it: &&mut Document| {
-        stored.object.kind() == "Secret" && it.name() == stored.name() && is_placeholder(it)
+        has_values && it.name() == stored.name() && is_placeholder(it)
     };
     match bundle.documents.iter_mut().find(is_replaced) {
         Some(placeholder) => *placeholder = stored,

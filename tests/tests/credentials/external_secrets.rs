@@ -22,18 +22,17 @@ case $request in
 esac
 "#;
 
-const TASK_RUN: &str = r#"
+const TASK: &str = r#"
 apiVersion: tekton.dev/v1
-kind: TaskRun
-metadata: {generateName: migrate-}
+kind: Task
+metadata: {name: migrate}
 spec:
-  taskSpec:
-    results: [{name: copy}]
-    steps:
-    - name: s
-      image: busybox
-      env: [{name: PASSWORD, valueFrom: {secretKeyRef: {name: database, key: password}}}]
-      script: echo "$PASSWORD has ${#PASSWORD} characters" | tee $(results.copy.path)
+  results: [{name: copy}]
+  steps:
+  - name: s
+    image: busybox
+    env: [{name: PASSWORD, valueFrom: {secretKeyRef: {name: database, key: password}}}]
+    script: echo "$PASSWORD has ${#PASSWORD} characters" | tee $(results.copy.path)
 "#;
 
 fn external_secret(key: &str) -> Value {
@@ -48,7 +47,7 @@ fn external_secret(key: &str) -> Value {
 }
 
 fn manifest(external_secret: &Value) -> String {
-    format!("{external_secret}\n---{TASK_RUN}")
+    format!("{external_secret}\n---{TASK}")
 }
 
 /// A secured cluster with one agent that uses [`STORE`].
@@ -73,13 +72,34 @@ impl Cluster {
 
         let store = cluster.tenon.file("store", STORE);
         fs::set_permissions(&store, fs::Permissions::from_mode(0o755)).unwrap();
-        let mut command = cluster.tenon.command(&[]);
-        process::agent(&mut command, "a1", "host", &cluster.coordinator.url);
-        command.env("TENON_AGENT_JOIN", cluster.ask(&["tokens", "join"]).expect(0).stdout.trim());
-        command.arg("--external-secrets-command").arg(store);
-        let log = cluster.tenon.dir().join("a1.log");
-        cluster.agent = Some(Process::start(command, "a1", &log).unwrap());
+        cluster.agent = Some(cluster.start_agent("a1"));
         cluster
+    }
+
+    fn start_agent(&self, name: &str) -> Process {
+        let mut command = self.tenon.command(&[]);
+        process::agent(&mut command, name, "host", &self.coordinator.url);
+        command.env("TENON_AGENT_JOIN", self.ask(&["tokens", "join"]).expect(0).stdout.trim());
+        command.arg("--external-secrets-command").arg(self.tenon.dir().join("store"));
+        let log = self.tenon.dir().join(format!("{name}.log"));
+        let agent = Process::start(command, name, &log).unwrap();
+        wait_until("the agent", || fs::read_to_string(&log).unwrap().contains("connected to c1"));
+        agent
+    }
+
+    /// Requests the identity of the first attempt of the TaskRun `waits` with the certificate of an
+    /// agent. Returns the headers and the body of the response.
+    fn authorize_as(&self, agent: &str, run: &str) -> String {
+        // The gRPC frame contains an `AttemptId` with the attempt 1 and the placement 1.
+        let message = format!("\x0a\x1a{run}\x12\x05waits\x18\x01\x20\x01");
+        let frame = format!("\0\0\0\0{}{message}", char::from(message.len() as u8));
+        let body = format!("@{}", self.tenon.file("request", &frame).display());
+        let mut curl = Command::new("curl");
+        curl.current_dir(self.tenon.state_dir().join("agents").join(agent).join("tls"));
+        curl.args(["--include", "--http2", "--insecure", "--noproxy", "*", "--data-binary", &body]);
+        curl.args(["--cert", "own.crt", "--key", "own.key", "-H", "content-type: application/grpc"]);
+        curl.arg(format!("{}/tenon.agent.v1.Credentials/AuthorizeSecrets", self.coordinator.url));
+        String::from_utf8_lossy(&curl.output().unwrap().stdout).into_owned()
     }
 
     fn ask(&self, args: &[&str]) -> CommandOutput {
@@ -126,7 +146,7 @@ fn an_agent_fetches_caches_masks_and_audits_an_external_secret() {
 
     let path = "/apis/external-secrets.io/v1/namespaces/default/externalsecrets";
     cluster.curl(path, &["--json", &external_secret("db").to_string()]);
-    assert_eq!(cluster.run(TASK_RUN).expect(0).log(), ["*** has 21 characters"]);
+    assert_eq!(cluster.run(TASK).expect(0).log(), ["*** has 21 characters"]);
 
     let requests = fs::read_to_string(cluster.tenon.dir().join("store.requests")).unwrap();
     let request: Value = serde_json::from_str(&requests).expect("the command ran only once");
@@ -153,6 +173,22 @@ fn problems_of_the_command_fail_the_task_without_revealing_its_output() {
         assert!(failed.stdout.contains(problem) && !failed.stdout.contains(PASSWORD), "{failed:?}");
     }
     assert_eq!(cluster.audit("outcome failed").len(), 3);
+}
+
+#[test]
+fn only_the_agent_that_runs_an_attempt_gets_its_identity() {
+    let cluster = Cluster::start();
+    let waits = "{apiVersion: tekton.dev/v1, kind: TaskRun, metadata: {name: waits}, \
+                 spec: {taskSpec: {steps: [{name: s, image: busybox, script: sleep 600}]}}}";
+    let file = cluster.tenon.file("waits.yaml", waits);
+    let started = cluster.ask(&["run", "-f", file.to_str().unwrap(), "--detach"]).expect(0);
+    let run = started.stdout.trim();
+    wait_until("the identity", || cluster.authorize_as("a1", run).contains("ns:default:manual"));
+
+    let _other = cluster.start_agent("a2");
+    assert!(cluster.authorize_as("a2", run).contains("denied/attempt"));
+    cluster.ask(&["runs", "cancel", run]).expect(0);
+    wait_until("the end", || cluster.authorize_as("a1", run).contains("denied/attempt"));
 }
 
 #[test]
