@@ -35,13 +35,12 @@ pub struct PodMaterials {
 }
 
 impl RunMaterials {
-    /// Returns whether there is nothing that requires encryption. The origin does not count: it is
-    /// not secret, and only clusters with a key have repositories.
     pub fn is_empty(&self) -> bool {
         self.config_maps.is_empty()
             && self.secrets.is_empty()
             && self.whole.is_none()
             && self.draft.is_none()
+            && self.origin.is_none()
     }
 
     /// Selects the ConfigMaps and Secrets to which a Pod refers in its volumes, environment

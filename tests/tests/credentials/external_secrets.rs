@@ -97,7 +97,14 @@ impl Cluster {
         let mut curl = Command::new("curl");
         curl.current_dir(self.tenon.state_dir().join("agents").join(agent).join("tls"));
         curl.args(["--include", "--http2", "--insecure", "--noproxy", "*", "--data-binary", &body]);
-        curl.args(["--cert", "own.crt", "--key", "own.key", "-H", "content-type: application/grpc"]);
+        curl.args([
+            "--cert",
+            "own.crt",
+            "--key",
+            "own.key",
+            "-H",
+            "content-type: application/grpc",
+        ]);
         curl.arg(format!("{}/tenon.agent.v1.Credentials/AuthorizeSecrets", self.coordinator.url));
         String::from_utf8_lossy(&curl.output().unwrap().stdout).into_owned()
     }
