@@ -31,8 +31,7 @@ pub fn verified_origin(trigger: &RunTrigger<'_>, pipeline: &str) -> VerifiedOrig
         git_ref: if is_push { full_ref(&event.target_branch) } else { String::new() },
         commit: checkout.commit.clone(),
         pull_request: event.number.filter(|_| !is_push),
-        // GitHub's "Re-run" button only starts runs for branches of the repository itself.
-        from_fork: !(is_push || event.is_on_own_branch || event.is_rerun),
+        from_fork: !event.is_own_code(),
         actor: event.sender.clone(),
         pipeline: pipeline.to_owned(),
     }
