@@ -7,6 +7,7 @@ use tenon_member::command::SaveClaims;
 use tenon_member::coordinator::Coordinator;
 use tenon_member::fault::{Fault, Result};
 use tenon_proto::agent::v1::{ClaimUse, PrepareExitRequest, PrepareExitResponse, claim_use};
+use tenon_trust::Subject;
 
 use crate::access::now;
 use crate::api::{Api, RequestContext};
@@ -19,6 +20,7 @@ impl Api {
         PrepareExitRequest { agent, incarnation, saved }: PrepareExitRequest,
         context: RequestContext,
     ) -> Result<PrepareExitResponse> {
+        Subject::check_agent(&agent)?;
         context.caller.check_agent_name(&agent)?;
         let snapshots = saved.into_iter().map(parse_saved_claim).collect::<Result<Vec<_>>>()?;
         if snapshots.is_empty() {
