@@ -25,7 +25,7 @@ browserTest('the queue page shows which run uses the quota that a task waits for
     await quotas.getByText('Used by first (1 task)').waitFor();
     await quotas.getByText('uses 100% of its quota for unfinished runs').waitFor();
     assert.equal(await page.getByRole('region', { name: 'Waiting for an agent' }).count(), 0);
-    assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth));
+    assert.ok(await page.evaluate(() => document.documentElement.scrollWidth) <= width);
   }
 
   await world.request('/v1/quotas/web/default', { method: 'DELETE' });

@@ -78,8 +78,11 @@ function QuotaSection() {
   const quotas = useApi('/v1/quotas', { interval: 5000 }).data?.quotas ?? [];
   const rows = quotas.flatMap(({ namespace, name, limits = [] }) => limits.map((limit) => html`<li key=${`${namespace}/${name}/${limit.resource}`}>
     <a><span></span><span class="name"><span class="muted">${sanitize(namespace)} / </span>${QUOTA_LABELS[limit.resource ?? ''] ?? limit.resource}</span>
-      <span class="wide ${limit.warning ? 'state is-wait' : 'muted'}">${sanitize(limit.warning || (limit.holders && `Used by ${limit.holders}`))}</span>
+      <span class="muted wide">${limit.holders && `Used by ${sanitize(limit.holders)}`}</span>
       <span class="load"><i style=${{ width: `${Math.min(100, limit.percent ?? 0)}%` }} /></span>
       <span class="when figure">${limit.summary}</span></a></li>`));
-  return rows.length > 0 && html`<section aria-label="Quotas"><h2>Quotas</h2><ul class="table">${rows}</ul></section>`;
+  const warnings = quotas.flatMap(({ limits = [] }) => limits.flatMap((limit) => limit.warning || []));
+  return rows.length > 0 && html`<section aria-label="Quotas"><h2>Quotas</h2>
+    ${warnings.map((warning) => html`<div class="notice is-wait" key=${warning}><p>Warning: ${sanitize(warning)}.</p></div>`)}
+    <ul class="table">${rows}</ul></section>`;
 }

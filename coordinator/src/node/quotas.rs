@@ -6,14 +6,16 @@ use std::ops::ControlFlow;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use tenon_engine::plan::QUOTA_REASON_PREFIX;
 use tenon_engine::plan::quota::{
-    QuotaLimits, QuotaResource, RunCharge, WARNING_PERCENT, percent_used,
+    QuotaLimits, QuotaResource, RunCharge, WARNING_PERCENT, describe_holders, percent_used,
 };
 use tenon_member::Coordinator;
 use tenon_member::command::IdempotencyKey;
 use tenon_member::fault::{Fault, Result};
 use tenon_member::metrics::QuotaSample;
 use tenon_member::replica::StoredObject;
+use tenon_proto::control::v1::{ExplainRunResponse, TaskExplanation};
 
 use super::Handle;
 use super::membership::stopping_error;
@@ -95,6 +97,34 @@ impl Handle {
             all.insert(namespace, QuotaUsage { limits, used, runs });
         }
         Ok(all)
+    }
+
+    /// Adds the runs that use a quota to the explanations of tasks that wait for this quota. Only
+    /// the leader's explanations already name these runs. Blocks the thread.
+    pub fn add_quota_holders(
+        &self,
+        mut response: ExplainRunResponse,
+    ) -> Result<ExplainRunResponse> {
+        const HOLDERS_PREFIX: &str = "; used by ";
+        let lacks_holders = |task: &&mut TaskExplanation| {
+            task.wait_reason().starts_with(QUOTA_REASON_PREFIX)
+                && !task.why.contains(HOLDERS_PREFIX)
+        };
+        let tasks: Vec<_> = response.tasks.iter_mut().filter(lacks_holders).collect();
+        let Some(run) = response.run.as_ref().filter(|_| !tasks.is_empty()) else {
+            return Ok(response);
+        };
+        let usage = self.quota_usage(Some(&run.namespace))?.remove(&run.namespace);
+        let runs = usage.unwrap_or_default().runs;
+        let holders = QuotaResource::ALL.map(|it| (it.label(), describe_holders(it, &runs)));
+        for task in tasks {
+            let found = holders.iter().find(|(label, _)| task.wait_reason().ends_with(*label));
+            if let Some((_, names)) = found.filter(|(_, names)| !names.is_empty()) {
+                let end = task.why.find(';').unwrap_or(task.why.len());
+                task.why.insert_str(end, &format!("{HOLDERS_PREFIX}{names}"));
+            }
+        }
+        Ok(response)
     }
 
     fn run_charges(&self, namespace: String, limits: QuotaLimits) -> Result<Vec<RunCharge>> {

@@ -115,22 +115,3 @@ fn a_task_that_exceeds_the_whole_quota_is_rejected() {
     let delegated = Requirements { delegated: true, ..needs_cpus(5) };
     assert_eq!(scheduler.quota_rejection(&delegated), None);
 }
-
-#[test]
-fn temporary_timing() {
-    for with in [false, true, false, true] {
-        let mut best = u128::MAX;
-        for _ in 0..3 {
-            let mut s = Scheduler::default();
-            (0..100).for_each(|n| s.set_agent(agent(&format!("a{n}"), 50, 0)));
-            if with {
-                set_limit(&mut s, QuotaResource::Cpu, 100_000_000);
-            }
-            (1..=5000).for_each(|run| s.wait(waiting(run, needs())));
-            let t = std::time::Instant::now();
-            assert_eq!(schedule(&mut s, 0).len(), 5000);
-            best = best.min(t.elapsed().as_micros());
-        }
-        println!("TIMING quota={with} {best} us");
-    }
-}
