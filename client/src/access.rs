@@ -241,7 +241,7 @@ impl AddressConnector {
             stream.set_nodelay(true)?;
             return Ok(self.connector.connect(self.name.clone(), stream).await?);
         };
-        match self.connector.connect(self.name.clone(), proxy.open_tunnel().await?).await {
+        match self.connector.connect(self.name.clone(), proxy.connect().await?).await {
             Ok(stream) => Ok(stream),
             Err(failure) => {
                 let explained = proxy.explain_tls_failure(self.name.clone(), &failure).await;

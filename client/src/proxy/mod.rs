@@ -97,7 +97,8 @@ impl ProxySettings {
             url: url.to_owned(),
             error: ProxyError::InvalidUrl { setting: self.variable.unwrap_or("--proxy") },
         };
-        Proxy::parse(proxy, target).map(Some).ok_or_else(invalid)
+        let proxy = Proxy::parse(proxy, target).ok_or_else(invalid)?;
+        Ok(Some(Proxy { is_optional: self.variable.is_some(), ..proxy }))
     }
 
     fn is_direct(&self, target: &Uri) -> bool {
@@ -117,6 +118,9 @@ impl ProxySettings {
 pub struct Proxy {
     intercept: Intercept,
     target: Uri,
+    /// True if the proxy comes from `HTTPS_PROXY`. Many machines set this variable for internet
+    /// access only, and reach their coordinators directly.
+    is_optional: bool,
 }
 
 impl Proxy {
@@ -132,7 +136,8 @@ impl Proxy {
         let intercept = matcher.intercept(&target)?;
         let uri = intercept.uri();
         let has_valid_port = uri.port_u16().is_some() || uri.authority()?.as_str() == uri.host()?;
-        (has_valid_port && !host_of(uri).is_empty()).then_some(Proxy { intercept, target })
+        let is_valid = has_valid_port && !host_of(uri).is_empty();
+        is_valid.then_some(Proxy { intercept, target, is_optional: false })
     }
 
     fn port(&self) -> u16 {

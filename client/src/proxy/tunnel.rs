@@ -13,10 +13,31 @@ use crate::error::find_cause;
 
 /// Timeout for connecting to the proxy and receiving its response.
 const TUNNEL_TIMEOUT: Duration = Duration::from_secs(8);
+/// Timeout for the direct connection after an optional proxy has failed.
+const DIRECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum size of the status line and headers in the response of a proxy, in bytes.
 const MAX_RESPONSE_BYTES: usize = 16 << 10;
 
 impl Proxy {
+    /// Connects to the coordinator through a tunnel. If an optional proxy opens no tunnel, connects
+    /// directly instead.
+    ///
+    /// # Errors
+    /// Returns the error of the proxy if no connection succeeds.
+    pub(crate) async fn connect(&self) -> Result<TcpStream, ProxyError> {
+        match self.open_tunnel().await {
+            Err(error) if self.is_optional => self.connect_directly().await.map_err(|_| error),
+            result => result,
+        }
+    }
+
+    async fn connect_directly(&self) -> io::Result<TcpStream> {
+        let address = (host_of(&self.target), self.target.port_u16().unwrap_or(443));
+        let stream = tokio::time::timeout(DIRECT_TIMEOUT, TcpStream::connect(address)).await??;
+        stream.set_nodelay(true)?;
+        Ok(stream)
+    }
+
     /// Connects to the proxy, and asks it for a tunnel to the coordinator.
     ///
     /// # Errors
@@ -82,4 +103,22 @@ async fn read_headers(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
 fn parse_status(headers: &[u8]) -> Option<u16> {
     let text = String::from_utf8_lossy(headers.strip_prefix(b"HTTP/1.")?);
     text.split_ascii_whitespace().nth(1)?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_an_optional_proxy_falls_back_to_a_direct_connection() {
+        let listen = || std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let coordinator = listen();
+        let address = coordinator.local_addr().unwrap();
+        let closed_port = listen().local_addr().unwrap().to_string();
+        let proxy =
+            Proxy::parse(&closed_port, format!("https://{address}").parse().unwrap()).unwrap();
+        assert!(matches!(proxy.connect().await, Err(ProxyError::Unreachable { .. })));
+        let optional = Proxy { is_optional: true, ..proxy };
+        assert_eq!(optional.connect().await.unwrap().peer_addr().unwrap(), address);
+    }
 }
