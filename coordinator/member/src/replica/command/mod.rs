@@ -19,6 +19,7 @@ mod clear_cache;
 mod decide;
 mod deliver;
 mod forget;
+mod generation;
 mod release;
 mod report_disk;
 mod resolve;
@@ -28,7 +29,6 @@ mod submit;
 
 use serde::{Deserialize, Serialize};
 use tenon_engine::custom::CustomTaskUpdate;
-use tenon_engine::plan::quota;
 use tenon_engine::{AttemptId, Report, RunId, Time};
 
 pub use cancel::Cancel;
@@ -42,6 +42,7 @@ pub use clear_cache::ClearCache;
 pub use decide::Decide;
 pub use deliver::{Deliver, SINK};
 pub use forget::Forget;
+pub use generation::*;
 pub use release::Release;
 pub use report_disk::ReportDisk;
 pub use resolve::Resolve;
@@ -51,73 +52,10 @@ pub use submit::{IdempotencyKey, Submit};
 
 use crate::Coordinator;
 use crate::fault::Result;
-use crate::history::commit_details_of;
 use crate::replica::Offer;
-
-/// The version of the command set that this release supports.
-///
-/// It is incremented for each new command that the previous release cannot apply, or would apply
-/// differently. Such a command is only proposed once all coordinators support it. See
-/// [`Command::generation`].
-pub const GENERATION: u32 = 10;
-
-/// The first [`GENERATION`] of commands that supports executors for custom tasks.
-pub const EXECUTORS: u32 = 3;
-
-/// The first command [`GENERATION`] that supports agent pools, and agents that save their storage
-/// claims before they leave.
-pub const ELASTIC_AGENTS: u32 = 10;
-
-/// The first [`GENERATION`] of commands that supports sinks, which send events to other systems.
-pub const SINKS: u32 = 5;
-
-/// The first [`GENERATION`] of commands that supports artifacts.
-pub const ARTIFACTS: u32 = 10;
-
-/// The first [`GENERATION`] of commands that supports cached results of tasks.
-pub const CACHE: u32 = 4;
-
-/// The first command [`GENERATION`] in which the cluster can fetch a run's remote references.
-pub const REFERENCES: u32 = 5;
-
-/// The first [`GENERATION`] of commands that supports session tokens for browsers.
-pub const SESSIONS: u32 = 5;
-
-/// The first [`GENERATION`] of commands that supports single sign-on and tokens with several grants.
-pub const SIGN_IN: u32 = 10;
-
-/// The first [`GENERATION`] of commands that supports retention rules for runs.
-pub const RETENTION: u32 = 5;
-
-/// The first command [`GENERATION`] that stores the author and title of a run's commit.
-pub const COMMIT_DETAILS: u32 = 10;
-
-/// The first command [`GENERATION`] that records the origin of runs, which ID tokens depend on.
-pub const ID_TOKENS: u32 = 10;
 
 /// The kind of the stored object that contains the settings and keys for ID tokens.
 pub const ID_TOKEN_ISSUER: &str = "IdTokenIssuer";
-
-/// The first [`GENERATION`] of commands that can record which log lines were sent to an
-/// OpenTelemetry backend.
-pub const LINES: u32 = 6;
-
-/// The first command [`GENERATION`] that supports agents' reports on preparing an attempt. The
-/// leader skips these reports while the cluster may contain an older coordinator.
-pub const PREPARING: u32 = 6;
-
-/// The first [`GENERATION`] of commands that can record why remote references could not be fetched.
-pub const UNRESOLVED: u32 = 7;
-
-/// The first command [`GENERATION`] that lets coordinators report a nearly full disk.
-pub const FULL_DISKS: u32 = 8;
-
-/// The first command [`GENERATION`] that enforces the quotas of namespaces.
-pub const QUOTAS: u32 = 10;
-
-/// The first command [`GENERATION`] that lets clients cancel an individual TaskRun or edit a run's
-/// metadata.
-pub const SINGLE_OBJECTS: u32 = 9;
 
 /// Updates to existing objects up to this size in bytes are accepted even when disk space is low.
 /// This lets schedules keep recording their progress, for example.
@@ -399,52 +337,6 @@ impl Command {
             | Command::Retain(Retain { time, .. })
             | Command::ReportDisk(ReportDisk { time, .. })
             | Command::Probe { time, .. } => *time,
-        }
-    }
-
-    /// Returns the first [`GENERATION`] that supports this command. The command must not be
-    /// proposed before all coordinators support this generation.
-    pub fn generation(&self) -> u32 {
-        match self {
-            Command::Custom { .. } | Command::Decide(_) => EXECUTORS,
-            Command::Trust { change, .. } if change.needs_sign_in_support() => SIGN_IN,
-            Command::Trust { change, .. } if change.grants_executor_role() => EXECUTORS,
-            Command::Trust { change, .. } if change.adds_session_token() => SESSIONS,
-            Command::Trust { change: tenon_trust::Change::Pool(_), .. }
-            | Command::SaveClaims(_) => ELASTIC_AGENTS,
-            Command::Deliver(_) => SINKS,
-            // An older coordinator would not send events to the sink.
-            Command::ChangeObject(it) if it.key.kind == SINK => SINKS,
-            // An older leader would not record that a run belongs to a pull request from a fork.
-            Command::ChangeObject(it) if it.key.kind == ID_TOKEN_ISSUER => ID_TOKENS,
-            // An older coordinator would accept runs that exceed the quota.
-            Command::ChangeObject(it) if it.key.kind == quota::object::KIND => QUOTAS,
-            Command::Reject { .. } => QUOTAS,
-            Command::Retain(_) => RETENTION,
-            Command::Logged { .. } => LINES,
-            Command::ChangeObject(_) => 2,
-            Command::ClearCache(_) => CACHE,
-            // An older coordinator would store a different summary of the run.
-            Command::Submit(it) if !commit_details_of(&it.submission).is_empty() => COMMIT_DETAILS,
-            Command::ChangeArtifacts(_) => ARTIFACTS,
-            // An older coordinator would run the task instead of using its cached result.
-            Command::Submit(it) if it.submission.is_remembered() => CACHE,
-            Command::Resolve(_) => REFERENCES,
-            Command::Unresolved { .. } => UNRESOLVED,
-            Command::ReportDisk(_) => FULL_DISKS,
-            Command::CancelTask(_) | Command::ChangeMetadata(_) => SINGLE_OBJECTS,
-            // An older coordinator would start the run without its remote references.
-            Command::Submit(it) if it.submission.to_resolve => REFERENCES,
-            // An older coordinator would ignore the new fields of these commands.
-            Command::Submit(it) if it.only => 2,
-            Command::Cancel(it) if it.forget => 2,
-            Command::ChangeClaim(_) | Command::Forget(_) => 1,
-            // An older coordinator would place the tasks on agents instead of the Kubernetes
-            // cluster.
-            Command::Submit(it) if it.submission.delegated => 2,
-            // An older leader would start the run with an empty workspace.
-            Command::Submit(it) if it.submission.snapshots().next().is_some() => 1,
-            _ => 0,
         }
     }
 
