@@ -159,6 +159,9 @@ impl Handle {
             add(run.summary.namespace, run.bytes);
             ControlFlow::Continue(())
         })?;
+        for usage in self.require_member()?.artifacts.usage() {
+            add(usage.namespace, usage.bytes);
+        }
         for claim in self.claims()? {
             add(claim.namespace, claim.bytes.unwrap_or_default());
         }
