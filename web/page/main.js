@@ -137,5 +137,8 @@ function App() {
 // Otherwise, a preloaded 401 response could remain unused until after the sign-in, and sign the user out again.
 // If the page cannot be loaded, `Page` tries again and shows the error.
 loadPage(pageName(currentRoute.get()), 'high').catch(() => {}).then(() => {
-  render(html`<${App} />`, /** @type {HTMLElement} */ (document.getElementById('page')));
+  const root = /** @type {HTMLElement} */ (document.getElementById('page'));
+  // The placeholder header in index.html would otherwise remain on pages that have no header.
+  root.replaceChildren();
+  render(html`<${App} />`, root);
 });

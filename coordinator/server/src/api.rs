@@ -247,7 +247,7 @@ impl Api {
             bytes
         })?;
         let workspaces = request.workspaces.into_iter().map(|it| (it.name, it.source)).collect();
-        let by = crate::run_activity::person_name(&context.caller);
+        let (by, _) = context.caller.name_and_roles();
         let again = RerunOptions { from_failed: request.from_failed, workspaces, by };
         let rerun = self.node.rerun_run(run, again, once, context.deadline);
         let started = self.before_deadline(&context, rerun).await?;
@@ -316,7 +316,10 @@ impl Api {
         context: RequestContext,
     ) -> Result<ExplainRunResponse> {
         let run = fields::run_id(&request.id)?;
-        self.read(&context, run, move |node| node.explain_run(run)).await
+        let explain = move |node: &Handle| {
+            node.explain_run(run)?.map(|found| node.add_quota_holders(found)).transpose()
+        };
+        self.read(&context, run, explain).await
     }
 
     /// Returns the objects of a run as YAML: the PipelineRun or TaskRun, and the objects that it

@@ -175,7 +175,7 @@ fn add_run(
     // The warnings were already reported before the run was created.
     check_diagnostics(&input)?;
     *bundle = input.bundle;
-    match bundle.documents.last() {
+    match bundle.of_kind(kind).last() {
         Some(document) => Ok(document.object.clone()),
         None => Err(Error::Internal("the new run could not be loaded".to_owned())),
     }

@@ -122,9 +122,8 @@ fn is_placeholder(document: &Document) -> bool {
 fn insert_stored(bundle: &mut Bundle, stored: Document) {
     let has_values = matches!(&stored.object,
         Object::Secret(it) if !it.data.is_empty() || !it.string_data.is_empty());
-    let is_replaced = |it: &&mut Document| {
-        has_values && it.name() == stored.name() && is_placeholder(it)
-    };
+    let is_replaced =
+        |it: &&mut Document| has_values && it.name() == stored.name() && is_placeholder(it);
     match bundle.documents.iter_mut().find(is_replaced) {
         Some(placeholder) => *placeholder = stored,
         None => drop(bundle.insert(stored)),

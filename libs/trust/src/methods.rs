@@ -315,13 +315,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn roles_for_a_single_purpose_allow_exactly_one_method() {
+    fn single_purpose_roles_allow_only_their_own_methods() {
         let narrow = Role::ALL.into_iter().filter(|role| role.is_narrow());
         for role in narrow {
             let named = METHODS
                 .iter()
                 .filter(|it| matches!(it.right, MethodAccess::RoleOr(_, only) if only == role));
-            assert_eq!(named.count(), 1, "{role}");
+            // The role `metrics` can also read the demand for agents.
+            assert_eq!(named.count(), if role == Role::Metrics { 2 } else { 1 }, "{role}");
             assert!(METHODS.iter().all(|it| it.right != MethodAccess::Role(role)));
         }
     }
