@@ -192,7 +192,9 @@ fn a_run_of_this_machine_has_the_keys_of_the_api() {
         let said = tenon.tenon(&[args, &["-o", "json"]].concat()).expect(0);
         serde_json::from_str(&said.stdout).unwrap()
     };
-    let run = json(&["runs", "show"]);
+    let mut run = json(&["runs", "show"]);
+    // The API has a separate route for the decisions and the starter of a run.
+    assert!(run.as_object_mut().unwrap().remove("activity").is_some());
     let mut listed = json(&["runs", "list", "--selector", "team=web", "--status", "succeeded"]);
     // Only the list of local runs contains the project.
     assert!(listed[0].as_object_mut().unwrap().remove("project").is_some());

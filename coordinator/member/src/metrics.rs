@@ -441,6 +441,9 @@ mod tests {
             ..MachineMeasurement::default()
         };
         metrics.machine.show(measured);
+        let resource = tenon_engine::plan::quota::QuotaResource::Tasks;
+        let quota = QuotaSample { namespace: "web".to_owned(), resource, hard: 1, used: 0 };
+        metrics.quotas.replace(vec![quota]);
         let tasks = [("waiting".to_owned(), 0)].into();
         let text = metrics.text(&Gauges { tasks, ..Gauges::default() });
         let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
