@@ -7,8 +7,8 @@ use serde_json::Value;
 use tenon_tests::fleet::Fleet;
 use tenon_tests::{Tenon, binary, finish, wait_until};
 
-/// A PipelineRun whose first task prints numbered lines until the file `GATE` exists. The second
-/// task reads a file and a result of the first one.
+/// A PipelineRun whose first task prints numbered lines until `DIRECTORY/open` exists. The
+/// second task reads a file and a result of the first one.
 const LONG_RUN: &str = r#"
 apiVersion: tekton.dev/v1
 kind: PipelineRun
@@ -23,12 +23,14 @@ spec:
       taskSpec:
         workspaces: [{name: w}]
         results: [{name: lines}]
+        volumes: [{name: gate, hostPath: {path: DIRECTORY}}]
         steps:
         - name: count
           image: busybox
+          volumeMounts: [{name: gate, mountPath: /gate}]
           script: |
             n=0
-            until [ -e GATE ]; do n=$((n + 1)); echo "line $n"; sleep 0.2; done
+            until [ -e /gate/open ]; do n=$((n + 1)); echo "line $n"; sleep 0.2; done
             printf %s $n | tee $(results.lines.path) > $(workspaces.w.path)/lines
     - name: check
       workspaces: [{name: w}]
@@ -49,12 +51,13 @@ const SHORT_RUN: &str = "{apiVersion: tekton.dev/v1, kind: TaskRun, metadata: {g
 #[ignore = "needs the previous release: `cargo xtask upgrade` builds it"]
 fn a_run_continues_while_each_process_is_upgraded() {
     let previous = std::env::var_os("TENON_PREVIOUS").expect("TENON_PREVIOUS is set");
-    let mut tenon = Tenon::host();
+    let mut tenon = Tenon::host().allowing_its_directory();
     tenon.use_binary(PathBuf::from(&previous));
     let mut fleet = Fleet::start_on(tenon, 3, &[]);
     let gate = fleet.tenon.dir().join("gate");
+    fs::create_dir(&gate).unwrap();
     let (follower, output) =
-        fleet.start_run(&LONG_RUN.replace("GATE", gate.to_str().unwrap()), &[]);
+        fleet.start_run(&LONG_RUN.replace("DIRECTORY", gate.to_str().unwrap()), &[]);
     wait_until("the first line", || fs::read_to_string(&output).unwrap().contains("line 1"));
 
     // After each restart, the old client can still start runs, whichever version leads.
@@ -63,12 +66,19 @@ fn a_run_continues_while_each_process_is_upgraded() {
         fleet.restart(position);
         let (name, url) = (&fleet.coordinators[position].name, &fleet.coordinators[position].url);
         wait_until("the upgraded coordinator", || fleet.status(url)["ready"] == true);
+        // A new feature is refused until all coordinators support it.
+        let quota = fleet.tenon.tenon(&["quotas", "set", "web", "--tasks", "1", "--server", url]);
+        assert_eq!(quota.code == 0, position == 2, "{quota:?}");
+        assert!(
+            position == 2 || quota.stderr.contains(&fleet.coordinators[position + 1].name),
+            "{quota:?}"
+        );
         fleet.tenon.use_binary(PathBuf::from(&previous));
         fleet.run(SHORT_RUN, &[]).expect(0);
         fleet.ask(&["cluster", "transfer", name]).expect(0);
         fleet.run(SHORT_RUN, &[]).expect(0);
     }
-    fs::write(&gate, "").unwrap();
+    fs::write(gate.join("open"), "").unwrap();
     finish(follower).expect(0);
     assert_has_every_line_once(&fs::read_to_string(&output).unwrap());
 
