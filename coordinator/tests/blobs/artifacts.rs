@@ -17,7 +17,7 @@ use crate::support::agent::{TestAgent, hello};
 use crate::support::{TASK_RUN, TEST_TIMEOUT, TestNode, cluster_with, stop, wait_until};
 
 /// Creates the report about an artifact with one file.
-fn artifact(name: &str, snapshot: impl ToString, bytes: u64) -> SavedArtifact {
+fn artifact(name: &str, snapshot: &impl ToString, bytes: u64) -> SavedArtifact {
     let (name, snapshot) = (name.to_owned(), snapshot.to_string());
     SavedArtifact { name, snapshot, bytes, files: 1, ..SavedArtifact::default() }
 }
@@ -41,7 +41,7 @@ async fn chunks_survive_a_restart_and_are_deleted_with_their_run() {
     let (mut nodes, dir) = (cluster_with(1, at_once).await, workspace());
     let mut agent = TestAgent::dial(&nodes[0].url, hello("a1", "LIFE1")).await.unwrap();
     let snapshot = save_snapshot(&nodes[0], dir.path()).await;
-    let run = run_with(&nodes[0], &mut agent, vec![artifact("app", snapshot, 100)]).await;
+    let run = run_with(&nodes[0], &mut agent, vec![artifact("app", &snapshot, 100)]).await;
     drop(agent);
     stop(&mut nodes).await;
     nodes[0].restart().await;
@@ -68,8 +68,8 @@ async fn expired_artifacts_are_deleted_unless_their_run_is_pinned() {
     node.handle().perform(command.into(), Instant::now() + TEST_TIMEOUT).await.unwrap();
     let mut agent = TestAgent::dial(&node.url, hello("a1", "LIFE1")).await.unwrap();
     let snapshot = save_snapshot(node, dir.path()).await;
-    run_with(node, &mut agent, vec![artifact("nightly", snapshot, 100)]).await;
-    let release = run_with(node, &mut agent, vec![artifact("release", snapshot, 100)]).await;
+    run_with(node, &mut agent, vec![artifact("nightly", &snapshot, 100)]).await;
+    let release = run_with(node, &mut agent, vec![artifact("release", &snapshot, 100)]).await;
     let wait_for_count = async |count: usize| {
         let has_count = async || {
             delete_unneeded_chunks(&nodes).await;
@@ -97,7 +97,7 @@ async fn the_coordinator_enforces_the_limits_and_lists_artifacts_in_pages() {
         200
     );
     let mut agent = TestAgent::dial(&node.url, hello("a1", "LIFE1")).await.unwrap();
-    let artifacts = ["a", "b", "c"].map(|name| artifact(name, "snapshot", 100));
+    let artifacts = ["a", "b", "c"].map(|name| artifact(name, &"snapshot", 100));
     let run = run_with(node, &mut agent, artifacts.into()).await;
 
     let first = node.get(&format!("/v1/artifacts?run={run}&pageSize=2")).await.json();
