@@ -18,10 +18,9 @@ mod existing_runs;
 mod failures;
 mod forge_requests;
 pub mod keys;
-mod origin;
 mod reruns;
 mod reviews;
-mod run_origin;
+mod run_metadata;
 pub(super) mod secrets;
 mod selection;
 mod start_runs;
@@ -29,6 +28,7 @@ mod submit;
 mod superseded_runs;
 #[cfg(test)]
 mod tests;
+mod verified_origin;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;

@@ -18,7 +18,7 @@ use super::checkout::Checkout;
 use super::existing_runs::RelatedRuns;
 use super::forge_requests::{complete_comment_event, fetch_pull_request};
 use super::reviews::{Authorization, create_held_status};
-use super::run_origin::find_main_branch;
+use super::run_metadata::find_main_branch;
 use super::selection::{SelectedRun, Selection, select_runs};
 use super::submit::{
     DELIVERY_LABEL, RunTrigger, event_params, repository_urls, run_name_label, to_label_value,

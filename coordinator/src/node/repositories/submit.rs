@@ -26,8 +26,9 @@ use tenon_tekton::references;
 use super::StepError;
 use super::annotation_files::AnnotationFiles;
 use super::checkout::Checkout;
-use super::run_origin::{commit_details, label_main_branch, scope_concurrency_key};
+use super::run_metadata::{commit_details, label_main_branch, scope_concurrency_key};
 use super::selection::{SelectedRun, create_failed_result};
+use super::verified_origin::verified_origin;
 use crate::node::{Handle, StartedRun};
 
 /// The fixed string used instead of a request hash in the idempotency keys of runs started by a
@@ -96,8 +97,7 @@ impl Handle {
             RunRequest { sources: sources.to_vec(), run: Some(0), ..RunRequest::default() };
         let secrets = self.secrets_for_event(repository, trigger.event).await?;
         let mut prepared = self.prepare_single_run(request, &repository.namespace, secrets).await?;
-        prepared.materials.origin =
-            Some(super::origin::verified_origin(trigger, &selected_run.name));
+        prepared.materials.origin = Some(verified_origin(trigger, &selected_run.name));
         self.set_metadata(&mut prepared, trigger, selected_run)?;
         details.write_annotations(&mut prepared.submission.run.metadata_mut().annotations);
         let key = delivery.idempotency_key(repository, event, &selected_run.name);

@@ -1,5 +1,5 @@
-//! Records the origin of a run in its metadata: whether it is for the main branch, the details of
-//! its commit, and the scope of its concurrency group.
+//! Computes labels and annotations for a run that a repository starts: the label for the main
+//! branch, the details of the commit, and the concurrency key.
 
 use tenon_engine::PipelineKey;
 use tenon_engine::pipeline_key::MAIN_BRANCH_LABEL;
