@@ -50,7 +50,7 @@ impl StoredBadge {
         let hash = Sha256::digest(identity.map_err(Fault::internal)?);
         let token = tenon_trust::random_bytes::<TOKEN_BYTES>().map_err(Fault::internal)?;
         Ok(StoredBadge {
-            id: hash[..ID_BYTES].iter().map(|byte| format!("{byte:02x}")).collect(),
+            id: tenon_trust::hex(&hash[..ID_BYTES]),
             pipeline,
             token: URL_SAFE_NO_PAD.encode(token),
             created_by,

@@ -27,7 +27,7 @@ pub struct Profile {
 /// they can change or be given to someone else.
 pub fn person_id(issuer: &str, subject: &str) -> String {
     let hash = digest(&SHA256, format!("{issuer}\n{subject}").as_bytes());
-    hash.as_ref().iter().take(16).map(|byte| format!("{byte:02x}")).collect()
+    tenon_trust::hex(&hash.as_ref()[..16])
 }
 
 impl ProviderConfig {

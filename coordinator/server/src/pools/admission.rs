@@ -61,7 +61,7 @@ impl Api {
         let join = PoolJoin {
             token: token.id.clone(),
             agent: request.agent.clone(),
-            request: Sha256::digest(signing_request).iter().map(|it| format!("{it:02x}")).collect(),
+            request: tenon_trust::hex(&Sha256::digest(signing_request)),
             serial: certificate.serial,
             until: certificate.until,
         };
