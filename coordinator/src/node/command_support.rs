@@ -25,9 +25,7 @@ const MEMBER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// all members support the newest kinds of agent reports.
 pub(super) async fn watch_members(node: Weak<Shared>) {
     let mut clocks = PeerClocks::default();
-    while let Some(shared) = node.upgrade() {
-        let handle = Handle { shared };
-        let Some(member) = handle.member().filter(|member| !*member.ended.borrow()) else { return };
+    while let Some((handle, member)) = Handle::if_running(&node) {
         // Followers check this too, so that a new leader accepts artifacts from its first moment.
         let is_supported = handle.check_generation(&member, ARTIFACTS).await.is_ok();
         member.standing.all_support_artifacts.store(is_supported, Ordering::Relaxed);

@@ -58,7 +58,7 @@ pub(super) async fn watch(node: Weak<Shared>) {
 /// where it would queue behind the step output that is filling the disks.
 async fn check_disks(node: &Weak<Shared>, has_old_member: &AtomicBool) {
     let mut watch = DiskWatch::default();
-    while let Some((handle, member)) = running_member(node) {
+    while let Some((handle, member)) = Handle::if_running(node) {
         watch.check(&member, has_old_member.load(Ordering::Relaxed));
         let pause = check_interval(&member.standing.storage.disk());
         drop((handle, member));
@@ -69,7 +69,7 @@ async fn check_disks(node: &Weak<Shared>, has_old_member: &AtomicBool) {
 /// Refills the reserve of this node, and tells all members whenever its disk becomes nearly full or
 /// has space again. A lost report is resent.
 async fn report_own_disk(node: &Weak<Shared>, has_old_member: &AtomicBool) {
-    while let Some((handle, member)) = running_member(node) {
+    while let Some((handle, member)) = Handle::if_running(node) {
         let figures = member.standing.storage.disk();
         handle.refill_reserve(figures).await;
         let (node, is_nearly_full) = (member.identity.node, figures.is_nearly_full);
@@ -89,13 +89,6 @@ async fn report_own_disk(node: &Weak<Shared>, has_old_member: &AtomicBool) {
     }
 }
 
-/// Returns the node and its member of the cluster, or `None` if the node has stopped.
-fn running_member(node: &Weak<Shared>) -> Option<(Handle, Arc<MemberNode>)> {
-    let handle = Handle { shared: node.upgrade()? };
-    let member = handle.member().filter(|member| !*member.ended.borrow())?;
-    Some((handle, member))
-}
-
 fn check_interval(disk: &DiskFigures) -> Duration {
     if disk.can_fill_soon() { FREQUENT_CHECK_INTERVAL } else { CHECK_INTERVAL }
 }
@@ -106,7 +99,7 @@ pub(super) async fn free_space(node: Weak<Shared>) {
     let mut removed = None;
     loop {
         tokio::time::sleep(FREE_SPACE_INTERVAL).await;
-        let Some((handle, member)) = running_member(&node) else { return };
+        let Some((handle, member)) = Handle::if_running(&node) else { return };
         if let Err(error) = handle.free_disk_space(&member, &mut removed).await {
             tracing::warn!(%error, "cannot free disk space");
         }

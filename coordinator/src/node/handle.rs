@@ -1,6 +1,6 @@
 //! Access to a running node: requests, queries of its state, and sessions of agents.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tenon_consensus::Status;
@@ -16,6 +16,7 @@ use tenon_proto::agent::v1::{AgentMessage, Hello};
 use tenon_proto::raft::v1::Header;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::Shared;
 use super::membership::not_a_member_error;
 use super::{Handle, MemberNode, NodeOptions};
 
@@ -33,6 +34,15 @@ impl Handle {
     /// Returns the node's state as a cluster member, or `None` if it has not joined a cluster.
     pub fn member(&self) -> Option<Arc<MemberNode>> {
         self.shared.member()
+    }
+
+    /// Returns a handle and the node's state as a cluster member, or `None` if the node has stopped
+    /// or belongs to no cluster. Background tasks call this in each round, so that they do not keep
+    /// the node alive.
+    pub(super) fn if_running(node: &Weak<Shared>) -> Option<(Handle, Arc<MemberNode>)> {
+        let handle = Handle { shared: node.upgrade()? };
+        let member = handle.member().filter(|member| !*member.ended.borrow())?;
+        Some((handle, member))
     }
 
     /// Returns a channel whose value becomes `true` when the node joins a cluster.

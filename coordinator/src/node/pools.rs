@@ -26,9 +26,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) async fn maintain_pools(node: Weak<Shared>) {
     loop {
         tokio::time::sleep(MAINTENANCE_INTERVAL).await;
-        let Some(shared) = node.upgrade() else { return };
-        let handle = Handle { shared };
-        let Some(member) = handle.member().filter(|member| !*member.ended.borrow()) else { return };
+        let Some((handle, member)) = Handle::if_running(&node) else { return };
         if member.standing.raft().role != Role::Leader || member.trust.newest().pools.is_empty() {
             handle.metrics().pools.set(BTreeMap::new());
             continue;
