@@ -1,5 +1,5 @@
-//! The part of the main loop that decides when the agent stops accepting tasks, see
-//! [`crate::departure`].
+//! Decides when an agent that is about to leave the cluster stops accepting tasks.
+//! [`crate::departure`] describes the whole procedure.
 //!
 //! The agent reduces its slots by opening a new session. It does so before it reports the end of a
 //! task, so the leader never assigns more tasks than the task limit allows.

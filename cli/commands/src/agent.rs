@@ -122,7 +122,8 @@ fn open_spool(options: &SpoolOptions) -> Result<(DiskSpool, RecoveredSpool), Fai
         .map_err(|error| Failure::new(Exit::Environment, format!("{error} [{}]", error.code())))
 }
 
-/// Deletes the agent's stored reports, and opens an empty spool with a new incarnation.
+/// Deletes the reports that the agent has stored on disk, and gives the agent a new process ID
+/// (`incarnation`). The agent then numbers its reports from 1 again.
 fn reset_spool(
     (spool, found): (DiskSpool, RecoveredSpool),
     options: &SpoolOptions,

@@ -16,7 +16,8 @@ pub fn summary(summary: &Summary) -> Run {
     summary_with_labels(summary, &summary.labels, None)
 }
 
-/// Like [`summary`], but for a run of a cluster, which stores the labels and the branch separately.
+/// Converts the summary of a cluster's run to the API type. The labels and the branch are
+/// parameters, because a cluster stores them outside the summary.
 pub fn summary_with_labels(
     summary: &Summary,
     labels: &BTreeMap<String, String>,

@@ -42,8 +42,8 @@ struct StoredBadge {
 }
 
 impl StoredBadge {
-    /// Creates a badge with a new token. The ID is derived from the pipeline, so that a pipeline
-    /// cannot have two badges.
+    /// Creates a badge with a new random token. Each pipeline has at most one badge, because the ID
+    /// of a badge is a hash of its pipeline.
     fn new(pipeline: PipelineSelector, created_by: String) -> Result<StoredBadge> {
         let PipelineSelector { namespace, name, repository, branch, pull_request } = &pipeline;
         let identity = serde_json::to_vec(&(namespace, name, repository, branch, pull_request));

@@ -30,7 +30,8 @@ pub(crate) struct ExpectedClaims<'a> {
     pub now: i64,
 }
 
-/// Returns the claims of an ID token if its signature and its claims are valid.
+/// Verifies the signature, issuer, audience, nonce and validity period of an ID token, and returns
+/// the token's claims.
 pub(crate) fn verify(token: &str, keys: &KeySet, expected: &ExpectedClaims<'_>) -> Result<Claims> {
     let claims = verify_signature(token, keys).map_err(Error::IdToken)?;
     check_identity(&claims, expected)

@@ -23,8 +23,8 @@ pub struct Profile {
     pub groups: Vec<String>,
 }
 
-/// Derives the ID of a person from the issuer and the subject. Names are unsuitable as IDs, because
-/// they can change or be given to someone else.
+/// Computes a person's ID from the claims `iss` and `sub`, which never change. A user name or
+/// e-mail address is not a safe ID, because a provider can reassign it to another person.
 pub fn person_id(issuer: &str, subject: &str) -> String {
     let hash = digest(&SHA256, format!("{issuer}\n{subject}").as_bytes());
     tenon_trust::hex(&hash.as_ref()[..16])

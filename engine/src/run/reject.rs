@@ -1,4 +1,5 @@
-//! Fails attempts that the leader will never assign to an agent.
+//! Fails a task that requests more CPU or memory than its namespace's whole quota. Such a task
+//! would otherwise wait forever.
 
 use super::Run;
 use crate::event_buffer::EventBuffer;

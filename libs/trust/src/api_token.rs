@@ -8,7 +8,8 @@ use crate::role::{Grant, Role};
 use crate::state::Trust;
 use crate::token::{SecretHash, Token, TokenKind};
 
-/// An API token as the cluster stores it, with a hash instead of the secret.
+/// The stored record of an API token. It contains a hash of the token's secret, but not the secret
+/// itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApiToken {
     /// The name of the token. For tokens without an [`owner`](ApiToken::owner), this name

@@ -46,7 +46,8 @@ pub struct Pools {
     pub agents: BTreeMap<String, PoolAgent>,
 }
 
-/// A reusable join token as the cluster stores it, with a hash instead of the secret.
+/// The stored record of a pool's reusable join token. It contains a hash of the token's secret, but
+/// not the secret itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PoolToken {
     /// The name of the pool that agents join with this token.

@@ -236,8 +236,8 @@ impl Change {
         matches!(self, Change::AddToken(_, token) if token.grant.role.is_of_cluster())
     }
 
-    /// Returns true if the change concerns single sign-on or adds a token with several grants, which
-    /// older releases do not support.
+    /// Returns true if coordinators without support for single sign-on cannot apply this change.
+    /// This includes adding a token with several grants.
     pub fn needs_sign_in_support(&self) -> bool {
         match self {
             Change::AddToken(_, token) => {

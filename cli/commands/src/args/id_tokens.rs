@@ -66,8 +66,7 @@ pub struct SetArgs {
     #[arg(long, value_name = "REPOSITORY", group = "settings")]
     pub deny_forks: Vec<String>,
 
-    /// Replace an ES256 signing key automatically when it is this many days old; 0 turns the
-    /// automatic rotation off
+    /// Replace the ES256 signing key after this many days; 0 disables automatic key rotation
     #[arg(long, value_name = "DAYS", group = "settings")]
     pub rotation_days: Option<u32>,
 

@@ -20,7 +20,7 @@ pub struct WaitingArgs {
     pub output: Output,
 }
 
-/// The arguments that approving and rejecting a pull request have in common.
+/// The arguments shared by `tenon repos approve` and `tenon repos reject`.
 #[derive(Debug, Args)]
 pub struct PullRequestArgs {
     /// Name of the repository

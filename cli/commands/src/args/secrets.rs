@@ -44,9 +44,10 @@ pub struct SecretOwnerArgs {
 
 /// Set the value of one key of a Secret, and create the Secret if it does not exist
 ///
-/// The command reads the value from stdin. On a terminal, it asks for the value and hides your
-/// input. If stdin contains a single line, the line break at its end is removed. The value is never
-/// an argument, because other users of this machine can read command lines.
+/// `tenon secrets set` reads the value of the Secret from stdin. If stdin is a terminal, it prompts
+/// for the value without showing what you type. If the input is a single line, its final line break
+/// is removed. You cannot pass the value as an argument, because other users of this machine can
+/// read command lines.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     tenon secrets set deploy:token --repository app\n  \

@@ -18,7 +18,7 @@ use tenon_proto::control::v1::{Artifact, LineCoverage};
 pub use index::{ArtifactFilter, ArtifactIndex};
 pub use limits::{ArtifactLimits, LimitChanges};
 
-/// The part of the replicated state about artifacts that does not belong to a single artifact.
+/// The cluster-wide limits for artifacts, and the counter for artifact IDs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ArtifactSettings {

@@ -1,5 +1,5 @@
-//! The leader's part of quotas: it tells the scheduler the limits and the usage of each namespace,
-//! and fails tasks that can never fit into their quota.
+//! Enforces quotas on the leader. Passes the limits and the usage of each namespace to the
+//! scheduler, and fails tasks that can never fit into their quota.
 
 use tenon_engine::plan::WaitingAttempt;
 use tenon_engine::{AttemptId, Engine, RunId};

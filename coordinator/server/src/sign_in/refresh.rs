@@ -43,7 +43,8 @@ pub async fn refresh_people(node: Handle, sign_in: Arc<SignIn>) {
     }
 }
 
-/// Refreshes everyone who is due, and returns the first error.
+/// Reads the groups of each person again if the person's refresh interval has passed. Returns the
+/// first error.
 async fn refresh_all(node: &Handle, sign_in: &SignIn) -> Result<()> {
     // A new leader must not use a refresh token that its predecessor has already replaced.
     node.read_barrier(Instant::now() + STORE_TIMEOUT).await?;

@@ -243,7 +243,8 @@ impl Handle {
         scope_concurrency_key(metadata, &trigger.event.source_branch)?;
         super::activity::annotate_event(&mut metadata.annotations, trigger.event);
         if metadata.generate_name.is_empty() {
-            // The same PipelineRun can have many runs, so each needs a unique name.
+            // Each event starts a new run from the PipelineRun in the repository, so the run's name
+            // gets a random suffix.
             metadata.generate_name = format!("{}-", selected_run.name);
             metadata.name = generated_name(&metadata.generate_name, self.shared.disk.entropy());
             metadata.uid = id.object_uid(kind, &metadata.name);

@@ -26,7 +26,8 @@ pub(super) enum QuotaDecision {
     Block,
 }
 
-/// The first attempt of a namespace that makes later attempts wait, and the limit that it exceeds.
+/// The queue position of the first attempt that does not fit into its namespace's quota, and the
+/// limit that it exceeds. Later attempts of this namespace wait behind it.
 pub(super) type QuotaBlocker = (QueueKey, (QuotaResource, u64));
 
 impl Scheduler {

@@ -6,7 +6,8 @@ use super::{QuotaLimits, QuotaResource, RunCharge, describe_holders};
 use crate::RunId;
 use crate::work::Usage;
 
-/// The limits of one namespace, and the resources that its tasks use.
+/// Tracks how much of its quota a namespace uses, so that the scheduler can decide whether another
+/// task may start.
 #[derive(Clone, Debug, Default)]
 pub(in crate::plan) struct QuotaLedger {
     pub limits: QuotaLimits,

@@ -13,59 +13,62 @@ use crate::history::commit_details_of;
 /// [`Command::generation`].
 pub const GENERATION: u32 = 10;
 
-/// The first [`GENERATION`] of commands that supports executors for custom tasks.
+/// The version of the Raft command set that introduced executors for custom tasks.
 pub const EXECUTORS: u32 = 3;
 
-/// The first [`GENERATION`] of commands that supports cached results of tasks.
+/// The version of the Raft command set that introduced cached results of tasks.
 pub const CACHE: u32 = 4;
 
-/// The first [`GENERATION`] of commands that supports sinks, which send events to other systems.
+/// The version of the Raft command set that introduced sinks, which send events to other systems.
 pub const SINKS: u32 = 5;
 
-/// The first command [`GENERATION`] in which the cluster can fetch a run's remote references.
+/// The version of the Raft command set that introduced fetching a run's remote references.
 pub const REFERENCES: u32 = 5;
 
-/// The first [`GENERATION`] of commands that supports session tokens for browsers.
+/// The version of the Raft command set that introduced session tokens for browsers.
 pub const SESSIONS: u32 = 5;
 
-/// The first [`GENERATION`] of commands that supports retention rules for runs.
+/// The version of the Raft command set that introduced retention rules for runs.
 pub const RETENTION: u32 = 5;
 
-/// The first [`GENERATION`] of commands that can record which log lines were sent to an
-/// OpenTelemetry backend.
+/// The version of the Raft command set that introduced sending log lines to an OpenTelemetry
+/// backend.
 pub const LINES: u32 = 6;
 
-/// The first command [`GENERATION`] that supports agents' reports on preparing an attempt. The
+/// The version of the Raft command set that introduced agents' reports on preparing an attempt. The
 /// leader skips these reports while the cluster may contain an older coordinator.
 pub const PREPARING: u32 = 6;
 
-/// The first [`GENERATION`] of commands that can record why remote references could not be fetched.
+/// The version of the Raft command set that introduced recording why remote references could not be
+/// fetched.
 pub const UNRESOLVED: u32 = 7;
 
-/// The first command [`GENERATION`] that lets coordinators report a nearly full disk.
+/// The version of the Raft command set that introduced reports about nearly full disks.
 pub const FULL_DISKS: u32 = 8;
 
-/// The first command [`GENERATION`] that lets clients cancel an individual TaskRun or edit a run's
-/// metadata.
+/// The version of the Raft command set that introduced cancelling a single TaskRun, and editing a
+/// run's metadata.
 pub const SINGLE_OBJECTS: u32 = 9;
 
-/// The first command [`GENERATION`] that supports agent pools, and agents that save their storage
-/// claims before they leave.
+/// The version of the Raft command set that introduced agent pools, and agents that save their
+/// claims before they exit.
 pub const ELASTIC_AGENTS: u32 = 10;
 
-/// The first [`GENERATION`] of commands that supports artifacts.
+/// The version of the Raft command set that introduced artifacts.
 pub const ARTIFACTS: u32 = 10;
 
-/// The first [`GENERATION`] of commands that supports single sign-on and tokens with several grants.
+/// The version of the Raft command set that introduced single sign-on, and tokens with several
+/// grants.
 pub const SIGN_IN: u32 = 10;
 
-/// The first command [`GENERATION`] that stores the author and title of a run's commit.
+/// The version of the Raft command set that introduced storing the author and title of a run's
+/// commit.
 pub const COMMIT_DETAILS: u32 = 10;
 
-/// The first command [`GENERATION`] that records the origin of runs, which ID tokens depend on.
+/// The version of the Raft command set that introduced ID tokens for steps.
 pub const ID_TOKENS: u32 = 10;
 
-/// The first command [`GENERATION`] that enforces the quotas of namespaces.
+/// The version of the Raft command set that introduced namespace quotas.
 pub const QUOTAS: u32 = 10;
 
 impl Command {
