@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tenon_consensus::Role;
-use tenon_member::command::{ARTIFACTS, PREPARING};
+use tenon_member::command::{ARTIFACTS, GENERATION, PREPARING};
 use tenon_member::coordinator::RequestError;
 use tenon_proto::control::v1::StatusRequest;
 use tokio::time::timeout;
@@ -21,17 +21,16 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval between checks of the other members' clocks and supported commands.
 const MEMBER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Polls the clocks of the other members until the node stops. On the leader, also checks whether
-/// all members support the newest kinds of agent reports.
+/// Polls the clocks of the other members until the node stops. Also checks whether all members
+/// support the newest kinds of agent reports.
 pub(super) async fn watch_members(node: Weak<Shared>) {
     let mut clocks = PeerClocks::default();
     while let Some((handle, member)) = Handle::if_running(&node) {
-        // Followers check this too, so that a new leader accepts artifacts from its first moment.
-        let is_supported = handle.check_generation(&member, ARTIFACTS).await.is_ok();
-        member.standing.all_support_artifacts.store(is_supported, Ordering::Relaxed);
+        let oldest = handle.poll_oldest_generation(&member).await;
+        // Followers set this too, so that a new leader accepts artifacts from its first moment.
+        member.standing.all_support_artifacts.store(oldest >= ARTIFACTS, Ordering::Relaxed);
         let leads = member.standing.raft().role == Role::Leader;
-        let all_know = leads && handle.check_generation(&member, PREPARING).await.is_ok();
-        member.standing.all_know.store(all_know, Ordering::Relaxed);
+        member.standing.all_know.store(leads && oldest >= PREPARING, Ordering::Relaxed);
         let is_confirmed = clocks.compare(&handle, &member).await;
         drop((handle, member));
         tokio::time::sleep(if is_confirmed {
@@ -56,11 +55,41 @@ impl Handle {
         if generation == 0 {
             return Ok(());
         }
+        // Members that already support this generation are not asked again.
+        let responses = self.ask_generations(member, |id| !member.supports(id, generation)).await;
+        for (id, name, supported) in responses {
+            member.generations.lock().unwrap_or_else(PoisonError::into_inner).insert(id, supported);
+            if supported < generation {
+                return Err(RequestError::OldMember(name));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the lowest generation among the reachable members.
+    ///
+    /// The responses never add to the generations that [`Handle::check_generation`] remembers,
+    /// because an operator may downgrade a member before the cluster first uses a new command.
+    async fn poll_oldest_generation(&self, member: &MemberNode) -> u32 {
+        let mut oldest = GENERATION;
+        for (id, _, supported) in self.ask_generations(member, |_| true).await {
+            oldest = oldest.min(supported);
+            let mut known = member.generations.lock().unwrap_or_else(PoisonError::into_inner);
+            known.entry(id).and_modify(|known| *known = supported.min(*known));
+        }
+        oldest
+    }
+
+    /// Asks the selected other members for their generation. Returns the ID, the name and the
+    /// generation of each member that responds.
+    async fn ask_generations(
+        &self,
+        member: &MemberNode,
+        is_selected: impl Fn(u64) -> bool,
+    ) -> Vec<(u64, String, u32)> {
         let own = self.identity();
         let mut others = member.members.borrow().clone();
-        others.remove(&member.identity.node);
-        // Members that already support this generation are not asked again.
-        others.retain(|id, _| !member.supports(*id, generation));
+        others.retain(|id, _| *id != member.identity.node && is_selected(*id));
         let asked = others.into_iter().map(|(id, other)| {
             let own = own.clone();
             async move {
@@ -69,17 +98,11 @@ impl Handle {
                         transport::connect_to_api(&other.url, id, own.as_ref()).await.ok()?;
                     Some(client.status(StatusRequest {}).await.ok()?.into_inner().generation)
                 };
-                (id, other.name, timeout(REQUEST_TIMEOUT, ask).await.ok().flatten())
+                let generation = timeout(REQUEST_TIMEOUT, ask).await.ok()??;
+                Some((id, other.name, generation))
             }
         });
-        for (id, name, supported) in join_all(asked).await {
-            let Some(supported) = supported else { continue };
-            member.generations.lock().unwrap_or_else(PoisonError::into_inner).insert(id, supported);
-            if supported < generation {
-                return Err(RequestError::OldMember(name));
-            }
-        }
-        Ok(())
+        join_all(asked).await.into_iter().flatten().collect()
     }
 }
 
