@@ -156,7 +156,11 @@ describe('the web page', { concurrency: false }, () => {
   browserTest('treats a silent connection as lost and links to other coordinators', async () => {
     const page = await world.open('/', { expected: [/ERR_/, /request to/] });
     await page.clock.install();
-    await page.reload();
+    // The page must have received the addresses of the coordinators before the connection freezes.
+    await page.goto('about:blank');
+    const cluster = page.waitForResponse('**/v1/cluster');
+    await page.goto(`${world.relay.url}/`);
+    await (await cluster).finished();
     await page.locator('.live.is-live').waitFor();
     world.relay.freeze();
     await page.clock.fastForward(36_000);

@@ -190,8 +190,9 @@ export class World {
     return page;
   }
 
-  /** Closes all pages and returns the problems that were recorded in them. */
+  /** Closes all pages, restores the connection for the next test, and returns the problems that the pages recorded. */
   async closePages() {
+    this.relay?.reconnect();
     await Promise.all(this.browser.contexts().map((context) => context.close()));
     return this.problems.splice(0);
   }
