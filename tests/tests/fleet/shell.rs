@@ -95,9 +95,12 @@ fn a_shell_has_what_the_step_had_on_its_agent() {
         let args = ["--", "sh", "-c", "cat; echo wrong >&2; exit 7"];
         let mut child = command(tenon, &shell, &args).stdin(Stdio::piped()).spawn().unwrap();
         let mut input = child.stdin.take().unwrap();
-        std::io::Write::write_all(&mut input, &[b'x'; 3_000_000]).unwrap();
-        drop(input);
+        // The command only accepts more input while the test reads its output.
+        let writer = std::thread::spawn(move || {
+            std::io::Write::write_all(&mut input, &vec![b'x'; 3_000_000])
+        });
         let said = finish(child).expect(7);
+        writer.join().unwrap().unwrap();
         assert_eq!(said.stdout.len(), 3_000_000);
         assert!(said.stderr.ends_with("wrong\n"), "{}", said.stderr);
 
