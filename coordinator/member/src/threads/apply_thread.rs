@@ -332,7 +332,17 @@ impl ApplyThread {
                     crate::artifacts::wire::remove_reports(&mut message);
                 }
                 let standing = &self.links.standing;
-                let orders = self.output.filter(session, &mut message, &self.coordinator, standing);
+                let previous = inputs.iter_mut().rev().find_map(|input| match input {
+                    Input::Said { session: sender, message } if *sender == session => Some(message),
+                    _ => None,
+                });
+                let orders = self.output.filter(
+                    session,
+                    previous,
+                    &mut message,
+                    &self.coordinator,
+                    standing,
+                );
                 if let Some(agent) = self.sessions.get(&session) {
                     for order in orders {
                         let message = Some(coordinator_message::Message::Prepare(order));

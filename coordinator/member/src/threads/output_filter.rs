@@ -10,7 +10,8 @@ use std::collections::{HashMap, HashSet};
 use tenon_engine::RunId;
 use tenon_journal::output::{Dropped, format_size};
 use tenon_proto::agent::v1::{
-    AgentMessage, Hello, OutputOrder, Report, RunSpec, agent_message::Message as Says, report,
+    AgentMessage, AttemptId, Hello, Output, OutputOrder, Report, RunSpec,
+    agent_message::Message as Says, report,
 };
 use tenon_proto::executor::v1 as executor;
 
@@ -124,9 +125,13 @@ impl OutputFilter {
 
     /// Filters an agent's message, replacing step output that must not be stored with a note.
     /// Returns the messages that tell the agent to stop or resume sending output.
+    ///
+    /// `previous` is the agent's message before this one, if the coordinator has not processed it
+    /// yet. A note at its end can then be combined with the next note.
     pub fn filter(
         &mut self,
         session: SessionId,
+        previous: Option<&mut AgentMessage>,
         message: &mut AgentMessage,
         coordinator: &Coordinator,
         standing: &CoordinatorStatus,
@@ -136,56 +141,39 @@ impl OutputFilter {
             return Vec::new();
         }
         let stored = |run: RunId| coordinator.replica().history_bytes(run);
-        let reports = match &mut message.message {
-            Some(Says::Report(report)) => std::slice::from_mut(report),
-            Some(Says::Reports(reports)) => &mut reports.reports[..],
-            _ => &mut [],
-        };
-        let refused = self.replace_output(reports, standing, stored);
+        let previous = previous.and_then(|previous| reports_of(previous).last_mut());
+        let refused = self.replace_output(previous, reports_of(message), standing, stored);
         self.take_new_orders(session, refused, standing.storage.is_short_of_disk())
     }
 
     /// Replaces dropped step output with a note for the user. Returns the reason for dropping it,
     /// for each affected run.
-    fn replace_output(
+    fn replace_output<'a>(
         &mut self,
-        reports: &mut [Report],
+        mut previous: Option<&'a mut Report>,
+        reports: &'a mut [Report],
         standing: &CoordinatorStatus,
         stored: impl Fn(RunId) -> Option<u64>,
     ) -> HashMap<String, String> {
         let is_short = standing.storage.is_short_of_disk();
         let mut refused = HashMap::new();
-        // The last output that was replaced: the index of its report, and the amount of output that
-        // its note stands for.
-        let mut last: Option<(usize, Dropped)> = None;
-        for at in 0..reports.len() {
-            let (before, rest) = reports.split_at_mut(at);
-            let report = &mut rest[0];
-            let Some(report::What::Output(output)) = &mut report.what else { continue };
-            let attempt = report.attempt.as_ref();
-            let Some(run) = attempt.and_then(|attempt| attempt.run_id.parse::<RunId>().ok()) else {
-                continue;
-            };
-            let Some(stored) = stored(run) else { continue };
-            let Err(reason) = self.count_output(run, stored, output.chunk.len(), standing) else {
-                continue;
-            };
-            let mut dropped = Dropped::from_chunk(output.lines, &output.chunk);
-            if let Some((previous, sum)) = last.filter(|(previous, _)| previous + 1 == at)
-                && before[previous].attempt == report.attempt
-                && let Some(report::What::Output(earlier)) = &before[previous].what
-                && (&earlier.container, earlier.sidecar) == (&output.container, output.sidecar)
+        for report in reports {
+            if let Some(report::What::Output(output)) = &mut report.what
+                && let Some(attempt) = &report.attempt
+                && let Ok(run) = attempt.run_id.parse::<RunId>()
+                && let Some(stored) = stored(run)
+                && let Err(reason) = self.count_output(run, stored, output.chunk.len(), standing)
             {
-                // Combine this note with the previous one. The earlier report then only needs its
-                // number.
-                before[previous].what = None;
-                dropped += sum;
+                let mut dropped = Dropped::from_chunk(output.lines, &output.chunk);
+                if let Some(earlier) = previous.and_then(|it| take_note(it, attempt, output)) {
+                    dropped += earlier;
+                }
+                output.chunk = dropped.to_note(report.time_ms, &reason);
+                output.lines = 1;
+                let run = if is_short { String::new() } else { run.to_string() };
+                refused.insert(run, reason);
             }
-            output.chunk = dropped.to_note(report.time_ms, &reason);
-            output.lines = 1;
-            last = Some((at, dropped));
-            let run = if is_short { String::new() } else { run.to_string() };
-            refused.insert(run, reason);
+            previous = Some(report);
         }
         refused
     }
@@ -214,10 +202,29 @@ impl OutputFilter {
     }
 }
 
+fn reports_of(message: &mut AgentMessage) -> &mut [Report] {
+    match &mut message.message {
+        Some(Says::Report(report)) => std::slice::from_mut(report),
+        Some(Says::Reports(reports)) => &mut reports.reports,
+        _ => &mut [],
+    }
+}
+
+/// If `report` is a note about the same container as `output`, removes the note and returns its
+/// counts. The empty report remains, because the coordinator needs its sequence number.
+fn take_note(report: &mut Report, attempt: &AttemptId, output: &Output) -> Option<Dropped> {
+    let Some(report::What::Output(note)) = &report.what else { return None };
+    let is_same_container = report.attempt.as_ref() == Some(attempt)
+        && (&note.container, note.sidecar) == (&output.container, output.sidecar);
+    let dropped = Dropped::from_note(&note.chunk).filter(|_| is_same_container)?;
+    report.what = None;
+    Some(dropped)
+}
+
 #[cfg(test)]
 mod tests {
     use tenon_journal::output::{ChunkBuilder, Stream, unpack};
-    use tenon_proto::agent::v1::{AttemptId, Output, StepEnded};
+    use tenon_proto::agent::v1::StepEnded;
 
     use super::*;
 
@@ -263,7 +270,9 @@ mod tests {
         let mut reports = ["a", "a", "a", "a", "b"].map(|name| output(run, name)).to_vec();
         reports.push(ended);
         let refused =
-            filter.replace_output(&mut reports, &standing_with(Some(1000), false), |_| Some(500));
+            filter.replace_output(None, &mut reports, &standing_with(Some(1000), false), |_| {
+                Some(500)
+            });
         assert_eq!(
             remaining_texts(&reports),
             ["a line", "a line", "", "2 dropped", "1 dropped", "other"]
@@ -280,16 +289,31 @@ mod tests {
     }
 
     #[test]
+    fn notes_of_consecutive_messages_are_combined() {
+        let (mut filter, run) = (OutputFilter::default(), RunId::default());
+        let status = standing_with(Some(1000), false);
+        let mut first = [output(run, "a"), output(run, "a")];
+        let mut second = [output(run, "a")];
+        filter.replace_output(None, &mut first, &status, |_| Some(1000));
+        filter.replace_output(first.last_mut(), &mut second, &status, |_| Some(1000));
+        assert_eq!(remaining_texts(&first), ["", ""]);
+        assert_eq!(remaining_texts(&second), ["3 dropped"]);
+    }
+
+    #[test]
     fn output_is_stored_again_when_there_is_disk_space() {
         let (mut filter, run) = (OutputFilter::default(), RunId::default());
         filter.attach(1, &Hello { knows_output_orders: true, ..Hello::default() });
         let mut reports = [output(run, "a")];
-        let refused = filter.replace_output(&mut reports, &standing_with(None, true), |_| Some(0));
+        let refused =
+            filter.replace_output(None, &mut reports, &standing_with(None, true), |_| Some(0));
         assert_eq!(remaining_texts(&reports), ["1 dropped"]);
         assert_eq!(filter.take_new_orders(1, refused, true)[0].run_id, "");
         let mut reports = [output(run, "a")];
-        let refused = filter
-            .replace_output(&mut reports, &standing_with(None, false), |_| Some(u64::MAX / 2));
+        let refused =
+            filter.replace_output(None, &mut reports, &standing_with(None, false), |_| {
+                Some(u64::MAX / 2)
+            });
         assert_eq!(remaining_texts(&reports), ["a line"]);
         let orders = filter.take_new_orders(1, refused, false);
         assert_eq!(orders[0].output, Some(OutputOrder::default()));
@@ -299,7 +323,7 @@ mod tests {
     fn output_of_finished_runs_is_not_changed() {
         let mut filter = OutputFilter::default();
         let mut reports = [output(RunId::default(), "a")];
-        filter.replace_output(&mut reports, &standing_with(Some(0), true), |_| None);
+        filter.replace_output(None, &mut reports, &standing_with(Some(0), true), |_| None);
         assert_eq!(remaining_texts(&reports), ["a line"]);
     }
 }
