@@ -141,7 +141,7 @@ fn started_run(run: &PipelineRun, task: &PipelineTask) -> Option<PipelineRun> {
             ..PipelineRunSpec::default()
         },
         (None, Some(it)) if is_run(&it.api_version, &it.kind) => {
-            PipelineRunSpec::deserialize(&it.spec).ok()?
+            tenon_tekton::json::from_value(&it.spec).ok()?
         }
         _ => return None,
     };

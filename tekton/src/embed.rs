@@ -137,7 +137,7 @@ fn unused_name(name: &str, taken: &[&BTreeSet<String>]) -> String {
 fn replace_variables(spec: TaskSpec, variables: &BTreeMap<String, String>, name: &str) -> TaskSpec {
     let Ok(mut value) = serde_json::to_value(&spec) else { return spec };
     replace_in_value(&mut value, variables, name);
-    serde_json::from_value(value).unwrap_or(spec)
+    crate::json::from_value(&value).unwrap_or(spec)
 }
 
 fn replace_in_value(value: &mut Value, variables: &BTreeMap<String, String>, name: &str) {

@@ -10,6 +10,7 @@ pub mod embed;
 pub mod external_secret;
 pub mod flags;
 pub mod graph;
+pub mod json;
 pub mod k8s;
 pub mod load;
 pub mod mask;

@@ -7,8 +7,6 @@ mod params;
 
 use std::borrow::Cow;
 
-use serde::Deserialize;
-
 use crate::load::{
     Bundle, DUPLICATE, Diagnostic, Document, Node, PIPELINES_AS_CODE_PREFIX, PLACEHOLDER_CODE,
     Severity, Source, Span, Value, nearest, with_annotations,
@@ -83,7 +81,7 @@ fn add_task_references<'o>(task: &'o PipelineTask, path: &str, found: &mut Vec<R
 /// Adds the references in a custom task that starts a PipelineRun. Its `spec` is untyped JSON, so
 /// it is parsed here.
 fn add_run_references(task: &EmbeddedTask, path: &str, found: &mut Vec<Reference<'_>>) {
-    let Ok(run) = PipelineRunSpec::deserialize(&task.spec) else { return };
+    let Ok(run) = crate::json::from_value::<PipelineRunSpec>(&task.spec) else { return };
     let mut references: Vec<Reference<'_>> = Vec::new();
     references.extend(run.pipeline_ref.as_ref().map(|it| pipeline_reference(it, path)));
     if let Some(spec) = &run.pipeline_spec {

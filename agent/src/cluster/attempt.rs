@@ -77,7 +77,7 @@ impl FollowPlan {
             )
         })?;
         let json: Value = serde_json::from_str(&task.pod_json).unwrap_or_default();
-        let pod = Pod::deserialize(&json)
+        let pod = Pod::from_json(&task.pod_json)
             .map_err(|_| refuse("the Pod specification of the TaskRun is invalid"))?;
         let wanted = AttemptSelector {
             task: Some(delegated.pipeline_task.clone()).filter(|task| !task.is_empty()),

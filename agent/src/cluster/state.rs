@@ -214,7 +214,7 @@ fn task_run_state(wanted: &AttemptSelector, task_run: &Value) -> AttemptState {
     let name = task_run["metadata"]["name"].as_str().map(str::to_owned);
     // A status with an unknown structure is ignored.
     let mut status: TaskRunStatus =
-        serde_json::from_value(task_run["status"].clone()).unwrap_or_default();
+        tenon_tekton::json::from_value(&task_run["status"]).unwrap_or_default();
     let before = std::mem::take(&mut status.retries_status);
     let index = usize::try_from(wanted.attempt).unwrap_or(usize::MAX).saturating_sub(1);
     let created = parse_time(task_run["metadata"]["creationTimestamp"].as_str());

@@ -249,7 +249,7 @@ async fn begin<C: Containers>(
     task: &TaskInvocation,
     plan: &mut PodPlan,
 ) -> Result<(), Failure> {
-    let pod: Pod = serde_json::from_str(&task.pod_json).map_err(|error| Failure::Refused {
+    let pod = Pod::from_json(&task.pod_json).map_err(|error| Failure::Refused {
         reason: "PodCreationFailed".to_owned(),
         message: format!("the Pod specification of the TaskRun is invalid: {error}"),
     })?;

@@ -212,7 +212,7 @@ impl ShellDirs {
             let claims = runs.join(&owner);
             own_directory(&claims, &options.owner)?;
             again.claims = Some(claims);
-            let pod: Pod = serde_json::from_str(&task.pod_json).unwrap_or_default();
+            let pod = Pod::from_json(&task.pod_json).unwrap_or_default();
             for name in pod.claims().into_keys() {
                 again.task.claims_of.insert(name.to_owned(), owner.clone());
             }
@@ -248,7 +248,7 @@ impl ShellDirs {
         }
         let attempt = Attempt { options, id, key, dir, sink, cancel, adopted: false, failed };
         let mut containers = containers(attempt);
-        let pod: Pod = serde_json::from_str(&self.task.pod_json).map_err(io::Error::other)?;
+        let pod = Pod::from_json(&self.task.pod_json).map_err(io::Error::other)?;
         let place = machine_context(&containers, &self.task, &pod).await;
         let mut plan = pod::build(&self.dir, &place, &self.task, &pod)?;
         let kept = PodDir::of(&options.data_dir, &earlier)?;

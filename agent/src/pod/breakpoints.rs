@@ -81,7 +81,7 @@ impl HeldStep {
         let dir = PodDir::of(data_dir, &attempt_key(attempt))?;
         let Ok(asked) = fs::read(dir.private().join(INVOCATION_FILE)) else { return Ok(None) };
         let task = TaskInvocation::decode(&asked[..]).map_err(io::Error::other)?;
-        let pod: Pod = serde_json::from_str(&task.pod_json).map_err(io::Error::other)?;
+        let pod = Pod::from_json(&task.pod_json).map_err(io::Error::other)?;
         let held = pod.steps.into_iter().enumerate().find_map(|(index, step)| {
             let run = dir.run(index);
             Some((BreakpointKind::read(&run)?, index, step.name, run))

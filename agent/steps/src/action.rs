@@ -60,7 +60,7 @@ pub fn step_action(definition: &Definition) -> StepAction {
             "results": results.collect::<Vec<Value>>(),
         },
     });
-    serde_json::from_value(action).unwrap_or_default()
+    tenon_tekton::json::from_value(&action).unwrap_or_default()
 }
 
 /// Returns the Tekton type of a param (`string`, `array` or `object`) from the JSON Schema of the

@@ -164,7 +164,7 @@ fn restore_secrets(task_run: &TaskRun, values: &[String]) -> TaskRun {
     let json = serde_json::to_string(task_run)
         .expect("a Kubernetes object has only string keys, so it is always valid JSON");
     let json = masking::reveal_in_json(json, values.to_vec());
-    serde_json::from_str(&json)
+    tenon_tekton::json::from_str(&json)
         .expect("revealing changes only the content of strings, so the shape still fits")
 }
 

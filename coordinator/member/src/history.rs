@@ -120,7 +120,7 @@ pub fn shown(objects: Vec<Object>) -> Vec<Object> {
         let mut json = serde_json::to_value(object)
             .expect("a Kubernetes object has only string keys, so it is always valid JSON");
         masking::mask_json(&mut json);
-        serde_json::from_value(json)
+        tenon_tekton::json::from_value(&json)
             .expect("showing changes only the content of strings, so the shape still fits")
     }
     let show = |object| match object {

@@ -51,8 +51,7 @@ impl Handle {
                     format!("cannot create the configuration of TaskRun {name}: {}", why.message);
                 Fault::new("conflict/surroundings", message)
             })?;
-        let pod: Pod =
-            serde_json::from_str(&configuration.task.pod_json).map_err(Fault::internal)?;
+        let pod = Pod::from_json(&configuration.task.pod_json).map_err(Fault::internal)?;
         let claims = pod
             .claims()
             .into_keys()

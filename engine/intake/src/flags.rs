@@ -72,15 +72,15 @@ pub fn parse<'a>(
         let to_flag_error = |error: serde_json::Error| {
             flag_error(format!("{:?}: {error}", format!("{name}={text}")))
         };
-        let flags: FeatureFlags = serde_json::from_value(flags.clone()).map_err(to_flag_error)?;
-        serde_json::from_value::<Defaults>(defaults.clone()).map_err(to_flag_error)?;
+        let flags: FeatureFlags = tenon_tekton::json::from_value(&flags).map_err(to_flag_error)?;
+        tenon_tekton::json::from_value::<Defaults>(&defaults).map_err(to_flag_error)?;
         if flags.max_result_size >= RESULT_SIZE_LIMIT {
             let max = RESULT_SIZE_LIMIT - 1;
             return Err(flag_error(format!("{name}={text}: the maximum is {max}, as in Tekton")));
         }
     }
     flags["defaults"] = defaults;
-    let mut flags: FeatureFlags = serde_json::from_value(flags)
+    let mut flags: FeatureFlags = tenon_tekton::json::from_value(&flags)
         .map_err(|error| Error::Internal(format!("{}: {error}", front.feature_flag())))?;
     if compresses && flags.results_from == ResultsFrom::TerminationMessage {
         // The limit would depend on the content of the results. Tenon has no such limit.

@@ -114,6 +114,16 @@ pub struct Pod {
     pub timeout: Option<GoDuration>,
 }
 
+impl Pod {
+    /// Decodes the plan that a coordinator has sent to an agent.
+    ///
+    /// # Errors
+    /// Fails if the text is not a plan in JSON form.
+    pub fn from_json(text: &str) -> serde_json::Result<Pod> {
+        crate::json::from_str(text)
+    }
+}
+
 /// The DNS settings for `/etc/resolv.conf` in the containers. For empty fields, the settings of the
 /// machine are used.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

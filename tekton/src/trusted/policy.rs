@@ -87,7 +87,7 @@ pub fn policies(sources: &[Source]) -> Result<Vec<VerificationPolicy>, String> {
         let text = |key: &str| document.get(key).and_then(Node::as_str).unwrap_or_default();
         match (text("apiVersion"), text("kind")) {
             ("tekton.dev/v1alpha1", "VerificationPolicy") => {
-                let policy: VerificationPolicy = serde_json::from_value(json(&document))
+                let policy: VerificationPolicy = crate::json::from_value(&json(&document))
                     .map_err(|error| format!("{source}: VerificationPolicy: {error}"))?;
                 if let Some(why) = find_error(&policy.spec) {
                     let name = &policy.metadata.name;

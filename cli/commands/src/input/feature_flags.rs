@@ -65,7 +65,9 @@ pub fn add_policies(changes: &mut Vec<Settings>, sources: &[Source]) -> Result<(
     let set = all_settings(changes).filter(|(name, _)| *name == VERIFICATION_POLICIES);
     for (_, text) in set {
         let set: Vec<VerificationPolicy> = parse_tree(text)
-            .and_then(|tree| serde_json::from_value(tree).map_err(|error| error.to_string()))
+            .and_then(|tree| {
+                tenon_tekton::json::from_value(&tree).map_err(|error| error.to_string())
+            })
             .map_err(|why| {
                 Failure::new(Exit::Usage, format!("--feature-flag: {VERIFICATION_POLICIES}: {why}"))
             })?;

@@ -198,7 +198,7 @@ impl Api {
         view.params = values_by_name(&object["spec"]["params"]);
         view.results = values_by_name(&object["status"]["results"]);
         if run.kind == "PipelineRun" {
-            let pipeline_run = serde_json::from_value::<PipelineRun>(object);
+            let pipeline_run = tenon_tekton::json::from_value::<PipelineRun>(&object);
             let pipeline_run = pipeline_run.map_err(Fault::internal)?;
             let status = pipeline_run.status.and_then(|status| status.pipeline_spec);
             if let Some(spec) = status.or(pipeline_run.spec.pipeline_spec) {
