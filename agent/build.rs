@@ -1,13 +1,18 @@
-//! Builds the entrypoint as a static program and copies it to `OUT_DIR`, where `include_bytes!`
-//! embeds it in `tenon`.
+//! Builds the entrypoint as a static program and writes a compressed copy to `OUT_DIR`, where
+//! `include_bytes!` embeds it in `tenon`.
 //!
 //! A nested cargo process builds the program. It has its own target directory, because the outer
 //! cargo holds the lock of the shared one. The nested build runs offline with the same lock file.
 //! All crates that it needs are already downloaded, because the agent depends on them too.
 
 use std::env;
+use std::fs::{self, File};
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+
+use flate2::Compression;
+use flate2::write::GzEncoder;
 
 type Error = Box<dyn std::error::Error>;
 
@@ -23,9 +28,12 @@ fn main() -> Result<(), Error> {
         Some(path) => PathBuf::from(path),
         None => build(&out)?,
     };
-    std::fs::copy(&built, out.join("tenon-entrypoint"))
-        .map_err(|e| format!("cannot copy {}: {e}", built.display()))?;
-    println!("cargo::rustc-env=TENON_ENTRYPOINT_HASH={:016x}", hash(&std::fs::read(built)?));
+    let program = fs::read(&built).map_err(|e| format!("cannot read {}: {e}", built.display()))?;
+    let file = File::create(out.join("tenon-entrypoint.gz"))?;
+    let mut encoder = GzEncoder::new(file, Compression::default());
+    encoder.write_all(&program)?;
+    encoder.finish()?;
+    println!("cargo::rustc-env=TENON_ENTRYPOINT_HASH={:016x}", hash(&program));
     Ok(())
 }
 

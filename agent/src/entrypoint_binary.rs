@@ -3,16 +3,25 @@
 //! [`place`] writes the program to a directory that containers can mount.
 
 use std::fs;
-use std::io;
+use std::io::{self, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use flate2::read::GzDecoder;
+
 use crate::pod::make_dir;
 
-/// The executable file of the entrypoint, the program that runs the command in each container.
-pub static ENTRYPOINT: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/tenon-entrypoint"));
+static COMPRESSED: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/tenon-entrypoint.gz"));
 /// A hash that identifies this version of the entrypoint program.
 pub const ENTRYPOINT_HASH: &str = env!("TENON_ENTRYPOINT_HASH");
+
+/// Returns the executable file of the entrypoint, the program that runs the command in each
+/// container.
+pub fn executable() -> io::Result<Vec<u8>> {
+    let mut program = Vec::new();
+    GzDecoder::new(COMPRESSED).read_to_end(&mut program)?;
+    Ok(program)
+}
 
 /// Returns the subdirectory of `data_dir` that contains the entrypoint program.
 pub fn directory(data_dir: &Path) -> PathBuf {
@@ -31,7 +40,7 @@ pub fn place(data_dir: &Path) -> io::Result<PathBuf> {
         // The file is renamed after it is complete, so that other agents never see an incomplete
         // one.
         let draft = dir.join(format!("draft-{}", std::process::id()));
-        fs::write(&draft, ENTRYPOINT)?;
+        fs::write(&draft, executable()?)?;
         fs::set_permissions(&draft, fs::Permissions::from_mode(0o755))?;
         fs::rename(&draft, &program)?;
     }
@@ -40,13 +49,12 @@ pub fn place(data_dir: &Path) -> io::Result<PathBuf> {
 
 #[cfg(test)]
 mod tests {
-    use super::ENTRYPOINT;
-
     #[test]
     fn entrypoint_is_a_small_static_program() {
-        assert_eq!(&ENTRYPOINT[..4], b"\x7fELF");
+        let program = super::executable().unwrap();
+        assert_eq!(&program[..4], b"\x7fELF");
         let interpreter = b"/lib64/ld-linux";
-        assert!(!ENTRYPOINT.windows(interpreter.len()).any(|window| window == interpreter));
-        assert!(ENTRYPOINT.len() < 3 << 20, "{} bytes", ENTRYPOINT.len());
+        assert!(!program.windows(interpreter.len()).any(|window| window == interpreter));
+        assert!(program.len() < 3 << 20, "{} bytes", program.len());
     }
 }
