@@ -1,6 +1,7 @@
 //! The client of a cluster. It keeps a connection to one coordinator. If a request fails, the
 //! client repeats it, if necessary with another coordinator.
 
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -180,46 +181,59 @@ impl Client {
         F: Future<Output = Result<Response<A>, Status>>,
     {
         let began = Instant::now();
-        let deadline = began + self.options().deadline;
-        let mut last = None;
+        let mut last_error = None;
         loop {
-            let node = match self.connect_node(began).await {
-                Ok(node) => node,
-                Err(error) => return Err(self.timeout_error(began, last.unwrap_or(error))),
-            };
-            let until = deadline.min(Instant::now() + self.options().attempt);
+            let (node, until) = self.begin_attempt(began, last_error).await?;
             let mut request = self.options().access.create_request(message.clone());
             request.set_timeout(until.saturating_duration_since(Instant::now()));
-            let response = timeout_at(until, send(node.channel.clone(), request)).await;
-            let (error, is_unexecuted) = match response {
+            let status = match timeout_at(until, send(node.channel.clone(), request)).await {
                 Ok(Ok(response)) => {
                     self.record_success(&node.url);
                     return Ok(response.into_inner());
                 }
-                Ok(Err(status)) => {
-                    let error = Error::of_status(&node.url, &status);
-                    // A coordinator that is not the leader has not executed the request.
-                    let is_unexecuted = error.code() == "unavailable/not-leader";
-                    (error, is_unexecuted)
-                }
-                Err(_) => {
-                    let status = Status::new(Code::Unavailable, "it does not respond in time");
-                    (Error::of_status(&node.url, &status), false)
-                }
+                Ok(Err(status)) => status,
+                Err(_) => Status::new(Code::Unavailable, "it does not respond in time"),
             };
-            if !error.is_passing() {
-                self.record_success(&node.url);
-                return Err(error);
+            match self.after_failed_attempt(&node, &status, repeat) {
+                ControlFlow::Continue(error) => last_error = Some(error),
+                ControlFlow::Break(error) => return Err(error),
             }
-            if repeat == Repeat::IfRefused && !is_unexecuted {
-                // The cluster may have executed the request. The caller gets the error and has to
-                // decide.
-                self.switch_node(&node.url, &error, false);
-                return Err(error);
-            }
-            self.record_failure(&node.url, &error);
-            last = Some(error);
         }
+    }
+
+    /// Returns the coordinator and the deadline for the next attempt of a request.
+    async fn begin_attempt(
+        &self,
+        began: Instant,
+        last_error: Option<Error>,
+    ) -> Result<(Node, Instant)> {
+        let connected = self.connect_node(began).await;
+        let node =
+            connected.map_err(|error| self.timeout_error(began, last_error.unwrap_or(error)))?;
+        let deadline = began + self.options().deadline;
+        Ok((node, deadline.min(Instant::now() + self.options().attempt)))
+    }
+
+    /// Records the error of an attempt, and decides whether the request is repeated.
+    fn after_failed_attempt(
+        &self,
+        node: &Node,
+        status: &Status,
+        repeat: Repeat,
+    ) -> ControlFlow<Error, Error> {
+        let error = Error::of_status(&node.url, status);
+        if !error.is_passing() {
+            self.record_success(&node.url);
+            return ControlFlow::Break(error);
+        }
+        // A coordinator that is not the leader has not executed the request. After other errors,
+        // the cluster may have executed it, so the caller has to decide.
+        if repeat == Repeat::IfRefused && error.code() != "unavailable/not-leader" {
+            self.switch_node(&node.url, &error, false);
+            return ControlFlow::Break(error);
+        }
+        self.record_failure(&node.url, &error);
+        ControlFlow::Continue(error)
     }
 
     /// Returns the current coordinator connection, opening one if necessary. Timeouts are measured

@@ -17,6 +17,7 @@ mod upload;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::LocalBoxFuture;
 use tenon_client::{Client, Notice, Options};
 use tenon_history::default_state_dir;
 
@@ -74,7 +75,14 @@ fn connect<T>(
     quiet: bool,
     work: impl AsyncFnOnce(Remote) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    runtime()?.block_on(async { work(Remote::new(servers, patience, quiet)?).await })
+    let runtime = runtime()?;
+    let remote = {
+        let _context = runtime.enter();
+        Remote::new(servers, patience, quiet)?
+    };
+    // With a boxed future, `block_on` is compiled once for each result type, not for each command.
+    let work: LocalBoxFuture<'_, _> = Box::pin(work(remote));
+    runtime.block_on(work)
 }
 
 impl Remote {
