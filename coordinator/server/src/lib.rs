@@ -77,7 +77,7 @@ use access::{Authorization, http1, listen};
 use api::Api;
 use background_tasks::BackgroundTasks;
 
-pub use http::routes;
+pub use http::{generate_openapi_document, routes};
 
 /// Limits and timeouts of the server.
 #[derive(Clone, Copy, Debug)]

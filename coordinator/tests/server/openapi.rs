@@ -12,10 +12,11 @@ async fn document() -> Value {
     document
 }
 
-#[tokio::test]
-async fn the_committed_document_is_up_to_date() {
+#[test]
+fn the_committed_document_is_up_to_date() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/openapi.json");
-    let now = serde_json::to_string_pretty(&document().await).unwrap() + "\n";
+    let now =
+        serde_json::to_string_pretty(&tenon_server::generate_openapi_document()).unwrap() + "\n";
     if std::env::var_os(REWRITE_VARIABLE).is_some() {
         std::fs::write(path, &now).unwrap();
     }

@@ -48,6 +48,7 @@ use super::api::{Api, RequestContext};
 use super::audit::CalledMethod;
 use super::fault::http_status;
 use super::{deadline, kubernetes};
+pub use openapi::generate_openapi_document;
 pub use pages::percent_encode;
 use parameters::Parameters;
 

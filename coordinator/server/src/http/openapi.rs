@@ -1,5 +1,5 @@
-//! Generates the OpenAPI document from the table of routes and the message types. A copy is stored
-//! as `docs/openapi.json`, and a test checks that this copy is up to date.
+//! Generates the OpenAPI document from the table of routes and the message types. A test checks
+//! that `docs/openapi.json` is equal to the result, and the server responds with that file.
 
 use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
@@ -8,8 +8,9 @@ use tenon_proto::control::v1::Error;
 
 use super::table::{ResponseContent, Route, routes};
 
-/// Returns the complete OpenAPI document.
-pub fn document() -> Value {
+/// Generates the content of `docs/openapi.json`. Without the feature `openapi-schemas`, the schemas
+/// of requests and responses are empty.
+pub fn generate_openapi_document() -> Value {
     let mut settings = SchemaSettings::draft2020_12();
     settings.definitions_path = "/components/schemas".into();
     let mut generator = settings.into_generator();

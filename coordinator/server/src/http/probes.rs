@@ -4,7 +4,7 @@ use axum::response::Response;
 use tenon_coordinator::node::Readiness;
 use tenon_member::fault::{Fault, Result};
 
-use super::{ApiCall, content, json, openapi};
+use super::{ApiCall, content};
 
 pub async fn healthz(_: ApiCall) -> Result<Response> {
     Ok(content("text/plain; charset=utf-8", "ok\n"))
@@ -23,5 +23,5 @@ pub async fn metrics(call: ApiCall) -> Result<Response> {
 }
 
 pub async fn openapi(_: ApiCall) -> Result<Response> {
-    Ok(json(&openapi::document()))
+    Ok(content("application/json", include_str!("../../../../docs/openapi.json")))
 }

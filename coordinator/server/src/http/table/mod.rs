@@ -59,7 +59,12 @@ pub struct Route {
 }
 
 fn schema<T: JsonSchema>(generator: &mut SchemaGenerator) -> Schema {
-    generator.subschema_for::<T>()
+    // The program contains the table, and would otherwise contain 1 MB of code for the schemas.
+    if cfg!(feature = "openapi-schemas") {
+        generator.subschema_for::<T>()
+    } else {
+        Schema::default()
+    }
 }
 
 /// Converts an async function to a [`Handler`].
