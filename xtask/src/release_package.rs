@@ -18,7 +18,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 pub const PROFILE: &str = "dist";
 
 /// The goal for the size of the program in a release.
-const MAX_PROGRAM_BYTES: u64 = 50_000_000;
+pub const MAX_PROGRAM_BYTES: u64 = 50_000_000;
 
 const USAGE: &str = "usage: cargo xtask package [--debug] [--binary FILE] [--to DIR] [--check]";
 
@@ -127,7 +127,7 @@ fn report_size(program: &Path) -> Result {
 }
 
 /// Removes a directory if it exists.
-fn remove_dir(path: &Path) -> Result {
+pub fn remove_dir(path: &Path) -> Result {
     if path.exists() { describe(path, fs::remove_dir_all(path)) } else { Ok(()) }
 }
 

@@ -69,7 +69,7 @@ pub fn print_summary(used_nextest: bool) {
 }
 
 /// Returns the processor time in seconds that all finished child processes have used.
-fn processor_seconds() -> Option<f64> {
+pub fn processor_seconds() -> Option<f64> {
     // SAFETY: rusage only contains integers, for which zero is a valid value.
     let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
     // SAFETY: the pointer is valid for the duration of the call.

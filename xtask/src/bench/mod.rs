@@ -3,6 +3,7 @@
 //! Most measurements include a baseline, such as `docker run`, that is measured at the same time on
 //! the same machine. A missed goal is part of the output, but not an error.
 
+mod build;
 mod clusters;
 mod local;
 mod measure;
@@ -18,6 +19,7 @@ const USAGE: &str = "\
 Usage: cargo xtask bench <SUITE> [--json] [OPTIONS]
 
 Suites:
+  build          The CPU time of `cargo install`, and the size of the program
   local          `tenon run` on this machine, compared with `docker run`
     --catalog DIR  Directory for the measurement of `tenon validate` [default: generated Tasks]
   control-plane  A cluster with simulated agents
@@ -38,6 +40,7 @@ pub fn run(args: &[String]) -> ExitCode {
     let options: Vec<String> =
         args.iter().skip(1).filter(|arg| *arg != "--json").cloned().collect();
     let result = match args.first().map(String::as_str) {
+        Some("build") => build::run(),
         Some("local") => local::run(catalog.map(String::as_str)),
         Some(suite @ ("control-plane" | "fleet")) => clusters::run(suite, &options),
         Some("web") => web::run(&options),
