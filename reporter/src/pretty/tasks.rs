@@ -131,6 +131,12 @@ impl Tasks {
         if event.matrix.is_some() {
             row.label = label(&row.task, event.matrix.as_ref(), columns);
         }
+        // If the infrastructure has failed, a step that it has stopped is not the cause.
+        let has_infra_failed =
+            event.kind == Kind::TaskEnd && event.status == Some(Status::InfraFailed);
+        if has_infra_failed || event.kind == Kind::TaskLost {
+            row.failure = None;
+        }
         match event.kind {
             Kind::TaskQueued => {
                 let is_quota = event.reason.as_ref().is_some_and(|it| it.starts_with("quota/"));

@@ -198,6 +198,34 @@ fn failure_without_failed_step_shows_its_reason() {
 }
 
 #[test]
+fn step_that_an_infrastructure_failure_has_stopped_is_not_the_cause() {
+    let step = |event: &mut Event| event.step = Some("publish".into());
+    let stopped_step = [
+        at(1, Kind::TaskStart, |_| ()),
+        at(2, Kind::StepStart, step),
+        at(3, Kind::StepEnd, |e| {
+            step(e);
+            e.status = Some(Status::Failed);
+            e.exit_code = Some(137);
+        }),
+    ];
+    let end = |status| {
+        at(5, Kind::TaskEnd, |e| {
+            e.status = Some(status);
+            e.reason = Some("infra/host-launch".into());
+            e.message = Some("cannot create namespaces".into());
+        })
+    };
+    let lost = at(4, Kind::TaskLost, |_| ());
+    for last_events in [vec![end(Status::InfraFailed)], vec![lost, end(Status::Failed)]] {
+        let mut events = [&stopped_step[..], &last_events].concat();
+        events.extend(events_of_failed_run().pop());
+        let out = show(&mut pretty(false, false), &events);
+        assert!(out.ends_with("t failed:\n  cannot create namespaces\n"), "{out}");
+    }
+}
+
+#[test]
 fn standalone_taskrun_failure_is_shown_once() {
     let failed = |seq, kind| {
         at(seq, kind, |e| {
