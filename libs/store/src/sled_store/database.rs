@@ -1,7 +1,7 @@
 //! A sled database directory that returns errors instead of panics, does not block after failed
 //! writes, and really syncs its data.
 //!
-//! This module corrects three properties of sled 0.34:
+//! This module corrects four properties of sled 0.34:
 //! - `flush` calls `sync_file_range`, which does not protect data from a power failure. Therefore,
 //!   the database file is synced afterwards.
 //! - Values of more than a quarter of a segment (128 KiB) are written to separate files in
@@ -10,6 +10,7 @@
 //!   tree.
 //! - If a background write fails, sled does not wake up the threads that wait for it. Therefore, an
 //!   additional thread watches for such errors.
+//! - Sled can loop forever in a damaged tree. Therefore, a watchdog limits the first complete read.
 //!
 //! Each batch also stores its own number. This number shows whether sled has returned to an earlier
 //! state.
@@ -25,7 +26,7 @@ use std::time::{Duration, Instant};
 
 use tenon_journal::disk::Disk;
 
-use super::io_error;
+use super::{io_error, watchdog};
 use crate::{Batch, Error, Range, Result, Visit};
 
 /// Size limit of sled's cache, in bytes.
@@ -35,6 +36,8 @@ const CACHE_SIZE: u64 = 32 << 20;
 const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 /// Timeout for closing the database. After a failure, sled may wait forever.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// If reading a single key takes more CPU time, sled is stuck in a damaged tree.
+const MAX_CPU_TIME_PER_KEY: Duration = Duration::from_secs(10);
 /// The retry interval for locking a database that is still being closed.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(2);
 /// The internal key that stores the number of the latest batch. It cannot collide with user keys,
@@ -129,16 +132,14 @@ impl Database {
     }
 
     fn verify(&self) -> Result<()> {
-        self.call("read the store", |db| {
-            let mut last: Option<sled::IVec> = None;
-            for entry in db.iter() {
-                let (key, _) = entry?;
-                if last.is_some_and(|last| last >= key) {
-                    return Err(sled::Error::ReportableBug("keys are out of order".to_owned()));
-                }
-                last = Some(key);
-            }
-            Ok(())
+        let db = self.call("read the store", |db| Ok(db.clone()))?;
+        let path = self.path.clone();
+        let verified = watchdog::run(MAX_CPU_TIME_PER_KEY, move |finish_step| {
+            call_sled(&path, "read the store", move || read_all_keys(&db, finish_step))
+        });
+        verified.map_err(io_error("read the store", &self.path))?.unwrap_or_else(|| {
+            self.failed.store(true, Ordering::Relaxed);
+            Err(self.damaged("reading its keys does not end"))
         })
     }
 
@@ -304,6 +305,20 @@ impl Database {
             let _ = wait.recv_timeout(CLOSE_TIMEOUT);
         }
     }
+}
+
+/// Reads the whole database, and checks the order of its keys.
+fn read_all_keys(db: &sled::Db, after_each_key: &dyn Fn()) -> sled::Result<()> {
+    let mut last: Option<sled::IVec> = None;
+    for entry in db.iter() {
+        let (key, _) = entry?;
+        if last.is_some_and(|last| last >= key) {
+            return Err(sled::Error::ReportableBug("keys are out of order".to_owned()));
+        }
+        last = Some(key);
+        after_each_key();
+    }
+    Ok(())
 }
 
 /// Returns whether sled could not lock its file.

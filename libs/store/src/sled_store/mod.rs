@@ -16,6 +16,7 @@
 mod current_file;
 mod database;
 mod sync_file;
+mod watchdog;
 
 use std::ops::{Bound, ControlFlow};
 use std::path::{Path, PathBuf};

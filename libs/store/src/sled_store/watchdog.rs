@@ -1,0 +1,98 @@
+//! Detects work that is stuck in an endless loop, as sled can be when it reads a damaged tree.
+//!
+//! The limit applies to CPU time. A slow disk or a suspended process therefore never exceeds it.
+
+use std::io;
+use std::os::unix::thread::JoinHandleExt as _;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, mpsc};
+use std::thread::{Builder, JoinHandle};
+use std::time::Duration;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Runs `work` in another thread, and returns its result. `work` receives a function that it must
+/// call after each step.
+///
+/// Returns `None` if a step uses more CPU time than `limit`. The thread cannot be stopped, and
+/// continues until the process exits.
+pub(super) fn run<T: Send + 'static>(
+    limit: Duration,
+    work: impl FnOnce(&dyn Fn()) -> T + Send + 'static,
+) -> io::Result<Option<T>> {
+    let has_progressed = Arc::new(AtomicBool::new(false));
+    let progress = Arc::clone(&has_progressed);
+    let (sender, result) = mpsc::channel();
+    let thread = Builder::new().name("store-verify".to_owned()).spawn(move || {
+        // Nobody waits for the result after the limit was exceeded.
+        let _ = sender.send(work(&|| progress.store(true, Ordering::Relaxed)));
+    })?;
+    let mut at_last_step = Duration::ZERO;
+    loop {
+        match result.recv_timeout(CHECK_INTERVAL) {
+            Ok(value) => return Ok(Some(value)),
+            Err(mpsc::RecvTimeoutError::Disconnected) => {
+                return Err(io::Error::other("the thread has panicked"));
+            }
+            Err(mpsc::RecvTimeoutError::Timeout) => {}
+        }
+        let Some(used) = cpu_time(&thread) else { continue };
+        if has_progressed.swap(false, Ordering::Relaxed) {
+            at_last_step = used;
+        } else if used.saturating_sub(at_last_step) > limit {
+            return Ok(None);
+        }
+    }
+}
+
+/// Returns the CPU time that a thread has used, or `None` if it has ended.
+fn cpu_time(thread: &JoinHandle<()>) -> Option<Duration> {
+    let mut clock = 0;
+    // SAFETY: The thread ID is valid while its handle exists. Zero is a valid value for all fields
+    // of timespec, and both pointers are valid during the calls.
+    let time = unsafe {
+        let mut time: libc::timespec = std::mem::zeroed();
+        let id = thread.as_pthread_t() as libc::pthread_t;
+        let is_known = libc::pthread_getcpuclockid(id, &raw mut clock) == 0
+            && libc::clock_gettime(clock, &raw mut time) == 0;
+        is_known.then_some(time)?
+    };
+    Some(Duration::new(time.tv_sec.try_into().ok()?, time.tv_nsec.try_into().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LIMIT: Duration = Duration::from_millis(50);
+
+    #[test]
+    fn endless_loop_is_detected() {
+        static HAS_TEST_ENDED: AtomicBool = AtomicBool::new(false);
+        let result = run(LIMIT, |_| {
+            while !HAS_TEST_ENDED.load(Ordering::Relaxed) {
+                std::hint::spin_loop();
+            }
+        });
+        HAS_TEST_ENDED.store(true, Ordering::Relaxed);
+        assert_eq!(result.unwrap(), None);
+    }
+
+    #[test]
+    fn waiting_does_not_count_towards_the_limit() {
+        let (_sender, silent) = mpsc::channel::<()>();
+        let result = run(LIMIT, move |_| silent.recv_timeout(4 * CHECK_INTERVAL).is_err());
+        assert_eq!(result.unwrap(), Some(true));
+    }
+
+    #[test]
+    fn limit_applies_to_each_step_separately() {
+        let result = run(LIMIT, |finish_step| {
+            let began = std::time::Instant::now();
+            while began.elapsed() < 4 * CHECK_INTERVAL {
+                finish_step();
+            }
+        });
+        assert_eq!(result.unwrap(), Some(()));
+    }
+}
