@@ -8,9 +8,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Merges functions that have the same machine code. GNU ld does not support this option.
+/// A linker option that merges functions with the same machine code. GNU ld does not support it.
 const MERGE_FUNCTIONS: &str = "-Wl,--icf=all";
-/// Stores relocations in a compact format. The program then needs glibc 2.36 or later.
+/// A linker option that compresses the table of addresses that the loader adjusts at startup. A
+/// program that is linked with it needs glibc 2.36 or later.
 const PACK_RELOCATIONS: &str = "-Wl,-z,pack-relative-relocs";
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -33,7 +34,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// Compiles `source` with a linker option, and returns true if the resulting program runs.
+/// Returns true if a linker option works on this machine. To find out, it builds the test program
+/// `source` with the option and runs it.
 fn is_supported(option: &str, source: &Path) -> Result<bool, env::VarError> {
     let program = source.with_extension("");
     let mut rustc = Command::new(env::var("RUSTC")?);

@@ -93,8 +93,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Changes the generated clients and servers, so that their unary methods use `src/unary.rs`. They
-/// also work without this change, but need more code.
+/// Inserts the conversions of `src/unary.rs` into the generated gRPC clients and servers. If tonic
+/// generates different text and nothing is replaced, the program still works, but is larger.
 fn share_code_of_unary_methods(out: &Path) -> io::Result<()> {
     for entry in std::fs::read_dir(out)? {
         let path = entry?.path();

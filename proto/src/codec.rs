@@ -82,7 +82,7 @@ pub(crate) fn invalid_message(error: &DecodeError) -> Status {
     Status::internal(error.to_string())
 }
 
-/// The encoder for messages of the type `T`.
+/// Writes each outgoing `T` as the bytes of a gRPC message.
 #[derive(Clone, Debug)]
 pub struct Encode<T>(PhantomData<T>);
 
@@ -99,7 +99,7 @@ impl<T: Payload> Encoder for Encode<T> {
     }
 }
 
-/// The decoder for messages of the type `T`.
+/// Converts the bytes of each received gRPC message to a `T`.
 #[derive(Clone, Debug)]
 pub struct Decode<T>(PhantomData<T>);
 

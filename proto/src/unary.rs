@@ -1,8 +1,9 @@
-//! Lets all unary gRPC methods share one copy of tonic's code.
+//! Keeps the program small by compiling tonic's code once for all unary gRPC methods. A unary
+//! method has one request and one response.
 //!
-//! tonic is generic over the request and response types, so the compiler copies it for each method.
-//! With more than 100 methods, the copies would add 3 MB to the program. `build.rs` therefore
-//! changes the generated clients and servers, so that tonic only sees [`Encoded`] messages.
+//! Normally, the compiler generates tonic's code again for each pair of request and response types.
+//! For more than 100 methods, this takes about 3 MB. Instead, this module converts every message to
+//! the single type [`Encoded`]. `build.rs` inserts the conversions into the generated gRPC code.
 
 use prost::Message;
 use prost::bytes::Bytes;
@@ -10,7 +11,7 @@ use tonic::codegen::BoxFuture;
 use tonic::server::UnaryService;
 use tonic::{Request, Response, Status};
 
-/// A message of any type in the Protocol Buffers format.
+/// The Protocol Buffers bytes of a gRPC request or response.
 #[derive(Debug)]
 pub struct Encoded(pub(crate) Bytes);
 
@@ -24,12 +25,12 @@ impl Encoded {
     }
 }
 
-/// Encodes the request of a client.
+/// Serializes the message of a gRPC request before a client sends it. The metadata is unchanged.
 pub fn encode_request<T: Message>(request: Request<T>) -> Request<Encoded> {
     request.map(|message| Encoded::new(&message))
 }
 
-/// Decodes the response that a client has received.
+/// Parses the bytes of a received gRPC response as a `T`. Fails if they are not a valid message.
 pub fn decode_response<T: Message + Default>(
     response: Response<Encoded>,
 ) -> Result<Response<T>, Status> {
@@ -39,7 +40,7 @@ pub fn decode_response<T: Message + Default>(
 
 type ResponseFuture = BoxFuture<Response<Encoded>, Status>;
 
-/// A method of a server, which decodes its request and encodes its response.
+/// The handler of a unary gRPC method, adapted to accept and return [`Encoded`] messages.
 pub struct Method(Box<dyn FnMut(Request<Encoded>) -> ResponseFuture + Send>);
 
 impl Method {

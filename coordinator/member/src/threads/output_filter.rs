@@ -126,8 +126,8 @@ impl OutputFilter {
     /// Filters an agent's message, replacing step output that must not be stored with a note.
     /// Returns the messages that tell the agent to stop or resume sending output.
     ///
-    /// `previous` is the agent's message before this one, if the coordinator has not processed it
-    /// yet. A note at its end can then be combined with the next note.
+    /// `previous` is the last unprocessed message from the same agent. If it ends with a note about
+    /// dropped output, that note is merged into the next one, so that the log has fewer notes.
     pub fn filter(
         &mut self,
         session: SessionId,
@@ -210,8 +210,10 @@ fn reports_of(message: &mut AgentMessage) -> &mut [Report] {
     }
 }
 
-/// If `report` is a note about the same container as `output`, removes the note and returns its
-/// counts. The empty report remains, because the coordinator needs its sequence number.
+/// Removes a note about dropped output from `report`, and returns the dropped lines and bytes.
+/// Returns `None` unless the note and `output` belong to the same container.
+///
+/// The report stays in its message, because an agent's reports must be numbered without gaps.
 fn take_note(report: &mut Report, attempt: &AttemptId, output: &Output) -> Option<Dropped> {
     let Some(report::What::Output(note)) = &report.what else { return None };
     let is_same_container = report.attempt.as_ref() == Some(attempt)

@@ -1,7 +1,7 @@
 //! A sled database directory that returns errors instead of panics, does not block after failed
 //! writes, and really syncs its data.
 //!
-//! This module corrects four properties of sled 0.34:
+//! This module works around these problems of sled 0.34:
 //! - `flush` calls `sync_file_range`, which does not protect data from a power failure. Therefore,
 //!   the database file is synced afterwards.
 //! - Values of more than a quarter of a segment (128 KiB) are written to separate files in
@@ -10,7 +10,8 @@
 //!   tree.
 //! - If a background write fails, sled does not wake up the threads that wait for it. Therefore, an
 //!   additional thread watches for such errors.
-//! - Sled can loop forever in a damaged tree. Therefore, a watchdog limits the first complete read.
+//! - Sled can loop forever when it reads a damaged database. Therefore, opening the database fails
+//!   if a single key takes too much CPU time.
 //!
 //! Each batch also stores its own number. This number shows whether sled has returned to an earlier
 //! state.
@@ -36,7 +37,7 @@ const CACHE_SIZE: u64 = 32 << 20;
 const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 /// Timeout for closing the database. After a failure, sled may wait forever.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// If reading a single key takes more CPU time, sled is stuck in a damaged tree.
+/// Maximum CPU time for reading one key. A database that exceeds it is reported as damaged.
 const MAX_CPU_TIME_PER_KEY: Duration = Duration::from_secs(10);
 /// The retry interval for locking a database that is still being closed.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(2);

@@ -59,7 +59,7 @@ pub struct Route {
 }
 
 fn schema<T: JsonSchema>(generator: &mut SchemaGenerator) -> Schema {
-    // The program contains the table, and would otherwise contain 1 MB of code for the schemas.
+    // Only a test needs the schemas. Without this condition, their code adds 1 MB to the program.
     if cfg!(feature = "openapi-schemas") {
         generator.subschema_for::<T>()
     } else {
