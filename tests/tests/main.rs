@@ -28,6 +28,7 @@ mod everyday_runs;
 mod executors;
 mod fleet;
 mod full_disk;
+mod guards;
 mod images;
 mod joining;
 mod k3d;

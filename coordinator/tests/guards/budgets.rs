@@ -1,0 +1,1 @@
+//! Input that grows after parsing cannot stop a coordinator.

@@ -1,0 +1,1 @@
+//! Limits for anonymous clients, tokens and agents.

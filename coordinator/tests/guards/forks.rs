@@ -1,0 +1,1 @@
+//! Approvals and credentials of pull requests from forks.

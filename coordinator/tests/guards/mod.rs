@@ -1,0 +1,6 @@
+//! Tests that a request or a run only affects what its sender or its origin allows.
+
+mod budgets;
+mod clients;
+mod forks;
+mod origins;

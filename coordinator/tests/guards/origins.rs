@@ -1,0 +1,1 @@
+//! Decisions about trust use the verified origin of a run, and never its labels.

@@ -1,0 +1,1 @@
+//! Steps are isolated from their machine, and from the images of other teams.

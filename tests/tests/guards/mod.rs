@@ -1,0 +1,8 @@
+//! Tests that steps, cloned repositories and other teams only affect what they are allowed to.
+
+mod budgets;
+mod isolation;
+mod projects;
+mod step_files;
+mod step_limits;
+mod terminal_text;

@@ -1,0 +1,1 @@
+//! A cloned repository cannot act on the machine without the user's consent.

@@ -1,0 +1,1 @@
+//! The agent never follows a link that a step has created.

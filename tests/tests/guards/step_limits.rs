@@ -1,0 +1,1 @@
+//! Limits and security settings of steps are enforced, or reported.

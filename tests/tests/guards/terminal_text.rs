@@ -1,0 +1,1 @@
+//! Text from users cannot control the terminal.
