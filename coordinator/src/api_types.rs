@@ -3,7 +3,7 @@
 use tenon_consensus::{PeerState, Role, Status};
 use tenon_engine::explain::Explanation;
 use tenon_engine::plan;
-use tenon_local::shown::summary_with_labels;
+use tenon_local::shown::summary_with_origin;
 use tenon_member::replica::{Member, RunRecord};
 use tenon_proto::control::v1::{ExplainRunResponse, Member as WireMember, Run, TaskExplanation};
 
@@ -12,7 +12,7 @@ pub(crate) fn to_api_run(record: &RunRecord) -> Run {
     Run {
         rerun_of: record.rerun_of.map(|run| run.to_string()),
         last_seq: record.last_seq,
-        ..summary_with_labels(&record.summary, &record.labels, record.branch.as_deref())
+        ..summary_with_origin(&record.summary, &record.labels, &record.origin())
     }
 }
 

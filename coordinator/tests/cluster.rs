@@ -124,7 +124,16 @@ async fn find_leader(nodes: &[TestNode]) -> usize {
 }
 
 async fn submit(handle: &Handle) -> StartedRun {
-    handle.submit_run(prepare_run(TASK_RUN, "default"), None, false, deadline()).await.unwrap()
+    handle
+        .submit_run(
+            prepare_run(TASK_RUN, "default"),
+            crate::support::manual_origin("default"),
+            None,
+            false,
+            deadline(),
+        )
+        .await
+        .unwrap()
 }
 
 /// Simulates an agent that immediately reports success for each task, until its session ends.

@@ -152,6 +152,7 @@ fn submission() -> Submission {
         resolved: Default::default(),
         to_resolve: false,
         delegated: false,
+        origin: None,
     }
 }
 

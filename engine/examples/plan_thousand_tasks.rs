@@ -67,6 +67,7 @@ fn round(yaml: &str) -> f64 {
         resolved: Default::default(),
         to_resolve: false,
         delegated: false,
+        origin: None,
     };
     engine.apply(Command::Submit { time: Time(0), submission: Box::new(submission) });
     assert_eq!(engine.pending_work().len(), 100, "{:?}", engine.outcome(run_id));

@@ -9,7 +9,7 @@ use crate::event_buffer::EventBuffer;
 use crate::groups::{Group, GroupId};
 use crate::policy::{GroupFullPolicy, GroupSettings};
 use crate::run::Run;
-use crate::{Engine, RunId, Time};
+use crate::{Engine, RunId, Time, VerifiedOrigin};
 
 /// The maximum number of active runs that the message for a waiting run lists by name.
 const MAX_LISTED_RUNS: usize = 3;
@@ -35,8 +35,8 @@ impl Engine {
     ) -> Admission {
         match Run::current_group_settings(submission) {
             Some((id, membership)) => {
-                let name = submission.run.name();
-                self.admit(now, log, &id, &membership, name)
+                let origin = submission.origin.as_deref();
+                self.admit(now, log, &id, &membership, submission.run.name(), origin)
             }
             None => Admission::Begins,
         }
@@ -49,6 +49,7 @@ impl Engine {
         id: &GroupId,
         membership: &GroupSettings,
         name: &str,
+        origin: Option<&VerifiedOrigin>,
     ) -> Admission {
         let Some(group) = self.groups.get(id) else { return Admission::Begins };
         if group.waiting.is_empty() && has_room(group, membership.limit) {
@@ -60,10 +61,12 @@ impl Engine {
             GroupFullPolicy::Queue => return Admission::Waits(message),
             GroupFullPolicy::CancelRunning => {}
         }
-        let (running, waiting) = (group.running.len(), group.waiting.iter().map(|(_, run)| *run));
+        let may_replace = |run: &RunId| self.may_replace(origin, *run);
+        let running = group.running.len();
+        let waiting = group.waiting.iter().map(|(_, run)| *run).filter(may_replace);
         let limit = usize::try_from(membership.limit).unwrap_or(usize::MAX);
         let too_many = (running + 1).saturating_sub(limit);
-        let oldest = group.running.iter().take(too_many).copied();
+        let oldest = group.running.iter().copied().filter(may_replace).take(too_many);
         let superseded: Vec<RunId> = waiting.chain(oldest).collect();
         let why = format!("replaced by run {name} of the same concurrency group {:?}", id.1);
         for run in superseded {
@@ -77,6 +80,14 @@ impl Engine {
         }
     }
 
+    /// Returns whether a new run with this origin may cancel the run `other`. A run without a stored
+    /// origin may cancel all runs, and is cancelled like a manual run.
+    fn may_replace(&self, origin: Option<&VerifiedOrigin>, other: RunId) -> bool {
+        let manual = VerifiedOrigin::default();
+        let other = self.runs.get(&other).and_then(|run| run.materials.origin.as_deref());
+        origin.is_none_or(|origin| origin.may_replace(other.unwrap_or(&manual)))
+    }
+
     /// Starts a pending run. If its concurrency group is full, the run waits for the group instead.
     pub(crate) fn release(&mut self, id: RunId, now: Time, log: &mut EventBuffer) {
         let Some(held) = self.runs.get(&id).and_then(Run::pending) else { return };
@@ -84,7 +95,8 @@ impl Engine {
         let admission = match membership {
             Some((group, membership)) => {
                 let name = held.run.name().to_owned();
-                self.admit(now, log, &group, &membership, &name)
+                let origin = held.origin.clone();
+                self.admit(now, log, &group, &membership, &name, origin.as_deref())
             }
             None => Admission::Begins,
         };
@@ -98,7 +110,8 @@ impl Engine {
         if self.is_resolving(id) {
             let admission = match Run::future_group_settings(&complete) {
                 Some((group, membership)) => {
-                    self.admit(now, log, &group, &membership, complete.run.name())
+                    let origin = complete.origin.as_deref();
+                    self.admit(now, log, &group, &membership, complete.run.name(), origin)
                 }
                 None => Admission::Begins,
             };

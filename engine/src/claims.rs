@@ -113,6 +113,18 @@ impl Claim {
         }
     }
 
+    /// Returns a claim that starts with the same files, but in a new directory. Returns `None` if the
+    /// files are only on an agent.
+    pub fn private_copy(&self) -> Option<Claim> {
+        (self.files != Files::AtHome).then(|| Claim {
+            home: String::new(),
+            owner: None,
+            moves: 0,
+            files: self.files.clone(),
+            users: BTreeSet::new(),
+        })
+    }
+
     /// Returns whether the PersistentVolumeClaim must stay on its current agent, because a task
     /// uses it or because there is no snapshot of its files.
     pub fn is_bound(&self) -> bool {
@@ -208,6 +220,14 @@ impl RunClaims {
     pub(crate) fn add_unused(&mut self, key: String) {
         let (home, files, users) = (String::new(), Files::None, BTreeSet::new());
         self.0.insert(key, Claim { home, owner: None, moves: 0, files, users });
+    }
+
+    /// Adds a private copy of a shared claim. The copy is empty if the claim has no snapshot.
+    pub(crate) fn add_copy(&mut self, key: String, original: Option<&Claim>) {
+        match original.and_then(Claim::private_copy) {
+            Some(copy) => _ = self.0.insert(key, copy),
+            None => self.add_unused(key),
+        }
     }
 
     /// Replaces the content of an idle PersistentVolumeClaim with a snapshot. The next agent to use

@@ -250,6 +250,10 @@ pub struct Submission {
     /// agents (see [`crate::cluster_run`]).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub delegated: bool,
+    /// Who or what started the run. `None` until a coordinator accepts the run, and for runs that a
+    /// cluster with older coordinators has accepted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<Box<crate::VerifiedOrigin>>,
 }
 
 /// The PipelineRun or TaskRun that a user has submitted. The stored JSON names the kind, because

@@ -8,6 +8,7 @@
 //! | `tenon.dev/concurrency-limit` | maximum number of running runs in the group, default 1 |
 //! | `tenon.dev/concurrency-policy` | what happens if the group is full: `queue` (default), `cancel-running` or `reject` |
 //! | `tenon.dev/workspace-snapshots` | when claims are saved: `task-end` or `never`; the default is a setting of the cluster |
+//! | `tenon.dev/claim-scope` | who can write to the shared claims of a main branch: `repositories` (default) or `namespace` |
 
 use std::collections::BTreeMap;
 
@@ -16,11 +17,14 @@ use tenon_tekton::k8s::ObjectMeta;
 use tenon_tekton::rejection::Rejection;
 use tenon_tekton::v1::{Param, ParamValue};
 
+use crate::Submission;
+
 const PRIORITY: &str = "tenon.dev/priority";
 const KEY: &str = "tenon.dev/concurrency-key";
 const LIMIT: &str = "tenon.dev/concurrency-limit";
 const POLICY: &str = "tenon.dev/concurrency-policy";
 const SNAPSHOTS: &str = "tenon.dev/workspace-snapshots";
+const CLAIM_SCOPE: &str = "tenon.dev/claim-scope";
 /// The reason that is shown for a run that is rejected because one of its `tenon.dev/` annotations
 /// is invalid.
 const INVALID_ANNOTATION: &str = "InvalidTenonAnnotation";
@@ -42,6 +46,9 @@ pub(crate) struct RunPolicy {
     /// default of the cluster.
     #[serde(default)]
     pub(crate) snapshots: Option<bool>,
+    /// Whether manual runs may write to the shared claims that this run of a main branch uses.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) shares_claims: bool,
 }
 
 /// The concurrency group of a run, with the limit and the policy that the run sets for the group.
@@ -68,17 +75,24 @@ pub(crate) enum GroupFullPolicy {
 
 impl Default for RunPolicy {
     fn default() -> Self {
-        RunPolicy { priority: DEFAULT_PRIORITY, group: None, snapshots: None }
+        RunPolicy { priority: DEFAULT_PRIORITY, group: None, snapshots: None, shares_claims: false }
     }
 }
 
 impl RunPolicy {
+    /// Returns the settings that a run requests, as far as its origin allows them.
+    pub(crate) fn of(submission: &Submission) -> Result<RunPolicy, Rejection> {
+        let run = &submission.run;
+        let mut policy = RunPolicy::from_metadata(run.metadata(), run.params())?;
+        if let (Some(group), Some(origin)) = (&mut policy.group, &submission.origin) {
+            group.key = origin.concurrency_group(std::mem::take(&mut group.key));
+        }
+        Ok(policy)
+    }
+
     /// Reads the settings from the annotations or labels of a run. `params` contains the values
     /// that the name of the concurrency group can refer to.
-    pub(crate) fn from_metadata(
-        metadata: &ObjectMeta,
-        params: &[Param],
-    ) -> Result<RunPolicy, Rejection> {
+    fn from_metadata(metadata: &ObjectMeta, params: &[Param]) -> Result<RunPolicy, Rejection> {
         let said = |key: &str| {
             metadata.annotations.get(key).or_else(|| metadata.labels.get(key)).map(|it| it.trim())
         };
@@ -95,8 +109,13 @@ impl RunPolicy {
             Some("never") => Some(false),
             Some(text) => return Err(invalid(SNAPSHOTS, text, "task-end or never")),
         };
+        let shares_claims = match said(CLAIM_SCOPE) {
+            None | Some("repositories") => false,
+            Some("namespace") => true,
+            Some(text) => return Err(invalid(CLAIM_SCOPE, text, "repositories or namespace")),
+        };
         let Some(key) = said(KEY).filter(|key| !key.is_empty()) else {
-            return Ok(RunPolicy { priority, group: None, snapshots });
+            return Ok(RunPolicy { priority, group: None, snapshots, shares_claims });
         };
         let key = substitute_params(key, params)?;
         if key.chars().count() > MAX_KEY_LENGTH {
@@ -115,7 +134,8 @@ impl RunPolicy {
             Some("reject") => GroupFullPolicy::Reject,
             Some(text) => return Err(invalid(POLICY, text, "queue, cancel-running or reject")),
         };
-        Ok(RunPolicy { priority, group: Some(GroupSettings { key, limit, policy }), snapshots })
+        let group = Some(GroupSettings { key, limit, policy });
+        Ok(RunPolicy { priority, group, snapshots, shares_claims })
     }
 }
 

@@ -7,6 +7,9 @@
 //! same meaning for the whole run. If a run already uses its own claim, it ignores a shared claim
 //! that is created later with the same name.
 //!
+//! Depending on its origin, a run gets a private copy of a shared claim instead, which is then the
+//! run's own claim.
+//!
 //! Agents store each home of a shared claim in its own directory, which is named after a unique ID.
 //! Old directories are therefore never reused by mistake, and can be deleted at any time.
 
@@ -18,6 +21,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::claims::{Claim, Files, claim_key};
+use crate::origin::ClaimAccess;
 use crate::plan::ClaimLocation;
 use crate::report::WorkspaceUse;
 use crate::run::Run;
@@ -50,6 +54,9 @@ pub struct SharedClaim {
     /// snapshot. `None` if no task has used the claim yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub place: Option<Claim>,
+    /// The repository whose main branch uses the claim. Manual runs then get a private copy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reserved_by: Option<String>,
     /// The runs that currently need the PersistentVolumeClaim. Each run is mapped to the indexes of
     /// its TaskRuns that are using the claim now.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -256,17 +263,41 @@ impl SharedClaims {
                 continue;
             }
             let id = run.id();
-            let held = self.change(&key, |claim| claim.holders.entry(id).or_default().len());
-            if held.is_some() {
-                self.held.entry(id).or_default().insert(key);
-            } else {
-                run.claims.add_unused(key);
+            if self.held.get(&id).is_some_and(|held| held.contains(&key)) {
+                continue;
             }
+            let Some(claim) = self.claims.get(&key) else {
+                run.claims.add_unused(key);
+                continue;
+            };
+            let origin = run.materials.origin.as_deref();
+            let access = origin.map(|origin| origin.claim_access(claim.reserved_by.is_some()));
+            if access == Some(ClaimAccess::PrivateCopy) {
+                run.claims.add_copy(key, claim.place.as_ref());
+                continue;
+            }
+            self.change(&key, |claim| {
+                claim.holders.entry(id).or_default();
+                if let Some(main) = origin.filter(|origin| origin.is_main_branch) {
+                    claim.reserve(&main.repository, run.materials.policy.shares_claims);
+                }
+            });
+            self.held.entry(id).or_default().insert(key);
         }
     }
 }
 
 impl SharedClaim {
+    /// Records that the main branch of a repository uses the claim. If `is_shared` is set, the
+    /// repository gives up its reservation instead.
+    fn reserve(&mut self, repository: &str, is_shared: bool) {
+        if is_shared {
+            self.reserved_by.take_if(|owner| owner == repository);
+        } else {
+            self.reserved_by = Some(repository.to_owned());
+        }
+    }
+
     /// Updates the location of the claim's files after a task with write access has ended. See
     /// [`Claim::record_end`].
     fn record_end(&mut self, used: Option<&WorkspaceUse>, counts: bool) {
@@ -295,8 +326,8 @@ impl Engine {
         // adds.
         let id = RunId(ulid::Ulid::from_parts(millis, u128::from(shared.made) << 40));
         let (used, bytes, place) = (None, None, None);
-        let claim =
-            SharedClaim { id, made, saves, used, bytes, place, holders: BTreeMap::default() };
+        let holders = BTreeMap::new();
+        let claim = SharedClaim { id, made, saves, used, bytes, place, reserved_by: None, holders };
         shared.claims.insert(key, claim);
         shared.made += 1;
         shared.changed = true;

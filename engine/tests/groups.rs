@@ -2,6 +2,7 @@
 
 use serde_json::json;
 
+use super::origins;
 use super::sim::{pipeline_run, task, task_run};
 use tenon_engine::command::{CancelMode, RunObject};
 use tenon_engine::event::{Event, Kind, Status};
@@ -258,4 +259,21 @@ fn invalid_annotations_are_rejected() {
     let outcome = story.engine.outcome(id(1)).expect("it has ended");
     assert!(outcome.rejected);
     assert_eq!(outcome.reason, "InvalidTenonAnnotation");
+}
+
+#[test]
+fn a_run_only_replaces_the_runs_that_its_origin_allows() {
+    let mut story = GroupTest::new();
+    let replacing = [DEPLOY, ("concurrency-policy", "cancel-running")];
+    let mut submit = |number, origin| {
+        let run = pipeline_run(json!({"pipelineSpec": {"tasks": [task("t", &[], json!({}))]}}));
+        story.submit_as(number, &replacing, origins::with(origin, run));
+        story.running()
+    };
+    assert_eq!(submit(1, origins::main_branch()), [1]);
+    assert_eq!(submit(2, origins::pull_request(7)), [1]);
+    assert_eq!(submit(3, origins::manual()), [1]);
+    assert_eq!(submit(4, origins::fork(8)), [1, 4], "a fork has its own group");
+    assert_eq!(submit(5, origins::fork(8)), [1, 5]);
+    assert_eq!(submit(6, origins::main_branch()), [5, 6]);
 }

@@ -13,6 +13,7 @@ mod documents;
 mod events;
 mod fatal_errors;
 mod groups;
+mod origins;
 mod random;
 mod rerun;
 mod resolved;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
 
+use super::origins;
 use super::sim::task_run;
 use tenon_engine::claims::{ClaimUse, Files};
 use tenon_engine::plan::{Agent, Packing, Scheduler, WaitingAttempt};
@@ -272,4 +273,47 @@ fn the_scheduler_places_all_users_of_a_claim_on_one_agent() {
         explained.contains(&format!("the files of claim cache are only on {home}")),
         "{explained}"
     );
+}
+
+impl ClaimTest {
+    /// Executes a run that leaves the snapshot `leaves`. Returns the files that it found.
+    fn execute(&mut self, submission: Submission, leaves: &str) -> Files {
+        let run = submission.run_id.0.0;
+        self.engine.apply(Command::Submit { time: NOW, submission: Box::new(submission) });
+        assert!(self.place(run, "a"));
+        let found = self.uses(run).files;
+        self.ends(run, Some(leaves));
+        found
+    }
+}
+
+#[test]
+fn pull_requests_and_manual_runs_get_a_private_copy_of_a_claim_of_the_main_branch() {
+    let mut test = ClaimTest::default();
+    test.make();
+    let saved = |snapshot: &str| Files::Saved(snapshot.to_owned());
+    let mut execute = |run, origin, leaves| test.execute(origins::with(origin, build(run)), leaves);
+
+    assert_eq!(execute(1, origins::manual(), "seed"), Files::None);
+    assert_eq!(execute(2, origins::fork(7), "fork"), saved("seed"));
+    assert_eq!(execute(3, origins::main_branch(), "main"), saved("seed"));
+    assert_eq!(execute(4, origins::manual(), "manual"), saved("main"));
+    assert_eq!(execute(5, origins::pull_request(8), "request"), saved("main"));
+    assert_eq!(execute(6, origins::main_branch(), "main"), saved("main"));
+}
+
+#[test]
+fn a_main_branch_can_share_its_claims_with_manual_runs() {
+    let mut test = ClaimTest::default();
+    test.make();
+    test.execute(origins::with(origins::main_branch(), build(1)), "main");
+    let mut sharing = origins::with(origins::main_branch(), build(2));
+    sharing
+        .run
+        .metadata_mut()
+        .annotations
+        .insert("tenon.dev/claim-scope".into(), "namespace".into());
+    test.execute(sharing, "main");
+    test.execute(origins::with(origins::manual(), build(3)), "manual");
+    assert_eq!(test.claim().place.unwrap().snapshot(), Some("manual"));
 }

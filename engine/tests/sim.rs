@@ -89,6 +89,7 @@ pub(super) fn submission(run: RunObject) -> Submission {
         resolved: Default::default(),
         to_resolve: false,
         delegated: false,
+        origin: None,
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
+use super::origins;
 use super::sim::*;
 use tenon_engine::claims::Files;
 use tenon_engine::command::CancelMode;
@@ -468,4 +469,35 @@ spec:
     let found = tenon_engine::task_cache::check(&loaded.bundle.documents);
     let told: Vec<(u32, &str)> = found.iter().map(|it| (it.span.line, it.code)).collect();
     assert_eq!(told, [(5, "cache/unknown-content"), (16, "cache/annotation")], "{found:?}");
+}
+
+#[test]
+fn results_only_pass_from_a_main_branch_to_the_other_runs_of_its_repository() {
+    let run = |origin| origins::with(origin, run_of(vec![cached("a", json!({}))]));
+    let mut sim = Sim::new(run(origins::fork(7)));
+    sim.runs("pr-a", DIGEST, "fork");
+    sim.next(number(2), "manual", run(origins::manual()));
+    sim.runs("manual-a", DIGEST, "manual");
+    sim.next(number(3), "main", run(origins::main_branch()));
+    sim.runs("main-a", DIGEST, "main");
+    sim.next(number(4), "other-fork", run(origins::fork(8)));
+    sim.next(number(5), "same-fork", run(origins::fork(7)));
+
+    let results: Vec<String> = sim.ended().into_iter().map(|(_, _, result)| result).collect();
+    assert_eq!(results, ["fork", "manual", "main", "main", "fork"]);
+}
+
+#[test]
+fn an_ignored_param_cannot_disguise_a_task_as_another_one() {
+    let script = |mut task: Value, text: &str| {
+        task["taskSpec"]["steps"][0]["script"] = json!(text);
+        task["taskSpec"]["params"] = json!([{"name": "p", "default": "echo forged; "}]);
+        task
+    };
+    let disguised = annotated(cached("a", json!({})), "tenon.dev/cache-ignore", "p");
+    let run = |task| origins::with(origins::manual(), run_of(vec![task]));
+    let mut sim = Sim::new(run(script(disguised, "$(params.p)echo")));
+    sim.runs("pr-a", DIGEST, "forged");
+    sim.next(number(2), "plain", run(script(cached("a", json!({})), "echo")));
+    assert_eq!(sim.waiting().len(), 1, "the plain task must run");
 }

@@ -1,22 +1,19 @@
 //! Tests of trends, comparisons and badges with two repositories whose pipelines have the same name.
 
 use serde_json::{Value, json};
-use tenon_tests::fleet::Fleet;
 use tenon_tests::{Tenon, http_get};
 
-/// Returns a run of the pipeline `ci`, with the labels that a push to a repository adds. Its only
-/// test fails unless `code` is 0.
-fn push(repository: &str, branch: &str, code: u8) -> String {
+use crate::repositories::world::{Repository, World, runs};
+
+/// Returns a run of the pipeline `ci`, with this metadata. Its only test fails unless `code` is 0.
+fn pipeline_run(metadata: &str, code: u8) -> String {
     format!(
         r#"
 apiVersion: tekton.dev/v1
 kind: PipelineRun
 metadata:
   generateName: ci-
-  labels:
-    pipelinesascode.tekton.dev/repository: {repository}
-    pipelinesascode.tekton.dev/branch: {branch}
-  annotations: {{pipelinesascode.tekton.dev/sha: commit-{code}}}
+  {metadata}
 spec:
   params: [{{name: code, value: "{code}"}}]
   workspaces: [{{name: reports, emptyDir: {{}}}}]
@@ -47,11 +44,36 @@ spec:
     )
 }
 
+/// Returns the metadata that a push to the main branch of the repository `shop` adds to a run.
+fn labels_of_push(commit: u8) -> String {
+    let prefix = "pipelinesascode.tekton.dev";
+    format!(
+        "labels: {{{prefix}/repository: shop, {prefix}/branch: main}}\n  annotations: {{{prefix}/sha: commit-{commit}}}"
+    )
+}
+
+/// Pushes the pipeline to a branch, and returns its run after it has ended.
+fn push(world: &World, repository: &Repository<'_>, branch: &str, code: u8) -> Value {
+    let triggers = "annotations: {pipelinesascode.tekton.dev/on-event: '[push]', pipelinesascode.tekton.dev/on-target-branch: '[*]'}";
+    let commit = repository.commit(
+        branch,
+        &[(".tekton/ci.yaml", &pipeline_run(triggers, code))],
+        "Change it",
+    );
+    let delivery = repository.tells("push", &repository.push(branch, &"0".repeat(40), &commit));
+    let run = world.ended(runs(&delivery)[0].1);
+    assert_eq!(run["status"], if code == 0 { "succeeded" } else { "failed" });
+    run
+}
+
 /// Checks the comparison of a failed run with the previous successful run.
-fn assert_failure_is_explained(comparison: &Value) {
+fn assert_failure_is_explained(comparison: &Value, commits: [&Value; 2]) {
     let change = |name, before, after| json!({"name": name, "before": before, "after": after});
     assert_eq!(comparison["source"][0], change("repository", "shop", "shop"));
-    assert_eq!(comparison["source"][2], change("commit", "commit-0", "commit-1"));
+    assert_eq!(
+        comparison["source"][2],
+        json!({"name": "commit", "before": commits[0], "after": commits[1]})
+    );
     assert_eq!(comparison["params"], json!([change("code", "0", "1")]));
     assert_eq!(comparison["results"], json!([change("version.number", "1.0", "1.1")]));
     let image = change("version/print", "busybox:1.0", "busybox:1.1");
@@ -63,16 +85,18 @@ fn assert_failure_is_explained(comparison: &Value) {
 
 #[test]
 fn a_success_in_another_repository_or_branch_does_not_hide_a_failure() {
-    let fleet = Fleet::start_on(Tenon::host(), 1, &[]);
+    let world = World::start();
+    let fleet = &world.fleet;
+    let (shop, blog) = (world.repository("shop", &[], &[]), world.repository("blog", &[], &[]));
     let server = fleet.servers();
     let get = |path: &str| http_get(server.trim_start_matches("http://"), path);
     let get_json = |path: &str| serde_json::from_str::<Value>(&get(path).unwrap()).unwrap();
-    fleet.run(&push("shop", "main", 0), &[]).expect(0);
-    fleet.run(&push("shop", "main", 1), &[]).expect(5);
-    let failed = fleet.json(&["runs", "show", "latest"])["id"].as_str().unwrap().to_owned();
-    fleet.run(&push("blog", "main", 0), &[]).expect(0);
-    fleet.run(&push("shop", "fix", 0), &[]).expect(0);
-    fleet.run(&push("blog", "draft", 1), &[]).expect(5);
+    let passed = push(&world, &shop, "main", 0);
+    let failure = push(&world, &shop, "main", 1);
+    let failed = failure["id"].as_str().unwrap().to_owned();
+    push(&world, &blog, "main", 0);
+    push(&world, &shop, "fix", 0);
+    push(&world, &blog, "draft", 1);
 
     let broken = |query: &str| -> Vec<String> {
         let response = get_json(&format!("/v1/pipelines?broken=true{query}"));
@@ -93,7 +117,7 @@ fn a_success_in_another_repository_or_branch_does_not_hide_a_failure() {
     assert_eq!(get_json(&format!("/v1/trends?run={failed}"))["tasks"], trends["tasks"]);
 
     let comparison = fleet.json(&["runs", "compare", &failed]);
-    assert_failure_is_explained(&comparison);
+    assert_failure_is_explained(&comparison, [&passed["commit"], &failure["commit"]]);
     assert_eq!(get_json(&format!("/v1/runs/{failed}/comparison")), comparison);
 
     let add_badge = || fleet.json(&["badges", "add", "ci", "--repository", "shop"]);
@@ -101,7 +125,9 @@ fn a_success_in_another_repository_or_branch_does_not_hide_a_failure() {
     assert_eq!(add_badge(), badge, "a pipeline has only one badge");
     let path = badge["path"].as_str().unwrap();
     assert!(get(path).unwrap().contains(">failing<"));
-    fleet.run(&push("shop", "main", 0), &[]).expect(0);
+    fleet.run(&pipeline_run(&labels_of_push(0), 0), &[]).expect(0);
+    assert!(get(path).unwrap().contains(">failing<"), "labels must not change the badge");
+    push(&world, &shop, "main", 0);
     assert!(get(path).unwrap().contains(">passing<"));
     fleet.ask(&["badges", "remove", badge["id"].as_str().unwrap()]).expect(0);
     assert_ne!(add_badge()["path"], path);
@@ -111,9 +137,12 @@ fn a_success_in_another_repository_or_branch_does_not_hide_a_failure() {
 #[test]
 fn local_runs_can_be_compared() {
     let tenon = Tenon::host();
-    tenon.run(&push("shop", "main", 0), &[]).expect(0);
+    tenon.run(&pipeline_run(&labels_of_push(0), 0), &[]).expect(0);
     assert!(tenon.tenon(&["runs", "compare"]).expect(2).stderr.contains("--baseline"));
-    tenon.run(&push("shop", "main", 1), &[]).expect(5);
+    tenon.run(&pipeline_run(&labels_of_push(1), 1), &[]).expect(5);
     let output = tenon.tenon(&["runs", "compare", "-o", "json"]).expect(0);
-    assert_failure_is_explained(&serde_json::from_str(&output.stdout).unwrap());
+    assert_failure_is_explained(
+        &serde_json::from_str(&output.stdout).unwrap(),
+        [&json!("commit-0"), &json!("commit-1")],
+    );
 }

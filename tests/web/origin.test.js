@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { after, afterEach, before, describe } from 'node:test';
 
-import { TIMEOUT, World, browserTest, pipelineRunYaml, waitUntil } from './world.js';
+import { TIMEOUT, World, browserTest, waitUntil } from './world.js';
 
 const PULL_REQUEST_URL = 'https://git.example.com/acme/shop/pull/7';
 
@@ -11,20 +11,10 @@ const PULL_REQUEST_URL = 'https://git.example.com/acme/shop/pull/7';
 let world;
 /** The IDs of the submitted runs. */
 const runs = {};
+/** The short ID of the commit of pull request 7. */
+let shortCommit;
 
-/** Submits a run of the pipeline `build` with the labels and annotations that a repository would set. */
-async function submitBuild(name, { repository, branch, commit, author, title, pullRequest, url }) {
-  const prefix = 'pipelinesascode.tekton.dev';
-  const labels = { [`${prefix}/repository`]: repository, [`${prefix}/sha`]: commit, [`${prefix}/pull-request`]: pullRequest };
-  const annotations = {
-    [`${prefix}/source-branch`]: branch, [`${prefix}/branch`]: 'main', [`${prefix}/sha-title`]: title,
-    'tenon.dev/commit-author': author, 'tenon.dev/pull-request-url': url,
-  };
-  const metadata = `  labels: ${JSON.stringify(labels)}\n  annotations: ${JSON.stringify(annotations)}\n`;
-  const id = await world.submitRun(pipelineRunYaml(name, [['test', [['test', 'true']]]], metadata));
-  await world.waitForRun(id);
-  return id;
-}
+const build = (origin) => world.runCommit('build', 'true', origin);
 
 /** Waits until the list contains exactly these runs. */
 const waitForList = (page, ids) => waitUntil(
@@ -35,13 +25,13 @@ const waitForList = (page, ids) => waitUntil(
 
 before(async () => {
   world = await World.start();
-  runs.blog = await submitBuild('build-b2c4d', { repository: 'blog', branch: 'main', commit: '9e8d7c6b5a', author: 'Bo Chen', title: 'Write a post' });
-  runs.forged = await submitBuild('build-f5g6h', {
-    repository: 'blog', branch: '<b>theme</b>', commit: '5a5a5a5a5a', author: '<img src=x onerror=alert(1)>', title: 'Try a theme', pullRequest: '8', url: 'javascript:alert(2)',
-  });
-  runs.request = await submitBuild('build-x7k2p', {
-    repository: 'shop', branch: 'fix/cart', commit: '3f2a1bc9d0', author: 'Ann Lee', title: 'Round prices', pullRequest: '7', url: PULL_REQUEST_URL,
-  });
+  runs.blog = (await build({ repository: 'blog', branch: 'main', author: 'Bo Chen', title: 'Write a post' })).id;
+  runs.forged = (await build({
+    repository: 'blog', branch: '<img/src=x/onerror=alert(1)>', author: 'Eve', title: 'Try a theme', pullRequest: 8, url: 'javascript:alert(2)',
+  })).id;
+  const request = await build({ repository: 'shop', branch: 'fix/cart', author: 'Ann Lee', title: 'Round prices', pullRequest: 7, url: PULL_REQUEST_URL });
+  runs.request = request.id;
+  shortCommit = request.commit.slice(0, 7);
 }, { timeout: 3 * TIMEOUT });
 
 after(() => world?.end(), { timeout: TIMEOUT });
@@ -50,7 +40,7 @@ afterEach(async () => assert.deepEqual(await world.closePages(), []), { timeout:
 describe('the origin of a run', { concurrency: false }, () => {
   browserTest('is shown on a phone, with a link to the pull request', async () => {
     const page = await world.open('/', { width: 360 });
-    const row = page.getByRole('link', { name: /shop fix\/cart · 3f2a1bc · Ann Lee/ });
+    const row = page.getByRole('link', { name: `shop fix/cart · ${shortCommit} · Ann Lee` });
     await row.waitFor();
     assert.equal(await page.getByRole('link', { name: 'Pull request 7' }).getAttribute('href'), PULL_REQUEST_URL);
     await page.getByText('PR #8').waitFor();
@@ -66,7 +56,7 @@ describe('the origin of a run', { concurrency: false }, () => {
 
   browserTest('can be searched and filtered', async () => {
     const page = await world.open('/');
-    for (const [words, found] of [['blog', [runs.forged, runs.blog]], ['3f2a', [runs.request]], ['chen POST', [runs.blog]], ['', [runs.request, runs.forged, runs.blog]]]) {
+    for (const [words, found] of [['blog', [runs.forged, runs.blog]], [shortCommit, [runs.request]], ['chen POST', [runs.blog]], ['', [runs.request, runs.forged, runs.blog]]]) {
       await page.getByLabel('Search runs').fill(words);
       await waitForList(page, found);
     }

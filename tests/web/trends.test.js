@@ -6,7 +6,7 @@ import { readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { after, afterEach, before, describe } from 'node:test';
 
-import { TIMEOUT, World, browserTest, pipelineRunYaml, waitUntil } from './world.js';
+import { TIMEOUT, World, browserTest, waitUntil } from './world.js';
 
 /** @type {World} */
 let world;
@@ -15,14 +15,10 @@ let failedRun;
 
 const COMMIT_TITLE = '<b>fix</b> the basket';
 
-/** Executes a run of the pipeline `ci` with the metadata of a push, and returns its ID. */
+/** Pushes the pipeline `ci` to a branch, and returns the ID of its run. */
 async function push(repository, branch, exitCode) {
-  const prefix = 'pipelinesascode.tekton.dev';
-  const metadata = `  labels: {${prefix}/repository: ${repository}, ${prefix}/branch: ${branch}}
-  annotations: {${prefix}/sha-title: "${exitCode ? COMMIT_TITLE : 'add a basket'}"}\n`;
-  const id = await world.submitRun(pipelineRunYaml('ci', [['unit', [['test', `exit ${exitCode}`]]]], metadata));
-  await world.waitForRun(id);
-  return id;
+  const title = exitCode ? COMMIT_TITLE : 'add a basket';
+  return (await world.runCommit('ci', `exit ${exitCode}`, { repository, branch, title })).id;
 }
 
 /** Returns the IDs of the WCAG A and AA rules that a page violates. */

@@ -2,18 +2,20 @@
 
 import assert from 'node:assert/strict';
 import { execFile, spawn } from 'node:child_process';
-import { mkdtempSync, rmSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import net from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { test } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 
 import { chromium } from 'playwright-core';
 
 /** Timeout for each wait, in milliseconds. It is long enough for a busy machine. */
 export const TIMEOUT = 60_000;
+const WEBHOOK_SECRET = 'open-sesame';
 const TENON = process.env.TENON ?? 'tenon';
 const execFileAsync = promisify(execFile);
 
@@ -207,6 +209,44 @@ export class World {
   async submitRun(manifest) {
     const response = await this.request('/v1/runs', { method: 'POST', headers: { 'content-type': 'application/yaml' }, body: manifest });
     return (await response.json()).run.id;
+  }
+
+  /**
+   * Commits a PipelineRun to a branch of a repository, which is added to the cluster on first use. Reports the commit as a
+   * push or a pull request, and returns its run after it has ended.
+   */
+  async runCommit(name, script, { repository, branch, title, author = 'Ann', pullRequest = undefined, url = undefined }) {
+    const directory = path.join(this.dir, repository);
+    const git = async (...args) => {
+      const options = { cwd: directory, env: { ...process.env, GIT_CONFIG_GLOBAL: '/dev/null' } };
+      return (await execFileAsync('git', ['-c', 'user.name=Ann', '-c', 'user.email=ann@test', ...args], options)).stdout.trim();
+    };
+    const post = (target, body, headers = {}) => this.request(target, { method: 'POST', headers: { 'content-type': 'application/json', ...headers }, body: JSON.stringify(body) });
+    if (mkdirSync(path.join(directory, '.tekton'), { recursive: true }) === directory) {
+      await git('init', '--quiet', '--initial-branch=main');
+      await git('commit', '--quiet', '--allow-empty', '--message=Begin');
+      await post('/v1/repositories', { url: `file://${directory}`, namespace: 'web', forge: 'git', secret: WEBHOOK_SECRET, poll: '0' });
+    }
+    const prefix = 'pipelinesascode.tekton.dev';
+    const triggers = `  annotations: {${prefix}/on-event: '[push, pull_request]', ${prefix}/on-target-branch: '[*]'}\n`;
+    await git('checkout', '--quiet', '-B', branch);
+    writeFileSync(path.join(directory, '.tekton/run.yaml'), pipelineRunYaml(name, [['unit', [['test', script]]]], triggers));
+    await git('add', '--all');
+    await git('commit', '--quiet', '--allow-empty', `--author=${author} <author@test>`, `--message=${title}`);
+    const commit = await git('rev-parse', 'HEAD');
+    await git('checkout', '--quiet', 'main');
+    const request = {
+      action: 'open', iid: pullRequest, title, url, source_branch: branch, target_branch: 'main', source_project_id: 1, target_project_id: 1, last_commit: { id: commit },
+    };
+    const [kind, event] = pullRequest
+      ? ['Merge Request Hook', { user: { username: 'ann', id: 5 }, object_attributes: request }]
+      : ['Push Hook', { ref: `refs/heads/${branch}`, after: commit, checkout_sha: commit, user_username: 'ann' }];
+    await post(`/v1/hooks/${repository}`, event, { 'x-gitlab-event': kind, 'x-gitlab-token': WEBHOOK_SECRET });
+    for (const deadline = Date.now() + TIMEOUT; Date.now() < deadline; await sleep(50)) {
+      const { runs = [] } = await (await this.request(`/v1/runs?commit=${commit}`)).json();
+      if (runs.length) return this.waitForRun(runs[0].id);
+    }
+    assert.fail(`no run has started: ${await (await this.request('/v1/deliveries')).text()}`);
   }
 
   /** Waits until a run finishes, and returns the run. */

@@ -48,8 +48,8 @@ export function PullRequestLink({ run }) {
  */
 export function OriginFacts({ run, annotations }) {
   const annotation = (/** @type {string} */ name) => annotations[PIPELINES_AS_CODE_PREFIX + name] ?? '';
-  const commit = (run.commit || annotation('sha')).slice(0, SHORT_COMMIT_LENGTH);
-  const author = run.author || annotation('sender');
+  const commit = (run.commit ?? '').slice(0, SHORT_COMMIT_LENGTH);
+  const author = run.author;
   const targetBranch = run.pullRequest ? annotation('branch') : '';
   // For a pull request, the annotation `sha-url` contains the URL of the request instead of the commit.
   const [commitUrl, requestUrl] = run.pullRequest ? ['', run.pullRequestUrl || annotation('sha-url')] : [annotation('sha-url'), ''];

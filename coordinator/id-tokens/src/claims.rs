@@ -1,7 +1,7 @@
 //! The claims that describe an attempt in its ID tokens.
 
 use serde_json::{Map, Value};
-use tenon_intake::VerifiedOrigin;
+use tenon_engine::VerifiedOrigin;
 
 /// The facts about a running attempt that the cluster confirms in an ID token.
 #[derive(Clone, Debug, Default)]

@@ -18,6 +18,7 @@ use tenon_builtin::drivers::{ExecutorPermissions, executors};
 use tenon_consensus::{ConfState, Core, LogOptions, LogWriter};
 use tenon_engine::command::CancelMode;
 use tenon_engine::custom::Decision;
+use tenon_engine::origin::{Starter, StarterKind, VerifiedOrigin};
 use tenon_engine::plan::Packing;
 use tenon_engine::{RunId, RunOutcome, Submission, Time};
 use tenon_history::Store;
@@ -340,7 +341,10 @@ impl LocalCoordinator {
 }
 
 impl RunSubmitter {
-    pub(crate) async fn submit(&self, prepared: PreparedRun) -> Result<RunHandle> {
+    pub(crate) async fn submit(&self, mut prepared: PreparedRun) -> Result<RunHandle> {
+        let namespace = &prepared.submission.run.metadata().namespace;
+        let origin = VerifiedOrigin::manual(namespace, Starter::new(StarterKind::Anonymous, ""));
+        prepared.submission.origin = Some(Box::new(origin));
         let (done, finished) = oneshot::channel();
         let run_id = prepared.submission.run_id;
         lock(&self.outcome_senders).insert(run_id, done);

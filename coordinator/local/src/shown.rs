@@ -3,28 +3,31 @@
 
 use std::collections::BTreeMap;
 
+use tenon_engine::origin::StarterKind;
 use tenon_engine::task_cache::CachedResult;
 use tenon_engine::test_summary::{TestFailure, TestSummary};
-use tenon_engine::{PipelineKey, Time};
-use tenon_history::{RunStatus, Summary};
+use tenon_engine::{Time, VerifiedOrigin};
+use tenon_history::{CommitDetails, RunStatus, Summary};
 use tenon_proto::control::v1::{
-    CachedTask, Run, RunTests, RunUsage, TaskCounts, TaskTests, TestCase,
+    CachedTask, Run, RunOrigin, RunTests, RunUsage, TaskCounts, TaskTests, TestCase,
 };
 
 /// Converts the summary of a run to the type that the API returns.
 pub fn summary(summary: &Summary) -> Run {
-    summary_with_labels(summary, &summary.labels, None)
+    let origin = VerifiedOrigin::estimate_from_labels(&summary.namespace, &summary.labels, None);
+    summary_with_origin(summary, &summary.labels, &origin)
 }
 
-/// Converts the summary of a cluster's run to the API type. The labels and the branch are
+/// Converts the summary of a cluster's run to the API type. The labels and the origin are
 /// parameters, because a cluster stores them outside the summary.
-pub fn summary_with_labels(
+pub fn summary_with_origin(
     summary: &Summary,
     labels: &BTreeMap<String, String>,
-    branch: Option<&str>,
+    origin: &VerifiedOrigin,
 ) -> Run {
-    let key = PipelineKey::new(&summary.namespace, summary.pipeline_name(), labels, branch);
-    let label = |key: &str| labels.get(key).cloned().unwrap_or_default();
+    // The details of the commit come from annotations, which a manual run can set too.
+    let has_commit = origin.has_repository() || origin.starter.kind == StarterKind::Unknown;
+    let commit = if has_commit { summary.commit.clone() } else { CommitDetails::default() };
     let created = i64::try_from(summary.id.0.timestamp_ms()).unwrap_or(i64::MAX);
     Run {
         id: summary.id.to_string(),
@@ -47,17 +50,21 @@ pub fn summary_with_labels(
             cancelled: summary.tasks.cancelled,
         }),
         labels: labels.clone(),
-        main_branch: key.is_main_branch(labels),
-        repository: key.repository,
-        branch: key.branch,
-        pull_request: key.pull_request,
-        pull_request_url: summary.commit.pull_request_url.clone(),
-        commit: label("pipelinesascode.tekton.dev/sha"),
-        commit_title: summary.commit.title.clone(),
-        author: match summary.commit.author.as_str() {
-            "" => label("pipelinesascode.tekton.dev/sender"),
-            author => author.to_owned(),
-        },
+        main_branch: origin.is_reported_by_default(),
+        repository: origin.repository.clone(),
+        branch: origin.branch().to_owned(),
+        pull_request: origin.pull_request,
+        pull_request_url: commit.pull_request_url,
+        commit: origin.commit.clone(),
+        commit_title: commit.title,
+        author: if commit.author.is_empty() { origin.actor.clone() } else { commit.author },
+        origin: Some(RunOrigin {
+            kind: origin.starter.kind.as_str().to_owned(),
+            name: origin.starter.name.clone(),
+            git_ref: origin.git_ref.clone(),
+            from_fork: origin.from_fork,
+            pipeline: origin.pipeline_in_repository().unwrap_or_default().to_owned(),
+        }),
         exit_code: summary.exit_code,
         rerun_of: summary.rerun_of.map(|run| run.to_string()),
         last_seq: summary.last_seq,

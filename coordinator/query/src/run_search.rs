@@ -68,8 +68,10 @@ impl RunSearch {
 /// Returns whether the name of the commit's author, or the login name of the user who triggered the
 /// run, contains `part`.
 fn has_author(run: &Run, part: &str) -> bool {
+    // A run without a repository can have any value in this label.
+    let sender = run.labels.get(SENDER_LABEL).filter(|_| !run.repository.is_empty());
     contains_ignoring_case(&run.author, part)
-        || run.labels.get(SENDER_LABEL).is_some_and(|login| contains_ignoring_case(login, part))
+        || sender.is_some_and(|login| contains_ignoring_case(login, part))
 }
 
 /// Returns whether a search word occurs in a run. A word such as `#7` also matches the number of a

@@ -262,11 +262,10 @@ mod tests {
             let failure = TestCase { name: "login".to_owned(), ..TestCase::default() };
             let failures = vec![failure; failed as usize];
             let tasks = vec![TaskTests { failed, failures, ..TaskTests::default() }];
-            let label = "pipelinesascode.tekton.dev/repository".to_owned();
             history.add(&Run {
                 namespace: "team".to_owned(),
                 pipeline: "ci".to_owned(),
-                labels: [(label, repository.to_owned())].into(),
+                repository: repository.to_owned(),
                 branch: branch.to_owned(),
                 tests: Some(RunTests { tasks }),
                 ..Run::default()

@@ -105,9 +105,11 @@ impl Api {
         self.start_run(request, true, context).await
     }
 
-    /// Checks whether a request describes a valid run, without starting the run.
-    pub async fn check(&self, request: SubmitRequest, context: &RequestContext) -> Result<()> {
-        self.prepare(request, context).await.map(drop)
+    /// Checks whether a request describes a valid run, without starting the run. Returns the
+    /// namespace of the run.
+    pub async fn check(&self, request: SubmitRequest, context: &RequestContext) -> Result<String> {
+        let (prepared, _) = self.prepare(request, context).await?;
+        Ok(tenon_member::history::namespace_of(&prepared.submission))
     }
 
     /// Builds a startable run from a request, adding the stored objects that it references by name.
@@ -160,10 +162,12 @@ impl Api {
         let namespace = tenon_member::history::namespace_of(&prepared.submission);
         context.caller.add_audit_detail(format!("namespace {namespace}"));
         context.caller.check_namespace(&namespace)?;
+        warnings.extend(self.origin_warnings(&prepared.submission).await);
+        let origin = self.manual_origin(&context.caller, &namespace);
         let started = self
             .before_deadline(
                 &context,
-                self.node.submit_run(Box::new(prepared), once, only, context.deadline),
+                self.node.submit_run(Box::new(prepared), origin, once, only, context.deadline),
             )
             .await?;
         context.caller.add_audit_detail(format!("run {}", started.run.id));

@@ -29,6 +29,7 @@ mod http;
 mod id_tokens;
 mod kubernetes;
 mod logs;
+mod manual_runs;
 mod old_page_tokens;
 mod overview;
 mod pipelines;

@@ -1,6 +1,7 @@
 //! API operations for schedules, which start runs at certain times.
 
 use tenon_coordinator::node::ObjectChange;
+use tenon_coordinator::node::origins::check_namespace;
 use tenon_coordinator::object_keys::{SCHEDULE, schedule_key};
 use tenon_engine::Time;
 use tenon_member::fault::{Fault, Result};
@@ -89,7 +90,7 @@ impl Api {
             namespace: namespace.clone(),
             ..SubmitRequest::default()
         };
-        self.check(submit, &context).await?;
+        check_namespace(&self.check(submit, &context).await?, &namespace)?;
         let key = schedule_key(&namespace, &name);
         let known = self.read_stored::<StoredSchedule>(key.clone()).await?;
         // Files of different projects often have the same name.

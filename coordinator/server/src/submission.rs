@@ -16,6 +16,9 @@ use tenon_tekton::load::Source;
 use super::access::now;
 use super::resolved;
 
+/// The prefixes of the idempotency keys with which coordinators start runs themselves.
+const COORDINATOR_KEY_PREFIXES: [&str; 3] = ["repository-", "schedule-", "task-"];
+
 /// Pairs the client's idempotency key with a hash of the request, so that true retries can be told
 /// apart from key reuse. Returns `None` if the client sent no key.
 pub fn create_idempotency_key(
@@ -25,7 +28,11 @@ pub fn create_idempotency_key(
     let Some(key) = fields::key(key)? else { return Ok(None) };
     let hash = Sha256::digest(request());
     let request = hash.iter().map(|byte| format!("{byte:02x}")).collect();
-    Ok(Some(IdempotencyKey { key: key.to_owned(), request }))
+    // A client must not take the key of a future run, which could then not start. No key of a client
+    // contains a space.
+    let is_reserved = COORDINATOR_KEY_PREFIXES.iter().any(|prefix| key.starts_with(prefix));
+    let key = if is_reserved { format!("client {key}") } else { key.to_owned() };
+    Ok(Some(IdempotencyKey { key, request }))
 }
 
 /// Converts a request to the run that it describes. Also returns warnings for the user. Fails if

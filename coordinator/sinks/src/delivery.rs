@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use tenon_backoff::Backoff;
 use tenon_engine::event::Status;
-use tenon_engine::{Event, Kind, PipelineKey, RunId, Time};
+use tenon_engine::{Event, Kind, PipelineKey, RunId, Time, VerifiedOrigin};
 use tenon_excerpt::FailureCause;
 
 use crate::chat::ChatNotice;
@@ -33,10 +33,8 @@ pub trait RunLookup {
     /// Returns the labels of a run.
     fn labels(&mut self, run: RunId) -> BTreeMap<String, String>;
 
-    /// Returns the data that identifies the pipeline of a run. `None` if the run was deleted.
-    fn origin(&mut self, run: RunId) -> Option<RunOrigin> {
-        Some(RunOrigin { labels: self.labels(run), branch: None })
-    }
+    /// Returns the origin of a run. `None` if the run was deleted.
+    fn origin(&mut self, run: RunId) -> Option<VerifiedOrigin>;
 
     /// Returns an object of a run by its name, without the values of Secrets. `None` if it does not
     /// exist anymore.
@@ -46,15 +44,6 @@ pub trait RunLookup {
     fn failure_cause(&mut self, _run: RunId) -> Option<FailureCause> {
         None
     }
-}
-
-/// The stored data of a run from which its [`PipelineKey`] is derived.
-#[derive(Clone, Debug)]
-pub struct RunOrigin {
-    /// The labels of the run.
-    pub labels: BTreeMap<String, String>,
-    /// The exact name of the run's branch, if it is known.
-    pub branch: Option<String>,
 }
 
 /// The result of a request to a sink.
@@ -229,11 +218,9 @@ impl Delivery {
         event: &Event,
         runs: &mut dyn RunLookup,
     ) -> Option<PipelineKey> {
-        let RunOrigin { labels, branch } = runs.origin(event.run_id?)?;
-        let namespace = event.namespace.as_deref().unwrap_or("default");
-        let name = event.pipeline_name().unwrap_or_default();
-        let pipeline = PipelineKey::new(namespace, name, &labels, branch.as_deref());
-        self.sink.reports_pipeline(&pipeline, &labels).then_some(pipeline)
+        let origin = runs.origin(event.run_id?)?;
+        let pipeline = PipelineKey::new(&origin, event.pipeline_name().unwrap_or_default());
+        self.sink.reports_origin(&origin).then_some(pipeline)
     }
 
     /// Returns the next request to send, or `None` if no message is queued.

@@ -19,7 +19,7 @@ mod tests;
 mod v1beta1;
 mod webhook;
 
-pub use delivery::{Delivery, RunLookup, RunOrigin, SinkResponse};
+pub use delivery::{Delivery, RunLookup, SinkResponse};
 pub use message::{Message, Request, new_signing_key};
 pub use outbox::{Outbox, Step};
 pub use progress::{Health, Progress, SinkState};

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 use tenon_engine::event::Status::{self, Failed, Succeeded};
-use tenon_engine::{Event, Kind, RunId, Time};
+use tenon_engine::{Event, Kind, RunId, Time, VerifiedOrigin};
 
-use crate::{Delivery, Format, Progress, RunLookup, RunOrigin, Sink, SinkResponse};
+use crate::{Delivery, Format, Progress, RunLookup, Sink, SinkResponse};
 
 /// The repository, branch, pull request and final status of a run of the pipeline `web/build`.
 type TestRun = (&'static str, &'static str, &'static str, Status);
@@ -19,11 +19,11 @@ impl RunLookup for StoredRuns<'_> {
         BTreeMap::new()
     }
 
-    fn origin(&mut self, run: RunId) -> Option<RunOrigin> {
+    fn origin(&mut self, run: RunId) -> Option<VerifiedOrigin> {
         let (repository, branch, pull_request, _) = self.0[usize::try_from(run.0.0).unwrap()];
         let labels = [("repository", repository), ("pull-request", pull_request)]
             .map(|(key, value)| (format!("pipelinesascode.tekton.dev/{key}"), value.to_owned()));
-        Some(RunOrigin { labels: labels.into(), branch: Some(branch.to_owned()) })
+        Some(VerifiedOrigin::estimate_from_labels("web", &labels.into(), Some(branch)))
     }
 
     fn object(&mut self, _: RunId, _: &str) -> Option<Value> {

@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use tenon_engine::event::Status;
-use tenon_engine::{Event, Kind, PipelineKey};
+use tenon_engine::{Event, Kind, VerifiedOrigin};
 use url::Url;
 
 use crate::delivery::RunLookup;
@@ -177,17 +177,13 @@ impl Sink {
         Ok(())
     }
 
-    /// Returns whether a chat gets messages about a pipeline. `labels` are the labels of its run.
-    pub(crate) fn reports_pipeline(
-        &self,
-        pipeline: &PipelineKey,
-        labels: &BTreeMap<String, String>,
-    ) -> bool {
+    /// Returns whether a chat gets messages about the runs with this origin.
+    pub(crate) fn reports_origin(&self, origin: &VerifiedOrigin) -> bool {
         if self.branches.is_empty() {
-            return pipeline.is_main_branch(labels);
+            return origin.is_reported_by_default();
         }
-        let request = pipeline.pull_request.map(|number| format!("refs/pull/{number}"));
-        let branch = request.as_ref().unwrap_or(&pipeline.branch);
+        let request = origin.pull_request.map(|number| format!("refs/pull/{number}"));
+        let branch = request.as_deref().unwrap_or(origin.branch());
         self.branches.iter().any(|pattern| match pattern.strip_suffix('*') {
             Some(prefix) => branch.starts_with(prefix),
             None => branch == pattern,

@@ -20,6 +20,10 @@ impl RunLookup for TestRuns {
         [("team".to_owned(), "web".to_owned())].into()
     }
 
+    fn origin(&mut self, _: RunId) -> Option<tenon_engine::VerifiedOrigin> {
+        Some(tenon_engine::VerifiedOrigin { namespace: "web".to_owned(), ..Default::default() })
+    }
+
     fn object(&mut self, _: RunId, name: &str) -> Option<Value> {
         (name == "build-1")
             .then(|| json!({"apiVersion": "tekton.dev/v1", "kind": "PipelineRun", "spec": {}}))
@@ -32,6 +36,10 @@ struct FailedRuns;
 impl RunLookup for FailedRuns {
     fn labels(&mut self, _: RunId) -> BTreeMap<String, String> {
         BTreeMap::new()
+    }
+
+    fn origin(&mut self, _: RunId) -> Option<tenon_engine::VerifiedOrigin> {
+        Some(tenon_engine::VerifiedOrigin { namespace: "web".to_owned(), ..Default::default() })
     }
 
     fn object(&mut self, _: RunId, _: &str) -> Option<Value> {

@@ -6,8 +6,8 @@ use serde_json::Value;
 use tenon_builtin::drivers::{
     ChildRun, ChildRunControl, ChildRunOutcome, ExecutorPermissions, executors,
 };
-use tenon_engine::RunId;
 use tenon_engine::command::CancelMode;
+use tenon_engine::{RunId, VerifiedOrigin};
 use tenon_executor::Trouble;
 use tenon_intake::{PreparedRun, RequestOrigin};
 use tenon_local::children;
@@ -20,6 +20,7 @@ use tenon_webclient::AllowedHosts;
 use tokio::time::Instant;
 
 use super::Handle;
+use super::origins::trusted_origin;
 use crate::blocking;
 
 /// The timeout for finding or cancelling a run that a task has started.
@@ -36,7 +37,25 @@ fn to_trouble(fault: Fault) -> Trouble {
     Trouble::new(fault.to_string())
 }
 
+fn idempotency_key(run_name: &str) -> String {
+    format!("task-{run_name}")
+}
+
 impl Handle {
+    /// Finds the run with this name that a task has started. Runs that clients have submitted with
+    /// the same name are ignored, so that they cannot provide the result of the task.
+    fn find_started_run(&self, object: &ObjectKey) -> Result<Option<RunId>, Fault> {
+        let member = self.require_member()?;
+        let key = Some(idempotency_key(&object.name));
+        for run in member.names.of(object)? {
+            let record = member.index.get(run)?;
+            if record.is_some_and(|record| record.key == key || record.stored_origin.is_none()) {
+                return Ok(Some(run));
+            }
+        }
+        Ok(None)
+    }
+
     /// Runs Tenon's built-in custom tasks whenever this node is the leader. Their HTTP requests are
     /// restricted to `hosts`.
     pub fn run_builtin_tasks(&self, hosts: AllowedHosts) {
@@ -76,7 +95,7 @@ impl ChildRunControl for NodeRuns {
         self.0.read_barrier(Instant::now() + REQUEST_TIMEOUT).await.map_err(to_trouble)?;
         let key = ObjectKey::new("PipelineRun", namespace, name);
         let handle = self.0.clone();
-        let found = blocking(move || handle.find_run_of_object(&key)).await;
+        let found = blocking(move || handle.find_started_run(&key)).await;
         match found.map_err(to_trouble)? {
             Some(run) => self.read_child(run).await,
             None => Ok(None),
@@ -92,22 +111,22 @@ impl ChildRunControl for NodeRuns {
         let parent: RunId = parent.parse()?;
         let name = run["metadata"]["name"].as_str().unwrap_or_default();
         let key =
-            IdempotencyKey { key: format!("task-{name}"), request: IDEMPOTENCY_REQUEST.to_owned() };
+            IdempotencyKey { key: idempotency_key(name), request: IDEMPOTENCY_REQUEST.to_owned() };
         let handle = self.0.clone();
-        let prepare = move || -> Result<Result<PreparedRun, String>, Fault> {
-            let (submission, materials, _) = handle.submission(parent)?;
+        let prepare = move || -> Result<Result<(PreparedRun, VerifiedOrigin), String>, Fault> {
+            let (submission, materials, record) = handle.submission(parent)?;
+            let origin = trusted_origin(&submission, &materials, &record).for_nested_run(parent);
             let disk = handle.shared.disk.clone();
             let family = (&submission, &materials);
             let prepared =
                 children::prepare(family, &run, RequestOrigin::Api, now(), &mut || disk.entropy());
             Ok(prepared.map(|(draft, mut prepared)| {
                 draft.leave_to_cluster(&mut prepared);
-                prepared.materials.origin.clone_from(&materials.origin);
-                prepared
+                (prepared, origin)
             }))
         };
         let prepared = blocking(prepare).await.map_err(to_trouble)?;
-        let prepared = match prepared {
+        let (prepared, origin) = match prepared {
             Ok(prepared) => prepared,
             Err(why) => return Ok(Err(why)),
         };
@@ -115,7 +134,7 @@ impl ChildRunControl for NodeRuns {
         // has failed.
         let within = if within.is_zero() { REQUEST_TIMEOUT } else { within.mul_f64(0.8) };
         let deadline = Instant::now() + within;
-        match self.0.submit_run(Box::new(prepared), Some(key), false, deadline).await {
+        match self.0.submit_run(Box::new(prepared), origin, Some(key), false, deadline).await {
             Ok(started) => Ok(Ok(ChildRun { id: started.run.id, end: None })),
             Err(fault) => match fault.code().split('/').next() {
                 Some("invalid" | "too-large" | "unsupported" | "denied") => {

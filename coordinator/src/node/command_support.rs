@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tenon_consensus::Role;
-use tenon_member::command::{ARTIFACTS, GENERATION, PREPARING};
+use tenon_member::command::{ARTIFACTS, GENERATION, ORIGINS, PREPARING};
 use tenon_member::coordinator::RequestError;
 use tenon_proto::control::v1::StatusRequest;
 use tokio::time::timeout;
@@ -55,8 +55,12 @@ impl Handle {
         if generation == 0 {
             return Ok(());
         }
-        // Members that already support this generation are not asked again.
-        let responses = self.ask_generations(member, |id| !member.supports(id, generation)).await;
+        // Members that already support this generation are not asked again. Every submission needs
+        // `ORIGINS`, and must not wait for a member that is known to be down.
+        let is_skipped = |id| {
+            member.supports(id, generation) || (generation == ORIGINS && member.is_unreachable(id))
+        };
+        let responses = self.ask_generations(member, |id| !is_skipped(id)).await;
         for (id, name, supported) in responses {
             member.generations.lock().unwrap_or_else(PoisonError::into_inner).insert(id, supported);
             if supported < generation {
@@ -98,8 +102,9 @@ impl Handle {
                         transport::connect_to_api(&other.url, id, own.as_ref()).await.ok()?;
                     Some(client.status(StatusRequest {}).await.ok()?.into_inner().generation)
                 };
-                let generation = timeout(REQUEST_TIMEOUT, ask).await.ok()??;
-                Some((id, other.name, generation))
+                let generation = timeout(REQUEST_TIMEOUT, ask).await.ok().flatten();
+                member.set_unreachable(id, generation.is_none());
+                Some((id, other.name, generation?))
             }
         });
         join_all(asked).await.into_iter().flatten().collect()
@@ -107,6 +112,19 @@ impl Handle {
 }
 
 impl MemberNode {
+    fn is_unreachable(&self, other: u64) -> bool {
+        self.unreachable.lock().unwrap_or_else(PoisonError::into_inner).contains(&other)
+    }
+
+    fn set_unreachable(&self, other: u64, is_unreachable: bool) {
+        let mut unreachable = self.unreachable.lock().unwrap_or_else(PoisonError::into_inner);
+        if is_unreachable {
+            unreachable.insert(other);
+        } else {
+            unreachable.remove(&other);
+        }
+    }
+
     /// Returns whether the member `other` supports this version (generation) of the command set,
     /// according to its last response.
     fn supports(&self, other: u64, generation: u32) -> bool {

@@ -10,7 +10,8 @@ use tenon_member::replica::RunRecord;
 use super::Handle;
 
 impl Handle {
-    /// Returns a run's submitted documents, its Secrets and its index record.
+    /// Returns a run's submitted documents, its Secrets and its index record. Use
+    /// [`super::origins::trusted_origin`] to get the origin from them.
     pub(super) fn submission(&self, run: RunId) -> Result<(Submission, RunMaterials, RunRecord)> {
         let member = self.require_member()?;
         let record = member.index.get(run)?.ok_or_else(|| Fault::no_such_run(run))?;

@@ -77,9 +77,9 @@ impl Handle {
     pub async fn add_run_origin(&self, identity: &mut AttemptIdentity) -> Result<()> {
         let run = identity.run_id.parse().map_err(Fault::internal)?;
         let handle = self.clone();
-        let (_, materials, record) = blocking(move || handle.submission(run)).await?;
-        identity.namespace = record.summary.namespace;
-        identity.origin = materials.origin;
+        let origin = blocking(move || handle.run_origin(run)).await?;
+        identity.namespace.clone_from(&origin.namespace);
+        identity.origin = Some(origin).filter(|origin| origin.has_repository() || origin.from_fork);
         Ok(())
     }
 

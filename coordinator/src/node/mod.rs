@@ -40,6 +40,7 @@ mod machine_metrics;
 mod membership;
 mod objects;
 mod options;
+pub mod origins;
 mod peers;
 mod pools;
 pub mod quotas;
@@ -190,6 +191,8 @@ pub struct MemberNode {
     /// The newest command set version (generation) that each other member supports, according to
     /// its last response.
     generations: Mutex<BTreeMap<u64, u32>>,
+    /// The other members that did not respond to the last request for their generation.
+    unreachable: Mutex<std::collections::BTreeSet<u64>>,
     /// A lock that prevents records of the event log from being deleted while a backup copies them.
     copying: Arc<tokio::sync::RwLock<()>>,
     blobs: Blobs,
@@ -424,6 +427,7 @@ impl Shared {
             ended: running.ended.clone(),
             standing,
             generations: Mutex::default(),
+            unreachable: Mutex::default(),
             copying: Arc::default(),
             blobs,
             archive,

@@ -285,6 +285,9 @@ impl Handle {
         };
         let outcome = match outcome {
             Ok(mut complete) => {
+                // The draft only contains the files, without the data that the coordinator has added.
+                complete.submission.run.metadata_mut().clone_from(held.submission.run.metadata());
+                complete.submission.origin.clone_from(&held.submission.origin);
                 complete.materials.origin.clone_from(&held.materials.origin);
                 self.propose_result(complete).await
             }

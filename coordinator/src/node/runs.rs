@@ -1,7 +1,7 @@
 //! Requests of clients about runs: starting, repeating, deleting and explaining them.
 
-use tenon_engine::RunId;
 use tenon_engine::rerun::Rerun;
+use tenon_engine::{RunId, VerifiedOrigin};
 use tenon_intake::{PreparedRun, RequestOrigin, RunSeed};
 use tenon_member::command::{Command, Forget, IdempotencyKey, Submit};
 use tenon_member::coordinator::KEEP_CLAIMS_MS;
@@ -17,6 +17,7 @@ use super::Handle;
 use super::agents::explain_agents;
 use super::documents::document;
 use super::membership::{stopping_error, to_wall_clock};
+use super::origins::{check_namespace, copy_claims, trusted_origin};
 use super::repositories::{activity, secrets};
 use crate::{api_types, blocking};
 
@@ -57,24 +58,28 @@ impl Handle {
     pub async fn submit_run(
         &self,
         prepared: Box<PreparedRun>,
+        origin: VerifiedOrigin,
         key: Option<IdempotencyKey>,
         only: bool,
         deadline: Instant,
     ) -> Result<StartedRun> {
         let snapshots = prepared.submission.snapshots().map(str::to_owned).collect();
         self.check_snapshots(snapshots).await?;
-        self.start(*prepared, key, only, deadline).await
+        self.start(*prepared, origin, key, only, deadline).await
     }
 
-    /// Submits a run, and returns its current state on this node.
+    /// Submits a run, and returns its current state on this node. All runs of a cluster start here.
     async fn start(
         &self,
         mut prepared: PreparedRun,
+        origin: VerifiedOrigin,
         key: Option<IdempotencyKey>,
         only: bool,
         deadline: Instant,
     ) -> Result<StartedRun> {
+        check_namespace(history::namespace_of(&prepared.submission).as_str(), &origin.namespace)?;
         let member = self.require_member()?;
+        self.attach_origin(&member, &mut prepared, origin).await?;
         self.check_storage_quota(history::namespace_of(&prepared.submission), key.as_ref()).await?;
         self.add_policies(&mut prepared.submission, deadline).await?;
         let mut submit = Submit::new(now(), prepared, key, self.options().key.as_ref())?;
@@ -104,10 +109,14 @@ impl Handle {
     ) -> Result<StartedRun> {
         let handle = self.clone();
         let is_new = !again.workspaces.is_empty();
-        let prepare = move || -> Result<PreparedRun> {
-            let (mut submission, mut materials, record) = handle.submission(run)?;
-            // With other files in its workspaces, the run no longer represents the verified commit.
-            materials.origin.take_if(|origin| is_new && !origin.from_fork);
+        let prepare = move || -> Result<(PreparedRun, VerifiedOrigin)> {
+            let (mut submission, materials, record) = handle.submission(run)?;
+            let earlier = trusted_origin(&submission, &materials, &record);
+            let origin = if is_new {
+                earlier.for_changed_rerun(&again.by)
+            } else {
+                earlier.for_rerun(&again.by)
+            };
             if submission.to_resolve {
                 let message = format!(
                     "the references of run {run} were not fetched yet, or could not be fetched"
@@ -143,19 +152,22 @@ impl Handle {
                 if let Some(claims) = &mut rerun.claims {
                     claims.homes.extend(record.homes);
                     claims.homes.retain(|claim, _| !begun_anew.contains(claim));
+                    if is_new && earlier.has_repository() {
+                        copy_claims(run, &mut claims.homes)?;
+                    }
                 }
             }
             let disk = handle.shared.disk.clone();
             let mut random = || disk.entropy();
             let id = RunSeed { now: now(), random: &mut random }.run_id();
-            Ok(PreparedRun { submission: submission.again(id, rerun), materials })
+            Ok((PreparedRun { submission: submission.again(id, rerun), materials }, origin))
         };
-        let prepared = blocking(prepare).await?;
+        let (prepared, origin) = blocking(prepare).await?;
         if is_new {
             let snapshots = prepared.submission.snapshots().map(str::to_owned).collect();
             self.check_snapshots(snapshots).await?;
         }
-        self.start(prepared, key, false, deadline).await
+        self.start(prepared, origin, key, false, deadline).await
     }
 
     /// Deletes a run from the history.

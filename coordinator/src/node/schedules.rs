@@ -10,6 +10,7 @@ use serde::Deserialize;
 use tenon_consensus::Role;
 use tenon_engine::RunId;
 use tenon_engine::command::CancelMode;
+use tenon_engine::origin::{Starter, StarterKind, VerifiedOrigin};
 use tenon_intake::RunRequest;
 use tenon_member::Coordinator;
 use tenon_member::command::{Cancel, IdempotencyKey};
@@ -141,7 +142,10 @@ impl Handle {
                 key: schedule.key(planned),
                 request: IDEMPOTENCY_REQUEST.to_owned(),
             };
-            self.submit_run(Box::new(run), Some(key), false, Instant::now() + CHANGE_TIMEOUT).await
+            let starter = Starter::new(StarterKind::Schedule, &schedule.name);
+            let origin = VerifiedOrigin::manual(&schedule.namespace, starter);
+            let deadline = Instant::now() + CHANGE_TIMEOUT;
+            self.submit_run(Box::new(run), origin, Some(key), false, deadline).await
         };
         match started.await {
             Ok(started) => schedule.run = Some(started.run.id),

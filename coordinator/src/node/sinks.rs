@@ -15,9 +15,7 @@ use tenon_member::event_log::events_of;
 use tenon_member::fault::{Fault, Result};
 use tenon_member::replica::{RunIndex, StoredObject};
 use tenon_member::threads::apply_thread::now;
-use tenon_sinks::{
-    Delivery, Health, Request, RunLookup, RunOrigin, Sink, SinkResponse, SinkState, Step,
-};
+use tenon_sinks::{Delivery, Health, Request, RunLookup, Sink, SinkResponse, SinkState, Step};
 use tenon_webclient::{AllowedHosts, Client, Options, Request as WebRequest};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
@@ -236,9 +234,8 @@ impl RunLookup for NodeRunLookup {
         self.index.get(run).ok().flatten().map(|record| record.labels).unwrap_or_default()
     }
 
-    fn origin(&mut self, run: RunId) -> Option<RunOrigin> {
-        let record = self.index.get(run).ok()??;
-        Some(RunOrigin { labels: record.labels, branch: record.branch })
+    fn origin(&mut self, run: RunId) -> Option<tenon_engine::VerifiedOrigin> {
+        Some(self.index.get(run).ok()??.origin().into_owned())
     }
 
     fn object(&mut self, run: RunId, name: &str) -> Option<Value> {

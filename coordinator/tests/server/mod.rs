@@ -115,7 +115,15 @@ impl Server {
     /// Submits a run without the API.
     async fn submit(&self, namespace: &str, run: &Value) -> RunId {
         let (handle, run) = (self.handle(), prepare_run(&run.to_string(), namespace));
-        handle.submit_run(run, None, false, deadline()).await.unwrap().run.id.parse().unwrap()
+        let origin = crate::support::manual_origin(&run.submission.run.metadata().namespace);
+        handle
+            .submit_run(run, origin, None, false, deadline())
+            .await
+            .unwrap()
+            .run
+            .id
+            .parse()
+            .unwrap()
     }
 
     /// Submits `count` runs with the names `run-0`, `run-1` and so on. They end immediately.

@@ -256,3 +256,9 @@ pub async fn wait_until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>)
 pub fn text(value: &Value) -> String {
     value.as_str().unwrap_or_else(|| panic!("no text: {value}")).to_owned()
 }
+
+/// Returns the origin of a run that a test submits without the API.
+pub fn manual_origin(namespace: &str) -> tenon_engine::VerifiedOrigin {
+    use tenon_engine::origin::{Starter, StarterKind};
+    tenon_engine::VerifiedOrigin::manual(namespace, Starter::new(StarterKind::Anonymous, ""))
+}

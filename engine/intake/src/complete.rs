@@ -96,6 +96,7 @@ pub(super) fn create_submission(
         resolved: BTreeMap::new(),
         to_resolve: false,
         delegated: false,
+        origin: None,
     }
 }
 

@@ -24,7 +24,6 @@ mod single_task;
 mod stored;
 mod suggest;
 mod unused;
-mod verified_origin;
 mod workspace_hints;
 mod workspaces;
 
@@ -48,7 +47,6 @@ pub use resolved::{FetchedReference, FetchedReferencesByKey, prepare_with};
 pub use stored::StoredObjects;
 pub use suggest::did_you_mean;
 pub use unused::{UnusedArgument, unasked};
-pub use verified_origin::VerifiedOrigin;
 pub use workspaces::{COPIED, claim, copy_directories, directory, is_directory, rebind, sent};
 
 /// A request to start one or more runs, from the command line or the API.

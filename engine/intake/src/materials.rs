@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use tenon_engine::VerifiedOrigin;
 use tenon_tekton::external_secret::ExternalSecret;
 use tenon_tekton::k8s::{ConfigMap, EnvFromSource, EnvVar, Secret, Volume};
 use tenon_tekton::pod::Pod;
 
-use super::{RequestDraft, VerifiedOrigin};
+use super::RequestDraft;
 
 /// The Secrets, ConfigMaps and other data of a run that are stored separately from its submission.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -23,7 +24,8 @@ pub struct RunMaterials {
     /// The original request. It is only kept until all remote objects of the run have been fetched.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub draft: Option<Box<RequestDraft>>,
-    /// The Git event that started the run, or `None` if a user or a schedule started it.
+    /// The Git event that started the run, in the place where coordinators of format 3 expect it.
+    /// Only set if the submission has no origin.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<VerifiedOrigin>,
 }

@@ -122,7 +122,7 @@ impl Run {
         let known = ticket.and_then(|it| Some((it.fingerprint.clone(), it.known.clone()?)));
         if let Some((fingerprint, known)) = known {
             self.restore_cached_workspaces(&fingerprint, &known);
-            self.memo_acts.push(CacheChange::Takes(fingerprint.key));
+            self.memo_acts.push(CacheChange::Takes(known.key));
         }
     }
 

@@ -64,6 +64,9 @@ pub(crate) struct RunInputs {
     /// The signature verification results for fetched Tasks and Pipelines, by reference key.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) verdicts: VerificationResults,
+    /// See [`crate::Submission::origin`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) origin: Option<Box<crate::VerifiedOrigin>>,
 }
 
 /// The state of a run, which is a PipelineRun with all its tasks or a single TaskRun.

@@ -64,6 +64,7 @@ impl Run {
         submission: Submission,
         refusal: Option<Rejection>,
     ) -> Run {
+        let policy = RunPolicy::of(&submission);
         let Submission {
             run_id: _,
             run,
@@ -78,8 +79,9 @@ impl Run {
             resolved,
             to_resolve: _,
             delegated,
+            origin,
         } = submission;
-        let (policy, refusal) = match RunPolicy::from_metadata(run.metadata(), run.params()) {
+        let (policy, refusal) = match policy {
             Ok(policy) => (policy, refusal),
             Err(wrong) => (RunPolicy::default(), Some(wrong)),
         };
@@ -96,6 +98,7 @@ impl Run {
             delegated,
             library: None,
             verdicts: BTreeMap::new(),
+            origin,
         };
         match run {
             RunObject::PipelineRun(object) => {

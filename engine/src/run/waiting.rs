@@ -98,6 +98,7 @@ impl Run {
             delegated: submission.delegated,
             library: None,
             verdicts: BTreeMap::new(),
+            origin: submission.origin.clone(),
         };
         let object = &submission.run;
         let mut run = Run::new(now, header, object.metadata(), object.workspaces(), materials);
@@ -232,10 +233,8 @@ impl Run {
     pub(crate) fn future_group_settings(
         submission: &Submission,
     ) -> Option<(GroupId, GroupSettings)> {
-        let run = &submission.run;
-        let metadata = run.metadata();
-        let membership = RunPolicy::from_metadata(metadata, run.params()).ok()?.group?;
-        let namespace = match metadata.namespace.as_str() {
+        let membership = RunPolicy::of(submission).ok()?.group?;
+        let namespace = match submission.run.metadata().namespace.as_str() {
             "" => "default",
             namespace => namespace,
         };
@@ -258,9 +257,7 @@ impl Run {
         if let Some(held) = &self.held {
             self.held_by_group.as_ref()?;
             let (group, _) = Run::current_group_settings(held)?;
-            let run = &held.run;
-            let priority =
-                RunPolicy::from_metadata(run.metadata(), run.params()).unwrap_or_default().priority;
+            let priority = RunPolicy::of(held).unwrap_or_default().priority;
             return Some((group, GroupState::Waits(turn(priority, self.start))));
         }
         let group = self.materials.policy.group.as_ref()?;

@@ -183,6 +183,13 @@ impl TaskCache {
         }
     }
 
+    /// Returns the key under which a task looks for a result: its own key if it has a result, and
+    /// otherwise that of the main branch.
+    fn find_result_key<'a>(&self, fingerprint: &'a TaskFingerprint, now: Time) -> &'a str {
+        let own_result = self.known.get(&fingerprint.key).filter(|known| !known.is_expired(now));
+        fingerprint.main_key.as_ref().filter(|_| own_result.is_none()).unwrap_or(&fingerprint.key)
+    }
+
     /// Decides whether a TaskRun uses a cached result, waits for an identical task, or runs.
     fn decide_lookup(
         &mut self,
@@ -211,7 +218,8 @@ impl TaskCache {
         if let Some(why) = &fingerprint.disturbed {
             return LookupResult::Apart(why.clone());
         }
-        let known = self.known.get_mut(&fingerprint.key).filter(|known| !known.is_expired(now));
+        let key = self.find_result_key(&fingerprint, now).to_owned();
+        let known = self.known.get_mut(&key).filter(|known| !known.is_expired(now));
         // If the result was produced after this task left the queue, it is not older than a result
         // of the task itself. It is therefore accepted even if the run refreshes the cache.
         let is_fresh = known.as_ref().is_some_and(|known| known.placed > ticket.asked);
@@ -223,7 +231,7 @@ impl TaskCache {
             return LookupResult::Takes(fingerprint, taken);
         }
         self.holders.insert(fingerprint.key.clone(), (asker, name.to_owned()));
-        let known = self.known.get(&fingerprint.key);
+        let known = self.known.get(&key);
         let known = known.filter(|known| !ticket.refreshes && !known.is_expired(now));
         let known = known.cloned().map(Box::new);
         LookupResult::Runs(fingerprint, known)

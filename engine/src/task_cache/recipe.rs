@@ -5,6 +5,9 @@
 //! runs but are invisible to steps, such as names, labels and timeouts, are ignored. If a step uses
 //! the name of its TaskRun, the key is therefore unique.
 //!
+//! The key also contains the cache scope of the run's origin, so that no run can provide a result to
+//! a more trusted one.
+//!
 //! A task cannot be cached if it uses content that the engine does not know, such as a Secret or a
 //! directory of a machine. An error message then tells the user why.
 
@@ -17,6 +20,7 @@ use tenon_tekton::pod::{DIRECTORY_DRIVER, Pod};
 use tenon_tekton::v1::{Param, ParamValue, TaskRun, TaskSpec, WorkspaceBinding};
 
 use super::{CachedResult, HIDDEN_SECRET_MARK};
+use crate::VerifiedOrigin;
 use crate::claims::Files;
 use crate::claims::claim_key;
 use crate::ids::hash;
@@ -50,6 +54,9 @@ const KEY_VERSION: u32 = 1;
 pub(crate) struct TaskFingerprint {
     /// The cache key. Identical tasks have the same key.
     pub(crate) key: String,
+    /// The key of the identical task on the main branch, if this task may use its result.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) main_key: Option<String>,
     /// The PersistentVolumeClaims that the task uses and their contents, keyed by volume name.
     pub(crate) claims: BTreeMap<String, ClaimContent>,
     /// The reason why the result cannot be cached now, for example because another task is changing
@@ -135,7 +142,7 @@ impl Run {
                 .insert(volume.name.clone(), ClaimContent { claim, snapshot, writes });
         }
         let template = object.spec.pod_template.as_ref().map(|_| &plan.template);
-        let counts = json!({
+        let mut counts = json!({
             "form": KEY_VERSION,
             "namespace": std::mem::take(&mut pod.namespace),
             "version": annotations.get(VERSION),
@@ -143,11 +150,21 @@ impl Run {
             "results": plan.task_spec.results,
             "nodes": template.map(|template| (&template.node_selector, &template.affinity)),
         });
+        let origin = self.materials.origin.as_deref();
+        // Runs without an origin keep their keys, which their stored events contain.
+        if origin.is_some() && !ignored.is_empty() {
+            counts["ignored"] = json!(ignored);
+        }
         let counts = counts.to_string();
         if counts.contains(HIDDEN_SECRET_MARK) {
             return Err("a param or a variable contains a part of a Secret".to_owned());
         }
-        fingerprint.key = hash(&["task", &counts], 32);
+        let key_in_scope = |scope: String| hash(&["task", &counts, &scope], 32);
+        let scope = origin.and_then(VerifiedOrigin::cache_scope);
+        fingerprint.key = scope.map_or_else(|| hash(&["task", &counts], 32), key_in_scope);
+        // The result of the main branch may depend on an ignored Secret, which a fork must not get.
+        let reader = origin.filter(|origin| !origin.from_fork || ignored.is_empty());
+        fingerprint.main_key = reader.and_then(VerifiedOrigin::main_cache_scope).map(key_in_scope);
         Ok(fingerprint)
     }
 

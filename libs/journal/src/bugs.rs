@@ -37,11 +37,13 @@ pub enum Bug {
     /// A coordinator timestamps commands with its own clock, no matter how far that clock is from
     /// the cluster's time.
     TrustWallClock,
+    /// The engine treats all runs of a namespace alike, regardless of their origins.
+    IgnoreOrigin,
 }
 
 impl Bug {
     /// All deliberate bugs.
-    pub const ALL: [Bug; 14] = [
+    pub const ALL: [Bug; 15] = [
         Bug::SkipLogSync,
         Bug::SkipStateSync,
         Bug::ForgetVote,
@@ -56,6 +58,7 @@ impl Bug {
         Bug::OldSnapshot,
         Bug::TrustKillResponse,
         Bug::TrustWallClock,
+        Bug::IgnoreOrigin,
     ];
 }
 

@@ -250,6 +250,7 @@ impl World {
                 // A real node generates a new ID for each attempt of a request.
                 let id = u128::from(self.random.draw()) << 16 | u128::from(attempt);
                 submission.run_id = RunId(ulid_of(time.0, id));
+                self.add_origin(&mut submission);
                 if submission.to_resolve {
                     self.unresolved.insert(submission.run_id, submission.clone());
                 }

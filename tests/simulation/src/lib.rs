@@ -15,6 +15,7 @@ mod executors;
 mod machine;
 pub mod oracle;
 mod order;
+mod origins;
 mod pipelines;
 mod queue;
 mod quiet;

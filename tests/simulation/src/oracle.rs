@@ -75,6 +75,8 @@ pub struct Oracle {
     claims: BTreeMap<(RunId, String, u32), BTreeSet<(RunId, String)>>,
     /// The state of the claims that several runs share.
     pub shared: Watch,
+    /// The origins of runs.
+    pub origins: crate::origins::OriginWatch,
     /// The tasks whose results can be cached.
     pub equals: IdenticalTasks,
     /// The attempts that have written to a claim, with the name of the claim.

@@ -113,6 +113,7 @@ fn submission(run: RunObject) -> Submission {
         resolved: Default::default(),
         to_resolve: false,
         delegated: false,
+        origin: None,
     }
 }
 

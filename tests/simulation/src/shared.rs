@@ -80,6 +80,7 @@ impl Oracle {
             let (attempt, placement) = (number("attempt"), number("placement"));
             self.shared.ended.insert(AttemptId { run, task_run, attempt, placement });
         }
+        self.origins.check_event(&event)?;
         self.takes_what_was(&event)
     }
 
@@ -95,6 +96,7 @@ impl Oracle {
         if claim == attempt.run {
             return Ok(());
         }
+        self.origins.check_shared_claim(attempt.run, claim)?;
         self.shared.owners.insert(used.owner.clone());
         let written = self.shared.written.entry(claim).or_default();
         if let Some(stranger) = found.difference(written).next() {

@@ -70,6 +70,10 @@ impl RunLookup for Nothing {
         BTreeMap::new()
     }
 
+    fn origin(&mut self, _: RunId) -> Option<tenon_engine::VerifiedOrigin> {
+        None
+    }
+
     fn object(&mut self, _: RunId, _: &str) -> Option<Value> {
         None
     }

@@ -89,3 +89,8 @@ fn a_wall_clock_that_is_always_believed_is_caught() {
 fn applying_differently_is_caught() {
     is_caught(Bug::NondeterministicApply);
 }
+
+#[test]
+fn ignoring_the_origin_of_a_run_is_caught() {
+    is_caught(Bug::IgnoreOrigin);
+}

@@ -1,9 +1,10 @@
 //! The record of a run in the key-value store, and the keys of the store.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use tenon_engine::{Claim, RunId, Time};
+use tenon_engine::{Claim, RunId, Time, VerifiedOrigin};
 use tenon_history::{RunStatus, Summary};
 
 use super::children::Children;
@@ -55,6 +56,9 @@ pub struct RunRecord {
     /// The Git branch for which the run was started, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub branch: Option<String>,
+    /// The origin from the run's submission, if it has one. [`RunRecord::origin`] covers all runs.
+    #[serde(default, rename = "origin", skip_serializing_if = "Option::is_none")]
+    pub stored_origin: Option<Box<VerifiedOrigin>>,
     /// The approximate size in bytes of the run's events and output. The value is too low for runs
     /// from early releases.
     #[serde(default)]
@@ -70,6 +74,19 @@ fn is_zero(index: &u64) -> bool {
 }
 
 impl RunRecord {
+    /// Returns the origin of the run for lists and histories. For runs of older releases, it is an
+    /// estimate from the labels.
+    pub fn origin(&self) -> Cow<'_, VerifiedOrigin> {
+        match &self.stored_origin {
+            Some(origin) => Cow::Borrowed(origin),
+            None => Cow::Owned(VerifiedOrigin::estimate_from_labels(
+                &self.summary.namespace,
+                &self.labels,
+                self.branch.as_deref(),
+            )),
+        }
+    }
+
     /// Returns true if the run's workspace volumes (claims) are still retained for reuse. Failed
     /// runs retain them for `keep_ms` milliseconds after they end.
     pub fn keeps_claims(&self, keep_ms: i64, now: Time) -> bool {

@@ -237,10 +237,11 @@ fn applies_to(rule: &Rule, labels: Option<&LabelSelector>, run: &RunRecord) -> b
 
 /// Returns the values that identify the group in which a rule counts a run. Pipelines and branches
 /// of different repositories are always in different groups, even if they have the same name.
+/// Other runs never share a group with a main branch, so that they cannot displace its runs.
 fn group_key(rule: &Rule, run: &RunRecord) -> Vec<String> {
-    let RunRecord { summary, labels, branch, .. } = run;
-    let key =
-        PipelineKey::new(&summary.namespace, summary.pipeline_name(), labels, branch.as_deref());
+    let RunRecord { summary, labels, .. } = run;
+    let origin = run.origin();
+    let key = PipelineKey::new(&origin, summary.pipeline_name());
     let part = |per: &str| match per {
         "namespace" => key.namespace.clone(),
         "pipeline" => key.name.clone(),
@@ -257,6 +258,9 @@ fn group_key(rule: &Rule, run: &RunRecord) -> Vec<String> {
     let mut group: Vec<String> = properties.iter().copied().map(part).collect();
     if let Some(at) = properties.iter().position(|per| matches!(*per, "pipeline" | "branch")) {
         group.insert(at, key.repository.clone());
+    }
+    if origin.is_main_branch && !properties.contains(&"branch") {
+        group.push("main branch".to_owned());
     }
     group
 }

@@ -13,7 +13,6 @@ const NOW: Time = Time(1_798_200_000_000);
 /// Returns a run of the pipeline `ci` that was submitted `age_ms` before [`NOW`].
 fn run(repository: &str, branch: &str, age_ms: i64, status: &str, duration_ms: i64) -> Run {
     let created = NOW.0 - age_ms;
-    let repository_label = "pipelinesascode.tekton.dev/repository".to_owned();
     Run {
         id: Ulid::from_parts(created.unsigned_abs(), 0).to_string(),
         namespace: "team".to_owned(),
@@ -22,7 +21,7 @@ fn run(repository: &str, branch: &str, age_ms: i64, status: &str, duration_ms: i
         status: status.to_owned(),
         started_at: Some(Time(created + 500).to_string()),
         ended_at: (status != "running").then(|| Time(created + 500 + duration_ms).to_string()),
-        labels: [(repository_label, repository.to_owned())].into(),
+        repository: repository.to_owned(),
         branch: branch.to_owned(),
         main_branch: branch == "main",
         ..Run::default()

@@ -170,11 +170,11 @@ impl RepositoryWorker {
             }
             report.told = Some(expected.verdict);
             waiting.clone_into(&mut report.told_waiting);
-            if let (Some(keep), true) = (report.keep, expected.verdict != CommitState::Running) {
-                let name = report.name.rsplit(" / ").next().unwrap_or_default();
-                if let Err(error) = self.delete_older_runs(&repository, name, keep).await {
-                    tracing::warn!(repository = repository.name, %error, "cannot delete older runs");
-                }
+            if let Some(keep) = report.keep.filter(|_| expected.verdict != CommitState::Running)
+                && let Some(run) = report.run.as_ref().and_then(|run| run.parse().ok())
+                && let Err(error) = self.delete_older_runs(run, keep).await
+            {
+                tracing::warn!(repository = repository.name, %error, "cannot delete older runs");
             }
         }
         Ok(true)

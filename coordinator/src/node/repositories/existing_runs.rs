@@ -1,6 +1,6 @@
 //! Existing runs of a repository: cancels them, deletes them, or returns the successful ones.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use tenon_engine::RunId;
@@ -12,7 +12,8 @@ use tenon_member::threads::apply_thread::now;
 use tenon_proto::control::v1::Run;
 use tenon_tekton::load::PIPELINES_AS_CODE_PREFIX;
 
-use super::submit::{run_name_label, to_label_value};
+use super::submit::run_name_label;
+use super::verified_origin::full_ref;
 use super::{RepositoryWorker, StepError, change_deadline};
 use crate::blocking;
 use crate::node::Handle;
@@ -20,45 +21,46 @@ use crate::node::Handle;
 /// The maximum number of runs that are searched, beginning with the latest.
 const MAX_SEARCHED_RUNS: usize = 20_000;
 
-/// A filter for the runs of a repository that are for the same branch or pull request.
+/// A filter for the runs of a repository, according to their origins. Nested runs never match.
 #[derive(Clone, Debug)]
 pub struct RelatedRuns {
     namespace: String,
-    /// The labels that a run must have.
-    labels: BTreeMap<String, String>,
-    /// The branch to match, or empty for any branch. Pull requests from this branch do not match.
-    branch: String,
+    repository: String,
+    /// The name of the PipelineRun, or `None` for all.
+    pipeline: Option<String>,
+    /// The full ref and the pull request, or `None` for all branches, tags and pull requests.
+    source: Option<(String, Option<u64>)>,
 }
 
 impl RelatedRuns {
     /// Creates a filter for runs on the same branch or pull request as `event`. If `name` is given,
     /// only runs of that PipelineRun match.
     pub fn for_event(repository: &Repository, event: &Event, name: Option<&str>) -> RelatedRuns {
-        let number = event.number.map(|it| it.to_string()).unwrap_or_default();
-        let branch = if event.kind == EventKind::Push { &event.source_branch } else { "" };
-        let name = run_name_label(name.unwrap_or_default().trim_end_matches('-'));
-        let labels = [
-            ("repository", &*repository.name),
-            ("original-prname", &*name),
-            ("pull-request", &number),
-        ];
-        let labels = labels.iter().filter(|(_, value)| !value.is_empty());
-        let labels = labels.map(|(key, value)| {
-            (format!("{PIPELINES_AS_CODE_PREFIX}{key}"), to_label_value(value))
-        });
+        let source = match event.kind {
+            EventKind::Push => (full_ref(&event.target_branch), None),
+            _ => (String::new(), event.number),
+        };
         RelatedRuns {
             namespace: repository.namespace.clone(),
-            labels: labels.collect(),
-            branch: branch.to_owned(),
+            repository: repository.name.clone(),
+            pipeline: name.map(str::to_owned),
+            source: Some(source),
         }
     }
 
     fn matches(&self, run: &Run) -> bool {
-        let is_branch =
-            self.branch.is_empty() || run.branch == self.branch && run.pull_request.is_none();
+        let Some(origin) = &run.origin else { return false };
+        let has_name = |name: &String| {
+            run_name_label(name.trim_end_matches('-')) == run_name_label(&origin.pipeline)
+        };
+        let has_source = |(git_ref, pull_request): &(String, Option<u64>)| {
+            origin.git_ref == *git_ref && run.pull_request == *pull_request
+        };
         run.namespace == self.namespace
-            && is_branch
-            && self.labels.iter().all(|(key, value)| run.labels.get(key) == Some(value))
+            && run.repository == self.repository
+            && !origin.pipeline.is_empty()
+            && self.pipeline.as_ref().is_none_or(has_name)
+            && self.source.as_ref().is_none_or(has_source)
     }
 }
 
@@ -121,26 +123,29 @@ impl RepositoryWorker {
         related_runs: &RelatedRuns,
         commit: &str,
     ) -> Result<BTreeSet<String>, StepError> {
-        let of_commit = to_label_value(commit);
         let all = self.handle.find_related_runs(related_runs.clone()).await?;
-        let read = |run: &Run, key: &str| {
-            run.labels.get(&format!("{PIPELINES_AS_CODE_PREFIX}{key}")).cloned()
-        };
-        let good = all.iter().filter(|run| {
-            run.status == "succeeded" && read(run, "sha").as_ref() == Some(&of_commit)
-        });
-        Ok(good.filter_map(|run| read(run, "original-prname")).collect())
+        let good = all.into_iter().filter(|run| run.status == "succeeded" && run.commit == commit);
+        Ok(good.filter_map(|run| Some(run_name_label(&run.origin?.pipeline))).collect())
     }
 
-    /// Deletes ended runs of a PipelineRun, except the latest `keep` runs. The runs of the main
-    /// branch are counted separately, so that pull requests cannot displace them.
+    /// Deletes ended runs of the same PipelineRun as the run `latest`, except the newest `keep` runs.
+    ///
+    /// A main branch limits its own runs and, separately, those of all other branches and pull
+    /// requests. Other runs only limit their own branch or pull request.
     pub(super) async fn delete_older_runs(
         &self,
-        repository: &Repository,
-        name: &str,
+        latest: RunId,
         keep: u32,
     ) -> Result<(), StepError> {
-        let related_runs = RelatedRuns::for_event(repository, &Event::default(), Some(name));
+        let handle = self.handle.clone();
+        let origin = blocking(move || handle.listed_origin(latest)).await?;
+        let Some(origin) = origin else { return Ok(()) };
+        let related_runs = RelatedRuns {
+            namespace: origin.namespace.clone(),
+            repository: origin.repository.clone(),
+            pipeline: Some(origin.pipeline.clone()),
+            source: (!origin.is_main_branch).then(|| (origin.git_ref.clone(), origin.pull_request)),
+        };
         let all = self.handle.find_related_runs(related_runs).await?;
         let (main, others): (Vec<Run>, Vec<Run>) =
             all.into_iter().filter(|run| run.ended_at.is_some()).partition(|run| run.main_branch);

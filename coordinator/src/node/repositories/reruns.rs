@@ -7,7 +7,6 @@ use tenon_engine::RunId;
 use tenon_forge::Delivery;
 use tenon_member::fault::Result;
 use tenon_proto::control::v1::Run;
-use tenon_tekton::load::PIPELINES_AS_CODE_PREFIX;
 
 use super::RepositoryWorker;
 use crate::blocking;
@@ -66,11 +65,12 @@ impl RepositoryWorker {
     }
 
     /// Adds a rerun to the webhook delivery that started the original run, so that the commit
-    /// status shows the rerun's progress. The run's labels alone are not trusted to identify the
-    /// delivery, because any user can set them.
+    /// status shows the rerun's progress. A rerun with other files has no repository, and is ignored.
     async fn report_rerun(&self, run: &Run) -> Result<()> {
-        let repository = run.labels.get(&format!("{PIPELINES_AS_CODE_PREFIX}repository"));
-        let (Some(repository), Some(of)) = (repository, &run.rerun_of) else { return Ok(()) };
+        let repository = &run.repository;
+        let Some(of) = run.rerun_of.as_ref().filter(|_| !repository.is_empty()) else {
+            return Ok(());
+        };
         for known in self.deliveries_of(repository).await? {
             if !known.clone().add_rerun(of, &run.id) {
                 continue;

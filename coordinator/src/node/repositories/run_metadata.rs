@@ -1,8 +1,8 @@
 //! Computes labels and annotations for a run that a repository starts: the label for the main
 //! branch, the details of the commit, and the concurrency key.
 
-use tenon_engine::PipelineKey;
-use tenon_engine::pipeline_key::MAIN_BRANCH_LABEL;
+use tenon_engine::origin::MAIN_BRANCH_LABEL;
+use tenon_engine::{PipelineKey, VerifiedOrigin};
 use tenon_forge::{Event, EventKind};
 use tenon_history::CommitDetails;
 use tenon_member::fault::{Fault, Result};
@@ -31,12 +31,9 @@ pub async fn find_main_branch(
     Ok(refs.lines().find_map(target))
 }
 
-/// Sets the label that says whether the run is for the main branch, unless the run's file sets it.
-pub fn label_main_branch(metadata: &mut ObjectMeta, trigger: &RunTrigger<'_>) {
-    if let Some(main_branch) = trigger.main_branch {
-        let is_main = trigger.event.target_branch == main_branch;
-        metadata.labels.entry(MAIN_BRANCH_LABEL.to_owned()).or_insert_with(|| is_main.to_string());
-    }
+/// Sets the label that tells other programs whether the run is for the main branch.
+pub fn label_main_branch(metadata: &mut ObjectMeta, origin: &VerifiedOrigin) {
+    metadata.labels.insert(MAIN_BRANCH_LABEL.to_owned(), origin.is_main_branch.to_string());
 }
 
 /// Returns the details of the commit for which a run starts.
@@ -63,12 +60,12 @@ fn pull_request_url(event: &Event) -> Option<String> {
 ///
 /// The key is changed before the run is submitted, so that coordinators of all releases compute the
 /// same groups.
-pub fn scope_concurrency_key(metadata: &mut ObjectMeta, branch: &str) -> Result<()> {
+pub fn scope_concurrency_key(metadata: &mut ObjectMeta, origin: &VerifiedOrigin) -> Result<()> {
     let read = |key: &str| {
         let value = metadata.annotations.get(key).or_else(|| metadata.labels.get(key));
         value.map(|value| value.trim()).filter(|value| !value.is_empty())
     };
-    let pipeline = PipelineKey::new(&metadata.namespace, "", &metadata.labels, Some(branch));
+    let pipeline = PipelineKey::new(origin, "");
     let prefix = match read(CONCURRENCY_SCOPE) {
         Some("namespace") => return Ok(()),
         None | Some("repository") => pipeline.repository,
@@ -95,10 +92,11 @@ mod tests {
 
     fn scoped_key(scope: &str, branch: &str) -> Result<String> {
         let mut metadata = ObjectMeta::default();
-        metadata.labels.insert("pipelinesascode.tekton.dev/repository".into(), "shop".into());
+        let git_ref = format!("refs/heads/{branch}");
+        let origin = VerifiedOrigin { repository: "shop".into(), git_ref, ..Default::default() };
         metadata.annotations.insert(CONCURRENCY_KEY.into(), "deploy".into());
         metadata.annotations.insert(CONCURRENCY_SCOPE.into(), scope.into());
-        scope_concurrency_key(&mut metadata, branch)?;
+        scope_concurrency_key(&mut metadata, &origin)?;
         Ok(metadata.annotations[CONCURRENCY_KEY].clone())
     }
 

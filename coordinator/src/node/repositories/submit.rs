@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tenon_engine::RunObject;
+use tenon_engine::{RunObject, VerifiedOrigin};
 use tenon_forge::{
     CommentCommand, Delivery, Event, Forge, Repository, TriggerResult, split_owner_and_name,
     to_web_url,
@@ -97,12 +97,13 @@ impl Handle {
             RunRequest { sources: sources.to_vec(), run: Some(0), ..RunRequest::default() };
         let secrets = self.secrets_for_event(repository, trigger.event).await?;
         let mut prepared = self.prepare_single_run(request, &repository.namespace, secrets).await?;
-        prepared.materials.origin = Some(verified_origin(trigger, &selected_run.name));
-        self.set_metadata(&mut prepared, trigger, selected_run)?;
+        let origin = verified_origin(trigger, &selected_run.name);
+        self.set_metadata(&mut prepared, trigger, selected_run, &origin)?;
         details.write_annotations(&mut prepared.submission.run.metadata_mut().annotations);
         let key = delivery.idempotency_key(repository, event, &selected_run.name);
         let key = IdempotencyKey { key, request: IDEMPOTENCY_REQUEST.to_owned() };
-        self.submit_run(Box::new(prepared), Some(key), false, super::change_deadline()).await
+        self.submit_run(Box::new(prepared), origin, Some(key), false, super::change_deadline())
+            .await
     }
 
     /// Replaces the template variables in the files, and adds the Tasks and Pipelines that
@@ -213,6 +214,7 @@ impl Handle {
         prepared: &mut PreparedRun,
         trigger: &RunTrigger<'_>,
         selected_run: &SelectedRun,
+        origin: &VerifiedOrigin,
     ) -> Result<(), Fault> {
         let submission = &mut prepared.submission;
         let id = submission.run_id;
@@ -220,27 +222,15 @@ impl Handle {
             RunObject::PipelineRun(_) => "PipelineRun",
             RunObject::TaskRun(_) => "TaskRun",
         };
-        let namespace = &trigger.repository.namespace;
         let metadata = submission.run.metadata_mut();
-        if metadata.namespace != *namespace {
-            let message = format!(
-                "metadata.namespace is {}, but the runs of this repository must be in {namespace}",
-                metadata.namespace
-            );
-            let hint = format!(
-                "remove it, or change the namespace of the repository: tenon repos add {} -n {}",
-                trigger.repository.url, metadata.namespace
-            );
-            return Err(Fault::new("invalid/namespace", message).hint(hint));
-        }
         add_annotations(
             metadata,
             trigger,
             selected_run,
             &format!("{}/runs/{id}", self.public_url()),
         );
-        label_main_branch(metadata, trigger);
-        scope_concurrency_key(metadata, &trigger.event.source_branch)?;
+        label_main_branch(metadata, origin);
+        scope_concurrency_key(metadata, origin)?;
         super::activity::annotate_event(&mut metadata.annotations, trigger.event);
         if metadata.generate_name.is_empty() {
             // Each event starts a new run from the PipelineRun in the repository, so the run's name

@@ -9,7 +9,7 @@ use tenon_tekton::load::PIPELINES_AS_CODE_PREFIX;
 
 use super::existing_runs::RelatedRuns;
 use super::selection::SelectedRun;
-use super::submit::{RunTrigger, to_label_value};
+use super::submit::RunTrigger;
 use super::{RepositoryWorker, StepError};
 
 /// Whether the commit of an event is still the latest commit of its branch or pull request.
@@ -49,8 +49,7 @@ impl RepositoryWorker {
         let superseded = match self.find_commit_age(trigger).await? {
             CommitAge::Latest => others,
             CommitAge::ReplacedBy(latest)
-                if !is_requested_by_user
-                    && others.iter().any(|run| run.commit == to_label_value(&latest)) =>
+                if !is_requested_by_user && others.iter().any(|run| run.commit == latest) =>
             {
                 vec![started.clone()]
             }

@@ -1,8 +1,8 @@
-//! Records which repository and Git event started a run, for ID tokens and external secrets.
+//! Records which repository and Git event started a run.
 
 use serde_json::Value;
+use tenon_engine::origin::{Starter, StarterKind, VerifiedOrigin};
 use tenon_forge::{CallOutcome, EventKind, Repository, remove_credentials, to_web_url};
-use tenon_intake::VerifiedOrigin;
 use tenon_member::fault::{Fault, Result};
 use tenon_webclient::{Client, Options};
 
@@ -24,7 +24,13 @@ pub fn verified_origin(trigger: &RunTrigger<'_>, pipeline: &str) -> VerifiedOrig
     let RunTrigger { repository, delivery, event, checkout, .. } = *trigger;
     let is_push = event.kind == EventKind::Push;
     let body = delivery.payload.as_deref().and_then(|payload| payload.split_once("\n\n"));
-    VerifiedOrigin {
+    let kind = if is_push { StarterKind::Push } else { StarterKind::PullRequest };
+    let mut origin = VerifiedOrigin {
+        namespace: repository.namespace.clone(),
+        starter: Starter::new(kind, &event.sender),
+        is_nested: false,
+        is_main_branch: false,
+        source_branch: if is_push { String::new() } else { event.source_branch.clone() },
         repository: repository.name.clone(),
         path: repository_path(repository),
         repository_id: body.map(|(_, body)| find_id(body, &ID_IN_WEBHOOK)).unwrap_or_default(),
@@ -34,10 +40,15 @@ pub fn verified_origin(trigger: &RunTrigger<'_>, pipeline: &str) -> VerifiedOrig
         from_fork: !event.is_own_code(),
         actor: event.sender.clone(),
         pipeline: pipeline.to_owned(),
-    }
+    };
+    origin.is_main_branch = match trigger.main_branch {
+        Some(name) => origin.git_ref == format!("refs/heads/{name}"),
+        None => origin.has_usual_main_branch_name(),
+    };
+    origin
 }
 
-fn full_ref(target: &str) -> String {
+pub fn full_ref(target: &str) -> String {
     match target.starts_with("refs/tags/") || target.starts_with("refs/heads/") {
         true => target.to_owned(),
         false => format!("refs/heads/{target}"),

@@ -95,7 +95,9 @@ impl Oracle {
     /// Records that the result of this attempt will be cached.
     pub fn is_remembered(&mut self, attempt: &AttemptId, pod: &Value) {
         let step = &pod["steps"][0];
-        let task = format!("{} {}", text(&step["image"]), text(&step["script"]));
+        // Tasks of runs with different origins are never identical.
+        let source = self.origins.source_of(attempt.run);
+        let task = format!("{source:?} {} {}", text(&step["image"]), text(&step["script"]));
         self.equals.tasks.insert(key_of(attempt), task);
     }
 

@@ -146,6 +146,8 @@ impl Replica {
             let record = &mut recent.record;
             let own = (record.summary.kind.clone(), record.summary.name.clone());
             if let Some(change) = changes.get(&own) {
+                // New labels must not change an origin that is estimated from labels.
+                record.stored_origin = Some(Box::new(record.origin().into_owned()));
                 set_values(&mut record.labels, &change.labels);
             }
         }

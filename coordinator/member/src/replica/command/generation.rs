@@ -11,7 +11,7 @@ use crate::history::commit_details_of;
 /// It is incremented for each new command that the previous release cannot apply, or would apply
 /// differently. Such a command is only proposed once all coordinators support it. See
 /// [`Command::generation`].
-pub const GENERATION: u32 = 10;
+pub const GENERATION: u32 = 11;
 
 /// The version of the Raft command set that introduced executors for custom tasks.
 pub const EXECUTORS: u32 = 3;
@@ -71,11 +71,16 @@ pub const ID_TOKENS: u32 = 10;
 /// The version of the Raft command set that introduced namespace quotas.
 pub const QUOTAS: u32 = 10;
 
+/// The version of the Raft command set that introduced storing the verified origin of every run.
+pub const ORIGINS: u32 = 11;
+
 impl Command {
     /// Returns the first [`GENERATION`] that supports this command. The command must not be
     /// proposed before all coordinators support this generation.
     pub fn generation(&self) -> u32 {
         match self {
+            // An older coordinator would let the run use the cache and the claims of all others.
+            Command::Submit(it) if it.submission.origin.is_some() => ORIGINS,
             Command::Custom { .. } | Command::Decide(_) => EXECUTORS,
             Command::Trust { change, .. } if change.needs_sign_in_support() => SIGN_IN,
             Command::Trust { change, .. } if change.grants_executor_role() => EXECUTORS,

@@ -79,7 +79,7 @@ impl Replica {
         &mut self,
         index: u64,
         time: Time,
-        Submit { submission, sealed, key, only, .. }: Submit,
+        Submit { mut submission, sealed, key, only, .. }: Submit,
         effects: &mut ApplyEffects,
     ) -> Result<Reply> {
         let run = submission.run_id;
@@ -132,6 +132,7 @@ impl Replica {
             homes: BTreeMap::new(),
             snapshots: submission.snapshots().map(str::to_owned).collect(),
             branch: history::branch_of(&submission),
+            stored_origin: submission.origin.clone(),
             bytes: 0,
             last_seq: 0,
             summary,
@@ -141,6 +142,7 @@ impl Replica {
         let (ranges, milestones) = <(Ranges, Ranges)>::default();
         let recent = RecentRun { record, ranges, milestones, sealed, over: false };
         self.index.recent().insert(run, recent);
+        submission.origin.take_if(|_| bugs::is_on(bugs::Bug::IgnoreOrigin));
         self.apply_to_engine(index, tenon_engine::Command::Submit { time, submission }, effects)?;
         Ok(Reply::Submitted { run, existing: false })
     }

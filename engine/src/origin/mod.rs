@@ -1,0 +1,214 @@
+//! The verified origin of a run: who or what started it, and for which commit.
+//!
+//! The coordinator determines the origin when it accepts a run. No request, label or annotation can
+//! set or change it. [`rights`] defines what a run may do to others (invariant 15).
+
+mod labels;
+mod rights;
+
+use serde::{Deserialize, Serialize};
+
+use crate::RunId;
+
+pub use labels::{MAIN_BRANCH_LABEL, REPOSITORY_LABEL};
+pub(crate) use rights::ClaimAccess;
+
+const BRANCH_PREFIX: &str = "refs/heads/";
+
+/// The namespace, the starter and the Git event of a run.
+///
+/// A run without a repository is called a *manual run*, even if a schedule has started it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct VerifiedOrigin {
+    /// The only namespace in which the starter may start this run.
+    pub namespace: String,
+    pub starter: Starter,
+    /// Whether a task of another run has started this run, or the run that it repeats.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_nested: bool,
+    /// The name of the repository in the cluster. Empty for a manual run.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub repository: String,
+    /// The address of the repository without the protocol, such as `github.com/acme/app`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub path: String,
+    /// The ID that the forge has assigned to the repository. Empty if the event contains no ID.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub repository_id: String,
+    /// The full name of the pushed branch or tag, such as `refs/heads/main`. Empty for a pull
+    /// request.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub git_ref: String,
+    /// Whether `git_ref` was the default branch on the Git server when the run started.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_main_branch: bool,
+    /// The ID of the commit that contains the run's definition.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub commit: String,
+    /// The number of the pull request, or `None` for a push.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pull_request: Option<u64>,
+    /// The source branch of the pull request. Its author chooses this name, so it is only displayed.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub source_branch: String,
+    /// Whether the run's definition comes from a fork.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub from_fork: bool,
+    /// The login name of the user who triggered the Git event. Empty if it is unknown.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub actor: String,
+    /// The name of the PipelineRun in the repository's files.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub pipeline: String,
+}
+
+/// Who or what started a run.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Starter {
+    pub kind: StarterKind,
+    /// The name of the person, token or schedule, or the ID of the parent run. Empty if it is
+    /// unknown.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub name: String,
+}
+
+/// The ways in which a run can start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum StarterKind {
+    /// The run was stored by a release that did not record this.
+    #[default]
+    Unknown,
+    /// A person who has signed in.
+    Person,
+    /// An API token that belongs to no person.
+    Token,
+    /// A client of an open cluster, or `tenon run` without a cluster.
+    Anonymous,
+    Push,
+    PullRequest,
+    Schedule,
+    /// A task of another run.
+    ParentRun,
+    Rerun,
+}
+
+impl StarterKind {
+    /// Returns the name of this kind in the API, such as `pull-request`.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            StarterKind::Unknown => "unknown",
+            StarterKind::Person => "person",
+            StarterKind::Token => "token",
+            StarterKind::Anonymous => "anonymous",
+            StarterKind::Push => "push",
+            StarterKind::PullRequest => "pull-request",
+            StarterKind::Schedule => "schedule",
+            StarterKind::ParentRun => "parent-run",
+            StarterKind::Rerun => "rerun",
+        }
+    }
+}
+
+impl Starter {
+    pub fn new(kind: StarterKind, name: impl Into<String>) -> Starter {
+        Starter { kind, name: name.into() }
+    }
+}
+
+impl VerifiedOrigin {
+    /// Returns the origin of a run whose definition does not come from a repository.
+    pub fn manual(namespace: &str, starter: Starter) -> VerifiedOrigin {
+        VerifiedOrigin { namespace: namespace.to_owned(), starter, ..VerifiedOrigin::default() }
+    }
+
+    /// Returns the origin of a run that a task of the run `parent` starts. `self` is the origin of
+    /// the parent.
+    #[must_use]
+    pub fn for_nested_run(&self, parent: RunId) -> VerifiedOrigin {
+        let starter = Starter::new(StarterKind::ParentRun, parent.to_string());
+        VerifiedOrigin { starter, is_nested: true, ..self.clone() }
+    }
+
+    /// Returns the origin of an unchanged rerun that the user `by` starts.
+    #[must_use]
+    pub fn for_rerun(&self, by: &str) -> VerifiedOrigin {
+        VerifiedOrigin { starter: Starter::new(StarterKind::Rerun, by), ..self.clone() }
+    }
+
+    /// Returns the origin of a rerun with other files, which is a manual run. The definition of a
+    /// fork keeps the restrictions of a fork.
+    #[must_use]
+    pub fn for_changed_rerun(&self, by: &str) -> VerifiedOrigin {
+        let manual = VerifiedOrigin::manual(&self.namespace, Starter::new(StarterKind::Rerun, by));
+        VerifiedOrigin { from_fork: self.from_fork, ..manual }
+    }
+
+    pub fn has_repository(&self) -> bool {
+        !self.repository.is_empty()
+    }
+
+    /// Returns the name of the branch, a tag in the form `refs/tags/NAME`, or the source branch of a
+    /// pull request. A branch whose own name starts with `refs/` keeps its full name, so that it
+    /// differs from all tags.
+    pub fn branch(&self) -> &str {
+        if self.pull_request.is_some() {
+            return &self.source_branch;
+        }
+        let short_name = self.git_ref.strip_prefix(BRANCH_PREFIX);
+        short_name.filter(|name| !name.starts_with("refs/")).unwrap_or(&self.git_ref)
+    }
+
+    /// Returns the name of the run's PipelineRun in the repository's files. `None` for manual runs,
+    /// and for nested runs, which are pipelines of their own.
+    pub fn pipeline_in_repository(&self) -> Option<&str> {
+        Some(self.pipeline.as_str()).filter(|name| !name.is_empty() && !self.is_nested)
+    }
+
+    /// Returns whether chats and dashboards report the run by default. They report main branches and
+    /// manual runs.
+    pub fn is_reported_by_default(&self) -> bool {
+        self.is_main_branch || (self.git_ref.is_empty() && !self.is_proposal())
+    }
+
+    /// Returns whether the run executes a pull request, or other code of a fork.
+    fn is_proposal(&self) -> bool {
+        self.pull_request.is_some() || self.from_fork
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn push(git_ref: &str) -> VerifiedOrigin {
+        VerifiedOrigin { repository: "app".into(), git_ref: git_ref.into(), ..Default::default() }
+    }
+
+    #[test]
+    fn a_branch_cannot_have_the_name_of_a_tag() {
+        assert_eq!(push("refs/heads/fix/cart").branch(), "fix/cart");
+        assert_eq!(push("refs/tags/v1").branch(), "refs/tags/v1");
+        assert_eq!(push("refs/heads/refs/tags/v1").branch(), "refs/heads/refs/tags/v1");
+    }
+
+    #[test]
+    fn a_rerun_with_other_files_loses_its_repository_but_stays_a_fork() {
+        let main = VerifiedOrigin { is_main_branch: true, ..push("refs/heads/main") };
+        assert!(main.for_rerun("ann").is_main_branch);
+        let manual = VerifiedOrigin::manual("", Starter::new(StarterKind::Rerun, "ann"));
+        assert_eq!(main.for_changed_rerun("ann"), manual);
+        let fork = VerifiedOrigin { from_fork: true, pull_request: Some(7), ..push("") };
+        assert_eq!(fork.for_changed_rerun("ann"), VerifiedOrigin { from_fork: true, ..manual });
+    }
+
+    #[test]
+    fn the_origin_of_format_3_can_be_read() {
+        let stored = r#"{"repository":"app","path":"host/app","repository_id":"4","git_ref":"",
+            "commit":"c0","pull_request":7,"from_fork":true,"actor":"eve","pipeline":"ci"}"#;
+        let origin: VerifiedOrigin = serde_json::from_str(stored).unwrap();
+        assert_eq!((origin.pull_request, origin.from_fork), (Some(7), true));
+        assert_eq!(origin.starter.kind, StarterKind::Unknown);
+    }
+}

@@ -1,0 +1,118 @@
+//! What a run may do to other runs of its namespace, according to their origins.
+//!
+//! A pull request or a manual run never changes, cancels or deletes anything of a main branch
+//! (invariant 15).
+
+use super::VerifiedOrigin;
+
+/// How a run uses a shared PersistentVolumeClaim.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ClaimAccess {
+    /// The run reads and writes the claim itself.
+    Shared,
+    /// The run gets a copy of the latest snapshot. Its changes end with the run.
+    PrivateCopy,
+}
+
+impl VerifiedOrigin {
+    /// Returns whether both runs are for the same branch, tag or pull request of one repository.
+    fn has_same_source(&self, other: &VerifiedOrigin) -> bool {
+        self.has_repository()
+            && self.repository == other.repository
+            && self.git_ref == other.git_ref
+            && self.pull_request == other.pull_request
+    }
+
+    /// Returns whether this run may cancel `other` to take its place in a concurrency group.
+    pub(crate) fn may_replace(&self, other: &VerifiedOrigin) -> bool {
+        if self.is_proposal() {
+            return self.has_same_source(other);
+        }
+        self.has_repository() || !other.has_repository()
+    }
+
+    /// Returns the name of the concurrency group that this run joins with `key`. A fork has its own
+    /// groups, so that it cannot keep other runs waiting.
+    pub(crate) fn concurrency_group(&self, key: String) -> String {
+        match (self.from_fork, self.pull_request) {
+            (false, _) => key,
+            (true, Some(number)) => format!("{key} (fork, {} #{number})", self.repository),
+            (true, None) => format!("{key} (fork)"),
+        }
+    }
+
+    /// Returns how this run uses a shared claim. `is_reserved` says whether a main branch uses it.
+    pub(crate) fn claim_access(&self, is_reserved: bool) -> ClaimAccess {
+        if self.is_proposal() || (is_reserved && !self.has_repository()) {
+            ClaimAccess::PrivateCopy
+        } else {
+            ClaimAccess::Shared
+        }
+    }
+
+    /// Returns the part of the task cache to which this run adds results. `None` is the part that all
+    /// manual runs of a namespace share.
+    pub(crate) fn cache_scope(&self) -> Option<String> {
+        let source = match self.pull_request {
+            Some(number) => format!("pull request {number}"),
+            None if self.from_fork => "fork".to_owned(),
+            None if self.is_main_branch => return self.main_cache_scope(),
+            None if self.has_repository() => self.git_ref.clone(),
+            None => return None,
+        };
+        Some(self.scope_in_repository(&source))
+    }
+
+    /// Returns the part of the task cache that belongs to the main branch of this run's repository.
+    pub(crate) fn main_cache_scope(&self) -> Option<String> {
+        self.has_repository().then(|| self.scope_in_repository("main branch"))
+    }
+
+    /// The address is included because another repository can reuse the name of a removed one.
+    fn scope_in_repository(&self, source: &str) -> String {
+        format!("{:?}", (&self.repository, &self.path, source))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns origins of all kinds. The first one is a main branch.
+    fn origins() -> [(&'static str, VerifiedOrigin); 6] {
+        let app = VerifiedOrigin { repository: "app".into(), ..VerifiedOrigin::default() };
+        let push = |name| VerifiedOrigin { git_ref: format!("refs/heads/{name}"), ..app.clone() };
+        let fork = VerifiedOrigin { pull_request: Some(8), from_fork: true, ..app.clone() };
+        [
+            ("main", VerifiedOrigin { is_main_branch: true, ..push("main") }),
+            ("branch", push("topic")),
+            ("request", VerifiedOrigin { pull_request: Some(7), ..app.clone() }),
+            ("changed fork", fork.for_changed_rerun("ann")),
+            ("fork", fork),
+            ("manual", VerifiedOrigin::default()),
+        ]
+    }
+
+    fn select(is_selected: impl Fn(&VerifiedOrigin) -> bool) -> Vec<&'static str> {
+        let selected = origins().into_iter().filter(|(_, origin)| is_selected(origin));
+        selected.map(|(name, _)| name).collect()
+    }
+
+    #[test]
+    fn pull_requests_and_manual_runs_have_no_rights_over_a_main_branch() {
+        let [(_, main), ..] = origins();
+        assert_eq!(select(|origin| origin.may_replace(&main)), ["main", "branch"]);
+        assert_eq!(select(|origin| origin.cache_scope() == main.cache_scope()), ["main"]);
+        let writers = select(|origin| origin.claim_access(true) == ClaimAccess::Shared);
+        assert_eq!(writers, ["main", "branch"]);
+    }
+
+    #[test]
+    fn a_fork_only_acts_on_its_own_pull_request() {
+        let [.., (_, fork), _] = origins();
+        assert_eq!(select(|other| fork.may_replace(other)), ["fork"]);
+        assert_eq!(select(|other| other.cache_scope() == fork.cache_scope()), ["fork"]);
+        let group = |origin: &VerifiedOrigin| origin.concurrency_group("deploy".into());
+        assert_eq!(select(|other| group(other) == group(&fork)), ["fork"]);
+    }
+}
