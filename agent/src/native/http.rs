@@ -56,7 +56,7 @@ async fn once(client: &Client, config: &Http) -> Result<Value> {
     if is_json && !has_type {
         request = request.header("content-type", "application/json");
     }
-    let HttpResponse { status, headers, body } =
+    let HttpResponse { status, headers, body, .. } =
         client.send(request).await.map_err(client_error)?;
     let headers: Value = headers
         .iter()

@@ -212,7 +212,7 @@ async fn read_response(
             break;
         }
     }
-    Ok(HttpResponse { status, headers, body })
+    Ok(HttpResponse { url: url.clone(), status, headers, body })
 }
 
 pub(crate) fn timed_out(url: &Url, limit: Duration) -> Error {

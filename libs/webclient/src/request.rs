@@ -43,6 +43,8 @@ pub enum RedirectPolicy {
 /// An HTTP response. Its status may indicate success or an error.
 #[derive(Debug)]
 pub struct HttpResponse {
+    /// The URL that sent the response, after all redirects.
+    pub url: Url,
     /// The HTTP status, for example 200.
     pub status: u16,
     /// The headers. Their names are in lower case.

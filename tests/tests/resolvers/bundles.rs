@@ -171,3 +171,28 @@ fn layer_of_noise(tenon: &Tenon) -> Vec<u8> {
     });
     layer(tenon, &noise.collect::<String>())
 }
+
+#[test]
+fn the_target_of_a_redirect_cannot_ask_for_the_password_of_the_registry() {
+    let target = Server::start(|request| {
+        let challenge = format!("Bearer realm=\"http://{}/token\"", request.header("host"));
+        reply(401, "").header("www-authenticate", &challenge)
+    });
+    let location = format!("{}/manifest", target.url);
+    let registry = Server::start(move |_| reply(307, "").header("location", &location));
+    let address = registry.address();
+    let config = json!({"auths": {address: {"username": "me", "password": "pw"}}});
+    let secret = json!({
+        "apiVersion": "v1",
+        "kind": "Secret",
+        "metadata": {"name": "pull"},
+        "type": "kubernetes.io/dockerconfigjson",
+        "stringData": {".dockerconfigjson": config.to_string()},
+    });
+    let params = json!({"bundle": format!("{address}/t:1.0"), "name": "hello", "secret": "pull"});
+    let yaml = format!("{}---\n{secret}\n", task_run("bundles", &params));
+    assert!(tenon().run(&yaml, &[]).expect(4).stderr.contains("401"));
+    let requests = target.asked();
+    assert_eq!(requests.len(), 1, "{requests:?}");
+    assert_eq!(requests[0].header("authorization"), "");
+}

@@ -123,7 +123,7 @@ async fn receive(
             return Ok(());
         }
         if has_ended {
-            let server = server_of(&response.url);
+            let server = server_of(&response.head.url);
             return Err(RequestFailure::temporary(format!(
                 "the download from {server} was interrupted after {received} of {size} bytes"
             )));

@@ -76,21 +76,14 @@ impl Repository<'_> {
     pub(super) async fn send(&self, request: Request) -> Result<StreamedResponse, RequestFailure> {
         let web = self.store.web();
         let mut response = web.stream(&self.session.authorize(request.clone())).await?;
-        // The target of a redirect must not choose the server that receives the credentials.
-        if response.head.status == 401
-            && response.url.origin() == request.url.origin()
-            && self
-                .session
-                .sign_in(&response.head.headers, Instant::now() + REQUEST_TIMEOUT)
-                .await?
-        {
+        if self.session.sign_in(&response.head, Instant::now() + REQUEST_TIMEOUT).await? {
             response = web.stream(&self.session.authorize(request)).await?;
         }
         if response.head.is_success() {
             return Ok(response);
         }
         response.head.body = read_body(&mut response).await.unwrap_or_default();
-        Err(RequestFailure::from_response(&server_of(&response.url), &response.head))
+        Err(RequestFailure::from_response(&server_of(&response.head.url), &response.head))
     }
 
     /// Waits for the backoff delay and increments the retry count. Returns an error instead if the

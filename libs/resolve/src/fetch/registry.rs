@@ -183,10 +183,7 @@ impl Registry<'_> {
     async fn send(&self, url: Url, accept: &str, largest: usize) -> Result<HttpResponse> {
         let request = create_request(url, accept, largest, self.deadline);
         let response = send_request(self.web, self.session.authorize(request.clone())).await?;
-        if response.status != 401 {
-            return Ok(response);
-        }
-        let signed_in = self.session.sign_in(&response.headers, self.deadline).await;
+        let signed_in = self.session.sign_in(&response, self.deadline).await;
         match signed_in.map_err(suggest_credentials)? {
             true => send_request(self.web, self.session.authorize(request)).await,
             false => Ok(response),

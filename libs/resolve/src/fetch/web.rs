@@ -76,8 +76,12 @@ mod tests {
             if let Some(after) = after {
                 headers.insert("retry-after", after.parse().unwrap());
             }
-            response_error(&HttpResponse { status, headers, body: Vec::new() }, "not found", &url)
-                .again
+            response_error(
+                &HttpResponse { url: url.clone(), status, headers, body: Vec::new() },
+                "not found",
+                &url,
+            )
+            .again
         };
         for status in [400, 401, 403, 404, 410] {
             assert_eq!(response_error(status, Some("5")), None, "{status}");

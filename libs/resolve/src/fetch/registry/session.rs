@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 use serde_json::Value;
-use tenon_webclient::{Client, HeaderMap, Request, is_internal, is_localhost};
+use tenon_webclient::{Client, HttpResponse, Request, is_internal, is_localhost};
 use tokio::time::Instant;
 use url::{Url, form_urlencoded};
 
@@ -102,10 +102,14 @@ impl RegistrySession {
         }
     }
 
-    /// Authenticates by answering the challenge in the headers of a 401 response. Returns `false`
-    /// if the session has no suitable credentials.
-    pub async fn sign_in(&self, headers: &HeaderMap, deadline: Instant) -> Result<bool> {
-        let challenges = headers.get_all("www-authenticate").iter();
+    /// Authenticates if a response is a challenge of the registry. Returns `false` for other
+    /// responses, and if the session has no suitable credentials.
+    pub async fn sign_in(&self, response: &HttpResponse, deadline: Instant) -> Result<bool> {
+        // The target of a redirect must not choose the server that receives the credentials.
+        if response.status != 401 || response.url.origin() != self.base.origin() {
+            return Ok(false);
+        }
+        let challenges = response.headers.get_all("www-authenticate").iter();
         let challenges: Vec<&str> = challenges.filter_map(|text| text.to_str().ok()).collect();
         let Some(authorization) = self.authenticate(&challenges, deadline).await? else {
             return Ok(false);
