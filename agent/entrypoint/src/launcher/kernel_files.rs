@@ -36,6 +36,8 @@ const MASKED_PATHS: [&str; 12] = [
     "sys/devices/virtual/powercap",
     "sys/firmware",
 ];
+/// The directory that has a subdirectory for each processor.
+const PROCESSORS: &str = "sys/devices/system/cpu";
 /// The files and directories that are read-only in a container, because they configure the host.
 const READ_ONLY_PATHS: [&str; 5] =
     ["proc/bus", "proc/fs", "proc/irq", "proc/sys", "proc/sysrq-trigger"];
@@ -122,8 +124,18 @@ fn create_sys(image: &ImageLaunch) -> io::Result<()> {
     if image.privileged { Ok(()) } else { make_read_only(directory) }
 }
 
+/// Returns the paths of the counters for thermal throttling of all processors. The counters are a
+/// side channel that reveals the activity of other programs.
+fn throttle_counters(processors: &str) -> Vec<String> {
+    let entries = fs::read_dir(processors).into_iter().flatten().flatten();
+    let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
+    let paths = names.map(|name| format!("{processors}/{name}/thermal_throttle"));
+    paths.filter(|path| fs::metadata(path).is_ok()).collect()
+}
+
 fn mask_paths() -> io::Result<()> {
-    for path in MASKED_PATHS {
+    let counters = throttle_counters(PROCESSORS);
+    for path in MASKED_PATHS.into_iter().chain(counters.iter().map(String::as_str)) {
         match fs::metadata(path) {
             Ok(found) if found.is_dir() => mount_new("tmpfs", path, MS_RDONLY, None)?,
             Ok(_) => mount(Some("dev/null"), path, None, MS_BIND, None)?,
@@ -137,4 +149,22 @@ fn mask_paths() -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_throttle_counters_of_all_processors_are_found() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path().to_str().unwrap();
+        let counters = ["cpu0", "cpu12"].map(|name| format!("{root}/{name}/thermal_throttle"));
+        for path in counters.iter().chain([&format!("{root}/cpufreq")]) {
+            fs::create_dir_all(path).unwrap();
+        }
+        let mut found = throttle_counters(root);
+        found.sort();
+        assert_eq!(found, counters);
+    }
 }

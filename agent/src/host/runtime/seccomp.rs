@@ -23,6 +23,10 @@ const NAMESPACE_FLAGS: libc::c_int = libc::CLONE_NEWNS
 /// The allowed arguments of `personality`: the default, 32-bit and Linux 2.6 personalities, and
 /// the query for the current one.
 const PERSONALITIES: [u64; 5] = [0, 0x8, 0x2_0000, 0x2_0008, 0xffff_ffff];
+/// The socket families that containers cannot use. `AF_VSOCK` reaches the hypervisor from any
+/// network namespace. `AF_ALG` exposes the kernel's cryptographic code, which has had
+/// vulnerabilities that give root access.
+const BLOCKED_SOCKET_FAMILIES: [libc::c_int; 2] = [libc::AF_VSOCK, libc::AF_ALG];
 /// The numbers of recent and future system calls. If such a call is not allowed, it fails with
 /// ENOSYS, so that C libraries use an older call instead.
 const RECENT_NUMBERS: RangeInclusive<i64> = 451..=500;
@@ -62,12 +66,16 @@ fn allowed_calls(rights: &Rights) -> Result<Rules, BackendError> {
     };
     let no_namespaces = SeccompCmpOp::MaskedEq(NAMESPACE_FLAGS.cast_unsigned().into());
     let personalities = PERSONALITIES.iter().map(|&it| first_argument(SeccompCmpOp::Eq, it));
-    // Sockets of the family AF_VSOCK reach the hypervisor from any network namespace.
-    let no_vsock = first_argument(SeccompCmpOp::Ne, libc::AF_VSOCK.cast_unsigned().into())?;
+    // A rule matches if all of its conditions hold, so the families need one common rule.
+    let other_families = BLOCKED_SOCKET_FAMILIES.iter().map(|family| {
+        let family = family.cast_unsigned().into();
+        SeccompCondition::new(0, SeccompCmpArgLen::Dword, SeccompCmpOp::Ne, family)
+    });
+    let other_families = SeccompRule::new(other_families.collect::<Result<_, _>>()?)?;
     let mut rules = Rules::from([
         (libc::SYS_clone, vec![first_argument(no_namespaces, 0)?]),
         (libc::SYS_personality, personalities.collect::<Result<_, _>>()?),
-        (libc::SYS_socket, vec![no_vsock]),
+        (libc::SYS_socket, vec![other_families]),
     ]);
     let granted = BY_CAPABILITY.iter().filter(|(name, _)| rights.capabilities.has(name));
     let lists = [COMMON, OF_ARCHITECTURE, RECENT].into_iter().chain(granted.map(|it| it.1));
@@ -94,6 +102,31 @@ fn compile(
 mod tests {
     use super::*;
     use crate::policy::Capabilities;
+
+    #[test]
+    fn the_filters_refuse_dangerous_socket_families() {
+        let filters = filters(&Rights::default()).unwrap();
+        // The filters only apply to the thread that installs them.
+        let filtered = std::thread::spawn(move || {
+            for bytes in filters {
+                let decode = |bytes: &[u8]| seccompiler::sock_filter {
+                    code: u16::from_ne_bytes([bytes[0], bytes[1]]),
+                    jt: bytes[2],
+                    jf: bytes[3],
+                    k: u32::from_ne_bytes(bytes[4..].try_into().unwrap()),
+                };
+                let program: BpfProgram = bytes.chunks(8).map(decode).collect();
+                seccompiler::apply_filter(&program).unwrap();
+            }
+            // The kernel rejects the invalid type with EINVAL if the filters let the call pass.
+            [libc::AF_ALG, libc::AF_VSOCK, libc::AF_INET].map(|family| {
+                // SAFETY: the call only takes numbers.
+                assert_eq!(unsafe { libc::socket(family, -1, 0) }, -1);
+                io::Error::last_os_error().raw_os_error().unwrap()
+            })
+        });
+        assert_eq!(filtered.join().unwrap(), [libc::EPERM, libc::EPERM, libc::EINVAL]);
+    }
 
     #[test]
     fn capabilities_allow_more_system_calls() {
