@@ -1,6 +1,7 @@
 //! The networks of tasks on the backend `containers`.
 
 use std::net::TcpListener;
+use std::os::unix::fs::PermissionsExt;
 
 use serde_json::json;
 use tenon_tests::Tenon;
@@ -87,4 +88,64 @@ fn a_step_reaches_other_machines_while_pasta_is_still_starting() {
 fn root_needs_no_pasta_for_separate_networks() {
     let log = fetch_from_neighbour(Tenon::containers(), "mount -t tmpfs tmpfs /dev/net");
     assert_eq!(log, ["neighbour", "via 10.213.0.1"]);
+}
+
+/// Runs its arguments in a network namespace of its own, whose DNS server has the address `$0` and
+/// resolves every name to 192.0.2.7.
+const MACHINE_WITH_DNS_SERVER: &str = r#"set -e
+ip link set lo up
+ip link add outside type veth peer name other
+ip address add 198.51.100.1/24 dev outside
+ip address add 198.51.100.53/24 dev outside
+ip link set outside up
+ip link set other up
+ip route add default via 198.51.100.2
+echo "nameserver $0" > resolv.conf
+mount --bind resolv.conf /etc/resolv.conf
+python3 -c '
+import socket, sys
+server = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+server.bind((sys.argv[1], 53))
+while True:
+    query, client = server.recvfrom(512)
+    question = query[12 : query.index(0, 12) + 5]
+    header = query[:2] + bytes.fromhex("8180 0001 0001 0000 0000")
+    server.sendto(header + question + bytes.fromhex("c00c 0001 0001 00000009 0004 c0000207"), client)
+' "$0" &
+trap "kill $!" EXIT
+for try in $(seq 600); do grep -q :0035 /proc/net/udp && break; sleep 0.1; done
+"$@""#;
+
+#[test]
+fn a_step_resolves_names_wherever_the_dns_server_is() {
+    for server in ["198.51.100.53", "127.0.0.1"] {
+        let machine = ["unshare", "--mount", "--net", "sh", "-c", MACHINE_WITH_DNS_SERVER, server];
+        let yaml = task_run(json!({"steps": [{"script": "nslookup -type=a packages.test"}]}));
+        let tenon = Tenon::containers().wrapped_in(&machine);
+        tenon.file("t.yaml", &yaml);
+        let run = tenon.tenon(&["run", "-f", "t.yaml"]).expect(0);
+        assert!(run.stdout.contains("192.0.2.7"), "{server}: {}", run.stdout);
+    }
+}
+
+#[test]
+fn doctor_starts_pasta_and_says_what_it_has_not_tested() {
+    let check_network = |tenon: &Tenon| {
+        let report = tenon.tenon(&["doctor", "-o", "json"]).stdout;
+        let report: serde_json::Value = serde_json::from_str(&report).unwrap();
+        let mut checks = report["checks"].as_array().unwrap().iter();
+        let check = checks.find(|check| check["name"] == "container network").unwrap();
+        (check["ok"] == true, check["message"].as_str().unwrap().to_owned())
+    };
+    let script = MACHINE_WITH_DNS_SERVER;
+    let machine = ["unshare", "--mount", "--net", "sh", "-c", script, "127.0.0.1"];
+    let tenon = Tenon::containers().wrapped_in(&machine);
+    let (is_ok, message) = check_network(&tenon);
+    assert!(is_ok && message.contains("name resolution were not tested"), "{message}");
+
+    let pasta = tenon.file("bin/pasta", "#!/bin/sh\necho damaged >&2; exit 1\n");
+    std::fs::set_permissions(pasta, PermissionsExt::from_mode(0o755)).unwrap();
+    let path = format!("{}/bin:{}", tenon.dir().display(), std::env::var("PATH").unwrap());
+    let (is_ok, message) = check_network(&tenon.with_env("PATH", &path));
+    assert!(!is_ok && message.contains("pasta failed: damaged"), "{message}");
 }

@@ -1,15 +1,18 @@
 //! Checks which features of the backend `containers` work on this machine.
 
+use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::path::Path;
+use std::process::{Command, Stdio};
 
-use tenon_entrypoint::{ImageLaunch, Launch};
+use tenon_entrypoint::{ImageLaunch, Launch, Sandbox};
 use tenon_images::Ownership;
 
 use super::control_groups::Hierarchies;
-use super::network::Connector;
+use super::network::{CONNECTOR_REMEDY, Connector, shared_network};
 use super::{Limitation, detect_ownership, open_subordinate_ids, request, seccomp};
 use crate::backend::BackendError;
 use crate::doctor::Check;
+use crate::entrypoint_binary;
 use crate::host::launch_request::tmpfs;
 use crate::host::try_container;
 use crate::pod::user;
@@ -60,11 +63,54 @@ pub fn checks(data_dir: &Path) -> Vec<Check> {
         None => Ok("control groups limit CPU, memory and processes".to_owned()),
         Some(limitation) => Err(limitation),
     };
-    let network = Connector::detect().map(|connector| match connector {
-        Connector::Pasta(_) => "each task has its own network, through pasta".to_owned(),
-        Connector::Veth => "each task has its own network, through veth and iptables".to_owned(),
-    });
+    let network = Connector::detect().and_then(|connector| check_network(data_dir, &connector));
     vec![mode, feature("container limits", limits), feature("container network", network)]
+}
+
+/// Checks whether tasks can get networks of their own, and describes what was checked. It sends no
+/// packets and changes no settings of the machine.
+fn check_network(data_dir: &Path, connector: &Connector) -> Result<String, Limitation> {
+    let finding = match connector {
+        Connector::Pasta(_) => {
+            try_connector(data_dir, connector)
+                .map_err(|error| shared_network(&error.to_string(), CONNECTOR_REMEDY))?;
+            "pasta has created a separate network"
+        }
+        // A trial would add firewall rules.
+        Connector::Veth => "the programs for separate networks with veth and iptables exist",
+    };
+    Ok(format!("{finding}; connections and name resolution were not tested"))
+}
+
+/// Starts a sandbox without containers, connects its network, and stops it again.
+fn try_connector(data_dir: &Path, connector: &Connector) -> io::Result<()> {
+    let (ownership, user_namespace) = detect_ownership();
+    let request = Sandbox {
+        user_namespace: ownership == Ownership::SingleId,
+        network_command: connector.command(),
+        tap: connector.tap(),
+        memory_volumes: Vec::new(),
+        outlives: false,
+    };
+    let mut command = Command::new(entrypoint_binary::place(data_dir)?.join("entrypoint"));
+    if let Some(namespace) = &user_namespace {
+        namespace.enter_on_spawn(&mut command);
+    }
+    command.arg("sandbox").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn()?;
+    if let Some(stdin) = &mut child.stdin {
+        // If the sandbox has already ended, its error output contains the reason.
+        let _ = stdin.write_all(&request.encode());
+    }
+    // The second line is the result of connecting the network.
+    let result = child.stdout.take().and_then(|output| BufReader::new(output).lines().nth(1));
+    // This closes the standard input, which stops the sandbox.
+    let errors = child.wait_with_output()?.stderr;
+    match result.transpose()? {
+        Some(line) if line == Sandbox::CONNECTED => Ok(()),
+        Some(reason) => Err(io::Error::other(reason)),
+        None => Err(io::Error::other(String::from_utf8_lossy(&errors).trim())),
+    }
 }
 
 /// Returns a description of the limitation if containers on this machine can use only one user ID.

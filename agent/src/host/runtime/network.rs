@@ -72,7 +72,13 @@ fn can_use_veth() -> bool {
         && ["sh", "ip", "iptables", "nsenter"].into_iter().all(|name| in_path(name).is_some())
         // firewalld rejects the packets of interfaces that it does not know.
         && !Path::new("/run/firewalld").exists()
-        && !NameSettings::default().resolv_conf(&read_resolv_conf(true), true).contains(DNS_ADDRESS)
+        && !needs_dns_forwarding()
+}
+
+/// Returns whether tasks can only reach a DNS server through [`DNS_ADDRESS`].
+fn needs_dns_forwarding() -> bool {
+    let resolv_conf = NameSettings::default().resolv_conf(&read_resolv_conf(true), true);
+    resolv_conf.lines().any(|line| line.strip_prefix("nameserver ") == Some(DNS_ADDRESS))
 }
 
 /// Returns the host's `resolv.conf`. If the task has its own network, systemd's local stub resolver
@@ -103,6 +109,9 @@ fn find_pasta() -> Result<PathBuf, Limitation> {
     }
 }
 
+/// The suggestion for a machine on which the command that connects a network fails.
+pub const CONNECTOR_REMEDY: &str = "install the package passt, and check that `pasta true` works";
+
 /// Builds the limitation notice for a machine where tasks must share the host's network.
 pub fn shared_network(reason: &str, remedy: &str) -> Limitation {
     Limitation {
@@ -115,13 +124,17 @@ pub fn shared_network(reason: &str, remedy: &str) -> Limitation {
 /// Returns the command line of pasta. It forwards no ports in either direction, so tasks cannot
 /// reach the loopback interface of the machine.
 fn pasta_command(pasta: &Path) -> Vec<String> {
+    // With this option, older versions of pasta change the sender of every response of the
+    // machine's DNS server to `DNS_ADDRESS`. A step that asks the server directly drops them.
+    let dns_forwarding =
+        if needs_dns_forwarding() { format!("--dns-forward {DNS_ADDRESS}") } else { String::new() };
     let arguments = format!(
         "--ipv4-only --quiet --runas 0 --no-netns-quit --no-map-gw --ns-ifname {INTERFACE} \
          --tcp-ports none --udp-ports none --tcp-ns none --udp-ns none --address {TASK_ADDRESS} \
-         --netmask 24 --gateway {GATEWAY_ADDRESS} --dns-forward {DNS_ADDRESS} --netns"
+         --netmask 24 --gateway {GATEWAY_ADDRESS} {dns_forwarding} --netns"
     );
     let program = pasta.to_string_lossy().into_owned();
-    [program].into_iter().chain(arguments.split(' ').map(str::to_owned)).collect()
+    [program].into_iter().chain(arguments.split_whitespace().map(str::to_owned)).collect()
 }
 
 /// The settings of a Pod that determine how its containers resolve names.

@@ -140,8 +140,7 @@ impl Runtime {
                 match self.try_connected_sandbox(attempt, &request).await? {
                     Ok(sandbox) => return Ok(sandbox),
                     Err(why) => {
-                        let remedy = "install the package passt, and check that `pasta true` works";
-                        limitation = Some(network::shared_network(&why, remedy));
+                        limitation = Some(network::shared_network(&why, network::CONNECTOR_REMEDY));
                     }
                 }
                 (request.network_command, request.tap) = (Vec::new(), None);
