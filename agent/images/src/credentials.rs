@@ -56,13 +56,23 @@ pub async fn all_credentials(image: &str, pull_configs: &[Vec<u8>]) -> Vec<Crede
 
 /// Returns the credentials for pulling an image that the given Docker configurations contain.
 pub fn credentials_in(image: &str, pull_configs: &[Vec<u8>]) -> Vec<Credentials> {
-    let configs = pull_configs.iter().map(|config| serde_json::from_slice(config));
-    let configs: Vec<Value> = configs.map(Result::unwrap_or_default).collect();
-    let auths = configs.iter().map(|config| match config["auths"].is_object() {
-        true => &config["auths"],
-        false => config,
-    });
-    from_auths(auths, image)
+    from_auths(&parse_auths(pull_configs), image)
+}
+
+/// Returns the credentials for all registries that the given Docker configurations contain.
+pub(crate) fn all_logins_in(pull_configs: &[Vec<u8>]) -> Vec<RegistryCredentials> {
+    let auths = parse_auths(pull_configs);
+    let entries = auths.iter().filter_map(Value::as_object).flatten();
+    entries.filter_map(|(key, entry)| from_entry(entry, key)?.into_login()).collect()
+}
+
+/// Returns the entries for registries of each Docker configuration.
+fn parse_auths(pull_configs: &[Vec<u8>]) -> Vec<Value> {
+    let parse = |config: &Vec<u8>| {
+        let mut config: Value = serde_json::from_slice(config).unwrap_or_default();
+        if config["auths"].is_object() { config["auths"].take() } else { config }
+    };
+    pull_configs.iter().map(parse).collect()
 }
 
 /// Returns the credentials that the user's Docker client would use to pull an image.

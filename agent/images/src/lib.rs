@@ -15,6 +15,7 @@
 //! # }
 //! ```
 
+mod access;
 mod archive;
 mod blocking;
 pub mod credentials;
@@ -32,6 +33,7 @@ mod progress;
 mod registry;
 mod store;
 
+pub use access::PullRecords;
 pub use engine::Engine;
 pub use error::{Error, ErrorKind, Result};
 pub use helper::{HELPER_COMMAND, run_helper};

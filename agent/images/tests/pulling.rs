@@ -172,6 +172,37 @@ async fn an_expired_token_is_renewed_and_each_pull_secret_is_tried() {
 }
 
 #[tokio::test]
+async fn a_private_image_is_only_used_with_credentials_that_the_registry_has_accepted() {
+    let test = TestStore::new();
+    let server = Server::start(&TestImage::with_file("private"), |request, response| {
+        // The headers contain `ann:right` and `bob:right` in base64.
+        match request.headers.get("authorization").map(String::as_str) {
+            Some("Basic YW5uOnJpZ2h0" | "Basic Ym9iOnJpZ2h0") => response,
+            _ => Response::new(401, "").header("www-authenticate", "Basic realm=\"test\""),
+        }
+    });
+    let ensure = async |reference: &str, policy, user: Option<&str>| {
+        let secret = |user| json!({&server.address: {"username": user, "password": "right"}});
+        let secrets = Vec::from_iter(user.map(|user| secret(user).to_string().into_bytes()));
+        test.store.ensure(reference, policy, &secrets, &|_| {}).await
+    };
+    let name = server.image();
+    let image = ensure(&name, PullPolicy::IfNotPresent, Some("ann")).await.unwrap();
+    for reference in [&name, &image.digest, &image.id] {
+        for policy in [PullPolicy::IfNotPresent, PullPolicy::Never, PullPolicy::Always] {
+            for user in [None, Some("eve")] {
+                let result = ensure(reference, policy, user).await;
+                assert!(result.is_err(), "{reference} with {policy:?} for {user:?}");
+            }
+        }
+        ensure(reference, PullPolicy::Never, Some("ann")).await.unwrap();
+    }
+    ensure(&name, PullPolicy::Never, Some("bob")).await.unwrap_err();
+    ensure(&name, PullPolicy::IfNotPresent, Some("bob")).await.unwrap();
+    ensure(&name, PullPolicy::Never, Some("bob")).await.unwrap();
+}
+
+#[tokio::test]
 async fn the_target_of_a_redirect_receives_the_range_but_no_credentials() {
     let (test, (image, layer)) = (TestStore::new(), large_image());
     let storage =

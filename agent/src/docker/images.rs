@@ -10,6 +10,8 @@ use bollard::query_parameters::{CreateImageOptionsBuilder, ListImagesOptions};
 use futures_util::StreamExt as _;
 use serde::{Deserialize, Serialize};
 use tenon_backoff::Backoff;
+use tenon_images::PullRecords;
+use tenon_images::credentials::Credentials;
 use tenon_tekton::pod::NATIVE_IMAGE;
 
 use super::error;
@@ -50,6 +52,9 @@ pub struct Image {
     /// The `STOPSIGNAL` of the image, which containers receive instead of SIGTERM.
     #[serde(default)]
     pub stop_signal: String,
+    /// All names of the image on this machine, with tags and with digests.
+    #[serde(skip)]
+    pub names: Vec<String>,
 }
 
 /// Finds images for steps on this machine, pulls missing ones, and caches information about them.
@@ -61,13 +66,14 @@ pub struct Images {
     known: Mutex<HashMap<String, Image>>,
     /// The last-use time of each image.
     used: Mutex<ImageUsage>,
+    pulls: PullRecords,
 }
 
 impl Images {
     /// Creates an empty image cache, and loads the images' last-use times from `data_dir`.
     pub fn new(docker: Docker, map: ImageMap, data_dir: &Path) -> Images {
         let used = Mutex::new(ImageUsage::open(data_dir));
-        Images { docker, map, known: Mutex::default(), used }
+        Images { docker, map, known: Mutex::default(), used, pulls: PullRecords::new(data_dir) }
     }
 
     /// Locks and returns the last-use times of the images.
@@ -122,29 +128,118 @@ impl Images {
                 .map_err(|error| PullError::daemon(name, &error));
         }
         let reference = self.map.replace(name).unwrap_or_else(|| name.to_owned());
-        if policy != PullPolicy::Always {
-            if let Some(image) = self.cached(&reference, name) {
-                return Ok(image);
-            }
-            match self.docker.inspect_image(&reference).await {
-                Ok(found) => return Ok(self.remember(&reference, name, &found)),
-                Err(error) if error::http_status(&error) == Some(404) => {}
-                Err(error) => return Err(PullError::daemon(&reference, &error)),
-            }
-            if policy == PullPolicy::Never {
-                return Err(PullError::Refused(format!(
-                    "Container image \"{reference}\" is not present with pull policy of Never"
-                )));
+        if let Some(image) = self.find_local(&reference, name, policy).await? {
+            let allows = |configs| self.pulls.allows(&reference, &image.id, &image.names, configs);
+            if policy != PullPolicy::Always {
+                if allows(pull_configs)? {
+                    return Ok(image);
+                }
+            } else if !pull_configs.is_empty() && allows(&[])? {
+                self.pulls.record_public(&reference, &image.id)?;
             }
         }
+        if policy == PullPolicy::Never {
+            return Err(PullError::Refused(format!(
+                "Container image \"{reference}\" is not present with pull policy of Never"
+            )));
+        }
+        self.pull_and_record(&reference, name, pull_configs, sink).await
+    }
+
+    /// Returns the image that a reference selects on this machine, regardless of who pulled it.
+    async fn find_local(
+        &self,
+        reference: &str,
+        name: &str,
+        policy: PullPolicy,
+    ) -> Result<Option<Image>, PullError> {
+        if policy != PullPolicy::Always
+            && let Some(image) = self.cached(reference, name)
         {
-            let _timer = PullTimer { reference: &reference, since: now_ms(), sink };
-            self.pull(&reference, pull_configs, sink).await?;
+            return Ok(Some(image));
         }
-        match self.docker.inspect_image(&reference).await {
-            Ok(found) => Ok(self.remember(&reference, name, &found)),
-            Err(error) => Err(PullError::daemon(&reference, &error)),
+        match self.docker.inspect_image(reference).await {
+            Ok(found) => Ok(Some(self.remember(reference, name, &found))),
+            Err(error) if error::http_status(&error) == Some(404) => Ok(None),
+            Err(error) => Err(PullError::daemon(reference, &error)),
         }
+    }
+
+    /// Pulls an image, and records which credentials the registry has accepted.
+    async fn pull_and_record(
+        &self,
+        reference: &str,
+        name: &str,
+        pull_configs: &[Vec<u8>],
+        sink: &dyn Sink,
+    ) -> Result<Image, PullError> {
+        let may_be_private = !pull_configs.is_empty();
+        let end_pull = || if may_be_private { self.pulls.end_pull(reference) } else { Ok(()) };
+        if may_be_private {
+            self.pulls.begin_pull(reference)?;
+        }
+        let timer = PullTimer { reference, since: now_ms(), sink };
+        let result = self.pull(reference, pull_configs, sink).await;
+        drop(timer);
+        // After other errors, the daemon may still have stored the image.
+        if matches!(result, Err(PullError::Refused(_))) {
+            end_pull()?;
+        }
+        let mut credentials = result?;
+        // Other spellings of the name now refer to the new image too.
+        self.known.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        let found = self.docker.inspect_image(reference).await;
+        let found = found.map_err(|error| PullError::daemon(reference, &error))?;
+        let image = self.remember(reference, name, &found);
+        // The daemon answers a pull by digest from its cache of manifests, whatever the credentials.
+        if reference.contains('@')
+            && self.pulls.ids()?.contains(&image.id)
+            && !self.pulls.allows(reference, &image.id, &image.names, pull_configs)?
+        {
+            let result = self.ask_registry(reference, pull_configs).await;
+            if result.is_err() {
+                end_pull()?;
+            }
+            credentials = result?;
+        }
+        let login = credentials.and_then(Credentials::into_login);
+        self.pulls.record_pull(reference, &image.id, login.as_ref(), pull_configs)?;
+        end_pull()?;
+        self.forget_deleted_images().await?;
+        Ok(image)
+    }
+
+    /// Lets the daemon request a manifest from the registry, and returns the credentials that the
+    /// registry has accepted.
+    async fn ask_registry(
+        &self,
+        reference: &str,
+        pull_configs: &[Vec<u8>],
+    ) -> Result<Option<Credentials>, PullError> {
+        let all = registry::all_credentials(reference, pull_configs).await;
+        let mut refusal = String::new();
+        for credentials in all.into_iter().map(Some).chain([None]) {
+            let converted = credentials.clone().map(registry::to_docker_credentials);
+            match self.docker.inspect_registry_image(reference, converted).await {
+                Ok(_) => return Ok(credentials),
+                Err(error) if error::is_unreachable(&error) => {
+                    return Err(PullError::daemon(reference, &error));
+                }
+                Err(error) => refusal = error::error_message(&error),
+            }
+        }
+        Err(PullError::Refused(format!("failed to pull image \"{reference}\": {refusal}")))
+    }
+
+    /// Removes the pull records of images that the daemon no longer has.
+    async fn forget_deleted_images(&self) -> tenon_images::Result<()> {
+        // The IDs are read first, so that the records of newer pulls are kept.
+        let mut ids = self.pulls.ids()?;
+        let options = ListImagesOptions { all: true, ..ListImagesOptions::default() };
+        // After an error, the next pull tries again.
+        let Ok(images) = self.docker.list_images(Some(options)).await else { return Ok(()) };
+        ids.retain(|id| images.iter().all(|image| image.id != *id));
+        self.pulls.forget(&ids)
     }
 
     /// Returns the image for native steps (Tenon's built-in steps, such as `git-clone`), creating
@@ -195,12 +290,13 @@ impl Images {
         image
     }
 
+    /// Pulls an image, and returns the credentials that the registry has accepted.
     async fn pull(
         &self,
         reference: &str,
         pull_configs: &[Vec<u8>],
         sink: &dyn Sink,
-    ) -> Result<(), PullError> {
+    ) -> Result<Option<Credentials>, PullError> {
         let mut all =
             registry::all_credentials(reference, pull_configs).await.into_iter().map(Some);
         let mut credentials = all.next().flatten();
@@ -208,7 +304,7 @@ impl Images {
         let mut refusals: Vec<String> = Vec::new();
         loop {
             let error = match self.pull_once(reference, credentials.clone(), sink).await {
-                Ok(()) => return Ok(()),
+                Ok(()) => return Ok(credentials),
                 Err(error) => error,
             };
             if error::is_unreachable(&error) {
@@ -246,7 +342,7 @@ impl Images {
     async fn pull_once(
         &self,
         reference: &str,
-        credentials: Option<bollard::auth::DockerCredentials>,
+        credentials: Option<Credentials>,
         sink: &dyn Sink,
     ) -> Result<(), bollard::errors::Error> {
         let what = format!("pulling {reference}");
@@ -258,6 +354,7 @@ impl Images {
             format!("{reference}:latest")
         };
         let options = CreateImageOptionsBuilder::default().from_image(&image).build();
+        let credentials = credentials.map(registry::to_docker_credentials);
         let mut progress = self.docker.create_image(Some(options), None, credentials);
         let mut layers: HashMap<String, (u64, u64)> = HashMap::new();
         while let Some(info) = progress.next().await {
@@ -303,6 +400,7 @@ fn describe(reference: &str, found: &ImageInspect) -> Image {
         user: config.user.unwrap_or_default(),
         id: found.id.clone().unwrap_or_default(),
         stop_signal: config.stop_signal.unwrap_or_default(),
+        names: found.repo_tags.iter().chain(&found.repo_digests).flatten().cloned().collect(),
     }
 }
 
@@ -344,6 +442,14 @@ impl PullError {
             Failure::Refused { message, .. } => PullError::Refused(message),
             failure => PullError::Failed(failure),
         }
+    }
+}
+
+impl From<tenon_images::Error> for PullError {
+    fn from(error: tenon_images::Error) -> PullError {
+        let is_disk_full = error.kind == tenon_images::ErrorKind::DiskFull;
+        let reason = if is_disk_full { "infra/disk-full" } else { "infra/image-store" };
+        PullError::Failed(Failure::Infra { reason, message: error.message })
     }
 }
 

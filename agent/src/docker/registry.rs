@@ -2,23 +2,26 @@
 
 use bollard::BollardRequest;
 use bollard::auth::DockerCredentials;
-use tenon_images::credentials;
 pub(super) use tenon_images::credentials::config_path;
+use tenon_images::credentials::{self, Credentials};
 
 use crate::image_map::full_name;
 
 /// Returns all credentials for pulling an image, in the order in which they should be tried.
-pub async fn all_credentials(image: &str, pull_configs: &[Vec<u8>]) -> Vec<DockerCredentials> {
-    let found = credentials::all_credentials(&full_name(image), pull_configs).await;
-    let convert = |found: credentials::Credentials| DockerCredentials {
-        username: found.username,
-        password: found.password,
-        identitytoken: found.identity_token,
-        registrytoken: found.registry_token,
-        serveraddress: found.server_address,
+pub async fn all_credentials(image: &str, pull_configs: &[Vec<u8>]) -> Vec<Credentials> {
+    credentials::all_credentials(&full_name(image), pull_configs).await
+}
+
+/// Converts credentials to the form that the Docker daemon expects.
+pub fn to_docker_credentials(credentials: Credentials) -> DockerCredentials {
+    DockerCredentials {
+        username: credentials.username,
+        password: credentials.password,
+        identitytoken: credentials.identity_token,
+        registrytoken: credentials.registry_token,
+        serveraddress: credentials.server_address,
         ..DockerCredentials::default()
-    };
-    found.into_iter().map(convert).collect()
+    }
 }
 
 /// Changes the encoding of the registry credentials in a request to the URL-safe base64 alphabet.

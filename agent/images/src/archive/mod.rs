@@ -69,6 +69,7 @@ impl ImageStore {
         let mut images = Vec::new();
         for (image, names) in installed {
             for name in &names {
+                self.pull_records().record_public(&name.full(), &image.id)?;
                 images.push(self.assign_name(image.clone(), name, None).await?);
             }
             images.extend(names.is_empty().then_some(image));

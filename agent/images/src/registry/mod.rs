@@ -105,16 +105,19 @@ impl Pull<'_> {
             let login = logins.next();
             let is_anonymous = login.is_none();
             let session = match &api {
-                Some(api) => RegistrySession::new(web, api.clone(), image, login),
-                None => {
-                    RegistrySession::connect(web, image, login, Instant::now() + REQUEST_TIMEOUT)
-                        .await
-                        .map_err(|error| Error::new(ErrorKind::InvalidName, error))?
-                }
+                Some(api) => RegistrySession::new(web, api.clone(), image, login.clone()),
+                None => RegistrySession::connect(
+                    web,
+                    image,
+                    login.clone(),
+                    Instant::now() + REQUEST_TIMEOUT,
+                )
+                .await
+                .map_err(|error| Error::new(ErrorKind::InvalidName, error))?,
             };
             let repository =
                 Repository { store: self.store, session, tracker: self.tracker, max_retries };
-            match self.pull_from(&repository).await {
+            match self.pull_from(&repository, login.as_ref()).await {
                 // Some registries answer "not found" to hide a private repository. The last attempt
                 // uses no credentials, so that an expired login does not block public images.
                 Err(error) if error.kind == ErrorKind::Denied && !is_anonymous => {}
@@ -124,14 +127,21 @@ impl Pull<'_> {
         }
     }
 
-    async fn pull_from(&self, repository: &Repository<'_>) -> Result<Image> {
+    async fn pull_from(
+        &self,
+        repository: &Repository<'_>,
+        login: Option<&RegistryCredentials>,
+    ) -> Result<Image> {
         let (store, name) = (self.store, self.name);
         let version = name.0.version();
+        let record_pull =
+            |id: &str| store.pull_records().record_pull(&name.full(), id, login, self.pull_configs);
         // Docker Hub does not count a HEAD request towards its rate limit.
         if let Some(stored) = store.find(&name.full())?
             && let Some(current) = repository.current_digest(version).await
             && stored.digest == short_name(&name.with_digest(&current))
         {
+            record_pull(&stored.id)?;
             return Ok(stored);
         }
         let mut document = repository.manifest(version).await?;
@@ -150,7 +160,11 @@ impl Pull<'_> {
             let configuration = Configuration::parse(&document, layers.len(), platform)?;
             let sources =
                 layers.into_iter().map(|blob| LayerSource::Registry(repository, blob)).collect();
+            // A private image must never be complete without a record.
+            record_pull(&configuration.id.to_string())?;
             let image = store.install(configuration, sources, self.tracker).await?;
+            // Garbage collection can have removed the record before the image was locked.
+            record_pull(&image.id)?;
             return store.assign_name(image, name, Some(manifest_digest)).await;
         }
         Err(nesting_error())

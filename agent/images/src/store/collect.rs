@@ -182,7 +182,10 @@ impl ImageStore {
         for name in &image.summary.names {
             remove_file(&self.0.files.name_path(name))?;
         }
-        remove_file(&path).map(|()| true)
+        remove_file(&path)?;
+        // An image must be removable on a full disk. A record that stays grants no new access.
+        let _ = self.pull_records().forget(&[image.id.to_string()]);
+        Ok(true)
     }
 
     /// Moves all layers not listed in `needed` to the `tmp` directory, and deletes the other files

@@ -7,6 +7,7 @@
 //! | `layers/LAYER/` | An unpacked layer. It only appears here when it is complete and on the disk. |
 //! | `sizes/LAYER` | The disk usage of a layer. The process that gets the layer locks this file. |
 //! | `downloads/LAYER.DIGEST` | The part of a layer that has been downloaded so far. |
+//! | `pulls.json` | The credentials with which each image was pulled, as hashes. |
 //! | `tmp/` | Unfinished work, and layers that wait for their removal. Unlocked entries are garbage. |
 //!
 //! Each user of an image holds a shared lock on `images/ID`. That includes the process that pulls
@@ -54,7 +55,7 @@ pub(crate) struct StoreLock {
 
 /// The directories of a store.
 pub(crate) struct StoreFiles {
-    root: PathBuf,
+    pub(crate) root: PathBuf,
     pub(crate) names: PathBuf,
     pub(crate) images: PathBuf,
     pub(crate) layers: PathBuf,

@@ -17,7 +17,8 @@ use crate::helper::Job;
 use crate::name::ImageName;
 use crate::progress::{ByteCounter, ProgressTracker};
 use crate::{
-    Error, ErrorKind, Image, Ownership, Progress, Result, StoreOptions, UserNamespace, short_name,
+    Error, ErrorKind, Image, Ownership, Progress, PullRecords, Result, StoreOptions, UserNamespace,
+    short_name,
 };
 use files::{NameRecord, StoreFiles, read_record};
 
@@ -65,9 +66,10 @@ impl ImageStore {
     /// Returns an image. If the store does not have it, the image is copied from a container engine
     /// on this machine or pulled from its registry.
     ///
-    /// `pull_configs` contains the Docker configurations of the image pull secrets. `progress` is
-    /// not called if the image in the store can be used. Dropping the future cancels the pull, and
-    /// a later call resumes the downloads.
+    /// `pull_configs` contains the Docker configurations of the image pull secrets. An image that
+    /// was pulled with other secrets counts as missing. `progress` is not called if the image in
+    /// the store can be used. Dropping the future cancels the pull, and a later call resumes the
+    /// downloads.
     pub async fn ensure(
         &self,
         reference: &str,
@@ -76,15 +78,25 @@ impl ImageStore {
         progress: &(dyn Fn(Progress) + Send + Sync),
     ) -> Result<Image> {
         let is_id = Digest::parse(reference).is_some();
-        if (policy != PullPolicy::Always || is_id)
-            && let Some(image) = self.find(reference)?
-        {
-            return Ok(image);
+        let stored = self.find(reference)?;
+        let may_import = policy != PullPolicy::Always && stored.is_none();
+        if let Some(image) = stored {
+            let records = self.pull_records();
+            let names = std::slice::from_ref(&image.name);
+            if policy != PullPolicy::Always || is_id {
+                if records.allows(reference, &image.id, names, pull_configs)? {
+                    return Ok(image);
+                }
+            } else if !pull_configs.is_empty()
+                && records.allows(reference, &image.id, names, &[])?
+            {
+                records.record_public(reference, &image.id)?;
+            }
         }
         let name = ImageName::parse(reference)?;
         let tracker = ProgressTracker::default();
         let get_image = async {
-            if policy != PullPolicy::Always
+            if may_import
                 && let Some(image) = self.import_from_any_engine(reference, &tracker).await?
             {
                 return Ok(Some(image));
@@ -102,7 +114,7 @@ impl ImageStore {
             let message =
                 format!("Container image {reference:?} is not present with pull policy of Never");
             Error::new(ErrorKind::NotPresent, message)
-                .with_help("add the image with `tenon images pull` or `tenon images load`")
+                .with_help("add the image with `tenon images pull` or `tenon images load`; a private image needs the image pull secret with which it was pulled")
         })
     }
 
@@ -185,6 +197,10 @@ impl ImageStore {
     /// necessary. Closing the returned file releases the lock.
     pub(crate) async fn lock_export(&self, id: &Digest) -> Result<File> {
         files::wait_for_lock(&self.0.files.tmp.join(format!("{}.lock", id.hex())), || {}).await
+    }
+
+    pub(crate) fn pull_records(&self) -> PullRecords {
+        PullRecords::new(&self.0.files.root)
     }
 
     pub(crate) fn options(&self) -> &StoreOptions {
