@@ -12,6 +12,9 @@ use crate::host::{HostBackend, probe_containers};
 /// The display name of the `containers` backend, used when telling the user which backend was
 /// selected.
 const OWN_CONTAINERS: &str = "Tenon's own containers";
+/// Tells the owner of an agent how to get the host backend in a secured cluster.
+const HOST_NEEDS_OPTION: &str = "in a secured cluster, steps only run on the host with \
+    `--backend host`, which lets them read the files of this machine";
 
 /// The backend that should run the steps, as requested by the user.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,6 +23,9 @@ pub enum BackendChoice {
     /// has configured a Docker daemon explicitly.
     #[default]
     Auto,
+    /// Like `Auto`, but never selects the host backend, whose steps can read the files of this
+    /// machine.
+    Isolated,
     /// Uses Docker. Fails if the Docker daemon is unavailable.
     Docker,
     /// Runs the steps in their images, with Tenon's own container runtime.
@@ -50,40 +56,48 @@ pub async fn detect(
             let backend = ClusterBackend::connect(options, cluster).await?;
             Ok((Arc::new(backend), "a Kubernetes cluster with Tekton, as requested".to_owned()))
         }
-        BackendChoice::Auto => match DockerBackend::connect(options.clone()).await {
-            Ok(backend) => {
-                Ok((Arc::new(backend), "docker, because its daemon responds".to_owned()))
+        BackendChoice::Auto | BackendChoice::Isolated => {
+            match DockerBackend::connect(options.clone()).await {
+                Ok(backend) => {
+                    Ok((Arc::new(backend), "docker, because its daemon responds".to_owned()))
+                }
+                Err(docker) if docker.code.starts_with("docker/") => {
+                    let reason = match docker.code {
+                        endpoint::ACCESS_DENIED => {
+                            "you have no permission to use Docker: run `tenon doctor` for help"
+                        }
+                        _ => "no Docker daemon responds",
+                    };
+                    let named = endpoint::selected_daemon();
+                    fall_back(docker, named.as_ref(), || without_docker(&choice, options, reason))
+                }
+                Err(other) => Err(other),
             }
-            Err(docker) if docker.code.starts_with("docker/") => {
-                let reason = match docker.code {
-                    endpoint::ACCESS_DENIED => {
-                        "you have no permission to use Docker: run `tenon doctor` for help"
-                    }
-                    _ => "no Docker daemon responds",
-                };
-                let named = endpoint::selected_daemon();
-                fall_back(docker, named.as_ref(), || without_docker(options, reason))
-            }
-            Err(other) => Err(other),
-        },
+        }
     }
 }
 
 /// Selects the best backend that needs no Docker. `reason` says why Docker is not used.
 fn without_docker(
+    choice: &BackendChoice,
     options: BackendOptions,
     reason: &str,
 ) -> Result<(Arc<dyn Backend>, String), BackendError> {
+    let allows_host = *choice != BackendChoice::Isolated;
     // The backend of an agent is one of its labels, which tasks can select. An upgrade of Tenon
-    // must not change it.
-    if options.owner.is_agent() {
+    // must not change it without need.
+    if options.owner.is_agent() && allows_host {
         let why = format!("the host, because {reason}; `--backend containers` runs images");
         return Ok((host_backend(options)?, why));
     }
     match probe_containers(&options.data_dir) {
         Ok(()) => {
             let backend = HostBackend::with_images(options)?;
-            Ok((Arc::new(backend), format!("{OWN_CONTAINERS}, because {reason}")))
+            let note = if allows_host { String::new() } else { format!("; {HOST_NEEDS_OPTION}") };
+            Ok((Arc::new(backend), format!("{OWN_CONTAINERS}, because {reason}{note}")))
+        }
+        Err(BackendError { code, message }) if !allows_host => {
+            Err(BackendError { code, message: format!("{message}; {HOST_NEEDS_OPTION}") })
         }
         Err(error) => {
             let why = format!(

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenon_agent::detect;
 use tenon_agent::guard::{self, GuardOptions, OnExpiry};
 use tenon_agent::housekeeping::HousekeepingOptions;
 use tenon_agent::housekeeping::disk::FreeSpaceLimit;
@@ -96,7 +97,8 @@ pub fn agent(args: &AgentArgs, server: Option<&str>, state_dir: &Path) -> Result
                 return Err(Failure::new(Exit::Usage, message)
                     .hint("create a join token with `tenon tokens join`, and start the agent with --join TOKEN"));
             }
-            return serve(args, options, servers, Access::default(), data_dir, spool).await;
+            let backend = detect::BackendChoice::Auto;
+            return serve(args, options, servers, Access::default(), backend, data_dir, spool).await;
         };
         if is_pool_serial(&identity.current().certificate().serial) {
             if is_new {
@@ -109,8 +111,10 @@ pub fn agent(args: &AgentArgs, server: Option<&str>, state_dir: &Path) -> Result
             }
         }
         let access = Access::of_machine(identity.clone());
+        // The users of a secured cluster do not necessarily trust each other.
+        let backend = detect::BackendChoice::Isolated;
         tokio::select! {
-            ended = serve(args, options, servers.clone(), access, data_dir, spool) => ended,
+            ended = serve(args, options, servers.clone(), access, backend, data_dir, spool) => ended,
             // `joining::renew_certificates` never returns.
             () = joining::renew_certificates(&dir, &servers, &identity) => Ok(Exit::Success),
         }
@@ -185,6 +189,7 @@ async fn serve(
     options: AgentOptions,
     servers: Vec<String>,
     access: Access,
+    default_backend: detect::BackendChoice,
     data_dir: PathBuf,
     (spool, found): (DiskSpool, RecoveredSpool),
 ) -> Result<Exit, Failure> {
@@ -205,7 +210,7 @@ async fn serve(
         tell: true,
         on_failure: None,
     };
-    let backend = backend::open_backend(&config).await?;
+    let backend = backend::open_backend_or(default_backend, &config).await?;
     match backend.reap().await {
         Ok(0) => {}
         Ok(count) => terminal::note(&format!(

@@ -43,6 +43,14 @@ pub struct BackendConfig<'a> {
 
 /// Starts the backend that the user has selected, or one that works on this machine.
 pub async fn open_backend(config: &BackendConfig<'_>) -> Result<Arc<dyn Backend>, Failure> {
+    open_backend_or(detect::BackendChoice::Auto, config).await
+}
+
+/// Starts the backend that the user has selected. If there is none, `default` determines it.
+pub async fn open_backend_or(
+    default: detect::BackendChoice,
+    config: &BackendConfig<'_>,
+) -> Result<Arc<dyn Backend>, Failure> {
     let options = BackendOptions {
         data_dir: config.data_dir.clone(),
         images_dir: Some(images_dir(&config.data_dir, &config.owner)),
@@ -54,7 +62,7 @@ pub async fn open_backend(config: &BackendConfig<'_>) -> Result<Arc<dyn Backend>
         on_failure: config.on_failure.clone(),
     };
     let choice = match config.backend {
-        BackendChoice::Auto => detect::BackendChoice::Auto,
+        BackendChoice::Auto => default,
         BackendChoice::Docker => detect::BackendChoice::Docker,
         BackendChoice::Containers => detect::BackendChoice::Containers,
         BackendChoice::Host => detect::BackendChoice::Host,
