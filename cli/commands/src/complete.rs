@@ -18,6 +18,7 @@ use clap_complete::engine::{
 use clap_complete::env::Shells;
 use tenon_intake::{LoadedDocuments, check, task_names};
 use tenon_proto::control::v1::ListRunsRequest;
+use tenon_reporter::pretty::is_terminal_control;
 use tenon_tekton::object::Object;
 
 use crate::args::Cli;
@@ -161,6 +162,8 @@ fn find_names(known: NameFinder) -> Vec<String> {
     let Ok(sources) = input::read_sources(&paths) else { return Vec::new() };
     let flags = tenon_tekton::flags::FeatureFlags::default();
     let mut names = known(&check(&sources, &flags));
+    // The shell prints the names and inserts them into the command line.
+    names.retain(|name| !name.contains(is_terminal_control));
     names.sort();
     names.dedup();
     names

@@ -37,7 +37,7 @@ pub fn print_events(runs: &dyn RunSource, args: &EventsArgs) -> Result<Exit, Fai
             Box::new(ShortLines { lines: JsonLineWriter::new(), style, columns })
         }
     };
-    runs.events(&query)?.show(&mut *show, &mut std::io::stdout())?;
+    runs.events(&query)?.show(&mut *show, &mut terminal::event_output())?;
     Ok(Exit::Success)
 }
 
@@ -109,7 +109,6 @@ impl ShortLines {
             _ => Some(Paint::BAD),
         };
         // This output is for people, so it may be cut to the width of the terminal.
-        let tail = tail.replace(|c: char| c.is_control(), " ");
         let tail = truncate(&tail, width);
         match paint {
             Some(paint) => head + &self.style.paint(paint, &tail),

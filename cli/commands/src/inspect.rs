@@ -56,8 +56,8 @@ pub fn print_output(
 ) -> Result<(), Failure> {
     match output {
         Output::Pretty => terminal::print(&pretty()),
-        Output::Json => terminal::print(&terminal::to_json(value)?),
-        Output::Yaml => terminal::print(&to_yaml(value)),
+        Output::Json => terminal::print_data(&terminal::to_json(value)?).map(drop),
+        Output::Yaml => terminal::print_data(&to_yaml(value)).map(drop),
     }
 }
 
@@ -169,7 +169,8 @@ fn declared_inputs(object: &Object) -> (Vec<ParamSpec>, Vec<String>) {
 }
 
 /// Formats a table, without columns that are empty in all rows. On a terminal, the last column is
-/// cut so that each row fits on one line. In a pipe or a file, nothing is cut.
+/// cut so that each row fits on one line. In a pipe or a file, nothing is cut. Line breaks in cells
+/// are escaped.
 pub fn format_table<const N: usize>(heading: &[&str; N], rows: &[[String; N]]) -> String {
     let said: Vec<usize> = (0..N)
         .filter(|&at| rows.is_empty() || rows.iter().any(|row| !row[at].is_empty()))

@@ -6,6 +6,8 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, fmt};
 
+use crate::terminal::ErrorOutput;
+
 /// The minimum severity of log messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum LogLevel {
@@ -35,7 +37,7 @@ pub fn start_logging(level: LogLevel) {
     // The OTLP library reports data as lost that Tenon sends again. Tenon reports real losses
     // itself.
     let is_known = filter_fn(|it| !it.name().starts_with("Export.Failed."));
-    let lines = fmt::layer().with_writer(std::io::stderr).with_target(false).with_filter(is_known);
+    let lines = fmt::layer().with_writer(|| ErrorOutput).with_target(false).with_filter(is_known);
     // An error means that logging has already started, because this process contains a coordinator
     // and an agent.
     let _ = tracing_subscriber::registry().with(lines).with(who).try_init();

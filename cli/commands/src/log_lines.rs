@@ -1,12 +1,10 @@
 //! The flags `--lines`, `--around` and `--search` of `tenon logs`, which select log lines by number
 //! or text.
 
-use std::io::{self, Write};
-
 use tenon_proto::control::v1::{
     LogHit, LogLine, LogPlace, ReadLogRequest, Run, SearchLogsRequest, SearchLogsResponse,
 };
-use tenon_reporter::pretty::{Paint, remove_control_characters, task_paint};
+use tenon_reporter::pretty::{Paint, TerminalText, remove_control_characters, task_paint};
 
 use crate::args::{EventsOutput, LogsArgs};
 use crate::exit::{Exit, Failure};
@@ -56,16 +54,13 @@ fn print_range(runs: &dyn RunSource, run: &Run, args: &LogsArgs) -> Result<Exit,
         };
         shown = true;
         let digits = last.to_string().len();
-        let mut out = Vec::new();
-        for line in &page.lines {
-            write_line(&mut out, args, line, None, digits)?;
-        }
+        let is_open = print_page(args, &page.lines, None, digits)?;
         // If the step is restarted on another agent meanwhile, the next page must still come from
         // the same placement.
         let place = page.place.unwrap_or_default();
         (request.attempt, request.placement) = (place.attempt, place.placement);
         request.from = last + 1;
-        if !write_stdout(&out)? || args.around.is_some() || last >= range.last {
+        if !is_open || args.around.is_some() || last >= range.last {
             return Ok(Exit::Success);
         }
     }
@@ -100,9 +95,7 @@ fn print_matches(
             return true;
         }
         let LogHit { place, line, .. } = found.hit.unwrap_or_default();
-        let mut out = Vec::new();
-        let written = write_line(&mut out, args, &line.unwrap_or_default(), place.as_ref(), 0);
-        match written.and_then(|()| write_stdout(&out)) {
+        match print_page(args, &[line.unwrap_or_default()], place.as_ref(), 0) {
             Ok(goes_on) => goes_on,
             Err(error) => {
                 failure = Some(error);
@@ -114,52 +107,43 @@ fn print_matches(
     failure.map_or(Ok(Exit::Success), Err)
 }
 
-/// Adds a log line with its number to the output. For search results, also adds the task and the
-/// step.
-fn write_line(
-    out: &mut Vec<u8>,
+/// Prints log lines with their numbers. For search results, also prints the task and the step.
+/// Returns false if the reader has closed the pipe.
+fn print_page(
     args: &LogsArgs,
-    line: &LogLine,
+    lines: &[LogLine],
     place: Option<&LogPlace>,
     digits: usize,
-) -> Result<(), Failure> {
-    let failed = |error: io::Error| Failure::new(Exit::Internal, error);
+) -> Result<bool, Failure> {
     if args.output == EventsOutput::Json {
-        let json = match place {
-            Some(place) => serde_json::to_vec(&serde_json::json!({"place": place, "line": line})),
-            None => serde_json::to_vec(line),
+        let to_json = |line| match place {
+            Some(place) => {
+                serde_json::to_string(&serde_json::json!({"place": place, "line": line}))
+            }
+            None => serde_json::to_string(line),
         };
-        out.extend(json.map_err(|error| Failure::new(Exit::Internal, error))?);
-        out.push(b'\n');
-        return Ok(());
+        let json = lines.iter().map(|line| Ok(to_json(line)? + "\n"));
+        let json: serde_json::Result<String> = json.collect();
+        return terminal::print_data(&json.map_err(|error| Failure::new(Exit::Internal, error))?);
     }
     let style = terminal::stdout_style();
-    if args.timestamps {
-        let time = style.paint(Paint::DIM, &line.time);
-        write!(out, "{time} ").map_err(failed)?;
-    }
-    if let Some(LogPlace { task, step, attempt, .. }) = place {
-        let attempt = if *attempt > 1 { format!(", attempt {attempt}") } else { String::new() };
-        let of = style.paint(task_paint(task), &format!("[{task} : {step}{attempt}]"));
-        write!(out, "{of} ").map_err(failed)?;
-    }
-    let number = style.paint(Paint::DIM, &format!("{:>digits$}", line.number));
-    let text = remove_control_characters(&line.text, style.has_color());
-    let more = match line.more {
-        0 => String::new(),
-        more => style.paint(Paint::DIM, &format!(" … {more} more characters")),
-    };
-    writeln!(out, "{number}  {text}{more}").map_err(failed)
-}
-
-/// Writes output to stdout. Returns false if the reader has closed the pipe, as `| head` does.
-fn write_stdout(out: &[u8]) -> Result<bool, Failure> {
-    let mut stdout = io::stdout();
-    match stdout.write_all(out).and_then(|()| stdout.flush()) {
-        Ok(()) => Ok(true),
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
-        Err(error) => {
-            Err(Failure::new(Exit::Environment, format!("cannot write to stdout: {error}")))
+    let mut out = TerminalText::new(style);
+    for line in lines {
+        if args.timestamps {
+            out.push_str(&(style.paint(Paint::DIM, &line.time) + " "));
         }
+        if let Some(LogPlace { task, step, attempt, .. }) = place {
+            let attempt = if *attempt > 1 { format!(", attempt {attempt}") } else { String::new() };
+            let prefix = format!("[{task} : {step}{attempt}]");
+            out.push_str(&(style.paint(task_paint(task), &prefix) + " "));
+        }
+        out.push_str(&(style.paint(Paint::DIM, &format!("{:>digits$}", line.number)) + "  "));
+        let text = remove_control_characters(&line.text, style.has_color());
+        let more = match line.more {
+            0 => String::new(),
+            more => style.paint(Paint::DIM, &format!(" … {more} more characters")),
+        };
+        out.push_log_line(&format!("{text}{more}"));
     }
+    terminal::print_text(&out)
 }

@@ -78,7 +78,7 @@ pub fn print_logs(runs: &dyn RunSource, args: &LogsArgs) -> Result<Exit, Failure
             Box::new(Screen::new(options, StaticTerminal))
         }
     };
-    let finish = runs.events(&query)?.show(&mut *show, &mut std::io::stdout())?;
+    let finish = runs.events(&query)?.show(&mut *show, &mut terminal::event_output())?;
     if finish == FollowResult::NoMore && run.status == "interrupted" {
         terminal::note("the run was interrupted, so its log is incomplete");
     }

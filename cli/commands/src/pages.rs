@@ -11,7 +11,7 @@ use crate::{complete, terminal};
 
 /// Executes `tenon completions`, which prints the completion script for a shell.
 pub fn completions(args: &CompletionsArgs) -> Result<Exit, Failure> {
-    terminal::print(&complete::completion_script(&args.shell.to_string())?)?;
+    terminal::print_data(&complete::completion_script(&args.shell.to_string())?)?;
     Ok(Exit::Success)
 }
 

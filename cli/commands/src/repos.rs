@@ -49,7 +49,7 @@ async fn execute(client: &Client, command: &ReposCommand) -> Result<Exit, Failur
         ReposCommand::Hook(args) => {
             let name = args.name.clone();
             let repository = client.get_repository(GetRepositoryRequest { name }).await?;
-            terminal::print(&create_hook(&repository))?;
+            terminal::print_data(&create_hook(&repository))?;
             terminal::note(
                 "save this script as hooks/post-receive of the repository on its server, make it executable, and write the webhook's secret to hooks/tenon-secret",
             );
@@ -183,7 +183,7 @@ async fn show_deliveries(client: &Client, args: &ReposDeliveriesArgs) -> Result<
 fn format_checks(checks: &[RepositoryCheck]) -> String {
     let row = |it: &RepositoryCheck| {
         let state = if it.good { "ok" } else { "failed" };
-        [it.what.clone(), state.to_owned(), escape_controls(&it.message).into_owned()]
+        [it.what.clone(), state.to_owned(), it.message.clone()]
     };
     let mut text =
         format_table(&["WHAT", "STATE", "FOUND"], &checks.iter().map(row).collect::<Vec<_>>());
@@ -237,7 +237,10 @@ fn format_deliveries(all: &[Delivery]) -> String {
         let short: String = it.id.chars().take(13).collect();
         text.push_str(&format!(
             "{}  {short}  {}  {}  {}\n",
-            it.received_at, it.repository, it.what, it.state
+            it.received_at,
+            it.repository,
+            escape_controls(&it.what),
+            it.state
         ));
         if it.missed {
             text.push_str(
@@ -245,7 +248,7 @@ fn format_deliveries(all: &[Delivery]) -> String {
             );
         }
         if !it.message.is_empty() {
-            text.push_str(&format!("  {}\n", it.message));
+            text.push_str(&format_detail(&it.message));
         }
         for run in &it.runs {
             let state = match (run.run.is_empty(), run.failed) {
@@ -253,20 +256,26 @@ fn format_deliveries(all: &[Delivery]) -> String {
                 (false, _) => format!("run {} ", run.run),
                 (true, _) => String::new(),
             };
-            let line = format!("  {}  {state}{}", run.name, run.message);
-            text.push_str(&format!("{}\n", line.trim_end()));
+            let name = escape_controls(&run.name);
+            text.push_str(&format_detail(&format!("{name}  {state}{}", run.message)));
         }
         // All runs often have the same error, which is only printed once.
         let mut refused: Vec<_> = it.statuses.iter().filter(|it| !it.message.is_empty()).collect();
         refused.dedup_by(|one, other| one.message == other.message);
         for status in refused {
-            text.push_str(&format!(
-                "  the forge has rejected the commit status {}: {}\n",
+            text.push_str(&format_detail(&format!(
+                "the forge has rejected the commit status {}: {}",
                 status.name, status.message
-            ));
+            )));
         }
     }
     text
+}
+
+/// Indents a message below its delivery. Further lines are indented more, so that text from a pull
+/// request cannot look like another delivery or run.
+fn format_detail(message: &str) -> String {
+    format!("  {}\n", message.trim_end().replace('\n', "\n    "))
 }
 
 /// Returns the script of a Git hook that notifies the cluster of each push. It delays the user's

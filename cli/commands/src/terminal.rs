@@ -1,9 +1,15 @@
-//! Properties of the terminal, and functions that print to stdout and stderr.
+//! Properties of the terminal, and the only access of commands to stdout and stderr.
+//!
+//! Text for people can contain anything that a step, a file or a stranger has written. All
+//! functions that print such text escape its control characters. Data for programs is printed with
+//! [`print_data`] or [`event_output`], and only changes if stdout is a terminal.
 
 use std::io::{self, IsTerminal, Write};
 
 use tenon_engine::Time;
-use tenon_reporter::pretty::{DEFAULT_COLUMNS, Size, Style, wrap};
+use tenon_reporter::pretty::{
+    DEFAULT_COLUMNS, Size, Style, TerminalText, is_terminal_control, truncate, wrap,
+};
 
 use crate::exit::{Exit, Failure};
 
@@ -20,6 +26,16 @@ pub fn stderr_style() -> Style {
 /// Returns whether stdout is a terminal on which a live display can update its lines.
 pub fn stdout_is_live() -> bool {
     io::stdout().is_terminal() && std::env::var_os("TERM").is_none_or(|term| term != "dumb")
+}
+
+/// Returns whether stderr is a terminal on which [`show_progress`] can replace a line.
+pub fn stderr_is_live() -> bool {
+    io::stderr().is_terminal() && std::env::var_os("TERM").is_none_or(|term| term != "dumb")
+}
+
+/// Returns whether there is a terminal on which the user can read and answer a question.
+pub fn can_ask() -> bool {
+    io::stdin().is_terminal() && io::stderr().is_terminal()
 }
 
 /// Returns the size of the terminal at stdout. If stdout is a pipe or a file, the width is
@@ -73,16 +89,110 @@ pub fn now() -> Time {
     Time(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }
 
-/// Prints the result of a command to stdout. It is not an error if the reader has closed the pipe,
-/// as `| head` does.
+fn escape(text: &str, style: Style) -> TerminalText {
+    let mut escaped = TerminalText::new(style);
+    escaped.push_str(text);
+    escaped
+}
+
+/// Prints the result of a command to stdout, as text for people.
 pub fn print(text: &str) -> Result<(), Failure> {
-    let mut stdout = io::stdout().lock();
-    match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+    print_text(&escape(text, stdout_style())).map(drop)
+}
+
+/// Prints text that is already escaped to stdout. Returns false if the reader has closed the pipe,
+/// as `| head` does.
+pub fn print_text(text: &TerminalText) -> Result<bool, Failure> {
+    write_result(io::stdout().lock(), text.as_str().as_bytes())
+}
+
+/// Prints JSON, YAML or a file for programs to stdout. Returns false if the reader has closed the
+/// pipe.
+pub fn print_data(data: &str) -> Result<bool, Failure> {
+    write_result(DataOutput::new(|character| matches!(character, '\n' | '\t')), data.as_bytes())
+}
+
+/// Returns stdout for the displays of events, which write JSON lines or escape their text
+/// themselves.
+pub fn event_output() -> impl Write + Send + 'static {
+    DataOutput::new(|character| character.is_ascii())
+}
+
+/// Prints the complete output of a display of events.
+pub fn print_events(output: &[u8]) -> Result<(), Failure> {
+    write_result(event_output(), output).map(drop)
+}
+
+fn write_result(mut output: impl Write, bytes: &[u8]) -> Result<bool, Failure> {
+    match output.write_all(bytes).and_then(|()| output.flush()) {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
+        Err(error) => {
             Err(Failure::new(Exit::Environment, format!("cannot write to stdout: {error}")))
         }
-        _ => Ok(()),
     }
+}
+
+/// Writes data to stdout. On a terminal, control characters get the form `\uXXXX`, which has the
+/// same meaning in JSON.
+struct DataOutput {
+    is_terminal: bool,
+    /// Selects the control characters that are never escaped.
+    keeps: fn(char) -> bool,
+}
+
+impl DataOutput {
+    fn new(keeps: fn(char) -> bool) -> DataOutput {
+        DataOutput { is_terminal: io::stdout().is_terminal(), keeps }
+    }
+}
+
+impl Write for DataOutput {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if !self.is_terminal {
+            return io::stdout().write_all(bytes).map(|()| bytes.len());
+        }
+        let mut text = String::with_capacity(bytes.len());
+        for character in String::from_utf8_lossy(bytes).chars() {
+            if is_terminal_control(character) && !(self.keeps)(character) {
+                text.push_str(&format!("\\u{:04x}", u32::from(character)));
+            } else {
+                text.push(character);
+            }
+        }
+        io::stdout().write_all(text.as_bytes()).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        io::stdout().flush()
+    }
+}
+
+/// Writes text for people to stderr.
+pub struct ErrorOutput;
+
+impl Write for ErrorOutput {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let text = escape(&String::from_utf8_lossy(bytes), stderr_style());
+        io::stderr().write_all(text.as_str().as_bytes()).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        io::stderr().flush()
+    }
+}
+
+/// Replaces the last line of the terminal at stderr. An empty text erases the line.
+pub fn show_progress(text: &str) {
+    let line = truncate(text, stderr_columns().saturating_sub(1));
+    // The command continues even if its progress cannot be printed.
+    let _ = write!(io::stderr(), "\r\x1b[K{line}");
+}
+
+/// Prints a question to stderr, without a line break.
+pub fn prompt(text: &str) {
+    // There is no other way to report that printing failed.
+    let _ = ErrorOutput.write_all(text.as_bytes());
 }
 
 /// Prints a note for the user to stderr, with the prefix `tenon:`.
@@ -92,8 +202,7 @@ pub fn note(text: &str) {
 
 /// Prints a line to stderr, without a prefix.
 pub fn remark(text: &str) {
-    // There is no other way to report that printing failed.
-    let _ = writeln!(io::stderr().lock(), "{text}");
+    prompt(&format!("{text}\n"));
 }
 
 /// Formats a value as indented JSON with a final line break.

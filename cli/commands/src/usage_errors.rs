@@ -22,14 +22,23 @@ pub fn handle_parse_error(command: Command, mut error: clap::Error) -> Result<Ex
     }
     // clap suggests to escape the flag as a file name, which is never the right solution here.
     error.remove(ContextKind::Suggested);
-    let Some(hint) = suggest(&error) else { error.exit() };
+    if !error.use_stderr() {
+        error.exit();
+    }
+    let Some(hint) = suggest(&error) else { return Err(parse_failure(&error)) };
     // The hint is certain, while clap only guesses by similarity.
     for guess in [ContextKind::SuggestedSubcommand, ContextKind::SuggestedArg] {
         error.remove(guess);
     }
-    // There is no other way to report that printing failed.
-    let _ = error.print();
-    Err(Failure::silent(Exit::Usage).hint(hint))
+    Err(parse_failure(&error).hint(hint))
+}
+
+/// Converts the error for an invalid command line to the failure of the command.
+pub fn parse_failure(error: &clap::Error) -> Failure {
+    let text = error.render();
+    let has_color = terminal::stderr_style().has_color();
+    let text = if has_color { text.ansi().to_string() } else { text.to_string() };
+    Failure::located(Exit::Usage, text.trim_end())
 }
 
 /// Adds the files that the user has given without `-f` to those with `-f`. Files from a config file

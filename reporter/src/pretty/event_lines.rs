@@ -3,6 +3,7 @@
 use tenon_engine::event::{Event, Kind, Status};
 use tenon_engine::task_cache::{CacheStatus, IDENTICAL_TASK};
 
+use super::escape::escape_controls;
 use super::style::{Paint, Style, status_words, task_paint};
 use super::tasks::Tasks;
 use super::text::{duration, remove_control_characters};
@@ -71,7 +72,8 @@ fn event_text(event: &Event, tasks: &Tasks, style: Style) -> Option<String> {
                 (attempt, 1) => format!(", attempt {attempt}"),
                 (attempt, placement) => format!(", attempt {attempt}, placement {placement}"),
             };
-            let named = event.display_name.as_ref().map(|name| format!(": {name}"));
+            let named =
+                event.display_name.as_ref().map(|name| format!(": {}", escape_controls(name)));
             // The message explains why the task was never assigned to an agent.
             let message =
                 event.message.as_deref().map(|message| remove_control_characters(message, false));

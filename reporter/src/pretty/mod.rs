@@ -4,6 +4,7 @@
 //! This module only converts events and the given time to text. It does not read the clock or write
 //! to the terminal.
 
+mod escape;
 mod event_lines;
 mod partial_lines;
 mod progress;
@@ -17,14 +18,13 @@ use tenon_engine::Time;
 use tenon_engine::event::{Event, Kind};
 use tenon_journal::output;
 
+pub use escape::{TerminalText, escape_controls, is_terminal_control};
 pub use progress::Size;
 pub use style::{Paint, Style, status_words, task_paint};
 pub use summary::value_text;
 pub use tasks::{label, slow_pulls};
 pub use tenon_journal::output::format_size;
-pub use text::{
-    duration, escape_controls, first_line, pad, remove_control_characters, truncate, width, wrap,
-};
+pub use text::{duration, first_line, pad, remove_control_characters, truncate, width, wrap};
 
 use partial_lines::{IncompleteLine, PartialLines};
 use progress::ProgressDisplay;
@@ -76,7 +76,7 @@ pub struct Pretty {
     started: Option<Time>,
     partial_lines: PartialLines,
     /// Buffered text to be written by the next call to `frame`, `hide` or `close`.
-    pending: String,
+    pending: TerminalText,
     ended: bool,
 }
 
@@ -91,7 +91,7 @@ impl Pretty {
             note: String::new(),
             started: None,
             partial_lines: PartialLines::default(),
-            pending: String::new(),
+            pending: TerminalText::new(options.style),
             ended: false,
         }
     }
@@ -139,7 +139,7 @@ impl Pretty {
                 if self.name.is_empty() {
                     self.name = run_name(event);
                 }
-                self.pending.push('\n');
+                self.pending.push_str("\n");
                 let style = self.options.style;
                 let mut end = event.clone();
                 if self.options.refusals_told && self.tasks.rows().is_empty() {
@@ -188,9 +188,7 @@ impl Pretty {
             self.stamp(time_ms);
         }
         self.pending.push_str(prefix);
-        self.pending
-            .push_str(&text::remove_control_characters(text, self.options.style.has_color()));
-        self.pending.push('\n');
+        self.pending.push_log_line(text);
     }
 
     fn print_incomplete(&mut self, line: &IncompleteLine) {
@@ -201,7 +199,7 @@ impl Pretty {
     fn stamp(&mut self, time_ms: i64) {
         let time = Time(time_ms).to_string();
         self.pending.push_str(&self.options.style.paint(Paint::DIM, &time));
-        self.pending.push(' ');
+        self.pending.push_str(" ");
     }
 
     /// Updates the progress of the activity for which a TaskRun is waiting, such as pulling an
@@ -227,18 +225,18 @@ impl Pretty {
         note.clone_into(&mut self.note);
         let text = self.options.style.paint(Paint::WARN, note);
         self.pending.push_str(&text);
-        self.pending.push('\n');
+        self.pending.push_str("\n");
     }
 
     /// Returns the size of the text that is waiting to be displayed, in bytes.
     pub fn pending(&self) -> usize {
-        self.pending.len()
+        self.pending.as_str().len()
     }
 
     /// Appends the new text and the progress display for the time `now` to `out`.
     pub fn frame(&mut self, now: Time, size: Size, out: &mut String) {
         if !self.options.live {
-            out.push_str(&self.pending);
+            out.push_str(self.pending.as_str());
             self.pending.clear();
             return;
         }
@@ -249,15 +247,15 @@ impl Pretty {
             }
             _ => Vec::new(),
         };
-        self.block.frame(&self.pending, &lines, size, out);
+        self.block.frame(self.pending.as_str(), &lines, size, out);
         self.pending.clear();
     }
 
     /// Appends the new text and removes the progress display. The next frame shows it again.
     pub fn hide(&mut self, size: Size, out: &mut String) {
         match self.options.live {
-            true => self.block.frame(&self.pending, &[], size, out),
-            false => out.push_str(&self.pending),
+            true => self.block.frame(self.pending.as_str(), &[], size, out),
+            false => out.push_str(self.pending.as_str()),
         }
         self.pending.clear();
     }

@@ -3,6 +3,7 @@
 
 use tenon_engine::event::{Event, Status};
 
+use super::escape::TerminalText;
 use super::style::{Paint, Style, status_words};
 use super::tasks::{TaskRow, Tasks};
 use super::text::{duration, first_line, pad, remove_control_characters, truncate, width, wrap};
@@ -25,7 +26,7 @@ pub fn write(
     style: Style,
     columns: usize,
     wraps: bool,
-    out: &mut String,
+    out: &mut TerminalText,
 ) {
     if !tasks.rows().is_empty() {
         write_table(tasks.rows(), false, style, columns, out);
@@ -37,7 +38,7 @@ pub fn write(
         out.push_str(&format!("  {} = {value}\n", style.paint(Paint::BOLD, result)));
     }
     if end.results.as_ref().is_some_and(|results| !results.is_empty()) {
-        out.push('\n');
+        out.push_str("\n");
     }
     let (sign, word, paint) = status_words(end.status.unwrap_or(Status::Failed));
     let took =
@@ -57,7 +58,7 @@ pub fn write(
         Some(rest) => out.push_str(&(style.paint(paint, &head) + rest)),
         None => out.push_str(&text),
     }
-    out.push('\n');
+    out.push_str("\n");
     // The errors come last, so that they stay visible however long the table is.
     for row in tasks.rows() {
         write_failure(row, style, out);
@@ -65,9 +66,9 @@ pub fn write(
 }
 
 /// Appends a table of all tasks for a run that is still in progress.
-pub fn write_so_far(tasks: &Tasks, style: Style, columns: usize, out: &mut String) {
+pub fn write_so_far(tasks: &Tasks, style: Style, columns: usize, out: &mut TerminalText) {
     if !tasks.rows().is_empty() {
-        out.push('\n');
+        out.push_str("\n");
         write_table(tasks.rows(), true, style, columns, out);
     }
 }
@@ -81,7 +82,7 @@ pub fn value_text(value: &(impl serde::Serialize + ?Sized)) -> String {
     }
 }
 
-fn write_failure(row: &TaskRow, style: Style, out: &mut String) {
+fn write_failure(row: &TaskRow, style: Style, out: &mut TerminalText) {
     if !row.is_bad() {
         return;
     }
@@ -95,7 +96,7 @@ fn write_failure(row: &TaskRow, style: Style, out: &mut String) {
         .map(|message| format!(" ({})", remove_control_characters(message, false)));
     let message = message.unwrap_or_default();
     let title = format!("{} : {} {}{message}", row.label, failure.step, failure.how);
-    out.push('\n');
+    out.push_str("\n");
     out.push_str(&style.paint(Paint::BAD, &title));
     let excerpt = &failure.excerpt;
     out.push_str(&match (excerpt.error, excerpt.lines.len()) {
@@ -104,28 +105,36 @@ fn write_failure(row: &TaskRow, style: Style, out: &mut String) {
         (None, 1) => ", last line:".to_owned(),
         (None, count) => format!(", last {count} lines:"),
     });
-    out.push('\n');
+    out.push_str("\n");
     for (position, line) in excerpt.lines.iter().enumerate() {
         let line = remove_control_characters(line, style.has_color());
-        match excerpt.error == Some(position) {
-            true => out.push_str(&format!("  {}\n", style.paint(Paint::BOLD, &line))),
-            false => out.push_str(&format!("  {line}\n")),
+        out.push_str("  ");
+        if excerpt.error == Some(position) {
+            out.push_log_line(&style.paint(Paint::BOLD, &line));
+        } else {
+            out.push_log_line(&line);
         }
     }
 }
 
 /// Appends the error message of a task that failed without a failed step, for example because an
 /// image pull failed.
-fn write_message(row: &TaskRow, style: Style, out: &mut String) {
+fn write_message(row: &TaskRow, style: Style, out: &mut TerminalText) {
     let Some(message) = &row.message else { return };
     let lines = message.lines().chain(row.slow_pulls.as_deref());
     let lines: Vec<_> = lines.map(|line| remove_control_characters(line, false)).collect();
-    out.push('\n');
+    out.push_str("\n");
     out.push_str(&style.paint(Paint::BAD, &format!("{} failed:", row.label)));
     out.push_str(&format!("\n  {}\n", lines.join("\n  ")));
 }
 
-fn write_table(rows: &[TaskRow], going_on: bool, style: Style, columns: usize, out: &mut String) {
+fn write_table(
+    rows: &[TaskRow],
+    going_on: bool,
+    style: Style,
+    columns: usize,
+    out: &mut TerminalText,
+) {
     // On a narrow terminal, this column is only shown if a task has several attempts.
     let tells_attempts =
         columns >= MIN_WIDTH_FOR_ALL_COLUMNS || rows.iter().any(|row| row.attempt > 1);
@@ -149,7 +158,7 @@ fn write_table(rows: &[TaskRow], going_on: bool, style: Style, columns: usize, o
         attempts("ATTEMPTS")
     );
     out.push_str(&style.paint(Paint::BOLD, &heading));
-    out.push('\n');
+    out.push_str("\n");
     for row in rows {
         let (sign, word, paint) = match row.status {
             Some(status) => status_words(status),
@@ -172,9 +181,9 @@ fn write_table(rows: &[TaskRow], going_on: bool, style: Style, columns: usize, o
             truncate(&displayed_reason(row), reason),
         );
         out.push_str(line.trim_end());
-        out.push('\n');
+        out.push_str("\n");
     }
-    out.push('\n');
+    out.push_str("\n");
 }
 
 /// Returns the reason for the status of a task. Empty if the task has succeeded.

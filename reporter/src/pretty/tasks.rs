@@ -9,9 +9,10 @@ use tenon_engine::preparation::Pull;
 use tenon_excerpt::Excerpt;
 use tenon_journal::output::Chunk;
 
+use super::escape::escape_controls;
 use super::recent_output::RecentOutput;
 use super::summary::value_text;
-use super::text::{duration, escape_controls, truncate};
+use super::text::{duration, truncate};
 
 /// Maximum width of a task's displayed name on a terminal, in columns.
 const MAX_LABEL_WIDTH: usize = 48;

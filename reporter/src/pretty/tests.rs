@@ -332,7 +332,7 @@ fn timestamps_are_shown_and_old_lines_omitted() {
         Some(chunk(&[(0, Stdout, false, "old"), (1_700_000_000_123, Stdout, false, "new")]));
     let packed = log.output.clone().unwrap().chunk;
     pretty.event(&log, &packed, Some(log.seq), SIZE).unwrap();
-    assert_eq!(pretty.pending, "2023-11-14T22:13:20.123Z [build : compile] new\n");
+    assert_eq!(pretty.pending.as_str(), "2023-11-14T22:13:20.123Z [build : compile] new\n");
 }
 
 #[test]

@@ -1,19 +1,24 @@
-//! Formats text for terminals: calculates its width, shortens it, and removes dangerous control
-//! characters.
+//! Formats text for terminals: calculates its width, shortens it, and removes control characters
+//! from the output of steps.
 
 use std::borrow::Cow;
 
 use unicode_width::UnicodeWidthStr;
 
-/// Returns the number of columns that a text needs. The text must not contain escape sequences.
+use super::escape::{RESET, escape_controls, is_terminal_control};
+
+/// Returns the number of columns that a text needs in a single line, with its control characters
+/// escaped.
 pub fn width(text: &str) -> usize {
-    text.width()
+    escape_controls(text).width()
 }
 
-/// Shortens a text to at most `columns` columns. A shortened text ends with `…`.
+/// Formats a text as a single line of at most `columns` columns, with its control characters
+/// escaped. A shortened text ends with `…`.
 pub fn truncate(text: &str, columns: usize) -> Cow<'_, str> {
+    let text = escape_controls(text);
     if text.width() <= columns {
-        return Cow::Borrowed(text);
+        return text;
     }
     let mut short = String::new();
     for c in text.chars() {
@@ -58,21 +63,6 @@ pub fn wrap(text: &str, columns: usize) -> Vec<String> {
     lines
 }
 
-/// Escapes line breaks and other control characters, so that a text fits into a single line.
-pub fn escape_controls(text: &str) -> Cow<'_, str> {
-    if !text.contains(char::is_control) {
-        return Cow::Borrowed(text);
-    }
-    let mut escaped = String::with_capacity(text.len() + 8);
-    for c in text.chars() {
-        match c.is_control() {
-            true => escaped.extend(c.escape_default()),
-            false => escaped.push(c),
-        }
-    }
-    Cow::Owned(escaped)
-}
-
 /// Returns the first line of a text, for example for a table cell.
 pub fn first_line(text: &str) -> &str {
     text.lines().next().unwrap_or_default()
@@ -95,9 +85,7 @@ pub fn duration(millis: i64) -> String {
 /// Colours are kept if `color` is true. If carriage returns overwrite the line, as in a progress
 /// bar, only the final text is kept.
 pub fn remove_control_characters(line: &str, color: bool) -> Cow<'_, str> {
-    if !line.bytes().any(|byte| byte < 0x20 && byte != b'\t' || byte == 0x7f)
-        && !line.contains(|c: char| ('\u{80}'..'\u{a0}').contains(&c))
-    {
+    if !line.contains(|c| c != '\t' && is_terminal_control(c)) {
         return Cow::Borrowed(line);
     }
     let line = line.trim_end_matches('\r');
@@ -111,21 +99,28 @@ pub fn remove_control_characters(line: &str, color: bool) -> Cow<'_, str> {
             '\x1b' => {
                 let (sequence, after) = rest.split_at(sequence_length(rest));
                 rest = after;
-                if color && sequence.starts_with('[') && sequence.ends_with('m') {
+                if color && is_color_sequence(sequence) {
                     out.push('\x1b');
                     out.push_str(sequence);
                     colored = true;
                 }
             }
             '\t' => out.push('\t'),
-            c if c.is_control() => {}
+            c if is_terminal_control(c) => {}
             c => out.push(c),
         }
     }
     if colored {
-        out.push_str("\x1b[0m");
+        out.push_str(RESET);
     }
     Cow::Owned(out)
+}
+
+/// Returns whether an escape sequence, without its escape character, only selects colours. Other
+/// sequences that end with `m` change the settings of the keyboard.
+fn is_color_sequence(sequence: &str) -> bool {
+    let codes = sequence.strip_prefix('[').and_then(|rest| rest.strip_suffix('m'));
+    codes.is_some_and(|codes| codes.chars().all(|c| c.is_ascii_digit() || c == ';' || c == ':'))
 }
 
 /// Returns the length of the escape sequence at the beginning of `text`, without the escape
@@ -163,6 +158,7 @@ mod tests {
             ("日本語", 4, "日…"),
             ("abc", 1, "…"),
             ("abc", 0, ""),
+            ("a\nb\x1b", 10, r"a\nb\u{1b}"),
         ] {
             assert_eq!(truncate(text, columns), want, "{text} in {columns}");
         }
@@ -203,6 +199,7 @@ mod tests {
             ("\x1b]0;title\x1b\\text", true, "text"),
             ("10%\r50%\r100%\r", true, "100%"),
             ("bell\x07 \u{9b}31m", true, "bell 31m"),
+            ("\x1b[>4;2ma\u{202e}b", true, "ab"),
             ("\x1b", true, ""),
             ("\x1b[", true, ""),
         ] {

@@ -373,7 +373,7 @@ fn print_ready(args: &DevUpArgs, directory: &FleetDirectory, fleet: &Fleet) -> R
             if let (Some(line), serde_json::Value::Object(fleet)) = (line.as_object_mut(), fleet) {
                 line.extend(fleet);
             }
-            terminal::print(&format!("{line}\n"))?;
+            terminal::print_data(&format!("{line}\n"))?;
         }
     }
     Ok(())

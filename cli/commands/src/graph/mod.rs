@@ -69,7 +69,11 @@ pub fn graph(args: &GraphArgs) -> Result<Exit, Failure> {
         GraphFormat::Dot => drawings.iter().map(markup::to_dot).collect(),
         GraphFormat::Mermaid => drawings.iter().map(markup::to_mermaid).collect(),
     };
-    terminal::print(&texts.join("\n"))?;
+    if args.output == GraphFormat::Ascii {
+        terminal::print(&texts.join("\n"))?;
+    } else {
+        terminal::print_data(&texts.join("\n"))?;
+    }
     Ok(Exit::Success)
 }
 

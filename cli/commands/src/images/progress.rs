@@ -1,6 +1,5 @@
 //! Shows the progress of `tenon images pull` and `tenon images load` on stderr.
 
-use std::io::{self, IsTerminal as _, Write as _};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -11,8 +10,6 @@ use crate::terminal;
 
 /// The minimum interval between progress lines for the same phase when stderr is not a terminal.
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
-/// The escape sequence that erases the current line of a terminal.
-const ERASE_LINE: &str = "\r\x1b[K";
 
 /// The progress of one image. On a terminal, it is a single line that is erased at the end.
 pub struct ProgressLine {
@@ -26,8 +23,7 @@ pub struct ProgressLine {
 impl ProgressLine {
     /// Creates the display for the image or archive with the name `subject`.
     pub fn new(subject: &str) -> ProgressLine {
-        let is_live = io::stderr().is_terminal()
-            && std::env::var_os("TERM").is_none_or(|term| term != "dumb");
+        let is_live = terminal::stderr_is_live();
         ProgressLine { subject: subject.to_owned(), is_live, logged: Mutex::new(None) }
     }
 
@@ -37,9 +33,7 @@ impl ProgressLine {
         if self.is_live {
             let columns = terminal::stderr_columns().saturating_sub(1);
             let subject = truncate(&self.subject, columns.saturating_sub(width(&status) + 2));
-            let line = format!("{subject}: {status}");
-            // There is no other way to report that printing failed.
-            let _ = write!(io::stderr(), "{ERASE_LINE}{}", truncate(&line, columns));
+            terminal::show_progress(&format!("{subject}: {status}"));
             return;
         }
         let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
@@ -55,7 +49,7 @@ impl ProgressLine {
 impl Drop for ProgressLine {
     fn drop(&mut self) {
         if self.is_live {
-            let _ = write!(io::stderr(), "{ERASE_LINE}");
+            terminal::show_progress("");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Selects which runs in the files for Pipelines-as-Code are started. The user can name an event or
 //! a run, or is asked.
 
-use std::io::{self, BufRead, IsTerminal, Write};
+use std::io::{self, BufRead};
 use std::path::Path;
 
 use tenon_intake::as_code::{
@@ -216,7 +216,7 @@ fn ask_user<'d>(runs: &[&'d Document]) -> Result<Vec<&'d Document>, Failure> {
         format!("{:width$}  {}", name(run), truncate(&waits, room))
     };
     let lines: Vec<String> = runs.iter().map(line).collect();
-    if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
+    if !terminal::can_ask() {
         let message =
             format!("the runs in the files are for different events:\n  {}", lines.join("\n  "));
         return Err(Failure::new(Exit::Usage, message).hint(format!(
@@ -230,9 +230,7 @@ fn ask_user<'d>(runs: &[&'d Document]) -> Result<Vec<&'d Document>, Failure> {
     }
     let mut answers = io::stdin().lock().lines();
     loop {
-        // The user can answer even if the question cannot be printed.
-        let _ = write!(io::stderr(), "Number or name of the run to start: ")
-            .and_then(|()| io::stderr().flush());
+        terminal::prompt("Number or name of the run to start: ");
         let Some(Ok(answer)) = answers.next() else {
             return Err(Failure::silent(Exit::Cancelled));
         };

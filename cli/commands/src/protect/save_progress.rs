@@ -1,12 +1,11 @@
 //! Waits while directories are being saved before a run. Shows the progress if this takes long.
 
-use std::io::{IsTerminal, Write};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tenon_blobs::Progress;
-use tenon_reporter::pretty::{format_size, truncate};
+use tenon_reporter::pretty::format_size;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, interval_at};
 
@@ -39,7 +38,7 @@ pub async fn run_save(
     // After a signal, nobody receives the result.
     std::thread::spawn(move || drop(done.send(job.run())));
     let mut updates = interval_at(Instant::now() + FIRST_UPDATE, UPDATE_INTERVAL);
-    let is_live = std::io::stderr().is_terminal();
+    let is_live = terminal::stderr_is_live();
     let mut shown = false;
     let result = loop {
         tokio::select! {
@@ -47,14 +46,14 @@ pub async fn run_save(
             _ = updates.tick(), if !quiet && (is_live || !shown) => {
                 shown = true;
                 match is_live {
-                    true => show_line(&format_progress(&places, &progress)),
+                    true => terminal::show_progress(&format_progress(&places, &progress)),
                     false => terminal::note(&format!("saving {places} before the run")),
                 }
             }
             _ = signals.next() => {
                 cancel.store(true, Ordering::Relaxed);
                 if is_live && shown {
-                    show_line("");
+                    terminal::show_progress("");
                 }
                 terminal::note("cancelled; the run was not started");
                 return Err(Failure::silent(Exit::Cancelled));
@@ -62,7 +61,7 @@ pub async fn run_save(
         }
     };
     if is_live && shown {
-        show_line("");
+        terminal::show_progress("");
     }
     // There is no result if the thread has panicked. The panic handler has then printed a message.
     result.map_err(|_| Failure::silent(Exit::Internal))?.map_err(|failure| match failure.hint {
@@ -85,11 +84,4 @@ fn format_progress(places: &str, progress: &[Arc<Progress>]) -> String {
         format_size(read),
         format_size(all)
     )
-}
-
-/// Replaces the progress line at the end of the terminal output.
-fn show_line(text: &str) {
-    let text = truncate(text, terminal::stderr_columns().saturating_sub(1));
-    // The save continues even if its progress cannot be printed.
-    let _ = write!(std::io::stderr(), "\r\x1b[K{text}");
 }

@@ -13,7 +13,7 @@ use tenon_tekton::references::referenced_objects;
 use super::fetch_texts;
 use crate::args::{ResolverArgs, RunArgs};
 use crate::exit::Failure;
-use crate::input::confirmation::{can_ask, confirm};
+use crate::input::confirmation::confirm;
 use crate::terminal;
 
 /// Asks the user whether to download the Tasks that are missing from the pipeline files. Returns
@@ -23,7 +23,7 @@ pub fn offer_missing_tasks<'s>(
     flags: &FeatureFlags,
     groups: impl Iterator<Item = &'s [Source]>,
 ) -> bool {
-    if args.resolvers.offline || !can_ask() {
+    if args.resolvers.offline || !terminal::can_ask() {
         return false;
     }
     let mut missing = BTreeSet::new();

@@ -103,7 +103,7 @@ pub async fn submit_runs(
         if args.detach {
             match args.output {
                 Output::Pretty => terminal::print(&format!("{}\n", run.id))?,
-                _ => terminal::print(&terminal::to_json(&run)?)?,
+                _ => terminal::print_data(&terminal::to_json(&run)?).map(drop)?,
             }
             continue;
         }
@@ -298,7 +298,7 @@ async fn print_end(
         let yaml = remote.client.get_run_objects(request).await?.yaml;
         let separator = if *documents > 0 && !yaml.starts_with("---") { "---\n" } else { "" };
         *documents += 1;
-        terminal::print(&format!("{separator}{yaml}"))?;
+        terminal::print_data(&format!("{separator}{yaml}"))?;
     }
     // The summary already contains the reasons of failed tasks. Without tasks, nothing has been
     // printed yet.

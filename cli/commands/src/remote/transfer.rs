@@ -1,7 +1,6 @@
 //! Uploads and downloads files of workspaces, which the coordinators store. Shows the progress, and
 //! stops after Ctrl-C.
 
-use std::io::{IsTerminal, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -10,7 +9,6 @@ use tenon_blobs::{ChunkId, ChunkStore, EncodedChunk, Error, Options};
 use tenon_client::{Client, Error as ClientError};
 use tenon_proto::agent::v1::{ChunkIds, Chunks, PackedChunk};
 use tenon_proto::control::v1::GetArtifactChunksRequest;
-use tenon_reporter::pretty::truncate;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
@@ -224,9 +222,11 @@ impl ProgressLine<'_> {
     /// Creates the progress line. Returns `None` if stderr is not a terminal that can update a
     /// line.
     fn new(remote: &Remote) -> Option<ProgressLine<'_>> {
-        let is_live = std::io::stderr().is_terminal()
-            && std::env::var_os("TERM").is_none_or(|term| term != "dumb");
-        is_live.then(|| ProgressLine { remote, note: Arc::default(), shown: false })
+        terminal::stderr_is_live().then(|| ProgressLine {
+            remote,
+            note: Arc::default(),
+            shown: false,
+        })
     }
 
     fn show(&mut self, text: &str) {
@@ -235,9 +235,7 @@ impl ProgressLine<'_> {
         }
         let note = self.note.lock().unwrap_or_else(PoisonError::into_inner);
         let text = if note.is_empty() { text.to_owned() } else { format!("{text} ({note})") };
-        let columns = terminal::stderr_columns().saturating_sub(1);
-        // The transfer continues even if its progress cannot be printed.
-        let _ = write!(std::io::stderr(), "\r\x1b[K{}", truncate(&text, columns));
+        terminal::show_progress(&text);
     }
 }
 
@@ -245,7 +243,7 @@ impl Drop for ProgressLine<'_> {
     fn drop(&mut self) {
         if self.shown {
             self.remote.notices.redirect_to(None);
-            let _ = write!(std::io::stderr(), "\r\x1b[K");
+            terminal::show_progress("");
         }
     }
 }

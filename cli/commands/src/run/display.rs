@@ -102,7 +102,7 @@ impl EventFormatter {
 pub fn event_writer(output: Output) -> Box<dyn io::Write + Send> {
     match output {
         Output::Yaml => Box::new(io::sink()),
-        _ => Box::new(io::stdout()),
+        _ => Box::new(terminal::event_output()),
     }
 }
 

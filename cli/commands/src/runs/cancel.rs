@@ -11,7 +11,7 @@ use tenon_tekton::names::without_random_suffix;
 use super::{RunOutput, RunSource, is_in_progress};
 use crate::args::{CancelChoice, RunsCancelArgs};
 use crate::exit::{Exit, Failure};
-use crate::input::confirmation::{can_ask, confirm};
+use crate::input::confirmation::confirm;
 use crate::inspect::print_output;
 use crate::terminal;
 
@@ -137,6 +137,6 @@ fn format_runs(runs: &[Run]) -> String {
 /// there is no terminal.
 fn is_confirmed(found: &[Run]) -> bool {
     found.len() < 2
-        || !can_ask()
+        || !terminal::can_ask()
         || confirm(&format!("{}Cancel these {} runs?", format_runs(found), found.len()))
 }

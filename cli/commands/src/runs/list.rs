@@ -124,7 +124,6 @@ fn format_rows(mut rows: Vec<Row>, columns: usize) -> String {
 
 fn format_row(run: &Run, project: Option<String>) -> Row {
     let began = run.started_at.as_ref().unwrap_or(&run.created_at);
-    let printable = |text: &str| text.replace(char::is_control, " ");
     let branch = match run.pull_request {
         Some(number) => format!("#{number} {}", run.branch),
         None => pipeline_key(run).describe_branch(),
@@ -136,10 +135,10 @@ fn format_row(run: &Run, project: Option<String>) -> Row {
         format_run_duration(run),
         format_task_counts(run.tasks.unwrap_or_default()),
         project.unwrap_or_default(),
-        printable(&run.repository),
-        printable(&branch),
-        printable(run.commit.get(..SHORT_COMMIT_LENGTH).unwrap_or(&run.commit)),
-        printable(&run.author),
+        run.repository.clone(),
+        branch,
+        run.commit.chars().take(SHORT_COMMIT_LENGTH).collect(),
+        run.author.clone(),
         run.name.clone(),
     ]
 }
@@ -205,8 +204,8 @@ mod tests {
             ..Run::default()
         };
         let table = |columns| format_rows(vec![format_row(&run, None)], columns);
-        assert_eq!(table(80).lines().nth(2), Some("  shop  #7 fix/cart  3f2a1bc  Ann Lee"));
+        assert_eq!(table(80).lines().nth(2), Some(r"  shop  #7 fix/cart  3f2a1bc  Ann\u{1b}Lee"));
         assert_eq!(table(200).lines().count(), 2);
-        assert!(table(200).contains("shop  #7 fix/cart  3f2a1bc  Ann Lee"));
+        assert!(table(200).contains(r"shop  #7 fix/cart  3f2a1bc  Ann\u{1b}Lee"));
     }
 }

@@ -1,7 +1,7 @@
 //! The command `tenon runs show`, which prints the details of a run.
 
 use serde::Serialize;
-use tenon_proto::control::v1::{RunActivity, RunUsage};
+use tenon_proto::control::v1::{Run, RunActivity, RunUsage};
 use tenon_reporter::follow::Screen;
 use tenon_reporter::pretty::{Options, format_size};
 
@@ -22,42 +22,35 @@ struct RunDetails<'a> {
 
 pub fn execute_show(runs: &dyn RunSource, args: &RunsShowArgs) -> Result<Exit, Failure> {
     let run = runs.find(&args.run)?;
-    let text = match args.output {
-        Output::Json => terminal::to_json(&RunDetails {
-            run: RunOutput::new(&run),
-            activity: runs.activity(&run)?,
-        })?,
-        Output::Yaml => runs.objects(&run)?,
-        Output::Pretty => {
-            let head = format!(
-                "{} {}/{}  {}  {}\n",
-                run.kind, run.namespace, run.name, run.id, run.status
-            );
-            // Events do not contain the tasks that are still waiting.
-            let tasks = match is_in_progress(&run) {
-                true => runs.explain(&run)?.to_string(),
-                false => {
-                    let mut screen = Screen::new(
-                        Options { quiet: true, ..Options::new(terminal::stdout_style()) },
-                        StaticTerminal,
-                    );
-                    let mut text = Vec::new();
-                    let query =
-                        EventQuery { reader: EventRecipient::Summary, ..EventQuery::of(&run) };
-                    runs.events(&query)?.show(&mut screen, &mut text)?;
-                    String::from_utf8_lossy(&text).into_owned()
-                }
-            };
-            head + &format_activity(&runs.activity(&run)?)
-                + &tasks
-                + &format_usage(run.usage.unwrap_or_default())
+    match args.output {
+        Output::Json => {
+            let details = RunDetails { run: RunOutput::new(&run), activity: runs.activity(&run)? };
+            terminal::print_data(&terminal::to_json(&details)?)?;
         }
-    };
-    terminal::print(&text)?;
-    if args.output == Output::Pretty && !is_in_progress(&run) {
-        runs.report_changes(&run)?;
+        Output::Yaml => {
+            terminal::print_data(&runs.objects(&run)?)?;
+        }
+        Output::Pretty => print_details(runs, &run)?,
     }
     Ok(Exit::Success)
+}
+
+fn print_details(runs: &dyn RunSource, run: &Run) -> Result<(), Failure> {
+    let head = format!("{} {}/{}  {}  {}\n", run.kind, run.namespace, run.name, run.id, run.status);
+    let head = head + &format_activity(&runs.activity(run)?);
+    let usage = format_usage(run.usage.unwrap_or_default());
+    // Events do not contain the tasks that are still waiting.
+    if is_in_progress(run) {
+        return terminal::print(&format!("{head}{}{usage}", runs.explain(run)?));
+    }
+    let options = Options { quiet: true, ..Options::new(terminal::stdout_style()) };
+    let query = EventQuery { reader: EventRecipient::Summary, ..EventQuery::of(run) };
+    let mut summary = Vec::new();
+    runs.events(&query)?.show(&mut Screen::new(options, StaticTerminal), &mut summary)?;
+    terminal::print(&head)?;
+    terminal::print_events(&summary)?;
+    terminal::print(&usage)?;
+    runs.report_changes(run)
 }
 
 /// Formats in one line which resources a run has used, such as CPU time and memory. Returns an

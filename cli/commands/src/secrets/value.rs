@@ -1,7 +1,7 @@
 //! Reads the value of a Secret from a file, an environment variable, stdin or a hidden prompt.
 
 use std::fs::File;
-use std::io::{self, IsTerminal as _, Read, Write as _};
+use std::io::{self, IsTerminal as _, Read};
 use std::os::unix::ffi::OsStringExt as _;
 
 use crate::args::SecretsSetArgs;
@@ -60,13 +60,13 @@ fn trim_single_line(value: Vec<u8>) -> Vec<u8> {
 fn prompt(secret: &str) -> io::Result<Vec<u8>> {
     // Raw mode delivers Ctrl-C as a key, so the terminal is always restored.
     let raw_mode = RawMode::enter()?;
-    write!(io::stderr(), "Value of {secret} (input is hidden): ")?;
+    crate::terminal::prompt(&format!("Value of {secret} (input is hidden): "));
     let value = read_hidden_line(io::stdin().lock());
     // SAFETY: tcflush has no pointer arguments. It discards the rest of a pasted text, which the
     // user's shell would otherwise show and execute.
     unsafe { libc::tcflush(libc::STDIN_FILENO, libc::TCIFLUSH) };
     drop(raw_mode);
-    writeln!(io::stderr())?;
+    crate::terminal::remark("");
     value
 }
 
