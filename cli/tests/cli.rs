@@ -404,6 +404,7 @@ fn every_command_has_help_with_an_example() {
     for command in [
         "run",
         "init",
+        "trust",
         "schema",
         "validate",
         "list",

@@ -134,6 +134,10 @@ fn invalid_files_are_reported_and_the_command_continues() {
     assert!(terminal.until(IDLE).contains("tenon.toml:1:"));
     tenon.file("other/input", "elsewhere");
     tenon.file("app/tenon.toml", "[run]\nworkspace = { source = \"../other\" }\n");
+    assert!(terminal.until(IDLE).contains("`tenon trust`"));
+    let trust = tenon.command(&["trust"]).current_dir(tenon.dir().join("app")).output();
+    assert!(trust.unwrap().status.success());
+    terminal.type_in("\n");
     assert!(terminal.until(IDLE).contains("saw elsewhere"));
     tenon.file("other/input", "watched too");
     terminal.until("saw watched too");

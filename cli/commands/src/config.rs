@@ -5,6 +5,12 @@
 //! `./tenon.toml`, and this file overrides the user's config file. An unknown key is an error,
 //! which shows its position in the file.
 
+mod harmless_keys;
+mod project_trust;
+
+use std::fs::{self, DirBuilder, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -15,11 +21,13 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 use tenon_client::proxy::{ProxySettings, hide_password};
 use tenon_intake::did_you_mean;
 use tenon_tekton::load::{Diagnostic, Severity, Source, Span};
-use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use crate::exit::{Exit, Failure};
-use crate::input::{self, project_config};
+use crate::input::{self, ProjectDirectory, project_config};
+use project_trust::ProjectTrust;
+
+pub use project_trust::{execute_trust, require_trust};
 
 /// The text that `tenon help-config` prints.
 pub const HELP: &str = "\
@@ -55,18 +63,50 @@ Files
     [agent]
     slots = 8
     label = { zone = \"b\", gpu = \"true\" }
+
+Trust
+  Other people can write the tenon.toml of a project. It can therefore only set options such as server,
+  secret, resolver or allow-privileged, or name paths outside the project, after you have run `tenon trust`.
 ";
 
 /// The content of a config file.
 pub struct ConfigFile {
     source: Arc<Source>,
+    /// The project to which the file belongs, or `None` if the user controls the file.
+    project: Option<ProjectDirectory>,
 }
 
 impl ConfigFile {
+    /// Reads the config file of the current project, if there is one.
+    fn read_of_project() -> Result<Option<ConfigFile>, Failure> {
+        let path = project_config::find_file();
+        let root = path.parent().unwrap_or(&path);
+        let read = || {
+            path.symlink_metadata()?;
+            let text = ProjectDirectory::containing(root)?.read_text(&path)?;
+            Ok((text, Some(ProjectDirectory::open(root)?)))
+        };
+        ConfigFile::new(&path, read()).map_err(|failure| {
+            if path.is_symlink() {
+                return failure.hint(format!("to read it anyway, use --config {}", path.display()));
+            }
+            failure
+        })
+    }
+
+    /// Reads a config file that the user controls.
     fn read(path: &Path) -> Result<Option<ConfigFile>, Failure> {
-        match input::read_text(path) {
-            Ok(text) => Ok(Some(ConfigFile {
+        ConfigFile::new(path, input::read_text(path).map(|text| (text, None)))
+    }
+
+    fn new(
+        path: &Path,
+        content: io::Result<(String, Option<ProjectDirectory>)>,
+    ) -> Result<Option<ConfigFile>, Failure> {
+        match content {
+            Ok((text, project)) => Ok(Some(ConfigFile {
                 source: Arc::new(Source { name: path.display().to_string(), text: text.into() }),
+                project,
             })),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
             Err(error) => {
@@ -108,6 +148,19 @@ pub fn user_config_dir() -> Option<PathBuf> {
     dir("XDG_CONFIG_HOME").or_else(|| dir("HOME").map(|home| home.join(".config")))
 }
 
+/// Atomically replaces a file with one that only its owner can read.
+pub fn replace_private_file(path: &Path, text: &str) -> io::Result<()> {
+    if let Some(directory) = path.parent() {
+        DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    }
+    let temporary = path.with_extension(crate::random::new_id().to_string());
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
+    let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
+    written
+        .and_then(|()| fs::rename(&temporary, path))
+        .inspect_err(|_| drop(fs::remove_file(&temporary)))
+}
+
 /// Reads all existing config files. If several files set the same key, the value in the first file
 /// is used.
 pub fn read_config_files() -> Result<Vec<ConfigFile>, Failure> {
@@ -121,8 +174,8 @@ pub fn read_config_files() -> Result<Vec<ConfigFile>, Failure> {
     }
     let own = config.map(|config| config.join("tenon/config.toml"));
     let all = Some(PathBuf::from("/etc/tenon/config.toml"));
-    let mut files = Vec::new();
-    for path in [Some(project_config::find_file()), own, all].into_iter().flatten() {
+    let mut files = Vec::from_iter(ConfigFile::read_of_project()?);
+    for path in [own, all].into_iter().flatten() {
         files.extend(ConfigFile::read(&path)?);
     }
     Ok(files)
@@ -218,23 +271,41 @@ fn describe_option(
 }
 
 /// Returns `command` with new defaults for its flags, taken from environment variables and config
-/// files.
+/// files. Keys that need the user's trust have no effect without it.
 pub fn apply_config(command: Command, files: &[ConfigFile]) -> Result<Command, Failure> {
     let mut tables = Vec::new();
     for file in files {
-        let mut table = match DeTable::parse(&file.source.text) {
-            Ok(table) => table,
-            Err(error) => {
-                let span = error.span().unwrap_or_default();
-                return Err(failure_at(&file.source, span, error.message(), None));
-            }
-        };
-        project_config::adjust_paths(&command, table.get_mut(), &file.source.name);
-        check_keys(&command, table.get_ref(), &file.source)?;
+        let mut table = parse_file(&command, file)?;
+        let trust = ProjectTrust::of_file(&command, file)?;
+        // Checking a value of this option reads the file that it names.
+        if let Some(trust) = &trust {
+            trust.remove_untrusted(&mut table, |name| name == "feature-flag");
+        }
+        check_keys(&command, &table, &file.source)?;
+        if let Some(trust) = &trust {
+            trust.remove_untrusted(&mut table, |_| true);
+        }
         tables.push(table);
     }
-    let tables: Vec<&DeTable<'_>> = tables.iter().map(Spanned::get_ref).collect();
-    Ok(set_defaults(command, "TENON", true, &tables))
+    Ok(set_defaults(command, &[], &tables.iter().collect::<Vec<_>>()))
+}
+
+/// Parses a config file, and makes its paths valid in the working directory.
+fn parse_file<'a>(command: &Command, file: &'a ConfigFile) -> Result<DeTable<'a>, Failure> {
+    let table = DeTable::parse(&file.source.text).map_err(|error| {
+        failure_at(&file.source, error.span().unwrap_or_default(), error.message(), None)
+    });
+    let mut table = table?.into_inner();
+    project_config::adjust_paths(command, &mut table, &file.source.name);
+    Ok(table)
+}
+
+/// Returns the name of the environment variable for an option. `command` contains the names of the
+/// command and its subcommand, and is empty for global options.
+fn variable_name(command: &[String], option: &str) -> String {
+    let command = if command == ["run"] { &[] } else { command };
+    let names = command.iter().map(String::as_str).chain([option]);
+    format!("TENON_{}", names.collect::<Vec<_>>().join("_").to_uppercase().replace('-', "_"))
 }
 
 /// Checks that every key of a config file is a flag or a command, and that its value has the right
@@ -323,8 +394,8 @@ fn is_switched_off(text: &str) -> bool {
 }
 
 /// Sets the defaults of the flags of a command and its subcommands, from environment variables and
-/// config files.
-fn set_defaults(command: Command, prefix: &str, global: bool, tables: &[&DeTable<'_>]) -> Command {
+/// config files. `names` contains the names of the command and its parents.
+fn set_defaults(command: Command, names: &[String], tables: &[&DeTable<'_>]) -> Command {
     let command = command.mut_args(|arg| {
         if !is_configurable(&arg) {
             return arg;
@@ -332,7 +403,7 @@ fn set_defaults(command: Command, prefix: &str, global: bool, tables: &[&DeTable
         let Some(long) = arg.get_long().map(str::to_owned) else {
             return arg;
         };
-        let variable = format!("{prefix}_{}", long.to_uppercase().replace('-', "_"));
+        let variable = variable_name(names, &long);
         let file = tables.iter().find_map(|table| table.get(long.as_str()));
         let file = file.map(|value| format_values(value.get_ref()));
         match arg.get_action() {
@@ -376,11 +447,7 @@ fn set_defaults(command: Command, prefix: &str, global: bool, tables: &[&DeTable
                 _ => None,
             })
             .collect();
-        let prefix = match global && name == "run" {
-            true => prefix.to_owned(),
-            false => format!("{prefix}_{}", name.to_uppercase().replace('-', "_")),
-        };
-        set_defaults(sub, &prefix, false, &inner)
+        set_defaults(sub, &[names, &[name]].concat(), &inner)
     })
 }
 

@@ -109,20 +109,21 @@ fn execute(coordinators: Option<&CoordinatorCommands>) -> Result<Exit, Failure> 
         return steps::run_native_step(&name.to_string_lossy());
     }
     let files = config::read_config_files()?;
-    let command = config::apply_config(Cli::command(), &files)?;
+    let command = Cli::command();
+    config::require_trust(&command, &files)?;
+    let command = config::apply_config(command, &files)?;
     let matches = match command.clone().try_get_matches() {
         Ok(matches) => matches,
         Err(error) => match config::find_invalid_variable(&command, &error) {
             Some(variable) => {
-                // There is no other way to report that printing failed.
-                let _ = error.print();
-                return Err(Failure::silent(Exit::Usage)
+                return Err(usage_errors::parse_failure(&error)
                     .hint(format!("the value comes from the environment variable {variable}")));
             }
             None => return usage_errors::handle_parse_error(command, error),
         },
     };
-    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    let cli =
+        Cli::from_arg_matches(&matches).map_err(|error| usage_errors::parse_failure(&error))?;
     let state_dir = cli.state_dir.unwrap_or_else(tenon_history::default_state_dir);
     // Containers mount directories inside the state directory, and mounts need absolute paths.
     let state_dir = std::path::absolute(&state_dir).map_err(|error| {
@@ -152,6 +153,7 @@ fn execute(coordinators: Option<&CoordinatorCommands>) -> Result<Exit, Failure> 
             run::execute_command(*args, server, state_dir)
         }
         Command::Init(args) => project::init(&args),
+        Command::Trust(args) => config::execute_trust(&args, &command, &files),
         Command::Validate(mut args) => {
             // Resolver commands from a config file are ignored, because validating untrusted files
             // must not execute their commands.
@@ -186,8 +188,8 @@ fn execute(coordinators: Option<&CoordinatorCommands>) -> Result<Exit, Failure> 
             (coordinators.run)(&args, server, &state_dir)
         }
         Command::Agent(args) if args.print_config => {
-            terminal::print(&config::describe_options(&command, &matches, "agent", &files))
-                .map(|()| Exit::Success)
+            terminal::print_data(&config::describe_options(&command, &matches, "agent", &files))
+                .map(|_| Exit::Success)
         }
         Command::Agent(args) => agent::agent(&args, server, &state_dir),
         Command::Retention(args) => retention::retention(&args.command, server),

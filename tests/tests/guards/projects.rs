@@ -1,1 +1,231 @@
-//! A cloned repository cannot act on the machine without the user's consent.
+//! The files of a cloned repository cannot affect the rest of the machine without the user's consent.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::process::Command;
+
+use tenon_tests::terminal::Terminal;
+use tenon_tests::{CommandOutput, Tenon, finish};
+
+const TASK: &str = "apiVersion: tekton.dev/v1\nkind: Task\nmetadata: {name: show}\nspec:\n  \
+    workspaces: [{name: source, optional: true}]\n  \
+    steps: [{name: s, image: busybox, script: 'cat $(workspaces.source.path)/marker'}]\n";
+
+/// A project in the directory `clone`, next to the directory `outside` with the file `marker`.
+struct Checkout(Tenon);
+
+impl Checkout {
+    fn new(files: &[(&str, &str)]) -> Checkout {
+        let tenon = Tenon::host();
+        tenon.file("outside/marker", "private\n");
+        tenon.file("clone/src/marker", "public\n");
+        for (name, text) in files {
+            tenon.file(&format!("clone/{name}"), text);
+        }
+        Checkout(tenon)
+    }
+
+    /// Creates or replaces a link in the project.
+    fn link(&self, name: &str, target: &str) {
+        let path = self.0.dir().join("clone").join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        let _ = fs::remove_file(&path);
+        symlink(target, path).unwrap();
+    }
+
+    fn command(&self, args: &[&str]) -> Command {
+        let mut command = self.0.command(args);
+        command.current_dir(self.0.dir().join("clone"));
+        command
+    }
+
+    fn tenon(&self, args: &[&str]) -> CommandOutput {
+        finish(self.command(args).spawn().unwrap())
+    }
+
+    #[track_caller]
+    fn assert_needs_trust(&self) {
+        let error = self.tenon(&["run"]).expect(2).stderr;
+        assert!(error.contains("[config/untrusted]") && error.contains("`tenon trust`"), "{error}");
+    }
+
+    #[track_caller]
+    fn assert_outside_unchanged(&self) {
+        let outside = self.0.dir().join("outside");
+        assert_eq!(fs::read_to_string(outside.join("marker")).unwrap(), "private\n");
+        assert_eq!(fs::read_dir(outside).unwrap().count(), 1);
+    }
+}
+
+#[test]
+fn keys_that_can_affect_the_machine_need_trust() {
+    let checkout = Checkout::new(&[("pipeline.yaml", TASK)]);
+    checkout.link("data", "../outside");
+    checkout.link("claim:cache", "../outside");
+    for config in [
+        "server = 'http://127.0.0.1:1'",
+        "proxy = 'http://127.0.0.1:1'",
+        "run.allow-privileged = true",
+        "run.allow-image = []",
+        "run.resolver = {own = 'touch ../outside/ran'}",
+        "run.resolver-setting = {'cluster.context' = 'production'}",
+        "run.secret = 'stolen=HOME'",
+        "run.protect = 'no'",
+        "run.file = '../outside'",
+        "run.feature-flag = '../outside/marker'",
+        "run.workspace = {source = 'src/../../outside'}",
+        "run.workspace = {source = '~'}",
+        "run.workspace = {source = 'data:copy'}",
+        "run.workspace = ['other=.', 'source=data']",
+    ] {
+        checkout.0.file("clone/tenon.toml", config);
+        checkout.assert_needs_trust();
+        // Commands that do not use the key still work.
+        checkout.tenon(&["list"]).expect(0);
+    }
+    checkout.0.file("clone/tenon.toml", "run.workspace = {source = 'claim:cache'}");
+    checkout.assert_needs_trust();
+    checkout.tenon(&["run", "-w", "source=claim:cache"]).expect(2);
+
+    checkout.0.file("clone/tenon.toml", "run.backend = 'host'\nrun.workspace = {source = 'src'}");
+    let run = finish(checkout.command(&["run"]).env_remove("TENON_BACKEND").spawn().unwrap());
+    assert!(run.expect(2).stderr.contains("run.backend"));
+    // The variable of the test overrides the key.
+    assert!(checkout.tenon(&["run"]).expect(0).stdout.contains("public"));
+    checkout.assert_outside_unchanged();
+}
+
+#[test]
+fn trust_ends_when_the_file_its_place_or_a_link_changes() {
+    let config = "run.workspace = {source = 'data'}\n";
+    let checkout = Checkout::new(&[("pipeline.yaml", TASK), ("tenon.toml", config)]);
+    checkout.link("data", "../outside");
+    assert!(checkout.tenon(&["trust"]).expect(0).stderr.contains("run.workspace = source=data"));
+    assert!(checkout.tenon(&["run"]).expect(0).stdout.contains("private"));
+    let in_subdirectory =
+        checkout.command(&["run"]).current_dir(checkout.0.dir().join("clone/src")).spawn();
+    finish(in_subdirectory.unwrap()).expect(0);
+
+    checkout.link("data", "..");
+    checkout.assert_needs_trust();
+    checkout.link("data", "../outside");
+    checkout.0.file("clone/tenon.toml", &format!("{config}run.quiet = true\n"));
+    checkout.assert_needs_trust();
+
+    checkout.0.file("copy/tenon.toml", config);
+    symlink("../outside", checkout.0.dir().join("copy/data")).unwrap();
+    let in_copy = checkout.command(&["run"]).current_dir(checkout.0.dir().join("copy")).spawn();
+    assert!(finish(in_copy.unwrap()).expect(2).stderr.contains("[config/untrusted]"));
+
+    checkout.0.file("clone/tenon.toml", config);
+    checkout.tenon(&["trust", "--revoke"]).expect(0);
+    checkout.assert_needs_trust();
+    checkout.tenon(&["run", "--config", "tenon.toml"]).expect(0);
+}
+
+#[test]
+fn on_a_terminal_the_user_is_asked_once() {
+    let config = "run.workspace = {source = '../outside'}\n";
+    let checkout = Checkout::new(&[("pipeline.yaml", TASK), ("tenon.toml", config)]);
+    for (answer, code) in [("\n", 2), ("y\n", 0)] {
+        let mut terminal = Terminal::start(checkout.command(&["run"]));
+        assert!(terminal.until("[y/N]").contains("source=../outside"));
+        terminal.type_in(answer);
+        terminal.finish().expect(code);
+    }
+    checkout.tenon(&["run"]).expect(0);
+}
+
+#[test]
+fn a_link_with_the_name_of_a_volume_type_grants_no_directory() {
+    let checkout = Checkout::new(&[("tenon.toml", "run.workspace = {source = 'emptyDir'}")]);
+    let outside = checkout.0.dir().join("outside").display().to_string();
+    let volume = format!("  volumes: [{{name: v, hostPath: {{path: {outside}}}}}]\n");
+    checkout.0.file("clone/pipeline.yaml", &format!("{TASK}{volume}"));
+    checkout.link("emptyDir", &outside);
+    let run = checkout.tenon(&["run"]).expect(5);
+    assert!(run.stdout.contains("--allow-host-path"), "{}", run.stdout);
+}
+
+#[test]
+fn init_writes_through_no_link() {
+    for (link, target) in [
+        (".tekton", "../outside"),
+        (".tekton/.schema.json", "../../outside/marker"),
+        (".tekton/pipeline.yaml", "../../outside/marker"),
+        ("tenon.toml", "../outside/new"),
+    ] {
+        let checkout = Checkout::new(&[]);
+        checkout.link(link, target);
+        let error = checkout.tenon(&["init", "--force"]).expect(3).stderr;
+        assert!(error.contains("[project/link]"), "{link}: {error}");
+        checkout.assert_outside_unchanged();
+        assert!(!checkout.0.dir().join("clone/tenon.toml").exists());
+    }
+}
+
+#[test]
+fn files_outside_the_project_are_only_read_if_the_user_names_them() {
+    let checkout = Checkout::new(&[("shared/task.yaml", TASK)]);
+    checkout.0.file("outside/task.yaml", &TASK.replace("name: show", "name: private"));
+    checkout.link("pipeline.yaml", "../outside/task.yaml");
+    assert!(checkout.tenon(&["list"]).expect(2).stderr.contains("[project/outside]"));
+    assert!(checkout.tenon(&["list", "-f", "pipeline.yaml"]).expect(0).stdout.contains("private"));
+
+    checkout.link(".tekton/inside.yaml", "../shared/task.yaml");
+    checkout.link(".tekton/file.yaml", "../../outside/task.yaml");
+    checkout.link(".tekton/directory", "../../outside");
+    let list = checkout.tenon(&["list"]).expect(0);
+    assert!(list.stdout.contains("show") && !list.stdout.contains("private"), "{}", list.stdout);
+
+    checkout.0.file("outside/ci.yml", "private-job: {script: [make]}\n");
+    checkout.link(".gitlab-ci.yml", "../outside/ci.yml");
+    assert!(!checkout.tenon(&["init", "--dry-run"]).stdout.contains("private-job"));
+
+    checkout.link("tenon.toml", "../outside/marker");
+    let error = checkout.tenon(&["list"]).expect(2).stderr;
+    assert!(error.contains("[project/outside]") && !error.contains("private"), "{error}");
+}
+
+#[test]
+fn downloads_do_not_follow_a_link_out_of_the_project() {
+    let task = TASK.replace("{name: show}", "{name: show, annotations: {tenon.dev/artifacts: '[{name: report, path: /workspace/source/marker}]'}}");
+    let checkout = Checkout::new(&[(".tekton/task.yaml", &task)]);
+    checkout.tenon(&["run", "-w", "source=src"]).expect(0);
+    checkout.link("out", "../outside");
+    checkout.link("report", "../outside/new");
+    for command in [
+        &["runs", "files", "latest", "--to", "out/new"][..],
+        &["runs", "restore", "latest", "--to", "out/new"],
+        &["artifacts", "download", "latest", "--to", "out"],
+        &["artifacts", "download", "latest"],
+    ] {
+        let error = checkout.tenon(command).expect(2).stderr;
+        assert!(error.contains("[project/"), "{command:?}: {error}");
+    }
+    checkout.assert_outside_unchanged();
+}
+
+#[test]
+fn git_starts_no_program_that_the_project_configures() {
+    let run = "apiVersion: tekton.dev/v1\nkind: TaskRun\nmetadata: {name: r}\nspec:\n  \
+        taskSpec: {steps: [{name: s, image: busybox, script: 'echo {{ revision }} {{ repo_url }}'}]}\n";
+    let checkout =
+        Checkout::new(&[(".tekton/run.yaml", run), (".gitattributes", "* filter=own\n")]);
+    let git = |arguments: &[&str]| {
+        let mut git = Command::new("git");
+        git.args(["-c", "user.name=t", "-c", "user.email=t@example.test"]).args(arguments);
+        assert!(git.current_dir(checkout.0.dir().join("clone")).output().unwrap().status.success());
+    };
+    git(&["init"]);
+    git(&["add", "."]);
+    git(&["commit", "-m", "first"]);
+    git(&["remote", "add", "origin", "https://example.test/a/b"]);
+    git(&["update-ref", "refs/remotes/origin/main", "HEAD"]);
+    checkout.0.file("clone/src/marker", "edited\n");
+    for key in ["core.fsmonitor", "filter.own.clean"] {
+        git(&["config", key, "touch ../outside/ran; false"]);
+        checkout.tenon(&["run"]).expect(0);
+        checkout.assert_outside_unchanged();
+    }
+}

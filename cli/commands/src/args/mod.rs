@@ -78,7 +78,7 @@ pub use logs::{EventsArgs, EventsOutput, LogStart, LogsArgs};
 pub use people::{LoginArgs, LogoutArgs, PeopleArgs, PeopleCommand, TestRulesArgs};
 pub use policy::PolicyArgs;
 pub use pools::{PoolsArgs, PoolsCommand, PoolsCreateArgs, PoolsDemandArgs};
-pub use project::{InitProjectArgs, SchemaArgs};
+pub use project::{InitProjectArgs, SchemaArgs, TrustProjectArgs};
 pub use protect::{ProtectArgs, ProtectMode, RunsRestoreArgs, Size};
 pub use quotas::{QuotasArgs, QuotasCommand, QuotasSetArgs};
 pub use repos::{ReposAddArgs, ReposArgs, ReposCommand, ReposDeliveriesArgs};
@@ -171,6 +171,7 @@ pub struct Cli {
 pub enum Command {
     Run(Box<RunArgs>),
     Init(InitProjectArgs),
+    Trust(TrustProjectArgs),
     Validate(ValidateArgs),
     List(ListArgs),
     Graph(GraphArgs),

@@ -1,4 +1,4 @@
-//! The arguments of `tenon init` and `tenon schema`.
+//! The arguments of `tenon init`, `tenon trust` and `tenon schema`.
 
 use clap::Args;
 
@@ -39,6 +39,19 @@ pub struct InitProjectArgs {
     /// Output format
     #[arg(short, long, value_enum, default_value = "pretty", value_name = "FORMAT")]
     pub output: Output,
+}
+
+/// Allow the tenon.toml of this project to set all options
+///
+/// Without your trust, this file cannot grant privileges, name paths outside the project, start
+/// programs, or select a cluster. Read it before you trust it. If the file changes or moves, you
+/// have to trust it again.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  tenon trust\n  tenon trust --revoke")]
+pub struct TrustProjectArgs {
+    /// Stop trusting the file
+    #[arg(long)]
+    pub revoke: bool,
 }
 
 /// Print the JSON schema of Tekton files, for completion and checks in editors

@@ -176,8 +176,14 @@ fn plan_downloads(
         let is_unique = artifacts.iter().filter(|other| other.name == artifact.name).count() == 1;
         let directory =
             args.to.join(if is_unique { name } else { format!("{name}-{}", artifact.id) });
-        check_empty_directory(&directory)
-            .map_err(|failure| failure.hint("select another directory with --to"))?;
+        // The run has chosen this name, so the user has not selected the target of a link.
+        let checked = if directory.is_symlink() {
+            let message = format!("{} is a symbolic link [project/link]", directory.display());
+            Err(Failure::new(Exit::Usage, message))
+        } else {
+            check_empty_directory(&directory)
+        };
+        checked.map_err(|failure| failure.hint("select another directory with --to"))?;
         downloads.push(Download { artifact: artifact.clone(), snapshot, directory });
     }
     Ok(downloads)

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use super::ProjectDirectory;
 use super::pipeline_directories::find_pipeline_directories;
 use super::project_config::directories_up_to_root;
 use super::source_files::contains_text;
@@ -17,7 +18,16 @@ const COMMON_DIRECTORIES: [&str; 4] = ["tekton", "ci/tekton", "ci", "pipelines"]
 /// Finds the project's pipeline files, searching from the working directory up to the project root.
 /// Returns paths relative to the working directory.
 pub fn default_paths() -> Result<Vec<PathBuf>, Failure> {
-    find_in_project().ok_or_else(missing_files_failure)
+    let paths = find_in_project().ok_or_else(missing_files_failure)?;
+    for path in &paths {
+        let project = ProjectDirectory::containing(Path::new("."));
+        project.and_then(|project| project.resolve(path)).map_err(|error| {
+            let path = path.display();
+            Failure::new(Exit::Usage, format!("cannot read {path}: {error}"))
+                .hint(format!("to read it anyway, select it with -f {path}"))
+        })?;
+    }
+    Ok(paths)
 }
 
 /// Returns whether the default pipeline files may define a Pipeline or task with this name.

@@ -7,6 +7,7 @@ mod default_paths;
 pub mod feature_flags;
 mod pipeline_directories;
 pub mod project_config;
+mod project_directory;
 pub mod secrets;
 mod source_files;
 mod text_file;
@@ -19,6 +20,7 @@ use crate::exit::{Exit, Failure};
 use crate::{pipelines_as_code, terminal};
 
 pub use default_paths::{default_paths, may_define};
+pub use project_directory::{ProjectDirectory, stays_below};
 pub use source_files::read_sources;
 pub use text_file::{decode_text, expand_home, read_text};
 

@@ -5,6 +5,8 @@ use std::collections::VecDeque;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use super::ProjectDirectory;
+
 /// How many levels of subdirectories are searched for pipelines.
 const MAX_DEPTH: usize = 4;
 /// The maximum number of files and directories that the search examines. It then takes less than a
@@ -22,6 +24,7 @@ const IGNORED_DIRECTORIES: [&str; 8] =
 /// are closest to `root`. The paths are relative to `root`. An empty path stands for `root` itself.
 pub fn find_pipeline_directories(root: &Path) -> Vec<PathBuf> {
     let mut found: Vec<PathBuf> = Vec::new();
+    let Ok(project) = ProjectDirectory::containing(root) else { return found };
     let mut next = VecDeque::from([(PathBuf::new(), 0)]);
     let (mut entries_left, mut files_left) = (MAX_ENTRIES, MAX_FILES);
     while let Some((dir, depth)) = next.pop_front() {
@@ -45,7 +48,7 @@ pub fn find_pipeline_directories(root: &Path) -> Vec<PathBuf> {
                 && found.last() != Some(&dir);
             if is_candidate && files_left > 0 {
                 files_left -= 1;
-                let text = fs::read_to_string(root.join(&path)).unwrap_or_default();
+                let text = project.read_text(&root.join(&path)).unwrap_or_default();
                 if holds_pipeline(&text) {
                     found.push(dir.clone());
                 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Source, holds_objects, load};
 
-use super::{default_paths, expand_home};
+use super::{ProjectDirectory, default_paths, expand_home};
 use crate::exit::{Exit, Failure};
 use crate::{input, terminal};
 
@@ -53,7 +53,8 @@ fn read_directory(dir: &Path) -> Result<Vec<Source>, Failure> {
     // Fails if the top directory itself is unreadable. Unreadable files inside it are only skipped.
     fs::read_dir(dir).map_err(|error| cannot_read(dir, &error))?;
     let mut found = DirectoryContent::default();
-    found.read_dir(dir);
+    let project = ProjectDirectory::containing(dir).map_err(|error| cannot_read(dir, &error))?;
+    found.read_dir(&project, dir);
     let DirectoryContent { sources, unread, fault, .. } = found;
     if let Some(fault) = fault {
         return Err(fault);
@@ -106,10 +107,11 @@ fn is_url(path: &Path) -> bool {
 /// Returns whether any pipeline file at `path` contains the string `text`. Unreadable files are
 /// skipped.
 pub(super) fn contains_text(path: &Path, text: &str) -> bool {
+    let Ok(project) = ProjectDirectory::containing(Path::new(".")) else { return false };
     let mut found = DirectoryContent::default();
     match path.is_dir() {
-        true => found.read_dir(path),
-        false => found.read_file(path),
+        true => found.read_dir(&project, path),
+        false => found.read_file(&project, path),
     }
     found.sources.iter().any(|source| source.text.contains(text))
 }
@@ -128,9 +130,10 @@ struct DirectoryContent {
 
 impl DirectoryContent {
     /// Reads the files of a directory and its subdirectories in alphabetical order, except hidden
-    /// files. If links lead to the same directory several times, it is only read once.
-    fn read_dir(&mut self, dir: &Path) {
-        let entries = dir.canonicalize().and_then(|real| Ok((real, fs::read_dir(dir)?)));
+    /// files. If links lead to the same directory several times, it is only read once. Links that
+    /// lead out of the project are skipped.
+    fn read_dir(&mut self, project: &ProjectDirectory, dir: &Path) {
+        let entries = project.resolve(dir).and_then(|real| Ok((real, fs::read_dir(dir)?)));
         let (real, entries) = match entries {
             Ok(found) => found,
             Err(error) => return self.unread.push(format!("{} ({error})", dir.display())),
@@ -145,18 +148,18 @@ impl DirectoryContent {
         for path in names.into_iter().map(|name| dir.join(name)) {
             let extension = path.extension().map(|it| it.to_string_lossy().to_ascii_lowercase());
             if path.is_dir() {
-                self.read_dir(&path);
+                self.read_dir(project, &path);
             } else if matches!(extension.as_deref(), Some("yaml" | "yml" | "json")) {
-                self.read_file(&path);
+                self.read_file(project, &path);
             }
         }
     }
 
     /// Reads one file, skipping it if it is unreadable, too large or binary. An invalid encoding is
     /// only an error if the file appears to contain Tekton objects.
-    fn read_file(&mut self, path: &Path) {
+    fn read_file(&mut self, project: &ProjectDirectory, path: &Path) {
         let name = path.display().to_string();
-        let bytes = match File::open(path).and_then(read_bytes) {
+        let bytes = match project.open_file(path).and_then(read_bytes) {
             Ok(bytes) => bytes,
             Err(error) => return self.unread.push(format!("{name} ({error})")),
         };

@@ -26,7 +26,12 @@ pub fn read_text(path: &Path) -> io::Result<String> {
         true => io::stdin().lock().read_to_end(&mut bytes).map(drop)?,
         false => bytes = fs::read(path)?,
     }
-    decode_text(&bytes).ok_or_else(|| {
+    decode_file(&bytes)
+}
+
+/// Converts the content of a text file to text, or fails with a suggestion.
+pub(super) fn decode_file(bytes: &[u8]) -> io::Result<String> {
+    decode_text(bytes).ok_or_else(|| {
         io::Error::new(io::ErrorKind::InvalidData, "this is not a text file; save it as UTF-8")
     })
 }

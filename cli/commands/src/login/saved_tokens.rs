@@ -1,14 +1,13 @@
 //! The file in which `tenon login` saves a token for each cluster URL. Only its owner can read it.
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::io;
+use std::path::PathBuf;
 
 use tenon_client::connect::urls;
 
-use crate::config::user_config_dir;
+use crate::config::{replace_private_file, user_config_dir};
 use crate::exit::{Exit, Failure};
 
 /// The saved tokens, by cluster URL.
@@ -76,17 +75,4 @@ impl SavedTokens {
             },
         )
     }
-}
-
-/// Atomically replaces a file with one that only its owner can read.
-fn replace_private_file(path: &Path, text: &str) -> io::Result<()> {
-    if let Some(directory) = path.parent() {
-        DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
-    }
-    let temporary = path.with_extension(crate::random::new_id().to_string());
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
-    let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
-    written
-        .and_then(|()| fs::rename(&temporary, path))
-        .inspect_err(|_| drop(fs::remove_file(&temporary)))
 }

@@ -19,6 +19,16 @@ use crate::{machine, terminal};
 /// The assumed target branch of pull requests, if the default branch of the repository is unknown.
 const DEFAULT_BRANCH: &str = "main";
 
+/// The settings that keep Git from starting programs that the files of a project name. A cloned
+/// repository can contain a bare repository with its own configuration, and an archive can contain
+/// `.git`.
+const GIT_SETTINGS: [&str; 4] = [
+    "safe.bareRepository=explicit",
+    "core.fsmonitor=",
+    "core.hooksPath=/dev/null",
+    "log.showSignature=false",
+];
+
 /// The name of the placeholder for the number of a pull request.
 pub const PULL_REQUEST_NUMBER: &str = "pull_request_number";
 
@@ -293,8 +303,18 @@ impl Checkout {
         if self.git(&["branch", "--remotes", "--contains", "HEAD"]).is_none() {
             return Some("the remote does not have it yet, so push it first");
         }
-        let changed = self.git(&["status", "--porcelain", "--untracked-files=no"]).is_some();
+        let status = ["status", "--porcelain", "--untracked-files=no", "--ignore-submodules=dirty"];
+        let changed = !self.defines_filters() && self.git(&status).is_some();
         changed.then_some("it does not include your uncommitted changes")
+    }
+
+    /// Returns whether the repository's own configuration has filters, which are programs that
+    /// `git status` starts.
+    fn defines_filters(&self) -> bool {
+        let keys =
+            self.git(&["config", "--show-scope", "--name-only", "--get-regexp", "^filter[.]"]);
+        let is_of_user = |key: &str| key.starts_with("global") || key.starts_with("system");
+        keys.is_some_and(|keys| !keys.lines().all(is_of_user))
     }
 
     /// Describes a file by its path in the repository. If the repository has no remote, uses the name
@@ -320,6 +340,9 @@ impl Checkout {
 
 fn git_command(dir: &Path, args: &[&str]) -> Command {
     let mut command = Command::new("git");
+    command.args(GIT_SETTINGS.iter().flat_map(|setting| ["-c", setting]));
+    // A partial clone would otherwise fetch missing objects with the configured programs.
+    command.env("GIT_ALLOW_PROTOCOL", "");
     command.arg("-C").arg(dir).args(args).stdin(Stdio::null()).env("GIT_OPTIONAL_LOCKS", "0");
     // In a Git hook, these variables can point to a different repository than the one with the
     // files.

@@ -2,6 +2,7 @@
 //! repository, or remote documents.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::path::Path;
 
 use serde_json::Value;
@@ -11,7 +12,8 @@ use tenon_tekton::load::Source;
 
 use crate::args::ResolverArgs;
 use crate::exit::Failure;
-use crate::{input, references};
+use crate::input::ProjectDirectory;
+use crate::references;
 
 /// Finds the Tasks and Pipelines that annotations of runs refer to.
 pub struct LocalLibrary<'a> {
@@ -26,14 +28,11 @@ pub struct LocalLibrary<'a> {
 impl LocalLibrary<'_> {
     fn read(&self, path: &str) -> Result<Source, String> {
         let file = self.root.join(path.trim_start_matches('/'));
-        let inside = file.canonicalize().ok().zip(self.root.canonicalize().ok());
-        let Some((file, root)) = inside else {
-            return Err(format!("the file does not exist below {}", self.root.display()));
-        };
-        if !file.starts_with(root) {
-            return Err("the file is outside the repository".to_owned());
-        }
-        let text = input::read_text(&file).map_err(|error| error.to_string())?;
+        let text = ProjectDirectory::open(self.root).and_then(|project| project.read_text(&file));
+        let text = text.map_err(|error| match error.kind() {
+            ErrorKind::NotFound => format!("the file does not exist below {}", self.root.display()),
+            _ => error.to_string(),
+        })?;
         Ok(Source { name: path.to_owned(), text: text.into() })
     }
 }

@@ -1,14 +1,14 @@
 //! Reads the files of a project for `tenon init`, and writes the new ones.
 
 use std::collections::VecDeque;
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write};
 use std::path::Path;
 
 use tenon_init::is_generated_directory;
 
 use crate::exit::{Exit, Failure};
-use crate::input;
+use crate::input::{self, ProjectDirectory, stays_below};
 
 /// The path of the pipeline file that `tenon init` creates.
 pub const PIPELINE_PATH: &str = ".tekton/pipeline.yaml";
@@ -22,13 +22,14 @@ const MAX_DEPTH: usize = 4;
 /// The file count at which the project scan stops. More files would rarely change which tools are
 /// detected.
 const MAX_FILES: usize = 5000;
-/// Maximum size in bytes of a project file that is read.
-const MAX_FILE_SIZE: u64 = 16 << 20;
 
 /// Returns the relative paths of the files in a directory and its subdirectories, except for hidden
-/// directories and build output.
+/// directories and build output. Returns none if a link leads out of the project.
 pub fn list_files(root: &Path) -> Vec<String> {
     let mut files = Vec::new();
+    if !open_project().is_ok_and(|project| project.contains(root)) {
+        return files;
+    }
     let mut directories = VecDeque::from([(String::new(), 0)]);
     while let Some((directory, depth)) = directories.pop_front().filter(|_| files.len() < MAX_FILES)
     {
@@ -52,15 +53,19 @@ pub fn list_files_below(directory: &str) -> impl Iterator<Item = String> {
     list_files(Path::new(directory)).into_iter().map(move |name| format!("{directory}/{name}"))
 }
 
-/// Returns the text of a project file, or the reason why it cannot be read.
-pub fn read_project_file(path: &str) -> Result<String, String> {
-    let path = Path::new(".").join(path);
-    let metadata = fs::metadata(&path).map_err(|error| error.to_string())?;
-    // Reading a named pipe or a device might never end.
-    if !metadata.is_file() || metadata.len() > MAX_FILE_SIZE {
-        return Err(format!("it is not a regular file of at most {MAX_FILE_SIZE} bytes"));
-    }
-    input::read_text(&path).map_err(|error| error.to_string())
+fn open_project() -> io::Result<ProjectDirectory> {
+    ProjectDirectory::containing(Path::new("."))
+}
+
+/// Returns the text of a project file, or the reason why it cannot be read. Only the files in
+/// `selected`, which the user has named, can be outside the project.
+pub fn read_project_file(path: &str, selected: &[String]) -> Result<String, String> {
+    let is_selected = selected.iter().any(|selected| selected == path);
+    let text = match Path::new(path) {
+        path if is_selected && !stays_below(path) => input::read_text(path),
+        path => open_project().and_then(|project| project.read_text(path)),
+    };
+    text.map_err(|error| error.to_string())
 }
 
 /// Returns the pipeline files that already exist in the project, and that `tenon run` would read by
@@ -78,7 +83,8 @@ pub fn find_existing_pipelines() -> Vec<String> {
 
 /// Returns the names of the workspaces that `tenon.toml` binds, or `None` if the file is missing.
 pub fn configured_workspaces() -> Option<Vec<String>> {
-    let text = match input::read_text(Path::new(SETTINGS_PATH)) {
+    let text = match open_project().and_then(|project| project.read_text(Path::new(SETTINGS_PATH)))
+    {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
         text => text.unwrap_or_default(),
     };
@@ -105,19 +111,20 @@ pub fn format_settings(workspaces: &[(&str, String)]) -> String {
 }
 
 /// Writes files, each given as a path and a text. Without `force`, an existing file is an error.
+/// Writes nothing if one of the paths contains a link.
 pub fn write_files(files: &[(&str, String)], force: bool) -> Result<(), Failure> {
     let cannot = |path: &str, error: io::Error| {
         Failure::new(Exit::Environment, format!("cannot write {path}: {error}"))
     };
-    fs::create_dir_all(".tekton").map_err(|error| cannot(".tekton", error))?;
+    let project = ProjectDirectory::open(Path::new(".")).map_err(|error| cannot(".", error))?;
+    for (path, _) in files {
+        project.reject_links(Path::new(path)).map_err(|error| {
+            cannot(path, error).hint("remove it, or print the pipeline with --dry-run")
+        })?;
+    }
     for (path, text) in files {
-        let mut options = File::options();
         // The schema is generated, so it can always be replaced.
-        match force || *path == SCHEMA_PATH {
-            true => options.create(true).truncate(true),
-            false => options.create_new(true),
-        };
-        let file = options.write(true).open(path);
+        let file = project.create_file(Path::new(path), force || *path == SCHEMA_PATH);
         file.and_then(|mut file| file.write_all(text.as_bytes()))
             .map_err(|error| cannot(path, error))?;
     }

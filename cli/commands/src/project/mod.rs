@@ -75,7 +75,7 @@ pub fn init(args: &InitProjectArgs) -> Result<Exit, Failure> {
         next,
     };
     if args.output == Output::Pretty && args.dry_run {
-        terminal::print(&plan.pipeline)?;
+        terminal::print_data(&plan.pipeline)?;
         let files = report.files.join(", ");
         terminal::note(&format!("dry run: nothing was written; the files would be {files}"));
     } else {
@@ -87,7 +87,7 @@ pub fn init(args: &InitProjectArgs) -> Result<Exit, Failure> {
 
 /// Executes the command `tenon schema`.
 pub fn schema(_: &SchemaArgs) -> Result<Exit, Failure> {
-    terminal::print(&terminal::to_json(&tekton_schema())?)?;
+    terminal::print_data(&terminal::to_json(&tekton_schema())?)?;
     Ok(Exit::Success)
 }
 
@@ -102,7 +102,8 @@ fn create_plan(args: &InitProjectArgs) -> Result<Plan, Failure> {
         [] => Origin::Automatic,
         files => Origin::CiFiles(files),
     };
-    let project = Project::new(paths, &files::read_project_file);
+    let read = |path: &str| files::read_project_file(path, &args.from);
+    let project = Project::new(paths, &read);
     let plan = tenon_init::plan(&project, origin).map_err(|notes| {
         let lines: Vec<String> =
             notes.iter().map(|note| format!("{note} [{}]", note.code)).collect();

@@ -17,6 +17,7 @@ use super::restore_plan::{KeptEntry, Plan};
 use super::scan::exclude_state_directory;
 use super::store::io_failure;
 use crate::exit::{Exit, Failure};
+use crate::input::ProjectDirectory;
 
 /// The name of the staging directory into which old file versions are restored before being moved
 /// to their final names.
@@ -155,11 +156,11 @@ impl Restoration<'_> {
         let made = restore(self.snapshot, &staging, self.packs, None, &options);
         made.map_err(|error| explain_denied(error, self.path))?;
         let moved = self.former_versions().try_for_each(|(from, to)| {
-            let to = self.path.join(to);
-            let parent = to.parent().unwrap_or(self.path);
-            fs::create_dir_all(parent)
-                .and_then(|()| fs::rename(staging.join(from), &to))
-                .map_err(|error| io_failure("create", &to, &error))
+            ProjectDirectory::open(self.path)
+                .and_then(|directory| {
+                    directory.rename(&Path::new(STAGING_DIRECTORY).join(from), to)
+                })
+                .map_err(|error| io_failure("create", &self.path.join(to), &error))
         });
         moved.and(remove_directory(&staging))
     }

@@ -17,6 +17,7 @@ use tenon_engine::RunId;
 
 use super::store::{ProtectionStore, io_failure};
 use crate::exit::{Exit, Failure};
+use crate::input::ProjectDirectory;
 use crate::machine;
 use crate::runs::WorkspaceFiles;
 
@@ -155,6 +156,8 @@ impl DirectoryWalker<'_> {
 /// incomplete, so that a later attempt can replace it.
 struct DirectoryCopy<'a> {
     from: &'a Path,
+    /// The open directory `from`, in which a running step can replace files with links.
+    workspace: ProjectDirectory,
     to: &'a Path,
     umask: u32,
     files: u64,
@@ -177,6 +180,7 @@ impl<'a> DirectoryCopy<'a> {
         File::create(to.join(MARKER)).map_err(io_failure_at("write to", to))?;
         Ok(DirectoryCopy {
             from,
+            workspace: ProjectDirectory::open(from).map_err(io_failure_at("read", from))?,
             to,
             umask: machine::umask().into(),
             files: 0,
@@ -210,7 +214,8 @@ impl<'a> DirectoryCopy<'a> {
             if meta.nlink() > 1 {
                 self.linked.insert((meta.dev(), meta.ino()), to.clone());
             }
-            let source = File::open(&from).map_err(io_failure_at("read", &from))?;
+            let source =
+                self.workspace.open_without_links(path).map_err(io_failure_at("read", &from))?;
             let times = FileTimes::new()
                 .set_modified(meta.modified().map_err(io_failure_at("look at", &from))?);
             File::create_new(&to).and_then(|mut file| {

@@ -109,7 +109,7 @@ pub fn ignored_files(dir: &Path, secrets: &[PathBuf]) -> Result<Ignore, Failure>
 /// Reads the upload exclusion patterns from a directory's `.tenonignore` file.
 fn read_ignore_file(dir: &Path) -> Result<Ignore, Failure> {
     let file = dir.join(IGNORE_FILE);
-    match std::fs::read(&file) {
+    match input::ProjectDirectory::containing(dir).and_then(|project| project.read(&file)) {
         // File names may have any encoding. If the text cannot be decoded, its bytes are used
         // unchanged.
         Ok(bytes) => Ok(match input::decode_text(&bytes) {

@@ -13,7 +13,7 @@ use tenon_agent::{Agent, AgentOptions};
 use tenon_engine::RunId;
 use tenon_engine::command::{CancelMode, RunObject};
 use tenon_history::TaskCounts;
-use tenon_intake::PreparedRun;
+use tenon_intake::{PreparedRun, is_directory};
 use tenon_local::{AgentLink, FinishedRun, LocalCoordinator, LocalOptions, RunHandle};
 use tenon_member::history::objects_to_yaml;
 use tenon_reporter::follow::FollowResult;
@@ -357,7 +357,7 @@ impl Session<'_> {
             let separator =
                 if self.documents > 0 && !yaml.starts_with("---") { "---\n" } else { "" };
             self.documents += 1;
-            terminal::print(&format!("{separator}{yaml}"))?;
+            terminal::print_data(&format!("{separator}{yaml}"))?;
         }
         // The summary already contains the reasons of failed tasks. Without tasks, nothing has been
         // printed yet.
@@ -424,7 +424,7 @@ fn backend_config<'a>(
 /// these directories without further permission.
 pub fn bound_directories(workspaces: &[String]) -> impl Iterator<Item = String> {
     workspaces.iter().filter_map(|workspace| {
-        let (_, source) = workspace.split_once('=')?;
+        let (_, source) = workspace.split_once('=').filter(|(_, source)| is_directory(source))?;
         Some(Path::new(source).canonicalize().ok()?.to_str()?.to_owned())
     })
 }

@@ -14,6 +14,7 @@ use super::RunSource;
 use super::list::format_age;
 use crate::args::RunsFilesArgs;
 use crate::exit::{Exit, Failure};
+use crate::input::{ProjectDirectory, stays_below};
 use crate::inspect::{format_table, print_output};
 
 #[derive(Serialize)]
@@ -126,24 +127,11 @@ fn file_to_json(entry: &Entry) -> serde_json::Value {
 
 fn format_files(entries: &[Entry]) -> String {
     let rows = entries.iter().map(|entry| {
-        let target = entry.target.as_ref().map(|to| format!(" -> {}", format_path(to)));
-        let path = format_path(&entry.path) + &target.unwrap_or_default();
+        let target = entry.target.as_ref().map(|to| format!(" -> {}", to.display()));
+        let path = format!("{}{}", entry.path.display(), target.unwrap_or_default());
         [format_size(entry.size), format_age(modification_time(entry)), path]
     });
     format_table(&["SIZE", "CHANGED", "PATH"], &rows.collect::<Vec<_>>())
-}
-
-/// Formats a path for the terminal. Escapes control characters, because steps could use them in
-/// file names to manipulate the terminal.
-fn format_path(path: &Path) -> String {
-    let mut shown = String::new();
-    for c in path.to_string_lossy().chars() {
-        match c.is_control() {
-            true => shown.extend(c.escape_default()),
-            false => shown.push(c),
-        }
-    }
-    shown
 }
 
 /// Returns a text for the user that explains why a run has no workspace files.
@@ -163,7 +151,7 @@ fn format_workspaces(run: &Run, workspaces: &[Workspace]) -> String {
     }
     let rows = workspaces.iter().map(|Workspace { known, directory }| -> [String; 4] {
         let state = match (directory, known.snapshot.is_empty(), known.agent.is_empty()) {
-            (Some(directory), _, _) => format_path(directory),
+            (Some(directory), _, _) => directory.display().to_string(),
             (None, false, _) => "saved".to_owned(),
             (None, true, false) => "on the agent only".to_owned(),
             (None, true, true) => "not used yet".to_owned(),
@@ -206,8 +194,14 @@ fn select_workspace<'a>(
 }
 
 /// Fails if a directory already contains files, because the downloaded files could overwrite them.
+/// Also fails if the path looks like one in the project, but a link leads out of it.
 pub fn check_empty_directory(to: &Path) -> Result<(), Failure> {
     let wrong = |why: &str| Failure::new(Exit::Usage, format!("{}: {why}", to.display()));
+    let project = ProjectDirectory::containing(Path::new("."));
+    if stays_below(to) && project.is_ok_and(|project| !project.contains(to)) {
+        return Err(wrong("a link leads out of the project [project/outside]")
+            .hint("to write there, pass the absolute path of the directory"));
+    }
     match std::fs::read_dir(to).map(|mut entries| entries.next().is_none()) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(wrong(&error.to_string())),
@@ -221,11 +215,12 @@ pub fn check_empty_directory(to: &Path) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
+    use super::*;
 
     #[test]
     fn file_names_cannot_control_the_terminal() {
-        let name = "a b/\u{1b}[2J\nü\u{9b}1m";
-        assert_eq!(super::format_path(Path::new(name)), r"a b/\u{1b}[2J\nü\u{9b}1m");
+        let path = "a b/\u{1b}[2J\nü\u{9b}1m".into();
+        let table = format_files(&[Entry { path, size: 0, modified_ms: 0, target: None }]);
+        assert!(table.ends_with("a b/\\u{1b}[2J\\nü\\u{9b}1m\n"), "{table}");
     }
 }

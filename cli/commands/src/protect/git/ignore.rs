@@ -2,13 +2,13 @@
 //! repository for this purpose.
 
 use std::collections::HashMap;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tenon_blobs::Ignore;
 
 use super::repository::Repository;
+use crate::input::ProjectDirectory;
 
 /// A cache of Git ignore rules by directory, so that each directory is read only once.
 #[derive(Default)]
@@ -85,7 +85,11 @@ impl IgnoreRules {
 }
 
 fn read_patterns(directory: &Path) -> Ignore {
-    Ignore::parse(&fs::read(directory.join(".gitignore")).unwrap_or_default())
+    let file = directory.join(".gitignore");
+    // Git does not follow a link with this name either.
+    let is_file = file.symlink_metadata().is_ok_and(|metadata| metadata.is_file());
+    let read = || ProjectDirectory::open(directory)?.read(&file);
+    Ignore::parse(&if is_file { read().unwrap_or_default() } else { Vec::new() })
 }
 
 impl DirectoryRules {
@@ -114,6 +118,7 @@ impl DirectoryRules {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::process::Command;
 
     use super::*;

@@ -1,0 +1,278 @@
+//! Keeps a project's `tenon.toml` from affecting the machine until the user has trusted the file.
+//! Also contains the command `tenon trust`.
+//!
+//! For each trusted file, the user's config directory contains a hash of its content. The name of
+//! this record is the hash of the file's path.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Command};
+use sha2::{Digest as _, Sha256};
+use tenon_client::proxy::hide_password;
+use tenon_reporter::pretty::escape_controls;
+use toml::de::{DeTable, DeValue};
+
+use super::harmless_keys::{Effect, effect_of};
+use super::{
+    ConfigFile, format_values, is_configurable, parse_file, replace_private_file, user_config_dir,
+    variable_name,
+};
+use crate::args::TrustProjectArgs;
+use crate::exit::{Exit, Failure};
+use crate::input::ProjectDirectory;
+use crate::input::confirmation::confirm;
+use crate::terminal;
+
+/// The commands that connect to no cluster and change no stored runs. They ignore untrusted global
+/// options such as `server`.
+const LOCAL_COMMANDS: [&str; 10] = [
+    "init",
+    "validate",
+    "list",
+    "graph",
+    "steps",
+    "schema",
+    "version",
+    "completions",
+    "man",
+    "help-config",
+];
+
+/// A key of a project's config file that only has an effect if the user trusts the file.
+pub struct RestrictedKey {
+    /// The names of the command and its subcommand. Empty for a global option.
+    command: Vec<String>,
+    name: String,
+    /// The ID of the option in clap.
+    id: String,
+    values: Vec<String>,
+    line: usize,
+    /// The targets of the links through which the values lead out of the project.
+    link_targets: Vec<PathBuf>,
+}
+
+/// The keys of a project's config file that need trust, and the user's decision about them.
+pub struct ProjectTrust {
+    /// The absolute path of the config file.
+    path: PathBuf,
+    /// The hash of everything that the user agrees to.
+    fingerprint: String,
+    keys: Vec<RestrictedKey>,
+    is_trusted: bool,
+}
+
+impl ProjectTrust {
+    /// Examines a project's config file. Returns `None` for the user's own files.
+    pub fn of_file(command: &Command, file: &ConfigFile) -> Result<Option<ProjectTrust>, Failure> {
+        let Some(project) = &file.project else { return Ok(None) };
+        let text = &file.source.text;
+        let keys = find_keys(command, &[], &parse_file(command, file)?, project, text);
+        let mut hash = Sha256::new_with_prefix(text.as_bytes());
+        // A link can change the meaning of an unchanged file.
+        for target in keys.iter().flat_map(|key| &key.link_targets) {
+            hash.update([0]);
+            hash.update(target.as_os_str().as_encoded_bytes());
+        }
+        let fingerprint = format!("{:x}\n", hash.finalize());
+        let path =
+            project.root().join(Path::new(&file.source.name).file_name().unwrap_or_default());
+        let recorded = record_path(&path).and_then(fs::read_to_string);
+        let is_trusted = recorded.is_ok_and(|recorded| recorded == fingerprint);
+        Ok(Some(ProjectTrust { path, fingerprint, keys, is_trusted }))
+    }
+
+    fn untrusted_keys(&self) -> &[RestrictedKey] {
+        if self.is_trusted { &[] } else { &self.keys }
+    }
+
+    /// Removes the untrusted keys whose name `selects` accepts from the content of the file.
+    pub fn remove_untrusted(&self, file: &mut DeTable<'_>, selects: impl Fn(&str) -> bool) {
+        for key in self.untrusted_keys().iter().filter(|key| selects(&key.name)) {
+            let table = key.command.iter().try_fold(&mut *file, |table, name| {
+                match table.get_mut(name.as_str())?.get_mut() {
+                    DeValue::Table(inner) => Some(inner),
+                    _ => None,
+                }
+            });
+            if let Some(table) = table {
+                table.remove(key.name.as_str());
+            }
+        }
+    }
+
+    /// Lists the keys that need trust, with their values.
+    fn describe(&self) -> String {
+        let line = |key: &RestrictedKey| {
+            let values = key.values.iter().map(|value| match key.name.as_str() {
+                "token" | "join" => "***".to_owned(),
+                "proxy" => hide_password(value),
+                _ => value.clone(),
+            });
+            let links = key.link_targets.iter().map(|path| format!("link to {}", path.display()));
+            let values = values.chain(links).collect::<Vec<_>>().join(", ");
+            format!("\n  line {}: {} = {}", key.line, key.full_name(), escape_controls(&values))
+        };
+        let lines: String = self.keys.iter().map(line).collect();
+        format!(
+            "{} sets options that can affect this machine or your credentials:{lines}",
+            self.path.display()
+        )
+    }
+
+    fn save(&self) -> Result<(), Failure> {
+        record_path(&self.path)
+            .and_then(|record| replace_private_file(&record, &self.fingerprint))
+            .map_err(|error| record_failure(&error))
+    }
+}
+
+impl RestrictedKey {
+    /// Returns the name with its tables, such as `run.backend`.
+    fn full_name(&self) -> String {
+        [&self.command[..], std::slice::from_ref(&self.name)].concat().join(".")
+    }
+
+    /// Returns whether a command line would use the value of this key.
+    fn affects(&self, line: &ArgMatches) -> bool {
+        let ignores_globals =
+            line.subcommand_name().is_none_or(|name| LOCAL_COMMANDS.contains(&name));
+        if self.command.is_empty() && ignores_globals || line.subcommand_name() == Some("trust") {
+            return false;
+        }
+        let matches =
+            self.command.iter().try_fold(line, |matches, name| matches.subcommand_matches(name));
+        let variable = std::env::var_os(variable_name(&self.command, &self.name));
+        variable.is_none_or(|value| value.is_empty())
+            && matches.is_some_and(|matches| {
+                matches.value_source(&self.id) != Some(ValueSource::CommandLine)
+            })
+    }
+}
+
+/// Returns the keys of a table and its subtables that are not harmless. `names` is the path of the
+/// table, and `text` is the content of the file.
+fn find_keys(
+    command: &Command,
+    names: &[String],
+    table: &DeTable<'_>,
+    project: &ProjectDirectory,
+    text: &str,
+) -> Vec<RestrictedKey> {
+    let mut keys = Vec::new();
+    for (key, value) in table {
+        let name = key.get_ref().to_string();
+        if let DeValue::Table(inner) = value.get_ref()
+            && let Some(subcommand) = command.find_subcommand(&name)
+        {
+            keys.extend(find_keys(subcommand, &[names, &[name]].concat(), inner, project, text));
+            continue;
+        }
+        let mut options = command.get_arguments().filter(|option| is_configurable(option));
+        // An unknown key causes an error later.
+        let Some(option) = options.find(|option| option.get_long() == Some(&name)) else {
+            continue;
+        };
+        let values = format_values(value.get_ref());
+        let effects = values.iter().map(|value| effect_of(names, option, value));
+        let effects: Vec<Effect<'_>> =
+            effects.filter(|effect| !effect.is_harmless(project)).collect();
+        // An empty list replaces the user's own list, such as that of the allowed images.
+        let is_cleared = values.is_empty() && effect_of(names, option, "") == Effect::NeedsTrust;
+        if effects.is_empty() && !is_cleared {
+            continue;
+        }
+        let link_targets = effects.iter().filter_map(link_target).collect();
+        let line = text.get(..key.span().start).unwrap_or_default().matches('\n').count() + 1;
+        let id = option.get_id().to_string();
+        keys.push(RestrictedKey { command: names.to_vec(), name, id, values, line, link_targets });
+    }
+    keys.sort_by_key(|key| key.line);
+    keys
+}
+
+/// Returns the real path of a value, if it is reached through a link.
+fn link_target(effect: &Effect<'_>) -> Option<PathBuf> {
+    let Effect::UsesPath(path) = effect else { return None };
+    let path = Path::new(path);
+    path.canonicalize().ok().filter(|_| path.ancestors().any(Path::is_symlink))
+}
+
+/// Returns the path of the record with which the user trusts a config file.
+fn record_path(file: &Path) -> io::Result<PathBuf> {
+    let directory = user_config_dir().filter(|directory| directory.is_absolute());
+    let directory = directory.ok_or_else(|| io::Error::other("HOME is not an absolute path"))?;
+    let name = Sha256::digest(file.as_os_str().as_encoded_bytes());
+    Ok(directory.join(format!("tenon/trusted/{name:x}")))
+}
+
+fn record_failure(error: &io::Error) -> Failure {
+    Failure::new(Exit::Environment, format!("cannot change the list of trusted files: {error}"))
+        .hint("set HOME or XDG_CONFIG_HOME to a writable directory, or use --config tenon.toml")
+}
+
+fn examine_project(
+    command: &Command,
+    files: &[ConfigFile],
+) -> Result<Option<ProjectTrust>, Failure> {
+    files.iter().find_map(|file| ProjectTrust::of_file(command, file).transpose()).transpose()
+}
+
+/// Asks the user to trust the project's config file if the command line would use one of its
+/// untrusted keys. Fails if the user declines or cannot be asked.
+pub fn require_trust(command: &Command, files: &[ConfigFile]) -> Result<(), Failure> {
+    let trust = examine_project(command, files)?;
+    let Some(trust) = trust.filter(|trust| !trust.untrusted_keys().is_empty()) else {
+        return Ok(());
+    };
+    // This only fails if the user requests a help text.
+    let Ok(line) = command.clone().ignore_errors(true).try_get_matches() else { return Ok(()) };
+    let used: Vec<&RestrictedKey> = trust.keys.iter().filter(|key| key.affects(&line)).collect();
+    let Some(first) = used.first() else { return Ok(()) };
+    if terminal::can_ask() {
+        terminal::note(&trust.describe());
+        if confirm("Do you trust this file until it changes?") {
+            return trust.save();
+        }
+    }
+    let names: Vec<String> = used.iter().map(|key| key.full_name()).collect();
+    let message = format!(
+        "{}:{}: this file can only set {} if you trust its current content [config/untrusted]",
+        trust.path.display(),
+        first.line,
+        names.join(", ")
+    );
+    Err(Failure::new(Exit::Usage, message).hint(
+        "read the file, and then run `tenon trust`; --config /dev/null ignores all config files",
+    ))
+}
+
+/// Executes the command `tenon trust`.
+pub fn execute_trust(
+    args: &TrustProjectArgs,
+    command: &Command,
+    files: &[ConfigFile],
+) -> Result<Exit, Failure> {
+    let Some(trust) = examine_project(command, files)? else {
+        return Err(Failure::new(Exit::Usage, "there is no tenon.toml to trust [config/missing]")
+            .hint("run the command in a project with this file; a file selected with --config needs no trust"));
+    };
+    let path = trust.path.display();
+    if args.revoke {
+        match record_path(&trust.path).and_then(fs::remove_file) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                return Err(record_failure(&error));
+            }
+            _ => terminal::note(&format!("{path} is no longer trusted")),
+        }
+    } else if trust.keys.is_empty() {
+        terminal::note(&format!("{path} sets no options that need trust"));
+    } else {
+        terminal::note(&trust.describe());
+        trust.save()?;
+        terminal::note("the file is trusted until it changes; `tenon trust --revoke` undoes this");
+    }
+    Ok(Exit::Success)
+}

@@ -1,0 +1,216 @@
+//! Access to the files of a project that never follows a link out of it.
+//!
+//! The author of a cloned repository controls its file names and links. Files are therefore opened
+//! one name at a time, starting at the open root directory, without letting the kernel follow links.
+
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::os::fd::OwnedFd;
+use std::path::{Component, Path, PathBuf};
+
+use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, mkdirat, openat, renameat, statat};
+use rustix::io::Errno;
+
+use crate::runs::Project;
+
+/// The entries that mark the root directory of a repository.
+const REPOSITORY_ENTRIES: [&str; 3] = [".git", ".hg", ".jj"];
+/// Maximum size in bytes of a file that [`ProjectDirectory::read`] returns.
+const MAX_FILE_BYTES: u64 = 16 << 20;
+const DIRECTORY_FLAGS: OFlags = OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
+/// The flags for opening files. Without `NONBLOCK`, opening a named pipe might never end.
+const FILE_FLAGS: OFlags = OFlags::NOFOLLOW.union(OFlags::NONBLOCK).union(OFlags::CLOEXEC);
+
+/// The open root directory of a project.
+pub struct ProjectDirectory {
+    /// The absolute path of the directory, without links.
+    root: PathBuf,
+    handle: OwnedFd,
+}
+
+impl ProjectDirectory {
+    /// Opens a directory as the root. The empty path means the working directory.
+    pub fn open(root: &Path) -> io::Result<ProjectDirectory> {
+        let root = Path::new(".").join(root).canonicalize()?;
+        let handle = openat(CWD, &root, DIRECTORY_FLAGS, Mode::empty())?;
+        Ok(ProjectDirectory { root, handle })
+    }
+
+    /// Opens the repository that contains a directory, because the projects of a repository may
+    /// share files. Without a repository, opens the project or the working directory that contains
+    /// it, or else the directory itself. The home directory does not count as any of these.
+    pub fn containing(directory: &Path) -> io::Result<ProjectDirectory> {
+        let directory = Path::new(".").join(directory).canonicalize()?;
+        let home = std::env::home_dir().and_then(|home| home.canonicalize().ok());
+        let is_repository =
+            |parent: &&Path| REPOSITORY_ENTRIES.iter().any(|name| parent.join(name).exists());
+        let project = Project::containing(&directory);
+        let current = std::env::current_dir().ok().filter(|current| directory.starts_with(current));
+        let roots =
+            [directory.ancestors().find(is_repository), project.marked_root(), current.as_deref()];
+        let root = roots.into_iter().flatten().find(|root| {
+            root.parent().is_some() && home.as_ref().is_none_or(|home| !home.starts_with(root))
+        });
+        ProjectDirectory::open(root.unwrap_or(&directory))
+    }
+
+    /// Returns the absolute path of the root directory.
+    pub fn root(&self) -> &Path {
+        &self.root
+    }
+
+    /// Resolves the links in an existing path, and returns it relative to the root. Fails if it is
+    /// outside the project.
+    pub fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
+        match path.canonicalize()?.strip_prefix(&self.root) {
+            Ok(relative) => Ok(relative.to_owned()),
+            Err(_) => Err(io::Error::other("the path leads out of the project [project/outside]")),
+        }
+    }
+
+    /// Returns whether a path is inside the project after its links are resolved. The path does not
+    /// need to exist.
+    pub fn contains(&self, path: &Path) -> bool {
+        let path = Path::new(".").join(path);
+        let existing = path.ancestors().find(|parent| parent.symlink_metadata().is_ok());
+        existing.is_some_and(|existing| {
+            self.resolve(existing).is_ok() && path.strip_prefix(existing).is_ok_and(stays_below)
+        })
+    }
+
+    /// Opens a regular file for reading. Only follows links that stay inside the project.
+    pub fn open_file(&self, path: &Path) -> io::Result<File> {
+        self.open_without_links(&self.resolve(path)?)
+    }
+
+    /// Reads a small regular file. Only follows links that stay inside the project.
+    pub fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        self.open_file(path)?.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)?;
+        if bytes.len() as u64 > MAX_FILE_BYTES {
+            return Err(io::Error::other(format!(
+                "it is larger than {} MiB",
+                MAX_FILE_BYTES >> 20
+            )));
+        }
+        Ok(bytes)
+    }
+
+    /// Reads a small text file, like [`super::read_text`].
+    pub fn read_text(&self, path: &Path) -> io::Result<String> {
+        super::text_file::decode_file(&self.read(path)?)
+    }
+
+    /// Opens a regular file for reading, by its path relative to the root. Follows no links.
+    pub fn open_without_links(&self, relative: &Path) -> io::Result<File> {
+        let (parent, name) = self.open_parent(relative, false)?;
+        open_regular_file(&parent, name, OFlags::RDONLY)
+    }
+
+    /// Fails if a path relative to the root is a link, or leads through one.
+    pub fn reject_links(&self, relative: &Path) -> io::Result<()> {
+        match self.open_parent(relative, false) {
+            Ok((parent, name)) => reject_link(&parent, name),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Creates a file and its parent directories, by its path relative to the root. Follows no
+    /// links. An existing file is an error unless `replace` is true.
+    pub fn create_file(&self, relative: &Path, replace: bool) -> io::Result<File> {
+        let (parent, name) = self.open_parent(relative, true)?;
+        let existing = if replace { OFlags::TRUNC } else { OFlags::EXCL };
+        open_regular_file(&parent, name, OFlags::WRONLY | OFlags::CREATE | existing)
+    }
+
+    /// Moves a file or directory, and creates the parents of its new path. Both paths are relative
+    /// to the root. Follows no links.
+    pub fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let (old_parent, old_name) = self.open_parent(from, false)?;
+        let (new_parent, new_name) = self.open_parent(to, true)?;
+        Ok(renameat(old_parent, old_name, new_parent, new_name)?)
+    }
+
+    /// Opens the parent directory of a path, and returns it with the last name of the path.
+    fn open_parent<'a>(
+        &self,
+        relative: &'a Path,
+        create: bool,
+    ) -> io::Result<(OwnedFd, &'a OsStr)> {
+        let name = relative.file_name().filter(|_| stays_below(relative));
+        let name = name.ok_or_else(|| io::Error::other("it is not a file of the project"))?;
+        let mut directory = self.handle.try_clone()?;
+        for parent in relative.parent().into_iter().flatten() {
+            reject_link(&directory, parent)?;
+            if create {
+                match mkdirat(&directory, parent, Mode::from_raw_mode(0o777)) {
+                    Ok(()) | Err(Errno::EXIST) => {}
+                    Err(error) => return Err(error.into()),
+                }
+            }
+            let flags = DIRECTORY_FLAGS | OFlags::NOFOLLOW;
+            directory = openat(&directory, parent, flags, Mode::empty())?;
+        }
+        Ok((directory, name))
+    }
+}
+
+/// Returns whether a path is relative and contains no `..`.
+pub fn stays_below(path: &Path) -> bool {
+    path.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir))
+}
+
+/// Fails with a clear message if an entry is a link. The flag `NOFOLLOW` also covers later changes.
+fn reject_link(directory: &OwnedFd, name: &OsStr) -> io::Result<()> {
+    let status = statat(directory, name, AtFlags::SYMLINK_NOFOLLOW);
+    if status.is_ok_and(|status| FileType::from_raw_mode(status.st_mode) == FileType::Symlink) {
+        let message = format!("{} is a symbolic link [project/link]", name.display());
+        return Err(io::Error::other(message));
+    }
+    Ok(())
+}
+
+fn open_regular_file(directory: &OwnedFd, name: &OsStr, flags: OFlags) -> io::Result<File> {
+    reject_link(directory, name)?;
+    let file = File::from(openat(directory, name, flags | FILE_FLAGS, Mode::from_raw_mode(0o666))?);
+    if !file.metadata()?.is_file() {
+        return Err(io::Error::other("it is not a regular file"));
+    }
+    Ok(file)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn reading_follows_links_inside_the_project_and_writing_follows_none() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path().join("project");
+        fs::create_dir_all(root.join("src")).unwrap();
+        fs::write(root.join("src/file"), "inside").unwrap();
+        fs::write(directory.path().join("file"), "outside").unwrap();
+        for (link, target) in [("in", "src"), ("out", ".."), ("dangling", "../new")] {
+            symlink(target, root.join(link)).unwrap();
+        }
+        let project = ProjectDirectory::open(&root).unwrap();
+        assert_eq!(project.read_text(&root.join("in/file")).unwrap(), "inside");
+        for path in ["in/file", "src/new/file", "."] {
+            assert!(project.contains(&root.join(path)), "{path}");
+        }
+        for path in ["out/file", "../file", "out/new", "dangling", "new/../../file"] {
+            assert!(!project.contains(&root.join(path)), "{path}");
+            assert!(project.read(&root.join(path)).is_err(), "{path}");
+        }
+        for path in ["in/file", "out/file", "../file", "dangling"] {
+            assert!(project.create_file(Path::new(path), true).is_err(), "{path}");
+            assert!(project.rename(Path::new("src/file"), &Path::new(path).join("x")).is_err());
+        }
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 2);
+    }
+}
