@@ -74,16 +74,12 @@ async fn execute(client: &Client, command: &ReposCommand) -> Result<Exit, Failur
 
 async fn add_repository(client: &Client, args: &ReposAddArgs) -> Result<(), Failure> {
     let own = |text: &Option<String>| text.clone().unwrap_or_default();
-    let token = match (&args.token_file, &args.token_env) {
-        (Some(file), _) => Some(read_secret("--token-file", file)?),
-        (None, Some(name)) => Some(std::env::var(name).map_err(|_| {
-            Failure::new(
-                Exit::Usage,
-                format!("--token-env {name}: the environment variable is not set"),
-            )
-        })?),
-        (None, None) => None,
-    };
+    let token = read_token("--token", args.token_file.as_deref(), args.token_env.as_deref())?;
+    let fork_token = read_token(
+        "--fork-token",
+        args.fork_token_file.as_deref(),
+        args.fork_token_env.as_deref(),
+    )?;
     let param = |text: &String| match text.split_once('=') {
         Some((name, value)) => Ok(ParamValue { name: name.to_owned(), value: value.to_owned() }),
         None => {
@@ -95,6 +91,9 @@ async fn add_repository(client: &Client, args: &ReposAddArgs) -> Result<(), Fail
         name: own(&args.name),
         namespace: own(&args.namespace),
         token,
+        fork_token,
+        allow_fork_secrets: args.allow_fork_secret.clone(),
+        deny_fork_secrets: args.deny_fork_secret.clone(),
         secret: args
             .secret_file
             .as_deref()
@@ -144,6 +143,24 @@ async fn add_repository(client: &Client, args: &ReposAddArgs) -> Result<(), Fail
 /// for commit statuses.
 fn is_plain_git_server(it: &Repository) -> bool {
     it.forge == "git" || it.forge.is_empty() && it.api.is_empty() && !it.url.starts_with("http")
+}
+
+/// Reads a token from the file of the option `FLAG-file`, or from the variable of `FLAG-env`.
+fn read_token(
+    flag: &str,
+    file: Option<&Path>,
+    variable: Option<&str>,
+) -> Result<Option<String>, Failure> {
+    if let Some(file) = file {
+        return read_secret(&format!("{flag}-file"), file).map(Some);
+    }
+    let read = |name: &str| {
+        std::env::var(name).map_err(|_| {
+            let message = format!("{flag}-env {name}: the environment variable is not set");
+            Failure::new(Exit::Usage, message)
+        })
+    };
+    variable.map(read).transpose()
 }
 
 /// Reads a file that the user has selected with a flag, or stdin if the path is `-`.
@@ -220,6 +237,8 @@ fn format_repository(it: &Repository) -> String {
         true => line("token", if it.has_token { "yes" } else { "no" }),
         false => line("app", &it.app),
     }
+    line("fork token", if it.has_fork_token { "yes" } else { "" });
+    line("forks get", &it.fork_secrets.join(", "));
     if it.poll_ms > 0 {
         line("polled", &format!("every {} s", it.poll_ms / 1000));
     }

@@ -5,6 +5,7 @@ use serde_json::Value;
 
 use crate::event::{AuthorTrust, Event, EventKind};
 use crate::json::{has_skip_marker, list, number, text, title, value_at};
+use crate::refs::{from_branch, from_tag, parse_ref_name};
 use crate::webhook::WebhookContent;
 
 /// Parses a Bitbucket Cloud webhook payload into events.
@@ -34,8 +35,8 @@ pub fn parse_cloud_webhook(name: &str, body: &Value) -> WebhookContent {
         kind,
         event_type: "pull_request".to_owned(),
         commit: part("source.commit.hash"),
-        target_branch: part("destination.branch.name"),
-        source_branch: part("source.branch.name"),
+        target_branch: from_branch(&part("destination.branch.name")),
+        source_branch: from_branch(&part("source.branch.name")),
         number: number(body, "pullrequest.id"),
         title: part("title"),
         page: part("links.html.href"),
@@ -56,8 +57,8 @@ pub fn parse_cloud_webhook(name: &str, body: &Value) -> WebhookContent {
 
 fn parse_push(body: &Value, change: &Value) -> Result<Event, String> {
     let ref_name = |of: &Value| match &*text(of, "type") {
-        "tag" => format!("refs/tags/{}", text(of, "name")),
-        _ => text(of, "name"),
+        "tag" => from_tag(&text(of, "name")),
+        _ => from_branch(&text(of, "name")),
     };
     let Some(new) = value_at(change, "new") else {
         let old = value_at(change, "old").ok_or("the event contains no branch")?;
@@ -112,8 +113,8 @@ pub fn parse_server_webhook(name: &str, body: &Value) -> WebhookContent {
         event_type: "pull_request".to_owned(),
         commit: part("fromRef.latestCommit"),
         before: text(body, "previousFromHash"),
-        target_branch: part("toRef.displayId"),
-        source_branch: part("fromRef.displayId"),
+        target_branch: from_branch(&part("toRef.displayId")),
+        source_branch: from_branch(&part("fromRef.displayId")),
         number: number(body, "pullRequest.id"),
         title: part("title"),
         page: part("links.self.0.href"),
@@ -134,10 +135,9 @@ pub fn parse_server_webhook(name: &str, body: &Value) -> WebhookContent {
 
 fn parse_server_push(body: &Value, change: &Value) -> Result<Event, String> {
     let id = text(change, "ref.id");
-    if crate::git_hook::parse_ref_name(&id).is_none() {
+    let Some(target_branch) = parse_ref_name(&id) else {
         return Err(format!("{id:?} is neither a branch nor a tag"));
-    }
-    let target_branch = id.strip_prefix("refs/heads/").unwrap_or(&id).to_owned();
+    };
     if text(change, "type") == "DELETE" {
         return Ok(Event::deleted(target_branch, text(change, "fromHash")));
     }

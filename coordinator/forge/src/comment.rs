@@ -1,5 +1,7 @@
 //! Commands in comments on pull requests and commits, such as `/retest`.
 
+use crate::refs::{from_branch, from_tag};
+
 /// The command and the argument that approve the author of a pull request as a contributor.
 const ALWAYS: (&str, &str) = ("/ok-to-test", "always");
 
@@ -52,19 +54,22 @@ impl CommentCommand {
     pub fn parse_branch(comment: &str) -> Option<String> {
         let (_, mut words) = find_command(comment)?;
         words.find_map(|word| match word.split_once(':')? {
-            ("branch", name) => Some(name.to_owned()),
-            ("tag", name) => Some(format!("refs/tags/{name}")),
+            ("branch", name) => Some(from_branch(name)),
+            ("tag", name) => Some(from_tag(name)),
             _ => None,
         })
     }
 }
 
-/// Returns the first command in a comment, and the other words of its line.
+/// Returns the first command in a comment, and the other words of its line. Code blocks are skipped,
+/// because they quote commands or the output of programs.
 fn find_command(comment: &str) -> Option<(&str, impl Iterator<Item = &str>)> {
+    let mut is_code = false;
     comment.lines().find_map(|line| {
+        is_code ^= ["```", "~~~"].iter().any(|fence| line.trim_start().starts_with(fence));
         let mut words = line.split_whitespace();
         let command = words.next()?;
         let is_known = ["/test", "/retest", "/cancel", "/ok-to-test"].contains(&command);
-        is_known.then_some((command, words))
+        (is_known && !is_code).then_some((command, words))
     })
 }

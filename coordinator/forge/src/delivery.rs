@@ -58,6 +58,10 @@ pub struct Delivery {
     pub stage: Stage,
     /// The number of failed attempts to process the delivery.
     pub tries: u32,
+    /// The random IDs of the coordinator processes that have begun to process the delivery, and
+    /// have not finished. The ID of a process that dies stays in the list.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub begun_by: Vec<u32>,
     /// The earliest time of the next attempt to process the delivery, in milliseconds since 1970.
     pub next_ms: i64,
     /// The reason why no run has started, or why the delivery is still waiting.
@@ -118,9 +122,22 @@ pub struct StatusReport {
     pub refused: String,
     /// The ID that the forge has assigned to the status. Empty if the forge uses no IDs.
     pub shown_as: String,
+    /// The help to show if the run fails because a Secret is missing. Empty unless the run is for a
+    /// fork.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub secret_help: String,
 }
 
 impl StatusReport {
+    /// Returns the description of the commit status for a run that has failed with `message`.
+    pub fn describe_failure(&self, message: String) -> String {
+        let lacks_secret = message.contains("secret ") && message.contains(" not found");
+        if lacks_secret && !self.secret_help.is_empty() {
+            return format!("{}\n\n{message}", self.secret_help);
+        }
+        message
+    }
+
     /// Creates a record that tracks the commit status `name` for an event.
     pub fn new(event: &Event, commit: &str, name: String) -> StatusReport {
         StatusReport {

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::json::has_skip_marker;
+use crate::refs::to_full_ref;
 use crate::review::Review;
 
 /// The kind of an event.
@@ -49,8 +50,8 @@ pub struct Event {
     pub commit: String,
     /// The latest commit of the branch or pull request before the event.
     pub before: String,
-    /// The branch that was pushed to, or the base branch of a pull request. Tags have the form
-    /// `refs/tags/…`.
+    /// The branch that was pushed to, or the base branch of a pull request. A tag has its full
+    /// name, and so does a branch whose name begins with `refs/`. See [`Event::full_ref`].
     pub target_branch: String,
     /// The branch that the commits come from, such as the head branch of a pull request.
     pub source_branch: String,
@@ -96,6 +97,9 @@ pub struct Event {
     pub skipped: bool,
     /// Whether the event was triggered by the "Re-run" button of a GitHub check.
     pub is_rerun: bool,
+    /// Whether the event changes a pull request without pushing to it, for example by marking it as
+    /// ready for review. `false` if the forge does not tell.
+    pub is_edit: bool,
     /// Whether new runs start even if there are already runs for the same commit.
     pub anew: bool,
     /// Restricts the event to the PipelineRun with this name, which starts even if its triggers do
@@ -117,12 +121,12 @@ impl Event {
             return format!("comment on commit {}", self.commit.get(..7).unwrap_or(&self.commit));
         }
         let branch = self.target_branch.strip_prefix("refs/heads/").unwrap_or(&self.target_branch);
-        match (self.kind, branch.strip_prefix("refs/tags/")) {
+        match (self.kind, self.target_branch.strip_prefix("refs/tags/")) {
             (EventKind::Deleted, Some(tag)) => format!("deletion of tag {tag}"),
             (EventKind::Deleted, None) => format!("deletion of branch {branch}"),
             (EventKind::Push, Some(tag)) => format!("push of tag {tag}"),
             (EventKind::Push, None) => format!("push to {branch}"),
-            (EventKind::Request, _) if self.event_type == LABEL_ADDED_EVENT => {
+            (EventKind::Request, _) if self.adds_label() => {
                 format!("new label on pull request {number}")
             }
             (EventKind::Request, _) => format!("pull request {number} to {branch}"),
@@ -142,6 +146,22 @@ impl Event {
         self.kind == EventKind::Comment || !self.comment.is_empty()
     }
 
+    /// Returns the full name of the pushed branch or tag, or of the base branch of a pull request.
+    pub fn full_ref(&self) -> String {
+        to_full_ref(&self.target_branch)
+    }
+
+    /// Returns whether the event adds a label to a pull request.
+    pub fn adds_label(&self) -> bool {
+        self.event_type == LABEL_ADDED_EVENT
+    }
+
+    /// Returns whether the event opens a pull request or pushes to it. Only such an event names the
+    /// user who is responsible for the commit.
+    pub(crate) fn reports_push(&self) -> bool {
+        self.kind == EventKind::Request && !self.anew && !self.is_edit && !self.adds_label()
+    }
+
     /// Returns the user who opened the pull request or wrote the comment.
     pub fn author(&self) -> ForgeUser<'_> {
         let account = if self.is_comment() { "" } else { &self.author_account };
@@ -151,13 +171,11 @@ impl Event {
     /// Returns whether the commit is on a branch or tag of the repository itself, which only users
     /// with write permission can change.
     pub fn is_own_code(&self) -> bool {
-        let branch = &self.target_branch;
-        match self.kind {
-            // A comment on a commit can name any Git reference, including that of a pull request.
-            EventKind::Push => !branch.starts_with("refs/") || branch.starts_with("refs/tags/"),
-            // The button "Re-run" only works for branches of the repository itself.
-            _ => self.is_on_own_branch || self.is_rerun,
+        if self.kind != EventKind::Push || self.is_rerun {
+            return self.is_on_own_branch;
         }
+        // In the deliveries of earlier releases, a comment on a commit can name any ref.
+        crate::refs::parse_ref_name(&self.full_ref()).is_some()
     }
 
     /// Returns the users whose write permission must be verified before the event may start runs.

@@ -5,10 +5,8 @@ use std::collections::BTreeMap;
 
 use crate::event::{AuthorTrust, Event, EventKind};
 use crate::json::is_zero_commit;
-use crate::webhook::WebhookContent;
-
-/// The maximum number of branches and tags that one push may change.
-const MAX_CHANGED_REFS: usize = 1_000;
+use crate::refs::parse_ref_name;
+use crate::webhook::{WebhookContent, check_ref_count};
 
 /// Parses the input of a `post-receive` hook into events. Git writes one `OLD NEW REF` line for
 /// each changed branch or tag.
@@ -34,9 +32,7 @@ pub fn parse_post_receive(body: &[u8]) -> Result<WebhookContent, String> {
             Some(branch) => events.push(create_push(&branch, old, new)),
             None => why = format!("{name} is neither a branch nor a tag"),
         }
-        if events.len() > MAX_CHANGED_REFS {
-            return Err(format!("the push changes more than {MAX_CHANGED_REFS} branches and tags"));
-        }
+        check_ref_count(events.len())?;
     }
     Ok(if events.is_empty() {
         WebhookContent::Nothing(why)
@@ -47,13 +43,6 @@ pub fn parse_post_receive(body: &[u8]) -> Result<WebhookContent, String> {
 
 fn is_commit_id(text: &str) -> bool {
     matches!(text.len(), 40 | 64) && text.bytes().all(|byte| byte.is_ascii_hexdigit())
-}
-
-/// Returns the branch name for `refs/heads/…`, and the unchanged name for `refs/tags/…`. `None` for
-/// other refs.
-pub fn parse_ref_name(name: &str) -> Option<String> {
-    let branch = name.strip_prefix("refs/heads/").map(str::to_owned);
-    branch.or_else(|| name.starts_with("refs/tags/").then(|| name.to_owned()))
 }
 
 fn create_push(branch: &str, old: &str, new: &str) -> Event {

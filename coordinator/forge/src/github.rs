@@ -6,6 +6,7 @@ use crate::comment::CommentCommand;
 use crate::event::{AuthorTrust, Event, EventKind, LABEL_ADDED_EVENT};
 use crate::forge::Forge;
 use crate::json::{flag, has_skip_marker, is_zero_commit, list, number, text, title, value_at};
+use crate::refs::{from_branch, from_tag, parse_ref_name};
 use crate::webhook::WebhookContent;
 
 pub fn parse_webhook(name: &str, forge: Forge, body: &Value) -> WebhookContent {
@@ -30,7 +31,6 @@ pub fn parse_webhook(name: &str, forge: Forge, body: &Value) -> WebhookContent {
 fn parse_push(body: &Value) -> Result<Event, String> {
     let (before, after) = (text(body, "before"), text(body, "after"));
     let reference = text(body, "ref");
-    let target_branch = reference.strip_prefix("refs/heads/").unwrap_or(&reference).to_owned();
     if before == after && !before.is_empty() {
         return Err("this is a test of the webhook".to_owned());
     }
@@ -39,9 +39,9 @@ fn parse_push(body: &Value) -> Result<Event, String> {
     }
     // Users with read permission for a Gitea repository can push to `refs/for/…`. This creates a
     // pull request and changes no branch.
-    if crate::git_hook::parse_ref_name(&reference).is_none() {
+    let Some(target_branch) = parse_ref_name(&reference) else {
         return Err(format!("{reference} is neither a branch nor a tag"));
-    }
+    };
     if flag(body, "deleted") || is_zero_commit(&after) {
         return Ok(Event::deleted(target_branch, before));
     }
@@ -72,8 +72,8 @@ fn parse_push(body: &Value) -> Result<Event, String> {
 fn parse_deletion(body: &Value) -> Result<Event, String> {
     let name = text(body, "ref");
     match &*text(body, "ref_type") {
-        "branch" => Ok(Event::deleted(name, String::new())),
-        "tag" => Ok(Event::deleted(format!("refs/tags/{name}"), String::new())),
+        "branch" => Ok(Event::deleted(from_branch(&name), String::new())),
+        "tag" => Ok(Event::deleted(from_tag(&name), String::new())),
         _ => Err("neither a branch nor a tag was deleted".to_owned()),
     }
 }
@@ -93,7 +93,8 @@ fn parse_pull_request_event(body: &Value) -> Result<Event, String> {
     }
     "pull_request".clone_into(&mut event.event_type);
     match &*action {
-        "opened" | "synchronize" | "synchronized" | "ready_for_review" => {}
+        "opened" | "synchronize" | "synchronized" => {}
+        "ready_for_review" => event.is_edit = true,
         // When the pull request was closed, its runs were cancelled. They have to start again.
         "reopened" => event.anew = true,
         "labeled" | "label_updated" => LABEL_ADDED_EVENT.clone_into(&mut event.event_type),
@@ -145,7 +146,7 @@ fn parse_commit_comment(body: &Value) -> Result<Event, String> {
                 .to_owned(),
         );
     }
-    let main = text(body, "repository.default_branch");
+    let main = from_branch(&text(body, "repository.default_branch"));
     let target_branch = CommentCommand::parse_branch(&comment).unwrap_or(main);
     let repository = text(body, "repository.html_url");
     let is_member = is_member(&text(body, "comment.author_association"));
@@ -179,13 +180,14 @@ fn parse_check_request(name: &str, body: &Value) -> Result<Event, String> {
     let suite = if name == "check_run" { "check_run.check_suite" } else { "check_suite" };
     let part = |name: &str| text(body, &format!("{suite}.{name}"));
     let request = value_at(body, &format!("{suite}.pull_requests.0"));
-    let branch = part("head_branch");
+    let branch = from_branch(&part("head_branch"));
     if branch.is_empty() {
         return Err("checks of a pull request from a fork cannot be repeated with this button; \
              comment /retest on the pull request instead"
             .to_owned());
     }
-    let target_branch = request.map_or_else(|| branch.clone(), |it| text(it, "base.ref"));
+    let target_branch =
+        request.map_or_else(|| branch.clone(), |request| from_branch(&text(request, "base.ref")));
     // The name of a check has the form `PREFIX / PIPELINERUN`, see
     // `Repository::commit_status_name`.
     let check = text(body, "check_run.name");
@@ -218,13 +220,15 @@ pub fn parse_pull_request(request: &Value) -> Event {
     // An AGit request (a pull request without a branch, created by pushing to `refs/for/…`) only
     // needs read permission. Gitea and Forgejo report the target repository as its source, and
     // `refs/pull/…` as its branch.
-    let is_on_own_branch =
-        !source_url.is_empty() && source_url == target_url && !source_branch.starts_with("refs/");
+    let is_same_repository = !source_url.is_empty() && source_url == target_url;
+    let is_agit = is_same_repository && source_branch.starts_with("refs/pull/");
+    let is_on_own_branch = is_same_repository && !source_branch.starts_with("refs/");
+    let source_branch = if is_agit { source_branch } else { from_branch(&source_branch) };
     let is_trusted = is_member(&text(request, "author_association"));
     Event {
         kind: EventKind::Request,
         commit: text(request, "head.sha"),
-        target_branch: text(request, "base.ref"),
+        target_branch: from_branch(&text(request, "base.ref")),
         source_branch,
         is_on_own_branch,
         number: number(request, "number"),

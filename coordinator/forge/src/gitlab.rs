@@ -5,6 +5,7 @@ use serde_json::Value;
 use crate::comment::CommentCommand;
 use crate::event::{AuthorTrust, Event, EventKind, LABEL_ADDED_EVENT};
 use crate::json::{has_skip_marker, is_zero_commit, list, number, text, title, value_at};
+use crate::refs::{from_branch, parse_ref_name};
 use crate::webhook::WebhookContent;
 
 pub fn parse_webhook(name: &str, body: &Value) -> WebhookContent {
@@ -24,13 +25,12 @@ pub fn parse_webhook(name: &str, body: &Value) -> WebhookContent {
 fn parse_push(body: &Value, event_type: &str) -> Result<Event, String> {
     let reference = text(body, "ref");
     let after = text(body, "after");
-    let target_branch = reference.strip_prefix("refs/heads/").unwrap_or(&reference).to_owned();
     if reference.is_empty() {
         return Err("the event contains no branch".to_owned());
     }
-    if crate::git_hook::parse_ref_name(&reference).is_none() {
+    let Some(target_branch) = parse_ref_name(&reference) else {
         return Err(format!("{reference} is neither a branch nor a tag"));
-    }
+    };
     if is_zero_commit(&after) {
         return Ok(Event::deleted(target_branch, text(body, "before")));
     }
@@ -123,7 +123,7 @@ fn parse_commit_comment(body: &Value) -> Result<Event, String> {
                     /retest or /cancel, have an effect"
             .to_owned());
     }
-    let main = text(body, "project.default_branch");
+    let main = from_branch(&text(body, "project.default_branch"));
     let target_branch = CommentCommand::parse_branch(&comment).unwrap_or(main);
     let repository = text(body, "project.web_url");
     Ok(Event {
@@ -156,8 +156,8 @@ fn parse_merge_request(body: &Value, of: &str) -> Event {
     Event {
         kind: EventKind::Request,
         commit: part("last_commit.id"),
-        target_branch: part("target_branch"),
-        source_branch: part("source_branch"),
+        target_branch: from_branch(&part("target_branch")),
+        source_branch: from_branch(&part("source_branch")),
         number: number(body, &format!("{of}.iid")),
         title: part("title"),
         page: part("url"),

@@ -10,6 +10,7 @@
 //! This crate does no I/O, does not read the clock, and does not know what a run is.
 
 mod address;
+mod admission;
 mod api;
 mod app;
 mod bitbucket;
@@ -21,9 +22,11 @@ mod forge;
 mod git_hook;
 mod github;
 mod gitlab;
+mod history;
 mod json;
 mod missed_pushes;
 mod permissions;
+mod refs;
 mod repository;
 mod review;
 mod status;
@@ -32,6 +35,7 @@ mod tests;
 mod webhook;
 
 pub use address::{is_same_server, remove_credentials, split_owner_and_name, to_web_url};
+pub use admission::{Admission, UserTrust, decide_admission};
 pub use api::{ApiCall, CallOutcome, RepositoryApi, interpret_response};
 pub use app::{App, build_access_token_call, build_installation_call, parse_access_token};
 pub use comment::CommentCommand;
@@ -39,7 +43,8 @@ pub use delivery::{Delivery, Stage, StatusReport, TriggerResult};
 pub use duplicates::find_first_delivery;
 pub use event::{AuthorTrust, Event, EventKind, ForgeUser};
 pub use forge::{Forge, UnknownForge};
-pub use git_hook::{compare_refs, parse_ref_name};
+pub use git_hook::compare_refs;
+pub use history::PullRequestHistory;
 pub use json::has_skip_marker;
 pub use missed_pushes::{BranchSnapshot, has_webhook_delivery};
 pub use permissions::{
@@ -47,6 +52,7 @@ pub use permissions::{
     build_pull_request_call, build_token_rights_call, find_missing_token_rights,
     find_open_pull_request, parse_permission,
 };
+pub use refs::{parse_ref_name, to_full_ref};
 pub use repository::Repository;
 pub use review::{Contributor, HeldRequest, PULL_REQUEST_APPROVERS, Review};
 pub use status::{CommitState, CommitStatus, build_status_calls, parse_check_run_id};

@@ -158,12 +158,13 @@ pub fn build_commit_pull_requests_call(api: &RepositoryApi<'_>, event: &Event) -
 }
 
 /// Returns the open pull request whose latest commit is `commit`, if the forge's response contains
-/// one.
+/// one. Pull requests from forks are ignored, because anybody can open one for any commit.
 pub fn find_open_pull_request(body: &str, commit: &str) -> Option<Event> {
     let body: Value = serde_json::from_str(body).ok()?;
     let body = Value::from_iter([("all", body)]);
     let is_it = |it: &&Value| text(it, "state") == "open" && text(it, "head.sha") == commit;
-    let found = list(&body, "all").iter().find(is_it)?;
+    let mut requests = list(&body, "all").iter().filter(is_it).map(parse_pull_request);
+    let found = requests.find(|request| request.is_on_own_branch)?;
     let event_type = "pull_request".to_owned();
-    Some(Event { event_type, standing: AuthorTrust::Trusted, ..parse_pull_request(found) })
+    Some(Event { event_type, standing: AuthorTrust::Trusted, ..found })
 }

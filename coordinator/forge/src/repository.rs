@@ -1,6 +1,6 @@
 //! The configuration of a repository whose events start runs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -34,6 +34,16 @@ pub struct Repository {
     /// The GitHub App that creates access tokens for the repository. Each token is valid for one
     /// hour.
     pub app: Option<App>,
+    /// The read-only token that the runs of forks get instead of `token`.
+    pub fork_token: Option<String>,
+    /// The names of the namespace's Secrets that the runs of forks get. `*` means all.
+    pub fork_secrets: BTreeSet<String>,
+    /// Whether a user without a cluster-wide role has chosen `url` or `api`. The cluster then
+    /// connects only to public addresses, and without the credentials of its machines.
+    pub has_restricted_addresses: bool,
+    /// Whether a user without a cluster-wide role knows `secret`. The webhook then accepts no
+    /// events for the repositories of other namespaces.
+    pub has_restricted_secret: bool,
     /// The interval in milliseconds for polling the repository for pushes that the webhook missed.
     /// `None` selects the default.
     pub poll_ms: Option<u64>,
@@ -76,6 +86,14 @@ impl Repository {
     pub fn commit_status_name(&self, run: Option<&str>) -> String {
         let prefix = self.status_name.as_deref().unwrap_or(DEFAULT_STATUS_NAME);
         run.map_or_else(|| prefix.to_owned(), |run| format!("{prefix} / {run}"))
+    }
+
+    /// Returns the settings with which the runs of a fork are prepared. They contain no credentials
+    /// except the token for forks.
+    #[must_use]
+    pub fn for_fork(&self) -> Repository {
+        let token = self.fork_token.clone();
+        Repository { token, app: None, secret: String::new(), ..self.clone() }
     }
 
     /// Returns the user name and password for Git. `None` if the repository has no access token.

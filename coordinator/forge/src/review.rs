@@ -7,7 +7,7 @@ use crate::delivery::{Delivery, Stage};
 use crate::event::{Event, EventKind};
 
 /// The minimum number of characters with which a user can abbreviate a commit ID.
-const MIN_COMMIT_CHARS: usize = 7;
+pub(crate) const MIN_COMMIT_CHARS: usize = 7;
 
 /// A description of the people who can approve a pull request.
 pub const PULL_REQUEST_APPROVERS: &str =
@@ -25,9 +25,18 @@ pub struct Review {
     pub approved: bool,
     /// The person's comment, which can be empty.
     pub message: String,
+    /// The ID of the commit that was reviewed. Empty for the approval of a contributor, and in the
+    /// reviews of earlier releases.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub commit: String,
 }
 
 impl Review {
+    /// Returns whether the decision is about the commit with this complete ID.
+    pub(crate) fn applies_to(&self, commit: &str) -> bool {
+        self.commit.is_empty() || self.commit == commit
+    }
+
     /// Describes the decision for a commit status, such as `approved by ana: looks safe`.
     pub fn describe(&self) -> String {
         let verb = if self.approved { "approved" } else { "rejected" };
@@ -101,6 +110,7 @@ impl Contributor {
             time_ms: self.approved_ms,
             approved: true,
             message: format!("{} is an approved contributor", self.name),
+            commit: String::new(),
         }
     }
 }

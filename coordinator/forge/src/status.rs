@@ -117,6 +117,8 @@ fn build_gitlab_calls(api: &RepositoryApi<'_>, status: &CommitStatus<'_>) -> Vec
     if verdict != CommitState::Running {
         // The zero-width space after each `@` prevents step output from notifying users.
         let text = truncate_text(text, 255).replace('@', "@\u{200b}");
+        // The comment has one line, so that it cannot contain a command such as `/ok-to-test`.
+        let name = title(name);
         let body = json!({"body": format!("[{name}]({page}): **{state}**. {text}")});
         let url = format!("{}/merge_requests/{number}/notes", api.repository_url);
         calls.push(api.build_call("POST", url, Some(body)));

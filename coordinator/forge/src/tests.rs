@@ -1,5 +1,6 @@
 //! Tests with webhook requests and API responses from the documentation of each forge.
 
+mod admission;
 mod permissions;
 mod statuses;
 
@@ -82,6 +83,47 @@ fn pushes_of_all_forges_become_the_same_event() {
     };
     let all: Vec<String> = all.iter().map(Event::what).collect();
     assert_eq!(all, ["push to main", "deletion of branch old", "push of tag v1"]);
+}
+
+#[test]
+fn a_branch_is_never_taken_for_another_ref() {
+    for branch in ["refs/tags/v1", "refs/heads/main", "refs/pull/7/head", "fix/refs/tags/v1"] {
+        let full = format!("refs/heads/{branch}");
+        let push = json!({"ref": full, "before": "b1", "after": "c1"});
+        let cloud = json!({"push": {"changes": [{"new": {"type": "branch", "name": branch}}]}});
+        let server = json!({"changes": [{"ref": {"id": full}, "type": "UPDATE"}]});
+        let comment = json!({"comment": {"body": format!("/test branch:{branch}")}});
+        let mut request = github_request("opened", "fork/r", "NONE");
+        request["pull_request"]["base"]["ref"] = branch.into();
+        let polled = headers(&[(&parse_ref_name(&full).unwrap(), "c1")]);
+        for found in [
+            event(("x-github-event", "push"), &push),
+            event(("x-gitea-event-type", "push"), &push),
+            event(("x-gitlab-event", "Push Hook"), &push),
+            event(("x-event-key", "repo:push"), &cloud),
+            event(("x-event-key", "repo:refs_changed"), &server),
+            event(("x-github-event", "commit_comment"), &comment),
+            event(("x-github-event", "pull_request"), &request),
+            event(("x-gitea-event", "delete"), &json!({"ref": branch, "ref_type": "branch"})),
+            compare_refs(&BTreeMap::new(), &polled).remove(0),
+        ] {
+            assert_eq!(found.full_ref(), full, "{found:?}");
+            assert!(!found.what().contains("of tag"), "{found:?}");
+        }
+    }
+    for (stored, full) in [("main", "refs/heads/main"), ("refs/tags/v1", "refs/tags/v1")] {
+        let event: Event = serde_json::from_value(json!({"targetBranch": stored})).unwrap();
+        assert_eq!(event.full_ref(), full);
+    }
+}
+
+#[test]
+fn a_push_can_change_only_a_limited_number_of_refs() {
+    let change = json!({"ref": {"id": "refs/heads/main"}});
+    let body = json!({"changes": vec![change; 1_001]}).to_string();
+    let headers = headers(&[("x-event-key", "repo:refs_changed")]);
+    let error = WebhookRequest { headers: &headers, body: body.as_bytes() }.meaning().unwrap_err();
+    assert!(error.contains("more than 1000 branches"), "{error}");
 }
 
 #[test]

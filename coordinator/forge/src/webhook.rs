@@ -8,7 +8,7 @@ use sha2::{Digest, Sha256};
 
 use crate::event::Event;
 use crate::forge::Forge;
-use crate::json::{number, text};
+use crate::json::{list, number, text};
 use crate::{bitbucket, git_hook, github, gitlab};
 
 /// A webhook request. The header names are in lower case.
@@ -31,6 +31,17 @@ pub enum WebhookContent {
 
 /// The maximum length of a delivery ID. Longer IDs are replaced by a hash.
 const MAX_DELIVERY_ID_LENGTH: usize = 64;
+
+/// The maximum number of branches and tags that one push may change.
+const MAX_CHANGED_REFS: usize = 1_000;
+
+/// Fails if a push changes too many branches and tags.
+pub(crate) fn check_ref_count(count: usize) -> Result<(), String> {
+    if count > MAX_CHANGED_REFS {
+        return Err(format!("the push changes more than {MAX_CHANGED_REFS} branches and tags"));
+    }
+    Ok(())
+}
 
 impl<'a> WebhookRequest<'a> {
     fn header(&self, name: &str) -> Option<&'a str> {
@@ -159,6 +170,7 @@ impl<'a> WebhookRequest<'a> {
             let help = "choose application/json as the webhook's content type";
             format!("the body is not valid JSON (line {}); {help}", error.line())
         })?;
+        check_ref_count(list(&body, "changes").len() + list(&body, "push.changes").len())?;
         let name = |header| self.header(header).unwrap_or_default();
         Ok(match forge {
             Forge::GitHub => github::parse_webhook(name("x-github-event"), forge, &body),

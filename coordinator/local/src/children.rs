@@ -63,6 +63,16 @@ pub fn prepare(
     let mut shelf = ParentObjects { parent, materials };
     let mut draft = RequestDraft::new(request, now);
     draft.answers = resolved_answers(parent);
+    draft.secret_access.clone_from(&materials.secret_access);
+    if !materials.secret_access.is_all() {
+        // The limit is for stored Secrets, and does not apply to those that the parent has.
+        let namespace = &parent.run.metadata().namespace;
+        for name in materials.secrets.keys() {
+            if let Some(secret) = shelf.get(namespace, "Secret", name) {
+                draft.add(namespace, "Secret", name, secret);
+            }
+        }
+    }
     let prepared = draft.prepare(Some(&mut shelf), random, &mut |_| {});
     let prepared = prepared.map_err(|error| describe_error(&error))?.into_iter().next();
     let prepared = prepared.ok_or_else(|| "the task contains no run".to_owned())?;

@@ -6,7 +6,7 @@ use tenon_coordinator::object_keys::{DELIVERY, REPOSITORY, delivery_key, reposit
 use tenon_engine::Time;
 use tenon_forge::{
     CommitState, Delivery as StoredDelivery, Repository as StoredRepository, Stage, WebhookContent,
-    WebhookRequest, to_web_url,
+    WebhookRequest, is_same_server, to_web_url,
 };
 use tenon_member::fault::{Fault, Result};
 use tenon_proto::control::v1::{
@@ -126,6 +126,17 @@ impl Api {
         let github = sent.github_repository();
         if let Some((url, id)) = github.as_ref().filter(|_| sent.is_of_app()) {
             match self.find_app_repository(&repository, url, *id, context).await? {
+                // The operator who knows the secret could forge events for another namespace.
+                Some(meant)
+                    if repository.has_restricted_secret
+                        && meant.namespace != repository.namespace
+                        && !sent.is_proved(&meant.secret) =>
+                {
+                    meaning = WebhookContent::Nothing(format!(
+                        "repository {url} belongs to another namespace; use the webhook of a \
+                         repository that an operator of the whole cluster has added"
+                    ));
+                }
                 Some(meant) => repository = meant,
                 None => {
                     let why = format!(
@@ -138,8 +149,10 @@ impl Api {
         }
         let github_id =
             github.filter(|(url, _)| has_page_url(&repository, url)).and_then(|(_, id)| id);
+        // The API receives the token, so an event must not move it to another server.
+        let api = sent.api_below_path().filter(|api| is_same_server(api, &repository.url));
         let news = StoredRepository {
-            api: repository.api.clone().or_else(|| sent.api_below_path()),
+            api: repository.api.clone().or(api),
             github_id: repository.github_id.or(github_id),
             ..repository.clone()
         };

@@ -7,6 +7,7 @@ use tenon_coordinator::object_keys::{REPOSITORY, branches_key, delivery_key, rep
 use tenon_coordinator::stored;
 use tenon_engine::Time;
 use tenon_forge::{Forge, Repository as StoredRepository};
+use tenon_id_tokens::Issuer;
 use tenon_member::fault::{Fault, Result};
 use tenon_member::replica::ObjectKey;
 use tenon_proto::control::v1::{
@@ -84,12 +85,27 @@ impl Api {
             fields::namespace(&namespace)?.clone_into(&mut repository.namespace);
         }
         context.caller.check_namespace(&repository.namespace)?;
+        let previous_api = repository.api.clone();
         apply_settings(&mut repository, &request)?;
+        let is_new = version == 0;
+        let is_limited = !context.caller.can_access_all();
+        if is_limited && (is_new || repository.api != previous_api) {
+            self.before_deadline(&context, self.node.check_public_addresses(&repository)).await?;
+            check_credentials_are_own(&repository, &request)?;
+            repository.has_restricted_addresses = true;
+        }
+        if is_new || request.secret.as_deref().is_some_and(|secret| !secret.trim().is_empty()) {
+            repository.has_restricted_secret = is_limited;
+        }
         let mut secret = String::new();
         if repository.secret.is_empty() {
             let bytes: [u8; 20] = tenon_trust::random_bytes()?;
             secret = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
             repository.secret.clone_from(&secret);
+        }
+        if is_new {
+            // The removal of an earlier repository with this name may have been interrupted.
+            self.remove_belongings(&repository.name, &context).await?;
         }
         self.write_stored(key, &repository, version, &context).await?;
         if repository.is_polling_off {
@@ -133,8 +149,8 @@ impl Api {
         Ok(self.repository_message(&self.find_repository(&request.name, &context).await?.0))
     }
 
-    /// Removes a Git repository from the cluster, together with its webhook deliveries, its Secrets
-    /// and its approved contributors.
+    /// Removes a Git repository from the cluster, together with its webhook deliveries, its Secrets,
+    /// its approved contributors and the permission for ID tokens of its forks.
     pub async fn remove_repository(
         &self,
         request: RemoveRepositoryRequest,
@@ -145,11 +161,20 @@ impl Api {
         let change =
             ObjectChange { key: repository_key(&name), content: None, expected: Some(version) };
         self.before_deadline(&context, self.node.change_object(change, context.deadline)).await?;
-        // If a repository with the same name is added later, it must not get the old objects.
-        let namespace = delivery_key(&name, "").namespace;
-        self.before_deadline(&context, self.node.clear_namespace(&namespace, context.deadline))
-            .await?;
+        self.remove_belongings(&name, &context).await?;
         Ok(RemoveRepositoryResponse {})
+    }
+
+    /// Removes everything that is stored under the name of a repository, except for its settings. A
+    /// later repository with the same name must not inherit any of it.
+    async fn remove_belongings(&self, name: &str, context: &RequestContext) -> Result<()> {
+        let deny_forks = |issuer: &mut Issuer| {
+            issuer.allow_forks.remove(name);
+            Ok(())
+        };
+        self.change_issuer(&deny_forks, context).await?;
+        let namespace = delivery_key(name, "").namespace;
+        self.before_deadline(context, self.node.clear_namespace(&namespace, context.deadline)).await
     }
 
     /// Checks whether the cluster has all the access to a Git repository that it needs.
@@ -159,6 +184,9 @@ impl Api {
         context: RequestContext,
     ) -> Result<TestRepositoryResponse> {
         let (repository, _) = self.find_repository(&request.name, &context).await?;
+        if !context.caller.can_access_all() {
+            self.before_deadline(&context, self.node.check_public_addresses(&repository)).await?;
+        }
         let checks = self.before_deadline(&context, self.node.test_repository(&repository)).await?;
         Ok(TestRepositoryResponse { checks })
     }
@@ -236,6 +264,8 @@ impl Api {
             forge: it.forge.map(|forge| forge.to_string()).unwrap_or_default(),
             api: it.api.clone().unwrap_or_default(),
             has_token: it.token.is_some() || it.app.is_some(),
+            has_fork_token: it.fork_token.is_some(),
+            fork_secrets: it.fork_secrets.iter().cloned().collect(),
             app: it.app.as_ref().map(|app| app.id.clone()).unwrap_or_default(),
             // In the API, 0 means that the repository has no polling interval of its own.
             poll_ms: it.poll_ms.unwrap_or_default(),
@@ -256,6 +286,7 @@ fn apply_settings(repository: &mut StoredRepository, request: &AddRepositoryRequ
     if !request.app.is_empty() || request.app_key.is_some() {
         apply_app_settings(repository, request)?;
     }
+    apply_fork_settings(repository, request)?;
     if let Some(secret) = text(&request.secret).filter(|secret| !secret.is_empty()) {
         repository.secret = secret;
     }
@@ -303,6 +334,57 @@ fn apply_settings(repository: &mut StoredRepository, request: &AddRepositoryRequ
     }
     let params = request.params.iter().map(|it| (it.name.clone(), it.value.clone()));
     repository.params.extend(params);
+    Ok(())
+}
+
+/// Changes the credentials that the runs of forks get.
+fn apply_fork_settings(
+    repository: &mut StoredRepository,
+    request: &AddRepositoryRequest,
+) -> Result<()> {
+    if let Some(token) = request.fork_token.as_deref().map(str::trim) {
+        repository.fork_token = (!token.is_empty()).then(|| token.to_owned());
+    }
+    if repository.fork_token.is_some() && repository.fork_token == repository.token {
+        let message =
+            "the token for forks is the same as the token of the repository, which can write";
+        return Err(Fault::new("invalid/fork-token", message)
+            .hint("create a separate token that can only read the repository")
+            .field("forkToken"));
+    }
+    let is_valid = |name: &str| name == "*" || is_subdomain(name);
+    if let Some(name) = request.allow_fork_secrets.iter().find(|name| !is_valid(name)) {
+        let message = format!("{name:?} is not a valid name for a Secret");
+        return Err(Fault::new("invalid/secret-name", message)
+            .hint("specify the name of a Secret of the namespace, or * for all")
+            .field("allowForkSecrets"));
+    }
+    let secrets = &mut repository.fork_secrets;
+    secrets.extend(request.allow_fork_secrets.iter().cloned());
+    secrets.retain(|name| !request.deny_fork_secrets.contains(name));
+    if secrets.contains("*") && !request.deny_fork_secrets.is_empty() {
+        let message = "forks get all Secrets of the namespace, so single ones cannot be denied";
+        return Err(Fault::new("invalid/secret-name", message)
+            .hint("use --deny-fork-secret '*', and allow the Secrets that forks need")
+            .field("denyForkSecrets"));
+    }
+    Ok(())
+}
+
+/// Fails if a new address of the API would receive credentials that the request does not contain.
+/// They may belong to somebody else, and give access to other repositories.
+fn check_credentials_are_own(
+    repository: &StoredRepository,
+    request: &AddRepositoryRequest,
+) -> Result<()> {
+    let keeps_token = repository.token.is_some() && request.token.is_none();
+    let keeps_app = repository.app.is_some() && request.app_key.is_none();
+    if keeps_token || keeps_app {
+        let message = "the stored credentials of the repository cannot be sent to another API";
+        return Err(Fault::new("denied/credentials", message)
+            .hint("specify them again with --token-file or --app-key-file")
+            .field("api"));
+    }
     Ok(())
 }
 
@@ -401,6 +483,16 @@ mod tests {
             assert_eq!(fault.code(), "invalid/url", "{url}");
             assert!(!fault.to_string().contains("secret"));
         }
+    }
+
+    #[test]
+    fn a_new_api_only_gets_credentials_from_the_same_request() {
+        let token = Some("t".to_owned());
+        let repository = StoredRepository { token: token.clone(), ..StoredRepository::default() };
+        let refused = check_credentials_are_own(&repository, &AddRepositoryRequest::default());
+        assert_eq!(refused.unwrap_err().code(), "denied/credentials");
+        let request = AddRepositoryRequest { token, ..AddRepositoryRequest::default() };
+        check_credentials_are_own(&repository, &request).unwrap();
     }
 
     #[test]

@@ -4,13 +4,13 @@
 use tenon_coordinator::node::ObjectChange;
 use tenon_coordinator::node::repositories::OpenApproval;
 use tenon_coordinator::node::repositories::keys::{
-    CONTRIBUTOR, HELD_REQUEST, contributor_key, held_request_key, repository_scope,
+    CONTRIBUTOR, HELD_REQUEST, contributor_key, held_request_key, history_key, repository_scope,
 };
 use tenon_coordinator::object_keys::delivery_key;
 use tenon_engine::Time;
 use tenon_forge::{
-    Contributor as StoredContributor, Delivery, HeldRequest, PULL_REQUEST_APPROVERS, Repository,
-    Review,
+    Contributor as StoredContributor, Delivery, HeldRequest, PULL_REQUEST_APPROVERS,
+    PullRequestHistory, Repository, Review,
 };
 use tenon_member::fault::{Fault, Result};
 use tenon_proto::control::v1::{
@@ -70,7 +70,8 @@ impl Api {
         let (repository, _) = self.find_repository(&request.repository, &context).await?;
         let held = self.find_held_request(&repository, &request).await?;
         let (by, message) = (context.caller.name_and_roles().0, request.message.trim().to_owned());
-        let review = Review { by, time_ms: now(), approved: request.approved, message };
+        let commit = held.event.commit.clone();
+        let review = Review { by, time_ms: now(), approved: request.approved, message, commit };
         let verb = if review.approved { "approved" } else { "rejected" };
         let detail = format!("{verb} pull request {} at {}", request.number, held.event.commit);
         context.caller.add_audit_detail(detail);
@@ -109,6 +110,15 @@ impl Api {
             let message = format!("the latest commit of {subject} is {latest}, not {commit}");
             return Err(Fault::new("conflict/commit", message)
                 .hint("review the latest commit, and then decide again")
+                .field("commit"));
+        }
+        let key = history_key(&repository.name, *number);
+        let (history, _) = self.read_stored::<PullRequestHistory>(key).await?.unwrap_or_default();
+        if !commit.is_empty() && !history.identifies(commit, &held.event.commit) {
+            let message =
+                format!("{commit} may also be the beginning of an earlier commit of {subject}");
+            return Err(Fault::new("conflict/commit", message)
+                .hint("specify the complete ID of the commit that you reviewed")
                 .field("commit"));
         }
         Ok(held)

@@ -170,7 +170,7 @@ impl Api {
         };
         allowed.map_err(|_| {
             let message = format!(
-                "run {run} uses Secrets of its repository, so only an operator can open a shell in it"
+                "run {run} uses Secrets or the token of its repository, so only an operator can open a shell in it"
             );
             Fault::new("denied/repository-secrets", message)
         })

@@ -13,7 +13,9 @@ use std::time::Duration;
 use tenon_backoff::Backoff;
 use tenon_engine::resolved::Reference;
 use tenon_engine::{RunId, Submission};
-use tenon_intake::{FetchedReference, FetchedReferencesByKey, PreparedRun, RequestDraft};
+use tenon_intake::{
+    FetchedReference, FetchedReferencesByKey, PreparedRun, RequestDraft, SecretAccess,
+};
 use tenon_local::references::{question, secrets};
 use tenon_member::command::{Command, Resolve};
 use tenon_member::fault::{Fault, Result};
@@ -92,8 +94,9 @@ impl Handle {
                 let message = format!("a run can have at most {MAX_REFERENCES} remote references");
                 return Err(Fault::new("too-large/references", message));
             }
-            let FetchedReferences { answers: found, unavailable_reason } =
-                self.fetch_references(wanted, &runs, namespace, deadline).await?;
+            let FetchedReferences { answers: found, unavailable_reason } = self
+                .fetch_references(wanted, &runs, namespace, &draft.secret_access, deadline)
+                .await?;
             let accepted = runs.first().map_or(0, |run| run.submission.run_id.0.timestamp_ms());
             let is_young = now().0 < i64::try_from(accepted).unwrap_or(0) + MAX_RETRY_AGE_MS;
             if let Some(why) = unavailable_reason.filter(|_| is_young) {
@@ -135,6 +138,7 @@ impl Handle {
         wanted: Vec<Reference>,
         runs: &[PreparedRun],
         namespace: &str,
+        secret_access: &SecretAccess,
         deadline: Instant,
     ) -> Result<FetchedReferences> {
         let Some(how) = self.shared.reference_settings.get().cloned() else {
@@ -160,6 +164,7 @@ impl Handle {
             let plan = resolve::plan(question, &how.settings, &BTreeMap::new());
             for name in plan.iter().flat_map(resolve::FetchPlan::secrets) {
                 if !secrets.values.contains_key(name)
+                    && secret_access.allows(name)
                     && let Some(stored) = self.stored_secret(namespace, name)?
                 {
                     secrets.values.insert(name.to_owned(), stored);

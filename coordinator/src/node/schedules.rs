@@ -137,7 +137,8 @@ impl Handle {
         let started = async {
             let request =
                 RunRequest { sources, params: schedule.params.clone(), ..RunRequest::default() };
-            let run = self.prepare_single_run(request, &schedule.namespace, Vec::new()).await?;
+            let run =
+                self.prepare_single_run(request, &schedule.namespace, Default::default()).await?;
             let key = IdempotencyKey {
                 key: schedule.key(planned),
                 request: IDEMPOTENCY_REQUEST.to_owned(),

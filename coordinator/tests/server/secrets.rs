@@ -66,3 +66,41 @@ async fn secrets_and_reviews_respect_the_role_and_the_namespaces_of_the_caller()
     }
     secured.server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn private_addresses_of_repositories_require_a_role_for_the_whole_cluster() {
+    let secured = Secured::start(Limits::default()).await;
+    let post = async |client, path, body| send(&secured, client, path, Some(body)).await;
+    let add = |url: &str| json!({"url": url, "name": "app", "namespace": "team", "poll": "0"});
+    let local = "file:///nonexistent/app.git";
+    for url in [
+        local,
+        "/nonexistent/app.git",
+        "git@localhost:app.git",
+        "ssh://localhost/app.git",
+        "git://localhost/app.git",
+        "http://localhost:1/o/app",
+        "http://127.1:1/o/app",
+        "http://[::1]:1/o/app",
+    ] {
+        // The client `x` is an admin of the namespace `team`, and a viewer everywhere.
+        assert_eq!(
+            post('x', "/v1/repositories", add(url)).await["code"],
+            "denied/address",
+            "{url}"
+        );
+    }
+    assert!(post('O', "/v1/repositories", add(local)).await["code"].is_null());
+    assert!(post('d', "/v1/repositories", add(local)).await["code"].is_null());
+    let mut with_api = add(local);
+    with_api["api"] = "http://127.0.0.1:1".into();
+    assert_eq!(post('d', "/v1/repositories", with_api).await["code"], "denied/address");
+    assert_eq!(post('d', "/v1/repositories/app/test", json!({})).await["code"], "denied/address");
+
+    // The name of another namespace's repository cannot be taken over.
+    let other = json!({"url": local, "name": "other", "namespace": "shop", "poll": "0"});
+    post('O', "/v1/repositories", other).await;
+    let taken = json!({"url": local, "name": "other", "namespace": "team"});
+    assert_eq!(post('d', "/v1/repositories", taken).await["code"], "denied/namespace");
+    secured.server.stop().await;
+}

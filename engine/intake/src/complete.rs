@@ -110,6 +110,7 @@ pub(super) fn collect_materials(bundle: &Bundle) -> RunMaterials {
             Object::Secret(secret) => Some((**secret).clone()),
             _ => None,
         }),
+        secret_access: super::SecretAccess::All,
         whole: None,
         draft: None,
         origin: None,

@@ -23,10 +23,10 @@ use tenon_engine::Time;
 use tenon_engine::resolved::{Reference, ResolvedReference};
 use tenon_tekton::load::Source;
 
-use super::error::Result;
+use super::error::{Error, Result};
 use super::{
     FetchedReference, FetchedReferencesByKey, PreparedRun, RequestNotice, RunRequest, RunSeed,
-    StoredObjects, prepare_with,
+    SecretAccess, StoredObjects, prepare_with,
 };
 
 /// A request to start runs, together with the remote Tasks and Pipelines that were fetched for it
@@ -44,6 +44,9 @@ pub struct RequestDraft {
     /// The results of fetching remote Tasks and Pipelines so far, including errors, by reference
     /// key.
     pub answers: FetchedReferencesByKey,
+    /// The stored Secrets that the runs can get, besides those from [`RequestDraft::add`].
+    #[serde(default, skip_serializing_if = "SecretAccess::is_all")]
+    pub secret_access: SecretAccess,
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -64,6 +67,7 @@ impl RequestDraft {
             drawn: Vec::new(),
             seen: Vec::new(),
             answers: FetchedReferencesByKey::new(),
+            secret_access: SecretAccess::All,
         }
     }
 
@@ -102,11 +106,22 @@ impl RequestDraft {
             drawn[at - 1]
         };
         let mut chance = RunSeed { now: self.now, random: &mut next_random };
-        let mut recording_shelf = shelf.map(|shelf| RecordingShelf { shelf, seen: &mut self.seen });
+        let secret_access = &self.secret_access;
+        let mut recording_shelf =
+            shelf.map(|shelf| RecordingShelf { shelf, seen: &mut self.seen, secret_access });
         let shelf = recording_shelf
             .as_mut()
             .map(|recording_shelf| recording_shelf as &mut dyn StoredObjects);
-        prepare_with(&self.request, &self.answers, shelf, &mut chance, remark)
+        let mut runs = prepare_with(&self.request, &self.answers, shelf, &mut chance, remark)?;
+        for run in &mut runs {
+            if run.submission.delegated && !secret_access.is_all() {
+                let message = "the run of a fork could read all Secrets of a Kubernetes cluster";
+                return Err(Error::request("backend", "invalid/for-cluster", message.to_owned())
+                    .hint("allow this with tenon repos add URL --allow-fork-secret '*'"));
+            }
+            run.materials.secret_access.clone_from(secret_access);
+        }
+        Ok(runs)
     }
 
     /// Returns the distinct remote objects that still need to be fetched, or `None` if the runs are
@@ -181,6 +196,7 @@ impl PreparedRun {
 struct RecordingShelf<'a> {
     shelf: &'a mut dyn StoredObjects,
     seen: &'a mut Vec<StoredObject>,
+    secret_access: &'a SecretAccess,
 }
 
 impl StoredObjects for RecordingShelf<'_> {
@@ -189,6 +205,9 @@ impl StoredObjects for RecordingShelf<'_> {
             |it: &&StoredObject| (&*it.namespace, &*it.kind, &*it.name) == (namespace, kind, name);
         if let Some(seen) = self.seen.iter().find(is_same) {
             return Some(seen.object.clone());
+        }
+        if kind == "Secret" && !self.secret_access.allows(name) {
+            return None;
         }
         let object = self.shelf.get(namespace, kind, name)?;
         self.seen.push(StoredObject {

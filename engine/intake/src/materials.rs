@@ -9,7 +9,7 @@ use tenon_tekton::external_secret::ExternalSecret;
 use tenon_tekton::k8s::{ConfigMap, EnvFromSource, EnvVar, Secret, Volume};
 use tenon_tekton::pod::Pod;
 
-use super::RequestDraft;
+use super::{RequestDraft, SecretAccess};
 
 /// The Secrets, ConfigMaps and other data of a run that are stored separately from its submission.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -18,6 +18,9 @@ pub struct RunMaterials {
     pub config_maps: BTreeMap<String, ConfigMap>,
     /// The Secrets by name.
     pub secrets: BTreeMap<String, Secret>,
+    /// The stored Secrets that the run and its child runs can get.
+    #[serde(default, skip_serializing_if = "SecretAccess::is_all")]
+    pub secret_access: SecretAccess,
     /// The run as JSON for a Kubernetes cluster. `None` if Tenon's own agents execute the run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub whole: Option<String>,
@@ -40,6 +43,7 @@ impl RunMaterials {
     pub fn is_empty(&self) -> bool {
         self.config_maps.is_empty()
             && self.secrets.is_empty()
+            && self.secret_access.is_all()
             && self.whole.is_none()
             && self.draft.is_none()
             && self.origin.is_none()

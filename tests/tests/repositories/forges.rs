@@ -267,9 +267,7 @@ fn bitbucket(world: &World) {
         tell(world, &it, "pullrequest:comment_created", id, &body)
     };
     let refused = said("/ok-to-test", "X-Request-UUID: 3b");
-    assert!(
-        refused["runs"][0]["message"].as_str().unwrap().contains("emma has no write permission")
-    );
+    assert!(refused["message"].as_str().unwrap().contains("emma has no write permission"));
     member("write");
     let approved = said("/ok-to-test", "X-Request-UUID: 3c");
     let [(NAME, run)] = runs(&approved)[..] else { panic!("{approved:#}") };

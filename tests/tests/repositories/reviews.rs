@@ -157,8 +157,10 @@ fn an_approved_contributor_is_recognised_by_user_id_until_the_approval_is_withdr
     // Only users with write permission can approve a contributor with a comment.
     assert!(!starts(&app, 4, ("dan", 50)));
     app.said(4, "NONE", "/ok-to-test always", "created");
-    assert!(!starts(&app, 4, ("dan", 50)));
-    assert_eq!(names(&app.said(4, "MEMBER", "/ok-to-test always", "created")), ["check"]);
+    let (commit, held) = push_to_fork(&world, &app, 4, ("dan", 50));
+    assert!(names(&held).is_empty());
+    let approval = format!("/ok-to-test always {commit}");
+    assert_eq!(names(&app.said(4, "MEMBER", &approval, "created")), ["check"]);
     assert!(starts(&app, 4, ("dan", 50)));
     let all = world.fleet.json(&["repos", "contributors", "app"]);
     let rows = all.as_array().unwrap().iter().map(|it| [&it["name"], &it["id"], &it["approvedBy"]]);

@@ -98,13 +98,79 @@ fn only_runs_of_the_repository_itself_get_its_secret() {
     assert_value(&world, runs(&app.said(1, "MEMBER", "/test", "created"))[0].1, OF_REPOSITORY);
     let (commit, held) = push_to_fork(&world, &app, 2, ("eve", 42));
     world.fleet.ask(&["repos", "approve", "app", "2", &commit]).expect(0);
-    assert_value(&world, &wait_for_run(&world, "app", &held), OF_NAMESPACE);
+    assert_eq!(world.ended(&wait_for_run(&world, "app", &held))["status"], "failed");
+    app.until_failed(&commit, "--allow-fork-secret");
+    let url = format!("{}/o/app.git", world.forge.url);
+    world.fleet.ask(&["repos", "add", &url, "--allow-fork-secret", "deploy"]).expect(0);
     assert_value(&world, runs(&app.said(2, "MEMBER", "/test", "created"))[0].1, OF_NAMESPACE);
 
     world.fleet.ask(&["repos", "remove", "app"]).expect(0);
     world.fleet.ask(&["repos", "add", &format!("{}/o/app.git", world.forge.url)]).expect(0);
     let left = world.fleet.json(&["secrets", "list", "--repository", "app"]);
     assert_eq!((left.as_array().unwrap().len(), &left[0]["repository"]), (1, &json!("")));
+}
+
+/// A run whose task `t` is fetched after the run was accepted, and then again for a child run.
+const WITH_REMOTE_TASKS: &str = "apiVersion: tekton.dev/v1
+kind: PipelineRun
+metadata:
+  name: remote
+  annotations:
+    pipelinesascode.tekton.dev/on-event: '[pull_request]'
+    pipelinesascode.tekton.dev/on-target-branch: '[main]'
+spec:
+  pipelineSpec:
+    tasks:
+    - name: t
+      taskRef: {resolver: http, params: [{name: url, value: 'SERVER/parent.yaml'}]}
+    - name: child
+      params: [{name: file, value: $(tasks.t.results.file)}]
+      taskSpec:
+        apiVersion: tenon.dev/v1
+        kind: Run
+        spec:
+          pipelineSpec:
+            params: [{name: file}]
+            tasks:
+            - name: t
+              taskRef: {resolver: http, params: [{name: url, value: 'SERVER/$(params.file)'}]}
+";
+
+const REMOTE_TASK: &str = "apiVersion: tekton.dev/v1
+kind: Task
+metadata: {name: remote}
+spec:
+  results: [{name: file}]
+  steps:
+  - name: s
+    image: busybox
+    env: [{name: TOKEN, valueFrom: {secretKeyRef: {name: SECRET, key: token, optional: true}}}]
+    script: 'echo \"token has ${#TOKEN} bytes\"; printf child.yaml > $(results.file.path)'
+";
+
+#[test]
+fn remote_tasks_and_child_runs_of_a_fork_get_no_secrets() {
+    let world = World::start();
+    for name in ["parent", "child"] {
+        world.knows(&format!("/{name}.yaml"), REMOTE_TASK.replace("SECRET", name));
+        set_from_stdin(&world, &[&format!("{name}:token")], OF_NAMESPACE).expect(0);
+    }
+    let file = WITH_REMOTE_TASKS.replace("SERVER", &world.forge.url);
+    let app = world.repository("app", &["--forge", "github"], &[(".tekton/run.yaml", &file)]);
+    push_to_fork(&world, &app, 1, ("eve", 42));
+    let assert_lengths = |comment: &str, bytes: usize| {
+        let ended = world.ended(runs(&app.said(1, "MEMBER", comment, "created"))[0].1);
+        assert_eq!(ended["status"], "succeeded", "{ended:#}");
+        let all = world.fleet.json(&["runs", "list"]);
+        for run in &all.as_array().unwrap()[..2] {
+            let log = world.log(run["id"].as_str().unwrap());
+            assert!(log.contains(&format!("token has {bytes} bytes")), "{log}");
+        }
+    };
+    assert_lengths("/ok-to-test", 0);
+    let url = format!("{}/o/app.git", world.forge.url);
+    world.fleet.ask(&["repos", "add", &url, "--allow-fork-secret", "*"]).expect(0);
+    assert_lengths("/test", OF_NAMESPACE.len());
 }
 
 #[test]

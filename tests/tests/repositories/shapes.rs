@@ -226,10 +226,11 @@ fn a_comment(world: &World) {
     assert!(world.log(run).contains("does /deploy prod"));
     assert_eq!(names(&it.said(1, "MEMBER", "please /deploy prod", "created")), NONE);
     assert_eq!(names(&it.said(1, "MEMBER", "/deploy prod", "edited")), NONE);
-    assert_eq!(names(&it.said(1, "NONE", "/deploy prod", "created")), NONE);
-    wait_until("the commit to wait for somebody", || {
-        it.statuses(&commit).iter().any(|(_, _, text)| text.starts_with("Pending approval"))
-    });
+    let refused = it.said(1, "NONE", "/deploy prod", "created");
+    assert_eq!(names(&refused), NONE);
+    assert!(refused["message"].as_str().unwrap().contains("hubot has no write permission"));
+    let statuses = it.statuses(&commit);
+    assert!(!statuses.iter().any(|(_, _, text)| text.starts_with("Pending approval")));
 }
 
 fn a_label(world: &World) {

@@ -84,6 +84,25 @@ pub struct ReposAddArgs {
     #[arg(long, value_name = "FILE")]
     pub app_key_file: Option<PathBuf>,
 
+    /// File with a read-only access token with which the runs of forks clone a private repository,
+    /// or - for stdin [default: forks get no token]
+    #[arg(long, value_name = "FILE")]
+    pub fork_token_file: Option<PathBuf>,
+
+    /// Environment variable with a read-only access token for the runs of forks; an empty value
+    /// removes the token
+    #[arg(long, value_name = "VARIABLE", conflicts_with = "fork_token_file")]
+    pub fork_token_env: Option<String>,
+
+    /// Secret of the namespace that the runs of forks get, or '*' for all; can be repeated
+    /// [default: none]
+    #[arg(long, value_name = "NAME")]
+    pub allow_fork_secret: Vec<String>,
+
+    /// Undo --allow-fork-secret for this name; can be repeated
+    #[arg(long, value_name = "NAME")]
+    pub deny_fork_secret: Vec<String>,
+
     /// File with the webhook secret, which authenticates the requests of the Git server, or - for
     /// stdin [default: a new secret, which is printed]
     #[arg(long, value_name = "FILE")]

@@ -1,10 +1,11 @@
 //! Fetches the Tasks and Pipelines that the annotations of a PipelineRun refer to. They can be
 //! files of the same repository, files of other repositories on its server, or public.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use tenon_engine::resolved::Reference;
-use tenon_forge::{Event, Repository, is_same_server};
+use tenon_forge::{Repository, is_same_server};
 use tenon_intake::as_code::{FetchedSource, FileProvider, ResolverRequest};
 use tenon_tekton::load::Source;
 use tenon_tekton::v1::{Param, ParamValue};
@@ -12,7 +13,8 @@ use tokio::runtime::Handle as Runtime;
 use tokio::time::Instant;
 
 use super::StepError;
-use super::checkout::Checkout;
+use super::checkout::{Checkout, MAX_FILE_BYTES, Revision};
+use super::secrets::find_secret_access;
 use super::submit::RunTrigger;
 use crate::node::Handle;
 use crate::node::references::FetchedReferences;
@@ -22,11 +24,17 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(120);
 /// The maximum number of attempts to fetch files from an unresponsive server. With the backoff for
 /// webhook deliveries, the attempts span about 17 minutes.
 const MAX_ATTEMPTS: u32 = 8;
+/// The maximum number of files that the annotations of one run can refer to.
+const MAX_FILES: usize = 256;
 
 /// Fetches the Tasks and Pipelines that the annotations of a PipelineRun refer to.
 pub struct AnnotationFiles<'a> {
-    pub handle: &'a Handle,
-    pub trigger: &'a RunTrigger<'a>,
+    handle: &'a Handle,
+    trigger: &'a RunTrigger<'a>,
+    /// The number of files that were requested so far.
+    count: Cell<usize>,
+    /// The total size of the files that were read so far, in bytes.
+    bytes: Cell<usize>,
 }
 
 impl FileProvider for AnnotationFiles<'_> {
@@ -34,26 +42,60 @@ impl FileProvider for AnnotationFiles<'_> {
     type Error = String;
 
     fn file(&self, path: &str) -> FetchedSource {
+        self.count_file()?;
         match Runtime::current().block_on(self.trigger.checkout.read_file(path)) {
-            Ok(Some(text)) => Ok(Source { name: path.to_owned(), text: text.into() }),
+            Ok(Some(text)) => self.count_bytes(Source { name: path.to_owned(), text: text.into() }),
             Ok(None) => Err(("the commit does not contain this file".to_owned(), None)),
             Err(error) => Err((error.to_string(), None)),
         }
     }
 
     fn remote(&self, questions: Vec<ResolverRequest>) -> Result<Vec<FetchedSource>, String> {
-        let own =
-            questions.iter().map(|it| Runtime::current().block_on(self.fetch_from_same_server(it)));
-        let own = own.collect::<Result<Vec<Option<Source>>, String>>()?;
+        let mut own: Vec<Option<FetchedSource>> = Vec::new();
+        for question in &questions {
+            own.push(match self.count_file() {
+                Err(exceeded) => Some(Err(exceeded)),
+                Ok(()) => {
+                    let found = Runtime::current().block_on(self.fetch_from_same_server(question));
+                    found?.map(|source| self.count_bytes(source))
+                }
+            });
+        }
         let others = questions.into_iter().zip(&own).filter(|(_, own)| own.is_none());
         let others = self.fetch_public(others.map(|(question, _)| question).collect())?;
         let mut others = others.into_iter();
-        let text = |own: Option<Source>| own.map(Ok).or_else(|| others.next());
-        Ok(own.into_iter().filter_map(text).collect())
+        Ok(own.into_iter().filter_map(|own| own.or_else(|| others.next())).collect())
     }
 }
 
-impl AnnotationFiles<'_> {
+impl<'a> AnnotationFiles<'a> {
+    pub fn new(handle: &'a Handle, trigger: &'a RunTrigger<'a>) -> AnnotationFiles<'a> {
+        AnnotationFiles { handle, trigger, count: Cell::new(0), bytes: Cell::new(0) }
+    }
+
+    /// Counts a file before it is read. Fails if the run has exceeded one of its limits.
+    fn count_file(&self) -> Result<(), (String, Option<String>)> {
+        self.count.set(self.count.get() + 1);
+        if self.count.get() > MAX_FILES {
+            return Err((format!("the annotations exceed the limit of {MAX_FILES} files"), None));
+        }
+        self.check_bytes()
+    }
+
+    /// Counts the size of a file that was read. Fails if the files are now too large.
+    fn count_bytes(&self, source: Source) -> FetchedSource {
+        self.bytes.set(self.bytes.get() + source.text.len());
+        self.check_bytes().map(|()| source)
+    }
+
+    fn check_bytes(&self) -> Result<(), (String, Option<String>)> {
+        if self.bytes.get() > MAX_FILE_BYTES {
+            let mib = MAX_FILE_BYTES >> 20;
+            return Err((format!("the files in annotations exceed the limit of {mib} MiB"), None));
+        }
+        Ok(())
+    }
+
     /// Fetches a file from another repository on the same server, with the access token of this
     /// repository. `None` if the file is not there or cannot be accessed in this way.
     async fn fetch_from_same_server(
@@ -69,13 +111,10 @@ impl AnnotationFiles<'_> {
         if repository.token.is_none() || !is_same_server(url, &repository.url) {
             return Ok(None);
         }
-        let is_commit = revision.len() >= 40 && revision.bytes().all(|it| it.is_ascii_hexdigit());
-        let commit = if is_commit { revision.clone() } else { String::new() };
-        let event = Event { commit, target_branch: revision.clone(), ..Event::default() };
         let there = Repository { url: url.clone(), ..repository.clone() };
-        let checkout_dir = self.handle.shared.options.data_dir.join("checkouts");
+        let revision = Revision::named(revision);
         let text = async {
-            Checkout::fetch(&checkout_dir, &there, &event, None).await?.read_file(path).await
+            Checkout::fetch(self.handle, &there, &revision, None).await?.read_file(path).await
         };
         match text.await {
             Err(StepError::Temporary(why)) if self.may_retry() => Err(why),
@@ -104,9 +143,16 @@ impl AnnotationFiles<'_> {
         };
         let wanted: Vec<Reference> = questions.iter().map(reference).collect();
         let keys: Vec<String> = wanted.iter().map(Reference::key).collect();
-        let namespace = &self.trigger.repository.namespace;
-        let fetched =
-            self.handle.fetch_references(wanted, &[], namespace, Instant::now() + FETCH_TIMEOUT);
+        let RunTrigger { repository, event, .. } = *self.trigger;
+        let secret_access = find_secret_access(repository, event);
+        let deadline = Instant::now() + FETCH_TIMEOUT;
+        let fetched = self.handle.fetch_references(
+            wanted,
+            &[],
+            &repository.namespace,
+            &secret_access,
+            deadline,
+        );
         let fetched = Runtime::current().block_on(fetched);
         if let Ok(FetchedReferences { unavailable_reason: Some(why), .. }) = &fetched
             && self.may_retry()
@@ -116,7 +162,9 @@ impl AnnotationFiles<'_> {
         let text = |(question, key): (ResolverRequest, String)| match &fetched {
             Err(fault) => Err((fault.to_string(), None)),
             Ok(found) => match found.answers.get(&key).map(|found| &found.text) {
-                Some(Ok(text)) => Ok(Source { name: question.name, text: text.as_str().into() }),
+                Some(Ok(text)) => {
+                    self.count_bytes(Source { name: question.name, text: text.as_str().into() })
+                }
                 Some(Err(why)) => Err((why.clone(), None)),
                 None => Err(("the file was not fetched".to_owned(), None)),
             },

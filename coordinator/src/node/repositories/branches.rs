@@ -9,7 +9,7 @@ use tenon_forge::{BranchSnapshot, Repository, has_webhook_delivery, parse_ref_na
 use tenon_member::fault::{Fault, Result};
 use tokio::time::{Duration, Instant};
 
-use super::checkout::{configure_git, git_error, run_with_credentials};
+use super::checkout::{git_error, run_with_credentials};
 use super::{MAX_DELIVERY_AGE_MS, MAX_STORED_DELIVERIES, RepositoryWorker, StepError, lock, now};
 use crate::object_keys::{branches_key, delivery_key};
 
@@ -183,7 +183,7 @@ impl RepositoryWorker {
         let repository =
             &self.with_token(repository, MAX_COMPARISON_TOKEN_AGE).await.map_err(unavailable)?;
         std::fs::create_dir_all(&self.checkout_dir).map_err(Fault::internal)?;
-        let mut git = configure_git(repository, &repository.url);
+        let mut git = self.handle.configure_git(repository).await.map_err(unavailable)?;
         let list = ["ls-remote", "--quiet", "--heads", "--tags", "--", &repository.url];
         let output = run_with_credentials(&mut git, repository, &self.checkout_dir, &list)
             .await

@@ -2,17 +2,15 @@
 //! statuses.
 
 use tenon_forge::{
-    CallOutcome, Event, Repository, RepositoryApi, build_token_rights_call,
-    find_missing_token_rights,
+    CallOutcome, Repository, RepositoryApi, build_token_rights_call, find_missing_token_rights,
 };
 use tenon_intake::as_code;
-use tenon_member::fault::{Fault, Result};
+use tenon_member::fault::Result;
 use tenon_proto::control::v1::RepositoryCheck;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::Source;
-use tenon_webclient::{Client, Options};
 
-use super::checkout::Checkout;
+use super::checkout::{Checkout, Revision};
 use super::forge_requests::{read_outcome, send, with_token};
 use super::secrets::SecretReference;
 use super::selection::select_runs;
@@ -26,9 +24,8 @@ impl Handle {
     /// Checks whether the cluster has all the access to a Git repository that it needs. Returns the
     /// result of each check.
     pub async fn test_repository(&self, repository: &Repository) -> Result<Vec<RepositoryCheck>> {
-        let checkout_dir = self.shared.options.data_dir.join("checkouts");
         let mut checks = Vec::new();
-        let client = Client::new(&Options::default()).map_err(Fault::internal)?;
+        let client = self.create_forge_client(repository)?;
         let repository = &match with_token(&client, repository).await {
             Ok(repository) => repository,
             Err(error) => {
@@ -36,7 +33,7 @@ impl Handle {
                 return Ok(checks);
             }
         };
-        match Checkout::fetch(&checkout_dir, repository, &Event::default(), None).await {
+        match Checkout::fetch(self, repository, &Revision::named("HEAD"), None).await {
             Err(error) => checks.push(check("git", false, error.to_string())),
             Ok(checkout) => {
                 let title = &checkout.title;
@@ -52,8 +49,12 @@ impl Handle {
                     Ok(files) => {
                         let event = as_code::TriggerEvent::new(as_code::TriggerKind::Push, "main");
                         let selection = select_runs(files, &FeatureFlags::default(), &event, None);
-                        match selection.findings.iter().find(|it| it.failed) {
-                            Some(wrong) => check("files", false, &wrong.why),
+                        let error = match selection {
+                            Ok(selection) => selection.findings.into_iter().find(|finding| finding.failed).map(|finding| finding.why),
+                            Err(error) => Some(error.to_string()),
+                        };
+                        match error {
+                            Some(why) => check("files", false, why),
                             None => check("files", true, format!("{} files can be read", files.len())),
                         }
                     }

@@ -4,20 +4,27 @@ use std::path::Path;
 use std::time::Duration;
 
 use tempfile::TempDir;
-use tenon_forge::{Event, EventKind, Forge, Repository, remove_credentials};
+use tenon_forge::{Event, EventKind, Forge, Repository, remove_credentials, to_full_ref};
 use tenon_intake::as_code::ChangedFiles;
 use tenon_resolve::git::{GitConfig, ProgramOutput};
 use tenon_tekton::load::Source;
 
 use super::StepError;
+use super::outcome::shorten;
+use crate::node::Handle;
 
 /// The timeout of a Git command.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 /// The maximum size in bytes of a file that Git may write.
 const MAX_GIT_FILE_BYTES: u64 = 2 << 30;
-/// The maximum size of a Git command's output, in bytes. This also limits how much file content can
-/// be read at once.
+/// The maximum size in bytes of a single object that Git may hold in memory.
+const MAX_GIT_OBJECT_BYTES: u64 = 512 << 20;
+/// The maximum size of a Git command's output, in bytes.
 const MAX_OUTPUT_BYTES: usize = 16 << 20;
+/// The maximum number of YAML files below `.tekton/`.
+const MAX_FILES: usize = 1_000;
+/// The maximum total size of the YAML files below `.tekton/`, in bytes.
+pub const MAX_FILE_BYTES: usize = 8 << 20;
 /// The increasing depths tried when fetching Git history, until the merge base of a pull request is
 /// found.
 const FETCH_DEPTHS: [&str; 3] = ["--depth=50", "--depth=2000", "--depth=2147483647"];
@@ -44,15 +51,62 @@ pub struct Checkout {
     pub message: String,
 }
 
-/// Returns the settings with which Git accesses a repository: protocols, limits and credentials.
-pub fn configure_git(repository: &Repository, url: &str) -> GitConfig {
+/// A commit to fetch.
+pub struct Revision {
+    /// The ID of the commit or its beginning. If empty, any commit is accepted.
+    commit: String,
+    /// The names by which the commit may be fetched, in order of preference.
+    names: Vec<String>,
+    /// The ref that contains the commit in a fork.
+    name_in_fork: String,
+}
+
+impl Revision {
+    /// Selects the commit of an event.
+    pub fn of_event(event: &Event) -> Revision {
+        let name_in_fork = to_full_ref(&event.source_branch);
+        let mut names = Vec::from_iter((event.commit.len() >= 40).then(|| event.commit.clone()));
+        match event.number {
+            Some(number) => names.extend([
+                format!("refs/pull/{number}/head"),
+                format!("refs/merge-requests/{number}/head"),
+                format!("refs/pull-requests/{number}/from"),
+                name_in_fork.clone(),
+            ]),
+            None => names.push(event.full_ref()),
+        }
+        Revision { commit: event.commit.clone(), names, name_in_fork }
+    }
+
+    /// Selects a commit by its complete ID, by `HEAD`, or by the name of a branch or tag.
+    pub fn named(name: &str) -> Revision {
+        let is_commit = name.len() >= 40 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let names = if is_commit || name == "HEAD" || name.starts_with("refs/") {
+            vec![name.to_owned()]
+        } else {
+            vec![format!("refs/heads/{name}"), format!("refs/tags/{name}")]
+        };
+        let commit = if is_commit { name.to_owned() } else { String::new() };
+        Revision { commit, names, name_in_fork: String::new() }
+    }
+}
+
+/// Returns the protocols, limits and credentials for a repository. [`Handle::configure_git`] adds
+/// the restrictions for its address.
+pub fn create_git_config(repository: &Repository) -> GitConfig {
+    let url = &*repository.url;
     let protocols = match url.split_once("://") {
         None if url.starts_with('/') => "file",
         None => "ssh",
         Some(("http", _)) => "http:https",
         Some((scheme, _)) => scheme,
     };
-    let settings = [("remote.origin.url", url), ("remote.origin.promisor", "true")];
+    let settings = [
+        ("remote.origin.url", url),
+        ("remote.origin.promisor", "true"),
+        // Git streams larger files instead of holding them in memory.
+        ("core.bigFileThreshold", "16m"),
+    ];
     let mut settings = settings.map(|(key, value)| (key.to_owned(), value.to_owned())).to_vec();
     let is_web = url.starts_with("http");
     let login = match (repository.forge, &repository.token) {
@@ -70,7 +124,7 @@ pub fn configure_git(repository: &Repository, url: &str) -> GitConfig {
         login,
         protocols: protocols.to_owned(),
         settings,
-        environment: Vec::new(),
+        environment: vec![("GIT_ALLOC_LIMIT".to_owned(), MAX_GIT_OBJECT_BYTES.to_string())],
         largest_file: Some(MAX_GIT_FILE_BYTES),
     }
 }
@@ -89,7 +143,13 @@ pub async fn run_with_credentials(
     dir: &Path,
     args: &[&str],
 ) -> Result<ProgramOutput, StepError> {
-    let output = run_git(git, dir, args, "").await?;
+    let mut output = run_git(git, dir, args, "").await?;
+    // With restricted addresses, Git follows no redirects. GitLab redirects to the URL with `.git`.
+    if output.stderr.contains("returned error: 30") && !git.url.ends_with(".git") {
+        git.settings.push((format!("url.{}.git.insteadOf", git.url), git.url.clone()));
+        git.url.push_str(".git");
+        output = run_git(git, dir, args, "").await?;
+    }
     let is_header = |(key, _): &(String, String)| key.ends_with(".extraHeader");
     if !output.is_denied() || !git.settings.iter().any(is_header) {
         return Ok(output);
@@ -119,7 +179,11 @@ pub async fn run_git(
 
 /// Converts the output of a failed Git command to an error. Network problems are temporary errors.
 pub fn git_error(git: &GitConfig, output: &ProgramOutput) -> StepError {
-    let message = format!("git cannot read {}: {}", remove_credentials(&git.url), output.why());
+    let url = remove_credentials(&git.url);
+    if let Some(limit) = find_exceeded_limit(output) {
+        return StepError::Permanent(format!("git cannot read {url}: {limit}"));
+    }
+    let message = format!("git cannot read {url}: {}", output.why());
     match output.is_denied() || output.has_no_repository() {
         true if git.login.is_some() => StepError::Permanent(format!(
             "{message}; check the URL and the permissions of the token"
@@ -134,21 +198,36 @@ pub fn git_error(git: &GitConfig, output: &ProgramOutput) -> StepError {
     }
 }
 
+/// Describes the limit that has stopped a Git command, if any.
+fn find_exceeded_limit(output: &ProgramOutput) -> Option<String> {
+    let has_error = |text: &str| output.stderr.contains(text);
+    let (what, bytes) = if output.too_much {
+        ("the output of git", MAX_OUTPUT_BYTES as u64)
+    } else if has_error("died of signal 25") || has_error("File too large") {
+        ("the size of the fetch", MAX_GIT_FILE_BYTES)
+    } else if has_error(" over limit ") {
+        ("the size of an object", MAX_GIT_OBJECT_BYTES)
+    } else {
+        return None;
+    };
+    Some(format!("{what} exceeds the limit of {} MiB", bytes >> 20))
+}
+
 impl Checkout {
-    /// Fetches the commit of an event into a new directory below `parent_dir`. `fork` is the URL of
-    /// the source repository of a pull request. It is needed if the target repository may not
-    /// contain the commit.
+    /// Fetches a commit into a new directory. `fork` is the URL of the source repository of a pull
+    /// request. It is needed if the target repository may not contain the commit.
     pub async fn fetch(
-        parent_dir: &Path,
+        handle: &Handle,
         repository: &Repository,
-        event: &Event,
+        revision: &Revision,
         fork: Option<&str>,
     ) -> Result<Checkout, StepError> {
+        let parent_dir = &handle.checkout_dir();
         std::fs::create_dir_all(parent_dir)
             .map_err(|error| StepError::Temporary(error.to_string()))?;
         let dir =
             TempDir::new_in(parent_dir).map_err(|error| StepError::Temporary(error.to_string()))?;
-        let mut git = configure_git(repository, &repository.url);
+        let mut git = handle.configure_git(repository).await?;
         if let Some(fork) = fork {
             // Git uses both remotes when it fetches missing files later.
             let settings = [("url", fork), ("promisor", "true")];
@@ -158,12 +237,15 @@ impl Checkout {
         }
         run_required(&git, dir.path(), &["init", "--quiet", "--bare", "."]).await?;
         let mut last = None;
-        let in_fork = fork.map(|_| (FORK, format!("refs/heads/{}", event.source_branch)));
-        let in_origin = candidate_refs(event).into_iter().map(|revision| (ORIGIN, revision));
+        let in_fork = fork.map(|_| (FORK, revision.name_in_fork.clone()));
+        let in_origin = revision.names.iter().map(|name| (ORIGIN, name.clone()));
         for source in in_fork.into_iter().chain(in_origin) {
             let fetch = fetch("--depth=1", source.0, &[&source.1]);
             let output = run_with_credentials(&mut git, repository, dir.path(), &fetch).await?;
             if !output.status.success() {
+                if find_exceeded_limit(&output).is_some() {
+                    return Err(git_error(&git, &output));
+                }
                 last = Some(output);
                 continue;
             }
@@ -174,23 +256,22 @@ impl Checkout {
             let about = run_required(&git, dir.path(), &about).await?;
             let mut about = about.trim_end_matches('\n').split('\0').map(str::to_owned);
             let mut next = || about.next().unwrap_or_default();
-            let (commit, title, author, message) = (next(), next(), next(), next());
+            let (commit, title, author, message) =
+                (next(), shorten(&next()), shorten(&next()), next());
             // The branch may have changed since the event. In this case, the next name is tried.
-            if commit.starts_with(&event.commit) || itself.starts_with(&event.commit) {
+            if commit.starts_with(&revision.commit) || itself.starts_with(&revision.commit) {
                 return Ok(Checkout { git, dir, source, commit, title, author, message });
             }
         }
         Err(match last {
             Some(output) if !output.has_no_revision() => git_error(&git, &output),
-            _ if event.commit.is_empty() && !event.target_branch.is_empty() => {
-                StepError::Permanent(format!(
-                    "the repository has no branch {}",
-                    event.target_branch
-                ))
-            }
+            _ if revision.commit.is_empty() => StepError::Permanent(format!(
+                "the repository has no branch or tag {}",
+                revision.names.join(" or ")
+            )),
             _ => StepError::MissingCommit(format!(
                 "the repository does not contain commit {} anymore",
-                event.commit
+                revision.commit
             )),
         })
     }
@@ -210,24 +291,47 @@ impl Checkout {
         self.run_required(&[&["ls-remote", "--symref", "--", ORIGIN], names].concat()).await
     }
 
+    /// Returns whether the commit has a directory `.tekton`, without reading its content.
+    pub async fn has_pipeline_directory(&self) -> Result<bool, StepError> {
+        Ok(!self.run_required(&["ls-tree", "-d", &self.commit, "--", ".tekton"]).await?.is_empty())
+    }
+
     /// Returns all YAML files below `.tekton/`.
     pub async fn read_pipeline_files(&self) -> Result<Vec<Source>, StepError> {
-        let list = ["ls-tree", "-r", "-z", "--name-only", &self.commit, "--", ".tekton/"];
-        let names = self.run_required(&list).await?;
-        let is_yaml = |name: &&str| name.ends_with(".yaml") || name.ends_with(".yml");
-        let names: Vec<&str> = names.split('\0').filter(is_yaml).collect();
+        // With `-t`, the limit for the output also ends a walk through endless empty directories.
+        let list = ["ls-tree", "-r", "-t", "-z", &self.commit, "--", ".tekton/"];
+        let entries = self.run_required(&list).await?;
+        let parse_yaml_file = |entry: &str| {
+            let (details, name) = entry.split_once('\t')?;
+            let (_, id) = details.split_once(" blob ")?;
+            let is_yaml = name.ends_with(".yaml") || name.ends_with(".yml");
+            is_yaml.then(|| (name.to_owned(), id.to_owned()))
+        };
+        let (names, ids): (Vec<String>, Vec<String>) =
+            entries.split('\0').filter_map(parse_yaml_file).unzip();
+        if names.len() > MAX_FILES {
+            return Err(StepError::Permanent(format!(
+                ".tekton contains {} YAML files, but the limit is {MAX_FILES}",
+                names.len()
+            )));
+        }
         let mut sources = Vec::new();
-        for (name, text) in names.iter().zip(self.read_files(&self.commit, &names).await?) {
+        for (name, text) in names.into_iter().zip(self.read_files(&ids).await?) {
             let text = text
                 .ok_or_else(|| StepError::Temporary(format!("git cannot read the file {name}")))?;
-            sources.push(Source { name: (*name).to_owned(), text: text.into() });
+            sources.push(Source { name, text: text.into() });
         }
         Ok(sources)
     }
 
     /// Returns the content of a file. `None` if the commit does not contain the file.
     pub async fn read_file(&self, path: &str) -> Result<Option<String>, StepError> {
-        Ok(self.read_files(&self.commit, &[path.trim_start_matches('/')]).await?.pop().flatten())
+        // Git reads one name from each line.
+        if path.contains('\n') {
+            return Ok(None);
+        }
+        let name = format!("{}:{}", self.commit, path.trim_start_matches('/'));
+        Ok(self.read_files(&[name]).await?.pop().flatten())
     }
 
     /// Returns the content of files in the latest commit of the default branch. `None` for each
@@ -238,23 +342,22 @@ impl Checkout {
     ) -> Result<Vec<Option<String>>, StepError> {
         self.run_required(&fetch("--depth=1", ORIGIN, &["HEAD"])).await?;
         let main = self.run_required(&["rev-parse", "FETCH_HEAD^{commit}"]).await?;
-        self.read_files(main.trim(), paths).await
+        let names: Vec<String> =
+            paths.iter().map(|path| format!("{}:{path}", main.trim())).collect();
+        self.read_files(&names).await
     }
 
-    async fn read_files(
-        &self,
-        commit: &str,
-        paths: &[&str],
-    ) -> Result<Vec<Option<String>>, StepError> {
-        if paths.is_empty() {
+    /// Reads files by their object IDs, or by names of the form `COMMIT:PATH`.
+    async fn read_files(&self, names: &[String]) -> Result<Vec<Option<String>>, StepError> {
+        if names.is_empty() {
             return Ok(Vec::new());
         }
-        let wanted: String = paths.iter().map(|path| format!("{commit}:{path}\n")).collect();
+        let wanted = names.join("\n") + "\n";
         let output = run_git(&self.git, self.dir.path(), &["cat-file", "--batch"], &wanted).await?;
-        if output.too_much {
+        if output.stdout.len() > MAX_FILE_BYTES {
             return Err(StepError::Permanent(format!(
-                "the files in .tekton are larger than {} MiB",
-                MAX_OUTPUT_BYTES >> 20
+                "the pipeline files exceed the limit of {} MiB",
+                MAX_FILE_BYTES >> 20
             )));
         }
         if !output.status.success() {
@@ -262,7 +365,7 @@ impl Checkout {
         }
         let mut rest = &output.stdout[..];
         let mut texts = Vec::new();
-        for _ in paths {
+        for _ in names {
             let end = rest.iter().position(|byte| *byte == b'\n').unwrap_or(rest.len());
             let head = String::from_utf8_lossy(&rest[..end]).into_owned();
             rest = rest.get(end + 1..).unwrap_or_default();
@@ -322,7 +425,7 @@ impl Checkout {
     }
 
     async fn find_merge_base(&self, target: &str) -> Result<Option<String>, StepError> {
-        let target = format!("refs/heads/{target}:refs/heads/target");
+        let target = format!("{}:refs/heads/target", to_full_ref(target));
         for depth in FETCH_DEPTHS {
             self.run_required(&fetch(depth, ORIGIN, &[&target])).await?;
             self.run_required(&self.refetch_args(depth)).await?;
@@ -344,30 +447,8 @@ fn fetch<'a>(depth: &'a str, remote: &'a str, wanted: &[&'a str]) -> Vec<&'a str
 
 async fn run_required(git: &GitConfig, dir: &Path, args: &[&str]) -> Result<String, StepError> {
     let output = run_git(git, dir, args, "").await?;
-    match output.status.success() {
+    match output.status.success() && !output.too_much {
         true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
         false => Err(git_error(git, &output)),
     }
-}
-
-/// Returns the Git refs to try when fetching an event's commit, in order of preference.
-fn candidate_refs(event: &Event) -> Vec<String> {
-    let mut all = Vec::new();
-    if event.commit.len() >= 40 {
-        all.push(event.commit.clone());
-    }
-    match event.number {
-        Some(number) => all.extend([
-            format!("refs/pull/{number}/head"),
-            format!("refs/merge-requests/{number}/head"),
-            format!("refs/pull-requests/{number}/from"),
-            format!("refs/heads/{}", event.source_branch),
-        ]),
-        None if event.target_branch.is_empty() => all.push("HEAD".to_owned()),
-        None if event.target_branch.starts_with("refs/") => all.push(event.target_branch.clone()),
-        None => {
-            all.extend(["heads", "tags"].map(|of| format!("refs/{of}/{}", event.target_branch)));
-        }
-    }
-    all
 }

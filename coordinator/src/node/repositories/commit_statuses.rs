@@ -262,7 +262,7 @@ impl RepositoryWorker {
                 }
                 "succeeded" => (CommitState::Succeeded, "the run was successful".to_owned()),
                 "cancelled" => (CommitState::Cancelled, "the run was cancelled".to_owned()),
-                _ => (CommitState::Failed, run.message),
+                _ => (CommitState::Failed, report.describe_failure(run.message)),
             },
         };
         Ok(ExpectedStatus { verdict, text, page, waits_for_person: false })

@@ -13,7 +13,6 @@ use tenon_proto::control::v1::Run;
 use tenon_tekton::load::PIPELINES_AS_CODE_PREFIX;
 
 use super::submit::run_name_label;
-use super::verified_origin::full_ref;
 use super::{RepositoryWorker, StepError, change_deadline};
 use crate::blocking;
 use crate::node::Handle;
@@ -37,7 +36,7 @@ impl RelatedRuns {
     /// only runs of that PipelineRun match.
     pub fn for_event(repository: &Repository, event: &Event, name: Option<&str>) -> RelatedRuns {
         let source = match event.kind {
-            EventKind::Push => (full_ref(&event.target_branch), None),
+            EventKind::Push => (event.full_ref(), None),
             _ => (String::new(), event.number),
         };
         RelatedRuns {

@@ -10,14 +10,17 @@
 
 pub(super) mod activity;
 mod annotation_files;
+mod attempts;
 mod branches;
 mod check;
 mod checkout;
 mod commit_statuses;
+mod connections;
 mod existing_runs;
 mod failures;
 mod forge_requests;
 pub mod keys;
+mod outcome;
 mod reruns;
 mod reviews;
 mod run_metadata;
@@ -49,7 +52,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use self::branches::{ComparisonSchedule, PARALLEL_COMPARISONS};
-use self::failures::{FORGE_BACKOFF, StepError, record_failure};
+use self::failures::{FORGE_BACKOFF, StepError};
 use self::reruns::KnownRuns;
 use super::Handle;
 use crate::node::ObjectChange;
@@ -152,6 +155,10 @@ struct RepositoryWorker {
     state: Arc<Mutex<WorkerState>>,
     /// Limits the number of repositories whose branches are read at the same time.
     comparisons: Arc<Semaphore>,
+    /// A random number that identifies this process in the deliveries that it begins.
+    process_id: u32,
+    /// Held during each attempt for a delivery that was interrupted by the death of a coordinator.
+    interrupted_turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Handle {
@@ -175,16 +182,22 @@ impl Handle {
                 return tracing::error!(%error, "cannot create an HTTP client, so events of repositories start no runs");
             }
         };
-        let checkout_dir = self.shared.options.data_dir.join("checkouts");
+        let process_id = self.shared.disk.entropy() as u32;
+        let interrupted_turn = Arc::default();
         let mut changes = member.changes.watch();
         let mut cache = LeaderCache::default();
         let comparisons = Arc::new(Semaphore::new(PARALLEL_COMPARISONS));
         while !*member.ended.borrow() {
             if member.standing.raft().role == Role::Leader {
-                let (handle, state) = (self.clone(), Arc::clone(&cache.state));
-                let (client, checkout_dir) = (client.clone(), checkout_dir.clone());
-                let comparisons = Arc::clone(&comparisons);
-                let worker = RepositoryWorker { handle, client, checkout_dir, state, comparisons };
+                let worker = RepositoryWorker {
+                    handle: self.clone(),
+                    client: client.clone(),
+                    checkout_dir: self.checkout_dir(),
+                    state: Arc::clone(&cache.state),
+                    comparisons: Arc::clone(&comparisons),
+                    process_id,
+                    interrupted_turn: Arc::clone(&interrupted_turn),
+                };
                 if let Err(error) = worker.start_due_work(&mut cache).await {
                     tracing::warn!(%error, "cannot process the events of repositories; will retry");
                 }
@@ -221,7 +234,8 @@ impl RepositoryWorker {
             if !waiting.is_empty()
                 && let Some(guard) = self.begin_work(name, Work::StartRuns)
             {
-                let (worker, repository) = (self.clone(), Arc::clone(repository));
+                let (worker, repository) =
+                    (self.for_repository(repository)?, Arc::clone(repository));
                 self.spawn(
                     guard,
                     async move { worker.start_runs_of_all(&repository, waiting).await },
@@ -239,7 +253,8 @@ impl RepositoryWorker {
                         id.clone()
                     });
                 let unsent_ids: Vec<String> = unsent_ids.collect();
-                let (worker, repository) = (self.clone(), Arc::clone(repository));
+                let (worker, repository) =
+                    (self.for_repository(repository)?, Arc::clone(repository));
                 self.spawn(guard, async move {
                     worker.send_all_statuses(&repository, unsent_ids).await
                 });
@@ -251,11 +266,21 @@ impl RepositoryWorker {
             {
                 let failures = lock(&self.state).failed_comparisons.get(name).copied();
                 schedule.advance(failures.unwrap_or_default());
-                let (worker, repository) = (self.clone(), Arc::clone(repository));
+                let (worker, repository) =
+                    (self.for_repository(repository)?, Arc::clone(repository));
                 self.spawn(guard, async move { worker.compare_branches(&repository).await });
             }
         }
         Ok(())
+    }
+
+    /// Returns a worker whose client only reaches the servers that a repository may use.
+    fn for_repository(&self, repository: &Repository) -> Result<RepositoryWorker> {
+        let mut worker = self.clone();
+        if repository.has_restricted_addresses {
+            worker.client = self.handle.create_forge_client(repository)?;
+        }
+        Ok(worker)
     }
 
     /// Returns the configuration of a repository with its access token. For a GitHub App, the token
@@ -395,18 +420,7 @@ impl RepositoryWorker {
 
     async fn start_runs_of_all(&self, repository: &Repository, ids: Vec<String>) -> Result<()> {
         for id in ids {
-            let key = delivery_key(&repository.name, &id);
-            let Some((mut delivery, version)) = self.read::<Delivery>(key.clone()).await? else {
-                continue;
-            };
-            if delivery.stage != Stage::Waiting {
-                continue;
-            }
-            if let Err(error) = self.start_runs(repository, &mut delivery).await {
-                record_failure(&mut delivery, &error, now().0);
-                tracing::warn!(repository = repository.name, delivery = id, %error, "a webhook delivery has not started its runs");
-            }
-            self.write(key, &delivery, version).await?;
+            self.process_delivery(repository, &id).await?;
         }
         self.delete_old_deliveries(&repository.name).await
     }

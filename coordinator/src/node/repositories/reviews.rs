@@ -1,17 +1,22 @@
-//! Decides whether an event may start runs, and maintains the list of pull requests that wait for
-//! an approval.
+//! Collects the facts for the decision whether an event may start runs, and stores its result: the
+//! known commits of each pull request, and the pull requests that wait for an approval.
 
 use std::collections::BTreeSet;
 
 use tenon_forge::{
-    CommentCommand, CommitState, Contributor, Delivery, Event, EventKind, HeldRequest,
-    PULL_REQUEST_APPROVERS, Repository, Review, StatusReport,
+    Admission, CommentCommand, CommitState, Contributor, Delivery, Event, EventKind, HeldRequest,
+    PULL_REQUEST_APPROVERS, PullRequestHistory, Repository, Review, StatusReport, UserTrust,
+    decide_admission, to_full_ref,
 };
 use tenon_member::fault::Result;
 
+use super::branches::parse_ls_remote;
 use super::checkout::Checkout;
 use super::forge_requests::find_missing_permission;
-use super::keys::{HELD_REQUEST, contributor_key, held_request_key, repository_scope};
+use super::keys::{
+    HELD_REQUEST, PULL_REQUEST_HISTORY, contributor_key, held_request_key, history_key,
+    repository_scope,
+};
 use super::{RepositoryWorker, StepError, change_deadline};
 use crate::node::{Handle, ObjectChange};
 use crate::stored;
@@ -24,18 +29,8 @@ const REVIEWS_GENERATION: u32 = 10;
 const MAX_HELD_REQUESTS: usize = 200;
 /// The maximum number of deliveries that are remembered for one waiting pull request.
 const MAX_HELD_DELIVERIES: usize = 10;
-/// The maximum number of characters of an `/ok-to-test` comment that are stored with a run.
-const MAX_COMMENT_CHARS: usize = 500;
-
-/// The result of checking whether an event may start runs.
-pub enum Authorization {
-    /// The runs may start. Contains the approval, if the event needed one.
-    Granted(Option<Review>),
-    /// A person has rejected the pull request.
-    Rejected(Review),
-    /// The runs need an approval, for the given reason.
-    Missing(String),
-}
+/// The maximum number of pull requests of a repository whose commits are remembered.
+const MAX_HISTORIES: usize = 2_000;
 
 impl Handle {
     /// Fails if a coordinator has an older release, which would ignore reviews, approved
@@ -80,27 +75,51 @@ impl Handle {
 }
 
 impl RepositoryWorker {
-    /// Checks whether an event may start runs. Each user who is responsible for the event needs
-    /// write permission. For a pull request, a review or an approved contributor is sufficient too.
-    pub(super) async fn authorize(
+    /// Decides whether an event may start runs, and remembers the result for its commit. Also
+    /// returns the known commits of the event's pull request.
+    pub(super) async fn admit(
+        &self,
+        repository: &Repository,
+        delivery: &Delivery,
+        event: &mut Event,
+        checkout: &Checkout,
+    ) -> Result<(Admission, PullRequestHistory), StepError> {
+        if event.is_rerun {
+            let candidates = event.rerun_candidates();
+            let refs = candidates.iter().map(|name| to_full_ref(name));
+            // The second name selects the commit of an annotated tag.
+            let refs: Vec<String> = refs.flat_map(|name| [format!("{name}^{{}}"), name]).collect();
+            let refs: Vec<&str> = refs.iter().map(String::as_str).collect();
+            let heads = parse_ls_remote(&checkout.list_remote_refs(&refs).await?);
+            event.verify_rerun(&heads, &self.deliveries_of(&repository.name).await?);
+        }
+        let event = &*event;
+        let users = self.check_users(repository, delivery, event, checkout).await?;
+        let history = self.remember_commit(repository, delivery, event).await?;
+        let admission = decide_admission(event, delivery.received_ms, users, &history);
+        if let Admission::Start(_) | Admission::Rejected(_) = &admission {
+            let is_admitted = matches!(admission, Admission::Start(_));
+            let record = |history: &mut PullRequestHistory| {
+                history.set_admitted(&event.commit, is_admitted, delivery.received_ms);
+            };
+            self.change_history(repository, event, &record).await?;
+        }
+        Ok((admission, history))
+    }
+
+    /// Checks the permissions of all users who are responsible for an event.
+    async fn check_users(
         &self,
         repository: &Repository,
         delivery: &Delivery,
         event: &Event,
         checkout: &Checkout,
-    ) -> Result<Authorization, StepError> {
-        match event.review.clone() {
-            Some(review) if review.approved => return Ok(Authorization::Granted(Some(review))),
-            Some(review) => return Ok(Authorization::Rejected(review)),
-            None => {}
-        }
-        let mut approval = None;
+    ) -> Result<UserTrust, StepError> {
+        let mut trust = UserTrust::Trusted;
         for user in event.users_to_check() {
             let (client, forge) = (&self.client, delivery.forge);
             let missing = find_missing_permission(client, repository, forge, event, user, checkout);
             let Some(reason) = missing.await? else { continue };
-            // Approved contributors cannot use commands in comments, because they could then start
-            // the runs of other people's pull requests.
             let contributor = match user.stable_id().filter(|_| event.kind == EventKind::Request) {
                 Some(id) => {
                     self.read::<Contributor>(contributor_key(&repository.name, &id)).await?
@@ -108,70 +127,92 @@ impl RepositoryWorker {
                 None => None,
             };
             match contributor {
-                Some((contributor, _)) => approval = Some(contributor.to_review()),
-                None => return Ok(Authorization::Missing(reason)),
+                Some((contributor, _)) => trust = UserTrust::Contributor(contributor.to_review()),
+                None => return Ok(UserTrust::Untrusted(reason)),
             }
         }
-        Ok(Authorization::Granted(approval))
+        Ok(trust)
     }
 
-    /// Returns an error message if the pull request may have changed after the user reviewed it and
-    /// commented `/ok-to-test`.
-    pub(super) async fn check_reviewed_commit(
+    /// Adds the commit of an event that opens or changes a pull request to its known commits, and
+    /// returns them.
+    pub(super) async fn remember_commit(
         &self,
         repository: &Repository,
         delivery: &Delivery,
         event: &Event,
-        commit: Option<&str>,
-    ) -> Result<Option<String>, StepError> {
-        let help = format!("review it, and comment /ok-to-test {}", event.commit);
-        if let Some(commit) = commit {
-            let is_it = commit.len() >= 7 && event.commit.starts_with(commit);
-            return Ok((!is_it).then(|| format!("the pull request has a new commit; {help}")));
-        }
-        let earlier = self.earlier_request_events(repository, delivery, event).await?;
-        let is_known =
-            earlier.iter().any(|it| event.commit.starts_with(&it.commit) && !it.commit.is_empty());
-        Ok((!is_known)
-            .then(|| format!("the pull request may have changed since your comment; {help}")))
+    ) -> Result<PullRequestHistory> {
+        let add = |history: &mut PullRequestHistory| {
+            if event.kind == EventKind::Request && !event.is_rerun {
+                history.add_event(event, delivery.received_ms);
+            }
+        };
+        self.change_history(repository, event, &add).await
     }
 
-    /// Returns the events that opened or changed the pull request before a comment arrived.
-    async fn earlier_request_events(
+    /// Changes the known commits of an event's pull request, and returns the result.
+    async fn change_history(
+        &self,
+        repository: &Repository,
+        event: &Event,
+        change: &(dyn Fn(&mut PullRequestHistory) + Sync),
+    ) -> Result<PullRequestHistory> {
+        let Some(number) = event.number else { return Ok(PullRequestHistory::default()) };
+        let key = history_key(&repository.name, number);
+        loop {
+            let stored = self.read::<PullRequestHistory>(key.clone()).await?;
+            let (known, version) = stored.unwrap_or_default();
+            let mut history = known.clone();
+            change(&mut history);
+            if history == known {
+                return Ok(history);
+            }
+            history.number = number;
+            if self.write(key.clone(), &history, version).await? {
+                if version == 0 {
+                    self.prune_histories(&repository.name).await?;
+                }
+                return Ok(history);
+            }
+        }
+    }
+
+    /// Forgets the commits of the pull requests that have not changed for the longest time, if a
+    /// repository has too many.
+    async fn prune_histories(&self, name: &str) -> Result<()> {
+        let scope = Some(repository_scope(name));
+        let mut all = self.all::<PullRequestHistory>(PULL_REQUEST_HISTORY, scope).await?;
+        all.sort_by_key(|history| std::cmp::Reverse(history.changed_ms()));
+        for old in all.iter().skip(MAX_HISTORIES) {
+            let key = history_key(name, old.number);
+            let change = ObjectChange { key, content: None, expected: None };
+            match self.handle.change_object(change, change_deadline()).await {
+                Err(fault) if !super::is_conflict(&fault) => return Err(fault),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Approves the author of a pull request as a contributor, if the approving comment contains
+    /// `always`. Returns a remark for the user, if there is one.
+    pub(super) async fn approve_author(
         &self,
         repository: &Repository,
         delivery: &Delivery,
         comment: &Event,
-    ) -> Result<Vec<Event>> {
-        let all = self.deliveries_of(&repository.name).await?.into_iter();
-        let earlier = all.filter(|it| it.received_ms <= delivery.received_ms);
-        let events = earlier.flat_map(|it| it.events);
-        Ok(events
-            .filter(|it| it.kind == EventKind::Request && it.number == comment.number)
-            .collect())
-    }
-
-    /// Converts an authorized `/ok-to-test` comment to an approval. If the comment contains
-    /// `always`, also approves the author of the pull request as a contributor. Returns the approval
-    /// and a remark for the user, if there is one.
-    pub(super) async fn accept_approving_comment(
-        &self,
-        repository: &Repository,
-        delivery: &Delivery,
-        event: &Event,
-    ) -> Result<(Review, Option<String>), StepError> {
-        let review = Review {
-            by: event.sender.clone(),
-            time_ms: delivery.received_ms,
-            approved: true,
-            message: event.comment.trim().chars().take(MAX_COMMENT_CHARS).collect(),
-        };
+        review: &Review,
+    ) -> Result<Option<String>, StepError> {
         // Repeating an old delivery must not restore an approval that was withdrawn since.
-        if !CommentCommand::approves_contributor(&event.comment) || delivery.again > 0 {
-            return Ok((review, None));
+        if !CommentCommand::approves_contributor(&comment.comment) || delivery.again > 0 {
+            return Ok(None);
         }
-        let earlier = self.earlier_request_events(repository, delivery, event).await?;
-        let remark = match earlier.last().and_then(|it| Contributor::from_author(it, &review)) {
+        let all = self.deliveries_of(&repository.name).await?;
+        let earlier = all.iter().filter(|other| other.received_ms <= delivery.received_ms);
+        let request = earlier.flat_map(|other| &other.events).rfind(|event| {
+            event.kind == EventKind::Request && !event.is_rerun && event.number == comment.number
+        });
+        Ok(Some(match request.and_then(|request| Contributor::from_author(request, review)) {
             Some(contributor) => {
                 self.handle.approve_contributor(&repository.name, &contributor).await?;
                 format!("{} is now an approved contributor", contributor.name)
@@ -179,8 +220,14 @@ impl RepositoryWorker {
             None => "only this commit is approved, because no stored event names the author of \
                      the pull request; comment again after the next push"
                 .to_owned(),
-        };
-        Ok((review, Some(remark)))
+        }))
+    }
+
+    /// Returns whether the event's commit is in the list of waiting pull requests.
+    pub(super) async fn is_held(&self, repository: &Repository, event: &Event) -> Result<bool> {
+        let Some(number) = event.number else { return Ok(false) };
+        let held = self.read::<HeldRequest>(held_request_key(&repository.name, number)).await?;
+        Ok(held.is_some_and(|(held, _)| held.has_commit(&event.commit)))
     }
 
     /// Adds a pull request to the list of waiting pull requests, unless the list already contains a
@@ -268,11 +315,21 @@ impl RepositoryWorker {
     }
 }
 
-/// Creates the commit status that says that a pull request needs an approval, and who can give it.
-pub fn create_held_status(repository: &Repository, event: &Event) -> StatusReport {
+/// Creates the commit status that says that a pull request needs an approval, and how to give it.
+/// `has_changed` is `true` if the approval must name the commit.
+pub fn create_held_status(
+    repository: &Repository,
+    event: &Event,
+    has_changed: bool,
+) -> StatusReport {
+    let text = if has_changed {
+        format!("Pending approval: review this commit, and comment /ok-to-test {}", event.commit)
+    } else {
+        format!("Pending approval by {PULL_REQUEST_APPROVERS}")
+    };
     StatusReport {
         verdict: Some(CommitState::Held),
-        text: format!("Pending approval by {PULL_REQUEST_APPROVERS}"),
+        text,
         ..StatusReport::new(event, &event.commit, repository.commit_status_name(None))
     }
 }

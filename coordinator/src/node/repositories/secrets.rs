@@ -1,12 +1,12 @@
-//! The Secrets of repositories: passes them to the runs that the leader starts, and finds Secrets
-//! that a repository's files need but that are not stored.
+//! Decides which Secrets the runs of a repository get, and finds Secrets that a repository's files
+//! need but that are not stored.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Value as Json, json};
 use tenon_engine::RunId;
 use tenon_forge::{Event, Repository};
-use tenon_intake::RunMaterials;
+use tenon_intake::{RunMaterials, SecretAccess};
 use tenon_member::fault::{Fault, Result};
 use tenon_tekton::Object;
 use tenon_tekton::flags::FeatureFlags;
@@ -21,6 +21,20 @@ use crate::stored;
 /// only restricts the run, so a user gains nothing by forging it.
 const REPOSITORY_ANNOTATION: &str = "tenon.dev/repository-secret";
 
+/// The name of the Secret with Git credentials, to which the template variable `git_auth_secret`
+/// refers.
+pub const GIT_SECRET_NAME: &str = "pac-git-auth";
+/// The key of the forge's token in the Secret with Git credentials.
+const GIT_TOKEN_KEY: &str = "git-provider-token";
+
+/// The stored Secrets that a new run can get. By default, these are all Secrets of its namespace.
+#[derive(Default)]
+pub struct RunSecrets {
+    /// The names and documents of the repository's Secrets. They replace Secrets of the namespace.
+    pub of_repository: Vec<(String, Source)>,
+    pub of_namespace: SecretAccess,
+}
+
 /// A place in a repository's files that requires a Secret.
 #[derive(Debug, PartialEq, Eq)]
 pub struct SecretReference {
@@ -32,15 +46,16 @@ pub struct SecretReference {
 }
 
 impl Handle {
-    /// Returns the names and documents of the repository's Secrets, for the runs of an event. Runs
-    /// of commits from forks get none, even after an approval.
+    /// Returns the Secrets for the runs of an event. The runs of forks never get those of the
+    /// repository, even after an approval.
     pub(super) async fn secrets_for_event(
         &self,
         repository: &Repository,
         event: &Event,
-    ) -> Result<Vec<(String, Source)>> {
+    ) -> Result<RunSecrets> {
+        let of_namespace = find_secret_access(repository, event);
         if !event.is_own_code() {
-            return Ok(Vec::new());
+            return Ok(RunSecrets { of_repository: Vec::new(), of_namespace });
         }
         let scope = Some(repository_scope(&repository.name));
         let secrets = stored::all::<Json>(self.clone(), REPOSITORY_SECRET, scope).await?;
@@ -51,12 +66,15 @@ impl Handle {
             let source = Source { name: format!("Secret {name}"), text: secret.to_string().into() };
             (name, source)
         };
-        Ok(secrets.into_iter().map(to_document).collect())
+        Ok(RunSecrets {
+            of_repository: secrets.into_iter().map(to_document).collect(),
+            of_namespace,
+        })
     }
 
-    /// Returns whether a run has a copy of a repository's Secret. Blocks the thread.
+    /// Returns whether a run has a copy of a repository's Secret or token. Blocks the thread.
     pub fn has_repository_secrets(&self, run: RunId) -> Result<bool> {
-        Ok(find_owner(&self.submission(run)?.1).is_some())
+        Ok(has_protected_secret(&self.submission(run)?.1))
     }
 
     /// Returns the references in a repository's files to Secrets or keys that do not exist in the
@@ -78,20 +96,75 @@ impl Handle {
     }
 }
 
+/// Returns the Secrets of the namespace that the runs of an event can get.
+pub fn find_secret_access(repository: &Repository, event: &Event) -> SecretAccess {
+    if event.is_own_code() || repository.fork_secrets.contains("*") {
+        return SecretAccess::All;
+    }
+    SecretAccess::Only(repository.fork_secrets.clone())
+}
+
+/// Returns the help for a run that lacks a Secret, or `None` if no Secrets are withheld from it.
+pub fn describe_withheld_secrets(repository: &Repository, event: &Event) -> Option<String> {
+    (!find_secret_access(repository, event).is_all()).then(|| {
+        "Forks get no Secrets of the namespace, except those allowed with tenon repos add URL \
+         --allow-fork-secret NAME"
+            .to_owned()
+    })
+}
+
+/// Returns remarks about the credentials that a fork's files refer to, but do not get.
+pub fn find_withheld_credentials(
+    repository: &Repository,
+    event: &Event,
+    files: &[Source],
+) -> Vec<String> {
+    let mut remarks = Vec::new();
+    if event.is_own_code() {
+        return remarks;
+    }
+    let command = format!("tenon repos add {} --name {}", repository.url, repository.name);
+    let access = find_secret_access(repository, event);
+    let references = find_unresolved_references(files, &[]);
+    if let Some(withheld) = references.iter().find(|reference| !access.allows(&reference.name)) {
+        remarks.push(format!(
+            "{} needs the Secret {}, which forks only get after {command} --allow-fork-secret NAME",
+            withheld.location, withheld.name
+        ));
+    }
+    let needs_token = files.iter().any(|file| file.text.contains("git_auth_secret"));
+    if needs_token && repository.token.is_some() && repository.fork_token.is_none() {
+        remarks.push(format!(
+            "git_auth_secret is empty for forks; if the repository is private, add a read-only \
+             token with {command} --fork-token-file FILE"
+        ));
+    }
+    remarks
+}
+
 /// Fails if a rerun would pass the Secrets of a repository to files that the user has selected.
 pub fn check_rebinding(run: RunId, materials: &RunMaterials) -> Result<()> {
-    let Some(repository) = find_owner(materials) else { return Ok(()) };
+    if !has_protected_secret(materials) {
+        return Ok(());
+    }
     let message = format!(
-        "run {run} uses Secrets of the repository {repository}, so a rerun cannot replace its workspaces"
+        "run {run} uses Secrets or the token of its repository, so a rerun cannot replace its workspaces"
     );
     Err(Fault::new("conflict/repository-secrets", message)
         .hint("rerun it without -w, or push the changed files to the repository")
         .field("workspaces"))
 }
 
-/// Returns the name of the repository whose Secrets a run uses, if it uses any.
-fn find_owner(materials: &RunMaterials) -> Option<&String> {
-    materials.secrets.values().find_map(|it| it.metadata.annotations.get(REPOSITORY_ANNOTATION))
+/// Returns whether a run has a Secret of its repository, or a token for the repository's forge.
+fn has_protected_secret(materials: &RunMaterials) -> bool {
+    let has_token = |secret: &Secret| {
+        let values = tenon_tekton::secrets::values(secret).unwrap_or_default();
+        values.get(GIT_TOKEN_KEY).is_some_and(|token| !token.is_empty())
+    };
+    let is_marked =
+        |secret: &Secret| secret.metadata.annotations.contains_key(REPOSITORY_ANNOTATION);
+    materials.secrets.values().any(is_marked)
+        || materials.secrets.get(GIT_SECRET_NAME).is_some_and(has_token)
 }
 
 /// Returns the first reference to each missing Secret or key. If several `stored` Secrets have the

@@ -2,20 +2,35 @@
 //! each of the others. Does no I/O.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use tenon_forge::TriggerResult;
 use tenon_intake::as_code::{
     self, TriggerDecision, TriggerEvent, annotations, answer, is_run, only, run_name,
 };
 use tenon_tekton::flags::FeatureFlags;
-use tenon_tekton::load::{Diagnostic, Document, PIPELINES_AS_CODE_PREFIX, Severity, Source, load};
+use tenon_tekton::load::{
+    Diagnostic, Document, LoadResult, PIPELINES_AS_CODE_PREFIX, Severity, Source, load,
+};
+
+use super::StepError;
+
+/// The maximum number of PipelineRuns in the files of one commit.
+const MAX_DEFINED_RUNS: usize = 1_000;
+
+/// The YAML files of a commit with their documents.
+struct PipelineFiles {
+    sources: Vec<Source>,
+    loaded: LoadResult,
+}
 
 /// A PipelineRun that an event starts.
 pub struct SelectedRun {
     /// The name of the PipelineRun in the files.
     pub name: String,
-    /// The repository's YAML files, with all other PipelineRuns removed.
-    pub sources: Vec<Source>,
+    files: Arc<PipelineFiles>,
+    /// The position of the PipelineRun among the documents of the files.
+    position: usize,
     /// Whether this run cancels older runs of the same PipelineRun for the same branch or pull
     /// request.
     pub cancels: bool,
@@ -23,6 +38,14 @@ pub struct SelectedRun {
     pub keep: Option<u32>,
     /// The annotations of the PipelineRun.
     pub annotations: BTreeMap<String, String>,
+}
+
+impl SelectedRun {
+    /// Returns a copy of the repository's YAML files, with all other PipelineRuns removed.
+    pub fn sources(&self) -> Vec<Source> {
+        let PipelineFiles { sources, loaded } = &*self.files;
+        only(sources, loaded, &[&loaded.bundle.documents[self.position]]).0
+    }
 }
 
 /// The PipelineRuns that an event starts, and the reasons why the others do not start.
@@ -41,8 +64,15 @@ pub fn select_runs(
     flags: &FeatureFlags,
     event: &TriggerEvent,
     named: Option<&str>,
-) -> Selection {
-    let loaded = load(sources, flags);
+) -> Result<Selection, StepError> {
+    let files = Arc::new(PipelineFiles { sources: sources.to_vec(), loaded: load(sources, flags) });
+    let loaded = &files.loaded;
+    let count = loaded.bundle.documents.iter().filter(|document| is_run(document)).count();
+    if count > MAX_DEFINED_RUNS {
+        return Err(StepError::Permanent(format!(
+            "the files in .tekton define {count} runs, but the limit is {MAX_DEFINED_RUNS}"
+        )));
+    }
     let mut selection = Selection::default();
     let mut twice = Vec::new();
     for found in &loaded.diagnostics {
@@ -58,7 +88,7 @@ pub fn select_runs(
         }
     }
     let documents = &loaded.bundle.documents;
-    for run in documents.iter().filter(|it| is_run(it)) {
+    for (position, run) in documents.iter().enumerate().filter(|(_, run)| is_run(run)) {
         let name = run_name(run);
         if twice.contains(&name) {
             continue;
@@ -74,7 +104,8 @@ pub fn select_runs(
         match answer {
             Ok(TriggerDecision::Starts) => selection.runs.push(SelectedRun {
                 name: name.to_owned(),
-                sources: only(sources, &loaded, &[run]).0,
+                files: Arc::clone(&files),
+                position,
                 cancels: annotation(annotations, "cancel-in-progress") == Some("true"),
                 keep: annotation(annotations, "max-keep-runs")
                     .and_then(|it| it.trim().parse().ok()),
@@ -93,7 +124,7 @@ pub fn select_runs(
         }
     }
     selection.findings.extend(find_unknown_annotations(documents));
-    selection
+    Ok(selection)
 }
 
 fn annotation<'a>(annotations: &'a BTreeMap<String, String>, name: &str) -> Option<&'a str> {

@@ -1,24 +1,25 @@
-//! Starts the runs for a webhook delivery: reads the PipelineRuns in the repository's files,
-//! selects those that match the event, and submits them.
+//! Starts the runs for a webhook delivery: checks that an event may start runs, reads the
+//! PipelineRuns in the repository's files, selects those that match the event, and submits them.
+//! The files of a commit that is not admitted are never read.
 //!
 //! Each step can be repeated by the same leader or by the next one. The files of a commit never
 //! change, and the idempotency keys prevent a run from starting twice.
 
-use std::ops::ControlFlow;
-
 use tenon_forge::{
-    CommentCommand, CommitState, Delivery, Event, EventKind, Forge, Repository, Review, Stage,
-    StatusReport, TriggerResult, find_first_delivery, is_same_server,
+    Admission, CommentCommand, CommitState, Delivery, Event, EventKind, Forge, Repository, Review,
+    Stage, StatusReport, TriggerResult, find_first_delivery, is_same_server,
 };
 use tenon_intake::as_code::{self, TriggerDecision, WebhookPayload, answer};
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{PIPELINES_AS_CODE_PREFIX, Source};
 
-use super::checkout::Checkout;
+use super::checkout::{Checkout, Revision};
 use super::existing_runs::RelatedRuns;
 use super::forge_requests::{complete_comment_event, fetch_pull_request};
-use super::reviews::{Authorization, create_held_status};
+use super::outcome::DeliveryOutcome;
+use super::reviews::create_held_status;
 use super::run_metadata::find_main_branch;
+use super::secrets::{describe_withheld_secrets, find_withheld_credentials};
 use super::selection::{SelectedRun, Selection, select_runs};
 use super::submit::{
     DELIVERY_LABEL, RunTrigger, event_params, repository_urls, run_name_label, to_label_value,
@@ -27,26 +28,9 @@ use super::{MAX_TOKEN_AGE, RepositoryWorker, StepError};
 
 /// The message for an event that starts no runs because of its commit message.
 const SKIPPED_BY_COMMIT_MESSAGE: &str = "the commit message contains [skip ci]";
-
-/// The results collected so far while processing the events of a webhook delivery.
-#[derive(Default)]
-struct DeliveryOutcome {
-    findings: Vec<TriggerResult>,
-    reports: Vec<StatusReport>,
-    message: String,
-    /// The reason why at least one run could not start yet. The delivery is processed again later.
-    waiting_reason: Option<String>,
-}
-
-impl DeliveryOutcome {
-    /// Records a message about the event as a whole, rather than about a specific run.
-    fn add_message(&mut self, event: &Event, why: impl std::fmt::Display) {
-        if !self.message.is_empty() {
-            self.message.push_str("; ");
-        }
-        self.message.push_str(&format!("{}: {why}", event.what()));
-    }
-}
+/// The message for a commit without pipeline files.
+const NO_PIPELINE_FILES: &str =
+    "this commit has no directory .tekton, which must contain the PipelineRuns";
 
 impl RepositoryWorker {
     /// Starts the runs for all events of a delivery, and stores the results in the delivery.
@@ -60,6 +44,7 @@ impl RepositoryWorker {
         let mut events = delivery.events.clone();
         for event in &mut events {
             self.process_event(repository, delivery, event, &mut outcome).await?;
+            outcome.truncate();
         }
         for report in &mut outcome.reports {
             let is_it =
@@ -113,12 +98,12 @@ impl RepositoryWorker {
             outcome.add_message(event, format!("cancelled {ended} runs with cancel-in-progress"));
             return Ok(());
         }
-        if event.skipped && event.kind != EventKind::Comment {
+        if event.skipped && event.kind == EventKind::Push {
             outcome.add_message(event, SKIPPED_BY_COMMIT_MESSAGE);
             return Ok(());
         }
-        let is_comment = event.is_comment();
-        let command = if is_comment { CommentCommand::parse(&event.comment) } else { None };
+        // A reviewer may see the commit even if it cannot be fetched.
+        self.remember_commit(repository, delivery, event).await?;
         complete_comment_event(&self.client, repository, forge, event).await?;
         let checkout = match self.fetch_commit(repository, forge, event).await? {
             Ok(checkout) => checkout,
@@ -127,13 +112,14 @@ impl RepositoryWorker {
                 return Ok(());
             }
         };
+        event.commit.clone_from(&checkout.commit);
+        let (admission, history) = self.admit(repository, delivery, event, &checkout).await?;
         // Some webhooks do not contain the commit message, and neither does a comparison of
         // branches.
-        if event.is_skipped_by_message(&checkout.message) {
+        if event.is_skipped_by_message(&checkout.message) || event.skipped && !event.is_comment() {
             outcome.add_message(event, SKIPPED_BY_COMMIT_MESSAGE);
             return Ok(());
         }
-        event.commit.clone_from(&checkout.commit);
         if event.first.is_empty() && !event.anew {
             let all = self.deliveries_of(&repository.name).await?;
             event.first = find_first_delivery(delivery, event, &all);
@@ -141,54 +127,106 @@ impl RepositoryWorker {
         if event.title.is_empty() {
             event.title.clone_from(&checkout.title);
         }
-        if let Some(CommentCommand::Cancel(name)) = &command {
-            if let Authorization::Missing(why) =
-                self.authorize(repository, delivery, event, &checkout).await?
-            {
-                outcome.add_message(event, why);
-                return Ok(());
+        match admission {
+            Admission::Start(review) => {
+                // Only the runs record this approval. If the delivery stored it, a repetition of
+                // the delivery would ignore that the approval of a contributor was withdrawn.
+                let event = &Event { review, ..event.clone() };
+                self.accept_approval(repository, delivery, event, outcome).await?;
+                match self.start_event(repository, delivery, event, &checkout, outcome).await {
+                    Err(StepError::Permanent(why)) => report_error(repository, event, why, outcome),
+                    started => started?,
+                }
             }
-            let related_runs = RelatedRuns::for_event(repository, event, name.as_deref());
-            let ended = self.cancel_runs(&related_runs, false).await?;
-            outcome.add_message(event, format!("cancelled {ended} runs"));
-            return Ok(());
+            Admission::Cancel(name) => {
+                let related_runs = RelatedRuns::for_event(repository, event, name.as_deref());
+                let ended = self.cancel_runs(&related_runs, false).await?;
+                outcome.add_message(event, format!("cancelled {ended} runs"));
+            }
+            Admission::Hold(_) if !checkout.has_pipeline_directory().await? => {
+                outcome.add_message(event, NO_PIPELINE_FILES);
+            }
+            Admission::Hold(why) => {
+                self.hold_request(repository, delivery, event, &why).await?;
+                let has_changed = !history.has_only(&event.commit, i64::MAX);
+                require_approval(repository, event, &why, has_changed, outcome);
+            }
+            Admission::Rejected(review) => {
+                outcome.add_message(event, review.describe());
+                outcome.reports.extend(self.conclude_review(repository, event, &review).await?);
+            }
+            Admission::Refused(why) => outcome.add_message(event, why),
         }
+        Ok(())
+    }
+
+    /// Ends the wait for an approval after an event was admitted.
+    async fn accept_approval(
+        &self,
+        repository: &Repository,
+        delivery: &Delivery,
+        event: &Event,
+        outcome: &mut DeliveryOutcome,
+    ) -> Result<(), StepError> {
+        let starts_usual_runs = match CommentCommand::parse(&event.comment) {
+            Some(_) => true,
+            None => !event.is_comment() && !event.adds_label(),
+        };
+        let review = match &event.review {
+            Some(review) => review.clone(),
+            // For example, the webhook for a label has arrived before that for the push.
+            None if starts_usual_runs && self.is_held(repository, event).await? => {
+                Review { by: event.sender.clone(), approved: true, ..Review::default() }
+            }
+            None => return Ok(()),
+        };
+        if event.review.is_some()
+            && let Some(remark) = self.approve_author(repository, delivery, event, &review).await?
+        {
+            outcome.add_message(event, remark);
+        }
+        outcome.reports.extend(self.conclude_review(repository, event, &review).await?);
+        Ok(())
+    }
+
+    /// Reads the files of an admitted event, and starts the runs that match it.
+    async fn start_event(
+        &self,
+        repository: &Repository,
+        delivery: &Delivery,
+        event: &Event,
+        checkout: &Checkout,
+        outcome: &mut DeliveryOutcome,
+    ) -> Result<(), StepError> {
+        let command = CommentCommand::parse(&event.comment);
         let sources = checkout.read_pipeline_files().await?;
         if sources.is_empty() {
-            outcome.add_message(
-                event,
-                "this commit has no directory .tekton, which must contain the PipelineRuns",
-            );
+            outcome.add_message(event, NO_PIPELINE_FILES);
             return Ok(());
         }
+        outcome.count_file_bytes(sources.iter().map(|source| source.text.len()).sum())?;
         let annotation_event =
-            to_complete_annotation_event(repository, delivery, event, &sources, &checkout).await?;
+            to_complete_annotation_event(repository, delivery, event, &sources, checkout).await?;
         let named = match &command {
             Some(CommentCommand::Test(name) | CommentCommand::Retest(name)) => name.clone(),
             _ => Some(event.only.clone()).filter(|name| !name.is_empty()),
         };
         let Selection { mut runs, findings } = tokio::task::block_in_place(|| {
             select_runs(&sources, &FeatureFlags::default(), &annotation_event, named.as_deref())
-        });
+        })?;
         if let (Some(name), true) = (&named, runs.is_empty()) {
             outcome.add_message(event, format!("the files contain no PipelineRun {name}"));
         }
-        // A comment without a command should not report errors in the files.
-        if !is_comment || command.is_some() {
+        if reports_errors(event) {
             let failed = findings.iter().filter(|it| it.failed);
             outcome
                 .reports
-                .extend(failed.map(|it| create_failed_status(repository, &checkout, event, it)));
+                .extend(failed.map(|it| create_failed_status(repository, checkout, event, it)));
         }
         outcome.findings.extend(findings);
         if runs.is_empty() {
             return Ok(());
         }
-        let admission = self.admit(repository, delivery, event, &checkout, &runs, outcome).await?;
-        let ControlFlow::Continue(review) = admission else { return Ok(()) };
-        // Only the runs record this approval. If the delivery stored it, a repetition of the
-        // delivery would ignore that the approval of a contributor was withdrawn.
-        let event = &Event { review, ..event.clone() };
         if event.kind == EventKind::Push && !event.anew {
             self.leave_runs_to_pull_request(repository, delivery, event, &mut runs, outcome).await;
         }
@@ -201,13 +239,18 @@ impl RepositoryWorker {
                 .await?;
             runs.retain(|run| !succeeded.contains(&run_name_label(&run.name)));
         }
-        let main_branch = find_main_branch(&checkout, event).await?;
+        outcome.count_runs(runs.len())?;
+        let find_remarks = || find_withheld_credentials(repository, event, &sources);
+        for remark in tokio::task::block_in_place(find_remarks) {
+            outcome.add_message(event, remark);
+        }
+        let main_branch = find_main_branch(checkout, event).await?;
         let trigger = RunTrigger {
-            repository,
+            repository: if event.is_own_code() { repository } else { &repository.for_fork() },
             delivery,
             event,
             annotation_event: &annotation_event,
-            checkout: &checkout,
+            checkout,
             main_branch: main_branch.as_deref(),
         };
         for run in &runs {
@@ -216,65 +259,9 @@ impl RepositoryWorker {
                 Err(StepError::Temporary(why)) => announce_later_start(&trigger, run, why, outcome),
                 started => started?,
             }
-        }
-        // Every comment that may start runs also approves the commit.
-        let by_comment = || {
-            is_comment.then(|| Review {
-                by: event.sender.clone(),
-                approved: true,
-                ..Review::default()
-            })
-        };
-        if let Some(review) = event.review.clone().or_else(by_comment) {
-            outcome.reports.extend(self.conclude_review(repository, event, &review).await?);
+            outcome.truncate();
         }
         Ok(())
-    }
-
-    /// Decides whether the selected runs of an event may start. If they may, returns the approval
-    /// that they needed, if any. Otherwise, adds the reason to the outcome.
-    async fn admit(
-        &self,
-        repository: &Repository,
-        delivery: &Delivery,
-        event: &Event,
-        checkout: &Checkout,
-        runs: &[SelectedRun],
-        outcome: &mut DeliveryOutcome,
-    ) -> Result<ControlFlow<(), Option<Review>>, StepError> {
-        match self.authorize(repository, delivery, event, checkout).await? {
-            Authorization::Missing(why) if event.kind == EventKind::Push => {
-                outcome.add_message(event, why);
-            }
-            Authorization::Missing(why) => {
-                self.hold_request(repository, delivery, event, &why).await?;
-                require_approval(repository, event, &why, runs, outcome);
-            }
-            Authorization::Rejected(review) => {
-                outcome.add_message(event, review.describe());
-                outcome.reports.extend(self.conclude_review(repository, event, &review).await?);
-            }
-            Authorization::Granted(review) => {
-                let Some(CommentCommand::OkToTest(commit)) = CommentCommand::parse(&event.comment)
-                else {
-                    return Ok(ControlFlow::Continue(review));
-                };
-                let commit = commit.as_deref();
-                if let Some(why) =
-                    self.check_reviewed_commit(repository, delivery, event, commit).await?
-                {
-                    outcome.add_message(event, why);
-                    return Ok(ControlFlow::Break(()));
-                }
-                let (review, remark) =
-                    self.accept_approving_comment(repository, delivery, event).await?;
-                if let Some(remark) = remark {
-                    outcome.add_message(event, remark);
-                }
-                return Ok(ControlFlow::Continue(Some(review).filter(|_| event.number.is_some())));
-            }
-        }
-        Ok(ControlFlow::Break(()))
     }
 
     /// Fetches the commit of an event. A comment on a commit is only valid for the head of its
@@ -294,12 +281,15 @@ impl RepositoryWorker {
             );
             let fork = (is_bitbucket && event.is_from_fork())
                 .then(|| repository_urls(repository, forge, event).1)
-                .filter(|fork| is_same_server(fork, &repository.url));
-            let fetched = Checkout::fetch(&self.checkout_dir, repository, event, fork.as_deref());
+                .filter(|fork| fork.starts_with("http") && is_same_server(fork, &repository.url));
+            let revision = Revision::of_event(event);
+            let fetched = Checkout::fetch(&self.handle, repository, &revision, fork.as_deref());
             return fetched.await.map(Ok);
         }
-        let of_branch = Event { commit: String::new(), ..event.clone() };
-        let newest = Checkout::fetch(&self.checkout_dir, repository, &of_branch, None).await?;
+        // The request to repeat a check does not tell whether it is for a branch or a tag.
+        let name = if event.is_rerun { event.target_branch.clone() } else { event.full_ref() };
+        let newest =
+            Checkout::fetch(&self.handle, repository, &Revision::named(&name), None).await?;
         Ok(match newest.commit.starts_with(&event.commit) {
             true => Ok(newest),
             false => Err(format!(
@@ -340,6 +330,7 @@ impl RepositoryWorker {
         outcome.reports.push(StatusReport {
             run: Some(started.id),
             keep: run.keep,
+            secret_help: describe_withheld_secrets(repository, event).unwrap_or_default(),
             ..StatusReport::new(event, &checkout.commit, name)
         });
         Ok(())
@@ -381,22 +372,42 @@ impl RepositoryWorker {
     }
 }
 
-/// Reports that the runs of a pull request need an approval from a user with write permission.
+/// Reports that a pull request needs an approval from a user with write permission. `has_changed`
+/// is `true` if the approval must name the commit.
 fn require_approval(
     repository: &Repository,
     event: &Event,
     why: &str,
-    runs: &[SelectedRun],
+    has_changed: bool,
     outcome: &mut DeliveryOutcome,
 ) {
-    let why = format!("{why}; a user with write permission must first comment /ok-to-test");
-    let held = |run: &SelectedRun| TriggerResult {
-        name: run.name.clone(),
-        why: why.clone(),
-        ..TriggerResult::default()
-    };
-    outcome.findings.extend(runs.iter().map(held));
-    outcome.reports.push(create_held_status(repository, event));
+    let commit = if has_changed { format!(" {}", event.commit) } else { String::new() };
+    let why = format!("{why}; a user with write permission must first comment /ok-to-test{commit}");
+    outcome.findings.push(TriggerResult { name: event.what(), why, ..TriggerResult::default() });
+    outcome.reports.push(create_held_status(repository, event, has_changed));
+}
+
+/// Returns whether errors become commit statuses. This is not so for comments without a command.
+fn reports_errors(event: &Event) -> bool {
+    !event.is_comment() || CommentCommand::parse(&event.comment).is_some()
+}
+
+/// Reports an error that prevents all runs of an event, such as an exceeded limit.
+fn report_error(
+    repository: &Repository,
+    event: &Event,
+    why: String,
+    outcome: &mut DeliveryOutcome,
+) {
+    outcome.add_message(event, &why);
+    if reports_errors(event) {
+        outcome.reports.push(StatusReport {
+            verdict: Some(CommitState::Failed),
+            text: why.clone(),
+            ..StatusReport::new(event, &event.commit, repository.commit_status_name(None))
+        });
+    }
+    outcome.findings.push(TriggerResult { name: event.what(), why, failed: true, run: None });
 }
 
 /// Sets a commit status which says that the run will start later.

@@ -27,6 +27,7 @@ use super::StepError;
 use super::annotation_files::AnnotationFiles;
 use super::checkout::Checkout;
 use super::run_metadata::{commit_details, label_main_branch, scope_concurrency_key};
+use super::secrets::{GIT_SECRET_NAME, RunSecrets};
 use super::selection::{SelectedRun, create_failed_result};
 use super::verified_origin::verified_origin;
 use crate::node::{Handle, StartedRun};
@@ -34,15 +35,13 @@ use crate::node::{Handle, StartedRun};
 /// The fixed string used instead of a request hash in the idempotency keys of runs started by a
 /// repository. It must never change, because reusing a key with a different request is an error.
 const IDEMPOTENCY_REQUEST: &str = "started by a repository";
-/// The name of the Secret with Git credentials, to which the template variable `git_auth_secret`
-/// refers.
-const GIT_SECRET_NAME: &str = "pac-git-auth";
 
 /// The label with the ID of the delivery that started the run.
 pub const DELIVERY_LABEL: &str = "tenon.dev/delivery";
 
 /// The event that starts a run, with its repository, delivery and commit.
 pub struct RunTrigger<'a> {
+    /// The settings of the repository. For a fork, they contain only the token for forks.
     pub repository: &'a Repository,
     pub delivery: &'a Delivery,
     pub event: &'a Event,
@@ -121,9 +120,9 @@ impl Handle {
             Vec::new(),
         );
         let fill = |source: &Source| filler.fill(source);
-        let sources: Vec<Source> = selected_run.sources.iter().map(fill).collect();
+        let sources: Vec<Source> = selected_run.sources().iter().map(fill).collect();
         let bundle = load(&sources, &flags).bundle;
-        let library = AnnotationFiles { handle: self, trigger };
+        let library = AnnotationFiles::new(self, trigger);
         let finder = AnnotationResolver { flags: &flags, library: &library, fill: &fill };
         let found = finder.find(&bundle).map_err(StepError::Temporary)?;
         let mut wrong: Vec<TriggerResult> = found
@@ -185,17 +184,18 @@ impl Handle {
     }
 
     /// Prepares the only run of a request. Its remote references are resolved later, after the run
-    /// was accepted. The named `secrets` take precedence over the Secrets of the namespace.
+    /// was accepted.
     pub(in crate::node) async fn prepare_single_run(
         &self,
         request: RunRequest,
         namespace: &str,
-        secrets: Vec<(String, Source)>,
+        secrets: RunSecrets,
     ) -> Result<PreparedRun, Fault> {
         let request =
             RunRequest { namespace: namespace.to_owned(), front: RequestOrigin::Api, ..request };
         let mut draft = RequestDraft::new(request, now());
-        for (name, secret) in secrets {
+        draft.secret_access = secrets.of_namespace;
+        for (name, secret) in secrets.of_repository {
             draft.add(namespace, "Secret", &name, secret);
         }
         let (draft, mut runs) = self.prepare(draft, namespace.to_owned()).await?;

@@ -5,10 +5,11 @@ use tenon_intake::as_code::{self, TriggerKind};
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::Source;
 
+use super::StepError;
 use super::branches::parse_ls_remote;
+use super::failures::record_failure;
 use super::selection::select_runs;
 use super::submit::{run_name_label, to_label_value};
-use super::{StepError, record_failure};
 
 fn run(name: &str, annotations: &str) -> String {
     format!(
@@ -46,7 +47,7 @@ fn an_error_in_one_file_does_not_affect_the_others() {
         ),
     ];
     let event = as_code::TriggerEvent::new(TriggerKind::Push, "main");
-    let selection = select_runs(&sources, &FeatureFlags::default(), &event, None);
+    let selection = select_runs(&sources, &FeatureFlags::default(), &event, None).unwrap();
     let started: Vec<&str> = selection.runs.iter().map(|run| &*run.name).collect();
     assert_eq!(started, ["good"]);
     let mut failed: Vec<&str> =
@@ -59,8 +60,24 @@ fn an_error_in_one_file_does_not_affect_the_others() {
     assert!(of("words").contains("write a list in brackets"), "{}", of("words"));
     assert!(of(".tekton/quiet.yaml").contains("did you mean on-path-change?"));
     // With its name, a PipelineRun starts even if it does not match the event.
-    let named = select_runs(&sources, &FeatureFlags::default(), &event, Some("quiet"));
+    let named = select_runs(&sources, &FeatureFlags::default(), &event, Some("quiet")).unwrap();
     assert_eq!(named.runs.len(), 1);
+}
+
+#[test]
+fn a_branch_that_is_named_like_a_tag_starts_no_run_for_tags() {
+    let expression = "    pipelinesascode.tekton.dev/on-cel-expression: target_branch.startsWith('refs/tags/')\n";
+    let sources = [
+        source(".tekton/a.yaml", run("by-pattern", &on("push", "refs/tags/*"))),
+        source(".tekton/b.yaml", run("by-expression", expression)),
+    ];
+    for (name, count, tag) in [("refs/tags/v1", 2, "v1"), ("refs/heads/refs/tags/v1", 0, "")] {
+        let branch = tenon_forge::parse_ref_name(name).unwrap();
+        let event = as_code::TriggerEvent::new(TriggerKind::Push, &branch);
+        let selection = select_runs(&sources, &FeatureFlags::default(), &event, None).unwrap();
+        assert_eq!(selection.runs.len(), count, "{name}");
+        assert_eq!([&event.values()["git_tag"], &event.values()["target_branch"]], [tag, name]);
+    }
 }
 
 #[test]

@@ -4,7 +4,6 @@ use serde_json::Value;
 use tenon_engine::origin::{Starter, StarterKind, VerifiedOrigin};
 use tenon_forge::{CallOutcome, EventKind, Repository, remove_credentials, to_web_url};
 use tenon_member::fault::{Fault, Result};
-use tenon_webclient::{Client, Options};
 
 use super::forge_requests::{read_outcome, send, with_token};
 use super::submit::RunTrigger;
@@ -34,7 +33,7 @@ pub fn verified_origin(trigger: &RunTrigger<'_>, pipeline: &str) -> VerifiedOrig
         repository: repository.name.clone(),
         path: repository_path(repository),
         repository_id: body.map(|(_, body)| find_id(body, &ID_IN_WEBHOOK)).unwrap_or_default(),
-        git_ref: if is_push { full_ref(&event.target_branch) } else { String::new() },
+        git_ref: if is_push { event.full_ref() } else { String::new() },
         commit: checkout.commit.clone(),
         pull_request: event.number.filter(|_| !is_push),
         from_fork: !event.is_own_code(),
@@ -46,13 +45,6 @@ pub fn verified_origin(trigger: &RunTrigger<'_>, pipeline: &str) -> VerifiedOrig
         None => origin.has_usual_main_branch_name(),
     };
     origin
-}
-
-pub fn full_ref(target: &str) -> String {
-    match target.starts_with("refs/tags/") || target.starts_with("refs/heads/") {
-        true => target.to_owned(),
-        false => format!("refs/heads/{target}"),
-    }
 }
 
 /// Returns the address of a repository without protocol and credentials.
@@ -90,7 +82,7 @@ impl Handle {
             let message = format!("cannot ask the forge for the ID of {}: {why}", origin.path);
             Fault::new("unavailable/forge", message)
         };
-        let client = Client::new(&Options::default()).map_err(Fault::internal)?;
+        let client = self.create_forge_client(&repository)?;
         let repository = with_token(&client, &repository).await;
         let repository = repository.map_err(|error| unavailable(error.to_string()))?;
         let Some(api) = repository.forge_api(None) else { return Ok(String::new()) };

@@ -224,6 +224,13 @@ pub(super) fn parse_patterns(
     items.into_iter().map(pattern).collect::<Result<_, _>>().map(Some)
 }
 
+/// Returns the short name of a branch, for example `main` for `refs/heads/main`. A branch whose
+/// short name would look like another ref keeps its full name.
+pub(super) fn short_branch_name(branch: &str) -> String {
+    let short = branch.strip_prefix("refs/heads/").filter(|short| !short.starts_with("refs/"));
+    short.unwrap_or(branch).to_owned()
+}
+
 /// Returns the full name of a branch, for example `refs/heads/main` for `main`. Tags already have a
 /// full name.
 pub(super) fn full_branch_name(branch: &str) -> String {

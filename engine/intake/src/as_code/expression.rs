@@ -78,7 +78,7 @@ fn create_context(text: &str, event: &TriggerEvent) -> Context<'static, 'static>
     let uses_full_names = event.kind == TriggerKind::Push && text.contains("refs/heads/");
     let branch = |name: &str| match uses_full_names {
         true => super::annotations::full_branch_name(name),
-        false => name.strip_prefix("refs/heads/").unwrap_or(name).to_owned(),
+        false => super::annotations::short_branch_name(name),
     };
     let mut context = Context::default();
     // The built-in variables replace params with the same names.

@@ -14,7 +14,7 @@ impl TriggerEvent {
     /// Returns the values of all placeholders that can be derived from the event. They do not
     /// include `revision` and the data of the repository.
     pub fn values(&self) -> PlaceholderValues {
-        let short = |branch: &str| branch.strip_prefix("refs/heads/").unwrap_or(branch).to_owned();
+        let short = super::annotations::short_branch_name;
         let tag = self.target_branch.strip_prefix("refs/tags/").unwrap_or_default();
         let mut values = PlaceholderValues::from([
             ("event".to_owned(), self.kind.as_str().to_owned()),

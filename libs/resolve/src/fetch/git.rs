@@ -239,6 +239,18 @@ impl Repository<'_> {
     }
 }
 
+impl GitConfig {
+    /// Restricts `git` for a URL that another user has chosen: it connects only to public addresses
+    /// and to the hosts in `inside`, follows no redirects, and ignores the machine's credentials.
+    /// `home` replaces the home directory.
+    pub async fn restrict(&mut self, inside: &AllowedHosts, home: &Path) -> Result<()> {
+        let restrictions = Restrictions::new(&self.url, inside, home).await?;
+        self.settings.extend(restrictions.settings);
+        self.environment.extend(restrictions.environment);
+        Ok(())
+    }
+}
+
 impl Restrictions {
     /// Creates restrictions that stop `git` from using the local user's configuration and
     /// credentials, and from following redirects. They also pin the host to the IP addresses

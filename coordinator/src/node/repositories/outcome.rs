@@ -1,0 +1,99 @@
+//! Collects the results of a webhook delivery, and limits the work that one delivery can cause.
+
+use std::fmt::Display;
+
+use tenon_forge::{CommitState, Event, StatusReport, TriggerResult};
+
+use super::StepError;
+
+/// The maximum number of runs that one delivery starts.
+const MAX_RUNS: usize = 500;
+/// The maximum total size of the files in `.tekton/` of all commits of one delivery, in bytes.
+const MAX_FILE_BYTES: usize = 128 << 20;
+/// The maximum number of commit statuses about errors that one delivery sends.
+pub const MAX_ERROR_STATUSES: usize = 50;
+/// The maximum number of stored reasons why runs have not started.
+const MAX_REASONS: usize = 300;
+/// The maximum number of characters of a stored name or message that comes from a repository.
+const MAX_TEXT_CHARS: usize = 1_000;
+
+/// The results collected so far while processing the events of a webhook delivery.
+#[derive(Default)]
+pub struct DeliveryOutcome {
+    pub findings: Vec<TriggerResult>,
+    pub reports: Vec<StatusReport>,
+    pub message: String,
+    /// The reason why at least one run could not start yet. The delivery is processed again later.
+    pub waiting_reason: Option<String>,
+    runs: usize,
+    file_bytes: usize,
+}
+
+impl DeliveryOutcome {
+    /// Records a message about the event as a whole, rather than about a specific run.
+    pub fn add_message(&mut self, event: &Event, why: impl Display) {
+        if !self.message.is_empty() {
+            self.message.push_str("; ");
+        }
+        self.message.push_str(&shorten(&format!("{}: {why}", event.what())));
+    }
+
+    /// Counts the files of an event. Fails if the delivery has read too much.
+    pub fn count_file_bytes(&mut self, bytes: usize) -> Result<(), StepError> {
+        self.file_bytes += bytes;
+        if self.file_bytes > MAX_FILE_BYTES {
+            return Err(StepError::Permanent(format!(
+                "the files in .tekton of all pushed commits exceed the limit of {} MiB for one \
+                 delivery; push fewer branches at once",
+                MAX_FILE_BYTES >> 20
+            )));
+        }
+        Ok(())
+    }
+
+    /// Counts the runs of an event. Fails if the delivery would start too many.
+    pub fn count_runs(&mut self, runs: usize) -> Result<(), StepError> {
+        let total = self.runs + runs;
+        if total > MAX_RUNS {
+            return Err(StepError::Permanent(format!(
+                "this would start {total} runs, but the limit is {MAX_RUNS} runs for one delivery; \
+                 let fewer PipelineRuns match, or push fewer branches at once"
+            )));
+        }
+        self.runs = total;
+        Ok(())
+    }
+
+    /// Shortens the results, so that they fit into a stored delivery. Started runs are always kept,
+    /// and errors take precedence over other reasons.
+    pub fn truncate(&mut self) {
+        let errors = self.findings.iter().filter(|finding| finding.failed).count().min(MAX_REASONS);
+        let (mut errors_left, mut others_left) = (errors, MAX_REASONS - errors);
+        self.findings.retain(|finding| {
+            let left = if finding.failed { &mut errors_left } else { &mut others_left };
+            finding.run.is_some() || take_one(left)
+        });
+        let mut statuses_left = MAX_ERROR_STATUSES;
+        self.reports.retain(|report| {
+            report.verdict != Some(CommitState::Failed) || take_one(&mut statuses_left)
+        });
+        for finding in &mut self.findings {
+            (finding.name, finding.why) = (shorten(&finding.name), shorten(&finding.why));
+        }
+        for report in &mut self.reports {
+            (report.name, report.text) = (shorten(&report.name), shorten(&report.text));
+        }
+    }
+}
+
+/// Decrements a counter. Returns `false` if it was already zero.
+fn take_one(left: &mut usize) -> bool {
+    let was_left = *left > 0;
+    *left = left.saturating_sub(1);
+    was_left
+}
+
+/// Cuts a text from a repository to the length that is stored.
+pub fn shorten(text: &str) -> String {
+    text.chars().take(MAX_TEXT_CHARS).collect()
+}

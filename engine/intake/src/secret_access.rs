@@ -1,0 +1,32 @@
+//! Limits the stored Secrets that a run can get.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+/// The Secrets of its namespace that a run can get. The limit also applies to service accounts,
+/// image pull secrets and the credentials of resolvers, and to all runs that the run starts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum SecretAccess {
+    /// The run can get every Secret.
+    #[default]
+    All,
+    /// The run can only get the Secrets with these names.
+    Only(BTreeSet<String>),
+}
+
+impl SecretAccess {
+    /// Returns whether the run can get every Secret.
+    pub fn is_all(&self) -> bool {
+        *self == SecretAccess::All
+    }
+
+    /// Returns whether the run can get the Secret with this name.
+    pub fn allows(&self, name: &str) -> bool {
+        match self {
+            SecretAccess::All => true,
+            SecretAccess::Only(names) => names.contains(name),
+        }
+    }
+}
