@@ -94,15 +94,23 @@ fn endless_output_fills_all_disks_and_the_run_can_be_cancelled_and_removed() {
             let log = fleet.tenon.dir().join(format!("{name}.log"));
             assert!(node.ended().is_none(), "{name}: {}", fs::read_to_string(log).unwrap());
         }
-        // Compacting the log can free some space, and then more output is stored.
-        fleet.ask(&["logs", "endless", "--tail", "3"]).stdout.contains(NOTE)
+        fleet.said_by("c1").contains("new runs are rejected")
+    });
+    wait_until("the note about dropped output", || {
+        let since = fleet.status(&urls[0])["lastSeq"].as_u64().unwrap() - 10;
+        let args = ["events", "--since", &since.to_string(), "--server", &urls[0]];
+        fleet.tenon.tenon(&args).expect(0).stdout.contains(NOTE)
             && submit(&urls[0], RUN).contains("overloaded/disk-full")
     });
 
     fleet.ask(&["runs", "cancel", "endless"]).expect(0);
     wait_until("the run to end", || fleet.json(&["runs", "show", "endless"])["ended"].is_string());
     fleet.ask(&["runs", "remove", "endless", "--force"]).expect(0);
-    wait_until("new runs to be accepted", || submit(&urls[1], RUN).contains("201"));
+    wait_until("new runs to be accepted", || submit(&urls[1], RUN).contains("201 Created"));
+    for url in &urls {
+        let response = submit(url, RUN);
+        assert!(response.contains("201 Created"), "{url}: {response}");
+    }
     fleet.run(RUN, &[]).expect(0);
 
     // The earlier run still exists, and all coordinators return the same events for it.
@@ -138,7 +146,7 @@ fn a_coordinator_on_a_disk_that_others_have_filled_starts_and_lets_runs_be_remov
     wait_until("the run to end", || fleet.json(&["runs", "show", "endless"])["ended"].is_string());
     fleet.ask(&["runs", "prune", "--keep", "0"]).expect(0);
     fs::remove_file(dir.join("filler")).unwrap();
-    wait_until("new runs to be accepted", || submit(&url, RUN).contains("201"));
+    wait_until("new runs to be accepted", || submit(&url, RUN).contains("201 Created"));
     fleet.run(RUN, &[]).expect(0);
     fleet.coordinators[0].kill();
     drop(room);

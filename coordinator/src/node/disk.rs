@@ -6,14 +6,15 @@
 //! full disks.
 
 use std::path::Path;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use tenon_journal::disk::{Disk, Reserve, Space, real};
 use tenon_member::threads::storage::DiskFigures;
 use tenon_member::{Error, Result};
 
-use super::{NodeOptions, Shared};
+use super::full_disks::DiskWatch;
+use super::{LOG_PREALLOCATION_BYTES, NodeOptions, Shared};
 
 /// The disk space that a node keeps free by default, in bytes.
 pub const DEFAULT_RESERVE: u64 = 1_000_000_000;
@@ -35,6 +36,9 @@ const LOG_FILE_PART_OF_DISK: u64 = 64;
 /// The lower bound, in bytes, for the log file size limit on a small disk.
 const MIN_LOG_FILE_BYTES: u64 = 256 << 10;
 
+/// The number of files by which the Raft log can grow before it is compacted on a nearly full disk.
+const LOG_FILES_BETWEEN_COMPACTIONS: u64 = 2;
+
 /// The interval between disk space measurements while space is plentiful.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval at which the free space is measured while the disk may soon be full.
@@ -47,6 +51,10 @@ pub(super) struct DataDisk {
     least_free: u64,
     /// The size of the disk in bytes.
     total: u64,
+    /// The configured size limit of a file of the Raft log, in bytes.
+    log_segment_bytes: u64,
+    /// What this node knows about the disks of the cluster, besides their reports.
+    pub watch: Mutex<DiskWatch>,
 }
 
 impl DataDisk {
@@ -63,7 +71,13 @@ impl DataDisk {
         let preallocated = MAX_PREALLOCATED_BYTES.min(kept / PREALLOCATED_PART);
         let reserve = Reserve::open(real(), path.clone(), preallocated);
         let reserve = reserve.map_err(Error::io("open", &path))?;
-        Ok(DataDisk { least_free: kept - reserve.size(), reserve, total })
+        Ok(DataDisk {
+            least_free: kept - reserve.size(),
+            reserve,
+            total,
+            log_segment_bytes: options.log_segment_bytes,
+            watch: Mutex::default(),
+        })
     }
 
     /// Returns the file system of the data directory. Its writes fall back on the reserved space
@@ -90,17 +104,32 @@ impl DataDisk {
 
     /// Measures the free space of the disk, and how much of the reserved space is left.
     fn measure(&self, dir: &Path, was_nearly_full: bool) -> std::io::Result<DiskFigures> {
-        let (size, left) = (self.reserve.size(), self.reserve.left());
+        // In this order, a concurrent refill of the reserve is never subtracted twice.
         let Space { free, total, .. } = Space::for_path(dir)?;
-        let (least_free, missing) = (self.least_free, size - left);
+        let (size, left) = (self.reserve.size(), self.reserve.left());
         Ok(DiskFigures {
             total,
             free,
             reserve: size,
             reserve_left: left,
-            least_free,
-            is_nearly_full: is_nearly_full(free, least_free, missing, was_nearly_full),
+            least_free: self.least_free,
+            is_nearly_full: self.is_nearly_full(free, size - left, was_nearly_full),
         })
+    }
+
+    /// Returns whether the disk has too little free space for new runs. `missing` is the number of
+    /// bytes needed to refill the reserve.
+    ///
+    /// A nearly full disk needs a margin to recover. The margin exceeds the amount by which the Raft
+    /// log shrinks and grows all the time. Otherwise, a compaction alone would end the shortage, and
+    /// the next few commands would bring it back.
+    fn is_nearly_full(&self, free: u64, missing: u64, was_nearly_full: bool) -> bool {
+        let mut enough = self.least_free + missing;
+        if was_nearly_full && self.least_free > 0 {
+            let log_file = self.log_file_bytes(self.log_segment_bytes) + LOG_PREALLOCATION_BYTES;
+            enough += (self.least_free / 4).max(LOG_FILES_BETWEEN_COMPACTIONS * log_file);
+        }
+        free < enough
     }
 
     /// Replenishes the disk reserve if enough space is free. Blocks the thread.
@@ -111,15 +140,6 @@ impl DataDisk {
             let _ = self.reserve.refill(spare);
         }
     }
-}
-
-/// Returns whether a disk has too little free space for new runs. `missing` is the number of bytes
-/// needed to refill the reserve.
-///
-/// Once the disk is nearly full, the threshold rises by 25% to keep the result from flapping.
-fn is_nearly_full(free: u64, least_free: u64, missing: u64, was_nearly_full: bool) -> bool {
-    let enough = if was_nearly_full { least_free + least_free / 4 } else { least_free };
-    free < enough + missing
 }
 
 /// Regularly measures the free disk space, until the node stops. This task does nothing else, so
@@ -164,8 +184,16 @@ fn log_change(figures: &DiskFigures) {
 mod tests {
     use super::*;
 
+    fn disk(total: u64, least_free: u64) -> DataDisk {
+        let dir = tempfile::tempdir().unwrap();
+        let options = NodeOptions::new(dir.path().to_owned(), "a", "http://a");
+        DataDisk { total, least_free, ..DataDisk::open(&options).unwrap() }
+    }
+
     #[test]
     fn a_full_disk_needs_additional_free_space_to_recover() {
+        const UNIT: u64 = 10_000_000;
+        let large = disk(10_000 * UNIT, 100 * UNIT);
         for (free, missing, was, expected) in [
             (100, 0, false, false),
             (99, 0, false, true),
@@ -175,9 +203,29 @@ mod tests {
             (149, 50, false, true),
             (174, 50, true, true),
         ] {
-            assert_eq!(is_nearly_full(free, 100, missing, was), expected, "{free} {missing} {was}");
+            let is_full = large.is_nearly_full(free * UNIT, missing * UNIT, was);
+            assert_eq!(is_full, expected, "{free} {missing} {was}");
         }
-        assert!(!is_nearly_full(0, 0, 0, false), "without a reserve, no runs are rejected");
+        assert!(
+            !disk(UNIT, 0).is_nearly_full(0, 0, true),
+            "without a reserve, no runs are rejected"
+        );
+    }
+
+    #[test]
+    fn the_size_of_the_raft_log_alone_never_ends_a_shortage() {
+        // On a disk of 80 MiB, the Raft log keeps changing between about 1.1 and 3.9 MB.
+        let small = disk(80 << 20, 6 << 20);
+        for without_log in (4_000_000..16_000_000).step_by(100_000) {
+            let mut is_full = true;
+            let mut has_recovered = false;
+            for log in [3_900_000, 1_100_000, 3_900_000] {
+                is_full = small.is_nearly_full(without_log - log, 0, is_full);
+                assert!(!(has_recovered && is_full), "the state flips with {without_log} bytes");
+                has_recovered |= !is_full;
+            }
+            assert!(has_recovered || without_log < 13_000_000, "{without_log} bytes are enough");
+        }
     }
 
     #[test]

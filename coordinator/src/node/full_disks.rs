@@ -5,13 +5,13 @@
 //! deleted. Nodes with a full disk regularly try to free space.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use tenon_consensus::{Role, Status};
+use tenon_engine::Time;
 use tenon_member::command::{Command, ReportDisk};
-use tenon_member::coordinator::RequestError;
+use tenon_member::coordinator::{Request, RequestError};
 use tenon_member::fault::{Fault, Result};
 use tenon_member::replica::Configuration;
 use tenon_member::threads::apply_thread::{ApplyInput, now};
@@ -34,12 +34,14 @@ const FREE_SPACE_INTERVAL: Duration = Duration::from_secs(3);
 const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a voter can be unresponsive before it is no longer counted as having free disk space.
 const VOTER_TIMEOUT: Duration = Duration::from_secs(10);
-/// The timeout for storing a report about a disk, in milliseconds.
+/// The timeout for storing or reading the reports about disks, in milliseconds.
 const REPORT_TIMEOUT_MS: i64 = 2_000;
 
 /// The state that is kept between two checks of the disks.
 #[derive(Default)]
-struct DiskWatch {
+pub(super) struct DiskWatch {
+    /// Whether a member runs an older release that does not support reports about disks.
+    has_old_member: bool,
     /// The time when the leadership was last transferred because of a full disk.
     handed_over: Option<Instant>,
     /// On the leader, the time of the last response from each voter.
@@ -49,17 +51,14 @@ struct DiskWatch {
 /// Regularly determines whether the cluster has enough disk space for new runs, and reports the
 /// state of this node's disk, until the node stops.
 pub(super) async fn watch(node: Weak<Shared>) {
-    // True if a member runs an older release that does not support reports about disks.
-    let has_old_member = AtomicBool::new(false);
-    tokio::join!(check_disks(&node, &has_old_member), report_own_disk(&node, &has_old_member));
+    tokio::join!(check_disks(&node), report_own_disk(&node));
 }
 
 /// Regularly compares the reports about all disks. This loop never waits for the apply thread,
 /// where it would queue behind the step output that is filling the disks.
-async fn check_disks(node: &Weak<Shared>, has_old_member: &AtomicBool) {
-    let mut watch = DiskWatch::default();
+async fn check_disks(node: &Weak<Shared>) {
     while let Some((handle, member)) = Handle::if_running(node) {
-        watch.check(&member, has_old_member.load(Ordering::Relaxed));
+        handle.disk_watch().check(&member);
         let pause = check_interval(&member.standing.storage.disk());
         drop((handle, member));
         tokio::time::sleep(pause).await;
@@ -68,7 +67,7 @@ async fn check_disks(node: &Weak<Shared>, has_old_member: &AtomicBool) {
 
 /// Refills the reserve of this node, and tells all members whenever its disk becomes nearly full or
 /// has space again. A lost report is resent.
-async fn report_own_disk(node: &Weak<Shared>, has_old_member: &AtomicBool) {
+async fn report_own_disk(node: &Weak<Shared>) {
     while let Some((handle, member)) = Handle::if_running(node) {
         let figures = member.standing.storage.disk();
         handle.refill_reserve(figures).await;
@@ -78,8 +77,7 @@ async fn report_own_disk(node: &Weak<Shared>, has_old_member: &AtomicBool) {
             let time = now();
             let report = Command::from(ReportDisk { time, node, is_nearly_full });
             let result = handle.request(report.into(), time.plus_millis(REPORT_TIMEOUT_MS)).await;
-            let is_unsupported = matches!(result, Err(RequestError::OldMember(_)));
-            has_old_member.store(is_unsupported, Ordering::Relaxed);
+            handle.disk_watch().has_old_member = matches!(result, Err(RequestError::OldMember(_)));
             if result.is_err() {
                 pause = REPEAT_INTERVAL;
             }
@@ -107,6 +105,30 @@ pub(super) async fn free_space(node: Weak<Shared>) {
 }
 
 impl Handle {
+    /// Returns whether new runs and data must be refused for lack of disk space.
+    ///
+    /// The result of the regular check can be outdated, so the newest reports must confirm it. After
+    /// one coordinator has accepted a run, the others therefore do not refuse the next one.
+    pub(super) async fn must_refuse_data(&self, member: &MemberNode, deadline: Time) -> bool {
+        if !member.standing.storage.is_short_of_disk() {
+            return false;
+        }
+        let deadline = deadline.min(now().plus_millis(REPORT_TIMEOUT_MS));
+        if self.send_request(member, Request::Read, deadline).await.is_err() {
+            return true;
+        }
+        let reports = self.query(|coordinator| {
+            let meta = coordinator.replica().meta();
+            (meta.full_disks.clone(), meta.configuration.clone())
+        });
+        let Some((full_disks, configuration)) = reports.await else { return true };
+        self.disk_watch().is_short(member, full_disks, &configuration)
+    }
+
+    fn disk_watch(&self) -> MutexGuard<'_, DiskWatch> {
+        self.shared.data_disk.watch.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Preallocates the reserve again, if a part of it was used and the disk has space.
     async fn refill_reserve(&self, figures: DiskFigures) {
         if figures.reserve_left >= figures.reserve {
@@ -170,26 +192,37 @@ impl Handle {
 
 impl DiskWatch {
     /// Decides whether the cluster has too little disk space for new runs and step output.
-    fn check(&mut self, member: &MemberNode, has_old_member: bool) {
+    fn check(&mut self, member: &MemberNode) {
         let storage = &member.standing.storage;
-        let is_nearly_full = storage.disk().is_nearly_full;
-        let StateView { full_disks: mut full, configuration, .. } = member.standing.state();
-        match is_nearly_full {
-            true => full.insert(member.identity.node),
-            false => full.remove(&member.identity.node),
-        };
-        let raft = member.standing.raft();
-        // Nodes of the previous release do not report their disks. In this case, only this node's
-        // disk counts.
-        let is_short =
-            has_old_member && is_nearly_full || !self.has_room(&raft, &full, &configuration);
+        let StateView { full_disks, configuration, .. } = member.standing.state();
+        let is_short = self.is_short(member, full_disks.clone(), &configuration);
         if is_short != storage.is_short_of_disk() {
             storage.set_short_of_disk(is_short);
             log_change(is_short);
         }
-        if is_nearly_full && !is_short {
-            self.transfer_leadership(member, &raft, &full);
+        if storage.disk().is_nearly_full && !is_short {
+            self.transfer_leadership(member, &member.standing.raft(), &full_disks);
         }
+    }
+
+    /// Returns whether too few voters have disk space. `full` contains the nodes that have reported
+    /// a nearly full disk.
+    fn is_short(
+        &mut self,
+        member: &MemberNode,
+        mut full: BTreeSet<u64>,
+        configuration: &Configuration,
+    ) -> bool {
+        // This node's own shortage counts at once. Its end only counts when it was reported, so that
+        // this node never accepts runs that the others would still refuse.
+        let is_nearly_full = member.standing.storage.disk().is_nearly_full;
+        if is_nearly_full {
+            full.insert(member.identity.node);
+        }
+        // Nodes of the previous release do not report their disks. In this case, only this node's
+        // disk counts.
+        self.has_old_member && is_nearly_full
+            || !self.has_room(&member.standing.raft(), &full, configuration)
     }
 
     /// Returns whether a majority of the voters has disk space for new runs.
@@ -225,7 +258,8 @@ impl DiskWatch {
         }
         let voters = &raft.conf_state.voters;
         let able = raft.peers.iter().filter(|peer| {
-            peer.recent_active && voters.contains(&peer.id) && !full.contains(&peer.id)
+            let has_room = peer.id != raft.id && !full.contains(&peer.id);
+            peer.recent_active && voters.contains(&peer.id) && has_room
         });
         if let Some(best) = able.max_by_key(|peer| peer.matched) {
             self.handed_over = Some(Instant::now());

@@ -9,7 +9,7 @@ use tenon_member::SessionId;
 use tenon_member::coordinator::{Coordinator, Request, RequestError, RequestResult};
 use tenon_member::fault::{Fault, Result};
 use tenon_member::metrics::Metrics;
-use tenon_member::replica::Changes;
+use tenon_member::replica::{Changes, Reply};
 use tenon_member::threads::apply_thread::{self, ApplyInput, SessionMessage};
 use tenon_member::threads::raft_thread::RaftInput;
 use tenon_proto::agent::v1::{AgentMessage, Hello};
@@ -77,6 +77,20 @@ impl Handle {
             Request::Read => 0,
         };
         self.check_generation(&member, generation).await?;
+        let needs_space = matches!(&request, Request::Apply(command) if command.needs_disk_space());
+        if needs_space && self.must_refuse_data(&member, deadline).await {
+            return Ok(Reply::DisksFull);
+        }
+        self.send_request(&member, request, deadline).await
+    }
+
+    /// Passes a request to the apply thread, and waits for the response.
+    pub(super) async fn send_request(
+        &self,
+        member: &super::MemberNode,
+        request: Request,
+        deadline: Time,
+    ) -> RequestResult {
         let (answer, answered) = oneshot::channel();
         let send = member.users.send(ApplyInput::Request { request, deadline, answer });
         let left = u64::try_from(deadline.0 - apply_thread::now().0).unwrap_or(0);

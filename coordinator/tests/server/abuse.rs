@@ -181,3 +181,13 @@ async fn invalid_http2_frames_only_end_their_own_connection() {
     assert_eq!(server.get("/healthz").await.status, 200);
     server.stop().await;
 }
+
+#[tokio::test]
+async fn a_run_is_not_refused_because_of_an_outdated_check_of_the_disks() {
+    let server = Server::start(Limits::default()).await;
+    // A coordinator has this state when another one has just reported free space.
+    server.handle().member().unwrap().standing.storage.set_short_of_disk(true);
+    server.submit("default", &pending_run("accepted")).await;
+    assert_eq!(server.count_runs(), 1);
+    server.stop().await;
+}

@@ -27,7 +27,7 @@ use crate::entry::RequestId;
 use crate::error::{Error, Result};
 use crate::metrics::Metrics;
 use crate::replica::snapshot::SnapshotDescriptor;
-use crate::replica::{Member, PersistPoint, Reply, RetiredRun};
+use crate::replica::{Member, PersistPoint, RetiredRun};
 use crate::waiting::Token;
 use crate::wire::remove_unsupported_reports;
 
@@ -307,12 +307,6 @@ impl ApplyThread {
     fn process_user_input(&mut self, message: ApplyInput, inputs: &mut Vec<Input>) {
         self.next += 1;
         match message {
-            ApplyInput::Request { request: Request::Apply(command), answer, .. }
-                if command.needs_disk_space() && self.links.standing.storage.is_short_of_disk() =>
-            {
-                // The client may no longer be waiting.
-                let _ = answer.send(Ok(Reply::DisksFull));
-            }
             ApplyInput::Request { request, deadline, answer } => {
                 self.answers.insert(self.next, answer);
                 inputs.push(Input::Request { token: self.next, request, deadline });
