@@ -21,6 +21,7 @@ pub mod patch;
 pub mod path;
 pub mod pods;
 pub mod protobuf;
+pub mod secrets;
 pub mod selector;
 pub mod status;
 pub mod table;

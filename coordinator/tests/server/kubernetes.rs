@@ -393,3 +393,28 @@ async fn the_log_of_a_pod_and_the_overview_of_a_run_are_read_from_its_events() {
     assert_eq!(overview["seq"], overview["run"]["lastSeq"]);
     server.stop().await;
 }
+
+#[tokio::test]
+async fn a_patch_cannot_reveal_the_value_of_a_secret() {
+    let server = Server::start(Limits::default()).await;
+    let secrets = "/api/v1/namespaces/default/secrets";
+    let secret =
+        json!({"metadata": {"name": "s", "labels": {"a": "b"}}, "data": {"token": "bWFya2Vy"}});
+    assert_eq!(server.post(secrets, &secret.to_string()).await.status, 201);
+    let try_patch = async |operation: Value| {
+        let (path, patch) = (format!("{secrets}/s?dryRun=All"), json!([operation]).to_string());
+        server.ask("PATCH", &path, "content-type: application/json-patch+json\r\n", &patch).await
+    };
+    for operation in [
+        json!({"op": "copy", "from": "/data", "path": "/metadata/annotations"}),
+        json!({"op": "move", "from": "/data/token", "path": "/metadata/labels/a"}),
+        json!({"op": "test", "path": "/data/token", "value": "bWFya2Vy"}),
+    ] {
+        let refused = try_patch(operation).await;
+        assert!(refused.status == 422 && !refused.text().contains("bWFya2Vy"), "{refused:?}");
+    }
+    let guess = |value| try_patch(json!({"op": "replace", "path": "/data/token", "value": value}));
+    let (right, wrong) = (guess("bWFya2Vy").await, guess("b3RoZXI=").await);
+    assert_eq!((right.status, right.text()), (200, wrong.text()));
+    server.stop().await;
+}

@@ -4,6 +4,7 @@
 use serde_json::Value;
 
 use crate::kinds::ResourceKind;
+use crate::secrets;
 use crate::status::Status;
 
 /// Maximum number of operations in a patch. Kubernetes has the same limit.
@@ -39,7 +40,15 @@ pub fn apply(
                 format!("operation {index} of the JSON patch must have the fields op and path");
             return Err(Status::bad_request(message));
         };
+        let source = match verb {
+            "test" => Some(path),
+            "copy" | "move" => text("from"),
+            _ => None,
+        };
         let result = match verb {
+            _ if kind.kind == "Secret" && source.is_some_and(secrets::covers_values) => {
+                Err("a patch cannot read the values of a Secret; set them with add or replace")
+            }
             "add" => operation
                 .get("value")
                 .ok_or("the field value is missing")
@@ -211,6 +220,33 @@ mod tests {
             (json!([{"op": "test", "path": "/none", "value": null}]), object.clone()),
         ] {
             assert_eq!(patched(&object, &patch), Ok(expected), "{patch}");
+        }
+    }
+
+    #[test]
+    fn no_operation_reads_the_values_of_a_secret() {
+        let kind = kinds::find("", "v1", "secrets").unwrap();
+        let applied = "kubectl.kubernetes.io/last-applied-configuration";
+        let metadata = json!({"labels": {"a": "b"}, "annotations": {applied: "{}"}});
+        let secret = json!({"metadata": metadata, "data": {"token": "eA=="}, "dataset": 1});
+        let patch = |verb: &str, source: &str| {
+            let operation = match verb {
+                "test" => json!({"op": verb, "path": source, "value": secret.pointer(source)}),
+                _ => json!({"op": verb, "from": source, "path": "/copy"}),
+            };
+            apply(kind, "x", &mut secret.clone(), &json!([operation]))
+        };
+        let annotation = format!("/metadata/annotations/{}", applied.replace('/', "~1"));
+        for verb in ["copy", "move", "test"] {
+            for source in
+                ["", "/data", "/data/token", "/metadata", "/metadata/annotations", &annotation]
+            {
+                let error = patch(verb, source).unwrap_err();
+                assert!(error.message.contains("cannot read the values"), "{verb} {source}");
+            }
+            for source in ["/metadata/labels", "/metadata/labels/a", "/dataset"] {
+                assert_eq!(patch(verb, source), Ok(()), "{verb} {source}");
+            }
         }
     }
 

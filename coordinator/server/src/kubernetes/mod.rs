@@ -14,7 +14,6 @@ mod quotas;
 mod read;
 mod responses;
 mod runs;
-mod secrets;
 pub mod settings;
 mod watch;
 mod write;

@@ -16,7 +16,7 @@ use tenon_kubernetes::patch::PatchFormat;
 use tenon_kubernetes::path::ObjectPath;
 use tenon_kubernetes::table::IncludedObject;
 use tenon_kubernetes::write::{self, NewObjectValues, ValidatedObject};
-use tenon_kubernetes::{ResourceVersion, Status};
+use tenon_kubernetes::{ResourceVersion, Status, secrets};
 use tenon_member::fault::Fault;
 use tenon_member::replica::{ObjectKey, StoredObject};
 use tenon_proto::control::v1::{Claim, CreateClaimRequest, RemoveClaimRequest};
@@ -25,7 +25,7 @@ use super::cache::{CachedObject, SourceObjects, convert_stored, to_complete_obje
 use super::errors::{KubernetesError, Result};
 use super::read::to_api_version;
 use super::responses::{add_warnings, current_time, json, object_response};
-use super::{KubernetesCall, claims, namespaces, permissions, quotas, runs, secrets, settings};
+use super::{KubernetesCall, claims, namespaces, permissions, quotas, runs, settings};
 
 /// Maximum number of attempts for a write that hits a conflict: a generated name that is taken, or
 /// a concurrent update during a patch.
@@ -284,7 +284,8 @@ async fn change(
         before["metadata"].as_object_mut().map(|it| it.remove("resourceVersion"));
         before == new
     };
-    if is_same {
+    // The response to a dry run must not reveal whether a guessed value of a Secret is correct.
+    if is_same && !(options.dry_run && at.kind.kind == "Secret") {
         return answer(&known.value);
     }
     if options.dry_run {

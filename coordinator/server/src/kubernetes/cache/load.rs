@@ -15,7 +15,7 @@ use tenon_member::replica::{ChangedSubject, ObjectKey, StoredObject};
 
 use super::object::{key_of, set_kind};
 use super::state::{ObjectSource, SourceObjects};
-use crate::kubernetes::{claims, namespaces, secrets};
+use crate::kubernetes::{claims, namespaces};
 
 /// Kubernetes objects that were read from the coordinator for an update of the watch cache.
 pub struct LoadedObjects {
@@ -184,7 +184,7 @@ fn convert_run_object(mut object: Value, only: Option<&str>) -> Option<Vec<Value
 pub fn convert_stored(object: StoredObject) -> SourceObjects {
     let mut value = to_complete_object(&object);
     let StoredObject { key, version: newest_index, .. } = object;
-    secrets::hide_values(&mut value);
+    tenon_kubernetes::secrets::hide_values(&mut value);
     SourceObjects {
         source: ObjectSource::Stored(key),
         newest_index,

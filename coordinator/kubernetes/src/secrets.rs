@@ -8,6 +8,17 @@ use serde_json::Value;
 const LAST_APPLIED: &str =
     "/metadata/annotations/kubectl.kubernetes.io~1last-applied-configuration";
 
+/// The fields of a Secret that contain its values.
+const VALUE_FIELDS: [&str; 2] = ["data", "stringData"];
+
+/// Returns whether the part of a Secret at a JSON pointer can contain hidden values.
+pub(crate) fn covers_values(pointer: &str) -> bool {
+    let overlaps = |hidden: &str| {
+        pointer.split('/').zip(hidden.split('/')).all(|(wanted, hidden)| wanted == hidden)
+    };
+    overlaps(LAST_APPLIED) || VALUE_FIELDS.iter().any(|field| overlaps(&format!("/{field}")))
+}
+
 /// Replaces the values in a Secret by empty strings. Leaves other objects unchanged.
 pub fn hide_values(secret: &mut Value) {
     if secret["kind"] != "Secret" {
@@ -27,7 +38,7 @@ pub fn hide_values(secret: &mut Value) {
 }
 
 fn clear_values(secret: &mut Value) {
-    for field in ["data", "stringData"] {
+    for field in VALUE_FIELDS {
         let values = secret.get_mut(field).and_then(Value::as_object_mut);
         values.into_iter().flatten().for_each(|(_, value)| *value = "".into());
     }
