@@ -26,6 +26,7 @@ use crate::archive::ArchiveFolder;
 use crate::error::{Error, Result};
 use crate::pack::pack;
 use archived::ArchivedRecords;
+pub use removed::hide_removed_output;
 
 /// Size limit in bytes of the in-memory cache of recent event log records. The cache spares most
 /// readers a disk access.

@@ -13,12 +13,11 @@ use tenon_blobs::ObjectStore;
 use tenon_consensus::Role;
 use tenon_member::archive::{Archive, ArchiveFolder, ArchivePart, RECORDS, name};
 use tenon_member::command::{Command, Retain, RetentionChange};
-use tenon_member::event_log::EventLogReader;
 use tenon_member::fault::{Fault, Result};
 use tenon_member::threads::apply_thread::now;
 
 use super::membership::stopping_error;
-use super::{Handle, MemberNode};
+use super::{EventSource, Handle, MemberNode};
 use crate::blocking;
 
 /// The number of archived parts of the event log that are cached in memory. Readers of old events
@@ -150,7 +149,7 @@ impl Handle {
                 return Ok(());
             }
             let shelf = member.identity.cluster.clone();
-            let (events, store) = (member.events.clone(), archive.clone());
+            let (events, store) = (member.event_source(), archive.clone());
             let name = name(&shelf, part);
             blocking(move || {
                 let part = read_part(&events, (part * RECORDS).max(1).max(needed), end)?;
@@ -233,7 +232,7 @@ impl Handle {
 }
 
 /// Reads the records of a part from this node's event log.
-fn read_part(events: &EventLogReader, first: u64, end: u64) -> Result<ArchivePart> {
+fn read_part(events: &EventSource, first: u64, end: u64) -> Result<ArchivePart> {
     let mut records = Vec::new();
     let mut next = first;
     while next < end {

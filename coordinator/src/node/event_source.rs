@@ -3,15 +3,18 @@
 use std::sync::Arc;
 
 use tenon_engine::RunId;
-use tenon_member::event_log::EventLogReader;
+use tenon_member::event_log::{EventLogReader, hide_removed_output};
 use tenon_member::fault::Result;
 use tenon_member::replica::RunIndex;
 use tokio::sync::watch;
 
-use super::Handle;
+use super::{Handle, MemberNode};
 
 /// Read access to the event log. Its records have consecutive indexes and the format of
 /// [`tenon_history::encode`]. Readers must skip records that are not events.
+///
+/// The step output of removed runs is never returned. Everything that passes events to clients or
+/// to other systems must therefore read them through this type.
 #[derive(Clone)]
 pub struct EventSource(Log);
 
@@ -29,12 +32,16 @@ enum Log {
 impl Handle {
     /// Returns read access to the event log of this coordinator.
     pub fn events(&self) -> EventSource {
-        EventSource(match self.member() {
-            Some(member) => {
-                Log::Stored { reader: member.events.clone(), index: member.index.clone() }
-            }
-            None => Log::Empty(watch::Sender::default()),
-        })
+        match self.member() {
+            Some(member) => member.event_source(),
+            None => EventSource(Log::Empty(watch::Sender::default())),
+        }
+    }
+}
+
+impl MemberNode {
+    pub(super) fn event_source(&self) -> EventSource {
+        EventSource(Log::Stored { reader: self.events.clone(), index: self.index.clone() })
     }
 }
 
@@ -59,15 +66,20 @@ impl EventSource {
     ///
     /// Returns `None` on a cache miss. Use [`EventSource::read`] in that case.
     pub fn read_memory(&self, from: u64, max_bytes: usize) -> Option<Vec<(u64, Arc<[u8]>)>> {
-        let Log::Stored { reader, .. } = &self.0 else { return Some(Vec::new()) };
-        reader.read_tail(from, reader.visible(), max_bytes)
+        let Log::Stored { reader, index } = &self.0 else { return Some(Vec::new()) };
+        let mut records = reader.read_tail(from, reader.visible(), max_bytes)?;
+        // After an error, the caller uses `read`, which reports it.
+        hide_removed_output(&mut records, index).ok()?;
+        Some(records)
     }
 
     /// Reads records, beginning with the index `from`. Returns about `max_bytes`, but at least one
     /// record if there is one. Blocks the thread while it reads files.
     pub fn read(&self, from: u64, max_bytes: usize) -> Result<Vec<(u64, Arc<[u8]>)>> {
-        let Log::Stored { reader, .. } = &self.0 else { return Ok(Vec::new()) };
-        Ok(reader.read(from, max_bytes)?)
+        let Log::Stored { reader, index } = &self.0 else { return Ok(Vec::new()) };
+        let mut records = reader.read(from, max_bytes)?;
+        hide_removed_output(&mut records, index)?;
+        Ok(records)
     }
 
     /// Returns the record index from which to read all events after the sequence number `seq`.

@@ -4,6 +4,7 @@
 //! The event log does not keep records for this export. Lines that are deleted before they are
 //! sent, or that the backend rejects, are counted as lost.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tenon_history::StoredEvent;
@@ -45,6 +46,17 @@ impl Handle {
     }
 }
 
+impl LogBackend<'_> {
+    /// Returns whether the next message contains output of a run that was removed after the message
+    /// was created, for example while the backend was down.
+    fn has_removed_output(&self) -> bool {
+        let Some(member) = self.handle.member() else { return false };
+        let events = self.outbox.next().into_iter().flatten();
+        let runs: BTreeSet<_> = events.filter_map(|stored| stored.event().ok()?.run_id).collect();
+        runs.into_iter().any(|run| member.index.contains(run).is_ok_and(|exists| !exists))
+    }
+}
+
 impl EventReceiver for LogBackend<'_> {
     fn step(&mut self, visible: u64) -> Option<Step> {
         Some(self.outbox.step(now(), visible))
@@ -74,6 +86,12 @@ impl EventReceiver for LogBackend<'_> {
     }
 
     async fn send(&mut self) {
+        if self.has_removed_output() {
+            // The message is read again, without this output.
+            self.outbox.read_again();
+            self.sent = ExportProgress::default();
+            return;
+        }
         let (taken, refused) = (self.sent.taken, self.sent.refused);
         let output = self.outbox.next().map(Vec::as_slice).unwrap_or_default();
         let outcome = self.exporter.export(output, &mut self.sent).await;

@@ -9,6 +9,7 @@ mod kubernetes;
 mod logs;
 mod openapi;
 mod permissions;
+mod removed_runs;
 mod results;
 mod secrets;
 mod session;
@@ -82,6 +83,11 @@ impl Server {
 
     /// Starts a server. If `is_secured` is set, it uses TLS and requires authentication.
     async fn start_with(limits: Limits, is_secured: bool) -> Server {
+        Server::start_with_options(ServerOptions { limits, ..ServerOptions::default() }, is_secured)
+            .await
+    }
+
+    async fn start_with_options(options: ServerOptions, is_secured: bool) -> Server {
         let (dir, scheme) = (TempDir::new().unwrap(), if is_secured { "https" } else { "http" });
         let (mut node, listener) =
             TestNode::start_without_api(dir, "n1", scheme, node_options).await;
@@ -92,7 +98,7 @@ impl Server {
         }
         let identity = handle.ensure_identity().unwrap();
         let names = vec!["ci.example.com".to_owned()];
-        node.serve(listener, ServerOptions { limits, identity, names, ..ServerOptions::default() });
+        node.serve(listener, ServerOptions { identity, names, ..options });
         wait_until("readiness", async || (handle.readiness() == Readiness::Ready).then_some(()))
             .await;
         Server { node, address }

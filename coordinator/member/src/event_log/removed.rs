@@ -1,15 +1,21 @@
-//! Deletes the step output of removed runs from the event log, to free disk space.
+//! The step output of removed runs, which is hidden from readers and deleted to free disk space.
 //!
 //! The event log is normally only shortened at its start, when no run needs these records. The
-//! output of a removed run therefore stays on the disk as long as there is an older run. If the
-//! disk is nearly full, the coordinator does not wait for that, and replaces this output with small
-//! records. The other events of the run stay until the start of the log is deleted.
+//! output of a removed run therefore stays on the disk as long as there is an older run. Readers get
+//! small tombstone records in its place. If the disk is nearly full, the coordinator also writes
+//! these tombstones to the disk. The other events of the run stay until the start of the log is
+//! deleted.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::sync::Arc;
 
 use tenon_engine::RunId;
 use tenon_history as history;
 
 use super::{DOCUMENT_HEADER, EventLogReader, is_event};
 use crate::error::Result;
+use crate::replica::RunIndex;
 
 /// The header of a tombstone record, which replaces deleted step output. Older releases treat a
 /// tombstone as a document that they do not need.
@@ -21,6 +27,26 @@ const MIN_CLOSED_SEGMENT_BYTES: u64 = 256 << 10;
 /// Returns true if this record is a tombstone for deleted step output.
 pub(super) fn is_removed(record: &[u8]) -> bool {
     record.first_chunk::<4>() == Some(&REMOVED_HEADER.to_le_bytes())
+}
+
+fn tombstone(run: RunId) -> Vec<u8> {
+    [&REMOVED_HEADER.to_le_bytes()[..], &run.0.to_bytes()].concat()
+}
+
+/// Replaces each record that contains step output of a removed run with a tombstone.
+pub fn hide_removed_output(records: &mut [(u64, Arc<[u8]>)], runs: &RunIndex) -> Result<()> {
+    let mut exists = BTreeMap::new();
+    for (_, record) in records {
+        let Some(run) = output_run(record) else { continue };
+        let is_kept = match exists.entry(run) {
+            Entry::Occupied(known) => *known.get(),
+            Entry::Vacant(unknown) => *unknown.insert(runs.contains(run)?),
+        };
+        if !is_kept {
+            *record = tombstone(run).into();
+        }
+    }
+    Ok(())
 }
 
 impl EventLogReader {
@@ -39,7 +65,7 @@ impl EventLogReader {
                 _ => is_gone(run),
             };
             last = Some((run, gone));
-            gone.then(|| [&REMOVED_HEADER.to_le_bytes()[..], &run.0.to_bytes()].concat())
+            gone.then(|| tombstone(run))
         })?;
         Ok(freed)
     }

@@ -79,6 +79,14 @@ impl RunIndex {
         self.store.get(&keys::run(run))?.map(|bytes| decode_record(&bytes)).transpose()
     }
 
+    /// Returns whether a run exists. This is faster than [`RunIndex::get`].
+    pub fn contains(&self, run: RunId) -> Result<bool> {
+        if self.recent().contains_key(&run) {
+            return Ok(true);
+        }
+        Ok(!self.is_forgotten(run) && self.store.get(&keys::run(run))?.is_some())
+    }
+
     /// Returns all active runs.
     pub fn live(&self) -> Vec<RunId> {
         let is_live = |(_, recent): &(&RunId, &RecentRun)| !recent.over;
