@@ -9,6 +9,7 @@
 //! secrets.
 
 mod recorded_reads;
+mod refusals;
 mod token_uses;
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -26,6 +27,7 @@ use tenon_member::{Error, Result};
 use tokio::sync::oneshot;
 
 use recorded_reads::RecordedReads;
+use refusals::RefusalLimit;
 pub use token_uses::TokenUses;
 
 /// Size, in bytes, after which the audit log begins a new file.
@@ -34,9 +36,6 @@ const MAX_FILE_BYTES: u64 = 16 << 20;
 const MAX_FULL_FILES: usize = 16;
 /// Maximum time between writing an audit log entry and syncing it to the disk.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum number of rejected requests logged per second. Any further rejections are omitted from
-/// the audit log.
-const MAX_REFUSALS_PER_SECOND: u32 = 50;
 
 /// Access to the audit log of a coordinator. All clones of this value use the same log.
 #[derive(Clone, Debug)]
@@ -206,6 +205,12 @@ impl AuditLogFiles {
         self.file.write_all(&text)
     }
 
+    fn write_or_log(&mut self, line: &AuditLogEntry) {
+        if let Err(error) = self.write(line) {
+            tracing::error!(%error, "cannot write the audit log");
+        }
+    }
+
     fn rotate(&mut self) -> io::Result<()> {
         self.file.sync_data()?;
         let full = format!("audit-{}.ndjson", current_time().replace(':', "-"));
@@ -231,36 +236,26 @@ impl AuditLogFiles {
 /// written and synced to the disk together.
 fn write_entries(mut files: AuditLogFiles, entries: &Receiver<PendingEntry>) {
     let mut unsynced: Option<Instant> = None;
-    let mut second = Instant::now();
-    let (mut refusals, mut omitted) = (0, 0u64);
+    let mut refusals = RefusalLimit::new(Instant::now());
     loop {
         let wait = unsynced
             .map_or(Duration::from_secs(3600), |at| SYNC_INTERVAL.saturating_sub(at.elapsed()));
+        let wait = refusals.summary_due_in(Instant::now()).map_or(wait, |due| due.min(wait));
         let first = match entries.recv_timeout(wait) {
             Ok(entry) => Some(entry),
             Err(RecvTimeoutError::Timeout) => None,
             Err(RecvTimeoutError::Disconnected) => {
+                refusals.take_summary().iter().for_each(|line| files.write_or_log(line));
                 let _ = files.file.sync_data();
                 return;
             }
         };
         let mut must_sync = false;
         let mut pending = Vec::new();
+        refusals.advance(Instant::now()).iter().for_each(|line| files.write_or_log(line));
         for entry in first.into_iter().chain(entries.try_iter().take(1000)) {
-            if second.elapsed() >= SYNC_INTERVAL {
-                second = Instant::now();
-                refusals = 0;
-                if std::mem::take(&mut omitted) > 0 {
-                    tracing::warn!(
-                        "too many requests were rejected; some of them are missing in the audit log"
-                    );
-                }
-            }
-            refusals += u32::from(entry.refused);
-            if entry.refused && refusals > MAX_REFUSALS_PER_SECOND {
-                omitted += 1;
-            } else if let Err(error) = files.write(&entry.line) {
-                tracing::error!(%error, "cannot write the audit log");
+            if !entry.refused || refusals.admit(&entry.line) {
+                files.write_or_log(&entry.line);
             }
             must_sync |= entry.must_sync;
             pending.push(entry.written);

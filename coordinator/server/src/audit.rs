@@ -18,15 +18,15 @@ pub fn describe_call(
     path: Option<&str>,
     answer: &Response,
 ) -> Option<AuditedCall> {
-    let outcome = answer.extensions().get::<AuditOutcome>().map(|outcome| outcome.0.clone());
     let called = answer.extensions().get::<CalledMethod>().map(|called| called.0);
     let is_grpc = name.is_some();
     let name = name.or(called)?;
-    let code = || answer.headers().get(CODE_KEY)?.to_str().ok().map(str::to_owned);
-    let failed = || answer.headers().contains_key("grpc-status").then(|| "failed".to_owned());
-    let outcome = outcome.or_else(code).or_else(failed).unwrap_or_else(|| "ok".to_owned());
+    let outcome = outcome_of(answer).to_owned();
     let family = outcome.split('/').next().unwrap_or_default();
-    let refused = matches!(family, "denied" | "unauthenticated" | "peer");
+    // Anybody can send requests that fail, so their entries must be limited like refusals.
+    let is_anonymous = matches!(caller.identity, CallerIdentity::Unauthenticated(_));
+    let refused = matches!(family, "denied" | "unauthenticated" | "peer")
+        || is_anonymous && is_mutating(name) && outcome != "ok";
     let mut about = caller.audit_details();
     let mut revealed = None;
     if caller.is_emergency_admin() {
@@ -52,6 +52,14 @@ pub fn describe_call(
     };
     let must_sync = !of_runs && !refused && is_mutating(name);
     Some(AuditedCall { line, must_sync, refused, reveals: revealed })
+}
+
+/// Returns the error code of a response, or `ok`.
+pub fn outcome_of(response: &Response) -> &str {
+    let attached = response.extensions().get::<AuditOutcome>().map(|outcome| outcome.0.as_str());
+    let code = || response.headers().get(CODE_KEY)?.to_str().ok();
+    let failed = || response.headers().contains_key("grpc-status").then_some("failed");
+    attached.or_else(code).or_else(failed).unwrap_or("ok")
 }
 
 /// The gRPC method that corresponds to an HTTP route. The server adds it to the response, so that

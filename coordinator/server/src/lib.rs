@@ -74,7 +74,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::server::TcpIncoming;
 
-use access::{Authorization, http1, listen};
+use access::{AnonymousRequests, Authorization, FailedLogins, http1, listen};
 use api::Api;
 use background_tasks::BackgroundTasks;
 
@@ -106,6 +106,12 @@ pub struct Limits {
     /// How long an idle event stream stays open after this coordinator loses contact with the
     /// cluster. The client then resumes on another coordinator.
     pub not_ready_timeout: Duration,
+    /// The memory, in bytes, that all anonymous requests share.
+    pub anonymous_bytes: usize,
+    /// The longest time that the body of an anonymous request may take to arrive.
+    pub anonymous_body_timeout: Duration,
+    /// The interval at which an address with many failed logins gets responses to further ones.
+    pub failed_login_interval: Duration,
 }
 
 impl Default for Limits {
@@ -121,6 +127,9 @@ impl Default for Limits {
             agent_certificate_validity: Duration::from_secs(30 * 24 * 3600),
             stall_timeout: Duration::from_secs(30),
             not_ready_timeout: Duration::from_secs(5),
+            anonymous_bytes: 64 << 20,
+            anonymous_body_timeout: Duration::from_secs(30),
+            failed_login_interval: Duration::from_millis(100),
         }
     }
 }
@@ -201,6 +210,8 @@ pub async fn serve(
         has_sign_in: options.sign_in.is_some(),
         audit: options.audit.clone(),
         names: options.names.into(),
+        anonymous: Arc::new(AnonymousRequests::new(&options.limits)),
+        failed_logins: Arc::new(FailedLogins::new(options.limits.failed_login_interval)),
     };
     let closing = CancellationToken::new();
     let (active_requests, mut requests) = watch::channel(0);

@@ -47,6 +47,12 @@ impl Api {
         if let Some(joined) = self.join_pool(&token, &request, &context).await? {
             return Ok(joined);
         }
+        // Anybody can send this request, so a wrong token must not reach the Raft log.
+        self.before_deadline(&context, self.node.read_barrier(context.deadline)).await?;
+        let trust = self.node.trust().borrow().clone();
+        if !trust.join_tokens.get(&token.id).is_some_and(|known| known.hash.is(&hash)) {
+            return Err(tenon_trust::ChangeError::UnknownToken.into());
+        }
         if !request.agent.is_empty() {
             context.caller.add_audit_detail(format!("agent {}", request.agent));
             let subject = Subject::Agent(request.agent.clone());

@@ -1,6 +1,5 @@
 //! Tests that a request or a run only affects what its sender or its origin allows.
 
 mod budgets;
-mod clients;
 mod forks;
 mod origins;

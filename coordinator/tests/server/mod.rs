@@ -2,6 +2,7 @@
 //! cluster.
 
 mod abuse;
+mod anonymous;
 mod browsers;
 mod grants;
 mod http;

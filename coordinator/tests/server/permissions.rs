@@ -10,6 +10,7 @@ use std::time::Duration;
 use axum::http::{Request, StatusCode};
 use prost::Message;
 use prost_types::FileDescriptorSet;
+use serde_json::Value;
 use tenon_client::Access;
 use tenon_proto::status::CODE_KEY;
 use tenon_server::access::now;
@@ -211,7 +212,10 @@ pub struct Secured {
 
 impl Secured {
     pub async fn start(limits: Limits) -> Secured {
-        let server = Server::start_with(limits, true).await;
+        Secured::with_server(Server::start_with(limits, true).await).await
+    }
+
+    pub async fn with_server(server: Server) -> Secured {
         let authority = server.handle().authority().unwrap();
         let mut secured = Secured { server, authority, callers: BTreeMap::new() };
         let pem = secured.authority.certificate().to_owned();
@@ -283,6 +287,40 @@ impl Secured {
     pub async fn dial(&self, access: &Access) -> tenon_client::Result<Channel> {
         let url = format!("https://{}", self.server.address);
         access.dial(&url, ExpectedCoordinator::AnyNode, |endpoint| endpoint).await
+    }
+
+    /// Sends an HTTP request with a token or without credentials. Returns the status and the JSON
+    /// body.
+    pub async fn send(
+        &self,
+        access: &Access,
+        method: &str,
+        path: &str,
+        body: &Value,
+    ) -> (u16, Value) {
+        let mut request =
+            Request::builder().method(method).uri(path).header("content-type", "application/json");
+        if let Some(header) = access.header() {
+            request = request.header("authorization", header.to_str().unwrap());
+        }
+        let body = if body.is_null() { String::new() } else { body.to_string() };
+        let request = request.body(Body::new(axum::body::Body::from(body))).unwrap();
+        let response = self.dial(access).await.unwrap().oneshot(request);
+        let response = tokio::time::timeout(super::TEST_TIMEOUT, response).await.unwrap().unwrap();
+        let status = response.status().as_u16();
+        let body = axum::body::to_bytes(axum::body::Body::new(response.into_body()), 1 << 20);
+        (status, serde_json::from_slice(&body.await.unwrap()).unwrap_or_default())
+    }
+
+    /// Creates a token with grants such as `submitter:web viewer`.
+    pub async fn add_user(&self, grants: &str) -> Access {
+        let token = Token::random(TokenKind::Api, self.authority.fingerprint().unwrap()).unwrap();
+        let mut grants = grants.split(' ').map(|grant| grant.parse::<Grant>().unwrap());
+        let (hash, grant) = (SecretHash::of(&token.secret), grants.next().unwrap());
+        let record = ApiToken::new("user".to_owned(), hash, grant, now(), "the test".to_owned());
+        let record = ApiToken { additional_grants: grants.collect(), ..record };
+        self.change(Change::AddToken(token.id.clone(), record)).await;
+        Access::of_user(Some(&token.reveal()), None).unwrap()
     }
 
     /// Sends a request, and returns the error code if the request is rejected for lack of
@@ -361,7 +399,9 @@ fn the_permission_table_contains_exactly_the_existing_methods() {
 
 #[tokio::test]
 async fn each_client_can_only_call_permitted_methods() {
-    let secured = Secured::start(Limits::default()).await;
+    // Two of the clients send an invalid token with each of their requests.
+    let limits = Limits { failed_login_interval: Duration::ZERO, ..Limits::default() };
+    let secured = Secured::start(limits).await;
     let check_client = async |(who, access): (&char, &Access)| {
         let mut wrong = Vec::new();
         let channel = secured.dial(access).await.unwrap();

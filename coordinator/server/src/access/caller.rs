@@ -150,10 +150,15 @@ impl Caller {
         }
     }
 
-    /// Returns the time when the caller's token or certificate expires. `None` means never.
+    /// Returns the time when the caller's token or certificate expires or is suspended. `None` means
+    /// never.
     pub fn valid_until(&self, trust: &Trust) -> Option<Millis> {
         match &self.identity {
-            CallerIdentity::User { id, .. } => trust.tokens.get(id).and_then(|token| token.expires),
+            CallerIdentity::User { id, .. } => {
+                let token = trust.tokens.get(id)?;
+                let suspended = trust.owner_of(token).and_then(|person| person.active_until);
+                token.expires.into_iter().chain(suspended).min()
+            }
             CallerIdentity::Machine(it) => Some(it.until),
             CallerIdentity::AuthDisabled | CallerIdentity::Unauthenticated(_) => None,
         }

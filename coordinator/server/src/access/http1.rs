@@ -15,6 +15,10 @@ use tower::Service;
 
 use super::listen::AcceptedConnection;
 
+/// Size limit of a connection's buffer in bytes. The headers of a request must fit into it. They
+/// arrive before the client is authenticated.
+const MAX_BUFFER_BYTES: usize = 64 << 10;
+
 /// Serves the HTTP/1.1 connections that arrive through a channel. After `closing` is cancelled,
 /// finishes the responses in progress and returns.
 pub async fn serve(
@@ -24,7 +28,7 @@ pub async fn serve(
 ) {
     let mut builder = http1::Builder::new();
     // Without a timer, hyper does not limit the time for reading the headers of a request.
-    builder.timer(TokioTimer::new());
+    builder.timer(TokioTimer::new()).max_buf_size(MAX_BUFFER_BYTES);
     let mut serving = JoinSet::new();
     loop {
         let io = tokio::select! {

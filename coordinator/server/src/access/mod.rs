@@ -8,7 +8,9 @@
 //! everything. It therefore only listens on loopback addresses, unless the option `--insecure` is
 //! set.
 
+mod anonymous;
 mod caller;
+mod failed_logins;
 pub mod http1;
 pub mod listen;
 mod origin;
@@ -29,17 +31,20 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use tenon_coordinator::Handle;
 use tenon_coordinator::audit::Audit;
 use tenon_member::fault::Fault;
-use tenon_trust::{Millis, Token, TokenKind, Trust, method};
+use tenon_trust::{MethodAccess, Millis, Token, TokenKind, Trust, method};
 
+pub use anonymous::AnonymousRequests;
 pub use caller::{Caller, CallerIdentity};
+pub use failed_logins::FailedLogins;
 pub use listen::ConnectionInfo;
 
-use super::audit::describe_call;
+use super::audit::{CalledMethod, describe_call, outcome_of};
 use super::fault::to_status;
-use super::http::fault_response;
+use super::http::{fault_response, open_route};
 use super::kubernetes;
 use super::pools::wait_for_pool_certificate;
 use super::session;
+use failed_logins::is_failed_login;
 pub use origin::is_web_socket;
 use revocable_body::{RevocableBody, Termination};
 pub use revocable_body::{StreamErrorFormat, wait_until_invalid};
@@ -74,12 +79,18 @@ pub struct Authorization {
     pub audit: Option<Audit>,
     /// The host names that browsers may use to reach this server when TLS is disabled.
     pub names: Arc<[String]>,
+    /// The memory budget of requests that need no token or certificate.
+    pub anonymous: Arc<AnonymousRequests>,
+    /// The recent failed logins of each address.
+    pub failed_logins: Arc<FailedLogins>,
 }
 
 /// Middleware that authenticates each request.
 ///
 /// It rejects unauthorized gRPC calls and cross-site requests. HTTP routes do their own permission
 /// checks. A client's open streams are closed when its token or certificate becomes invalid.
+///
+/// Requests that need no credentials share one memory budget, and failed logins are slowed down.
 pub async fn authorize(
     State(authorization): State<Authorization>,
     mut request: Request,
@@ -116,19 +127,46 @@ pub async fn authorize(
         if has_token { Ok(()) } else { origin::check(&request, names) }.and_then(|()| {
             name.as_deref().map_or_else(|| Ok(caller.clone()), |name| caller.for_method(name))
         });
-    let response = match permitted {
-        Err(fault) if is_grpc => to_status(fault).into_http(),
-        Err(fault) if is_kubernetes => kubernetes::fault_response(&fault),
-        Err(fault) => fault_response(&fault),
-        Ok(caller) => {
-            request.extensions_mut().insert(caller);
-            next.run(request).await
+    let route = open_route(request.method().as_str(), request.uri().path());
+    let open_method = name.as_deref().filter(|name| is_open_method(name)).or(route);
+    let refuse = |fault: Fault| {
+        let outcome = AuditOutcome(fault.code().to_owned());
+        let mut response = if is_grpc {
+            to_status(fault).into_http()
+        } else if is_kubernetes {
+            kubernetes::fault_response(&fault)
+        } else {
+            fault_response(&fault)
+        };
+        response.extensions_mut().insert(outcome);
+        if let Some(route) = route {
+            response.extensions_mut().insert(CalledMethod(route));
+        }
+        response
+    };
+    // The block takes the request, so that its memory is free before a failed login is delayed.
+    let anonymous = &authorization.anonymous;
+    let handled = async move {
+        let caller = permitted?;
+        let is_unauthenticated = matches!(caller.identity, CallerIdentity::Unauthenticated(_));
+        request.extensions_mut().insert(caller);
+        match open_method {
+            Some(method) => anonymous.serve(method, request, next).await,
+            // No handler can read the body of an anonymous request outside the budget.
+            None if is_unauthenticated => Ok(next.run(request.map(|_| Body::empty())).await),
+            None => Ok(next.run(request).await),
         }
     };
+    let mut response = handled.await.unwrap_or_else(refuse);
     if let Some(audit) = &authorization.audit
         && let Some(call) = describe_call(&caller, name.as_deref(), path.as_deref(), &response)
     {
         audit.log_call(call).await;
+    }
+    if let Some(from) = from.filter(|_| is_failed_login(outcome_of(&response)))
+        && let Err(fault) = authorization.failed_logins.delay(from.ip()).await
+    {
+        response = refuse(fault);
     }
     match caller.identity {
         _ if name.as_deref().is_some_and(|name| REVOKING_METHODS.contains(&name)) => response,
@@ -275,6 +313,11 @@ fn is_grpc(request: &Request) -> bool {
 /// audit log.
 pub fn is_mutating(name: &str) -> bool {
     method(name).is_none_or(|method| method.mutates)
+}
+
+/// Returns whether an API method can be called without a token or a certificate.
+pub fn is_open_method(name: &str) -> bool {
+    method(name).is_some_and(|method| method.right == MethodAccess::Anyone)
 }
 
 /// Returns the kind of sensitive data that an API method returns, or `None` if it returns none.

@@ -56,15 +56,25 @@ pub async fn read(body: Body, limit: usize, deadline: Instant) -> Result<Bytes> 
     let collect = Limited::new(body, limit).collect();
     match tokio::time::timeout_at(deadline, collect).await {
         Ok(Ok(collected)) => Ok(collected.to_bytes()),
-        Ok(Err(error)) if error.is::<LengthLimitError>() => {
-            let message = format!("the request body is larger than {limit} bytes");
-            Err(Fault::new("too-large/body", message))
-        }
-        Ok(Err(error)) => {
-            Err(Fault::new("invalid/body", format!("the request body is incomplete: {error}")))
-        }
-        Err(_) => Err(Fault::new("deadline/body", "timeout while reading the request body")),
+        Ok(Err(error)) if error.is::<LengthLimitError>() => Err(too_large_error(limit)),
+        Ok(Err(error)) => Err(incomplete_error(&error)),
+        Err(_) => Err(timeout_error()),
     }
+}
+
+/// Creates the error for a request body that has more than `limit` bytes.
+pub fn too_large_error(limit: usize) -> Fault {
+    Fault::new("too-large/body", format!("the request body is larger than {limit} bytes"))
+}
+
+/// Creates the error for a request body that could not be received.
+pub fn incomplete_error(cause: &dyn std::fmt::Display) -> Fault {
+    Fault::new("invalid/body", format!("the request body is incomplete: {cause}"))
+}
+
+/// Creates the error for a request body that has not arrived in time.
+pub fn timeout_error() -> Fault {
+    Fault::new("deadline/body", "timeout while reading the request body")
 }
 
 /// Parses a request body as JSON. If the body is empty, returns the default value.

@@ -43,7 +43,7 @@ use axum::{Json, Router};
 use futures_util::future::BoxFuture;
 use tenon_member::fault::{Fault, Result};
 
-use super::access::{AuditOutcome, Caller, sensitive_data};
+use super::access::{AuditOutcome, Caller, is_open_method, sensitive_data};
 use super::api::{Api, RequestContext};
 use super::audit::CalledMethod;
 use super::fault::http_status;
@@ -51,6 +51,7 @@ use super::{deadline, kubernetes};
 pub use openapi::generate_openapi_document;
 pub use pages::percent_encode;
 use parameters::Parameters;
+pub use repositories::MAX_WEBHOOK_BYTES;
 
 /// An HTTP API request, with the context that its route handler needs.
 struct ApiCall {
@@ -67,6 +68,19 @@ struct ApiCall {
 pub fn routes() -> Vec<(&'static str, String, &'static str)> {
     let own = table::routes().map(|it| (it.method, it.path.to_owned(), it.permission));
     own.chain(kubernetes::routes()).collect()
+}
+
+/// Returns the API method whose permissions apply to a request, if its route is open to everybody.
+pub fn open_route(method: &str, path: &str) -> Option<&'static str> {
+    let matches = |pattern: &str| {
+        let mut segments = path.split('/');
+        let is_prefix = pattern.split('/').all(|expected| {
+            segments.next().is_some_and(|actual| expected == actual || expected.starts_with('{'))
+        });
+        is_prefix && segments.next().is_none()
+    };
+    let routes = table::routes().filter(|route| route.method == method && matches(route.path));
+    routes.map(|route| route.permission).find(|name| is_open_method(name))
 }
 
 /// A function that handles the requests to an HTTP route.

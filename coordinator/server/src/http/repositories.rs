@@ -14,7 +14,7 @@ use tenon_proto::control::v1::{
 use super::{ApiCall, body, json};
 
 /// Maximum size, in bytes, of the body of a webhook request. Git servers do not send larger ones.
-const MAX_WEBHOOK_BYTES: usize = 26 << 20;
+pub const MAX_WEBHOOK_BYTES: usize = 26 << 20;
 
 fn name(call: &mut ApiCall) -> String {
     call.path.remove("name").unwrap_or_default()

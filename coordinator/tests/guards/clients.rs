@@ -1,1 +1,0 @@
-//! Limits for anonymous clients, tokens and agents.
