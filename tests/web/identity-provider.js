@@ -35,14 +35,14 @@ function createProvider() {
     }],
     jwks: { keys: [key] },
     cookies: { keys: [randomUUID()] },
-    claims: { email: ['email'], profile: ['groups'] },
+    claims: { email: ['email', 'email_verified'], profile: ['groups'] },
     // If this is true, the groups and the e-mail address are only available at the userinfo endpoint.
     conformIdTokenClaims: settings.useUserinfo,
     pkce: { required: () => true },
     rotateRefreshToken: true,
     findAccount: (_, id) => settings.accounts[id] && {
       accountId: id,
-      claims: () => ({ sub: id, email: `${id}@example.com`, groups: settings.accounts[id] }),
+      claims: () => ({ sub: id, email: `${id}@example.com`, email_verified: true, groups: settings.accounts[id] }),
     },
   });
   // The built-in pages import a font from the internet, which tests must not contact.

@@ -249,7 +249,7 @@ describe('single sign-on', { concurrency: false }, () => {
     assert.ok(!existsSync(path.join(shell.home, '.config/tenon/logins.json')));
   });
 
-  browserTest('applies changed groups to personal tokens, survives an outage, and revokes a person who has left', async () => {
+  browserTest('applies changed groups to personal tokens, survives an outage, and suspends a person who has left', async () => {
     await cluster.setGroups('emil', ['team-web']);
     const { shell, page } = await cluster.login('emil');
     const script = await cluster.personalToken(shell, '--role', 'admin');
@@ -269,8 +269,8 @@ describe('single sign-on', { concurrency: false }, () => {
     await cluster.configureProvider({ isDown: false });
 
     await cluster.setGroups('emil', undefined);
-    await eventually('the access ends', async () => await cluster.rolesOf('emil') === undefined);
-    for (const client of [shell, script]) assert.match(await client.error('runs', 'list'), /unauthenticated\/token/);
+    await eventually('the access ends', async () => await cluster.rolesOf('emil') === '');
+    for (const client of [shell, script]) assert.match(await client.error('runs', 'list'), /is suspended[^]*unauthenticated\/token/);
     await page.goto(cluster.url);
     await waitForSignInPage(page);
     assert.match(await cluster.admin.output('audit', '--who', 'single sign-on', '-o', 'json'), /emil@example.com: the identity provider ended the access/);

@@ -83,6 +83,8 @@ pub struct Api {
     pub search_index: Arc<SearchIndex>,
     /// The cache of the newest runs, for statistics about pipelines and tests.
     pub recent_runs: Arc<RecentRuns>,
+    /// Held while a browser session is created, so that concurrent requests observe the limit.
+    pub session_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Api {

@@ -230,6 +230,7 @@ pub async fn serve(
         artifact_manifests: Arc::default(),
         search_index: Arc::default(),
         recent_runs: Arc::default(),
+        session_lock: Arc::default(),
     };
     let tasks = Arc::new(BackgroundTasks::default());
     tasks.spawn(api.search_index.clone().follow(api.node.clone(), shutdown.clone()));

@@ -43,17 +43,24 @@ pub fn session_cookie(token: &str, seconds: u64) -> String {
 
 impl Api {
     /// Creates an API token for a browser session. It has the same permissions as the token with
-    /// which the user has signed in.
+    /// which the user has signed in, and never outlives it. If that token has too many sessions,
+    /// the oldest ones end.
     pub async fn begin_session(&self, context: &RequestContext) -> Result<String> {
         let CallerIdentity::User { id, .. } = &context.caller.identity else {
             let message = "signing in is not possible, because this cluster has no authentication";
             return Err(Fault::new("conflict/open", message));
         };
+        let lock = async { Ok(self.session_lock.lock().await) };
+        let _lock = self.before_deadline(context, lock).await?;
         let trust = self.node.trust().borrow().clone();
+        let own = trust.tokens.get(id).ok_or(ChangeError::UnknownToken)?;
         // If the caller already uses the token of a session, the new token also depends on the
         // original token, so that it cannot outlive it.
-        let parent_id = trust.tokens.get(id).and_then(|from| from.parent.as_ref()).unwrap_or(id);
+        let parent_id = own.parent.as_ref().unwrap_or(id);
         let parent = trust.tokens.get(parent_id).ok_or(ChangeError::UnknownToken)?;
+        for old in trust.sessions_to_replace(parent_id) {
+            self.change_trust(Change::RemoveToken(old), context).await?;
+        }
         let token = Token::random(TokenKind::Api, self.node.authority()?.fingerprint()?)?;
         let created = now();
         let expires = add_seconds(created, SESSION_SECONDS);
@@ -61,7 +68,7 @@ impl Api {
             name: format!("{}{BROWSER_SUFFIX}", parent.name),
             hash: SecretHash::of(&token.secret),
             created,
-            expires: Some(parent.expires.map_or(expires, |until| until.min(expires))),
+            expires: Some(own.expires.map_or(expires, |until| until.min(expires))),
             created_by: context.caller.display_name(),
             parent: Some(parent_id.clone()),
             ..parent.clone()

@@ -43,6 +43,14 @@ pub struct Lifetimes {
     pub max_personal_token: Millis,
 }
 
+impl Lifetimes {
+    /// Returns how long a person's tokens work after the last successful refresh. The time always
+    /// covers several refreshes.
+    pub fn without_refresh(&self) -> Millis {
+        self.session.max(3 * self.refresh_interval)
+    }
+}
+
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct ConfigFile {
@@ -74,6 +82,9 @@ pub struct ProviderConfig {
     pub(crate) groups_claim: String,
     #[serde(default = "default_name_claim")]
     pub(crate) name_claim: String,
+    /// Whether `email` is used as the name if the provider does not send `email_verified`.
+    #[serde(default)]
+    pub(crate) assume_email_verified: bool,
     /// Whether signing out of the web page also opens the provider's sign-out page.
     #[serde(default)]
     pub(crate) sign_out_at_provider: bool,

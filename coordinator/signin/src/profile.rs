@@ -30,15 +30,37 @@ pub fn person_id(issuer: &str, subject: &str) -> String {
     tenon_trust::hex(&hash.as_ref()[..16])
 }
 
+/// Adds the claims of the userinfo endpoint to those of an ID token, which take precedence.
+pub(crate) fn merge_claims(mut id_token: Claims, mut userinfo: Claims) -> Claims {
+    if id_token.get("email").is_some_and(|email| userinfo.get("email") != Some(email)) {
+        // This claim describes another address.
+        userinfo.remove("email_verified");
+    }
+    userinfo.append(&mut id_token);
+    userinfo
+}
+
 impl ProviderConfig {
+    /// Returns whether a set of claims contains everything that a profile needs.
+    pub(crate) fn has_all_claims(&self, claims: &Claims) -> bool {
+        let needs_verification = self.name_claim == "email" && !self.assume_email_verified;
+        claims.contains_key(&self.groups_claim)
+            && claims.contains_key(&self.name_claim)
+            && (!needs_verification || claims.contains_key("email_verified"))
+    }
+
     /// Extracts the profile from a set of claims. If the configured name claim is missing, or is an
     /// unverified e-mail address, the subject is used as the name.
     pub fn profile(&self, claims: &Claims) -> Result<Profile> {
         let text = |name: &str| claims.get(name)?.as_str().filter(|text| !text.is_empty());
         let subject =
             text("sub").ok_or_else(|| Error::IdToken("the claim \"sub\" is missing".to_owned()))?;
-        let is_unverified = self.name_claim == "email"
-            && claims.get("email_verified").is_some_and(|it| it == false || it == "false");
+        // Some providers send the boolean as a string.
+        let is_verified = match claims.get("email_verified") {
+            Some(verified) => verified == true || verified == "true",
+            None => self.assume_email_verified,
+        };
+        let is_unverified = self.name_claim == "email" && !is_verified;
         let is_printable =
             |name: &&str| name.len() <= MAX_NAME_BYTES && !name.contains(char::is_control);
         let name = text(&self.name_claim).filter(|_| !is_unverified).filter(is_printable);
@@ -70,20 +92,46 @@ mod tests {
     use super::*;
     use crate::Config;
 
+    fn provider(settings: &str) -> ProviderConfig {
+        let text = format!(
+            "providers: [{{name: a, issuer: 'https://a.example', clientId: t, {settings} rules: [{{group: g, role: viewer}}]}}]"
+        );
+        Config::parse(&text).unwrap().providers.remove(0)
+    }
+
     fn profile(claims: &Value) -> Result<Profile> {
-        let text = "providers: [{name: a, issuer: 'https://a.example', clientId: t, rules: [{group: g, role: viewer}]}]";
-        Config::parse(text).unwrap().providers[0].profile(claims.as_object().unwrap())
+        provider("").profile(claims.as_object().unwrap())
     }
 
     #[test]
-    fn an_unverified_or_unprintable_address_is_not_used_as_the_name() {
-        let name = |claims| profile(&claims).unwrap().name;
-        assert_eq!(name(json!({"sub": "17", "email": "ann@a.example"})), "ann@a.example");
-        assert_eq!(
-            name(json!({"sub": "17", "email": "ann@a.example", "email_verified": false})),
-            "17"
-        );
-        assert_eq!(name(json!({"sub": "17", "email": "ann\u{1b}[2J"})), "17");
+    fn only_a_verified_and_printable_address_is_used_as_the_name() {
+        let address = "ann@a.example";
+        for (mut claims, by_default, if_assumed) in [
+            (json!({"email": address, "email_verified": true}), address, address),
+            (json!({"email": address, "email_verified": "true"}), address, address),
+            (json!({"email": address}), "17", address),
+            (json!({"email": address, "email_verified": false}), "17", "17"),
+            (json!({"email": address, "email_verified": 0}), "17", "17"),
+            (json!({"email": "ann\u{1b}[2J", "email_verified": true}), "17", "17"),
+        ] {
+            claims["sub"] = "17".into();
+            assert_eq!(profile(&claims).unwrap().name, by_default, "{claims}");
+            let assumed =
+                provider("assumeEmailVerified: true,").profile(claims.as_object().unwrap());
+            assert_eq!(assumed.unwrap().name, if_assumed, "{claims}");
+        }
+    }
+
+    #[test]
+    fn the_userinfo_endpoint_can_verify_only_the_address_of_the_id_token() {
+        let claims = |value: Value| value.as_object().unwrap().clone();
+        let id_token = claims(json!({"sub": "17", "email": "ann@a.example", "groups": []}));
+        assert!(!provider("").has_all_claims(&id_token));
+        for (verified, name) in [("ann@a.example", "ann@a.example"), ("eve@a.example", "17")] {
+            let userinfo = claims(json!({"email": verified, "email_verified": true}));
+            let merged = merge_claims(id_token.clone(), userinfo);
+            assert_eq!(provider("").profile(&merged).unwrap().name, name);
+        }
     }
 
     #[test]

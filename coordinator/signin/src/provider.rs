@@ -17,7 +17,7 @@ use url::{Url, form_urlencoded};
 use crate::config::{ProviderConfig, parse_secure_url, read_file};
 use crate::error::{Error, Result};
 use crate::id_token::{self, ExpectedClaims, KeySet};
-use crate::profile::{Claims, Profile};
+use crate::profile::{Claims, Profile, merge_claims};
 
 /// The timeout for each request to a provider.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
@@ -222,28 +222,25 @@ impl Provider {
         tokens: &TokenResponse,
         nonce: Option<&str>,
     ) -> Result<Claims> {
-        let mut claims = match &tokens.id_token {
+        let claims = match &tokens.id_token {
             Some(token) => self.verify(discovery, token, nonce).await?,
             // A provider may omit the ID token in the response to a refresh.
             None if nonce.is_none() && discovery.userinfo_endpoint.is_some() => Claims::new(),
             None => return Err(Error::Provider("the response contains no ID token".to_owned())),
         };
-        let is_complete = claims.contains_key(&self.config.groups_claim)
-            && claims.contains_key(&self.config.name_claim);
+        let is_complete = self.config.has_all_claims(&claims);
         let Some(url) = discovery.userinfo_endpoint.as_ref().filter(|_| !is_complete) else {
             return Ok(claims);
         };
         let request = Request::get(endpoint(url)?)
             .header("authorization", format!("Bearer {}", tokens.access_token));
-        let mut userinfo: Claims =
-            parse_response(&self.send(request).await?, "the userinfo endpoint")?;
+        let userinfo: Claims = parse_response(&self.send(request).await?, "the userinfo endpoint")?;
         if tokens.id_token.is_some() && userinfo.get("sub") != claims.get("sub") {
             return Err(Error::Provider(
                 "the userinfo endpoint described another person".to_owned(),
             ));
         }
-        userinfo.append(&mut claims);
-        Ok(userinfo)
+        Ok(merge_claims(claims, userinfo))
     }
 
     /// Verifies an ID token. The keys are fetched each time, so that key rotation takes effect at once.

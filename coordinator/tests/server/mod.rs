@@ -14,6 +14,7 @@ mod removed_runs;
 mod results;
 mod secrets;
 mod session;
+mod sign_in;
 mod streams;
 mod trends;
 

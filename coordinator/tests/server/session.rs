@@ -68,3 +68,36 @@ async fn session_tokens_cannot_be_used_by_other_sites() {
     assert_eq!(status, StatusCode::OK);
     secured.server.stop().await;
 }
+
+#[tokio::test]
+async fn the_sessions_of_a_token_are_limited_and_cannot_prolong_themselves() {
+    let secured = Secured::start(Limits::default()).await;
+    let access = &secured.callers[&'V'];
+    let channel = secured.dial(access).await.unwrap();
+    let shown = [("authorization", access.header().unwrap().to_str().unwrap())];
+    let expiries = || -> Vec<_> {
+        let trust = secured.server.handle().trust().borrow().clone();
+        trust
+            .tokens
+            .values()
+            .filter(|token| token.parent.is_some())
+            .map(|token| token.expires)
+            .collect()
+    };
+
+    let (_, first, _) = ask(&channel, "POST", "/v1/session", &shown).await;
+    let first = [("cookie", first.split(';').next().unwrap())];
+    let created = tenon_server::access::now();
+    let has_ticked = async || (tenon_server::access::now() > created).then_some(());
+    super::wait_until("the clock to advance", has_ticked).await;
+    assert_eq!(ask(&channel, "POST", "/v1/session", &first).await.0, StatusCode::OK);
+    assert!(matches!(expiries()[..], [one, other] if one == other), "{:?}", expiries());
+
+    let patient = [shown[0], ("request-timeout", "60")];
+    let sign_ins = (0..55).map(|_| ask(&channel, "POST", "/v1/session", &patient));
+    let responses = futures_util::future::join_all(sign_ins).await;
+    assert!(responses.iter().all(|(status, ..)| *status == StatusCode::OK), "{responses:?}");
+    assert_eq!(expiries().len(), 50);
+    assert_eq!(ask(&channel, "GET", "/v1/whoami", &first).await.0, StatusCode::UNAUTHORIZED);
+    secured.server.stop().await;
+}

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Millis;
 use crate::grants::Grants;
+use crate::people::MAX_SESSIONS;
 use crate::role::{Grant, Role};
 use crate::state::Trust;
 use crate::token::{SecretHash, Token, TokenKind};
@@ -118,6 +119,17 @@ impl Trust {
     /// caller must have checked the secret of the token before.
     pub fn is_token_valid(&self, id: &str, now: Millis) -> bool {
         self.tokens.get(id).is_some_and(|token| self.current_grants(token, now).is_some())
+    }
+
+    /// Returns the IDs of the oldest browser sessions of a token, which must end to make room for a
+    /// new session.
+    pub fn sessions_to_replace(&self, parent: &str) -> Vec<String> {
+        let sessions =
+            self.tokens.iter().filter(|(_, token)| token.parent.as_deref() == Some(parent));
+        let mut sessions: Vec<_> = sessions.map(|(id, token)| (token.created, id)).collect();
+        sessions.sort();
+        sessions.truncate((sessions.len() + 1).saturating_sub(MAX_SESSIONS));
+        sessions.into_iter().map(|(_, id)| id.clone()).collect()
     }
 
     /// Deletes an API token, and the browser sessions that were opened with it.

@@ -10,8 +10,9 @@ use crate::token::SecretHash;
 
 /// The time that a person has to confirm a `tenon login` request, in milliseconds.
 pub const LOGIN_TIMEOUT_MS: Millis = 10 * 60_000;
-/// Maximum number of sessions per person. A further sign-in ends the person's oldest session.
-const MAX_SESSIONS: usize = 50;
+/// Maximum number of sessions per person, and per API token. A further sign-in ends the oldest
+/// session.
+pub(crate) const MAX_SESSIONS: usize = 50;
 
 /// A person who has signed in through an identity provider. The record is deleted together with
 /// the person's last token.
@@ -31,8 +32,8 @@ pub struct Person {
     pub sealed_refresh_token: Option<String>,
     /// The time of the last sign-in or refresh.
     pub refreshed: Millis,
-    /// The time at which the person's tokens stop working until the next sign-in. It is only set if
-    /// there is no refresh token, because the cluster then cannot notice that the person has left.
+    /// The time at which the person's tokens are suspended. Each sign-in and each successful refresh
+    /// extends it. `None` in records of older releases, until the leader has checked the person.
     pub active_until: Option<Millis>,
 }
 
@@ -82,7 +83,14 @@ pub enum PeopleChange {
     /// Adds a pending login with the code that the command line shows.
     BeginLogin { code: String, login: PendingLogin },
     /// Starts the session of a pending login for a person. `token` is the ID of the session's token.
-    ConfirmLogin { code: String, token: String, person: String },
+    ConfirmLogin {
+        code: String,
+        token: String,
+        person: String,
+        /// The expiry of the confirming session, which the new session must not outlive.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        not_after: Option<Millis>,
+    },
     /// Deletes a pending login without starting its session.
     RejectLogin { code: String },
 }
@@ -109,14 +117,14 @@ impl Trust {
             PeopleChange::BeginLogin { code, login } => {
                 self.logins.entry(code).or_insert(login);
             }
-            PeopleChange::ConfirmLogin { code, token, person } => {
+            PeopleChange::ConfirmLogin { code, token, person, not_after } => {
                 if !self.tokens.get(&token).is_some_and(|known| known.belongs_to(&person)) {
                     let login = self.logins.remove(&code).filter(|login| login.session.id == token);
-                    self.start_session(
-                        &person,
-                        login.ok_or(ChangeError::UnknownLogin)?.session,
-                        now,
-                    )?;
+                    let mut session = login.ok_or(ChangeError::UnknownLogin)?.session;
+                    if let Some(end) = not_after {
+                        session.lifetime = session.lifetime.min(end.saturating_sub(now));
+                    }
+                    self.start_session(&person, session, now)?;
                 }
             }
             PeopleChange::RejectLogin { code } => {

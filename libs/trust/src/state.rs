@@ -247,6 +247,12 @@ impl Change {
         }
     }
 
+    /// Returns true if the change limits the lifetime of a confirmed login. Older releases would
+    /// ignore the limit.
+    pub fn limits_login(&self) -> bool {
+        matches!(self, Change::People(PeopleChange::ConfirmLogin { not_after: Some(_), .. }))
+    }
+
     /// Returns true if the change adds a session token. Older releases do not support this: they
     /// would not revoke the session together with the API token that created it.
     pub fn adds_session_token(&self) -> bool {

@@ -113,11 +113,20 @@ fn a_login_can_be_confirmed_by_only_one_person() {
         code: "C".to_owned(),
         token: "cli".to_owned(),
         person: person.to_owned(),
+        not_after: None,
     };
     apply(&mut trust, confirm("ann")).unwrap();
     apply(&mut trust, confirm("ann")).unwrap();
     assert_eq!(apply(&mut trust, confirm("bob")), Err(ChangeError::UnknownLogin));
     assert_eq!(roles(&trust, "cli", NOW).unwrap(), "viewer");
+}
+
+#[test]
+fn a_confirmation_of_an_older_release_can_be_read() {
+    let stored = r#"{"ConfirmLogin":{"code":"C","token":"cli","person":"ann"}}"#;
+    let change: PeopleChange = serde_json::from_str(stored).unwrap();
+    assert_eq!(serde_json::to_string(&change).unwrap(), stored);
+    assert!(!Change::People(change).limits_login());
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tenon_member::fault::{Fault, Result};
 use tenon_proto::control::v1::{ListSignInProvidersResponse, SignInProvider};
-use tenon_signin::{Attempt, Provider, ProviderResponse, person_id};
+use tenon_signin::{Attempt, Lifetimes, Provider, ProviderResponse, person_id};
 use tenon_trust::{Millis, NewSession, PeopleChange, Person, SecretHash, Token, TokenKind};
 use tokio::time::Instant;
 
@@ -100,7 +100,8 @@ impl Api {
         cookie: Option<String>,
         context: RequestContext,
     ) -> Result<BrowserSession> {
-        let lifetime = self.require_sign_in()?.lifetimes.session;
+        let lifetimes = self.require_sign_in()?.lifetimes;
+        let lifetime = lifetimes.session;
         let cookie = self.open_attempt(cookie.as_deref(), &redirect.state)?;
         let provider = self.find_provider(&cookie.provider)?;
         check_redirect(&redirect, &provider.config().issuer)?;
@@ -108,7 +109,7 @@ impl Api {
             .redeem_code(&redirect.code, &cookie.attempt, &self.redirect_uri())
             .await
             .map_err(to_fault)?;
-        let (id, person) = self.build_person(provider, response, lifetime, &context.caller)?;
+        let (id, person) = self.build_person(provider, response, &lifetimes, &context.caller)?;
         let token = Token::random(TokenKind::Api, self.node.authority()?.fingerprint()?)?;
         let hash = SecretHash::of(&token.secret);
         let session =
@@ -134,7 +135,7 @@ impl Api {
         &self,
         provider: &Provider,
         response: ProviderResponse,
-        session_lifetime: Millis,
+        lifetimes: &Lifetimes,
         caller: &Caller,
     ) -> Result<(String, Person)> {
         let config = provider.config();
@@ -153,15 +154,20 @@ impl Api {
                 .get(&id)
                 .and_then(|known| known.sealed_refresh_token.clone()),
         };
+        let active_for = match sealed_refresh_token {
+            Some(_) => lifetimes.without_refresh(),
+            None => lifetimes.session,
+        };
+        let refreshed = now();
         let person = Person {
             name: profile.name,
             issuer: config.issuer.clone(),
             subject: profile.subject,
             groups: profile.groups,
             grants,
-            active_until: sealed_refresh_token.is_none().then(|| now() + session_lifetime),
+            active_until: Some(refreshed + active_for),
             sealed_refresh_token,
-            refreshed: now(),
+            refreshed,
         };
         Ok((id, person))
     }

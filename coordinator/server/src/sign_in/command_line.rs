@@ -100,9 +100,13 @@ impl Api {
         let token = session.id;
         let verb = if confirmed { "confirmed" } else { "rejected" };
         context.caller.add_audit_detail(format!("{verb} token {token} for {host} at {address}"));
-        let (change, state) = match confirmed {
-            true => (PeopleChange::ConfirmLogin { code, token, person }, "confirmed"),
-            false => (PeopleChange::RejectLogin { code }, "ended"),
+        let (change, state) = if confirmed {
+            // Otherwise, a session could prolong itself by confirming its own login.
+            let not_after =
+                self.token_of(&context.caller).ok_or(ChangeError::UnknownToken)?.expires;
+            (PeopleChange::ConfirmLogin { code, token, person, not_after }, "confirmed")
+        } else {
+            (PeopleChange::RejectLogin { code }, "ended")
         };
         self.change_people(change, context).await?;
         Ok(LoginStatus { state: state.to_owned() })

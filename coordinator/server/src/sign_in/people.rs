@@ -177,7 +177,7 @@ fn describe_person(trust: &Trust, id: &str, person: &Person) -> wire::Person {
         name: person.name.clone(),
         issuer: person.issuer.clone(),
         groups: person.groups.clone(),
-        grants: describe_grants(&person.grants),
+        grants: if person.is_active(now()) { describe_grants(&person.grants) } else { Vec::new() },
         refreshed_at: Time(person.refreshed).to_string(),
         sessions: count(ApiToken::is_sign_in_session),
         personal_tokens: count(ApiToken::is_personal),

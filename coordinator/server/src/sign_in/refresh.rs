@@ -1,8 +1,11 @@
 //! Keeps the roles of people up to date. The leader reads each person's groups from the provider at
 //! an interval, and applies the rules to them.
 //!
-//! Only the provider's error `invalid_grant` deletes a person's tokens. A person whose groups match
-//! no rule keeps tokens that permit nothing, so that a mistake in the rules can be corrected.
+//! A refresh never deletes tokens, because providers report a disabled account, an expired sign-in
+//! and their own problems in too many different ways. Instead, tokens only work for a limited time
+//! after the last successful refresh, and the error `invalid_grant` suspends them at once. A person
+//! whose groups match no rule keeps tokens that permit nothing, so that a mistake in the rules can be
+//! corrected.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +40,7 @@ pub async fn refresh_people(node: Handle, sign_in: Arc<SignIn>) {
         }
         let error = refresh_all(&node, &sign_in).await.err().map(|error| error.to_string());
         if let Some(error) = error.as_ref().filter(|_| error != reported) {
-            tracing::warn!(%error, "cannot refresh the groups of some people; they keep their roles until a retry succeeds");
+            tracing::warn!(%error, "cannot refresh the groups of some people; their tokens will be suspended unless a retry succeeds");
         }
         reported = error;
     }
@@ -57,26 +60,35 @@ async fn refresh_all(node: &Handle, sign_in: &SignIn) -> Result<()> {
 async fn refresh_person(node: &Handle, sign_in: &SignIn, id: String) -> Result<()> {
     let known = node.trust().borrow().people.get(&id).cloned();
     let Some(known) = known.filter(|_| node.leads_cluster()) else { return Ok(()) };
-    let provider = sign_in.provider_with_issuer(&known.issuer).ok_or_else(|| {
-        let message = format!(
-            "the provider {} is no longer configured; remove its people with `tenon people revoke`",
-            known.issuer
-        );
-        Fault::new("not-found/provider", message)
-    })?;
     let mut person = known.clone();
-    let result = match now() - known.refreshed >= sign_in.lifetimes.refresh_interval {
-        true => update_groups(node, provider, &mut person).await,
-        false => Ok(()),
+    let mut result = match sign_in.provider_with_issuer(&known.issuer) {
+        Some(provider) => {
+            let is_due = now() - known.refreshed >= sign_in.lifetimes.refresh_interval;
+            let result =
+                if is_due { update_groups(node, provider, &mut person).await } else { Ok(()) };
+            let Person { subject, name, groups, .. } = person.clone();
+            let profile = Profile { subject, name, groups };
+            person.grants = provider.config().grants_for(&profile).unwrap_or_default();
+            result
+        }
+        None => {
+            let message = format!(
+                "the provider {} is no longer configured; remove its people with `tenon people revoke`",
+                known.issuer
+            );
+            Err(Fault::new("not-found/provider", message))
+        }
     };
     if result.as_ref().is_err_and(|fault| fault.code() == Error::InvalidGrant.code()) {
-        return store(node, id, &known, None).await;
+        person.sealed_refresh_token = None;
+        // A time in the past takes effect at once, even if the clocks of the coordinators differ.
+        person.active_until = Some(0);
+        result = Ok(());
+    } else if person.sealed_refresh_token.is_some() {
+        person.active_until = Some(person.refreshed + sign_in.lifetimes.without_refresh());
     }
-    let Person { subject, name, groups, .. } = person.clone();
-    person.grants =
-        provider.config().grants_for(&Profile { subject, name, groups }).unwrap_or_default();
     if person != known {
-        store(node, id, &known, Some(person)).await?;
+        store(node, id, &known, person).await?;
     }
     result
 }
@@ -101,16 +113,16 @@ async fn update_groups(node: &Handle, provider: &Provider, person: &mut Person) 
 }
 
 /// Stores the result of a refresh, and writes an audit log entry if the person's access changes.
-async fn store(node: &Handle, id: String, known: &Person, person: Option<Person>) -> Result<()> {
-    let effect = match &person {
-        None => Some("the identity provider ended the access".to_owned()),
-        Some(person) if person.grants == known.grants => None,
-        Some(person) => {
-            Some(format!("roles changed from [{}] to [{}]", known.grants, person.grants))
-        }
+async fn store(node: &Handle, id: String, known: &Person, person: Person) -> Result<()> {
+    let effect = if known.sealed_refresh_token.is_some() && person.sealed_refresh_token.is_none() {
+        Some("the identity provider ended the access".to_owned())
+    } else if person.grants != known.grants {
+        Some(format!("roles changed from [{}] to [{}]", known.grants, person.grants))
+    } else {
+        None
     };
     let change =
-        PeopleChange::Refresh { id, previous: known.refreshed, person: person.map(Box::new) };
+        PeopleChange::Refresh { id, previous: known.refreshed, person: Some(Box::new(person)) };
     node.change_trust(Change::People(change), Instant::now() + STORE_TIMEOUT).await?;
     if let Some(effect) = effect {
         let about = format!("person {}: {effect}", known.name);

@@ -74,6 +74,9 @@ pub const QUOTAS: u32 = 10;
 /// The version of the Raft command set that introduced storing the verified origin of every run.
 pub const ORIGINS: u32 = 11;
 
+/// The version of the Raft command set in which a login ends with the session that has confirmed it.
+pub const LIMITED_LOGINS: u32 = 11;
+
 impl Command {
     /// Returns the first [`GENERATION`] that supports this command. The command must not be
     /// proposed before all coordinators support this generation.
@@ -82,6 +85,7 @@ impl Command {
             // An older coordinator would let the run use the cache and the claims of all others.
             Command::Submit(it) if it.submission.origin.is_some() => ORIGINS,
             Command::Custom { .. } | Command::Decide(_) => EXECUTORS,
+            Command::Trust { change, .. } if change.limits_login() => LIMITED_LOGINS,
             Command::Trust { change, .. } if change.needs_sign_in_support() => SIGN_IN,
             Command::Trust { change, .. } if change.grants_executor_role() => EXECUTORS,
             Command::Trust { change, .. } if change.adds_session_token() => SESSIONS,

@@ -1,0 +1,142 @@
+//! Tests how long the sessions and tokens of people work, with a simulated identity provider.
+
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use tenon_client::Access;
+use tenon_server::access::now;
+use tenon_signin::SignIn;
+use tenon_trust::{Change, Millis, NewSession, PeopleChange, Person, SecretHash, Token, TokenKind};
+use tokio::sync::watch;
+
+use super::permissions::Secured;
+use super::*;
+
+const HOUR: Millis = 3_600_000;
+
+/// A coordinator with single sign-on, and its identity provider.
+struct World {
+    secured: Secured,
+    issuer: String,
+    /// The error with which the provider responds to a refresh.
+    refresh_error: watch::Sender<Option<&'static str>>,
+    _provider: JoinSet<std::io::Result<()>>,
+}
+
+impl World {
+    async fn start(refresh_error: Option<&'static str>) -> World {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let issuer = format!("http://{}", listener.local_addr().unwrap());
+        let discovery = Json(json!({
+            "issuer": issuer,
+            "authorization_endpoint": format!("{issuer}/authorize"),
+            "token_endpoint": format!("{issuer}/token"),
+            "jwks_uri": format!("{issuer}/keys"),
+            "userinfo_endpoint": format!("{issuer}/userinfo"),
+        }));
+        let (refresh_error, current) = watch::channel(refresh_error);
+        let token = async move || match *current.borrow() {
+            Some(error) => (StatusCode::BAD_REQUEST, Json(json!({"error": error}))),
+            None => (StatusCode::OK, Json(json!({"access_token": "a"}))),
+        };
+        let routes = Router::new()
+            .route("/.well-known/openid-configuration", get(discovery))
+            .route("/token", post(token))
+            .route("/userinfo", get(Json(json!({"sub": "17", "groups": ["staff"]}))));
+        let mut provider = JoinSet::new();
+        provider.spawn(axum::serve(listener, routes).into_future());
+
+        let dir = TempDir::new().unwrap();
+        let config = dir.path().join("sign-in.yaml");
+        let rules = [json!({"group": "staff", "role": "viewer"})];
+        let providers = [json!({"name": "a", "issuer": issuer, "clientId": "t", "rules": rules})];
+        let text = json!({"refreshInterval": "1s", "providers": providers}).to_string();
+        std::fs::write(&config, text).unwrap();
+        let sign_in = Some(Arc::new(SignIn::load(&config).unwrap()));
+        let options = ServerOptions { sign_in, ..ServerOptions::default() };
+        let secured = Secured::with_server(Server::start_with_options(options, true).await).await;
+        World { secured, issuer, refresh_error, _provider: provider }
+    }
+
+    /// Starts a session of one hour for Ann, whose groups were last read at `refreshed`. The record
+    /// has no time for a suspension, like those of older releases.
+    async fn sign_in(&self, refreshed: Millis) -> Access {
+        let refresh_token = self.secured.server.handle().encrypt_text("refresh token", "r");
+        let person = Box::new(Person {
+            name: "ann".to_owned(),
+            issuer: self.issuer.clone(),
+            subject: "17".to_owned(),
+            groups: vec!["staff".to_owned()],
+            grants: ["viewer".parse().unwrap()].into_iter().collect(),
+            sealed_refresh_token: Some(refresh_token.unwrap()),
+            refreshed,
+            active_until: None,
+        });
+        let token = Token::random(TokenKind::Api, self.secured.authority.fingerprint().unwrap());
+        let token = token.unwrap();
+        let (id, hash) = (token.id.clone(), SecretHash::of(&token.secret));
+        let session = NewSession { id, name: "browser".to_owned(), hash, lifetime: HOUR };
+        let change = PeopleChange::SignIn { id: "ann".to_owned(), person, session };
+        self.secured.change(Change::People(change)).await;
+        Access::of_user(Some(&token.reveal()), None).unwrap()
+    }
+
+    /// Waits until a request with a token gets this status, and returns the response.
+    async fn wait_for_status(&self, access: &Access, wanted: u16) -> Value {
+        wait_until(&format!("status {wanted}"), async || {
+            let (status, body) = self.secured.send(access, "GET", "/v1/whoami", &Value::Null).await;
+            (status == wanted).then_some(body)
+        })
+        .await
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tokens_are_suspended_while_no_refresh_has_succeeded_for_a_session_lifetime() {
+    // Dex responds with this error to the refresh token of a person who has left.
+    let world = World::start(Some("invalid_request")).await;
+    let ann = world.sign_in(now() - 13 * HOUR).await;
+    let refusal = world.wait_for_status(&ann, 401).await;
+    assert!(refusal["message"].as_str().unwrap().contains("is suspended"), "{refusal}");
+
+    world.refresh_error.send_replace(None);
+    world.wait_for_status(&ann, 200).await;
+    world.secured.server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rejected_refresh_token_suspends_personal_tokens_until_the_next_sign_in() {
+    let world = World::start(None).await;
+    let ann = world.sign_in(now()).await;
+    let request = json!({"name": "script", "role": "viewer"});
+    let (_, created) = world.secured.send(&ann, "POST", "/v1/personal-tokens", &request).await;
+    let script = Access::of_user(Some(&crate::support::text(&created["token"])), None).unwrap();
+
+    world.refresh_error.send_replace(Some("invalid_grant"));
+    let refusal = world.wait_for_status(&script, 401).await;
+    assert!(refusal["message"].as_str().unwrap().contains("is suspended"), "{refusal}");
+
+    world.refresh_error.send_replace(None);
+    world.sign_in(now()).await;
+    world.wait_for_status(&script, 200).await;
+    world.secured.server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_login_ends_with_the_session_that_has_confirmed_it() {
+    let world = World::start(None).await;
+    let ann = world.sign_in(now()).await;
+    let request = json!({"secretHash": "0".repeat(64), "host": "laptop"});
+    let (_, login) = world.secured.send(&ann, "POST", "/v1/logins", &request).await;
+    let path = format!("/v1/logins/{}", crate::support::text(&login["code"]));
+    let (status, confirmed) =
+        world.secured.send(&ann, "POST", &path, &json!({"confirmed": true})).await;
+    assert_eq!(status, 200, "{confirmed}");
+
+    let trust = world.secured.server.handle().trust().borrow().clone();
+    let expiries: Vec<_> = trust.tokens_of("ann").map(|(_, token)| token.expires).collect();
+    assert!(matches!(expiries[..], [one, other] if one == other), "{expiries:?}");
+    world.secured.server.stop().await;
+}
