@@ -34,6 +34,7 @@ use super::logs::LogIndexCache;
 use super::recent_runs::RecentRuns;
 use super::results::SearchIndex;
 use super::shells::Shells;
+use super::snapshot_access::parse_snapshots;
 use super::submission::{create_idempotency_key, prepare_run};
 use super::subscription::newest_seq;
 
@@ -85,6 +86,8 @@ pub struct Api {
     pub recent_runs: Arc<RecentRuns>,
     /// Held while a browser session is created, so that concurrent requests observe the limit.
     pub session_lock: Arc<tokio::sync::Mutex<()>>,
+    /// The snapshots that users and agents are downloading.
+    pub downloads: Arc<crate::snapshot_access::Downloads>,
 }
 
 impl Api {
@@ -166,6 +169,8 @@ impl Api {
         context.caller.check_namespace(&namespace)?;
         warnings.extend(self.origin_warnings(&prepared.submission).await);
         let origin = self.manual_origin(&context.caller, &namespace);
+        let snapshots = parse_snapshots(prepared.submission.snapshots());
+        self.pass_snapshots(snapshots, &namespace, &context).await?;
         let started = self
             .before_deadline(
                 &context,
@@ -252,6 +257,7 @@ impl Api {
                 .expect("a vector has room for any message");
             bytes
         })?;
+        self.pass_rerun_snapshots(run, &request.workspaces, &context).await?;
         let workspaces = request.workspaces.into_iter().map(|it| (it.name, it.source)).collect();
         let (by, _) = context.caller.name_and_roles();
         let again = RerunOptions { from_failed: request.from_failed, workspaces, by };

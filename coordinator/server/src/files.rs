@@ -11,6 +11,7 @@ use serde::Serialize;
 use tenon_blobs::{
     ChunkId, ChunkStore, EncodedChunk, Entry, Error, Options, SnapshotId, list, restore,
 };
+use tenon_coordinator::chunks::SingleSnapshot;
 use tenon_coordinator::{Handle, blocking, chunks};
 use tenon_engine::{RunId, Time};
 use tenon_member::fault::{Fault, Result};
@@ -145,7 +146,7 @@ impl Api {
         run: &str,
         name: &str,
         context: &RequestContext,
-    ) -> Result<(SnapshotId, ClusterChunks)> {
+    ) -> Result<(SnapshotId, SingleSnapshot<ClusterChunks>)> {
         let run: RunId = fields::run_id(run)?;
         let workspaces = self.read(context, run, move |node| node.workspaces(run)).await?;
         let known = workspaces.into_iter().find(|workspace| workspace.name == name);
@@ -156,7 +157,7 @@ impl Api {
         let Ok(snapshot) = workspace.snapshot.parse::<SnapshotId>() else {
             return none(format!("the files of workspace {name} were not saved yet"));
         };
-        Ok((snapshot, ClusterChunks::new(&self.node)))
+        Ok((snapshot, SingleSnapshot { store: ClusterChunks::new(&self.node), id: snapshot }))
     }
 }
 

@@ -50,6 +50,7 @@ mod session;
 mod shells;
 mod sign_in;
 mod sinks;
+mod snapshot_access;
 mod submission;
 mod subscribe;
 mod subscription;
@@ -231,6 +232,7 @@ pub async fn serve(
         search_index: Arc::default(),
         recent_runs: Arc::default(),
         session_lock: Arc::default(),
+        downloads: Arc::default(),
     };
     let tasks = Arc::new(BackgroundTasks::default());
     tasks.spawn(api.search_index.clone().follow(api.node.clone(), shutdown.clone()));

@@ -21,6 +21,7 @@ use tonic::Streaming;
 
 use super::access::Caller;
 use super::api::{Api, RequestContext};
+use super::snapshot_access::parse_snapshots;
 use super::subscription::StreamItem;
 use crate::event_buffer::DecodedEvents;
 
@@ -219,6 +220,7 @@ impl Api {
         if let Some(attempt) = order.task.as_mut().and_then(|task| task.attempt.as_mut()) {
             attempt.placement = placement;
         }
+        self.lend_snapshots(parse_snapshots(order.snapshots.values()), &agent, context).await;
         order.request = Some(request);
         Ok((agent, order))
     }

@@ -91,6 +91,7 @@ use tokio_stream::Stream;
 
 use crate::audit::Audit;
 
+pub use self::blobs::Holder;
 pub use self::cluster_change::ClusterChange;
 pub use self::cluster_status::Readiness;
 pub use self::event_source::EventSource;

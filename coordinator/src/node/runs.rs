@@ -63,8 +63,7 @@ impl Handle {
         only: bool,
         deadline: Instant,
     ) -> Result<StartedRun> {
-        let snapshots = prepared.submission.snapshots().map(str::to_owned).collect();
-        self.check_snapshots(snapshots).await?;
+        self.check_snapshots(&prepared.submission, deadline).await?;
         self.start(*prepared, origin, key, only, deadline).await
     }
 
@@ -164,8 +163,7 @@ impl Handle {
         };
         let (prepared, origin) = blocking(prepare).await?;
         if is_new {
-            let snapshots = prepared.submission.snapshots().map(str::to_owned).collect();
-            self.check_snapshots(snapshots).await?;
+            self.check_snapshots(&prepared.submission, deadline).await?;
         }
         self.start(prepared, origin, key, false, deadline).await
     }

@@ -15,6 +15,7 @@ mod results;
 mod secrets;
 mod session;
 mod sign_in;
+mod snapshots;
 mod streams;
 mod trends;
 

@@ -174,6 +174,12 @@ impl EncodedChunk {
         Ok(packed)
     }
 
+    /// Returns whether this is the first chunk of a manifest, whose ID is the ID of a snapshot.
+    pub fn is_snapshot_root(&self) -> bool {
+        self.unpack(&mut Vec::new())
+            .is_ok_and(|content| content.starts_with(&crate::manifest::MAGIC))
+    }
+
     /// Returns the chunk's content, decompressing it into `buffer` if necessary. Returns an error
     /// if the content does not match the chunk ID.
     pub fn unpack<'a>(&'a self, buffer: &'a mut Vec<u8>) -> Result<&'a [u8]> {

@@ -236,8 +236,8 @@ pub const METHODS: &[Method] = &[
     read("tenon.agent.v1.Departures/PrepareExit", MethodAccess::Agent, NamespaceAccess::Cluster),
     read("tenon.agent.v1.Shells/Serve", MethodAccess::Agent, NamespaceAccess::Cluster),
     // Chunks of files do not appear in the audit log, because they are numerous and have no visible
-    // effect on their own. They belong to no namespace; access is checked for the run that uses
-    // them.
+    // effect on their own. A chunk can only be downloaded as a part of a snapshot that the caller
+    // can read.
     read("tenon.control.v1.Files/MissingChunks", SUBMITTER, NamespaceAccess::Namespace),
     read("tenon.control.v1.Files/PutChunks", SUBMITTER, NamespaceAccess::Namespace),
     reveal("tenon.control.v1.Files/GetChunks", SUBMITTER, NamespaceAccess::Namespace, "files"),

@@ -9,7 +9,7 @@ use tenon_proto::agent::v1::{ChunkIds, Chunks, Kept};
 use tenon_proto::control::v1::files_server::Files;
 use tonic::{Request, Response, Status};
 
-use super::Service;
+use super::{Service, request_context};
 
 /// Maximum number of chunk IDs in one query for missing chunks.
 const MAX_IDS_PER_REQUEST: usize = 4096;
@@ -24,9 +24,10 @@ impl Service {
         request: Request<ChunkIds>,
     ) -> Result<Response<ChunkIds>, Status> {
         let missing = async {
+            let context = request_context(&request)?;
             let ids = ids_from_wire(request.into_inner())?;
             check_limit(ids.len(), MAX_IDS_PER_REQUEST)?;
-            self.api.node.missing_chunks(ids).await
+            self.api.find_missing_chunks(ids, &context).await
         };
         let missing = self.with_metrics("chunks_missing", missing).await?;
         Ok(Response::new(ChunkIds { ids: missing.iter().map(|id| id.0.to_vec()).collect() }))
@@ -34,9 +35,10 @@ impl Service {
 
     async fn store_chunks(&self, request: Request<Chunks>) -> Result<Response<Kept>, Status> {
         let put = async {
+            let context = request_context(&request)?;
             let chunks = from_wire(request.into_inner())?;
             check_limit(chunks.iter().map(|chunk| chunk.bytes.len()).sum(), MAX_UPLOAD_BYTES)?;
-            self.api.node.put_chunks(blocking(move || verify_chunks(chunks)).await?).await
+            self.api.upload_chunks(blocking(move || verify_chunks(chunks)).await?, &context).await
         };
         self.with_metrics("chunks_put", put).await?;
         Ok(Response::new(Kept {}))
@@ -44,9 +46,10 @@ impl Service {
 
     async fn load_chunks(&self, request: Request<ChunkIds>) -> Result<Response<Chunks>, Status> {
         let get = async {
+            let context = request_context(&request)?;
             let ids = ids_from_wire(request.into_inner())?;
             check_limit(ids.len(), MAX_CHUNKS_PER_DOWNLOAD)?;
-            self.api.node.get_chunks(ids).await
+            self.api.download_chunks(ids, &context).await
         };
         Ok(Response::new(to_wire(self.with_metrics("chunks_get", get).await?)))
     }

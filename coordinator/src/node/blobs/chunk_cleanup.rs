@@ -1,10 +1,8 @@
 //! Deletion of workspace chunks that are no longer needed, and copying of missing ones.
 //!
 //! Each node regularly compares its chunks with the replicated state. It fetches missing chunks
-//! from other nodes. The following snapshots are needed: those of artifacts, of persistent claims,
-//! of cached tasks, of runs in progress, and of ended runs that can be resumed or repeated or whose
-//! files can be downloaded. Chunks that were stored or requested recently are always kept, because
-//! their snapshot may not be known yet.
+//! from other nodes. [`super::owners`] determines which snapshots are needed. Chunks that were stored
+//! or requested recently are always kept, because their snapshot may not be known yet.
 
 use std::collections::{BTreeSet, HashSet};
 use std::ops::ControlFlow;
@@ -13,11 +11,8 @@ use std::time::Duration;
 
 use tenon_blobs::{ChunkId, ChunkStore, EncodedChunk, Error, SnapshotId, chunks_of};
 use tenon_consensus::Role;
-use tenon_engine::Time;
-use tenon_member::artifacts::ArtifactFilter;
-use tenon_member::coordinator::{KEEP_CLAIMS_MS, Request};
+use tenon_member::coordinator::Request;
 use tenon_member::fault::Result;
-use tenon_member::replica::RunRecord;
 use tenon_member::threads::apply_thread::now;
 
 use super::cluster::ClusterChunks;
@@ -25,16 +20,12 @@ use super::{Blobs, Handle};
 use crate::blocking;
 use crate::chunks::to_fault;
 use crate::node::Shared;
-use crate::node::workspaces::kept_until;
 
 /// The minimum age at which a chunk may be deleted from an object store. It must exceed one week,
 /// after which agents upload a chunk again.
 ///
 /// It is used instead of `NodeOptions::unasked`, because an object store does not track accesses.
 const MIN_OBJECT_AGE: Duration = Duration::from_secs(9 * 24 * 3600);
-/// The safety margin, in milliseconds, for which a finished run's snapshots are kept after they
-/// expire.
-const RETENTION_MARGIN_MS: i64 = 3_600_000;
 /// The timeout, in milliseconds, for confirming that this node's state is up to date before it
 /// deletes chunks.
 const CONFIRM_TIMEOUT_MS: i64 = 10_000;
@@ -92,25 +83,11 @@ impl Handle {
         if matches!(member.blobs, Blobs::Shared(_)) && !leads {
             return Ok(());
         }
-        let running = self.query(|coordinator| {
-            let engine = coordinator.replica().engine();
-            let of_runs = engine.runs().flat_map(|run| engine.claims(run)).map(|(_, claim)| claim);
-            let shared = engine.shared_claims().filter_map(|(_, claim)| claim.place.as_ref());
-            let claims = of_runs.chain(shared).filter_map(|claim| claim.snapshot());
-            let remembered = engine.cached_results().flat_map(|known| known.workspaces.values());
-            let ids = claims.chain(remembered.map(|snapshot| snapshot.id.as_str()));
-            ids.filter_map(parse_snapshot_id).collect::<BTreeSet<_>>()
-        });
-        let mut needed = running.await.ok_or_else(crate::node::membership::stopping_error)?;
-        let clock = self.age_clock().await?;
+        let mut needed = BTreeSet::new();
         let handle = self.clone();
         blocking(move || {
-            let artifacts = member.artifacts.list(ArtifactFilter::default(), usize::MAX, &|_| true);
-            let snapshots = artifacts.iter().filter_map(|it| it.saved.snapshot.as_deref());
-            needed.extend(snapshots.filter_map(parse_snapshot_id));
-            member.index.visit(None, &mut |record| {
-                let now = record.summary.ended.map_or_else(now, |ended| clock.now_since(ended));
-                needed.extend(snapshots_of(&record, now));
+            handle.visit_snapshots(&mut |_, snapshot| {
+                needed.insert(snapshot);
                 ControlFlow::Continue(())
             })?;
             handle.delete_unneeded(&member.blobs, &needed).map_err(|error| to_fault(&error))
@@ -174,26 +151,4 @@ impl Handle {
         }
         Ok(())
     }
-}
-
-/// Returns the run's workspace snapshots that are still available for reruns or downloads.
-fn snapshots_of(record: &RunRecord, now: Time) -> Vec<SnapshotId> {
-    let ended = record.summary.ended.unwrap_or(now);
-    if ended.plus_millis(KEEP_CLAIMS_MS + RETENTION_MARGIN_MS) < now {
-        return Vec::new();
-    }
-    let is_kept =
-        kept_until(record).is_none_or(|until| until.plus_millis(RETENTION_MARGIN_MS) >= now);
-    let claims = record.homes.values().filter(|_| is_kept);
-    let snapshots = claims.filter_map(|claim| claim.snapshot());
-    // Even a successful run can be repeated with its initial directories.
-    snapshots
-        .chain(record.snapshots.iter().map(String::as_str))
-        .filter_map(parse_snapshot_id)
-        .collect()
-}
-
-/// Parses the ID of a snapshot. `None` if an agent has reported an invalid ID.
-fn parse_snapshot_id(text: &str) -> Option<SnapshotId> {
-    text.parse().ok()
 }

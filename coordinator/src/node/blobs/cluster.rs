@@ -1,11 +1,16 @@
 //! Access to the chunks of all nodes as a single store, for code that may block.
 
+use std::collections::BTreeSet;
+
 use tenon_blobs::{ChunkId, ChunkStore, EncodedChunk, Error, Result, SnapshotId, chunks_of};
+use tenon_engine::Submission;
 use tenon_member::fault::Fault;
+use tenon_member::history::namespace_of;
+use tokio::time::Instant;
 
 use super::Blobs;
 use crate::blocking;
-use crate::chunks::to_fault;
+use crate::chunks::{SingleSnapshot, to_fault};
 use crate::node::Handle;
 
 /// The maximum number of chunks in one request.
@@ -32,21 +37,25 @@ impl ClusterChunks {
 }
 
 impl Handle {
-    /// Checks that the workspace snapshots exist and are complete. Also marks their chunks as used,
-    /// which protects them from deletion until a run refers to them.
+    /// Checks that the snapshots with which a run starts exist, are complete, and may be used in
+    /// its namespace. Also marks their chunks as used, which protects them from deletion until the
+    /// run refers to them.
     ///
     /// With an object store, only the directory listing is checked, because a full check would need
     /// one request per chunk. New chunks are kept there for days anyway.
     pub(in crate::node) async fn check_snapshots(
         &self,
-        snapshots: Vec<String>,
+        submission: &Submission,
+        deadline: Instant,
     ) -> tenon_member::fault::Result<()> {
+        let snapshots: BTreeSet<String> = submission.snapshots().map(str::to_owned).collect();
         if snapshots.is_empty() {
             return Ok(());
         }
         let is_shared = matches!(self.require_member()?.blobs, Blobs::Shared(_));
-        let cluster = ClusterChunks(self.clone());
+        let handle = self.clone();
         let look = move || {
+            let mut complete = Vec::new();
             for text in snapshots {
                 let not_there = || {
                     let message = format!("snapshot {text} is missing or incomplete");
@@ -55,6 +64,7 @@ impl Handle {
                         .field("workspaces")
                 };
                 let id: SnapshotId = text.parse().map_err(|_| not_there())?;
+                let cluster = SingleSnapshot { store: ClusterChunks(handle.clone()), id };
                 let mut chunks = Vec::new();
                 chunks_of(id, &cluster, &mut |id| chunks.push(id)).map_err(
                     |error| match error {
@@ -68,10 +78,15 @@ impl Handle {
                         return Err(not_there());
                     }
                 }
+                complete.push(id);
             }
-            Ok(())
+            Ok(complete)
         };
-        blocking(look).await
+        let namespace = namespace_of(submission);
+        for id in blocking(look).await? {
+            self.check_snapshot_owner(&namespace, id, deadline).await?;
+        }
+        Ok(())
     }
 }
 

@@ -9,6 +9,8 @@
 mod artifacts;
 mod chunk_cleanup;
 mod cluster;
+mod owners;
+mod receipts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,6 +32,7 @@ use crate::blocking;
 use crate::chunks::{from_wire, ids_from_wire, to_fault, to_wire, verify_chunks};
 
 pub(super) use chunk_cleanup::maintain_chunks;
+pub use receipts::Holder;
 
 /// The disk space, in bytes, reserved for the Raft log and the event log. Workspace chunks may not
 /// use it.

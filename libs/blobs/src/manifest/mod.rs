@@ -24,7 +24,7 @@ pub(crate) use write::ManifestWriter;
 use crate::ChunkId;
 
 /// The magic bytes at the start of a manifest. The last byte is the format version.
-const MAGIC: [u8; 8] = *b"TNNSNAP\x01";
+pub(crate) const MAGIC: [u8; 8] = *b"TNNSNAP\x01";
 /// Maximum depth of the nested lists of chunk IDs in a manifest. Four levels are sufficient for
 /// more chunks than any disk can store.
 const MAX_HEIGHT: u8 = 4;

@@ -1,0 +1,273 @@
+//! Decides who may upload, download and use the snapshots of workspaces. The ID of a snapshot
+//! appears in events, so knowing it permits nothing.
+//!
+//! - A user can read the snapshots of the namespaces in which the user is a submitter, and the
+//!   snapshots that the user has just uploaded.
+//! - An agent can read the snapshots of its current attempts, and of the shells that it must open.
+//! - A run can start with a snapshot of its own namespace, or with one that its submitter can read.
+//!
+//! A user proves an upload by sending the root chunk of the snapshot. The root contains the IDs of
+//! the other chunks, which only somebody who has the files or can read the snapshot knows.
+
+mod downloads;
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use tenon_blobs::{ChunkId, EncodedChunk, SnapshotId, chunks_of};
+use tenon_coordinator::blocking;
+use tenon_coordinator::chunks::{SingleSnapshot, to_fault};
+use tenon_coordinator::node::Holder;
+use tenon_engine::RunId;
+use tenon_member::fault::{Fault, Result};
+use tenon_proto::control::v1::WorkspaceSource;
+use tenon_trust::Subject;
+use tokio::time::Instant;
+
+use crate::access::{Caller, CallerIdentity};
+use crate::api::{Api, RequestContext};
+use crate::files::ClusterChunks;
+pub use downloads::Downloads;
+use downloads::WantedChunk;
+
+/// The API method whose permissions determine the namespaces in which a user can read files.
+const DOWNLOAD_METHOD: &str = "tenon.control.v1.Files/GetChunks";
+
+/// Returns the identity of a caller whose access to snapshots is restricted, or `None` if the caller
+/// can read all snapshots.
+fn restricted_holder(caller: &Caller) -> Option<Holder> {
+    match &caller.identity {
+        CallerIdentity::User { id, .. } if !caller.can_access_all() => {
+            Some(Holder::Token(id.clone()))
+        }
+        CallerIdentity::Machine(certificate) => match &certificate.subject {
+            Subject::Agent(name) => Some(Holder::Agent(name.clone())),
+            Subject::Node(_) => None,
+        },
+        _ => None,
+    }
+}
+
+/// Returns the identity of a caller who has to prove uploads.
+fn restricted_token(caller: &Caller) -> Option<Holder> {
+    restricted_holder(caller).filter(|holder| matches!(holder, Holder::Token(_)))
+}
+
+impl Api {
+    /// Returns the IDs of the chunks that the caller must upload.
+    pub async fn find_missing_chunks(
+        &self,
+        ids: Vec<ChunkId>,
+        context: &RequestContext,
+    ) -> Result<Vec<ChunkId>> {
+        let missing = self.node.missing_chunks(ids.clone()).await?;
+        // An upload ends with a query for the root alone. The user must send the root even if
+        // somebody else has already uploaded the same directory.
+        if missing.is_empty() && ids.len() == 1 && restricted_token(&context.caller).is_some() {
+            return find_roots(self.node.get_chunks(ids).await?).await;
+        }
+        Ok(missing)
+    }
+
+    /// Stores verified chunks, and records which snapshots the caller has uploaded.
+    pub async fn upload_chunks(
+        &self,
+        chunks: Vec<EncodedChunk>,
+        context: &RequestContext,
+    ) -> Result<()> {
+        self.node.put_chunks(chunks.clone()).await?;
+        if let Some(token) = restricted_token(&context.caller) {
+            for root in find_roots(chunks).await? {
+                let receipt = self.node.issue_receipt(&token, SnapshotId(root));
+                self.before_deadline(context, receipt).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns chunks. Fails unless each of them belongs to a snapshot that the caller can read.
+    pub async fn download_chunks(
+        &self,
+        ids: Vec<ChunkId>,
+        context: &RequestContext,
+    ) -> Result<Vec<EncodedChunk>> {
+        let chunks = self.node.get_chunks(ids).await?;
+        let Some(holder) = restricted_holder(&context.caller) else { return Ok(chunks) };
+        let copies = chunks.clone();
+        let wanted: Vec<_> =
+            blocking(move || Ok(copies.iter().map(WantedChunk::new).collect())).await?;
+        for chunk in wanted {
+            if !self.downloads.covers(&holder, chunk)
+                && !self.begin_download(&holder, chunk, context).await?
+            {
+                let owner = match holder {
+                    Holder::Agent(_) => "a task of this agent",
+                    _ => "a namespace in which you can start runs",
+                };
+                let message = format!("chunk {} does not belong to {owner}", chunk.id);
+                return Err(Fault::new("denied/chunk", message));
+            }
+        }
+        Ok(chunks)
+    }
+
+    /// Lets new runs in a namespace start with those of the given snapshots that the caller can
+    /// read. The coordinator refuses runs with other foreign snapshots.
+    pub(crate) async fn pass_snapshots(
+        &self,
+        ids: Vec<SnapshotId>,
+        namespace: &str,
+        context: &RequestContext,
+    ) -> Result<()> {
+        if ids.is_empty() || matches!(context.caller.identity, CallerIdentity::AuthDisabled) {
+            return Ok(());
+        }
+        let reader = context.caller.for_method(DOWNLOAD_METHOD)?;
+        let namespace = Holder::Namespace(namespace.to_owned());
+        let pass = async {
+            for id in ids {
+                if self.can_user_read(&reader, id, context.deadline).await? {
+                    self.node.issue_receipt(&namespace, id).await?;
+                }
+            }
+            Ok(())
+        };
+        self.before_deadline(context, pass).await
+    }
+
+    /// Calls [`Api::pass_snapshots`] for the workspaces that a rerun binds to new sources.
+    pub(crate) async fn pass_rerun_snapshots(
+        &self,
+        run: RunId,
+        workspaces: &[WorkspaceSource],
+        context: &RequestContext,
+    ) -> Result<()> {
+        let prefix = tenon_intake::sent("");
+        let ids = parse_snapshots(
+            workspaces.iter().filter_map(|bound| bound.source.strip_prefix(&prefix)),
+        );
+        if ids.is_empty() {
+            return Ok(());
+        }
+        let original = self.read(context, run, move |node| node.get_run(run)).await?;
+        self.pass_snapshots(ids, &original.namespace, context).await
+    }
+
+    /// Lets an agent download the snapshots that it needs for a shell. After an error, the shell
+    /// opens without these files.
+    pub(crate) async fn lend_snapshots(
+        &self,
+        ids: Vec<SnapshotId>,
+        agent: &str,
+        context: &RequestContext,
+    ) {
+        if matches!(context.caller.identity, CallerIdentity::AuthDisabled) {
+            return;
+        }
+        let holder = Holder::Agent(agent.to_owned());
+        for id in ids {
+            let receipt = self.node.issue_receipt(&holder, id);
+            if let Err(error) = self.before_deadline(context, receipt).await {
+                tracing::warn!(%error, agent, "cannot give an agent access to the files for a shell");
+            }
+        }
+    }
+
+    async fn can_user_read(
+        &self,
+        user: &Caller,
+        id: SnapshotId,
+        deadline: Instant,
+    ) -> Result<bool> {
+        let Some(token) = restricted_token(user) else { return Ok(true) };
+        let user = user.clone();
+        Ok(self.node.has_receipt(&token, id).await?
+            || self.node.is_snapshot_of(id, move |owner| user.can_access(owner), deadline).await?)
+    }
+
+    /// Searches the snapshots that the caller can read for a chunk. Returns whether one of them
+    /// contains it, and remembers this snapshot for the next requests.
+    ///
+    /// A download begins with the root, which names its snapshot. All of the caller's snapshots are
+    /// only read if a download continues after a pause or on another coordinator.
+    async fn begin_download(
+        &self,
+        holder: &Holder,
+        chunk: WantedChunk,
+        context: &RequestContext,
+    ) -> Result<bool> {
+        let root = SnapshotId(chunk.id);
+        if let Holder::Agent(name) = holder {
+            let own = self.node.snapshots_of_agent(name.clone()).await?;
+            if self.search_snapshots(holder, chunk, own, context).await? {
+                return Ok(true);
+            }
+            // This coordinator may not know the agent's newest attempt yet.
+            self.before_deadline(context, self.node.read_barrier(context.deadline)).await?;
+            let mut own = self.node.snapshots_of_agent(name.clone()).await?;
+            if chunk.is_root && self.node.has_receipt(holder, root).await? {
+                own.insert(root);
+            }
+            return self.search_snapshots(holder, chunk, own, context).await;
+        }
+        let permit =
+            async { self.downloads.search_permits.acquire().await.map_err(Fault::internal) };
+        let _permit = self.before_deadline(context, permit).await?;
+        if chunk.is_root {
+            return Ok(self.can_user_read(&context.caller, root, context.deadline).await?
+                && self.search_snapshots(holder, chunk, [root].into(), context).await?);
+        }
+        self.before_deadline(context, self.node.read_barrier(context.deadline)).await?;
+        let (node, user) = (self.node.clone(), context.caller.clone());
+        let own = blocking(move || {
+            let mut own = BTreeSet::new();
+            node.visit_snapshots(&mut |namespace, id| {
+                own.extend(user.can_access(namespace).then_some(id));
+                ControlFlow::Continue(())
+            })?;
+            Ok(own)
+        });
+        self.search_snapshots(holder, chunk, own.await?, context).await
+    }
+
+    /// Returns whether one of the given snapshots contains a chunk. If so, `holder` may continue to
+    /// download this snapshot.
+    async fn search_snapshots(
+        &self,
+        holder: &Holder,
+        chunk: WantedChunk,
+        snapshots: BTreeSet<SnapshotId>,
+        context: &RequestContext,
+    ) -> Result<bool> {
+        for id in snapshots.into_iter().filter(|id| !chunk.is_root || id.0 == chunk.id) {
+            let store = SingleSnapshot { store: ClusterChunks::new(&self.node), id };
+            let read = blocking(move || {
+                let mut chunks = Vec::new();
+                let result = chunks_of(id, &store, &mut |chunk| chunks.push(chunk));
+                chunks.sort_unstable();
+                Ok(result.map(|()| chunks))
+            });
+            match self.before_deadline(context, read).await? {
+                Ok(chunks) if chunk.belongs_to(id, &chunks) => {
+                    self.downloads.add(holder.clone(), id, chunks);
+                    return Ok(true);
+                }
+                Err(error) if chunk.is_root => return Err(to_fault(&error)),
+                // A damaged snapshot must not prevent the download of another one.
+                Ok(_) | Err(_) => {}
+            }
+        }
+        Ok(false)
+    }
+}
+
+/// Parses the IDs of snapshots. Invalid IDs are skipped, because the coordinator reports them.
+pub(crate) fn parse_snapshots(ids: impl Iterator<Item = impl AsRef<str>>) -> Vec<SnapshotId> {
+    ids.filter_map(|id| id.as_ref().parse().ok()).collect()
+}
+
+/// Returns the IDs of the chunks that are the roots of snapshots.
+async fn find_roots(chunks: Vec<EncodedChunk>) -> Result<Vec<ChunkId>> {
+    let roots = chunks.into_iter().filter(EncodedChunk::is_snapshot_root).map(|root| root.id);
+    blocking(move || Ok(roots.collect())).await
+}
