@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{self, AtFlags, Mode, OFlags, ResolveFlags, Stat};
 use rustix::io::{Errno, Result};
+use tenon_confined::{ConfinedDir, descriptor_path};
 
 use crate::index::FileState;
 use crate::manifest::{Meta, Xattrs};
@@ -188,15 +189,23 @@ pub fn file_state(stat: &Stat) -> FileState {
 /// Removes an entry. Removes a directory with its content.
 pub fn remove(at: impl AsFd, name: &[u8]) -> Result<()> {
     match fs::unlinkat(&at, name, AtFlags::empty()) {
-        Err(Errno::ISDIR | Errno::PERM) => {}
+        Err(Errno::ISDIR) => {}
         Err(Errno::NOENT) => return Ok(()),
         done => return done,
     }
-    let dir = open_own_dir(&at, name)?;
-    for name in names(&dir)? {
-        remove(&dir, &name)?;
+    let removed = ConfinedDir::open(&descriptor_path(&at))
+        .and_then(|parent| parent.remove_tree(std::ffi::OsStr::from_bytes(name)));
+    removed.map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::INVAL))
+}
+
+/// Sets the permissions of an entry without opening its content. Fails for a symbolic link.
+pub fn set_mode(at: impl AsFd, name: &[u8], mode: Mode) -> Result<()> {
+    let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let entry = fs::openat(at, name, flags, Mode::empty())?;
+    if fs::FileType::from_raw_mode(fs::fstat(&entry)?.st_mode) == fs::FileType::Symlink {
+        return Err(Errno::LOOP);
     }
-    fs::unlinkat(&at, name, AtFlags::REMOVEDIR)
+    fs::chmod(descriptor_path(&entry), mode)
 }
 
 /// Opens a directory for modification. Grants its owner write permission if that is missing.
@@ -214,7 +223,7 @@ pub fn open_own_dir(at: impl AsFd, name: &[u8]) -> Result<OwnedFd> {
             Ok(dir)
         }
         Err(Errno::ACCESS) => {
-            fs::chmodat(&at, name, Mode::RWXU, AtFlags::empty())?;
+            set_mode(&at, name, Mode::RWXU)?;
             open_dir(&at, name)
         }
         Err(error) => Err(error),

@@ -340,8 +340,7 @@ impl<'a> EntryWriter<'a> {
         }
         self.files += 1;
         self.own_meta(&directory, name, meta)?;
-        // The node was just created, so it is not a symbolic link that this call would follow.
-        fs::chmodat(&directory.fd, name, Mode::from_raw_mode(meta.mode.into()), AtFlags::empty())
+        sys::set_mode(&directory.fd, name, Mode::from_raw_mode(meta.mode.into()))
             .map_err(|error| failed(&directory, name, "set the permissions", error))
     }
 

@@ -1,0 +1,106 @@
+//! Removes and measures directory trees, with a bounded stack and a bounded number of open files.
+
+use std::collections::HashSet;
+use std::ffi::OsStr;
+use std::fs::{self, Permissions};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::path::Path;
+
+use rustix::fs::{AtFlags, renameat, unlinkat};
+use rustix::io::Errno;
+
+use crate::resolve::open_entry;
+use crate::{ConfinedDir, descriptor_path};
+
+/// Maximum number of nested directories that are open at the same time.
+const MAX_OPEN_LEVELS: usize = 64;
+
+impl ConfinedDir {
+    /// Removes a file or a directory tree of any depth, if it exists. Read-only directories of the
+    /// current user are made writable first. If the last part of the path is a link, it is not
+    /// followed.
+    pub fn remove_tree(&self, path: impl AsRef<Path>) -> io::Result<()> {
+        let removed = self.parent_of(path.as_ref()).and_then(|(parent, name)| {
+            let Some(top) = parent.remove_file_or_open(name)? else { return Ok(()) };
+            while top.remove_content(&top, 0)? {}
+            Ok(unlinkat(&parent, name, AtFlags::REMOVEDIR)?)
+        });
+        ignore_missing(removed)
+    }
+
+    /// Returns the number of bytes that the files in this directory occupy. Directories that cannot
+    /// be read, and files that are nested deeper than 64 levels, are not counted.
+    pub fn used_bytes(&self) -> u64 {
+        self.add_up(0, &mut HashSet::new())
+    }
+
+    fn add_up(&self, depth: usize, linked_files: &mut HashSet<u64>) -> u64 {
+        let mut bytes = 0_u64;
+        for (name, metadata) in self.entries().into_iter().flatten() {
+            if metadata.is_dir() || metadata.nlink() == 1 || linked_files.insert(metadata.ino()) {
+                bytes = bytes.saturating_add(metadata.blocks().saturating_mul(512));
+            }
+            if metadata.is_dir()
+                && depth < MAX_OPEN_LEVELS
+                && let Ok(inner) = self.child(&name)
+            {
+                bytes = bytes.saturating_add(inner.add_up(depth + 1, linked_files));
+            }
+        }
+        bytes
+    }
+
+    /// Removes the content of this directory. Directories that are nested too deeply are moved to
+    /// `top` instead. Returns whether there were such directories.
+    fn remove_content(&self, top: &ConfinedDir, depth: usize) -> io::Result<bool> {
+        let mut has_moved = false;
+        for entry in fs::read_dir(descriptor_path(self))? {
+            let name = entry?.file_name();
+            let removed = self.remove_file_or_open(&name).and_then(|inner| {
+                let Some(inner) = inner else { return Ok(()) };
+                if depth == MAX_OPEN_LEVELS {
+                    has_moved = true;
+                    let unique_name = format!(".removed-{}", inner.0.metadata()?.ino());
+                    return Ok(renameat(self, &name, top, unique_name)?);
+                }
+                has_moved |= inner.remove_content(top, depth + 1)?;
+                Ok(unlinkat(self, &name, AtFlags::REMOVEDIR)?)
+            });
+            ignore_missing(removed)?;
+        }
+        Ok(has_moved)
+    }
+
+    /// Removes an entry, unless it is a directory. Returns a directory open and writable.
+    fn remove_file_or_open(&self, name: &OsStr) -> io::Result<Option<ConfinedDir>> {
+        match unlinkat(self, name, AtFlags::empty()) {
+            Ok(()) => return Ok(None),
+            Err(Errno::ISDIR) => {}
+            Err(error) => return Err(error.into()),
+        }
+        let directory = self.child(name)?;
+        if directory.0.metadata()?.mode() & 0o700 != 0o700 {
+            // If the directory belongs to another user, removing its content reports the error.
+            let _ = fs::set_permissions(descriptor_path(&directory), Permissions::from_mode(0o700));
+        }
+        Ok(Some(directory))
+    }
+
+    /// Opens a direct subdirectory, without following any link.
+    fn child(&self, name: &OsStr) -> io::Result<ConfinedDir> {
+        let handle = open_entry(self, name)?;
+        if handle.metadata()?.is_dir() {
+            Ok(ConfinedDir(handle))
+        } else {
+            Err(Errno::NOTDIR.into())
+        }
+    }
+}
+
+fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        result => result,
+    }
+}
