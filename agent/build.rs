@@ -5,6 +5,8 @@
 //! cargo holds the lock of the shared one. The nested build runs offline with the same lock file.
 //! All crates that it needs are already downloaded, because the agent depends on them too.
 
+#![expect(clippy::disallowed_methods, reason = "a build script runs no steps")]
+
 use std::env;
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -20,6 +22,7 @@ fn main() -> Result<(), Error> {
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rerun-if-changed=entrypoint/src");
     println!("cargo::rerun-if-changed=entrypoint/Cargo.toml");
+    println!("cargo::rerun-if-changed=../libs/confined/src");
     println!("cargo::rerun-if-env-changed=TENON_ENTRYPOINT");
 
     let out = PathBuf::from(variable("OUT_DIR")?);

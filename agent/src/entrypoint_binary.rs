@@ -2,6 +2,8 @@
 //!
 //! [`place`] writes the program to a directory that containers can mount.
 
+#![expect(clippy::disallowed_methods, reason = "containers mount the program read-only")]
+
 use std::fs;
 use std::io::{self, Read as _};
 use std::os::unix::fs::PermissionsExt as _;

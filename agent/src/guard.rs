@@ -9,6 +9,8 @@
 //! The guard exits when another guard replaces it, when the agent asks it to, or when the agent is
 //! dead and all its steps are frozen.
 
+#![expect(clippy::disallowed_methods, reason = "no container mounts these files")]
+
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;

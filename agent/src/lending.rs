@@ -8,6 +8,8 @@
 //! exists from before the first step until the ownership is restored. If the process is killed, the
 //! next one restores the ownership.
 
+#![expect(clippy::disallowed_methods, reason = "no container of a task mounts the records")]
+
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};

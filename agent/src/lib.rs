@@ -5,6 +5,8 @@
 //! Kubernetes clusters implement. [`pod`] contains the code that all backends share. The agent
 //! makes no decisions about pipelines; that is the task of the engine.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests control their own files"))]
+
 mod agent;
 mod artifacts;
 mod attempt;
@@ -14,8 +16,10 @@ pub mod cluster;
 mod containers;
 mod credentials;
 mod departure;
+#[allow(clippy::disallowed_methods, reason = "only examines files of the machine")]
 pub mod detect;
 pub mod docker;
+#[allow(clippy::disallowed_methods, reason = "only examines files of the machine")]
 pub mod doctor;
 mod ended_attempts;
 pub mod entrypoint_binary;

@@ -5,6 +5,8 @@
 //! process is dead. An agent of a cluster owns them as an incarnation of the agent, which a new
 //! process can continue.
 
+#![expect(clippy::disallowed_methods, reason = "no container mounts these files")]
+
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};

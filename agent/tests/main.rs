@@ -2,6 +2,7 @@
 //! coordinators.
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
+#![allow(clippy::disallowed_methods, reason = "tests control their own files")]
 
 mod cluster;
 mod coordinators;

@@ -4,9 +4,13 @@
 use std::fmt;
 use std::path::Path;
 
+use tenon_confined::ConfinedDir;
+
 /// The name of the file that exists while a step waits at a breakpoint. It contains the reason; see
 /// [`BreakpointKind`].
 pub const HELD: &str = "held";
+/// Maximum size of the file [`HELD`] in bytes.
+const MAX_HELD_BYTES: u64 = 64;
 
 /// The reason why a step waits at a breakpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,8 +26,8 @@ impl BreakpointKind {
     /// the step is not paused.
     #[must_use]
     pub fn read(directory: &Path) -> Option<Self> {
-        let text = std::fs::read_to_string(directory.join(HELD)).ok()?;
-        match text.trim() {
+        let bytes = ConfinedDir::open(directory).ok()?.read(HELD, MAX_HELD_BYTES).ok()?;
+        match std::str::from_utf8(&bytes).ok()?.trim() {
             "before" => Some(Self::Before),
             code => code.parse().ok().map(Self::Failed),
         }

@@ -13,6 +13,14 @@ const MAGIC: &[u8; 8] = b"TENLNCH3";
 /// when all processes of the container have ended. It forwards other signals to the container.
 pub const KILL_SIGNAL: i32 = libc::SIGUSR1;
 
+/// The `oom_score_adj` of steps and sidecars. If the machine runs out of memory, the kernel kills
+/// them before the agent and all other programs.
+pub const OOM_SCORE_ADJUSTMENT: i16 = 1000;
+
+/// A part of the launcher's error message if the path of a [`Source::Confined`] cannot be used any
+/// more. A task has caused this error, not the machine.
+pub const SOURCE_CHANGED: &str = "the path was removed or leads outside of its volume";
+
 /// The description of a container that the launcher creates without a container engine.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Launch {
@@ -73,6 +81,16 @@ pub enum Source {
         /// Whether the mount and all mounts below it are read-only.
         read_only: bool,
     },
+    /// A file or directory of the host that tasks can replace, such as a `subPath`. The launcher
+    /// opens it without leaving `root`, and mounts the open file.
+    Confined {
+        /// The absolute path of a directory that tasks cannot replace, without symbolic links.
+        root: String,
+        /// The path relative to `root`.
+        path: String,
+        /// Whether the mount and all mounts below it are read-only.
+        read_only: bool,
+    },
     /// Mounts an empty file system that stores its files in memory (tmpfs).
     Tmpfs {
         /// The permission bits of the file system's root directory.
@@ -96,6 +114,12 @@ impl Launch {
             match &mount.source {
                 Source::Bind { path, read_only } => {
                     e.u8(0);
+                    e.str(path);
+                    e.bool(*read_only);
+                }
+                Source::Confined { root, path, read_only } => {
+                    e.u8(2);
+                    e.str(root);
                     e.str(path);
                     e.bool(*read_only);
                 }
@@ -144,6 +168,7 @@ impl Launch {
                         let mode = d.u32()?;
                         Source::Tmpfs { mode, size: d.number()? }
                     }
+                    2 => Source::Confined { root: d.str()?, path: d.str()?, read_only: d.bool()? },
                     _ => return Err(DecodeError("unknown kind of mount")),
                 };
                 Ok(Mount { target, source })

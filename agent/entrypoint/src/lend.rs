@@ -87,7 +87,7 @@ struct TakeBack<'a> {
     user: &'a Metadata,
     /// Hard-linked files that need a new owner, each with the number of links not found yet. The
     /// owner is changed only if all links are inside the directory.
-    linked: HashMap<u64, (u64, PathBuf)>,
+    linked: HashMap<u64, u64>,
     first_error: Option<io::Error>,
 }
 
@@ -107,9 +107,6 @@ impl<'a> TakeBack<'a> {
             }
             true
         })?;
-        for (_, path) in std::mem::take(&mut self.linked).into_values().filter(|it| it.0 == 0) {
-            self.change_owner(&path)?;
-        }
         if self.lent.open {
             revoke_access(self.directory)?;
         }
@@ -129,9 +126,11 @@ impl<'a> TakeBack<'a> {
             return Ok(());
         }
         if !meta.is_dir() && meta.nlink() > 1 {
-            let names = || (meta.nlink(), path.to_owned());
-            self.linked.entry(meta.ino()).or_insert_with(names).0 -= 1;
-            return Ok(());
+            let missing_names = self.linked.entry(meta.ino()).or_insert(meta.nlink());
+            *missing_names = missing_names.saturating_sub(1);
+            if *missing_names > 0 {
+                return Ok(());
+            }
         }
         self.change_owner(path)
     }

@@ -6,18 +6,21 @@
 //! container.
 
 use std::collections::HashMap;
+use std::ffi::OsString;
 use std::fs::{self, Metadata};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
+use tenon_confined::{ConfinedDir, descriptor_path};
+
 use crate::wire::{DecodeError, Decoder, Encoder};
 
 const MAGIC: &[u8; 8] = b"TENLENT1";
 /// Maximum depth of subdirectories that are searched for files. All parent directories remain open
 /// during the search.
-const MAX_DEPTH: usize = 500;
+const MAX_DEPTH: usize = 250;
 /// The group ID used to give steps that run as other users access to the host user's directories.
 /// Debian and systemd never assign this ID, and it is available in unprivileged user namespaces.
 pub const GROUP: u32 = 65_530;
@@ -145,25 +148,26 @@ fn creation_time(meta: &Metadata) -> u64 {
 /// Calls `visit` for each file below a directory. The last argument says whether the file is a
 /// directory that cannot be opened. A directory is only searched if `visit` returns true. Symbolic
 /// links are not followed, and other file systems are skipped. Files that are deleted during the
-/// search are ignored.
+/// search are ignored. The path that `visit` receives starts at an open directory, and is only valid
+/// during the call.
 ///
 /// # Errors
 /// Fails if the directory itself cannot be listed.
 pub fn walk(root: &Path, visit: &mut dyn FnMut(&Path, &Metadata, bool) -> bool) -> io::Result<()> {
-    let device = fs::metadata(root)?.dev();
-    walk_entries(fs::read_dir(root)?, device, 1, visit);
+    let root = ConfinedDir::open(root)?;
+    walk_entries(&root, root.entries()?, root.find(".")?.metadata.dev(), 1, visit);
     Ok(())
 }
 
 fn walk_entries(
-    entries: fs::ReadDir,
+    directory: &ConfinedDir,
+    entries: impl Iterator<Item = (OsString, Metadata)>,
     device: u64,
     depth: usize,
     visit: &mut dyn FnMut(&Path, &Metadata, bool) -> bool,
 ) {
-    for entry in entries.flatten() {
-        let Ok(meta) = entry.metadata() else { continue };
-        let path = entry.path();
+    for (name, meta) in entries {
+        let path = descriptor_path(directory).join(&name);
         if !meta.is_dir() {
             visit(&path, &meta, false);
             continue;
@@ -171,10 +175,10 @@ fn walk_entries(
         if meta.dev() != device || depth == MAX_DEPTH {
             continue;
         }
-        match fs::read_dir(&path) {
-            Ok(inner) => {
+        match directory.subdirectory(&name).and_then(|inner| Ok((inner.entries()?, inner))) {
+            Ok((entries, inner)) => {
                 if visit(&path, &meta, false) {
-                    walk_entries(inner, device, depth + 1, visit);
+                    walk_entries(&inner, entries, device, depth + 1, visit);
                 }
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}

@@ -6,7 +6,7 @@
 //! If the Docker daemon is on another machine, [`relay`] transfers the files.
 //!
 //! The crate also contains the program `tenon-entrypoint`. It is a small static program, which only
-//! uses the standard library, libc and `tenon-expression`.
+//! uses the standard library, libc, `tenon-confined` and `tenon-expression`.
 
 pub mod breakpoint;
 pub mod frame;
@@ -14,6 +14,8 @@ pub mod fs_group;
 mod image_launch;
 mod launch;
 pub mod lent;
+pub mod pinned;
+pub mod post_file;
 pub mod relay;
 pub mod signal;
 mod spec;
@@ -21,7 +23,7 @@ mod typed;
 mod wire;
 
 pub use image_launch::{ControlGroup, ImageLaunch, Sandbox, TapInterface};
-pub use launch::{KILL_SIGNAL, Launch, Mount, Source};
+pub use launch::{KILL_SIGNAL, Launch, Mount, OOM_SCORE_ADJUSTMENT, SOURCE_CHANGED, Source};
 pub use spec::{CredentialFile, Mode, OnError, Spec, WaitFile, When, WhenOperator};
 pub use typed::{TerminalInput, TerminalSize, TypedReader};
 pub use wire::DecodeError;

@@ -2,7 +2,7 @@
 //!
 //! - `run SPEC` runs a step or sidecar and records its output.
 //! - `shell` runs an interactive command in the environment of a step.
-//! - `pause` keeps a container running.
+//! - `pause` keeps a container running. `pin` first checks the mounts of the container.
 //! - `launch` creates a container from namespaces, without a container engine. `enter` runs a
 //!   command in it. `sandbox` creates the namespaces that several containers share.
 //! - `purge` deletes the content of directories in which steps of another user worked.
@@ -25,9 +25,12 @@ mod run;
 mod sys;
 mod tty;
 
+use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
+
+use tenon_entrypoint::pinned;
 
 /// The name of the PID namespace in which the processes of the host run. Its number is a constant
 /// of the kernel.
@@ -46,6 +49,9 @@ fn main() -> ExitCode {
             Ok(seconds) => pause::pause(Some(Duration::from_secs(seconds))),
             Err(_) => usage(),
         },
+        (Some("pin"), Some(first), second) => {
+            pin([first].into_iter().chain(second).chain(arguments))
+        }
         (Some("launch"), sandbox, None) => launcher::launch(sandbox.as_deref()),
         (Some("sandbox"), None, None) => launcher::sandbox(),
         (Some("relay"), None, None) => relay_server::relay(),
@@ -79,11 +85,30 @@ fn main() -> ExitCode {
 fn usage() -> ExitCode {
     eprintln!(
         "usage: tenon-entrypoint run SPEC | shell SPEC INPUT [COLUMNSxROWS] | pause [SECONDS] | \
-         launch [PID:START] | sandbox | enter PID:START COMMAND... | purge DIR... | \
+         pin PATH... | launch [PID:START] | sandbox | enter PID:START COMMAND... | purge DIR... | \
          lend DIR NOTE | take-back DIR NOTE | fs-group GID DIR [read-only] | kill-all | relay | \
          ask HOST PORT | connect HOST PORT"
     );
     ExitCode::from(2)
+}
+
+/// Checks the mounts of this container (see [`pinned`]), prints the result as one line, and then
+/// keeps the mounts alive.
+fn pin(paths: impl Iterator<Item = OsString>) -> ExitCode {
+    let check = |(number, path): (usize, OsString)| {
+        let (mounted, root) = (pinned::pinned_path(number), pinned::root_path(number));
+        pinned::check(mounted.as_ref(), root.as_ref(), path.as_ref())
+    };
+    match paths.enumerate().try_for_each(check) {
+        Ok(()) => {
+            println!("{}", pinned::CONFIRMED);
+            pause::pause(None)
+        }
+        Err(error) => {
+            println!("{error}");
+            ExitCode::FAILURE
+        }
+    }
 }
 
 fn fs_group(directory: &Path, group: u32, read_only: bool) -> ExitCode {

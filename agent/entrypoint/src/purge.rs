@@ -2,9 +2,10 @@
 //! Symbolic links are not followed.
 
 use std::ffi::OsString;
-use std::fs;
 use std::path::Path;
 use std::process::ExitCode;
+
+use tenon_confined::ConfinedDir;
 
 /// Deletes the content of the given directories, but not the directories themselves. Errors do not
 /// stop the deletion, but cause the exit code 1.
@@ -21,14 +22,9 @@ pub fn purge(directories: impl Iterator<Item = OsString>) -> ExitCode {
 
 fn delete_content(directory: &Path) -> std::io::Result<()> {
     let mut first_error = None;
-    for entry in fs::read_dir(directory)? {
-        let entry = entry?;
-        let removed = if entry.file_type()?.is_dir() {
-            fs::remove_dir_all(entry.path())
-        } else {
-            fs::remove_file(entry.path())
-        };
-        if let Err(error) = removed {
+    let directory = ConfinedDir::open(directory)?;
+    for (name, _) in directory.entries()? {
+        if let Err(error) = directory.remove_tree(name) {
             first_error.get_or_insert(error);
         }
     }
@@ -37,6 +33,8 @@ fn delete_content(directory: &Path) -> std::io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

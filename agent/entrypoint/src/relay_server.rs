@@ -6,14 +6,17 @@
 //! The commands `ask` and `connect` open a connection from inside a container. The agent uses them
 //! to check sidecars whose address it cannot reach.
 
-use std::fs::{self, File, OpenOptions};
+use std::ffi::OsStr;
+use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::os::fd::{AsFd, AsRawFd};
-use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt, symlink};
-use std::path::{Component, Path, PathBuf};
+use std::os::unix::fs::{FileExt, PermissionsExt, symlink};
+use std::path::Path;
 use std::process::ExitCode;
 
+use tenon_confined::{ConfinedDir, Entry, descriptor_path};
+use tenon_entrypoint::post_file::mark_as_failed;
 use tenon_entrypoint::relay::{HOLDER, RelayRequest, RelayResponse};
 
 use crate::sys::{self, FileWatch, PollEntry};
@@ -117,28 +120,30 @@ impl Relay {
     fn execute(&mut self, order: &RelayRequest) -> io::Result<()> {
         match order {
             RelayRequest::Directory { path, mode } => {
-                fs::create_dir_all(path)?;
-                fs::set_permissions(path, fs::Permissions::from_mode(*mode))
+                let directory =
+                    open_directory(Path::new(path), |at, name| at.find_or_create(name))?;
+                fs::set_permissions(descriptor_path(&directory), fs::Permissions::from_mode(*mode))
             }
             RelayRequest::Share { path } => create_shared_directory(Path::new(path)),
             RelayRequest::File { path, mode, contents } => {
-                fs::write(path, contents)?;
-                fs::set_permissions(path, fs::Permissions::from_mode(*mode))
+                let (directory, name) = open_parent(path)?;
+                directory.write(name, contents, *mode)
             }
             RelayRequest::Link { path, target } => match symlink(target, path) {
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
                 done => done,
             },
             RelayRequest::Program { path } => copy_program(Path::new(path)),
-            RelayRequest::Unblock { path } => create_error_file(Path::new(path)),
-            RelayRequest::Remove { path } => match fs::remove_dir_all(path) {
+            RelayRequest::Unblock { path } => mark_as_failed(Path::new(path)),
+            RelayRequest::Remove { path } => match open_parent(path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-                done => done,
+                opened => opened.and_then(|(directory, name)| directory.remove_tree(name)),
             },
             RelayRequest::Follow { file, path, from } => {
-                let watch = self.watch.add(Path::new(path))?;
+                let (directory, name) = open_parent(path)?;
                 // Write access is only needed to free disk space.
-                let opened = OpenOptions::new().read(true).write(true).open(path)?;
+                let opened = directory.open_writable(name)?;
+                let watch = self.watch.add(&descriptor_path(&opened))?;
                 let (number, at, freed_until) = (*file, *from, *from);
                 self.followed.push(FollowedFile { number, file: opened, watch, at, freed_until });
                 Ok(())
@@ -203,30 +208,29 @@ impl Relay {
     }
 }
 
-/// Creates a directory and its missing parents, to which all users can then write. Fails if one of
-/// the parents is not a directory.
+/// Opens the directory at an absolute path, of which steps can control any part. `find` looks up
+/// each name, and cannot leave the directory that contains the name.
+fn open_directory(
+    path: &Path,
+    find: fn(&ConfinedDir, &OsStr) -> io::Result<Entry>,
+) -> io::Result<ConfinedDir> {
+    let root = ConfinedDir::open(Path::new("/"))?;
+    path.iter().try_fold(root, |directory, name| find(&directory, name)?.into_directory())
+}
+
+/// Creates a directory and its missing parents, to which all users can then write. Does nothing if
+/// a file has this path.
 fn create_shared_directory(path: &Path) -> io::Result<()> {
-    let mut current = PathBuf::new();
-    for component in path.components() {
-        current.push(component);
-        if component == Component::RootDir {
-            continue;
-        }
-        match fs::symlink_metadata(&current) {
-            Ok(found) if found.is_dir() => {}
-            Ok(found) if found.is_file() && current == path => {}
-            Ok(_) => {
-                let message = format!("{} is not a directory", current.display());
-                return Err(io::Error::new(io::ErrorKind::NotADirectory, message));
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                fs::create_dir(&current)?;
-                fs::set_permissions(&current, fs::Permissions::from_mode(0o777))?;
-            }
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(())
+    let (parent, name) = path.parent().zip(path.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
+    let parent = open_directory(parent, |at, name| at.find_or_create_shared(name))?;
+    parent.find_or_create_shared(name).map(drop)
+}
+
+/// Opens the directory that contains a file, and also returns the file's name.
+fn open_parent(path: &str) -> io::Result<(ConfinedDir, &OsStr)> {
+    let path = Path::new(path);
+    let (parent, name) = path.parent().zip(path.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
+    Ok((open_directory(parent, |at, name| at.find(name))?, name))
 }
 
 fn copy_program(directory: &Path) -> io::Result<()> {
@@ -240,19 +244,6 @@ fn copy_program(directory: &Path) -> io::Result<()> {
     fs::copy("/proc/self/exe", &draft)?;
     fs::set_permissions(&draft, fs::Permissions::from_mode(0o755))?;
     fs::rename(&draft, &program)
-}
-
-fn create_error_file(directory: &Path) -> io::Result<()> {
-    if fs::symlink_metadata(directory.join("out")).is_ok() {
-        return Ok(());
-    }
-    // The directory belongs to the step. Do not follow symbolic links in it.
-    let made =
-        OpenOptions::new().write(true).create_new(true).mode(0o644).open(directory.join("out.err"));
-    match made {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-        made => made.map(drop),
-    }
 }
 
 /// Connects to a port, sends the length-prefixed request from standard input, and prints the start
@@ -338,12 +329,12 @@ mod tests {
     #[test]
     fn the_error_file_is_only_created_if_there_is_no_other() {
         let dir = tempfile::tempdir().unwrap();
-        create_error_file(dir.path()).unwrap();
-        create_error_file(dir.path()).unwrap();
+        mark_as_failed(dir.path()).unwrap();
+        mark_as_failed(dir.path()).unwrap();
         assert!(dir.path().join("out.err").is_file());
         let other = tempfile::tempdir().unwrap();
         symlink(dir.path().join("victim"), other.path().join("out.err")).unwrap();
-        create_error_file(other.path()).unwrap();
+        mark_as_failed(other.path()).unwrap();
         assert!(!dir.path().join("victim").exists());
     }
 }

@@ -8,7 +8,7 @@
 
 use crate::wire::{DecodeError, Decoder, Encoder};
 
-const MAGIC: &[u8; 8] = b"TENSPEC2";
+const MAGIC: &[u8; 8] = b"TENSPEC3";
 
 /// The configuration that tells the entrypoint what to run in a container. The default value
 /// describes a step that has no command and accesses no files.
@@ -95,6 +95,9 @@ pub struct Spec {
     /// Whether the step pauses at a breakpoint if its command fails. With this set, the command
     /// runs even if an earlier step has failed.
     pub breaks_on_failure: bool,
+    /// Whether the command must not run as root (`runAsNonRoot`). Only the entrypoint knows the
+    /// user for certain, because an image can give the ID 0 any name.
+    pub non_root: bool,
 }
 
 /// The kind of container, which determines what the entrypoint does.
@@ -208,6 +211,7 @@ impl Spec {
         e.i32(self.stop_signal);
         e.bool(self.breaks_before);
         e.bool(self.breaks_on_failure);
+        e.bool(self.non_root);
         e.bytes
     }
 
@@ -263,6 +267,7 @@ impl Spec {
             stop_signal: d.i32()?,
             breaks_before: d.bool()?,
             breaks_on_failure: d.bool()?,
+            non_root: d.bool()?,
         };
         d.end()?;
         Ok(spec)
@@ -310,6 +315,7 @@ mod tests {
             stop_signal: 3,
             breaks_before: true,
             breaks_on_failure: true,
+            non_root: true,
         }
     }
 

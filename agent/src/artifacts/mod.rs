@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tenon_blobs::{ChunkStore, Filter, LocalStore, Options};
+use tenon_confined::descriptor_path;
 use tenon_journal::output::format_size;
 use tenon_proto::agent::v1::{ArtifactRequest, ArtifactsSaved, SavedArtifact, report};
 
@@ -128,7 +129,7 @@ fn upload(
     let paths: HashSet<PathBuf> = paths.map(Path::to_owned).collect();
     let filter = Filter::new(move |entry| paths.contains(entry.path));
     let options = Options { filter, shared: true, unfinished: true, ..options.clone() };
-    let saved = tenon_blobs::save(Path::new(&selected.root_path()), store, None, &options)?;
+    let saved = tenon_blobs::save(&descriptor_path(&selected.root), store, None, &options)?;
     let (covered_lines, coverable_lines) = reports::measure_coverage(selected).unwrap_or_default();
     Ok(SavedArtifact {
         snapshot: saved.id.to_string(),

@@ -7,7 +7,6 @@ use std::path::Path;
 
 use quick_xml::Reader;
 use quick_xml::events::Event;
-use tenon_steps::TaskDirectories;
 
 use super::select::SelectedFiles;
 
@@ -38,13 +37,11 @@ fn sum_reports(
     extensions: &[&str],
     parse: fn(&mut dyn BufRead) -> Option<(u64, u64)>,
 ) -> Option<(u64, u64)> {
-    let root = selected.root_path();
-    let directories = TaskDirectories::new([&*root], &root);
     let files = selected.files.iter();
     let files =
         files.filter(|(path, size)| has_extension(path, extensions) && **size <= MAX_REPORT_BYTES);
     let reports = files.take(MAX_CANDIDATES).filter_map(|(path, _)| {
-        let file = directories.file(path.to_str()?).ok()?;
+        let file = selected.root.open_file(path).ok()?;
         parse(&mut BufReader::new(file.take(MAX_REPORT_BYTES)))
     });
     let valid = reports.filter(|(covered, total)| *total > 0 && covered <= total);

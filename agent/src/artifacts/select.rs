@@ -4,13 +4,13 @@
 //! all patterns. The search never leaves the mount of this directory, and skips symbolic links.
 
 use std::collections::BTreeMap;
-use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use tenon_blobs::Ignore;
+use tenon_confined::ConfinedDir;
 use tenon_proto::agent::v1::ArtifactRequest;
-use tenon_steps::TaskDirectories;
 
+use crate::pod::Bind;
 use crate::task_files::WritableMounts;
 
 /// The maximum number of files in one artifact.
@@ -21,20 +21,9 @@ const MAX_ENTRIES: usize = 2_000_000;
 /// The files that belong to an artifact.
 pub struct SelectedFiles {
     /// The root directory of the artifact.
-    pub root: OwnedFd,
+    pub root: ConfinedDir,
     /// The sizes of the files in bytes, by their paths relative to the root.
     pub files: BTreeMap<PathBuf, u64>,
-}
-
-impl SelectedFiles {
-    /// Returns a path of the root directory that stays valid even if a step renames the directory.
-    pub fn root_path(&self) -> String {
-        descriptor_path(&self.root)
-    }
-}
-
-fn descriptor_path(directory: &OwnedFd) -> String {
-    format!("/proc/self/fd/{}", directory.as_raw_fd())
 }
 
 /// Returns the files that match the paths of an artifact, or `None` if no file matches.
@@ -67,30 +56,25 @@ pub fn select_files(
 }
 
 /// Searches the directory `below` in a mount. If `below` is a file, searches its parent.
-fn search(patterns: &Patterns, mount: &str, below: &str) -> Result<Option<SelectedFiles>, String> {
-    let directories = TaskDirectories::new([mount], mount);
+fn search(patterns: &Patterns, mount: &Bind, below: &str) -> Result<Option<SelectedFiles>, String> {
+    let Ok(mount) = mount.open_directory() else { return Ok(None) };
     let mut container_root: PathBuf = patterns.root.iter().collect();
-    let mut root = directories.existing(&format!("{mount}/{below}"));
+    let mut root = mount.subdirectory(below);
     if root.is_err() && !below.is_empty() {
         let parent = below.rsplit_once('/').map_or("", |(parent, _)| parent);
-        root = directories.existing(&format!("{mount}/{parent}"));
+        root = mount.subdirectory(parent);
         container_root.pop();
     }
     let Ok(root) = root else { return Ok(None) };
-    let root_path = descriptor_path(&root);
-    let mut search = FileSearch {
-        patterns,
-        directories: TaskDirectories::new([&*root_path], &root_path),
-        container_root,
-        files: BTreeMap::new(),
-        entries: 0,
-    };
+    let mut search =
+        FileSearch { patterns, root: &root, container_root, files: BTreeMap::new(), entries: 0 };
     let is_included = matches(&patterns.included, &search.container_root, true);
     let mut pending = vec![(PathBuf::new(), is_included)];
     while let Some((directory, is_included)) = pending.pop() {
         pending.extend(search.visit(&directory, is_included)?);
     }
-    Ok((!search.files.is_empty()).then_some(SelectedFiles { root, files: search.files }))
+    let files = search.files;
+    Ok((!files.is_empty()).then_some(SelectedFiles { root, files }))
 }
 
 /// The patterns of an artifact. They match absolute paths in the containers.
@@ -159,7 +143,7 @@ fn matches(patterns: &Ignore, path: &Path, is_directory: bool) -> bool {
 /// The state of a search in the root directory of an artifact.
 struct FileSearch<'a> {
     patterns: &'a Patterns,
-    directories: TaskDirectories,
+    root: &'a ConfinedDir,
     /// The path of the root directory in the containers, without the leading slash.
     container_root: PathBuf,
     files: BTreeMap<PathBuf, u64>,
@@ -177,14 +161,11 @@ impl FileSearch<'_> {
     ) -> Result<Vec<(PathBuf, bool)>, String> {
         let shown = self.container_root.join(directory);
         let failed = |why: String| format!("cannot list the directory /{}: {why}", shown.display());
-        let opened = self.directories.existing(&Path::new(".").join(directory).to_string_lossy());
-        let opened = opened.map_err(|error| failed(error.to_string()))?;
-        let entries = std::fs::read_dir(descriptor_path(&opened));
+        let entries = self.root.subdirectory(directory).and_then(|opened| opened.entries());
         let (patterns, mut subdirectories) = (self.patterns, Vec::new());
-        for entry in entries.map_err(|error| failed(error.to_string()))?.flatten() {
+        for (name, metadata) in entries.map_err(|error| failed(error.to_string()))? {
             self.count_entry()?;
-            let Ok(metadata) = entry.metadata() else { continue };
-            let (name, is_directory) = (PathBuf::from(entry.file_name()), metadata.is_dir());
+            let (name, is_directory) = (PathBuf::from(name), metadata.is_dir());
             let in_container = shown.join(&name);
             let is_hidden = name.to_string_lossy().starts_with('.')
                 && !matches(&patterns.allowed_hidden, &name, is_directory);
@@ -229,7 +210,7 @@ mod tests {
         std::os::unix::fs::symlink("../../outside", source.join("dist/link.js")).unwrap();
         std::os::unix::fs::symlink("..", source.join("up")).unwrap();
         let mounts = WritableMounts {
-            binds: vec![("/workspace/source".to_owned(), source.to_str().unwrap().to_owned())],
+            binds: vec![Bind::new(source, "/workspace/source", false)],
             bases: vec!["/elsewhere".to_owned(), "/workspace/source".to_owned()],
         };
         let paths = paths.split(' ').map(str::to_owned).collect();

@@ -2,8 +2,7 @@
 //! can read and write them. The name of each directory in the archive is its number, such as `0` or
 //! `1`.
 
-use std::ffi::OsStr;
-use std::fs;
+use std::ffi::{OsStr, OsString};
 use std::io::{self, ErrorKind, Read as _, Write};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Component, Path, PathBuf};
@@ -12,6 +11,7 @@ use flate2::Compression;
 use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
 use tar::{Archive, Builder, Entry, EntryType};
+use tenon_confined::{ConfinedDir, descriptor_path};
 
 /// The maximum size in bytes of an archive with the files of a run. It is limited because the
 /// Kubernetes API server stores the archive, and because a node keeps it as a log.
@@ -19,6 +19,8 @@ pub(super) const MAX_ARCHIVE_BYTES: usize = 20 << 20;
 /// The name of the file in an archive that lists the files which the run has deleted, one path per
 /// line.
 pub(super) const DELETED_FILES: &str = ".gone";
+/// The maximum total size in bytes of the lists of deleted files.
+const MAX_DELETED_FILES_BYTES: usize = 64 << 20;
 
 /// Packs directories into a compressed archive. Fails with [`ErrorKind::FileTooLarge`] if the
 /// archive would be larger than [`MAX_ARCHIVE_BYTES`].
@@ -57,13 +59,16 @@ pub(super) fn unpack(packed: &[u8], directories: &[PathBuf]) -> io::Result<()> {
     for entry in open_archive(packed).entries()? {
         let mut entry = entry?;
         if entry.path()? == Path::new(DELETED_FILES) {
+            if entry.size() > MAX_DELETED_FILES_BYTES.saturating_sub(gone.len()) as u64 {
+                return Err(io::Error::other("the archive lists too many deleted files"));
+            }
             entry.read_to_end(&mut gone)?;
         }
     }
     for path in gone.split(|&byte| byte == b'\n').filter(|path| !path.is_empty()) {
-        match fs::remove_file(resolve_path(Path::new(OsStr::from_bytes(path)), directories)?) {
-            Err(error) if error.kind() == ErrorKind::NotFound => {}
-            removed => removed?,
+        let (parent, name) = resolve_path(Path::new(OsStr::from_bytes(path)), directories)?;
+        if parent.metadata(&name).is_ok_and(|found| !found.is_dir()) {
+            parent.remove_tree(name)?;
         }
     }
     for entry in open_archive(packed).entries()? {
@@ -87,49 +92,40 @@ fn unpack_entry(entry: &mut Entry<'_, impl io::Read>, directories: &[PathBuf]) -
     if !matches!(kind, EntryType::Regular | EntryType::Symlink | EntryType::Link) {
         return Ok(());
     }
-    let place = resolve_path(&entry.path()?, directories)?;
-    match fs::symlink_metadata(&place) {
-        // The archive contains a file with this name, so the directory and its files were deleted.
-        Ok(there) if there.is_dir() => fs::remove_dir_all(&place)?,
-        Ok(_) => fs::remove_file(&place)?,
-        Err(_) => {}
-    }
+    let (parent, name) = resolve_path(&entry.path()?, directories)?;
+    // If a directory has this name, the run has deleted it with its files.
+    parent.remove_tree(&name)?;
     match entry.link_name()? {
         Some(first) if kind == EntryType::Link => {
-            fs::hard_link(resolve_path(&first, directories)?, place)
+            let (first_parent, first_name) = resolve_path(&first, directories)?;
+            parent.hard_link(&first_parent.find(first_name)?, name)
         }
-        _ => entry.unpack(place).map(drop),
+        _ => entry.unpack(descriptor_path(&parent).join(name)).map(drop),
     }
 }
 
-/// Converts a path in an archive to a path on this machine, and creates the parent directories.
-/// Fails if the path leads outside of `directories`, for example through a symbolic link.
-fn resolve_path(path: &Path, directories: &[PathBuf]) -> io::Result<PathBuf> {
+/// Opens the directory on this machine for a path in an archive, and creates it if necessary. Also
+/// returns the file name. Fails if the path leads outside of `directories`, for example through a
+/// symbolic link.
+fn resolve_path(path: &Path, directories: &[PathBuf]) -> io::Result<(ConfinedDir, OsString)> {
     let strange = || {
         io::Error::other(format!(
             "the archive contains the path {}, which does not belong to a workspace",
             path.display()
         ))
     };
-    let mut parts = path.components().filter(|part| *part != Component::CurDir).peekable();
+    let mut parts = path.components().filter(|part| *part != Component::CurDir);
     let number = parts.next().and_then(|part| part.as_os_str().to_str()?.parse::<usize>().ok());
-    let mut place = number.and_then(|it| directories.get(it)).ok_or_else(strange)?.clone();
-    while let Some(part) = parts.next() {
-        let Component::Normal(name) = part else { break };
-        place.push(name);
-        if parts.peek().is_none() {
-            return Ok(place);
-        }
-        match fs::create_dir(&place) {
-            Err(_) if fs::symlink_metadata(&place)?.is_dir() => {}
-            made => made?,
-        }
-    }
-    Err(strange())
+    let root = ConfinedDir::open(number.and_then(|it| directories.get(it)).ok_or_else(strange)?)?;
+    let rest: PathBuf = parts.collect();
+    let (parent, name) = rest.parent().zip(rest.file_name()).ok_or_else(strange)?;
+    Ok((root.find_or_create(parent)?.into_directory()?, name.to_owned()))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]
@@ -143,7 +139,9 @@ mod tests {
         for path in ["0/../mine", "0/link/mine", "1/mine", "/0/mine", "mine", "0", ".."] {
             assert!(resolve_path(Path::new(path), &directories).is_err(), "{path}");
         }
-        assert_eq!(resolve_path(Path::new("./0/a/b"), &directories).unwrap(), inside.join("a/b"));
+        let (parent, name) = resolve_path(Path::new("./0/a/b"), &directories).unwrap();
+        parent.write(name, b"inside", 0o644).unwrap();
+        assert_eq!(fs::read(inside.join("a/b")).unwrap(), b"inside");
     }
 
     #[test]

@@ -155,6 +155,7 @@ struct HandedOverRun {
 
 impl ClusterBackend {
     /// Connects to the Kubernetes cluster, and checks that Tekton is installed there.
+    #[expect(clippy::disallowed_methods, reason = "a directory of the agent")]
     pub async fn connect(
         mut options: BackendOptions,
         cluster: ClusterOptions,
@@ -210,11 +211,13 @@ impl ClusterBackend {
 
     /// Reads where a run was created in the cluster. Returns `None` if this agent has not created
     /// the run.
+    #[expect(clippy::disallowed_methods, reason = "no container mounts these files")]
     fn read_location(&self, run_dir: &Path) -> Option<RunLocation> {
         serde_json::from_slice(&fs::read(run_dir.join(LOCATION_FILE)).ok()?).ok()
     }
 
     /// Returns a run in the cluster, and creates it there if it does not exist yet.
+    #[expect(clippy::disallowed_methods, reason = "no container mounts these files")]
     async fn get_or_create_run<'a>(
         &self,
         run_id: &str,
@@ -448,6 +451,7 @@ impl Backend for ClusterBackend {
         })
     }
 
+    #[expect(clippy::disallowed_methods, reason = "a directory of the agent")]
     fn set_run_status(&self, run_id: &str, status: &str) {
         // This agent has not created the run.
         if !self.run_dir(run_id).is_dir() {

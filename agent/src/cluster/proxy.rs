@@ -4,6 +4,8 @@
 //! The proxy ends with the agent. If the agent was killed, the next process finds the proxy through
 //! the files next to its socket and stops it.
 
+#![expect(clippy::disallowed_methods, reason = "no container mounts these files")]
+
 use std::env;
 use std::fs;
 use std::io;

@@ -6,6 +6,8 @@
 //! the lines of the latest two seconds are counted, and as many lines are skipped when the log is
 //! requested again.
 
+#![expect(clippy::disallowed_methods, reason = "no container mounts these files")]
+
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::os::unix::fs::FileExt as _;

@@ -1,6 +1,8 @@
 //! The ServiceAccount of the Pod in which the agent runs. `kubectl` uses it if there is no
 //! kubeconfig.
 
+#![expect(clippy::disallowed_methods, reason = "credentials of the agent")]
+
 use std::env;
 use std::fs;
 use std::path::Path;

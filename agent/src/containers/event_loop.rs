@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::{Attempt, ContainerEvent, Containers, Signal};
 use crate::backend::BoxFuture;
 use crate::failure::Failure;
-use crate::pod::{ContainerPlan, PodPlan};
+use crate::pod::{ContainerPlan, PodPlan, PodRefusal};
 use crate::probe;
 use crate::record::{self, AttemptMasker, Mark, RecordEvent, RecordFile, RecordFollower};
 
@@ -103,6 +103,8 @@ enum FinishedWork {
     ToEnd(usize),
     /// A sidecar must be killed, because it did not become ready or did not end in time.
     ToKill(usize),
+    /// The attempt must end, because one of its directories is too large.
+    Evicted(PodRefusal),
 }
 
 impl<'a, C: Containers> ContainerLoop<'a, C> {
@@ -118,8 +120,7 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
         backend.copy_records(&records)?;
         let (out, record_events) = mpsc::channel(EVENT_QUEUE_CAPACITY);
         let follower = record::follow(&records, masker.clone(), out)?;
-        let gate_open = plan.sidecars.is_empty()
-            || std::fs::metadata(attempt.dir.ready_file()).is_ok_and(|file| file.len() > 0);
+        let gate_open = plan.sidecars.is_empty() || attempt.dir.is_gate_open();
         let container =
             |((plan, record), started): ((&'a ContainerPlan, &RecordFile), bool)| ContainerState {
                 plan,
@@ -144,6 +145,9 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
                 to_start.push_back(index);
             }
         }
+        let size_checks = plan.size_limits.iter();
+        let size_checks =
+            size_checks.map(|limit| limit.wait_until_exceeded().map(FinishedWork::Evicted).boxed());
         Ok(ContainerLoop {
             backend,
             attempt,
@@ -154,7 +158,7 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
             token_warning: &plan.token_warning,
             record_events,
             events: backend.events(),
-            work: FuturesUnordered::new(),
+            work: size_checks.collect(),
             to_start,
             starting: Vec::new(),
             gate_open,
@@ -287,6 +291,7 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
                 self.send_signals(vec![index]).await;
             }
             FinishedWork::Ready(index) => self.mark_ready(index)?,
+            FinishedWork::Evicted(refusal) => return Err(refusal.into()),
             FinishedWork::ToEnd(index) => {
                 self.containers[index].own_signal.get_or_insert(Signal::Term);
                 self.send_signals(vec![index]).await;

@@ -30,9 +30,10 @@ use crate::credentials::external_secrets;
 use crate::credentials::id_tokens::TokenWriter;
 use crate::entrypoint_binary;
 use crate::failure::Failure;
-use crate::owner::OWNER_FILE;
+use crate::owner::disown_directory;
 use crate::pod::{
-    self, Claims, DefaultEnv, MachineContext, PodDir, PodPlan, VisibleFiles, attempt_key, runs_dir,
+    self, Claims, DefaultEnv, MachineContext, MemoryBudget, PodDir, PodPlan, VisibleFiles,
+    attempt_key, runs_dir,
 };
 use crate::probe::SidecarAccess;
 use crate::record::{AttemptMasker, ContainerDetails, Mark, RecordFile, mark};
@@ -106,6 +107,16 @@ pub trait Containers: Send + Sync {
     /// Returns the environment variables that containers get if the task does not set them itself.
     fn default_env(&self) -> DefaultEnv {
         DefaultEnv::default()
+    }
+
+    /// Returns the memory of the machine on which the containers run in bytes, if it is known.
+    fn machine_memory(&self) -> Option<u64> {
+        pod::machine_memory()
+    }
+    /// Returns whether ordinary containers run in a user namespace whose IDs have no rights on the
+    /// machine.
+    fn remaps_users(&self) -> bool {
+        false
     }
 
     /// Checks whether everything that the containers need is available, such as their images.
@@ -321,6 +332,9 @@ async fn machine_context<C: Containers>(
         user_directories: containers.find_user_directories(user_directories).await,
         default_env: containers.default_env(),
         policy: options.policy.clone(),
+        memory: MemoryBudget::new(&options.policy, containers.machine_memory()),
+        keeps_files: options.keep || options.on_failure.is_some(),
+        remaps_users: containers.remaps_users(),
     }
 }
 
@@ -361,7 +375,7 @@ async fn end<C: Containers>(
     let Attempt { options, id, dir, sink, .. } = containers.attempt();
     if options.keep {
         for tree in [dir.private(), dir.root()] {
-            let _ = std::fs::remove_file(tree.join(OWNER_FILE));
+            disown_directory(tree);
         }
         let run = runs_dir(&options.data_dir).join(&id.run_id);
         let (root, private, run) = (dir.root().display(), dir.private().display(), run.display());

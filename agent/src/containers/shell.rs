@@ -3,11 +3,11 @@
 //! If the attempt is still running, or is paused by a breakpoint, the shell uses its files. If the
 //! attempt has ended, its environment is created again as far as possible.
 
-use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use tenon_confined::ConfinedDir;
 use tenon_proto::agent::v1::{AttemptId, TaskInvocation};
 use tenon_tekton::pod::Pod;
 
@@ -17,8 +17,8 @@ use crate::failure::Failure;
 use crate::owner::{Owner, own_directory};
 use crate::pod::breakpoints::HeldStep;
 use crate::pod::{
-    self, ContainerCommand, ContainerPlan, PodDir, PodPlan, VisibleFiles, attempt_key, make_dir,
-    runs_dir,
+    self, Bind, ContainerCommand, ContainerPlan, PodDir, PodPlan, VisibleFiles, attempt_key,
+    path_error, runs_dir,
 };
 use crate::shell::{FailedStep, ShellRequest, StepShells, Streams, TerminalOutput, TerminalSize};
 
@@ -207,7 +207,7 @@ impl ShellDirs {
             held,
         };
         let runs = runs_dir(&options.data_dir);
-        if order.claims.is_some() || !runs.join(&id.run_id).is_dir() {
+        if order.claims.is_some() || ConfinedDir::open(&runs.join(&id.run_id)).is_err() {
             let owner = order.claims.clone().unwrap_or_else(|| format!("{}-{own}", id.run_id));
             let claims = runs.join(&owner);
             own_directory(&claims, &options.owner)?;
@@ -250,18 +250,20 @@ impl ShellDirs {
         let mut containers = containers(attempt);
         let pod = Pod::from_json(&self.task.pod_json).map_err(io::Error::other)?;
         let place = machine_context(&containers, &self.task, &pod).await;
-        let mut plan = pod::build(&self.dir, &place, &self.task, &pod)?;
+        let plan = pod::build(&self.dir, &place, &self.task, &pod)?;
         let kept = PodDir::of(&options.data_dir, &earlier)?;
         // If the containers run on another machine, the kept files are on that machine and belong
         // to another process.
-        let is_kept = kept.root().is_dir() && place.visible_files != VisibleFiles::Copies;
-        match is_kept {
-            true => plan.steps.iter_mut().for_each(|step| self.use_kept_files(&kept, step)),
-            false => self.put(&order.left)?,
-        }
+        let is_kept =
+            ConfinedDir::open(kept.root()).is_ok() && place.visible_files != VisibleFiles::Copies;
         let name = self.held.as_ref().map_or(&order.step, |held| &held.step);
         let step = plan.steps.iter().find(|step| step.name == *name);
-        let step = step.cloned().ok_or_else(|| io::Error::other("the step does not exist"))?;
+        let mut step = step.cloned().ok_or_else(|| io::Error::other("the step does not exist"))?;
+        if is_kept {
+            self.use_kept_files(&kept, &mut step)?;
+        } else {
+            self.put(&order.left)?;
+        }
         let remarks = match &self.held {
             Some(held) if order.command.is_empty() => vec![held.to_string()],
             Some(_) => Vec::new(),
@@ -278,28 +280,34 @@ impl ShellDirs {
     }
 
     /// Makes the shell reuse the attempt's leftover directories, if they still exist.
-    fn use_kept_files(&self, kept: &PodDir, step: &mut ContainerPlan) {
+    fn use_kept_files(&self, kept: &PodDir, step: &mut ContainerPlan) -> Result<(), Failure> {
         let trees = [(self.dir.root(), kept.root()), (self.dir.private(), kept.private())];
         for bind in step.binds.iter_mut().filter(|bind| !bind.on_host) {
-            for (new, old) in trees {
-                let Ok(rest) = bind.source.strip_prefix(new) else { continue };
-                if !SHELL_OWNED_DIRS.iter().any(|own| rest.starts_with(own))
-                    && old.join(rest).exists()
-                {
-                    bind.source = old.join(rest);
-                    break;
-                }
+            let (root, sub_path) = bind.split_source();
+            let kept_root = trees.iter().find_map(|(new, old)| {
+                let rest = root.strip_prefix(new).ok()?;
+                let is_shared = !SHELL_OWNED_DIRS.iter().any(|own| rest.starts_with(own));
+                let exists = ConfinedDir::open(old).and_then(|old| old.find(rest)).is_ok();
+                (is_shared && exists).then(|| old.join(rest))
+            });
+            let Some(kept_root) = kept_root else { continue };
+            if bind.confinement.is_none() {
+                bind.source = kept_root;
+                continue;
             }
+            let sub_path = sub_path.to_owned();
+            let confined = bind.confine(&kept_root, &sub_path);
+            confined.map_err(|error| path_error(&sub_path.to_string_lossy(), error))?;
         }
+        Ok(())
     }
 
+    /// Writes the files that the steps had created. Their names come from the task.
     fn put(&self, left: &[(String, Vec<u8>)]) -> io::Result<()> {
+        let root = ConfinedDir::open(self.dir.root())?;
         for (path, content) in left {
-            let path = self.dir.root().join(path);
-            if let Some(parent) = path.parent().filter(|parent| !parent.is_dir()) {
-                make_dir(parent, 0o777)?;
-            }
-            fs::write(path, content)?;
+            root.find_or_create_shared(Path::new(path).parent().unwrap_or(Path::new("")))?;
+            root.write(path, content, 0o644)?;
         }
         Ok(())
     }
@@ -334,7 +342,7 @@ fn describe_differences(pod: &Pod, step: &ContainerPlan, is_kept: bool) -> Vec<S
             parent.is_some_and(|name| name == "volumes" || name == "claims")
         };
         let empty = step.binds.iter().filter(|bind| !bind.on_host && of_run(&bind.source));
-        let empty = empty.filter(|bind| is_empty(&bind.source)).map(|bind| &*bind.target);
+        let empty = empty.filter(|bind| is_empty(bind)).map(|bind| &*bind.target);
         let empty: Vec<&str> = empty.collect();
         if !empty.is_empty() {
             words.push(format!(
@@ -350,6 +358,8 @@ fn describe_differences(pod: &Pod, step: &ContainerPlan, is_kept: bool) -> Vec<S
     words
 }
 
-fn is_empty(dir: &Path) -> bool {
-    fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_none())
+fn is_empty(bind: &Bind) -> bool {
+    bind.open_directory()
+        .and_then(|directory| directory.entries())
+        .is_ok_and(|mut entries| entries.next().is_none())
 }

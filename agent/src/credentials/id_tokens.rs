@@ -2,16 +2,17 @@
 //! expire.
 
 use std::convert::Infallible;
-use std::fs::{self, OpenOptions};
+use std::fs::{self, OpenOptions, Permissions};
 use std::future::pending;
 use std::io::{self, Write as _};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, chown};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use tenon_backoff::Backoff;
 use tenon_client::Client;
+use tenon_confined::ConfinedDir;
 use tenon_proto::agent::v1::{AttemptId, IssueTokenRequest};
 use tokio::time::sleep;
 
@@ -30,7 +31,8 @@ const RETRY_BACKOFF: Backoff = Backoff::from_millis(1000, 30_000);
 pub struct TokenWriter {
     cluster: Option<Client>,
     attempt: AttemptId,
-    issued_tokens: PathBuf,
+    /// The private directory of the attempt, which contains the volumes with tokens.
+    private: PathBuf,
     masker: AttemptMasker,
 }
 
@@ -43,10 +45,12 @@ impl TokenWriter {
         dir: &PodDir,
         masker: &AttemptMasker,
     ) -> TokenWriter {
-        let issued_tokens = dir.private().join(ISSUED_TOKENS_FILE);
-        masker.add_lines(&fs::read(&issued_tokens).unwrap_or_default());
+        let private = dir.private().to_owned();
+        #[expect(clippy::disallowed_methods, reason = "no container mounts this file")]
+        let issued = fs::read(private.join(ISSUED_TOKENS_FILE));
+        masker.add_lines(&issued.unwrap_or_default());
         let (cluster, attempt) = (sources.cluster.clone(), attempt.clone());
-        TokenWriter { cluster, attempt, issued_tokens, masker: masker.clone() }
+        TokenWriter { cluster, attempt, private, masker: masker.clone() }
     }
 
     /// Writes the first token to each token file of a plan.
@@ -123,10 +127,13 @@ impl TokenWriter {
         };
         // The token must be masked before any step can read it.
         let mut options = OpenOptions::new();
-        let mut list = options.append(true).create(true).mode(0o600).open(&self.issued_tokens)?;
+        options.append(true).create(true).mode(0o600);
+        #[expect(clippy::disallowed_methods, reason = "no container mounts this file")]
+        let mut list = options.open(self.private.join(ISSUED_TOKENS_FILE))?;
         list.write_all(format!("{}\n", issued.token).as_bytes())?;
         self.masker.add_lines(issued.token.as_bytes());
-        replace_file(&file.path, &issued.token)?;
+        let path = file.path.strip_prefix(&self.private).map_err(io::Error::other)?;
+        replace_file(&ConfinedDir::open(&self.private)?, path, &issued.token)?;
         Ok(Ok(issued.lifetime_seconds))
     }
 }
@@ -137,18 +144,18 @@ fn renewal_delay(file: &TokenFile) -> Duration {
 }
 
 /// Replaces the content of a file atomically, and keeps its mode and group.
-fn replace_file(path: &Path, content: &str) -> io::Result<()> {
-    let (old, draft) = (fs::symlink_metadata(path)?, path.with_file_name("..new-token"));
+fn replace_file(root: &ConfinedDir, path: &Path, content: &str) -> io::Result<()> {
+    let (old, draft) = (root.metadata(path)?, path.with_file_name("..new-token"));
     // An interrupted earlier call may have left the draft behind.
-    let _ = fs::remove_file(&draft);
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&draft)?;
+    root.remove_tree(&draft)?;
+    let mut file = root.create_new(&draft, 0o600)?;
     file.write_all(content.as_bytes())?;
-    let mut permissions = old.permissions();
-    if chown(&draft, None, Some(old.gid())).is_err() {
+    let mut mode = old.mode() & 0o777;
+    if fchown(&file, None, Some(old.gid())).is_err() {
         // An agent that is not root cannot set the Pod's `fsGroup`, so all users of the Pod get
         // read access. Other users of the machine cannot enter the attempt's private directory.
-        std::os::unix::fs::PermissionsExt::set_mode(&mut permissions, old.mode() | 0o044);
+        mode |= 0o044;
     }
-    file.set_permissions(permissions)?;
-    fs::rename(&draft, path)
+    file.set_permissions(Permissions::from_mode(mode))?;
+    root.rename(&draft, path)
 }

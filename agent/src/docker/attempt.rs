@@ -22,6 +22,7 @@ use super::error;
 use super::images::Image;
 use super::labels;
 use super::memory_volumes::MemoryVolumes;
+use super::pinned_mounts::PinnedMounts;
 use super::remote::RelayConnection;
 use super::sidecar::DockerSidecar;
 use crate::backend::BoxFuture;
@@ -45,6 +46,8 @@ use termination::wait_until_unavailable;
 /// The name of the pause container, which does nothing but hold the network namespace shared by the
 /// attempt's containers.
 const PAUSE_CONTAINER: &str = "pause";
+/// The name of the helper container that holds the [`PinnedMounts`] of an attempt.
+const PIN_CONTAINER: &str = "mounts";
 /// The value of the [`labels::CONTAINER`] label on in-memory Docker volumes.
 const MEMORY_VOLUMES: &str = "memory";
 /// The timeout for requests to a Docker daemon that has probably failed.
@@ -72,12 +75,15 @@ pub struct DockerContainers<'a> {
     network: Option<usize>,
     /// The tmpfs Docker volumes that back the attempt's size-limited in-memory directories.
     memory_volumes: MemoryVolumes,
+    pinned: PinnedMounts,
     /// The index of the container that keeps the in-memory volumes mounted, so that their content
     /// survives between steps. Only used if no container owns the network.
     volume_holder: Option<usize>,
     /// The container whose network a debug shell joins. Only set if the shell is for a step paused
     /// at a breakpoint.
     joined_network: Option<String>,
+    /// For a debug shell: the user of the container whose file system was saved.
+    saved_user: String,
     /// The index and exit code of each container that had already ended when a restarted agent
     /// found it.
     ended_before_restart: Vec<(usize, Option<i32>)>,
@@ -128,6 +134,8 @@ impl<'a> DockerContainers<'a> {
             pause_runs: OnceCell::new(),
             network: None,
             memory_volumes: MemoryVolumes::default(),
+            pinned: PinnedMounts::default(),
+            saved_user: String::new(),
             volume_holder: None,
             joined_network: None,
             ended_before_restart: Vec::new(),
@@ -144,6 +152,13 @@ impl<'a> DockerContainers<'a> {
 
     fn name(&self, container: &str) -> String {
         labels::container_name(&self.attempt.key, container)
+    }
+
+    fn find_pinned_mounts(&mut self, plan: &PodPlan) {
+        // A shell can run while the containers of its attempt still exist.
+        let prefix = if self.interactive.is_some() { "interactive-" } else { "" };
+        let name = self.name(&format!("{prefix}{PIN_CONTAINER}"));
+        self.pinned = PinnedMounts::find(plan, name, self.attempt.dir.root());
     }
 
     /// Chooses the container that owns the attempt's shared network namespace. Without sidecars,
@@ -228,6 +243,15 @@ impl Containers for DockerContainers<'_> {
         self.backend.proxies.clone()
     }
 
+    fn machine_memory(&self) -> Option<u64> {
+        let bytes = self.backend.machine.mem_total.and_then(|bytes| u64::try_from(bytes).ok());
+        bytes.filter(|&bytes| bytes > 0)
+    }
+
+    fn remaps_users(&self) -> bool {
+        self.backend.user_mapping.is_remapped()
+    }
+
     async fn prepare(&mut self, plan: &PodPlan) -> Result<SavedImages, Failure> {
         let images = tokio::select! {
             images = self.resolve_images(plan) => images?,
@@ -242,6 +266,8 @@ impl Containers for DockerContainers<'_> {
     }
 
     async fn create(&mut self, plan: &PodPlan, saved: SavedImages) -> Result<(), Failure> {
+        self.find_pinned_mounts(plan);
+        self.pinned.pin_files(self.backend.remote_files.is_some())?;
         let helper = self.copy_to_daemon(plan).await?;
         let backend = self.backend;
         tokio::select! {
@@ -254,6 +280,7 @@ impl Containers for DockerContainers<'_> {
     async fn find(&mut self, plan: &PodPlan, saved: SavedImages) -> Result<Vec<bool>, Failure> {
         self.created = true;
         self.choose_network(plan);
+        self.find_pinned_mounts(plan);
         let names: Vec<String> = plan.containers().map(|it| self.name(&it.container)).collect();
         let found = join_all(names.iter().map(|name| {
             let none = None::<InspectContainerOptions>;
@@ -298,6 +325,7 @@ impl Containers for DockerContainers<'_> {
         if let Some(pause) = &self.pause {
             self.pause_runs.get_or_try_init(|| self.start_one(pause, pause)).await?;
         }
+        self.pinned.check(&self.backend.docker).await?;
         let container = &self.containers[index];
         container.may_be_running.store(true, Ordering::Relaxed);
         self.start_one(&container.id, &container.name).await

@@ -2,9 +2,13 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use bollard::models::{ContainerCreateBody, HostConfig, HostConfigLogConfig, Mount, MountType};
+use bollard::models::{
+    ContainerCreateBody, HostConfig, HostConfigLogConfig, Mount, MountType, MountVolumeOptions,
+};
+use tenon_entrypoint::OOM_SCORE_ADJUSTMENT;
 
-use crate::pod::{Bind, ContainerPlan, ENTRYPOINT, PodPlan, SPEC_DIR, SPEC_FILE};
+use super::images::Image;
+use crate::pod::{ContainerPlan, ENTRYPOINT, Identity, PodPlan, SPEC_DIR, SPEC_FILE};
 use crate::policy::{Capabilities, Rights};
 use crate::shell::TerminalSize;
 
@@ -33,16 +37,18 @@ const MIN_CPU_QUOTA: i64 = 1_000;
 pub fn step_container(
     pod: &PodPlan,
     plan: &ContainerPlan,
-    image: &str,
+    image: &Image,
+    mounts: Vec<Mount>,
     network: &Network,
     labels: HashMap<String, String>,
 ) -> ContainerCreateBody {
     let entrypoint = [ENTRYPOINT, "run", &format!("{SPEC_DIR}/{SPEC_FILE}")];
-    let mut body = base(pod, image, network, labels, &entrypoint);
+    let mut body = base(pod, &image.reference, network, labels, &entrypoint);
     body.working_dir = plan.working_dir.clone();
-    body.user = user(plan);
+    body.user = user(&plan.identity, image);
     let host = body.host_config.get_or_insert_default();
-    host.mounts = Some(mounts(plan));
+    host.mounts = Some(mounts);
+    host.oom_score_adj = Some(OOM_SCORE_ADJUSTMENT.into());
     host.tmpfs = Some(tmpfs(plan));
     apply_permissions(host, &plan.rights);
     host.group_add = Some(plan.identity.groups.iter().map(i64::to_string).collect());
@@ -85,6 +91,12 @@ pub fn limit_processes(body: &mut ContainerCreateBody, pids: u32) {
     if pids > 0 {
         body.host_config.get_or_insert_default().pids_limit = Some(i64::from(pids));
     }
+}
+
+/// Applies the default memory limit to a container that has no other. It can still use swap.
+pub fn limit_memory(body: &mut ContainerCreateBody, bytes: i64) {
+    let host = body.host_config.get_or_insert_default();
+    (host.memory, host.memory_swap) = (Some(bytes), Some(-1));
 }
 
 /// Runs a container in the host's user namespace, even if the Docker daemon remaps user IDs for
@@ -204,28 +216,28 @@ fn extra_hosts(pod: &PodPlan) -> Vec<String> {
     hosts
 }
 
-fn user(plan: &ContainerPlan) -> Option<String> {
-    match (plan.identity.user, plan.identity.group) {
+fn user(identity: &Identity, image: &Image) -> Option<String> {
+    match (identity.user, identity.group) {
         (None, None) => None,
         (Some(user), None) => Some(user.to_string()),
-        (None, Some(group)) => Some(format!("0:{group}")),
+        (None, Some(group)) => Some(format!("{}:{group}", image_user(image))),
         (Some(user), Some(group)) => Some(format!("{user}:{group}")),
     }
 }
 
-fn mounts(plan: &ContainerPlan) -> Vec<Mount> {
-    let mount = |one: &Bind| {
-        let source = one.source.to_string_lossy();
-        match one.size_limit {
-            Some(_) => volume_mount(&source, &one.target, one.read_only),
-            None => bind(&source, &one.target, one.read_only),
-        }
-    };
-    plan.binds.iter().map(mount).collect()
+/// Returns the name or the ID of the user that an image specifies, without the group.
+pub fn image_user(image: &Image) -> &str {
+    image.user.split(':').next().filter(|user| !user.is_empty()).unwrap_or("0")
 }
 
-fn volume_mount(volume: &str, target: &str, read_only: bool) -> Mount {
-    Mount { typ: Some(MountType::VOLUME), ..bind(volume, target, read_only) }
+/// Creates the mount of a Docker volume. Docker does not fill it with the files of the image.
+pub fn volume_mount(volume: &str, target: &str, read_only: bool) -> Mount {
+    let options = MountVolumeOptions { no_copy: Some(true), ..MountVolumeOptions::default() };
+    Mount {
+        typ: Some(MountType::VOLUME),
+        volume_options: Some(options),
+        ..bind(volume, target, read_only)
+    }
 }
 
 fn bind(source: &str, target: &str, read_only: bool) -> Mount {

@@ -3,6 +3,8 @@
 //! The address comes from `DOCKER_HOST`, or else from the current Docker context. If neither is
 //! set, the first existing socket of Docker or Podman on this machine is used.
 
+#![expect(clippy::disallowed_methods, reason = "the user's Docker settings")]
+
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

@@ -18,11 +18,12 @@ use bollard::models::{
 use bollard::query_parameters::{
     CreateContainerOptions, InspectContainerOptions, RemoveContainerOptionsBuilder,
 };
+use tenon_confined::ConfinedDir;
 
 use super::error;
 use super::remote::image;
 use crate::backend::BackendError;
-use crate::pod::private_base;
+use crate::pod::{private_base, remove_tree};
 
 /// The way in which the Docker daemon can access the agent's files.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -184,8 +185,10 @@ impl ProbeFile {
     fn new(dir: &Path) -> Result<ProbeFile, BackendError> {
         let name =
             format!(".probe-{}-{}", std::process::id(), crate::clock::since_boot().as_nanos());
-        let path = dir.join(name);
-        let made = fs::create_dir_all(dir).and_then(|()| fs::write(&path, b""));
+        let path = dir.join(&name);
+        #[expect(clippy::disallowed_methods, reason = "a directory of the agent or its user")]
+        let made = fs::create_dir_all(dir).and_then(|()| ConfinedDir::open(dir));
+        let made = made.and_then(|dir| dir.write(&name, b"", 0o644));
         made.map_err(|error| BackendError {
             code: "agent/data-dir",
             message: format!("cannot write to the agent's directory {}: {error}", dir.display()),
@@ -196,7 +199,7 @@ impl ProbeFile {
 
 impl Drop for ProbeFile {
     fn drop(&mut self) {
-        let _ = fs::remove_file(&self.0);
+        let _ = remove_tree(&self.0);
     }
 }
 
@@ -278,6 +281,7 @@ fn is_missing_mount(refusal: &str) -> bool {
 
 /// Returns the possible IDs of the container in which the agent runs. They are used to find this
 /// container on the Docker daemon.
+#[expect(clippy::disallowed_methods, reason = "files of the kernel")]
 fn own_container_ids() -> Vec<String> {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let mut ids = parse_container_ids(&read("/proc/self/mountinfo"));

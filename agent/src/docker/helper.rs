@@ -60,18 +60,7 @@ pub async fn run(
             (labels::OWNER.to_owned(), owner.name()),
             (labels::CONTAINER.to_owned(), HELPER_NAME.to_owned()),
         ])),
-        host_config: Some(HostConfig {
-            // The helper only has the capabilities to manage files and processes of other users.
-            security_opt: Some(vec!["no-new-privileges".to_owned()]),
-            cap_drop: Some(vec!["ALL".to_owned()]),
-            cap_add: Some(CAPABILITIES.map(str::to_owned).to_vec()),
-            network_mode: Some("none".to_owned()),
-            // If the daemon maps user IDs, the helper must still be the root user of the machine.
-            userns_mode: helper_task.inside.is_none().then(|| "host".to_owned()),
-            pid_mode: helper_task.inside.map(|id| format!("container:{id}")),
-            mounts: Some(mounts),
-            ..HostConfig::default()
-        }),
+        host_config: Some(host_config(mounts, helper_task.inside)),
         ..ContainerCreateBody::default()
     };
     let created = docker.create_container(None::<CreateContainerOptions>, body).await?;
@@ -91,6 +80,23 @@ pub async fn run(
     // If this fails, the container is removed together with other abandoned ones.
     let _ = docker.remove_container(&created.id, Some(options)).await;
     started.map(|()| code)
+}
+
+/// Returns the settings of a helper container. `inside` is the container whose PID namespace it
+/// joins.
+pub fn host_config(mounts: Vec<Mount>, inside: Option<&str>) -> HostConfig {
+    HostConfig {
+        // The helper only has the capabilities to manage files and processes of other users.
+        security_opt: Some(vec!["no-new-privileges".to_owned()]),
+        cap_drop: Some(vec!["ALL".to_owned()]),
+        cap_add: Some(CAPABILITIES.map(str::to_owned).to_vec()),
+        network_mode: Some("none".to_owned()),
+        // If the daemon maps user IDs, the helper must still be the root user of the machine.
+        userns_mode: inside.is_none().then(|| "host".to_owned()),
+        pid_mode: inside.map(|id| format!("container:{id}")),
+        mounts: Some(mounts),
+        ..HostConfig::default()
+    }
 }
 
 /// Creates a bind mount, which makes a directory or file of the Docker daemon's machine visible in

@@ -29,6 +29,7 @@ const CLEANUP_DISABLED: u8 = 100;
 impl DockerBackend {
     /// Returns the directories in which the Docker daemon stores images and all other data.
     /// Directories that are not visible on this machine are omitted.
+    #[expect(clippy::disallowed_methods, reason = "directories of the daemon")]
     pub(super) async fn storage_directories(&self) -> Vec<PathBuf> {
         if self.file_access != FileAccess::Same {
             return Vec::new();

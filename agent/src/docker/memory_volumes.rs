@@ -11,11 +11,12 @@ use std::path::{Path, PathBuf};
 
 use bollard::Docker;
 use bollard::models::VolumeCreateRequest;
+use tenon_confined::ConfinedDir;
 
 use super::labels;
 use super::remote::remove_volume;
 use crate::failure::Failure;
-use crate::pod::{ContainerPlan, PodPlan};
+use crate::pod::{Bind, PodPlan};
 
 /// An attempt's in-memory Docker volumes, as a map from the local directory being replaced to the
 /// volume name.
@@ -57,7 +58,7 @@ impl MemoryVolumes {
         for (source, name) in &self.0 {
             let mut binds = plan.containers().flat_map(|container| &container.binds);
             let size = binds.find(|bind| bind.source == *source).and_then(|bind| bind.size_limit);
-            let found = std::fs::metadata(source)?;
+            let found = ConfinedDir::open(source)?.find(".")?.metadata;
             let options = format!(
                 "{},mode={:o},uid={},gid={}",
                 size_option(size.unwrap_or_default(), is_podman),
@@ -82,15 +83,9 @@ impl MemoryVolumes {
         Ok(())
     }
 
-    /// Changes the plan of a container, so that it uses the volumes in memory instead of the
-    /// directories.
-    pub fn apply(&self, plan: &mut ContainerPlan) {
-        for bind in &mut plan.binds {
-            match self.0.get(&bind.source) {
-                Some(name) => bind.source = PathBuf::from(name),
-                None => bind.size_limit = None,
-            }
-        }
+    /// Returns the name of the volume that must be mounted instead of a directory.
+    pub fn volume_for(&self, bind: &Bind) -> Option<String> {
+        self.0.get(&bind.source).cloned()
     }
 
     /// Removes the volumes. All containers must have been removed before.

@@ -21,6 +21,7 @@ mod lending;
 mod memory_volumes;
 mod monitor;
 mod native;
+mod pinned_mounts;
 mod processes;
 pub(crate) mod proxies;
 pub mod registry;
@@ -95,6 +96,7 @@ pub struct DockerBackend {
 impl DockerBackend {
     /// Connects to the Docker daemon that the user has selected, and determines how the daemon can
     /// access the agent's files.
+    #[expect(clippy::disallowed_methods, reason = "a directory of the agent")]
     pub async fn connect(mut options: BackendOptions) -> Result<DockerBackend, BackendError> {
         let endpoint = endpoint::endpoint()?;
         let docker = endpoint::connect(&endpoint).await?;
@@ -161,8 +163,7 @@ impl DockerBackend {
     /// remap user IDs for privileged or host-network containers. As in Kubernetes, the choice
     /// applies to all containers of a Pod.
     fn must_use_host_users(&self, plan: &PodPlan) -> bool {
-        self.user_mapping.is_remapped()
-            && (plan.host_network || plan.containers().any(|it| it.rights.privileged))
+        self.user_mapping.is_remapped() && plan.needs_host_users()
     }
 
     /// Returns whether the container networks may be local to the agent's machine. If they are not,
@@ -418,6 +419,7 @@ impl Backend for DockerBackend {
         })
     }
 
+    #[expect(clippy::disallowed_methods, reason = "a directory of the agent")]
     fn cleanup<'a>(
         &'a self,
         run_id: &'a str,
@@ -428,7 +430,10 @@ impl Backend for DockerBackend {
             let label = format!("{}={run_id}", labels::RUN);
             // Containers that were kept for inspection have no owner.
             let is_kept = |owner: &str| owner.is_empty() && !self.options.keep;
-            self.remove_containers(label, |owner, _| owner == me || is_kept(owner)).await?;
+            let is_ours = |owner: &str| owner == me || is_kept(owner);
+            if self.remove_containers(label.clone(), |owner, _| is_ours(owner)).await? > 0 {
+                remote::remove_volumes(&self.docker, label, is_ours).await;
+            }
             let dir = self.run_dir(run_id);
             if self.options.keep || keep_claims && claims::of_run(&dir).is_dir() {
                 disown_directory(&dir);

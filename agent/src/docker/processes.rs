@@ -1,5 +1,7 @@
 //! Kills the processes of containers without the Docker daemon, if the daemon does not respond.
 
+#![expect(clippy::disallowed_methods, reason = "files of the kernel")]
+
 use std::fs;
 
 use crate::process::Process;

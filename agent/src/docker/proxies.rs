@@ -18,6 +18,7 @@ const PROXIES: [(&str, &str); 5] = [
 
 /// Returns the environment variables with the proxy settings for containers. `daemon` is the URL of
 /// the Docker daemon, because the settings can depend on it.
+#[expect(clippy::disallowed_methods, reason = "the user's Docker settings")]
 pub fn proxy_variables(daemon: &str) -> DefaultEnv {
     let text = config_path().and_then(|path| std::fs::read(path).ok()).unwrap_or_default();
     // Errors in the file are reported when credentials are read from it.

@@ -7,6 +7,8 @@
 //! All connections share one SSH session, which ends with this process. If the session has reached
 //! its limit of channels, a connection opens its own.
 
+#![expect(clippy::disallowed_methods, reason = "no container mounts these files")]
+
 use std::collections::VecDeque;
 use std::io;
 use std::os::unix::fs::PermissionsExt;

@@ -10,7 +10,8 @@ use std::task::{Poll, ready};
 
 use futures_util::stream::{BoxStream, StreamExt as _, iter, poll_fn};
 use serde::{Deserialize, Serialize};
-use tenon_entrypoint::Launch;
+use tenon_confined::ConfinedDir;
+use tenon_entrypoint::{Launch, SOURCE_CHANGED};
 use tokio::process::Command;
 use tokio::sync::OnceCell;
 use tokio::task::JoinSet;
@@ -79,10 +80,17 @@ impl ContainerFiles {
         is_recovered: bool,
         seen: bool,
     ) -> Result<ContainerEvent, Failure> {
-        let never_ran = std::fs::metadata(&self.spec).is_ok_and(|spec| spec.len() > 0);
+        let spec = ConfinedDir::containing(&self.spec).and_then(|(dir, name)| dir.metadata(name));
+        let never_ran = spec.is_ok_and(|spec| spec.is_file() && spec.len() > 0);
         match exited.code {
             None if never_ran && is_recovered => Ok(ContainerEvent::NotStarted(index)),
             None if !seen => Ok(ContainerEvent::Vanished(index)),
+            Some(LAUNCH_FAILED) if never_ran && exited.error.contains(SOURCE_CHANGED) => {
+                Err(Failure::Refused {
+                    reason: "CreateContainerConfigError".to_owned(),
+                    message: format!("cannot start {}: {}", self.name, exited.error),
+                })
+            }
             Some(LAUNCH_FAILED) if never_ran => Err(Failure::Infra {
                 reason: "infra/host-launch",
                 message: format!("cannot start {}: {}", self.name, exited.error),
@@ -249,6 +257,14 @@ impl Containers for HostContainers<'_> {
                 )
                 .await;
             }
+            for container in plan.containers().filter(|one| one.resources.has_limits()) {
+                let warning = format!(
+                    "warning: the CPU and memory limits of {} have no effect on the host backend; \
+                     use the backend `docker` or `containers`",
+                    container.container
+                );
+                sink.note(&warning).await;
+            }
             (self.host_requests(plan)?, None)
         };
         let is_agent = options.owner.is_agent();
@@ -376,6 +392,7 @@ impl Containers for HostContainers<'_> {
     }
 }
 
+#[expect(clippy::disallowed_methods, reason = "containers mount this file read-only")]
 fn write_hosts_file(plan: &PodPlan, root: &Path) -> Result<Option<PathBuf>, Failure> {
     if plan.host_aliases.is_empty() {
         return Ok(None);

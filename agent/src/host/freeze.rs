@@ -4,6 +4,8 @@
 //! The launchers are not frozen. They only wait for their containers, and must be able to kill
 //! them.
 
+#![expect(clippy::disallowed_methods, reason = "files of the kernel and of the agent")]
+
 use std::fs;
 use std::path::{Path, PathBuf};
 

@@ -9,7 +9,7 @@ use tenon_tekton::pod::{NATIVE_IMAGE, NATIVE_PROGRAM};
 
 use super::is_root;
 use crate::pod::{
-    ContainerCommand, ContainerPlan, ENTRYPOINT, PodPlan, PodRefusal, SPEC_DIR, SPEC_FILE,
+    Bind, ContainerCommand, ContainerPlan, ENTRYPOINT, PodPlan, PodRefusal, SPEC_DIR, SPEC_FILE,
 };
 
 /// The value of the variable `PATH` in containers, if neither the task nor the image sets it.
@@ -90,11 +90,7 @@ pub fn create(
             mounts.push(tmpfs(&one.target, 0o777, Some(size)));
             continue;
         }
-        mounts.push(bind(
-            &one.target,
-            path_to_text(&fs::canonicalize(&one.source)?)?,
-            one.read_only,
-        ));
+        mounts.push(mount_of(one)?);
     }
     if plan.image == NATIVE_IMAGE {
         mounts.push(bind(NATIVE_PROGRAM, own_program()?, true));
@@ -147,6 +143,7 @@ pub fn own_program() -> io::Result<String> {
 
 /// Returns root's home directory inside a container. It is an empty directory at the same path as
 /// the home directory of the agent's user.
+#[expect(clippy::disallowed_methods, reason = "a directory of the agent's user")]
 fn home_directory() -> String {
     let home = std::env::var("HOME").unwrap_or_default();
     let usable = home.starts_with('/') && home != "/" && Path::new(&home).is_dir();
@@ -156,6 +153,18 @@ fn home_directory() -> String {
 /// Creates a bind mount, which makes a directory or file of this machine visible in a container.
 pub fn bind(target: &str, path: String, read_only: bool) -> Mount {
     Mount { target: target.to_owned(), source: Source::Bind { path, read_only } }
+}
+
+/// Converts a mount of a container's plan to a mount for the launcher.
+pub fn mount_of(one: &Bind) -> io::Result<Mount> {
+    let (root, rest) = one.split_source();
+    #[expect(clippy::disallowed_methods, reason = "tasks cannot replace this part of the path")]
+    let root = path_to_text(&fs::canonicalize(root)?)?;
+    if one.confinement.is_none() {
+        return Ok(bind(&one.target, root, one.read_only));
+    }
+    let source = Source::Confined { root, path: path_to_text(rest)?, read_only: one.read_only };
+    Ok(Mount { target: one.target.clone(), source })
 }
 
 /// Creates the mount of an empty file system in memory.

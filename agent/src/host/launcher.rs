@@ -1,6 +1,8 @@
 //! A handle of the launcher process that creates and supervises one container. A restarted agent
 //! can also get a handle of an existing launcher.
 
+#![expect(clippy::disallowed_methods, reason = "no container mounts these files")]
+
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};

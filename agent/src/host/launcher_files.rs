@@ -4,6 +4,8 @@
 //! A launcher is recorded before it receives its request. Therefore every running container has a
 //! recorded launcher. A launcher that never receives a request exits by itself.
 
+#![expect(clippy::disallowed_methods, reason = "no container mounts these files")]
+
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};

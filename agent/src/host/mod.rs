@@ -69,6 +69,7 @@ impl HostBackend {
     /// Creates the host backend, and prepares the agent's directory. Does not check whether the
     /// kernel allows containers, because that would take longer than a step. [`probe`] makes this
     /// check.
+    #[expect(clippy::disallowed_methods, reason = "a directory of the agent")]
     pub fn new(mut options: BackendOptions) -> Result<HostBackend, BackendError> {
         let fail = |error: std::io::Error| BackendError {
             code: "agent/data-dir",
@@ -163,6 +164,7 @@ pub fn probe(data_dir: &Path) -> Result<(), BackendError> {
 
 /// Starts a container that does nothing. `configure` can change its request. If the container
 /// fails, the error has the given code and the message of the launcher.
+#[expect(clippy::disallowed_methods, reason = "a directory of the agent")]
 fn try_container(
     data_dir: &Path,
     code: &'static str,
@@ -316,6 +318,7 @@ impl Backend for HostBackend {
         })
     }
 
+    #[expect(clippy::disallowed_methods, reason = "a directory of the agent")]
     fn cleanup<'a>(
         &'a self,
         run_id: &'a str,

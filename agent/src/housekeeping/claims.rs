@@ -1,5 +1,7 @@
 //! Finds claims that were kept so that a failed run can be resumed, but that were never used again.
 
+#![expect(clippy::disallowed_methods, reason = "only lists the directories of runs")]
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};

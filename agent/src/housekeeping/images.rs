@@ -4,6 +4,8 @@
 //! tasks have used, starting with the least recently used one. An image that no task has ever used
 //! belongs to someone else and is kept.
 
+#![expect(clippy::disallowed_methods, reason = "no container mounts these files")]
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;

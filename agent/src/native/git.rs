@@ -4,6 +4,8 @@
 //! credentials are only available while Git uses a configuration from Tenon: either in a new
 //! repository, or in a separate one that reads the objects of the given repository.
 
+#![expect(clippy::disallowed_methods, reason = "runs inside of the container of a step")]
+
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};

@@ -84,6 +84,7 @@ fn try_run(name: &str) -> Result<Outcome> {
 
 /// Returns the items of an array that an earlier step has returned as a result. `from` has the form
 /// `STEP/RESULT`.
+#[expect(clippy::disallowed_methods, reason = "runs inside of the container of a step")]
 fn array_result(from: &str) -> Vec<String> {
     let Some((step, result)) = from.split_once('/') else { return Vec::new() };
     let path = format!("/tekton/steps/step-{step}/results/{result}");
@@ -169,6 +170,7 @@ async fn attempt(
 
 /// Writes the results of a native step to the directory from which the entrypoint reads them. The
 /// results of `compose-output` are also written as results of the task.
+#[expect(clippy::disallowed_methods, reason = "runs inside of the container of a step")]
 fn write_results(
     definition: &Definition,
     to: &str,

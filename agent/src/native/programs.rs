@@ -3,6 +3,8 @@
 //!
 //! The image is small, and is created on the agent's machine. It needs no registry.
 
+#![expect(clippy::disallowed_methods, reason = "programs of the machine")]
+
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::MetadataExt as _;

@@ -4,6 +4,8 @@
 //! It would also use the settings of the repository, and send credentials to every server in
 //! `.gitmodules`.
 
+#![expect(clippy::disallowed_methods, reason = "runs inside of the container of a step")]
+
 use std::os::fd::OwnedFd;
 
 use tenon_steps::{Error, Result, TaskDirectories};

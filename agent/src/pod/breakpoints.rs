@@ -4,12 +4,11 @@
 //! The process that opens a shell for a held step can be another one than the process that runs the
 //! step. Therefore all required data is stored in the directories of the attempt.
 
-use std::fs;
 use std::io;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use prost::Message as _;
+use tenon_confined::ConfinedDir;
 use tenon_entrypoint::breakpoint::{BreakpointKind, RELEASES, Release};
 use tenon_proto::agent::v1::{AttemptId, TaskInvocation};
 use tenon_tekton::pod::Pod;
@@ -30,11 +29,9 @@ pub fn make(dir: &PodDir, step: usize) -> io::Result<[(String, PathBuf, bool); 2
     make_dir(&info, 0o777)?;
     for release in RELEASES {
         let (file, content) = release.file(&format!("/tekton/run/{step}/out"));
-        let script = scripts.join(release.command);
         let text =
             format!("#!/bin/sh\necho {content} > {file} && echo \"{}\"\n", release_message(step));
-        fs::write(&script, text)?;
-        fs::set_permissions(&script, fs::Permissions::from_mode(0o755))?;
+        ConfinedDir::open(&scripts)?.write(release.command, text.as_bytes(), 0o755)?;
     }
     Ok([
         ("/tekton/debug/scripts".to_owned(), scripts, true),
@@ -56,9 +53,7 @@ pub fn save(dir: &PodDir, task: &TaskInvocation) -> io::Result<()> {
     if !dir.private_in_memory() {
         return Ok(());
     }
-    let file = dir.private().join(INVOCATION_FILE);
-    fs::write(&file, task.encode_to_vec())?;
-    fs::set_permissions(&file, fs::Permissions::from_mode(0o600))
+    ConfinedDir::open(dir.private())?.write(INVOCATION_FILE, &task.encode_to_vec(), 0o600)
 }
 
 /// A step that waits at a breakpoint until the user lets it continue.
@@ -79,7 +74,8 @@ impl HeldStep {
     /// Returns the step of an attempt that waits at a breakpoint, or `None` if there is none.
     pub fn find(data_dir: &Path, attempt: &AttemptId) -> io::Result<Option<HeldStep>> {
         let dir = PodDir::of(data_dir, &attempt_key(attempt))?;
-        let Ok(asked) = fs::read(dir.private().join(INVOCATION_FILE)) else { return Ok(None) };
+        let read = |private: ConfinedDir| private.read(INVOCATION_FILE, u64::MAX);
+        let Ok(asked) = ConfinedDir::open(dir.private()).and_then(read) else { return Ok(None) };
         let task = TaskInvocation::decode(&asked[..]).map_err(io::Error::other)?;
         let pod = Pod::from_json(&task.pod_json).map_err(io::Error::other)?;
         let held = pod.steps.into_iter().enumerate().find_map(|(index, step)| {
@@ -103,7 +99,7 @@ impl HeldStep {
             return Ok(Err(format!("{} does not apply to this step: {self}", release.command)));
         }
         let (file, content) = release.file("out");
-        fs::write(self.run.join(file), format!("{content}\n"))?;
+        ConfinedDir::open(&self.run)?.write(file, format!("{content}\n").as_bytes(), 0o644)?;
         Ok(Ok(release_message(self.index)))
     }
 }
@@ -130,6 +126,8 @@ impl std::fmt::Display for HeldStep {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
     use crate::owner::Owner;
     use tenon_entrypoint::breakpoint::HELD;

@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 use tenon_proto::agent::v1::{AttemptId, TaskInvocation};
 use tenon_tekton::pod::Pod;
 
-use crate::policy::Policy;
+use crate::policy::{Policy, REJECTION_REASON};
 use crate::test_reports;
 
 use super::container::{PlanContext, sidecar_plan, step_plan};
-use super::{Claims, Materials, PodDir, PodPlan, PodRefusal, credentials, volumes};
+use super::{Claims, Materials, MemoryBudget, PodDir, PodPlan, PodRefusal, credentials, volumes};
 
 /// The properties of this machine that determine how containers are created: paths, variables and
 /// permissions.
@@ -33,6 +33,12 @@ pub struct MachineContext {
     pub default_env: DefaultEnv,
     /// The permissions that tasks can have on this machine.
     pub policy: Policy,
+    /// The memory that the containers can use.
+    pub memory: MemoryBudget,
+    /// Whether the user may want to see the files of the attempt after its containers have ended.
+    pub keeps_files: bool,
+    /// Whether ordinary containers run in a user namespace whose IDs have no rights on the machine.
+    pub remaps_users: bool,
 }
 
 impl MachineContext {
@@ -101,13 +107,12 @@ pub fn build(
     let names: Vec<&str> = pod.steps.iter().map(|step| step.name.as_str()).collect();
     dir.make_tekton(&names)?;
     if !pod.sidecars.is_empty() {
-        super::make_dir(&dir.downward(), 0o755)?;
-        std::fs::write(dir.ready_file(), b"")?;
+        dir.close_gate()?;
     }
     let volumes = volumes::make(dir, machine, pod, &materials)?;
     let token_files = super::token_files::find(dir, pod)?;
     let fs_group = super::fs_group::apply(pod, &machine.claims, &volumes)?;
-    let mut warnings = super::volume_warnings::find(&pod.volumes, &volumes);
+    let mut warnings = Vec::new();
     if !dir.private_in_memory() {
         warnings.push(
             "no memory file system found (/dev/shm, $XDG_RUNTIME_DIR): while this task runs, the \
@@ -167,6 +172,8 @@ pub fn build(
             planned.map_err(|error| add_step_context(error, "sidecar", &sidecar.name, &attempt))?,
         );
     }
+    check_isolation(pod, &plan, machine)?;
+    super::limits::apply(&mut plan, dir, machine, pod, &volumes);
     let secret_values = materials.secrets.values().flat_map(|s| s.values.values());
     plan.secrets = secret_values
         .cloned()
@@ -175,6 +182,25 @@ pub fn build(
         .collect();
     plan.pull_configs = pull_configs(pod, &materials);
     Ok(plan)
+}
+
+/// Fails if a Pod asks for stronger isolation than its containers would get.
+fn check_isolation(pod: &Pod, plan: &PodPlan, machine: &MachineContext) -> Result<(), PodRefusal> {
+    let message = if !pod.runtime_class_name.is_empty() {
+        format!(
+            "the podTemplate asks for the runtimeClassName {:?}, which only Kubernetes can \
+             provide; remove the field, or use `--backend cluster`",
+            pod.runtime_class_name
+        )
+    } else if pod.own_users && (!machine.remaps_users || plan.needs_host_users()) {
+        "the podTemplate asks for a user namespace (hostUsers: false), which requires a Docker \
+         daemon with userns-remap, and a task without privileged containers and hostNetwork; \
+         remove the field, or use `--backend cluster`"
+            .to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(PodRefusal { reason: REJECTION_REASON, message })
 }
 
 /// Prefixes a kubelet-style error message with the name of the failed step or sidecar, using

@@ -1,10 +1,10 @@
 //! Creates the plan for the container of a step or sidecar.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::os::unix::fs::PermissionsExt;
-use std::path::PathBuf;
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
 
+use tenon_confined::ConfinedDir;
 use tenon_entrypoint::{CredentialFile, Mode, OnError, Spec, WaitFile, When, WhenOperator};
 use tenon_proto::agent::v1::AttemptId;
 use tenon_tekton::k8s::{ResourceRequirements, SecurityContext, Volume, VolumeMount};
@@ -15,7 +15,7 @@ use tenon_tekton::validate::has_artifact;
 use super::build::{BuildError, MachineContext, Volumes};
 use super::env::environment;
 use super::expand::expand;
-use super::paths::{below, clean, is_below};
+use super::paths::{clean, is_below};
 use super::plan::{
     Bind, ContainerCommand, ContainerKind, ContainerPlan, Env, Identity, PodRefusal, Probes,
     PullPolicy, Resources,
@@ -26,6 +26,9 @@ use super::{
 };
 use crate::native::plan as native;
 use crate::policy::Rights;
+
+/// The user and group IDs that Kubernetes accepts.
+const VALID_IDS: RangeInclusive<i64> = 0..=i32::MAX as i64;
 
 /// The shared inputs for building the container plans of one task attempt.
 pub struct PlanContext<'a> {
@@ -138,7 +141,7 @@ pub fn step_plan(
         binds: mounts.binds,
         tmpfs: vec![super::Tmpfs { target: "/tekton/creds".to_owned(), mode: 0o1777, size: None }],
         working_dir,
-        identity: identity(context.pod, step.security_context.as_ref()),
+        identity: identity(context.pod, step.security_context.as_ref())?,
         rights: rights(context.pod, step.security_context.as_ref())?,
         resources: resources(&step.compute_resources),
         probes: Probes::default(),
@@ -188,7 +191,7 @@ pub fn sidecar_plan(
         binds: mounts.binds,
         tmpfs: Vec::new(),
         working_dir,
-        identity: identity(context.pod, sidecar.security_context.as_ref()),
+        identity: identity(context.pod, sidecar.security_context.as_ref())?,
         rights: rights(context.pod, sidecar.security_context.as_ref())?,
         resources: resources(&sidecar.compute_resources),
         probes: Probes {
@@ -263,9 +266,8 @@ fn entry(
             }));
         }
         let name = scripts::file_name(context.attempt, sidecar, index);
-        let path = context.dir.scripts().join(&name);
-        fs::write(&path, scripts::text(script))?;
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o755))?;
+        let text = scripts::text(script);
+        ConfinedDir::open(&context.dir.scripts())?.write(&name, text.as_bytes(), 0o755)?;
         let mut argv = vec![format!("/tekton/scripts/{name}")];
         argv.extend(expanded(args));
         return Ok(ContainerCommand::Argv(argv));
@@ -316,14 +318,11 @@ impl Mounts {
             } else {
                 expand(&mount.sub_path_expr, |name| env.get(name))
             };
-            let source = if sub_path.is_empty() {
-                volume.source.clone()
-            } else if volume.on_host && context.machine.visible_files != VisibleFiles::Everything {
+            let is_visible =
+                !volume.on_host || context.machine.visible_files == VisibleFiles::Everything;
+            if !sub_path.is_empty() && !is_visible {
                 return Err(remote_sub_path_error(&mount.name).into());
-            } else {
-                below(&volume.source, &sub_path)
-                    .map_err(|error| volumes::path_error(&sub_path, error))?
-            };
+            }
             let target = clean(&mount.mount_path);
             if target == "/" {
                 return Err(BuildError::Refused(PodRefusal {
@@ -332,9 +331,9 @@ impl Mounts {
                 }));
             }
             binds.retain(|bind| bind.target != target);
-            let read_only = mount.read_only || volume.read_only;
-            let (on_host, size_limit) = (volume.on_host, volume.size_limit);
-            binds.push(Bind { source, target, read_only, on_host, size_limit });
+            let bind = volume.bind(&target, Path::new(&sub_path), mount.read_only);
+            let shown = if sub_path.is_empty() { &mount.mount_path } else { &sub_path };
+            binds.push(bind.map_err(|error| volumes::path_error(shown, error))?);
         }
         let mut mounts = Mounts { binds };
         mounts.sort();
@@ -345,8 +344,7 @@ impl Mounts {
         if self.binds.iter().any(|bind| bind.target == target) {
             return;
         }
-        let target = target.to_owned();
-        self.binds.push(Bind { source, target, read_only, on_host: false, size_limit: None });
+        self.binds.push(Bind::new(source, target, read_only));
         self.sort();
     }
 
@@ -414,14 +412,14 @@ fn working_dir(mounts: &mut Mounts, path: &str) -> Result<Option<String>, BuildE
         if path.starts_with('/') { clean(path) } else { clean(&format!("/workspace/{path}")) };
     if is_below(&path, "/workspace")
         && let Some((bind, rest)) = mounts.find(&path)
-        && bind.source.is_dir()
+        && let Ok(source) = bind.open_directory()
     {
-        below(&bind.source, rest).map_err(|error| volumes::path_error(&path, error))?;
+        source.find_or_create_shared(rest).map_err(|error| volumes::path_error(&path, error))?;
     }
     Ok(Some(path))
 }
 
-fn identity(pod: &Pod, own: Option<&SecurityContext>) -> Identity {
+fn identity(pod: &Pod, own: Option<&SecurityContext>) -> Result<Identity, PodRefusal> {
     let shared = pod.security_context.as_ref();
     let user = own
         .and_then(|own| own.run_as_user)
@@ -435,7 +433,16 @@ fn identity(pod: &Pod, own: Option<&SecurityContext>) -> Identity {
             supplemental.chain(shared.fs_group).collect()
         })
         .unwrap_or_default();
-    Identity {
+    if let Some(id) = user.iter().chain(&group).find(|id| !VALID_IDS.contains(id)) {
+        return Err(PodRefusal {
+            reason: "CreateContainerConfigError",
+            message: format!(
+                "runAsUser and runAsGroup must be between 0 and {}, but one of them is {id}",
+                VALID_IDS.end()
+            ),
+        });
+    }
+    Ok(Identity {
         user,
         group,
         groups,
@@ -443,7 +450,7 @@ fn identity(pod: &Pod, own: Option<&SecurityContext>) -> Identity {
             .and_then(|own| own.run_as_non_root)
             .or_else(|| shared.and_then(|shared| shared.run_as_non_root))
             .unwrap_or(false),
-    }
+    })
 }
 
 fn rights(pod: &Pod, own: Option<&SecurityContext>) -> Result<Rights, PodRefusal> {
@@ -465,6 +472,7 @@ fn resources(requirements: &ResourceRequirements) -> Resources {
     Resources {
         nano_cpus,
         memory: limit("memory").and_then(quantity::units).filter(|&bytes| bytes > 0),
+        default_memory: None,
         cpu_shares,
     }
 }

@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use prost::Message as _;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tenon_confined::ConfinedDir;
 use tenon_proto::agent::v1::AttemptId;
 
 use crate::backend::{BackendError, RecoveredWork};
@@ -84,6 +85,7 @@ impl PodDir {
         Ok(dir)
     }
 
+    #[expect(clippy::disallowed_methods, reason = "no container mounts these files")]
     fn make(&self, owner: &Owner) -> io::Result<()> {
         for tree in [&self.root, &self.private] {
             make_dir(tree, 0o700)?;
@@ -94,6 +96,7 @@ impl PodDir {
 
     /// Records on the disk that the attempt is about to start, so that a restarted agent does not
     /// start it a second time.
+    #[expect(clippy::disallowed_methods, reason = "no container mounts these files")]
     pub fn begin(&self, attempt: &AttemptId) -> io::Result<()> {
         let path = self.root.join(STARTED_FILE);
         fs::write(&path, attempt.encode_to_vec())?;
@@ -110,15 +113,15 @@ impl PodDir {
     /// nothing is saved and the attempt cannot be resumed.
     pub fn save(&self, what: &impl Serialize) -> io::Result<()> {
         if self.private_in_memory {
-            let file = self.private.join(RESUME_FILE);
-            fs::write(&file, serde_json::to_vec(what)?)?;
-            fs::set_permissions(&file, fs::Permissions::from_mode(0o600))?;
+            let content = serde_json::to_vec(what)?;
+            ConfinedDir::open(&self.private)?.write(RESUME_FILE, &content, 0o600)?;
         }
         Ok(())
     }
 
     /// Reads the data that [`PodDir::save`] has stored for a restarted agent. Returns `None` if
     /// there is none.
+    #[expect(clippy::disallowed_methods, reason = "no container mounts these files")]
     pub fn saved<T: DeserializeOwned>(&self) -> Option<T> {
         serde_json::from_slice(&fs::read(self.private.join(RESUME_FILE)).ok()?).ok()
     }
@@ -145,6 +148,7 @@ impl PodDir {
         Ok(mine.iter().map(|run| name_of(run)).collect())
     }
 
+    #[expect(clippy::disallowed_methods, reason = "no container mounts these files")]
     fn started_attempts(data_dir: &Path, me: &Owner) -> io::Result<Vec<AttemptId>> {
         let mut begun = Vec::new();
         for pod in directories_of(&data_dir.join(ATTEMPTS_DIR), |owner| owner == me.name())? {
@@ -192,6 +196,7 @@ impl PodDir {
     }
 
     /// Creates the directories that Tekton provides in `/tekton`, with one entry for each step.
+    #[expect(clippy::disallowed_methods, reason = "no container has started yet")]
     pub fn make_tekton(&self, step_names: &[&str]) -> io::Result<()> {
         for shared in ["workspace", "home", "results", "artifacts"] {
             make_dir(&self.root.join(shared), 0o777)?;
@@ -281,7 +286,21 @@ impl PodDir {
         self.downward().join("ready")
     }
 
+    /// Creates the empty file that the first step waits for.
+    #[expect(clippy::disallowed_methods, reason = "containers mount the file read-only")]
+    pub fn close_gate(&self) -> io::Result<()> {
+        make_dir(&self.downward(), 0o755)?;
+        fs::write(self.ready_file(), b"")
+    }
+
+    /// Returns whether the first step was already allowed to start.
+    #[expect(clippy::disallowed_methods, reason = "containers mount the file read-only")]
+    pub fn is_gate_open(&self) -> bool {
+        fs::metadata(self.ready_file()).is_ok_and(|file| file.len() > 0)
+    }
+
     /// Allows the first step to start, by writing to the file that it waits for.
+    #[expect(clippy::disallowed_methods, reason = "containers mount the file read-only")]
     pub fn open_gate(&self) -> io::Result<()> {
         fs::write(self.ready_file(), READY_CONTENT)
     }
@@ -289,8 +308,7 @@ impl PodDir {
     /// Marks `step` as failed, which unblocks the next step. Does nothing if `step` has already
     /// reported its result.
     pub fn unblock_after(&self, step: usize) -> io::Result<()> {
-        let [done, failed] = ["out", "out.err"].map(|name| self.run(step).join(name));
-        if done.exists() || failed.exists() { Ok(()) } else { fs::write(failed, b"") }
+        tenon_entrypoint::post_file::mark_as_failed(&self.run(step))
     }
 
     /// Returns the directory mounted at `/tekton/scripts`.
@@ -320,14 +338,12 @@ impl PodDir {
         let tree = if in_memory { &self.private } else { &self.root };
         let dir = tree.join("record").join(container);
         make_dir(&dir, 0o777)?;
-        let record = dir.join("record");
-        fs::File::create(&record)?;
-        fs::set_permissions(&record, fs::Permissions::from_mode(0o666))?;
+        let files = ConfinedDir::open(&dir)?;
+        files.write("record", b"", 0o666)?;
         // The agent creates the mask file, so that it can read the file regardless of the user and
         // the umask of the container.
-        let mask = fs::File::create(dir.join(crate::record::MASK_FILE))?;
-        mask.set_permissions(fs::Permissions::from_mode(0o666))?;
-        Ok(record)
+        files.write(crate::record::MASK_FILE, b"", 0o666)?;
+        Ok(dir.join("record"))
     }
 
     /// Creates the private directory for a container's spec file, and returns its path. Any user
@@ -355,6 +371,7 @@ fn name_of(dir: &Path) -> String {
 /// creating or removing a directory.
 ///
 /// No other process may create directories in `parent` during this call.
+#[expect(clippy::disallowed_methods, reason = "no container mounts these files")]
 fn remove_empty(parent: &Path) {
     for entry in entries(parent).unwrap_or_default() {
         // Fails for directories that are not empty, as intended.
@@ -362,7 +379,9 @@ fn remove_empty(parent: &Path) {
     }
 }
 
-/// Returns the entries of a directory, or an empty list if it does not exist.
+/// Returns the entries of a directory, or an empty list if it does not exist. Steps must not control
+/// any part of the path.
+#[expect(clippy::disallowed_methods, reason = "only for directories of the agent")]
 pub(crate) fn entries(dir: &Path) -> io::Result<Vec<fs::DirEntry>> {
     match fs::read_dir(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
@@ -372,6 +391,7 @@ pub(crate) fn entries(dir: &Path) -> io::Result<Vec<fs::DirEntry>> {
 
 /// Returns the directory for files that can contain Secrets, and whether it is in memory. Without a
 /// memory file system, it is in `data_dir`.
+#[expect(clippy::disallowed_methods, reason = "no container mounts these files")]
 pub(crate) fn private_base(data_dir: &Path) -> (PathBuf, bool) {
     let runtime_dir = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from);
     let uid = user();
@@ -400,12 +420,14 @@ pub(crate) fn unique_number() -> String {
 
 /// Returns whether a directory belongs to the given user. If not, another user may have created it
 /// in a world-writable location.
+#[expect(clippy::disallowed_methods, reason = "no container mounts these files")]
 fn owned_by(dir: &Path, uid: u32) -> bool {
     use std::os::unix::fs::MetadataExt;
     fs::symlink_metadata(dir).is_ok_and(|meta| meta.is_dir() && meta.uid() == uid)
 }
 
 /// Returns whether the file system of a directory allows the execution of programs.
+#[expect(clippy::disallowed_methods, reason = "no container mounts these files")]
 pub(crate) fn is_executable(dir: &Path) -> io::Result<bool> {
     fs::create_dir_all(dir)?;
     let path = CString::new(dir.as_os_str().as_bytes())?;
@@ -421,7 +443,9 @@ pub(crate) fn is_executable(dir: &Path) -> io::Result<bool> {
     Ok(flags & libc::ST_NOEXEC == 0)
 }
 
-/// Creates a directory and its parents, and sets its mode regardless of the umask.
+/// Creates a directory and its parents, and sets its mode regardless of the umask. Steps must not
+/// control any part of the path.
+#[expect(clippy::disallowed_methods, reason = "only for directories of the agent")]
 pub(crate) fn make_dir(path: &Path, mode: u32) -> io::Result<()> {
     fs::create_dir_all(path)?;
     fs::set_permissions(path, fs::Permissions::from_mode(mode))
@@ -432,51 +456,20 @@ pub(crate) fn make_dir(path: &Path, mode: u32) -> io::Result<()> {
 /// The file that names the owner is removed last. If this process is killed, another one can then
 /// finish the removal.
 pub(crate) fn remove_tree(path: &Path) -> io::Result<()> {
-    match remove_owner_last(path) {
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-            add_permissions(path);
-            remove_owner_last(path)
-        }
-        other => other,
-    }
-}
-
-fn remove_owner_last(path: &Path) -> io::Result<()> {
-    let is_dir = fs::symlink_metadata(path).is_ok_and(|meta| meta.is_dir());
-    if is_dir && path.join(OWNER_FILE).is_file() {
-        for entry in entries(path)?.iter().filter(|entry| entry.file_name() != OWNER_FILE) {
-            let remove = match entry.file_type()?.is_dir() {
-                true => fs::remove_dir_all(entry.path()),
-                false => fs::remove_file(entry.path()),
-            };
-            or_absent(remove)?;
-        }
-    }
-    or_absent(fs::remove_dir_all(path))
-}
-
-fn or_absent(removed: io::Result<()>) -> io::Result<()> {
-    removed.or_else(|error| match error.kind() {
-        io::ErrorKind::NotFound => Ok(()),
-        _ => Err(error),
-    })
-}
-
-/// Gives the owner all permissions on each directory of a tree, so that the tree can be removed.
-/// Errors are ignored.
-fn add_permissions(path: &Path) {
-    let Ok(meta) = fs::symlink_metadata(path) else {
-        return;
+    let (parent, name) = match ConfinedDir::containing(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        opened => opened?,
     };
-    if !meta.is_dir() {
-        return;
-    }
-    let _ = fs::set_permissions(path, fs::Permissions::from_mode(0o700));
-    if let Ok(entries) = fs::read_dir(path) {
-        for entry in entries.flatten() {
-            add_permissions(&entry.path());
+    if parent.metadata(name).is_ok_and(|found| found.is_dir())
+        && let Ok(tree) = parent.subdirectory(name)
+        && tree.metadata(OWNER_FILE).is_ok()
+        && let Ok(entries) = tree.entries()
+    {
+        for (entry, _) in entries.filter(|(entry, _)| entry != OWNER_FILE) {
+            tree.remove_tree(entry)?;
         }
     }
+    parent.remove_tree(name)
 }
 
 #[cfg(test)]

@@ -208,6 +208,7 @@ fn pairs(map: &std::collections::BTreeMap<String, String>) -> String {
     lines.join("\n")
 }
 
+#[expect(clippy::disallowed_methods, reason = "a file of the kernel")]
 fn host_name() -> String {
     std::fs::read_to_string("/proc/sys/kernel/hostname")
         .map(|name| name.trim().to_owned())
@@ -264,13 +265,7 @@ fn resource_field(
 fn machine_capacity(resource: &str) -> i128 {
     let amount = match resource {
         "cpu" => std::thread::available_parallelism().map_or(1, |n| n.get() as i128),
-        "memory" => std::fs::read_to_string("/proc/meminfo")
-            .ok()
-            .and_then(|text| {
-                let line = text.lines().find(|line| line.starts_with("MemTotal:"))?;
-                line.split_whitespace().nth(1)?.parse::<i128>().ok()
-            })
-            .map_or(0, |kib| kib * 1024),
+        "memory" => super::machine_memory().map_or(0, i128::from),
         _ => 0,
     };
     amount * 1_000_000_000

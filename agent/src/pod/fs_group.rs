@@ -1,11 +1,11 @@
 //! Applies the `fsGroup` of a Pod: gives the files in its volumes to this group, and allows the
 //! group to access them, like the kubelet.
 
-use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use tenon_confined::ConfinedDir;
 use tenon_entrypoint::fs_group::{directory_mode, give_to_group};
 use tenon_tekton::pod::Pod;
 
@@ -37,7 +37,7 @@ impl FsGroup {
     /// Recursively changes the group of a persistent volume's files to the `fsGroup`. With
     /// `OnRootMismatch`, does nothing if the root directory already has that group.
     pub fn apply_to_claim(self, root: &Path, read_only: bool) -> io::Result<()> {
-        let kept = fs::metadata(root)?;
+        let kept = ConfinedDir::open(root)?.find(".")?.metadata;
         let all = directory_mode(read_only);
         if self.on_mismatch && kept.gid() == self.group && kept.mode() & all == all {
             return Ok(());
@@ -89,6 +89,7 @@ pub(super) fn apply(
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::os::unix::fs::{PermissionsExt as _, symlink};
 
     use serde_json::json;

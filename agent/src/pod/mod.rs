@@ -14,13 +14,13 @@ mod dir;
 mod env;
 mod expand;
 mod fs_group;
+mod limits;
 mod materials;
 mod paths;
 mod plan;
 mod quantity;
 mod scripts;
 mod token_files;
-mod volume_warnings;
 mod volumes;
 
 pub use build::{BuildError, DefaultEnv, MachineContext, VisibleFiles, build};
@@ -31,12 +31,14 @@ pub(crate) use dir::{
     unique_number, user,
 };
 pub use fs_group::GroupedVolumes;
+pub use limits::{MemoryBudget, SizeLimit, machine_memory};
 pub use materials::{ConfigMapValues, Materials, SecretValues};
 pub use plan::{
-    Bind, ContainerCommand, ContainerKind, ContainerPlan, Env, Identity, PodPlan, PodRefusal,
-    Probes, PullPolicy, Resources, SPEC_FILE, Tmpfs,
+    Bind, Confinement, ContainerCommand, ContainerKind, ContainerPlan, Env, Identity, PodPlan,
+    PodRefusal, Probes, PullPolicy, Resources, SPEC_FILE, Tmpfs,
 };
 pub use token_files::TokenFile;
+pub(crate) use volumes::path_error;
 pub use volumes::user_directories;
 
 /// The directory in a container that contains the instructions for the entrypoint.

@@ -7,14 +7,15 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use tenon_confined::{ConfinedDir, Entry};
 use tenon_entrypoint::Spec;
 use tenon_tekton::k8s::{Lifecycle, Probe};
 use tenon_tekton::pod::Dns;
 
-use super::{GroupedVolumes, TokenFile};
+use super::{GroupedVolumes, SizeLimit, TokenFile};
 use crate::policy::Rights;
 
 /// The name of the file in [`ContainerPlan::spec_dir`] that tells the entrypoint what to run.
@@ -62,6 +63,9 @@ pub struct PodPlan {
     /// The artifacts that are saved after the last step.
     #[serde(default)]
     pub artifacts: Vec<tenon_proto::agent::v1::ArtifactRequest>,
+    /// The directories whose size the agent measures while the containers run.
+    #[serde(default)]
+    pub size_limits: Vec<SizeLimit>,
     /// Problems that the user should know about, but that do not prevent the attempt from running.
     pub warnings: Vec<String>,
     /// The image IDs that produced the task's cached result, keyed by image name. `None` if the
@@ -77,6 +81,11 @@ impl PodPlan {
     /// Returns the plans of all containers: first the steps, then the sidecars.
     pub fn containers(&self) -> impl Iterator<Item = &ContainerPlan> + Clone {
         self.steps.iter().chain(&self.sidecars)
+    }
+
+    /// Returns whether the containers need rights that only exist in the machine's user namespace.
+    pub fn needs_host_users(&self) -> bool {
+        self.host_network || self.containers().any(|container| container.rights.privileged)
     }
 }
 
@@ -138,19 +147,22 @@ impl ContainerPlan {
     /// Writes the spec file, which tells the entrypoint to run the command `argv`. `own_cgroup`
     /// says whether the container has its own cgroup namespace, as it does in container engines.
     pub fn write_spec(&self, argv: Vec<String>, own_cgroup: bool) -> io::Result<()> {
-        use std::os::unix::fs::PermissionsExt;
         let mut spec = self.spec.clone();
         spec.argv = argv;
         spec.own_cgroup = own_cgroup;
+        spec.non_root = self.identity.non_root;
         // On the host backend, the files of the user belong to root inside of the container.
         spec.others_files &= own_cgroup;
         // A container engine creates the container without a network itself.
         spec.no_network &= !own_cgroup;
-        let path = self.spec_dir.join(SPEC_FILE);
-        std::fs::write(&path, spec.encode())?;
         // The container can run as any user. Other users of the machine cannot access the parent
         // directories.
-        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644))
+        ConfinedDir::open(&self.spec_dir)?.write(SPEC_FILE, &spec.encode(), 0o644)
+    }
+
+    /// Removes the spec file if it exists, so that the container does nothing if it starts later.
+    pub fn remove_spec(&self) -> io::Result<()> {
+        ConfinedDir::open(&self.spec_dir)?.remove_tree(SPEC_FILE)
     }
 
     /// Returns the index of the step that the container runs, or `None` if it is a sidecar.
@@ -284,6 +296,54 @@ pub struct Bind {
     /// limited. Backends that cannot limit the size ignore it.
     #[serde(default)]
     pub size_limit: Option<u64>,
+    /// Set if tasks can replace `source` with a link, as for a `subPath`. Such a source must never
+    /// be opened or mounted by its path.
+    #[serde(default)]
+    pub confinement: Option<Confinement>,
+}
+
+/// The directory that the source of a mount must not leave.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Confinement {
+    /// A parent directory of the source that tasks cannot replace, such as the root of a volume.
+    pub root: PathBuf,
+    /// Whether the source was a directory when the plan was created.
+    pub is_directory: bool,
+}
+
+impl Bind {
+    /// Creates the mount of a file or directory of the agent, which tasks cannot replace.
+    pub fn new(source: PathBuf, target: &str, read_only: bool) -> Bind {
+        let target = target.to_owned();
+        Bind { source, target, read_only, on_host: false, size_limit: None, confinement: None }
+    }
+
+    /// Splits the source into the part that tasks cannot replace, and the rest.
+    pub fn split_source(&self) -> (&Path, &Path) {
+        let root = self.confinement.as_ref().map_or(&self.source, |confinement| &confinement.root);
+        (root, self.source.strip_prefix(root).unwrap_or(&self.source))
+    }
+
+    /// Opens the source, which must be a directory or have a [`Confinement`].
+    pub fn open_source(&self) -> io::Result<Entry> {
+        let (root, rest) = self.split_source();
+        ConfinedDir::open(root)?.find(rest)
+    }
+
+    /// Opens the source. Fails if it is not a directory.
+    pub fn open_directory(&self) -> io::Result<ConfinedDir> {
+        self.open_source()?.into_directory()
+    }
+
+    /// Sets the source to `path` below the directory `root`, and creates missing directories.
+    pub fn confine(&mut self, root: &Path, path: &Path) -> io::Result<()> {
+        let entry = ConfinedDir::open(root)?.find_or_create_shared(path)?;
+        self.source = root.iter().chain(&entry.path).collect();
+        let is_directory = entry.metadata.is_dir();
+        self.confinement =
+            (self.source != root).then(|| Confinement { root: root.to_owned(), is_directory });
+        Ok(())
+    }
 }
 
 /// A file system in memory that is mounted in one container.
@@ -317,9 +377,20 @@ pub struct Resources {
     pub nano_cpus: Option<i64>,
     /// The memory limit in bytes.
     pub memory: Option<i64>,
+    /// The memory limit in bytes that protects the machine if `memory` is not set. Nobody has asked
+    /// for it, so it does not restrict swap, and causes no warning if it cannot be enforced.
+    #[serde(default)]
+    pub default_memory: Option<i64>,
     /// The relative share of CPU time that the container gets when the CPUs are busy. It is
     /// computed from the CPU request.
     pub cpu_shares: Option<i64>,
+}
+
+impl Resources {
+    /// Returns whether the Task or the owner of the machine has set a CPU or memory limit.
+    pub fn has_limits(&self) -> bool {
+        self.nano_cpus.is_some() || self.memory.is_some()
+    }
 }
 
 /// The probes and lifecycle hooks of a sidecar.

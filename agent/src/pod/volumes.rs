@@ -5,18 +5,17 @@
 //! storage, cause an error.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::io;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use tenon_confined::ConfinedDir;
 use tenon_tekton::k8s::{HostPathVolumeSource, KeyToPath, Volume, VolumeProjection};
 use tenon_tekton::pod::{DIRECTORY_DRIVER, Pod};
 
 use super::build::{BuildError, MachineContext, VisibleFiles};
 use super::dir::make_dir;
 use super::env::{container_resource_field, pod_field};
-use super::{Claims, Materials, PodDir, PodRefusal, paths, quantity};
+use super::{Bind, Claims, Materials, PodDir, PodRefusal, limits, paths};
 use crate::policy::Policy;
 use crate::test_reports;
 
@@ -33,11 +32,55 @@ pub struct VolumeLocation {
     /// The maximum size in bytes of an `emptyDir` volume in memory, or `None` if the size is not
     /// limited.
     pub size_limit: Option<u64>,
+    /// Whether only the agent can change the files, as in a volume with a ConfigMap.
+    is_generated: bool,
+    /// The outermost directory above `source` that tasks can also mount, if there is one. They can
+    /// then replace `source` with a link.
+    shared_parent: Option<PathBuf>,
 }
 
 impl VolumeLocation {
     fn new(source: PathBuf, read_only: bool) -> VolumeLocation {
-        VolumeLocation { source, read_only, on_host: false, size_limit: None }
+        VolumeLocation {
+            source,
+            read_only,
+            on_host: false,
+            size_limit: None,
+            is_generated: false,
+            shared_parent: None,
+        }
+    }
+
+    /// Returns the location of a read-only volume whose files the agent has written.
+    fn generated(source: PathBuf) -> VolumeLocation {
+        VolumeLocation { is_generated: true, ..VolumeLocation::new(source, true) }
+    }
+
+    /// Returns the location of a path that the user or the task has chosen.
+    fn of_user(source: PathBuf, read_only: bool, machine: &MachineContext) -> VolumeLocation {
+        let shared_parent = match machine.visible_files {
+            VisibleFiles::Everything => machine.policy.outermost_parent(&source),
+            VisibleFiles::Mapped | VisibleFiles::Copies => None,
+        };
+        VolumeLocation { shared_parent, ..VolumeLocation::new(source, read_only) }
+    }
+
+    /// Returns the mount of `sub_path` in this volume, and creates missing directories. An empty
+    /// path stands for the whole volume.
+    pub fn bind(&self, target: &str, sub_path: &Path, read_only: bool) -> io::Result<Bind> {
+        let mut bind = Bind {
+            on_host: self.on_host,
+            size_limit: self.size_limit,
+            ..Bind::new(self.source.clone(), target, read_only || self.read_only)
+        };
+        let root = self.shared_parent.as_ref().unwrap_or(&self.source);
+        let path = self.source.strip_prefix(root).map_err(io::Error::other)?;
+        let path = path.join(sub_path.strip_prefix("/").unwrap_or(sub_path));
+        if !path.as_os_str().is_empty() {
+            bind.confine(root, &path)?;
+        }
+        bind.confinement.take_if(|_| self.is_generated);
+        Ok(bind)
     }
 }
 
@@ -49,7 +92,7 @@ pub fn user_directories(pod: &Pod, claims: &Claims) -> Vec<PathBuf> {
             return claims.directory(&claim.claim_name).ok();
         }
         let csi = volume.csi.as_ref().filter(|csi| csi.driver == DIRECTORY_DRIVER)?;
-        PathBuf::from(csi.volume_attributes.get("path")?).canonicalize().ok()
+        real(Path::new(csi.volume_attributes.get("path")?)).ok()
     };
     pod.volumes.iter().filter_map(directory).collect()
 }
@@ -91,7 +134,7 @@ fn make_one(
         };
         let source = dir.volume(name);
         write_files(&source, &files)?;
-        return Ok(VolumeLocation::new(source, true));
+        return Ok(VolumeLocation::generated(source));
     }
     if let Some(source) = &volume.secret {
         let mode = source.default_mode;
@@ -107,7 +150,7 @@ fn make_one(
         };
         let source = dir.private_volume(name);
         write_files(&source, &files)?;
-        return Ok(VolumeLocation::new(source, true));
+        return Ok(VolumeLocation::generated(source));
     }
     if let Some(source) = &volume.projected {
         let mut files = Vec::new();
@@ -116,21 +159,24 @@ fn make_one(
         }
         let source = dir.private_volume(name);
         write_files(&source, &files)?;
-        return Ok(VolumeLocation::new(source, true));
+        return Ok(VolumeLocation::generated(source));
     }
     if let Some(source) = &volume.downward_api {
         let files = downward(pod, &source.items, source.default_mode)?;
         let source = dir.volume(name);
         write_files(&source, &files)?;
-        return Ok(VolumeLocation::new(source, true));
+        return Ok(VolumeLocation::generated(source));
     }
     if let Some(claim) = &volume.persistent_volume_claim {
         let source = machine.claims.directory(&claim.claim_name)?;
         if machine.claims.is_user_directory(&claim.claim_name) && !machine.can_mount(&source) {
             return Err(remote_directory_error(volume, &source));
         }
-        if !source.is_dir() {
+        if ConfinedDir::open(&source).is_err() {
             make_dir(&source, 0o777)?;
+        }
+        if machine.claims.is_user_directory(&claim.claim_name) {
+            return Ok(VolumeLocation::of_user(source, claim.read_only, machine));
         }
         return Ok(VolumeLocation::new(source, claim.read_only));
     }
@@ -140,23 +186,26 @@ fn make_one(
             // The path is on the daemon's machine, so the daemon checks whether it exists.
             VisibleFiles::Mapped | VisibleFiles::Copies => absolute(volume, host)?,
         };
-        return Ok(VolumeLocation { on_host: true, ..VolumeLocation::new(source, false) });
+        return Ok(VolumeLocation {
+            on_host: true,
+            ..VolumeLocation::of_user(source, false, machine)
+        });
     }
     if let Some(csi) = &volume.csi
         && csi.driver == DIRECTORY_DRIVER
     {
         let path = csi.volume_attributes.get("path");
         let source = PathBuf::from(path.map(String::as_str).unwrap_or_default());
-        if !source.is_absolute() || !source.is_dir() {
+        if !source.is_absolute() || ConfinedDir::open(&source).is_err() {
             let message = format!("\"{}\" is not a directory", source.display());
             return Err(missing(volume, &message));
         }
-        let source = source.canonicalize()?;
+        let source = real(&source)?;
         if !machine.can_mount(&source) {
             return Err(remote_directory_error(volume, &source));
         }
         machine.policy.check_path(&format!("the volume \"{}\"", volume.name), &source)?;
-        return Ok(VolumeLocation::new(source, csi.read_only == Some(true)));
+        return Ok(VolumeLocation::of_user(source, csi.read_only == Some(true), machine));
     }
     if let Some(kind) = cluster_only_type(volume) {
         return Err(BuildError::Refused(PodRefusal {
@@ -169,20 +218,22 @@ fn make_one(
         }));
     }
     // A volume without a source is an `emptyDir`.
-    let in_memory = volume.empty_dir.as_ref().is_some_and(|e| e.medium == "Memory");
+    let in_memory = limits::is_in_memory(volume);
     let source = if in_memory { dir.private_volume(name) } else { dir.volume(name) };
     make_dir(&source, 0o777)?;
-    let size_limit = if in_memory { size_limit(pod, volume) } else { None };
+    let size_limit = if in_memory { size_limit(machine, pod, volume) } else { None };
     Ok(VolumeLocation { size_limit, ..VolumeLocation::new(source, false) })
 }
 
-/// Returns the size limit of an in-memory `emptyDir` volume in bytes, or `None` if it is unlimited.
+/// Returns the size in bytes of the file system for an in-memory `emptyDir` volume.
 ///
-/// The limit is ignored if a container mounts a `subPath` of the volume, or if the agent may need
-/// to read its files.
-fn size_limit(pod: &Pod, volume: &Volume) -> Option<u64> {
-    let limit = volume.empty_dir.as_ref()?.size_limit.as_ref()?;
-    let limit = quantity::units(&limit.0).and_then(|bytes| u64::try_from(bytes).ok());
+/// With `None`, the volume is a directory whose size the agent measures. This is necessary if a
+/// container mounts a `subPath` of the volume, or if the agent or the user may need its files.
+fn size_limit(machine: &MachineContext, pod: &Pod, volume: &Volume) -> Option<u64> {
+    if machine.keeps_files && limits::requested_size(volume).is_none() {
+        return None;
+    }
+    let limit = machine.memory.volume_size(pod, volume);
     let steps = pod.steps.iter().flat_map(|step| &step.volume_mounts);
     let mut mounts = steps.chain(pod.sidecars.iter().flat_map(|sidecar| &sidecar.volume_mounts));
     let has_parts = mounts.any(|mount| {
@@ -362,8 +413,8 @@ fn write_files(root: &Path, files: &[VolumeFile]) -> Result<(), BuildError> {
     make_dir(root, 0o755)?;
     for file in files {
         let path = file_in_volume(root, &file.path)?;
-        fs::write(&path, &file.contents)?;
-        fs::set_permissions(&path, fs::Permissions::from_mode(file.mode))?;
+        let (directory, name) = ConfinedDir::containing(&path)?;
+        directory.write(name, &file.contents, file.mode)?;
     }
     Ok(())
 }
@@ -371,8 +422,9 @@ fn write_files(root: &Path, files: &[VolumeFile]) -> Result<(), BuildError> {
 /// Returns the location of a file in the volume at `root`, and creates its parent directories.
 pub(super) fn file_in_volume(root: &Path, path: &str) -> Result<PathBuf, BuildError> {
     let (parent, name) = path.rsplit_once('/').unwrap_or(("", path));
-    let directory = paths::below(root, parent).map_err(|error| path_error(path, error))?;
-    Ok(directory.join(safe_name(name)?))
+    let parent = ConfinedDir::open(root)?.find_or_create_shared(parent);
+    let parent = parent.map_err(|error| path_error(path, error))?;
+    Ok(root.join(parent.path).join(safe_name(name)?))
 }
 
 /// Converts an I/O error on a Task-specified path to a `BuildError`. An invalid path is reported as
@@ -410,6 +462,7 @@ fn remote_directory_error(volume: &Volume, source: &Path) -> BuildError {
 }
 
 /// Returns whether the agent runs in a container of Docker, Podman or Kubernetes.
+#[expect(clippy::disallowed_methods, reason = "files of the container engine")]
 fn is_in_container() -> bool {
     ["/.dockerenv", "/run/.containerenv", "/var/run/secrets/kubernetes.io"]
         .iter()
@@ -438,16 +491,21 @@ fn host_path(
     let refuse = |problem: &str| missing(volume, &format!("hostPath \"{}\" {problem}", host.path));
     let path = real(&path).map_err(|_| refuse("contains a broken symbolic link"))?;
     policy.check_path(&format!("the volume \"{}\"", volume.name), &path)?;
-    if !path.exists() {
-        match kind {
-            "" | "DirectoryOrCreate" => make_dir(&path, 0o755)?,
-            "FileOrCreate" => drop(fs::File::create(&path)?),
+    let root = policy.outermost_parent(&path).unwrap_or_else(|| PathBuf::from("/"));
+    let rest = path.strip_prefix(&root).map_err(io::Error::other)?;
+    let root = ConfinedDir::open(&root)?;
+    let found = match root.find(rest) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => match kind {
+            "" | "DirectoryOrCreate" => root.find_or_create(rest),
+            "FileOrCreate" => root.create_new(rest, 0o644).and_then(|_| root.find(rest)),
             _ => return Err(refuse("does not exist")),
-        }
-    }
+        },
+        found => found,
+    };
+    let found = found.map_err(|error| path_error(&host.path, error))?.metadata;
     let fits = match kind {
-        "Directory" | "DirectoryOrCreate" => path.is_dir(),
-        "File" | "FileOrCreate" => path.is_file(),
+        "Directory" | "DirectoryOrCreate" => found.is_dir(),
+        "File" | "FileOrCreate" => found.is_file(),
         _ => true,
     };
     if !fits {
@@ -457,6 +515,7 @@ fn host_path(
 }
 
 /// Resolves all symbolic links in a path. Trailing path components do not need to exist.
+#[expect(clippy::disallowed_methods, reason = "the policy checks the result before it is used")]
 fn real(path: &Path) -> io::Result<PathBuf> {
     let clean = PathBuf::from(paths::clean(&path.to_string_lossy()));
     let there =

@@ -36,6 +36,12 @@ pub struct Policy {
     pub images: Vec<String>,
     /// The maximum number of processes and threads in a container. 0 disables the limit.
     pub pids_limit: u32,
+    /// The maximum memory of each step and sidecar in bytes. 0 disables the limit. With `None`, the
+    /// limit leaves enough memory for the agent.
+    pub step_memory: Option<u64>,
+    /// The memory in bytes that the owner offers to all tasks together. It caps the default of
+    /// `step_memory`.
+    pub total_memory: Option<u64>,
     /// The path of the container engine's socket, if it is not a default path. Pods need a special
     /// permission to access it.
     pub socket: Option<PathBuf>,
@@ -48,6 +54,8 @@ impl Default for Policy {
             grants: Vec::new(),
             images: Vec::new(),
             pids_limit: DEFAULT_PIDS_LIMIT,
+            step_memory: None,
+            total_memory: None,
             socket: None,
         }
     }
@@ -83,14 +91,15 @@ impl Policy {
 
     /// Checks whether a Pod may access a host path. `path` must have its symbolic links resolved;
     /// the policy's own paths need not.
+    #[expect(clippy::disallowed_methods, reason = "only examines paths, and opens nothing")]
     pub fn check_path(&self, who: &str, path: &Path) -> Result<(), PodRefusal> {
-        let grants: Vec<HostPermission> = self.grants.iter().flat_map(with_real_path).collect();
+        let grants = self.grants_with_real_paths();
         let mut demands = path_demands(&path.to_string_lossy());
         let socket = self.socket.as_deref().and_then(|socket| socket.canonicalize().ok());
         if socket.is_some_and(|socket| socket.starts_with(path)) {
             demands.push(HostPermission::ContainerSocket);
             // The permission for the socket includes the permission for its path.
-            demands.retain(|demand| !is_file(path) || *demand == HostPermission::ContainerSocket);
+            demands.retain(|demand| path.is_dir() || *demand == HostPermission::ContainerSocket);
         }
         match demands.into_iter().find(|demand| !demand.is_granted(&grants)) {
             Some(demand) => {
@@ -99,6 +108,36 @@ impl Policy {
             }
             None => Ok(()),
         }
+    }
+
+    /// Returns the outermost directory above a host path that Pods may mount. Through it, they can
+    /// replace the path with a link. `path` must have its symbolic links resolved.
+    ///
+    /// Also returns `None` if Pods may access the whole machine, so that a link gains them nothing.
+    pub fn outermost_parent(&self, path: &Path) -> Option<PathBuf> {
+        let grants = self.grants_with_real_paths();
+        let everything = [
+            HostPermission::Privileged,
+            HostPermission::ContainerSocket,
+            HostPermission::HostPath("/".to_owned()),
+        ];
+        if everything.iter().any(|grant| grants.contains(grant)) {
+            return None;
+        }
+        outermost_parent(&grants, path).map(Path::to_owned)
+    }
+
+    /// Returns the permissions, and each allowed path also with its symbolic links resolved. A link
+    /// inside of another allowed path is not resolved, because a Pod may have created it.
+    #[expect(clippy::disallowed_methods, reason = "paths that only the machine's owner controls")]
+    fn grants_with_real_paths(&self) -> Vec<HostPermission> {
+        let outermost = host_paths(&self.grants).map(|path| {
+            let parent = outermost_parent(&self.grants, path).unwrap_or(path);
+            Some(parent.canonicalize().ok()?.join(path.strip_prefix(parent).ok()?))
+        });
+        let real = outermost.flatten().map(|path| path.components().collect::<PathBuf>());
+        let real = real.map(|path| HostPermission::HostPath(path.to_string_lossy().into_owned()));
+        self.grants.iter().cloned().chain(real).collect()
     }
 
     fn refusal(&self, asks: &str, flag: &str) -> PodRefusal {
@@ -116,19 +155,16 @@ impl Policy {
     }
 }
 
-fn is_file(path: &Path) -> bool {
-    !path.is_dir()
+fn host_paths(grants: &[HostPermission]) -> impl Iterator<Item = &Path> {
+    grants.iter().filter_map(|grant| match grant {
+        HostPermission::HostPath(path) => Some(Path::new(path)),
+        _ => None,
+    })
 }
 
-/// Returns `grant`, plus a copy with symbolic links resolved if it is a host path permission.
-fn with_real_path(grant: &HostPermission) -> Vec<HostPermission> {
-    let mut all = vec![grant.clone()];
-    if let HostPermission::HostPath(path) = grant
-        && let Ok(path) = Path::new(path).canonicalize()
-    {
-        all.push(HostPermission::HostPath(path.to_string_lossy().into_owned()));
-    }
-    all
+fn outermost_parent<'a>(grants: &'a [HostPermission], path: &Path) -> Option<&'a Path> {
+    let parents = host_paths(grants).filter(|parent| path.starts_with(parent) && path != *parent);
+    parents.min_by_key(|parent| parent.components().count())
 }
 
 fn describe_demand(demand: &HostPermission) -> String {

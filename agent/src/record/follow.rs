@@ -160,8 +160,7 @@ pub fn follow(
     let waker = inotify.waker();
     let mut followed = Vec::new();
     for record in records {
-        let watch = inotify.watch(&record.path)?;
-        followed.push(RecordTail::new(record, watch)?);
+        followed.push(RecordTail::new(record, &mut inotify)?);
     }
     let commands = Arc::new(Mutex::new(FollowerCommands::default()));
     let mut mask_files: Vec<_> = records.iter().map(|it| MaskFile::beside(&it.path)).collect();

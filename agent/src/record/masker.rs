@@ -5,12 +5,11 @@
 //! results, which the coordinators store.
 
 use std::collections::BTreeSet;
-use std::fs::{self, OpenOptions};
 use std::io::Read as _;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use tenon_confined::ConfinedDir;
 use tenon_proto::agent::v1::StepEnded;
 
 use crate::mask::Masker;
@@ -96,17 +95,15 @@ impl MaskFile {
 
     /// Adds the lines of the file to `masker` if the file has changed.
     pub fn load_changes(&mut self, masker: &AttemptMasker) {
-        let metadata = fs::symlink_metadata(&self.path).ok().filter(fs::Metadata::is_file);
-        let state = metadata.map(|it| (it.len(), it.modified().ok()));
-        if state.is_none() || state == self.seen {
+        let found = ConfinedDir::containing(&self.path).and_then(|(dir, name)| dir.find(name));
+        let Some(entry) = found.ok().filter(|entry| entry.metadata.is_file()) else { return };
+        let state = Some((entry.metadata.len(), entry.metadata.modified().ok()));
+        if state == self.seen {
             return;
         }
         self.seen = state;
-        // The container controls the file, and could replace it with a link or a pipe.
-        let mut options = OpenOptions::new();
-        options.read(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK);
         let mut text = Vec::new();
-        let file = options.open(&self.path);
+        let file = entry.open_file();
         if let Err(error) = file.and_then(|it| it.take(MAX_MASK_FILE_BYTES).read_to_end(&mut text))
         {
             tracing::warn!(%error, "cannot read the values that a step wants to mask");

@@ -4,7 +4,7 @@
 //! does not fill the disk. If a writer finds no free space, it touches the record file. If this
 //! continues for several seconds without new data, the file is considered stalled.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
@@ -12,10 +12,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use tenon_confined::{ConfinedDir, descriptor_path};
 use tenon_entrypoint::frame::Stream;
 use tenon_journal::output::ChunkBuilder;
 
 use super::follow::RecordFile;
+use super::inotify::Inotify;
 use super::lines::{LineSplitter, OutputPosition};
 use super::mark::{IncompleteLine, Mark, PendingMark};
 
@@ -82,9 +84,12 @@ pub(super) struct RecordTail {
 }
 
 impl RecordTail {
-    pub fn new(record: &RecordFile, watch: i32) -> io::Result<RecordTail> {
+    /// Opens a record file, and starts to watch it.
+    pub fn new(record: &RecordFile, inotify: &mut Inotify) -> io::Result<RecordTail> {
+        let (directory, name) = ConfinedDir::containing(&record.path)?;
         // Write access is only needed to free disk space.
-        let file = OpenOptions::new().read(true).write(true).open(&record.path)?;
+        let file = directory.open_writable(name)?;
+        let watch = inotify.watch(&descriptor_path(&file))?;
         let mark = record.from.clone();
         let first = mark.first_needed();
         let (mut stdout, mut stderr) = (LineSplitter::default(), LineSplitter::default());

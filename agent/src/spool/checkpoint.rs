@@ -4,6 +4,8 @@
 //! The file is replaced atomically before reports are removed. Therefore the checkpoint and the
 //! remaining reports always contain the complete state.
 
+#![expect(clippy::disallowed_methods, reason = "no container mounts these files")]
+
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, File};
 use std::io;

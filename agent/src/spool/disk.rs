@@ -3,6 +3,8 @@
 //! The directory is named after the agent's incarnation (`spool/<incarnation>/`). Report numbers
 //! are only unique within an incarnation, so both are deleted together.
 
+#![expect(clippy::disallowed_methods, reason = "no container mounts these files")]
+
 use std::collections::{HashSet, VecDeque};
 use std::fs::{self, File};
 use std::io;

@@ -1,11 +1,9 @@
 //! Finds test reports by glob patterns in the directories of an attempt.
 
-use std::io::Read as _;
-use std::os::fd::AsRawFd as _;
-
-use tenon_steps::TaskDirectories;
+use std::io::ErrorKind;
 
 use super::encoding::decode;
+use crate::pod::Bind;
 use crate::task_files::WritableMounts;
 
 /// The maximum number of files and directories that are examined in a search for test reports.
@@ -21,26 +19,22 @@ const MAX_DEPTH: usize = 16;
 pub struct ReportFile {
     /// The path of the report in the container.
     pub name: String,
-    local_path: String,
-    root: String,
+    mount: Bind,
+    /// The path of the report relative to the mount.
+    path: String,
 }
 
 impl ReportFile {
     /// Returns the text of the test report, or an error message if the file cannot be read.
     pub fn text(&self) -> Result<String, String> {
-        let place = TaskDirectories::new([&*self.root], &self.root);
-        let file = place.file(&self.local_path).map_err(|error| error.to_string())?;
-        let is_file = file.metadata().is_ok_and(|it| it.is_file());
-        if !is_file {
-            return Err("it is not a file".to_owned());
+        let mount = self.mount.open_directory();
+        match mount.and_then(|mount| mount.read(&self.path, MAX_REPORT_BYTES)) {
+            Ok(bytes) => Ok(decode(&bytes)),
+            Err(error) if error.kind() == ErrorKind::FileTooLarge => {
+                Err(format!("it is larger than {} MiB", MAX_REPORT_BYTES >> 20))
+            }
+            Err(error) => Err(error.to_string()),
         }
-        let mut bytes = Vec::new();
-        let read = file.take(MAX_REPORT_BYTES + 1).read_to_end(&mut bytes);
-        read.map_err(|error| error.to_string())?;
-        if bytes.len() as u64 > MAX_REPORT_BYTES {
-            return Err(format!("it is larger than {} MiB", MAX_REPORT_BYTES >> 20));
-        }
-        Ok(decode(&bytes))
     }
 }
 
@@ -92,19 +86,17 @@ fn search(places: &WritableMounts, pattern: &str, left: &mut usize, found: &mut 
     if parts.is_empty() || parts.contains(&"..") {
         return;
     }
-    if let Some((root, rest)) = places.find(&directory) {
-        let place = TaskDirectories::new([root], root);
-        let walk = DirectorySearch { place: &place, root, directory: &directory, rest: &rest };
+    if let Some((mount, rest)) = places.find(&directory) {
+        let walk = DirectorySearch { mount, directory: &directory, rest: &rest };
         walk.visit("", &parts[fixed..], MAX_DEPTH, left, found);
     }
 }
 
 struct DirectorySearch<'a> {
-    place: &'a TaskDirectories,
-    root: &'a str,
+    mount: &'a Bind,
     /// The path in containers of the directory in which the search starts.
     directory: &'a str,
-    /// The path of the directory in which the search starts, relative to `root`.
+    /// The path of the directory in which the search starts, relative to the mount.
     rest: &'a str,
 }
 
@@ -121,17 +113,15 @@ impl DirectorySearch<'_> {
         if *part == "**" {
             self.visit(below, next, depth, left, found);
         }
-        let local_path = format!("{}/{}/{below}", self.root, self.rest);
-        let Ok(directory) = self.place.existing(&local_path) else { return };
-        let entries = std::fs::read_dir(format!("/proc/self/fd/{}", directory.as_raw_fd()));
+        let Ok(mount) = self.mount.open_directory() else { return };
+        let Ok(directory) = mount.subdirectory(format!("{}/{below}", self.rest)) else { return };
         let mut names: Vec<(String, bool)> = Vec::new();
-        for entry in entries.into_iter().flatten().flatten() {
+        for (name, metadata) in directory.entries().into_iter().flatten() {
             if *left == 0 {
                 break;
             }
             *left -= 1;
-            let is_dir = entry.file_type().is_ok_and(|kind| kind.is_dir());
-            names.extend(entry.file_name().into_string().ok().map(|name| (name, is_dir)));
+            names.extend(name.into_string().ok().map(|name| (name, metadata.is_dir())));
         }
         names.sort();
         for (name, is_dir) in names {
@@ -143,8 +133,8 @@ impl DirectorySearch<'_> {
                 _ if !next.is_empty() => self.visit(&path, next, depth - 1, left, found),
                 _ if !is_dir => found.push(ReportFile {
                     name: format!("{}/{path}", self.directory.trim_end_matches('/')),
-                    local_path: format!("{}/{}/{path}", self.root, self.rest),
-                    root: self.root.to_owned(),
+                    mount: self.mount.clone(),
+                    path: format!("{}/{path}", self.rest),
                 }),
                 _ => {}
             }
@@ -192,9 +182,8 @@ mod tests {
         std::fs::write(root.join("a/target/reports/two.tap"), "1..0").unwrap();
         std::fs::write(dir.path().join("outside.xml"), "<secret/>").unwrap();
         std::os::unix::fs::symlink("../outside.xml", root.join("away.xml")).unwrap();
-        let source = root.to_str().unwrap().to_owned();
         let places = WritableMounts {
-            binds: vec![("/workspace/source".to_owned(), source)],
+            binds: vec![Bind::new(root, "/workspace/source", false)],
             bases: vec!["/elsewhere".to_owned(), "/workspace/source".to_owned()],
         };
         let names = |patterns: &str| {

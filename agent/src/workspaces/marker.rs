@@ -4,6 +4,8 @@
 //! For `claims/NAME` in the directory of a run, there are the files `workspaces/NAME.home` and
 //! `workspaces/NAME.index`. The index allows the next save to skip unchanged files.
 
+#![expect(clippy::disallowed_methods, reason = "no container mounts these files")]
+
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};

@@ -194,6 +194,7 @@ impl Workspaces {
 
     /// Waits until no task attempt uses a run's workspaces. This can be after the run has ended,
     /// because other runs can share them.
+    #[expect(clippy::disallowed_methods, reason = "steps cannot replace the root of a claim")]
     pub async fn wait_until_unused(&self, run: &str) {
         let Some(store) = &self.store else { return };
         let claims = claims::of_run(&store.runs.join(run));
@@ -263,6 +264,7 @@ impl ClaimStore {
             .map_err(|_| ClaimError::BadName)
     }
 
+    #[expect(clippy::disallowed_methods, reason = "a directory of the agent")]
     async fn make(
         &self,
         backend: &dyn Backend,
@@ -319,6 +321,7 @@ impl ClaimStore {
 
     /// Removes a workspace directory. If some files cannot be deleted, moves the directory aside to
     /// be deleted with its run.
+    #[expect(clippy::disallowed_methods, reason = "steps cannot replace the root of a claim")]
     fn remove_or_move(&self, dir: &Path) -> std::io::Result<()> {
         if !dir.exists() || remove_tree(dir).is_ok() {
             return Ok(());
@@ -473,6 +476,7 @@ impl ClaimError {
 }
 
 /// Returns whether `dir` is a fully restored workspace directory.
+#[expect(clippy::disallowed_methods, reason = "steps cannot replace the root of a claim")]
 fn is_whole(dir: &Path) -> bool {
     dir.is_dir() && !is_unfinished(dir)
 }

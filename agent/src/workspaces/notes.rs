@@ -2,6 +2,8 @@
 //! directory `workspaces/` contains a file with its claims. A second file contains the outcome
 //! while the claims are being saved.
 
+#![expect(clippy::disallowed_methods, reason = "no container mounts these files")]
+
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};

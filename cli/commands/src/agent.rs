@@ -205,7 +205,10 @@ async fn serve(
         image_map: args.image_map.as_deref(),
         backend: args.backend,
         kube: args.kube.clone(),
-        policy: create_policy(&args.policy, "tenon agent")?,
+        policy: tenon_agent::policy::Policy {
+            total_memory: args.memory_mib.map(|mib| mib << 20),
+            ..create_policy(&args.policy, "tenon agent")?
+        },
         house: parse_housekeeping(&args.house)?,
         tell: true,
         on_failure: None,

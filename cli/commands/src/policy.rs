@@ -37,6 +37,8 @@ pub fn create_policy(args: &PolicyArgs, command: &'static str) -> Result<Policy,
         grants,
         images: args.allow_image.clone(),
         pids_limit: args.pids_limit,
+        step_memory: args.step_memory_mib.map(|mib| mib << 20),
+        total_memory: None,
         socket: match endpoint() {
             Ok(Endpoint::Unix(path)) => Some(path),
             // The Docker daemon runs on another machine, or its address is invalid.

@@ -96,6 +96,13 @@ pub struct Pod {
     pub dns: Dns,
     /// True if the containers use the network of the machine instead of their own.
     pub host_network: bool,
+    /// True if the containers must run in a user namespace (`hostUsers: false`).
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub own_users: bool,
+    /// The `runtimeClassName`, which selects a container runtime such as gVisor. Empty for the
+    /// default runtime.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub runtime_class_name: String,
     /// The size limit of results in bytes. The default of Tekton is 4096.
     pub max_result_size: u32,
     /// True if `max_result_size` applies to each result. Otherwise, it limits the total size of all

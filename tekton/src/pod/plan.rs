@@ -261,6 +261,8 @@ fn build(
         host_aliases: template.host_aliases,
         dns: dns(&template.dns_config),
         host_network: template.host_network,
+        own_users: template.host_users == Some(false),
+        runtime_class_name: template.runtime_class_name.unwrap_or_default(),
         max_result_size: input.flags.max_result_size,
         hermetic,
         breakpoints: debug.and_then(|debug| debug.breakpoints.clone()),

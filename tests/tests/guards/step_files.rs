@@ -1,1 +1,211 @@
 //! The agent never follows a link that a step has created.
+
+use std::fs;
+use std::path::PathBuf;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tenon_tests::containers::{Mode, USER};
+use tenon_tests::docker::Daemon;
+use tenon_tests::fleet::Fleet;
+use tenon_tests::{CommandOutput, Tenon, finish, wait_until};
+
+/// A directory of the machine that tasks must neither read nor change.
+struct Outside(PathBuf);
+
+impl Outside {
+    fn new(tenon: &Tenon) -> Outside {
+        let path = tenon.dir().join("outside");
+        fs::create_dir(&path).unwrap();
+        fs::write(path.join("marker.xml"), "secret-marker").unwrap();
+        Outside(path)
+    }
+
+    fn path(&self) -> &str {
+        self.0.to_str().unwrap()
+    }
+
+    #[track_caller]
+    fn assert_untouched(&self, output: &CommandOutput) {
+        let text = format!("{}{}", output.stdout, output.stderr);
+        assert!(!text.contains("secret-marker"), "{text}");
+        assert_eq!(fs::read_dir(&self.0).unwrap().count(), 1, "{text}");
+        assert_eq!(fs::read_to_string(self.0.join("marker.xml")).unwrap(), "secret-marker");
+    }
+}
+
+pub(super) fn task_run(spec: &Value) -> String {
+    let metadata = json!({"name": "test"});
+    json!({"apiVersion": "tekton.dev/v1", "kind": "TaskRun", "metadata": metadata, "spec": spec})
+        .to_string()
+}
+
+fn step(script: &str, mounts: &[Value]) -> Value {
+    json!({"image": "busybox", "script": script, "volumeMounts": mounts})
+}
+
+fn mount(volume: &str, path: &str, sub_path: &str) -> Value {
+    json!({"name": volume, "mountPath": path, "subPath": sub_path})
+}
+
+/// Runs `first`, then so many steps that the container of `last` starts after `first` has ended.
+fn run_far_apart(tenon: &Tenon, volumes: &Value, first: Value, last: Value) -> CommandOutput {
+    let mut steps = vec![first];
+    steps.extend(std::iter::repeat_n(step("true", &[]), 12));
+    steps.extend([last, step("true", &[])]);
+    tenon
+        .run(&task_run(&json!({"taskSpec": {"volumes": volumes, "steps": steps}})), &["-o", "json"])
+}
+
+/// Checks that a step gets either the original directory or a clear error, after an earlier step
+/// has replaced its `subPath` with a link.
+fn check_replaced_sub_path(tenon: &Tenon) {
+    let outside = Outside::new(tenon);
+    let replace = format!(
+        "echo original > /v/sub/marker.xml; mv /v/sub /v/old; ln -s {} /v/sub",
+        outside.path()
+    );
+    let output = run_far_apart(
+        tenon,
+        &json!([{"name": "v", "emptyDir": {}}]),
+        step(&replace, &[mount("v", "/v", "")]),
+        step("cat /m/marker.xml; touch /m/written", &[mount("v", "/m", "sub")]),
+    );
+    outside.assert_untouched(&output);
+    let is_refused = !tenon.is_docker() && output.stdout.contains("leads outside of its volume");
+    assert!(is_refused || output.log() == ["original"], "{}", output.stdout);
+}
+
+#[test]
+fn a_sub_path_that_a_step_replaces_never_leads_to_the_machine() {
+    let as_user = Tenon::containers_as(Mode::SubordinateIds);
+    for tenon in [Tenon::docker().of_user(USER), Tenon::host(), Tenon::containers(), as_user] {
+        check_replaced_sub_path(&tenon);
+    }
+}
+
+#[test]
+fn a_sub_path_on_a_remote_daemon_cannot_be_replaced_either() {
+    let base = TempDir::new().unwrap();
+    let options = ["--host=tcp://127.0.0.1:2375", "--tls=false"];
+    let daemon = Daemon::start_with(&options, &[base.path(), "/dev/shm".as_ref()]);
+    daemon.copy_image("busybox");
+    check_replaced_sub_path(&Tenon::far(base.path(), &daemon));
+    assert_eq!(daemon.says(&["volume", "ls", "-q"]), "");
+}
+
+#[test]
+fn a_host_path_below_an_allowed_directory_cannot_be_replaced() {
+    for tenon in [Tenon::docker(), Tenon::containers()] {
+        let (outside, allowed) = (Outside::new(&tenon), tenon.dir().join("allowed"));
+        fs::create_dir_all(allowed.join("sub")).unwrap();
+        fs::write(allowed.join("file"), "original\n").unwrap();
+        let tenon = tenon.with_env("TENON_ALLOW_HOST_PATH", allowed.to_str().unwrap());
+        let volume = |name: &str, path: PathBuf| json!({"name": name, "hostPath": {"path": path}});
+        let volumes = [("all", ""), ("sub", "sub"), ("file", "file")];
+        let volumes = volumes.map(|(name, path)| volume(name, allowed.join(path)));
+        let replace = format!(
+            "cd /all; mv sub old; ln -s {0} sub; mv file old/; ln -s {0}/marker.xml file",
+            outside.path()
+        );
+        let mounts = [mount("sub", "/m", ""), mount("file", "/file", "")];
+        let output = run_far_apart(
+            &tenon,
+            &json!(volumes),
+            step(&replace, &[mount("all", "/all", "")]),
+            step("cat /file; touch /m/written", &mounts),
+        );
+        outside.assert_untouched(&output);
+        let is_refused =
+            !tenon.is_docker() && output.stdout.contains("leads outside of its volume");
+        assert!(is_refused || output.log() == ["original"], "{}", output.stdout);
+    }
+}
+
+#[test]
+fn a_mount_point_inside_of_a_volume_is_never_created_on_the_machine() {
+    let tenon = Tenon::host();
+    let outside = Outside::new(&tenon);
+    let volumes = json!([{"name": "v", "emptyDir": {}}, {"name": "w", "emptyDir": {}}]);
+    // The launcher sees the files of the machine in `/.old` while it creates a container.
+    let link = step(&format!("ln -s /.old{} /v/link", outside.path()), &[mount("v", "/v", "")]);
+    let nested = step("true", &[mount("v", "/v", ""), mount("w", "/v/link/created", "")]);
+    outside.assert_untouched(&run_far_apart(&tenon, &volumes, link, nested));
+}
+
+#[test]
+fn a_link_in_place_of_the_end_marker_neither_creates_a_file_nor_blocks_the_task() {
+    let tenon = Tenon::docker();
+    let outside = Outside::new(&tenon);
+    let script =
+        format!("mkdir -p {0}; ln -s {0}/new /tekton/run/0/out.err; exit 1", outside.path());
+    let spec = json!({"taskSpec": {"steps": [step(&script, &[]), step("true", &[])]}});
+    outside.assert_untouched(&tenon.run(&task_run(&spec), &[]).expect(5));
+}
+
+#[test]
+fn artifacts_and_test_reports_are_not_read_through_a_replaced_sub_path() {
+    let tenon = Tenon::containers();
+    let outside = Outside::new(&tenon);
+    let script = format!("mv /v/sub /v/old; ln -s {} /v/sub; mkfifo /v/pipe.xml", outside.path());
+    let steps = [step(&script, &[mount("v", "/v", ""), mount("v", "/m", "sub")])];
+    let spec = json!({"taskSpec": {"volumes": [{"name": "v", "emptyDir": {}}], "steps": steps}});
+    let mut run: Value = serde_json::from_str(&task_run(&spec)).unwrap();
+    run["metadata"]["annotations"] = json!({"tenon.dev/artifacts": "/m/marker.xml", "tenon.dev/test-reports": "/m/*.xml /v/*.xml"});
+    let output = tenon.run(&run.to_string(), &[]);
+    outside.assert_untouched(&output);
+    let text = output.stdout + &output.stderr;
+    for expected in ["no file matches /m/marker.xml", "no test report matches /m/", "regular file"]
+    {
+        assert!(text.contains(expected), "{text}");
+    }
+}
+
+#[test]
+fn a_shell_at_a_breakpoint_follows_no_links_of_the_step() {
+    let fleet = Fleet::start_on(Tenon::docker(), 1, &[]);
+    let outside = Outside::new(&fleet.tenon);
+    let script = format!(
+        "mv /v/sub /v/old; ln -s {0} /v/sub; ln -s {0}/marker.xml /tekton/run/1/out.breakpointexit; exit 1",
+        outside.path()
+    );
+    let steps = [
+        step("mkfifo /tekton/run/0/held", &[]),
+        step(&script, &[mount("v", "/v", ""), mount("v", "/m", "sub")]),
+    ];
+    let spec = json!({
+        "debug": {"breakpoints": {"onFailure": "enabled"}},
+        "taskSpec": {"volumes": [{"name": "v", "emptyDir": {}}], "steps": steps},
+    });
+    let alpha = ["--feature-flag", "enable-api-fields=alpha"];
+    let (child, out) = fleet.start_run(&task_run(&spec), &alpha);
+    wait_until("the breakpoint", || fs::read_to_string(&out).unwrap().contains("debug-continue"));
+
+    let servers = fleet.servers();
+    let shell = |command: &[&str]| {
+        fleet.tenon.tenon(&[&["shell", "--server", &servers, "test", "--"], command].concat())
+    };
+    let refused = shell(&["sh", "-c", "cat /m/*; touch /m/written"]);
+    outside.assert_untouched(&refused);
+    assert!(refused.stderr.contains("leads outside"), "{}", refused.stderr);
+    outside.assert_untouched(&shell(&["debug-continue"]).expect(0));
+    finish(child).expect(0);
+}
+
+#[test]
+fn a_restarted_agent_does_not_read_a_record_through_a_link() {
+    let mut fleet = Fleet::start_on(Tenon::host(), 1, &[]);
+    let outside = Outside::new(&fleet.tenon);
+    let script = format!(
+        "cd /tekton/.record; rm record; ln -s {}/marker.xml record; echo linked; sleep 600",
+        outside.path()
+    );
+    let spec = json!({"taskSpec": {"steps": [step(&script, &[])]}});
+    let (mut child, out) = fleet.start_run(&task_run(&spec), &[]);
+    let has_printed = |text: &str| fs::read_to_string(&out).unwrap().contains(text);
+    wait_until("the link", || has_printed("\"linked\""));
+    fleet.restart_agent();
+    wait_until("the refusal of the link", || has_printed("a link that leads outside"));
+    fleet.ask(&["runs", "cancel", "test"]);
+    child.wait().unwrap();
+}

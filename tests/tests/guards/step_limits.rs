@@ -1,1 +1,117 @@
 //! Limits and security settings of steps are enforced, or reported.
+
+use serde_json::{Value, json};
+use tenon_tests::docker::Daemon;
+use tenon_tests::{CommandOutput, Tenon};
+
+use super::step_files::task_run;
+
+/// Prints the memory limit of the container, for both versions of cgroups.
+const PRINT_LIMIT: &str =
+    "cd /sys/fs/cgroup; cat memory.max 2> /dev/null || cat memory/memory.limit_in_bytes";
+
+/// Runs one step that mounts the given `emptyDir` at `/v`.
+fn run(
+    tenon: &Tenon,
+    script: &str,
+    empty_dir: &Value,
+    fields: &Value,
+    args: &[&str],
+) -> CommandOutput {
+    let mounts = json!([{"name": "v", "mountPath": "/v"}]);
+    let mut step =
+        json!({"name": "s", "image": "busybox", "script": script, "volumeMounts": mounts});
+    step.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+    let volumes = json!([{"name": "v", "emptyDir": empty_dir}]);
+    let spec = json!({"taskSpec": {"volumes": volumes, "steps": [step]}});
+    tenon.run(&task_run(&spec), &[args, &["-o", "json"]].concat())
+}
+
+#[test]
+fn by_default_a_step_leaves_memory_for_the_agent_and_is_killed_first() {
+    let machine = std::fs::read_to_string("/proc/meminfo").unwrap();
+    let machine = machine.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() << 10;
+    let script = format!(
+        "{PRINT_LIMIT}; echo $(( $(stat -f -c '%b * %S' /v) )); cat /proc/self/oom_score_adj"
+    );
+    for tenon in [Tenon::docker(), Tenon::containers()] {
+        let log =
+            run(&tenon, &script, &json!({"medium": "Memory"}), &json!({}), &[]).expect(0).log();
+        let numbers: Vec<u64> = log.iter().map(|line| line.parse().unwrap()).collect();
+        let [limit, volume, oom_score] = numbers[..] else { panic!("{log:?}") };
+        assert!(limit <= machine - (256 << 20) && volume < machine / 3, "{log:?} of {machine}");
+        assert_eq!(oom_score, 1000);
+    }
+}
+
+#[test]
+fn the_limit_of_the_owner_also_caps_the_limit_of_a_task() {
+    let large = json!({"computeResources": {"limits": {"memory": "1Gi"}}});
+    for (tenon, fields) in [(Tenon::docker(), json!({})), (Tenon::containers(), large)] {
+        let output = run(&tenon, PRINT_LIMIT, &json!({}), &fields, &["--step-memory-mib", "64"]);
+        assert_eq!(output.stderr.contains("is lowered to 64 MiB"), !tenon.is_docker());
+        assert_eq!(output.expect(0).log(), [(64 << 20).to_string()]);
+    }
+}
+
+#[test]
+fn a_task_is_stopped_if_its_files_exceed_a_limit() {
+    for (directory, expected) in [("/v", "exceeded its sizeLimit"), ("/tekton/.spec", "in memory")]
+    {
+        let script = format!("head -c 20000000 /dev/urandom > {directory}/file; sleep 600");
+        let (volume, args) = (json!({"sizeLimit": "1Mi"}), ["--step-memory-mib", "16"]);
+        let output = run(&Tenon::host(), &script, &volume, &json!({}), &args).expect(5);
+        let end = output.events().into_iter().find(|event| event["kind"] == "run-end").unwrap();
+        assert_eq!(end["reason"], "PodEvicted", "{end}");
+        assert!(end["message"].as_str().unwrap().contains(expected), "{end}");
+    }
+}
+
+#[test]
+fn limits_that_are_not_enforced_cause_warnings() {
+    let fields =
+        json!({"computeResources": {"limits": {"memory": "1Gi", "ephemeral-storage": "1Mi"}}});
+    let warnings = run(&Tenon::host(), "true", &json!({}), &fields, &[]).expect(0).stderr;
+    for expected in ["ephemeral-storage limit of the step", "no effect on the host backend"] {
+        assert!(warnings.contains(expected), "{warnings}");
+    }
+}
+
+#[test]
+fn isolation_that_the_backend_cannot_provide_is_refused() {
+    for (template, field) in [
+        (json!({"hostUsers": false}), "hostUsers"),
+        (json!({"runtimeClassName": "gvisor"}), "runtimeClassName"),
+    ] {
+        let steps = json!([{"image": "busybox", "script": "echo started"}]);
+        let spec = json!({"podTemplate": template, "taskSpec": {"steps": steps}});
+        let output = Tenon::docker().run(&task_run(&spec), &["-o", "json"]).expect(5);
+        assert!(output.log().is_empty());
+        let end = output.events().into_iter().find(|event| event["kind"] == "run-end").unwrap();
+        assert_eq!(end["reason"], "PodAdmissionFailed", "{end}");
+        assert!(end["message"].as_str().unwrap().contains(field), "{end}");
+    }
+}
+
+#[test]
+fn run_as_group_keeps_the_user_of_the_image_and_run_as_non_root_is_never_root() {
+    let daemon = Daemon::start();
+    daemon.copy_image("busybox");
+    let add_user = "echo admin:x:0:0::/:/bin/sh >> /etc/passwd";
+    daemon.says(&["run", "--name=base", "--network=none", "busybox", "sh", "-c", add_user]);
+    daemon.says(&["commit", "--change=USER 1000:1000", "base", "ordinary"]);
+    daemon.says(&["commit", "--change=USER admin", "base", "disguised"]);
+    let tenon = Tenon::docker().with_env("DOCKER_HOST", &daemon.host());
+    let run_in = |image: &str| {
+        let context = json!({"runAsGroup": 44, "runAsNonRoot": true});
+        let fields = json!({"image": image, "securityContext": context});
+        run(&tenon, "echo ids $(id -u) $(id -g)", &json!({}), &fields, &[])
+    };
+    assert_eq!(run_in("ordinary").expect(0).log(), ["ids 1000 44"]);
+    let log = run_in("disguised").expect(5).log();
+    assert!(log.len() == 1 && log[0].contains("has runAsNonRoot"), "{log:?}");
+
+    let context = json!({"securityContext": {"runAsUser": 1_u64 << 32, "runAsNonRoot": true}});
+    let output = run(&Tenon::host(), "id -u", &json!({}), &context, &[]);
+    assert!(output.code != 0 && output.log().is_empty(), "{}", output.stdout);
+}

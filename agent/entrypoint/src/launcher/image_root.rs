@@ -11,6 +11,7 @@ use std::os::fd::AsRawFd as _;
 use std::path::Path;
 
 use libc::{MOUNT_ATTR_NODEV, MOUNT_ATTR_RDONLY};
+use tenon_confined::descriptor_path;
 use tenon_entrypoint::{ImageLaunch, Launch, Mount, Source};
 
 use super::detached::DetachedMount;
@@ -75,10 +76,19 @@ pub fn make(launch: &Launch, image: &ImageLaunch) -> Result<(), String> {
 
 /// Opens the host path that is the source of a bind mount. Returns `None` for a tmpfs mount.
 fn open_source(one: &Mount, image: &ImageLaunch) -> io::Result<Option<DetachedMount>> {
-    let Source::Bind { path, read_only } = &one.source else { return Ok(None) };
-    let read_only = if *read_only { MOUNT_ATTR_RDONLY } else { 0 };
     let no_devices = if image.privileged { 0 } else { MOUNT_ATTR_NODEV };
-    DetachedMount::copy(path, read_only | no_devices).map(Some)
+    let copy = |path: &str, read_only: bool| {
+        let read_only = if read_only { MOUNT_ATTR_RDONLY } else { 0 };
+        DetachedMount::copy(path, read_only | no_devices).map(Some)
+    };
+    match &one.source {
+        Source::Bind { path, read_only } => copy(path, *read_only),
+        Source::Confined { root, path, read_only } => {
+            let entry = mounts::open_confined(root, path)?;
+            copy(&descriptor_path(&entry).to_string_lossy(), *read_only)
+        }
+        Source::Tmpfs { .. } => Ok(None),
+    }
 }
 
 fn create_skeleton(launch: &Launch, sources: &[Option<DetachedMount>]) -> io::Result<()> {
@@ -104,11 +114,14 @@ fn create_mount_point(path: &str, is_dir: bool) -> io::Result<()> {
         return Ok(());
     }
     Path::new(path).parent().map_or(Ok(()), fs::create_dir_all)?;
-    File::create(path).map(drop)
+    File::create_new(path).map(drop)
 }
 
 fn attach(one: &Mount, source: Option<DetachedMount>) -> io::Result<()> {
-    let Some(source) = source else { return mounts::create_mount(one) };
+    if let Source::Tmpfs { mode, size } = one.source {
+        return mounts::mount_tmpfs(&one.target, mode, size);
+    }
+    let source = source.ok_or(io::ErrorKind::NotFound)?;
     let is_dir = source.is_dir();
     create_mount_point(&one.target, is_dir)?;
     // A file replaces a symbolic link, because links such as /etc/resolv.conf often have no target.

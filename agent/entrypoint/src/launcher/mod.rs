@@ -29,7 +29,7 @@ use std::os::unix::fs::FileTypeExt as _;
 use std::os::unix::process::CommandExt;
 use std::process::ExitCode;
 
-use tenon_entrypoint::{DecodeError, ImageLaunch, KILL_SIGNAL, Launch};
+use tenon_entrypoint::{DecodeError, ImageLaunch, KILL_SIGNAL, Launch, OOM_SCORE_ADJUSTMENT};
 
 use control_groups::ControlGroups;
 pub use enter::enter;
@@ -150,6 +150,8 @@ fn read_request<T>(
 fn isolate(launch: &Launch, control_groups: Option<&ControlGroups<'_>>) -> Result<(), String> {
     identity::end_with_parent()?;
     control_groups.map_or(Ok(()), ControlGroups::join)?;
+    // This is optional, because /proc is read-only in some containers.
+    let _ = std::fs::write("/proc/self/oom_score_adj", OOM_SCORE_ADJUSTMENT.to_string());
     namespaces::create(libc::CLONE_NEWNS | libc::CLONE_NEWIPC | libc::CLONE_NEWUTS)?;
     namespaces::set_host_name(&launch.hostname)?;
     if let Some(image) = &launch.image {

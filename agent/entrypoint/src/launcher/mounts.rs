@@ -11,7 +11,8 @@ use std::io;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
-use tenon_entrypoint::{Launch, Mount, Source};
+use tenon_confined::{ConfinedDir, Entry, descriptor_path};
+use tenon_entrypoint::{Launch, SOURCE_CHANGED, Source};
 
 use super::namespaces::describe_solution;
 
@@ -20,6 +21,8 @@ const OLD_ROOT: &str = "/.old";
 /// The directory that stores the changes to read-only directories of the host. Only the container
 /// sees these changes.
 const OVERLAYS: &str = "/.over";
+/// The directory that holds the sources of all bind mounts while the container is being created.
+const SOURCES: &str = "/.sources";
 
 /// Top-level directories of the host that are not visible in the container.
 const HIDDEN_DIRECTORIES: [&str; 5] = ["proc", "tmp", "tekton", "workspace", "lost+found"];
@@ -37,7 +40,7 @@ pub fn make(launch: &Launch) -> Result<(), String> {
     std::env::set_current_dir("/").map_err(describe_failure("enter the new root"))?;
 
     mount_host_directories().map_err(describe_failure("mount the directories of the host"))?;
-    for one in ["/proc", "/tmp", OVERLAYS] {
+    for one in ["/proc", "/tmp", OVERLAYS, SOURCES] {
         fs::create_dir_all(one).map_err(describe_failure("create the new root"))?;
     }
     mount(
@@ -48,12 +51,26 @@ pub fn make(launch: &Launch) -> Result<(), String> {
         None,
     )
     .map_err(describe_failure("mount /proc"))?;
-    for mount in &launch.mounts {
-        create_mount(mount).map_err(|e| format!("cannot mount {}: {e}", mount.target))?;
+    mount_tmpfs(SOURCES, 0o700, 0).map_err(describe_failure("create the new root"))?;
+    let staged = |index: usize| format!("{SOURCES}/{index}");
+    for (index, one) in launch.mounts.iter().enumerate() {
+        stage(&one.source, &staged(index))
+            .map_err(|e| format!("cannot mount {}: {e}", one.target))?;
     }
+    // A mount point can be inside of a volume, where steps create links. Therefore the writable
+    // files of the host must be gone before the first mount point is created.
     unmount(OLD_ROOT).map_err(describe_failure("unmount the old root"))?;
     fs::remove_dir(OLD_ROOT).map_err(describe_failure("unmount the old root"))?;
-    Ok(())
+    for (index, one) in launch.mounts.iter().enumerate() {
+        let mounted = match one.source {
+            Source::Tmpfs { mode, size } => mount_tmpfs(&one.target, mode, size),
+            Source::Bind { .. } | Source::Confined { .. } => bind(&staged(index), &one.target),
+        };
+        mounted.map_err(|e| format!("cannot mount {}: {e}", one.target))?;
+    }
+    unmount(SOURCES)
+        .and_then(|()| fs::remove_dir(SOURCES))
+        .map_err(describe_failure("create the new root"))
 }
 
 /// Changes to the working directory of the container, and creates it if it does not exist.
@@ -111,34 +128,46 @@ fn mount_host_directories() -> io::Result<()> {
     Ok(())
 }
 
-pub fn create_mount(mount_point: &Mount) -> io::Result<()> {
-    let target = &mount_point.target;
-    match &mount_point.source {
-        Source::Bind { path, read_only: ro } => {
-            let old = format!("{OLD_ROOT}{path}");
-            if fs::metadata(&old)?.is_dir() {
-                create_directory(target)?;
-            } else {
-                create_file(target)?;
-            }
-            mount(Some(&old), target, None, libc::MS_BIND | libc::MS_REC, None)?;
-            if *ro { make_read_only(target) } else { Ok(()) }
+/// Mounts the source of a bind mount at a temporary path. Does nothing for a tmpfs.
+fn stage(source: &Source, staged: &str) -> io::Result<()> {
+    let read_only = match source {
+        Source::Bind { path, read_only } => {
+            bind(&format!("{OLD_ROOT}{path}"), staged)?;
+            *read_only
         }
-        Source::Tmpfs { mode, size } => {
-            create_directory(target)?;
-            let mut options = format!("mode={mode:o}");
-            if *size > 0 {
-                options.push_str(&format!(",size={size}"));
-            }
-            mount(
-                Some("tmpfs"),
-                target,
-                Some("tmpfs"),
-                libc::MS_NOSUID | libc::MS_NODEV,
-                Some(&options),
-            )
+        Source::Confined { root, path, read_only } => {
+            let entry = open_confined(&format!("{OLD_ROOT}{root}"), path)?;
+            bind(&descriptor_path(&entry).to_string_lossy(), staged)?;
+            *read_only
         }
+        Source::Tmpfs { .. } => false,
+    };
+    if read_only { make_read_only(staged) } else { Ok(()) }
+}
+
+/// Opens the source of a [`Source::Confined`].
+pub fn open_confined(root: &str, path: &str) -> io::Result<Entry> {
+    let found = ConfinedDir::open(Path::new(root))?.find(path);
+    found.map_err(|error| io::Error::other(format!("{SOURCE_CHANGED}: {error}")))
+}
+
+fn bind(source: &str, target: &str) -> io::Result<()> {
+    if fs::metadata(source)?.is_dir() {
+        create_directory(target)?;
+    } else {
+        create_file(target)?;
     }
+    mount(Some(source), target, None, libc::MS_BIND | libc::MS_REC, None)
+}
+
+/// Mounts an empty file system in memory. A `size` of 0 stands for the default of the kernel.
+pub fn mount_tmpfs(target: &str, mode: u32, size: u64) -> io::Result<()> {
+    create_directory(target)?;
+    let mut options = format!("mode={mode:o}");
+    if size > 0 {
+        options.push_str(&format!(",size={size}"));
+    }
+    mount(Some("tmpfs"), target, Some("tmpfs"), libc::MS_NOSUID | libc::MS_NODEV, Some(&options))
 }
 
 /// Creates a directory and its missing parents in the container. If the parent is read-only, a
@@ -156,7 +185,7 @@ fn create_file(path: &str) -> io::Result<()> {
         if let Some(parent) = Path::new(path).parent() {
             fs::create_dir_all(parent)?;
         }
-        fs::write(path, "")
+        fs::File::create_new(path).map(drop)
     })
 }
 

@@ -123,9 +123,19 @@ impl Command {
     }
 }
 
+/// Checks that the current user may run the command of a container, and changes to its working
+/// directory.
+pub fn prepare_process(spec: &Spec) -> Result<(), String> {
+    // SAFETY: geteuid always succeeds and does not access memory.
+    if spec.non_root && unsafe { libc::geteuid() } == 0 {
+        return Err("container has runAsNonRoot and image will run as root; set runAsUser".into());
+    }
+    enter(spec.cwd.as_deref())
+}
+
 /// Changes to the working directory of the step, and creates it if it does not exist. Does nothing
 /// if the step specifies none.
-pub fn enter(directory: Option<&str>) -> Result<(), String> {
+fn enter(directory: Option<&str>) -> Result<(), String> {
     let Some(directory) = directory.filter(|directory| !directory.is_empty()) else {
         return Ok(());
     };

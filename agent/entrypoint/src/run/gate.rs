@@ -78,5 +78,6 @@ fn check_file(file: &WaitFile) -> Result<Option<Gate>, String> {
         }
     }
     let failed = PathBuf::from(format!("{}.err", file.path));
-    Ok(failed.exists().then_some(Gate::Failed))
+    // A link also counts. Its target may only have existed in the container that created it.
+    Ok(failed.symlink_metadata().is_ok().then_some(Gate::Failed))
 }

@@ -140,7 +140,7 @@ fn prepare(spec: &mut Spec) -> Result<Command, String> {
         warnings.push(format!("Error while substituting step results: {why}"));
     }
     warnings.iter().for_each(|warning| eprintln!("{warning}"));
-    command::enter(spec.cwd.as_deref())?;
+    command::prepare_process(spec)?;
     Ok(Command { argv: std::mem::take(&mut spec.argv), env })
 }
 

@@ -13,7 +13,7 @@ pub fn run(spec: &Spec, context: &mut Context) -> i32 {
     let started_ms = sys::now_ms();
     context.record.begin(started_ms);
     let command = Command { argv: spec.argv.clone(), env: Command::environment(spec) };
-    let (exit_code, message) = match command::enter(spec.cwd.as_deref())
+    let (exit_code, message) = match command::prepare_process(spec)
         .and_then(|()| supervise::run(&command, spec, &Limits::default(), context))
     {
         Ok(finished) => match finished.exit {

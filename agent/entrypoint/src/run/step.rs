@@ -156,7 +156,7 @@ fn run_command(
 ) -> (CommandResult, Option<String>) {
     let not_started =
         |why: &str| (CommandResult::NotStarted, Some(format!("Error executing command: {why}")));
-    if let Err(why) = command::enter(spec.cwd.as_deref()) {
+    if let Err(why) = command::prepare_process(spec) {
         return not_started(&why);
     }
     if command.argv.is_empty() {

@@ -5,19 +5,19 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 
-use bollard::models::ContainerCreateBody;
+use bollard::models::{ContainerCreateBody, Mount};
 use bollard::query_parameters::CreateContainerOptionsBuilder;
 use futures_util::future::join_all;
 
-use super::{DockerContainer, DockerContainers, MEMORY_VOLUMES, PAUSE_CONTAINER};
+use super::{DockerContainer, DockerContainers, MEMORY_VOLUMES, PAUSE_CONTAINER, PIN_CONTAINER};
 use crate::containers::images::{pull_refusal, root_refusal, write_spec};
 use crate::containers::{Attempt, Containers as _};
 use crate::docker::create::{self, Network};
 use crate::docker::images::{Image, PullError};
 use crate::docker::remote::{self, Helper, RelayConnection};
-use crate::docker::{ignored_limits, labels};
+use crate::docker::{helper, ignored_limits, labels};
 use crate::failure::Failure;
-use crate::pod::{self, ContainerPlan, PodPlan};
+use crate::pod::{self, Bind, ContainerPlan, PodPlan};
 
 impl DockerContainer {
     pub(super) fn new(id: String, plan: &ContainerPlan, image: &Image) -> DockerContainer {
@@ -97,10 +97,11 @@ impl DockerContainers<'_> {
         if !plan.identity.non_root {
             return Ok(());
         }
-        let image_user = image.user.split(':').next().unwrap_or_default();
+        // The entrypoint rejects other names for root, because only it can look them up.
+        let image_user = create::image_user(image);
         let root = match plan.identity.user {
             Some(user) => user == 0,
-            None => matches!(image_user, "" | "0" | "root"),
+            None => image_user == "root" || image_user.parse() == Ok(0_u32),
         };
         if root { Err(root_refusal(&self.attempt, plan)) } else { Ok(()) }
     }
@@ -133,16 +134,22 @@ impl DockerContainers<'_> {
         }
     }
 
-    /// Translates a container's mount paths to the paths seen by the Docker daemon. The paths
-    /// differ if the agent runs in a container or the daemon is remote.
-    fn with_daemon_paths(&self, helper: Option<&Helper>, plan: &ContainerPlan) -> ContainerPlan {
-        let mut plan = plan.clone();
-        self.memory_volumes.apply(&mut plan);
-        let is_directory = |bind: &&mut pod::Bind| !bind.on_host && bind.size_limit.is_none();
-        for bind in plan.binds.iter_mut().filter(is_directory) {
-            bind.source = self.daemon_path(helper, &bind.source);
+    /// Translates the source of a mount, or one of its parents, to the path seen by the daemon.
+    fn source_path(&self, helper: Option<&Helper>, bind: &Bind, path: &Path) -> PathBuf {
+        if bind.on_host { path.to_owned() } else { self.daemon_path(helper, path) }
+    }
+
+    /// Converts a mount of a container's plan to a mount for the Docker daemon.
+    fn mount_of(&self, helper: Option<&Helper>, bind: &Bind) -> Mount {
+        let volume = self.memory_volumes.volume_for(bind).or_else(|| self.pinned.volume_for(bind));
+        if let Some(volume) = volume {
+            return create::volume_mount(&volume, &bind.target, bind.read_only);
         }
-        plan
+        let source = match self.pinned.file_for(bind) {
+            Some(file) => self.daemon_path(helper, &file),
+            None => self.source_path(helper, bind, &bind.source),
+        };
+        helper::bind(&source, &bind.target, bind.read_only)
     }
 
     /// Creates all containers of the attempt, but does not start them.
@@ -163,6 +170,9 @@ impl DockerContainers<'_> {
         self.memory_volumes
             .create(&self.backend.docker, self.backend.is_podman, plan, &labels)
             .await?;
+        let daemon_path = |bind: &Bind, path: &Path| self.source_path(helper, bind, path);
+        let labels = self.labels(PIN_CONTAINER);
+        self.pinned.pin_directories(&self.backend.docker, labels, daemon_path).await?;
         let uses_host_users = self.backend.must_use_host_users(plan);
         if let Some(pause) = &self.pause {
             let entrypoint_dir = self.daemon_path(helper, &self.backend.entrypoint_dir);
@@ -191,8 +201,14 @@ impl DockerContainers<'_> {
                 (Some(_), None) if self.network == Some(index) => Network::Own,
                 (Some(owner), None) => Network::Join(owner.clone()),
             };
-            let (seen, labels) = (self.with_daemon_paths(helper, one), self.labels(&one.container));
-            let mut body = create::step_container(plan, &seen, &image.reference, &network, labels);
+            let mounts = one.binds.iter().map(|bind| self.mount_of(helper, bind)).collect();
+            let labels = self.labels(&one.container);
+            let mut body = create::step_container(plan, one, image, mounts, &network, labels);
+            if let (Some(bytes), Some(true)) =
+                (one.resources.default_memory, self.backend.machine.memory_limit)
+            {
+                create::limit_memory(&mut body, bytes);
+            }
             create::limit_processes(&mut body, self.attempt.options.policy.pids_limit);
             if uses_host_users {
                 create::use_host_users(&mut body);

@@ -18,7 +18,11 @@ impl DockerContainers<'_> {
             names.extend(self.pause.clone());
         }
         let backend = self.backend;
+        let pin = self.pinned.helper_name().filter(|_| self.created);
         if self.keeps_containers() {
+            if let Some(pin) = pin {
+                self.remove_one(pin).await;
+            }
             if let Some(pause) = &self.pause {
                 let options = KillContainerOptionsBuilder::default().signal("SIGKILL").build();
                 let _ = backend.docker.kill_container(pause, Some(options)).await;
@@ -26,6 +30,7 @@ impl DockerContainers<'_> {
             let is_well = backend.monitor.health.trouble().is_empty();
             return (is_well, format!("containers {}; ", names.join(" ")));
         }
+        names.extend(pin.map(str::to_owned));
         let removed = async {
             let mut all = true;
             if backend.is_podman {
@@ -38,6 +43,7 @@ impl DockerContainers<'_> {
                 all = removed.into_iter().all(|removed| removed);
             }
             self.memory_volumes.remove(&backend.docker).await;
+            self.pinned.remove_volumes(&backend.docker).await;
             all
         };
         let is_removed = tokio::select! {

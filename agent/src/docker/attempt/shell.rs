@@ -44,6 +44,7 @@ impl InteractiveContainers for DockerContainers<'_> {
         // Docker can still report a container as running after its step has ended, so its state is
         // not used here.
         self.joined_network = is_held.then(|| owner.to_owned());
+        self.saved_user = found.config.and_then(|config| config.user).unwrap_or_default();
         found.image.iter().for_each(|image| self.backend.tree_remover.use_image(image));
         self.attempt.sink.progress("saving the file system of the step", 0, 0);
         let options = CommitContainerOptionsBuilder::default().container(&name).build();
@@ -76,7 +77,11 @@ impl InteractiveContainers for DockerContainers<'_> {
         let saved = match root {
             None => self.prepare(plan).await?,
             Some(id) => {
-                let image = Image { reference: id.to_owned(), ..Image::default() };
+                let image = Image {
+                    reference: id.to_owned(),
+                    user: self.saved_user.clone(),
+                    ..Image::default()
+                };
                 let images = vec![image];
                 creation::write_specs(plan, &images)?;
                 SavedImages { images }

@@ -17,7 +17,7 @@ use crate::docker::error;
 use crate::docker::file_access::FileAccess;
 use crate::docker::{DockerBackend, processes};
 use crate::failure::Failure;
-use crate::pod::{PodPlan, SPEC_FILE};
+use crate::pod::PodPlan;
 
 /// The interval at which the agent checks whether the containers of an attempt have ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -41,7 +41,7 @@ impl DockerContainers<'_> {
         }
         // Without the spec files, a container does nothing if the daemon starts it later.
         for one in plan.containers() {
-            let _ = std::fs::remove_file(one.spec_dir.join(SPEC_FILE));
+            let _ = one.remove_spec();
         }
         let mut told = false;
         while !self.kill_processes() && !self.are_dead().await {

@@ -58,13 +58,19 @@ fn is_past(time: &str, longer_than: Duration, now_ms: i64) -> bool {
 /// Removes the Docker volumes whose owner satisfies the condition. Returns the number of removed
 /// volumes.
 pub async fn reap_volumes(docker: &Docker, which: impl Fn(&str) -> bool) -> usize {
-    let filters = HashMap::from([("label", vec![labels::OWNER.to_owned()])]);
+    remove_volumes(docker, labels::OWNER.to_owned(), which).await
+}
+
+/// Removes the Docker volumes that have a label, and whose owner matches the predicate. Returns
+/// their number.
+pub async fn remove_volumes(docker: &Docker, label: String, which: impl Fn(&str) -> bool) -> usize {
+    let filters = HashMap::from([("label", vec![label])]);
     let options = ListVolumesOptionsBuilder::default().filters(&filters).build();
     // Errors of the daemon are reported elsewhere.
     let listed = docker.list_volumes(Some(options)).await.unwrap_or_default();
     let mut reaped = 0;
     for volume in listed.volumes.unwrap_or_default() {
-        if volume.labels.get(labels::OWNER).is_some_and(|owner| which(owner)) {
+        if which(volume.labels.get(labels::OWNER).map_or("", String::as_str)) {
             reaped += usize::from(remove_volume(docker, &volume.name).await);
         }
     }

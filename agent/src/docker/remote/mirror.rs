@@ -28,6 +28,7 @@ impl RecordMirror {
     /// Creates the local copy of a remote record file, starting at offset `from`. Any existing
     /// local content is discarded: data before the offset is no longer needed, and data after it
     /// may have been damaged by a crash.
+    #[expect(clippy::disallowed_methods, reason = "containers only see the original file")]
     pub fn open(remote_path: String, here: &Path, from: u64) -> io::Result<RecordMirror> {
         let file =
             OpenOptions::new().read(true).write(true).create(true).truncate(true).open(here)?;

@@ -42,7 +42,7 @@ use crate::backend::BackendError;
 use crate::owner::Owner;
 use crate::pod::{ENTRYPOINT, private_base};
 
-pub use abandoned::{abandoned_owners, reap_volumes, remove_volume};
+pub use abandoned::{abandoned_owners, reap_volumes, remove_volume, remove_volumes};
 pub use connection::{RECONNECT_TIMEOUT, RelayConnection};
 pub use upload::upload_orders;
 
@@ -170,6 +170,7 @@ impl RemoteFiles {
     }
 
     /// Returns whether the agent may still have data on the Docker daemon.
+    #[expect(clippy::disallowed_methods, reason = "a directory of the agent")]
     fn is_in_use(&self) -> bool {
         ["pods", "runs"].iter().any(|dir| {
             let entries = std::fs::read_dir(self.data_dir.join(dir));

@@ -2,6 +2,8 @@
 //! the entrypoint program, and the directories of claims. Claims are shared by several attempts,
 //! and are never overwritten.
 
+#![expect(clippy::disallowed_methods, reason = "containers only get copies of these files")]
+
 use std::fs;
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
@@ -11,7 +13,7 @@ use tenon_entrypoint::relay::RelayRequest;
 
 use super::RemoteFiles;
 use crate::entrypoint_binary;
-use crate::pod::{PodDir, PodPlan, SPEC_FILE};
+use crate::pod::{PodDir, PodPlan};
 
 /// The files in an attempt's directory that are not uploaded to the remote Docker host. Only the
 /// agent needs them, to identify the attempt and to resume it after a restart.
@@ -36,10 +38,7 @@ pub fn upload_orders(
         for bind in container.binds.iter().filter(|bind| bind.source.starts_with(&runs)) {
             share(remote_files, &bind.source, &mut orders)?;
         }
-        match fs::remove_file(container.spec_dir.join(SPEC_FILE)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            removed => removed?,
-        }
+        container.remove_spec()?;
     }
     Ok(orders)
 }

@@ -1,6 +1,8 @@
 //! Finds the cgroup hierarchies in which the agent can create control groups, and converts the
 //! resource limits of a container to the settings of cgroup v1 or v2.
 
+#![expect(clippy::disallowed_methods, reason = "files of the kernel")]
+
 use std::ffi::CString;
 use std::fs;
 use std::os::unix::ffi::OsStrExt as _;
@@ -172,6 +174,7 @@ fn settings(
     // Kubernetes maps the shares of cgroup v1 (2 to 262144) to weights (1 to 10000) in this way.
     let weight = resources.cpu_shares.map(|shares| 1 + (shares - 2) * 9_999 / 262_142);
     let memory = resources.memory;
+    let any_memory = memory.or(resources.default_memory);
     let all = match (controller, is_v2) {
         ("cpu", true) => vec![
             ("cpu.max", quota.map(|quota| format!("{quota} {CPU_PERIOD}"))),
@@ -182,10 +185,10 @@ fn settings(
         }
         // A container with a memory limit cannot use swap.
         ("memory", true) => {
-            vec![("memory.max", text(memory)), ("memory.swap.max", text(memory.map(|_| 0)))]
+            vec![("memory.max", text(any_memory)), ("memory.swap.max", text(memory.map(|_| 0)))]
         }
         ("memory", false) => vec![
-            ("memory.limit_in_bytes", text(memory)),
+            ("memory.limit_in_bytes", text(any_memory)),
             ("memory.memsw.limit_in_bytes", text(memory)),
         ],
         _ => vec![("pids.max", (pids_limit > 0).then(|| pids_limit.to_string()))],
@@ -205,8 +208,12 @@ mod tests {
         fs::write(parent.join("cgroup.subtree_control"), "cpu memory pids\n").unwrap();
         let found = find_v2(root.path(), "0::/app.slice/terminal.scope\n").unwrap();
         assert_eq!(found.parent, parent);
-        let resources =
-            Resources { nano_cpus: Some(500_000_000), memory: Some(1024), cpu_shares: Some(1024) };
+        let resources = Resources {
+            nano_cpus: Some(500_000_000),
+            memory: Some(1024),
+            cpu_shares: Some(1024),
+            default_memory: None,
+        };
         let groups = Hierarchies(vec![found]).groups(&resources, 100);
         let settings = groups[0].settings.iter().map(|(file, value)| format!("{file}={value}"));
         assert_eq!(

@@ -7,6 +7,7 @@
 pub(super) mod checks;
 mod control_groups;
 mod images;
+#[allow(clippy::disallowed_methods, reason = "steps cannot replace the files for names")]
 mod network;
 mod request;
 pub(super) mod sandbox;
@@ -133,6 +134,7 @@ impl Runtime {
 
     /// Tells the user about a feature that this machine lacks. A file in the agent's directory
     /// records the message, so that later runs do not repeat it.
+    #[expect(clippy::disallowed_methods, reason = "no container mounts these files")]
     async fn notify_once(&self, limitation: &Limitation, sink: &dyn Sink) {
         let directory = self.data_dir.join("notices");
         let path = directory.join(limitation.feature);

@@ -217,7 +217,8 @@ impl NameSettings {
 /// the file that contains the output.
 pub fn reports_port_collision(record: &Path) -> bool {
     let read_end = || -> io::Result<Vec<u8>> {
-        let mut file = File::open(record)?;
+        let (directory, name) = tenon_confined::ConfinedDir::containing(record)?;
+        let mut file = directory.open_file(name)?;
         file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(SEARCHED_OUTPUT_BYTES)))?;
         let mut bytes = Vec::new();
         file.take(SEARCHED_OUTPUT_BYTES).read_to_end(&mut bytes)?;

@@ -1,12 +1,11 @@
 //! Converts the plan of a container and its image to a request for the launcher.
 
 use std::ffi::CString;
-use std::fs;
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use tenon_confined::ConfinedDir;
 use tenon_entrypoint::{ImageLaunch, Launch, Mount};
 use tenon_tekton::pod::NATIVE_PROGRAM;
 
@@ -14,7 +13,7 @@ use super::images::{ContainerImage, NATIVE_PASSWD};
 use super::users::User;
 use super::{Runtime, network, seccomp};
 use crate::containers::Attempt;
-use crate::host::launch_request::{DEFAULT_PATH, bind, own_program, path_to_text, tmpfs};
+use crate::host::launch_request::{DEFAULT_PATH, bind, mount_of, own_program, path_to_text, tmpfs};
 use crate::pod::{ContainerPlan, ENTRYPOINT, PodDir, SPEC_DIR, SPEC_FILE, make_dir};
 
 /// The magic numbers of file systems that cannot be the upper layer of an overlay: overlayfs, NFS,
@@ -111,8 +110,7 @@ fn mounts(dir: &PodDir, plan: &ContainerPlan, image: &ContainerImage) -> io::Res
         mounts.push(bind(&format!("/etc/{name}"), source, plan.rights.read_only_root));
     }
     for one in &plan.binds {
-        let source = path_to_text(&fs::canonicalize(&one.source)?)?;
-        mounts.push(bind(&one.target, source, one.read_only));
+        mounts.push(mount_of(one)?);
     }
     mounts.extend(plan.tmpfs.iter().map(|one| tmpfs(&one.target, one.mode, one.size)));
     // Parent directories come first. For equal targets, the mount of the Task remains on top.
@@ -123,8 +121,11 @@ fn mounts(dir: &PodDir, plan: &ContainerPlan, image: &ContainerImage) -> io::Res
 /// Returns the mounts that provide the files of a native step, whose image is empty.
 fn native_mounts(dir: &PodDir, image: &ContainerImage) -> io::Result<Vec<Mount>> {
     let passwd = dir.private().join("passwd");
-    fs::write(&passwd, NATIVE_PASSWD)?;
-    fs::set_permissions(&passwd, fs::Permissions::from_mode(0o644))?;
+    // All containers of the attempt and its shells mount the same file.
+    let private = ConfinedDir::open(dir.private())?;
+    if private.metadata("passwd").is_err() {
+        private.write("passwd", NATIVE_PASSWD.as_bytes(), 0o644)?;
+    }
     let mut mounts = vec![
         tmpfs("/tmp", 0o1777, None),
         tmpfs("/root", 0o700, None),

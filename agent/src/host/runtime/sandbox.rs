@@ -40,11 +40,12 @@ pub struct SandboxPlan {
 impl SandboxPlan {
     /// Creates the plan for the sandbox of a Pod. If `keeps_files` is true, memory volumes remain
     /// normal directories, so that their files still exist when the sandbox has ended.
+    #[expect(clippy::disallowed_methods, reason = "steps cannot replace the root of a volume")]
     pub fn new(plan: &PodPlan, ownership: &Ownership, keeps_files: bool) -> io::Result<Self> {
         let mut memory_volumes = Vec::new();
         for bind in plan.containers().flat_map(|it| &it.binds).filter(|_| !keeps_files) {
             let Some(size) = bind.size_limit else { continue };
-            let found = fs::metadata(&bind.source)?;
+            let found = bind.open_source()?.metadata;
             let group = match ownership {
                 Ownership::Root => found.gid(),
                 Ownership::Subordinate(ids) if found.gid() != ids.gid => {
@@ -88,6 +89,7 @@ impl Sandbox {
     }
 
     /// Returns whether the containers in this sandbox have a network of their own.
+    #[expect(clippy::disallowed_methods, reason = "files of the kernel")]
     pub fn has_own_network(&self) -> bool {
         let namespace = |process: &str| fs::read_link(format!("/proc/{process}/ns/net")).ok();
         namespace(&self.launcher.pid().to_string()) != namespace("self")
@@ -158,6 +160,7 @@ impl Runtime {
     }
 
     /// Ends the sandbox of an attempt, and tells the user about problems with its network.
+    #[expect(clippy::disallowed_methods, reason = "no container mounts these files")]
     pub(in crate::host) async fn stop_sandbox(
         &self,
         attempt: &Attempt<'_>,
@@ -179,6 +182,7 @@ impl Runtime {
     }
 
     /// Starts a sandbox with its own network. The inner error says why this is impossible.
+    #[expect(clippy::disallowed_methods, reason = "no container mounts these files")]
     async fn try_connected_sandbox(
         &self,
         attempt: &Attempt<'_>,

@@ -37,6 +37,7 @@ pub struct ContainerInfo {
 
 impl ContainerInfo {
     /// Returns whether the kernel has killed a process of the container for lack of memory.
+    #[expect(clippy::disallowed_methods, reason = "no container mounts these files")]
     pub fn is_oom_killed(&self) -> bool {
         // The launcher creates the file before it removes the control groups.
         self.control_groups.iter().any(|path| ControlGroup::has_oom_kill(path))
@@ -61,6 +62,7 @@ pub struct ImageLocks {
 impl Runtime {
     /// Pulls the images of an attempt, and prepares its containers. Fails with [`Failure::Known`]
     /// if the cache already has the result of the task.
+    #[expect(clippy::disallowed_methods, reason = "no container mounts these files")]
     pub(in crate::host) async fn prepare_task(
         &self,
         attempt: &Attempt<'_>,
@@ -82,6 +84,7 @@ impl Runtime {
 
     /// Prepares the container for a debug shell. If `step_changes` is set, the shell starts from
     /// the step's image plus the step's file system changes.
+    #[expect(clippy::disallowed_methods, reason = "no container mounts these files")]
     pub(in crate::host) async fn prepare_shell(
         &self,
         attempt: &Attempt<'_>,
@@ -157,8 +160,10 @@ impl Runtime {
         let Some(limits) = self.control_groups.limitation() else { return };
         if plan.containers().all(|it| self.control_groups.can_enforce(&it.resources)) {
             self.notify_once(&limits, attempt.sink).await;
-        } else if !self.has_warned_of_limits.swap(true, Ordering::Relaxed) {
-            // A task that sets limits depends on them, so each process of Tenon warns again.
+        } else if attempt.options.owner.is_agent()
+            || !self.has_warned_of_limits.swap(true, Ordering::Relaxed)
+        {
+            // A task that sets limits depends on them, so each user gets the warning.
             attempt.sink.note(&format!("warning: {}; {}", limits.problem, limits.remedy)).await;
         }
     }
@@ -187,6 +192,7 @@ impl Runtime {
 
 /// Returns the directory with the changes that a container has made to its image, or `None` if
 /// they no longer exist. `dir` is the directory of the container's attempt.
+#[expect(clippy::disallowed_methods, reason = "a directory of the agent")]
 pub fn find_changes(dir: &PodDir, container: &str) -> Option<String> {
     let changes = changes_dir(dir, container);
     changes.to_str().filter(|_| changes.is_dir()).map(str::to_owned)

@@ -48,6 +48,17 @@ pub struct PolicyArgs {
     /// the container cannot start new ones
     #[arg(long, default_value_t = 4096, value_name = "N", help_heading = HEADING)]
     pub pids_limit: u32,
+
+    /// Maximum memory of each step and sidecar in MiB, or 0 for no limit; a step that needs more
+    /// ends with the reason OOMKilled [default: the memory of the machine, minus a reserve]
+    #[arg(long, value_name = "MIB", value_parser = parse_step_memory, help_heading = HEADING)]
+    #[serde(default)]
+    pub step_memory_mib: Option<u64>,
+}
+
+fn parse_step_memory(text: &str) -> Result<u64, &'static str> {
+    let is_valid = |mib: &u64| *mib == 0 || (16..=1 << 30).contains(mib);
+    text.parse().ok().filter(is_valid).ok_or("use at least 16 MiB, or 0 for no limit")
 }
 
 fn parse_host_path(text: &str) -> Result<String, String> {

@@ -252,7 +252,7 @@ pub struct CommandLineOptions {
 const KUBERNETES_OPTIONS: [(&str, &str); 2] =
     [("kube_context", "--kube-context"), ("kube_namespace", "--kube-namespace")];
 /// The options that only affect steps on this machine, each with its ID in clap.
-const LOCAL_STEP_OPTIONS: [(&str, &str); 12] = [
+const LOCAL_STEP_OPTIONS: [(&str, &str); 13] = [
     ("parallel", "--parallel"),
     ("image_map", "--image-map"),
     ("on_failure", "--on-failure"),
@@ -265,6 +265,7 @@ const LOCAL_STEP_OPTIONS: [(&str, &str); 12] = [
     ("allow_docker_socket", "--allow-docker-socket"),
     ("allow_image", "--allow-image"),
     ("pids_limit", "--pids-limit"),
+    ("step_memory_mib", "--step-memory-mib"),
 ];
 
 impl CommandLineOptions {

@@ -1,0 +1,238 @@
+//! Limits for the memory and the files of an attempt, which keep its machine usable.
+//!
+//! The kernel enforces memory limits, and the size of most volumes in memory. The agent measures
+//! the other directories periodically, like the kubelet. Limits that nothing enforces cause a
+//! warning.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+use tenon_confined::ConfinedDir;
+use tenon_journal::output::format_size;
+use tenon_tekton::k8s::Volume;
+use tenon_tekton::pod::Pod;
+
+use super::build::{MachineContext, VisibleFiles, Volumes};
+use super::{ContainerPlan, PodDir, PodPlan, PodRefusal, quantity};
+use crate::policy::Policy;
+
+/// The least memory that the default limit leaves for the agent and the operating system.
+const MIN_RESERVED_BYTES: u64 = 256 << 20;
+/// The most memory that the default limit leaves for the agent and the operating system.
+const MAX_RESERVED_BYTES: u64 = 2 << 30;
+/// The smallest default limit. Containers with less memory may not start.
+const MIN_DEFAULT_BYTES: u64 = 64 << 20;
+/// The minimum interval between two measurements of a directory.
+const MEASURE_INTERVAL: Duration = Duration::from_secs(2);
+/// The minimum ratio of the interval to the duration of a measurement, for large directories.
+const IDLE_FACTOR: u32 = 20;
+/// The reason that Tekton reports if the kubelet has evicted a Pod.
+const EVICTION_REASON: &str = "PodEvicted";
+
+/// The memory that the containers of an attempt can use, in bytes. `None` stands for no limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MemoryBudget {
+    /// The limit of each step and sidecar.
+    container: Option<u64>,
+    /// Whether the owner of the machine has set the limit.
+    is_explicit: bool,
+    /// The limit for all files that the attempt keeps in memory, except for volumes with a
+    /// `sizeLimit`.
+    files: Option<u64>,
+}
+
+impl MemoryBudget {
+    /// Computes the budget on a machine with `machine` bytes of memory. `None` if this is unknown.
+    pub fn new(policy: &Policy, machine: Option<u64>) -> MemoryBudget {
+        let without_reserve = |total: u64| {
+            total - (total / 10).clamp(MIN_RESERVED_BYTES, MAX_RESERVED_BYTES).min(total / 2)
+        };
+        let container = match policy.step_memory {
+            Some(0) => return MemoryBudget::default(),
+            Some(bytes) => Some(bytes),
+            None => {
+                let limits = machine.map(without_reserve).into_iter().chain(policy.total_memory);
+                limits.min().map(|bytes| bytes.max(MIN_DEFAULT_BYTES))
+            }
+        };
+        let files = container.into_iter().chain(machine.map(|total| total / 4)).min();
+        MemoryBudget { container, is_explicit: policy.step_memory.is_some(), files }
+    }
+
+    /// Returns the size of an `emptyDir` in memory. Volumes without a `sizeLimit` get equal shares.
+    pub(super) fn volume_size(&self, pod: &Pod, volume: &Volume) -> Option<u64> {
+        match requested_size(volume) {
+            Some(bytes) => Some(bytes.min(self.container.unwrap_or(bytes))),
+            None => {
+                let sharing = pod.volumes.iter().filter(|other| is_in_memory(other));
+                let sharing = sharing.filter(|other| requested_size(other).is_none());
+                Some(self.files? / sharing.count().max(1) as u64)
+            }
+        }
+    }
+
+    /// Applies the budget to a container. Returns a warning if this lowers the Task's own limit.
+    fn limit_container(&self, plan: &mut ContainerPlan, command: &str) -> Option<String> {
+        let allowed = i64::try_from(self.container?).ok()?;
+        let resources = &mut plan.resources;
+        match resources.memory {
+            Some(own) if own <= allowed => {}
+            Some(_) => {
+                resources.memory = Some(allowed);
+                return Some(format!(
+                    "the memory limit of {} is lowered to {} MiB, the maximum on this machine; \
+                     change the maximum with `{command} --step-memory-mib`",
+                    plan.container,
+                    allowed >> 20
+                ));
+            }
+            None if self.is_explicit => resources.memory = Some(allowed),
+            None => resources.default_memory = Some(allowed),
+        }
+        None
+    }
+}
+
+/// Returns the memory of this machine in bytes, or that of the container in which the agent runs.
+#[expect(clippy::disallowed_methods, reason = "files of the kernel")]
+pub fn machine_memory() -> Option<u64> {
+    let info = std::fs::read_to_string("/proc/meminfo").ok()?;
+    let total = info.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    let total = total.split_whitespace().next()?.parse::<u64>().ok()? << 10;
+    let files = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"];
+    let read = |file: &&str| std::fs::read_to_string(file).ok()?.trim().parse().ok();
+    files.iter().filter_map(read).chain([total]).min()
+}
+
+/// The maximum size of a directory that the agent measures periodically.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SizeLimit {
+    directory: PathBuf,
+    bytes: u64,
+    /// The error message for the user if the directory is too large.
+    message: String,
+}
+
+impl SizeLimit {
+    /// Waits until the directory is too large, and returns the reason for stopping the attempt.
+    pub async fn wait_until_exceeded(&self) -> PodRefusal {
+        let mut interval = MEASURE_INTERVAL;
+        loop {
+            tokio::time::sleep(interval).await;
+            let (directory, start) = (self.directory.clone(), Instant::now());
+            let measure = move || ConfinedDir::open(&directory).map(|open| open.used_bytes());
+            if let Ok(Ok(bytes)) = tokio::task::spawn_blocking(measure).await
+                && bytes > self.bytes
+            {
+                return PodRefusal { reason: EVICTION_REASON, message: self.message.clone() };
+            }
+            interval = MEASURE_INTERVAL.max(start.elapsed() * IDLE_FACTOR);
+        }
+    }
+}
+
+/// Adds the limits of the machine and of the volumes to a plan, and warnings about the limits that
+/// cannot be enforced.
+pub(super) fn apply(
+    plan: &mut PodPlan,
+    dir: &PodDir,
+    machine: &MachineContext,
+    pod: &Pod,
+    locations: &Volumes,
+) {
+    let (budget, command) = (machine.memory, machine.policy.command);
+    for container in plan.steps.iter_mut().chain(&mut plan.sidecars) {
+        plan.warnings.extend(budget.limit_container(container, command));
+    }
+    plan.warnings.extend(storage_warnings(pod));
+    let can_measure = machine.visible_files != VisibleFiles::Copies;
+    let mut requested_memory = 0_u64;
+    for volume in &pod.volumes {
+        let (Some(bytes), Some(location)) = (requested_size(volume), locations.get(&volume.name))
+        else {
+            continue;
+        };
+        let name = &volume.name;
+        let problem = match (location.size_limit, can_measure) {
+            (None, false) => Some("has no effect, because the Docker daemon is on another machine"),
+            (None, true) if is_in_memory(volume) => Some(
+                "is only checked every few seconds, because the task uses subPath, breakpoints, \
+                 artifacts or test reports",
+            ),
+            _ => None,
+        };
+        let describe = |problem| format!("the sizeLimit of the volume \"{name}\" {problem}");
+        plan.warnings.extend(problem.map(describe));
+        if is_in_memory(volume) {
+            requested_memory = requested_memory.saturating_add(bytes);
+        }
+        let message = format!(
+            "the task was stopped, because the volume \"{name}\" has exceeded its sizeLimit of {}",
+            format_size(bytes)
+        );
+        let limit = SizeLimit { directory: location.source.clone(), bytes, message };
+        plan.size_limits.extend(can_measure.then_some(limit));
+    }
+    if let Some(files) = budget.files.filter(|_| can_measure && dir.private_in_memory()) {
+        let bytes = files.saturating_add(requested_memory.min(budget.container.unwrap_or(0)));
+        let message = format!(
+            "the task was stopped, because it keeps more than {} of files in memory; use a volume \
+             on the disk, set a sizeLimit, or change `{command} --step-memory-mib`",
+            format_size(bytes)
+        );
+        plan.size_limits.push(SizeLimit { directory: dir.private().to_owned(), bytes, message });
+    }
+}
+
+/// Returns a warning for each container with a limit for `ephemeral-storage`.
+fn storage_warnings(pod: &Pod) -> impl Iterator<Item = String> {
+    let steps = pod.steps.iter().map(|step| ("step", &step.name, &step.compute_resources));
+    let sidecars = pod.sidecars.iter().map(|one| ("sidecar", &one.name, &one.compute_resources));
+    let all = steps.chain(sidecars);
+    all.filter(|(_, _, resources)| resources.limits.contains_key("ephemeral-storage")).map(
+        |(kind, name, _)| {
+            format!(
+                "the ephemeral-storage limit of the {kind} \"{name}\" has no effect; to limit its \
+                 files, write them to an emptyDir with a sizeLimit"
+            )
+        },
+    )
+}
+
+/// Returns whether a volume is an `emptyDir` in memory.
+pub(super) fn is_in_memory(volume: &Volume) -> bool {
+    volume.empty_dir.as_ref().is_some_and(|empty_dir| empty_dir.medium == "Memory")
+}
+
+/// Returns the `sizeLimit` of an `emptyDir` in bytes. As in Kubernetes, 0 stands for no limit.
+pub(super) fn requested_size(volume: &Volume) -> Option<u64> {
+    let limit = quantity::units(&volume.empty_dir.as_ref()?.size_limit.as_ref()?.0)?;
+    u64::try_from(limit).ok().filter(|&bytes| bytes > 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_limit_leaves_memory_for_the_agent() {
+        let limit = |machine: u64, step: Option<u64>, total: Option<u64>| {
+            let bytes = |mib: u64| mib << 20;
+            let policy = Policy {
+                step_memory: step.map(bytes),
+                total_memory: total.map(bytes),
+                ..Policy::default()
+            };
+            MemoryBudget::new(&policy, Some(bytes(machine))).container.map(|bytes| bytes >> 20)
+        };
+        assert_eq!(limit(400, None, None), Some(200));
+        assert_eq!(limit(1_024, None, None), Some(768));
+        assert_eq!(limit(10_000, None, None), Some(9_000));
+        assert_eq!(limit(65_536, None, None), Some(63_488));
+        assert_eq!(limit(10_000, None, Some(512)), Some(512));
+        assert_eq!(limit(10_000, None, Some(20_000)), Some(9_000));
+        assert_eq!(limit(10_000, Some(9_900), Some(512)), Some(9_900));
+        assert_eq!(limit(10_000, Some(0), Some(512)), None);
+    }
+}
