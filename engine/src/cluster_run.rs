@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tenon_tekton::budget::{Budget, Exceeded};
 use tenon_tekton::embed::{OuterNames, embed_step_actions, embed_task, replace_task_name};
 use tenon_tekton::k8s::{CsiVolumeSource, ObjectMeta, PodTemplate};
 use tenon_tekton::pipelinerun::{apply_results, is_custom_task, prepare, propagate_results};
@@ -61,6 +62,12 @@ impl From<Rejection> for ConversionError {
     }
 }
 
+impl From<Exceeded> for ConversionError {
+    fn from(exceeded: Exceeded) -> ConversionError {
+        ConversionError::Refused(exceeded.into())
+    }
+}
+
 impl RunObject {
     /// Returns whether the run requests to be executed by a Kubernetes cluster, in its labels or
     /// its `nodeSelector`.
@@ -97,10 +104,14 @@ impl Submission {
     /// Returns the run as JSON for a Kubernetes cluster. The Tasks, Pipelines and StepActions that
     /// it refers to are embedded in it.
     pub fn as_one_object(&self) -> Result<String, ConversionError> {
+        let budget = Budget::new();
         let object = match &self.run {
-            RunObject::PipelineRun(run) => serde_json::to_string(&self.whole_pipeline_run(run)?),
-            RunObject::TaskRun(run) => serde_json::to_string(&self.whole_task_run(run)?),
+            RunObject::PipelineRun(run) => {
+                serde_json::to_string(&self.whole_pipeline_run(run, &budget)?)
+            }
+            RunObject::TaskRun(run) => serde_json::to_string(&self.whole_task_run(run, &budget)?),
         };
+        budget.check()?;
         let object = object.map_err(|error| ConversionError::Impossible(error.to_string()))?;
         if object.len() > MAX_OBJECT_BYTES {
             let size = object.len() >> 10;
@@ -133,19 +144,23 @@ impl Submission {
         }
     }
 
-    fn whole_pipeline_run(&self, run: &PipelineRun) -> Result<PipelineRun, ConversionError> {
+    fn whole_pipeline_run(
+        &self,
+        run: &PipelineRun,
+        budget: &Budget,
+    ) -> Result<PipelineRun, ConversionError> {
         let mut whole = run.clone();
-        let (name, found) = resolve_pipeline(&mut whole, &self.pipelines, &self.resolved)?;
+        let (name, found) = resolve_pipeline(&mut whole, &self.pipelines, &self.resolved, budget)?;
         let embedded = whole.spec.pipeline_spec.take();
         let Some(mut spec) = found.cloned().or(embedded) else {
             return Err(ConversionError::Impossible(
                 "the run does not refer to a Pipeline".to_owned(),
             ));
         };
-        let applied = prepare(&whole, &spec, &name, &self.flags)?.spec;
+        let applied = prepare(&whole, &spec, &name, &self.flags, budget)?.spec;
         if found.is_some() {
             // For an embedded Pipeline, the name of the run is used instead.
-            let mut its_name = Replacements::new();
+            let mut its_name = Replacements::new(budget);
             its_name.set("context.pipeline.name", name.clone());
             apply_to_pipeline_spec(&mut spec, &its_name);
             let tasks = spec.tasks.iter_mut().chain(&mut spec.finally);
@@ -168,9 +183,9 @@ impl Submission {
         };
         let known = applied.tasks.iter().chain(&applied.finally);
         for (task, applied) in spec.tasks.iter_mut().chain(&mut spec.finally).zip(known) {
-            self.embed(task, applied, &whole.metadata.namespace, &name, &around)?;
+            self.embed(task, applied, &whole.metadata.namespace, &name, &around, budget)?;
         }
-        self.remove_kept_tasks(&mut spec);
+        self.remove_kept_tasks(&mut spec, budget)?;
         self.mark_uploaded_directories(&mut whole.spec.workspaces);
         whole.spec.pipeline_ref = None;
         whole.spec.pipeline_spec = Some(spec);
@@ -186,10 +201,10 @@ impl Submission {
 
     /// Removes the tasks that a rerun skips because they already succeeded. Their earlier results
     /// are substituted into the remaining tasks.
-    fn remove_kept_tasks(&self, spec: &mut PipelineSpec) {
+    fn remove_kept_tasks(&self, spec: &mut PipelineSpec, budget: &Budget) -> Result<(), Exceeded> {
         let Some(keep) = self.rerun.as_ref().map(|rerun| &rerun.keep).filter(|it| !it.is_empty())
         else {
-            return;
+            return Ok(());
         };
         let is_kept = |name: &str| keep.contains_key(name);
         let (kept, tasks): (Vec<_>, Vec<_>) =
@@ -205,7 +220,7 @@ impl Submission {
             Some(Producer { finished: true, matrixed, runs: runs(name) })
         };
         for task in spec.tasks.iter_mut().chain(&mut spec.finally) {
-            let mut with = replacements(&resolve_some(task, producer));
+            let mut with = replacements(&resolve_some(task, producer, budget)?, budget);
             for before in &kept {
                 let name = &before.name;
                 let reason = &keep[name].reason;
@@ -220,12 +235,13 @@ impl Submission {
                 let finished = single.flat_map(|task| {
                     runs(&task.name).into_iter().map(|(_, results)| (task.name.as_str(), results))
                 });
-                propagate_results(&mut embedded.task_spec, finished);
+                propagate_results(&mut embedded.task_spec, finished, budget);
             }
         }
         // Tekton would reject results of tasks that do not exist. Tenon reports these results
         // itself.
         spec.results.retain(|it| !in_value(&it.value).iter().any(|it| is_kept(&it.pipeline_task)));
+        Ok(())
     }
 
     /// Inlines the Task that a PipelineTask references. `applied` is the same PipelineTask with the
@@ -237,6 +253,7 @@ impl Submission {
         namespace: &str,
         pipeline: &str,
         around: &OuterNames,
+        budget: &Budget,
     ) -> Result<(), ConversionError> {
         if is_custom_task(task) {
             return Err(ConversionError::Impossible(format!(
@@ -257,13 +274,19 @@ impl Submission {
             )));
         }
         let known = (&self.tasks, &self.resolved);
-        let found = resolve_pipeline_task(applied, known, namespace, pipeline)?;
-        let rows = task_run_params(applied);
+        let found = resolve_pipeline_task(applied, known, namespace, pipeline, budget)?;
+        let rows = task_run_params(applied, budget)?;
         if let (Some(embedded), None) = (&mut task.task_spec, &task.task_ref) {
-            return self.embed_steps(&mut embedded.task_spec, &task.name, &rows);
+            return self.embed_steps(&mut embedded.task_spec, &task.name, &rows, budget);
         }
         let Some(mut found) = found else { return Ok(()) };
-        self.embed_steps(&mut found.spec, &task.name, &rows)?;
+        self.embed_steps(&mut found.spec, &task.name, &rows, budget)?;
+        // Each variable in the Task is compared with each param and workspace that is renamed.
+        let names = found.spec.params.len() + found.spec.workspaces.len();
+        let size = budget.charge_reading(&found.spec)?;
+        budget.charge_operations(
+            size.saturating_mul(names.min(around.params.len() + around.workspaces.len())),
+        )?;
         embed_task(task, &found, around);
         Ok(())
     }
@@ -275,11 +298,12 @@ impl Submission {
         spec: &mut TaskSpec,
         task: &str,
         rows: &[Vec<Param>],
+        budget: &Budget,
     ) -> Result<(), ConversionError> {
         let known = (&self.step_actions, &self.resolved);
         let mut actions = BTreeMap::new();
         for (index, row) in rows.iter().enumerate() {
-            let of_row = find_step_actions(spec, row, known)?;
+            let of_row = find_step_actions(spec, row, known, budget)?;
             if index > 0 && of_row != actions {
                 return Err(ConversionError::Impossible(format!(
                     "the matrix of task {task} selects different StepActions, which is not supported on a Kubernetes cluster"
@@ -294,7 +318,7 @@ impl Submission {
                  image"
             )));
         }
-        embed_step_actions(spec, &actions).map_err(|why| {
+        embed_step_actions(spec, &actions, budget).map_err(|why| {
             ConversionError::Refused(Rejection::new(
                 "TaskRunResolutionFailed",
                 format!("{task}: {why}"),
@@ -302,13 +326,14 @@ impl Submission {
         })
     }
 
-    fn whole_task_run(&self, run: &TaskRun) -> Result<TaskRun, ConversionError> {
+    fn whole_task_run(&self, run: &TaskRun, budget: &Budget) -> Result<TaskRun, ConversionError> {
         let mut whole = run.clone();
-        let mut found = resolve_task_run(run, &self.tasks, &self.resolved)?;
+        let mut found = resolve_task_run(run, &self.tasks, &self.resolved, budget)?;
         self.embed_steps(
             &mut found.spec,
             &run.metadata.name,
             std::slice::from_ref(&run.spec.params),
+            budget,
         )?;
         for (key, value) in found.labels {
             whole.metadata.labels.entry(key).or_insert(value);

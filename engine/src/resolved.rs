@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use tenon_tekton::budget::{Budget, Exceeded};
 use tenon_tekton::concise_syntax;
 use tenon_tekton::k8s::ObjectMeta;
 use tenon_tekton::matrix;
@@ -99,8 +100,12 @@ impl Reference {
 /// Returns the reference from a PipelineRun to its remote Pipeline. Only the params of the
 /// PipelineRun are substituted, because the defaults of the Pipeline are unknown until it is
 /// fetched.
-pub(crate) fn pipeline_run_reference(run: &PipelineRun, reference: &PipelineRef) -> Reference {
-    let mut with = param_replacements(&run.spec.params, PIPELINE_PATTERNS);
+pub(crate) fn pipeline_run_reference(
+    run: &PipelineRun,
+    reference: &PipelineRef,
+    budget: &Budget,
+) -> Reference {
+    let mut with = param_replacements(&run.spec.params, PIPELINE_PATTERNS, budget);
     set_context(&mut with, "pipelineRun", &run.metadata);
     let PipelineRef { resolver, name, params, .. } = reference;
     substituted_reference("Pipeline", (resolver, name), params, &with)
@@ -112,15 +117,22 @@ pub(crate) fn child_pipeline_reference(
     run: &PipelineRun,
     task: &PipelineTask,
     reference: &PipelineRef,
+    budget: &Budget,
 ) -> Reference {
-    pipeline_run_reference(&child_run(run, task), reference)
+    pipeline_run_reference(&child_run(run, task), reference, budget)
 }
 
 /// Creates the child PipelineRun of a task that refers to a Pipeline. It is only used to find
 /// remote references, and therefore contains only the necessary fields.
 fn child_run(run: &PipelineRun, task: &PipelineTask) -> PipelineRun {
+    let ObjectMeta { name, namespace, uid, .. } = &run.metadata;
     PipelineRun {
-        metadata: run.metadata.clone(),
+        metadata: ObjectMeta {
+            name: name.clone(),
+            namespace: namespace.clone(),
+            uid: uid.clone(),
+            ..ObjectMeta::default()
+        },
         spec: PipelineRunSpec {
             pipeline_ref: task.pipeline_ref.clone(),
             pipeline_spec: task.pipeline_spec.clone(),
@@ -155,8 +167,8 @@ fn started_run(run: &PipelineRun, task: &PipelineTask) -> Option<PipelineRun> {
 
 /// Returns the reference from a TaskRun to its remote Task. The params of the TaskRun are
 /// substituted.
-pub(crate) fn task_run_reference(run: &TaskRun, reference: &TaskRef) -> TaskRef {
-    let mut with = param_replacements(&run.spec.params, TASK_PATTERNS);
+pub(crate) fn task_run_reference(run: &TaskRun, reference: &TaskRef, budget: &Budget) -> TaskRef {
+    let mut with = param_replacements(&run.spec.params, TASK_PATTERNS, budget);
     set_context(&mut with, "taskRun", &run.metadata);
     let mut reference = reference.clone();
     with.apply_to_params(&mut reference.params, Kinds::StringsAndArrays);
@@ -166,7 +178,7 @@ pub(crate) fn task_run_reference(run: &TaskRun, reference: &TaskRef) -> TaskRef 
     reference
 }
 
-fn set_context(with: &mut Replacements, of: &str, metadata: &ObjectMeta) {
+fn set_context(with: &mut Replacements<'_>, of: &str, metadata: &ObjectMeta) {
     let ObjectMeta { name, namespace, uid, .. } = metadata;
     for (key, value) in [("name", name), ("namespace", namespace), ("uid", uid)] {
         with.set(format!("context.{of}.{key}"), value.clone());
@@ -185,8 +197,9 @@ pub(crate) fn step_action_reference(
     reference: &StepRef,
     declared: &[ParamSpec],
     given: &[Param],
+    budget: &Budget,
 ) -> Reference {
-    let with = task_replacements(declared, given);
+    let with = task_replacements(declared, given, budget);
     let StepRef { resolver, name, params } = reference;
     substituted_reference("StepAction", (resolver, name), params, &with)
 }
@@ -195,7 +208,7 @@ fn substituted_reference(
     kind: &'static str,
     (resolver, name): (&str, &str),
     params: &[Param],
-    with: &Replacements,
+    with: &Replacements<'_>,
 ) -> Reference {
     let mut name = name.to_owned();
     with.apply_to(&mut name);
@@ -273,23 +286,40 @@ impl Run {
     }
 }
 
-/// The maximum Pipeline nesting depth to search for remote references. Deeper nesting is probably a
-/// cycle, which is reported when the run starts.
-const MAX_PIPELINE_DEPTH: usize = 16;
+/// Maximum number of Pipelines that contain a child PipelineRun.
+pub(crate) const MAX_PIPELINE_DEPTH: usize = 16;
+
+/// The remote references that were found in a submission so far.
+struct FoundReferences<'b> {
+    all: Vec<Reference>,
+    budget: &'b Budget,
+}
+
+impl FoundReferences<'_> {
+    /// Adds a reference, unless the search has exceeded its budget. The variables of the reference
+    /// may then be incomplete.
+    fn add(&mut self, reference: Reference) -> Result<(), Exceeded> {
+        self.budget.charge(&(&reference.resolver, &reference.params))?;
+        self.all.push(reference);
+        Ok(())
+    }
+}
 
 impl Submission {
     /// Returns the run's reference to its remote Pipeline or Task. Returns `None` if the run refers
     /// to one by name or embeds its spec.
     pub fn run_reference(&self) -> Option<Reference> {
+        let budget = &Budget::new();
         match &self.run {
             RunObject::PipelineRun(run) => {
                 let reference = run.spec.pipeline_ref.as_ref()?;
-                (!reference.resolver.is_empty()).then(|| pipeline_run_reference(run, reference))
+                (!reference.resolver.is_empty())
+                    .then(|| pipeline_run_reference(run, reference, budget))
             }
             RunObject::TaskRun(run) => {
                 let reference = run.spec.task_ref.as_ref()?;
                 (!reference.resolver.is_empty())
-                    .then(|| task_reference(&task_run_reference(run, reference)))
+                    .then(|| task_reference(&task_run_reference(run, reference, budget)))
             }
         }
     }
@@ -297,26 +327,17 @@ impl Submission {
     /// Returns all remote objects that still have to be fetched, without duplicates. Fetched
     /// objects can refer to further ones, so the caller must repeat this call after adding them.
     pub fn unresolved(&self) -> Vec<Reference> {
-        let mut found = Vec::new();
         if !self.names_resolver() {
-            return found;
+            return Vec::new();
         }
-        match &self.run {
+        let mut found = FoundReferences { all: Vec::new(), budget: &Budget::new() };
+        // If the search ends early, the run fails when it exceeds its own budget or needs an object
+        // that was not fetched.
+        let _ = match &self.run {
             RunObject::PipelineRun(run) => self.collect_from_pipeline_run(run, 0, &mut found),
-            RunObject::TaskRun(run) => {
-                let given = [run.spec.params.clone()];
-                if let Some(reference) = &run.spec.task_ref {
-                    self.collect_from_task_ref(
-                        &task_run_reference(run, reference),
-                        &given,
-                        &mut found,
-                    );
-                }
-                if let Some(spec) = &run.spec.task_spec {
-                    collect_from_steps(spec, &given, &mut found);
-                }
-            }
-        }
+            RunObject::TaskRun(run) => self.collect_from_task_run(run, &mut found),
+        };
+        let mut found = found.all;
         let mut seen = BTreeSet::new();
         found.retain(|reference| {
             let key = reference.key();
@@ -345,29 +366,42 @@ impl Submission {
             || self.tasks.values().any(|it| task_names_resolver(&it.spec))
     }
 
+    fn collect_from_task_run(
+        &self,
+        run: &TaskRun,
+        found: &mut FoundReferences<'_>,
+    ) -> Result<(), Exceeded> {
+        let given = [run.spec.params.clone()];
+        if let Some(reference) = &run.spec.task_ref {
+            let reference = task_run_reference(run, reference, found.budget);
+            self.collect_from_task_ref(&reference, &given, found)?;
+        }
+        run.spec.task_spec.iter().try_for_each(|spec| collect_from_steps(spec, &given, found))
+    }
+
     /// Adds the remote references of a PipelineRun to `found`. `depth` is the number of Pipelines
     /// that contain this PipelineRun.
     fn collect_from_pipeline_run(
         &self,
         run: &PipelineRun,
         depth: usize,
-        found: &mut Vec<Reference>,
-    ) {
+        found: &mut FoundReferences<'_>,
+    ) -> Result<(), Exceeded> {
         let (name, spec) = match (&run.spec.pipeline_ref, &run.spec.pipeline_spec) {
             (Some(reference), _) => {
                 let mut key = reference.name.clone();
                 if !reference.resolver.is_empty() {
-                    let reference = pipeline_run_reference(run, reference);
+                    let reference = pipeline_run_reference(run, reference, found.budget);
                     key = reference.key();
-                    found.push(reference);
+                    found.add(reference)?;
                 }
-                let Some(pipeline) = self.pipelines.get(&key) else { return };
+                let Some(pipeline) = self.pipelines.get(&key) else { return Ok(()) };
                 (&pipeline.metadata.name, &pipeline.spec)
             }
             (None, Some(spec)) => (&run.metadata.name, spec),
-            (None, None) => return,
+            (None, None) => return Ok(()),
         };
-        self.collect_from_pipeline(run, (name, spec), depth, found);
+        self.collect_from_pipeline(run, (name, spec), depth, found)
     }
 
     fn collect_from_pipeline(
@@ -375,56 +409,59 @@ impl Submission {
         run: &PipelineRun,
         (name, spec): (&str, &PipelineSpec),
         depth: usize,
-        found: &mut Vec<Reference>,
-    ) {
+        found: &mut FoundReferences<'_>,
+    ) -> Result<(), Exceeded> {
+        let budget = found.budget;
         // An invalid run will be rejected and needs no objects.
-        let Ok(prepared) = prepare(run, spec, name, &self.flags) else { return };
+        let Ok(prepared) = prepare(run, spec, name, &self.flags, budget) else {
+            return budget.check();
+        };
         for task in prepared.spec.tasks.iter().chain(&prepared.spec.finally) {
             if is_custom_task(task) {
                 if let Some(started) = started_run(run, task).filter(|_| depth < MAX_PIPELINE_DEPTH)
                 {
-                    let mut theirs = Vec::new();
-                    self.collect_from_pipeline_run(&started, depth + 1, &mut theirs);
+                    let mut theirs = FoundReferences { all: Vec::new(), budget };
+                    let searched = self.collect_from_pipeline_run(&started, depth + 1, &mut theirs);
                     // References that depend on results are resolved later, when the other run
                     // starts.
-                    theirs.retain(|reference| reference.open_variable().is_none());
-                    found.append(&mut theirs);
+                    theirs.all.retain(|reference| reference.open_variable().is_none());
+                    found.all.append(&mut theirs.all);
+                    searched?;
                 }
                 continue;
             }
             if is_pipeline(task) && depth < MAX_PIPELINE_DEPTH {
-                self.collect_from_pipeline_run(&child_run(run, task), depth + 1, found);
+                self.collect_from_pipeline_run(&child_run(run, task), depth + 1, found)?;
                 continue;
             }
-            let before = found.len();
-            let given = task_run_params(task);
+            let before = found.all.len();
+            let given = task_run_params(task, budget)?;
             if let Some(reference) = &task.task_ref {
-                self.collect_from_task_ref(reference, &given, found);
+                self.collect_from_task_ref(reference, &given, found)?;
             }
             if let Some(embedded) = &task.task_spec {
-                collect_from_steps(&embedded.task_spec, &given, found);
+                collect_from_steps(&embedded.task_spec, &given, found)?;
             }
-            found[before..]
+            found.all[before..]
                 .iter_mut()
                 .for_each(|reference| reference.task = Some(task.name.clone()));
         }
+        Ok(())
     }
 
     fn collect_from_task_ref(
         &self,
         reference: &TaskRef,
         given: &[Vec<Param>],
-        found: &mut Vec<Reference>,
-    ) {
+        found: &mut FoundReferences<'_>,
+    ) -> Result<(), Exceeded> {
         let mut key = reference.name.clone();
         if !reference.resolver.is_empty() {
             let reference = task_reference(reference);
             key = reference.key();
-            found.push(reference);
+            found.add(reference)?;
         }
-        if let Some(task) = self.tasks.get(&key) {
-            collect_from_steps(&task.spec, given, found);
-        }
+        self.tasks.get(&key).map_or(Ok(()), |task| collect_from_steps(&task.spec, given, found))
     }
 }
 
@@ -445,21 +482,32 @@ fn task_names_resolver(spec: &TaskSpec) -> bool {
 
 /// Returns the params of each TaskRun that a PipelineTask creates. There are several TaskRuns if
 /// the task has a matrix.
-pub(crate) fn task_run_params(task: &PipelineTask) -> Vec<Vec<Param>> {
+pub(crate) fn task_run_params(
+    task: &PipelineTask,
+    budget: &Budget,
+) -> Result<Vec<Vec<Param>>, Exceeded> {
     let with = |more: &[Param]| more.iter().chain(&task.params).cloned().collect();
     match &task.matrix {
         Some(matrix) if matrix::is_matrixed(Some(matrix)) => {
-            matrix::combinations(matrix).iter().map(|row| with(&row.params)).collect()
+            let rows = matrix::combinations(matrix, budget)?;
+            budget.charge_copies(&task.params, rows.len())?;
+            Ok(rows.iter().map(|row| with(&row.params)).collect())
         }
-        _ => vec![with(&[])],
+        _ => Ok(vec![with(&[])]),
     }
 }
 
-fn collect_from_steps(spec: &TaskSpec, given: &[Vec<Param>], found: &mut Vec<Reference>) {
+fn collect_from_steps(
+    spec: &TaskSpec,
+    given: &[Vec<Param>],
+    found: &mut FoundReferences<'_>,
+) -> Result<(), Exceeded> {
+    found.budget.charge_operations(spec.steps.len())?;
     let references = spec.steps.iter().filter_map(|step| step.r#ref.as_ref());
     for reference in references.filter(|reference| !reference.resolver.is_empty()) {
-        found.extend(
-            given.iter().map(|given| step_action_reference(reference, &spec.params, given)),
-        );
+        for given in given {
+            found.add(step_action_reference(reference, &spec.params, given, found.budget))?;
+        }
     }
+    Ok(())
 }

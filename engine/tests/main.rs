@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 #![expect(clippy::needless_pass_by_value, reason = "tests pass json! values directly")]
 
+mod budgets;
 mod cancel;
 mod child_pipelines;
 mod claims;

@@ -4,6 +4,7 @@
 //! All functions depend only on their arguments: this crate has no I/O, clock, random numbers or
 //! async code.
 
+pub mod budget;
 pub mod concise_syntax;
 pub mod duration;
 pub mod embed;

@@ -1,11 +1,11 @@
 //! Computes the combinations of a matrix in Tekton's order. Each combination becomes a TaskRun.
 //!
 //! The values must not contain variables any more. The first param varies fastest. A matrix can
-//! have a huge number of combinations, so callers check [`count`] before they call
-//! [`combinations`].
+//! have a huge number of combinations, so [`combinations`] charges a budget before it creates them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap, HashSet};
 
+use crate::budget::{Budget, ELEMENT_SIZE, Exceeded, OBJECT_SIZE};
 use crate::v1::{Matrix, Param, ParamValue};
 
 /// The params that a matrix sets for one of its TaskRuns.
@@ -51,25 +51,37 @@ pub fn count(matrix: &Matrix) -> usize {
     if matrix.params.is_empty() {
         return matrix.include.len();
     }
-    let product = matrix
+    product(matrix).saturating_add(count_new_includes(matrix))
+}
+
+/// Returns the number of combinations of the params, without the `include` entries.
+fn product(matrix: &Matrix) -> usize {
+    matrix
         .params
         .iter()
         .map(|param| array_of(&param.value).len())
         .filter(|length| *length > 0)
-        .fold(1usize, usize::saturating_mul);
-    product.saturating_add(count_new_includes(matrix))
+        .fold(1usize, usize::saturating_mul)
 }
 
 /// Returns the number of `include` entries that create an additional TaskRun, because they match no
 /// combination of the matrix.
 fn count_new_includes(matrix: &Matrix) -> usize {
+    if matrix.include.is_empty() {
+        return 0;
+    }
+    let mut known: HashMap<&str, HashSet<&str>> = HashMap::new();
+    for param in &matrix.params {
+        let values = array_of(&param.value).iter().map(String::as_str);
+        known.entry(&param.name).or_insert_with(|| values.collect());
+    }
     matrix
         .include
         .iter()
         .filter(|include| {
             let mut named = include.params.iter().filter_map(|param| {
-                let values = matrix.params.iter().find(|p| p.name == param.name)?;
-                Some(array_of(&values.value).contains(&string_of(&param.value)))
+                let values = known.get(param.name.as_str())?;
+                Some(values.contains(param.value.as_str().unwrap_or_default()))
             });
             match named.next() {
                 None => false,
@@ -80,7 +92,8 @@ fn count_new_includes(matrix: &Matrix) -> usize {
 }
 
 /// Returns the params for each TaskRun of a matrix, in the same order as in Tekton.
-pub fn combinations(matrix: &Matrix) -> Vec<Combination> {
+pub fn combinations(matrix: &Matrix, budget: &Budget) -> Result<Vec<Combination>, Exceeded> {
+    budget.charge(&matrix.include)?;
     let includes: Vec<Values> = matrix
         .include
         .iter()
@@ -93,8 +106,9 @@ pub fn combinations(matrix: &Matrix) -> Vec<Combination> {
         })
         .collect();
     if matrix.params.is_empty() {
-        return includes.into_iter().map(to_combination).collect();
+        return Ok(includes.into_iter().map(to_combination).collect());
     }
+    charge_product(matrix, budget)?;
     let mut all: Vec<Values> = Vec::new();
     for param in &matrix.params {
         all = multiply_combinations(&all, param);
@@ -102,6 +116,7 @@ pub fn combinations(matrix: &Matrix) -> Vec<Combination> {
     for values in &mut all {
         for include in &includes {
             if is_compatible(values, include) {
+                budget.charge(include)?;
                 values.extend(include.iter().map(|(name, value)| (name.clone(), value.clone())));
             }
         }
@@ -111,7 +126,25 @@ pub fn combinations(matrix: &Matrix) -> Vec<Combination> {
             all.push(include);
         }
     }
-    all.into_iter().map(to_combination).collect()
+    Ok(all.into_iter().map(to_combination).collect())
+}
+
+/// Charges the combinations of the params, and their comparison with the `include` entries.
+fn charge_product(matrix: &Matrix, budget: &Budget) -> Result<(), Exceeded> {
+    let count = product(matrix);
+    let mut size = count.saturating_mul(OBJECT_SIZE);
+    for param in &matrix.params {
+        let values = array_of(&param.value);
+        let sizes = values.iter().map(|value| 4 * ELEMENT_SIZE + param.name.len() + value.len());
+        let copies = count / values.len().max(1);
+        size = size.saturating_add(sizes.fold(0, usize::saturating_add).saturating_mul(copies));
+    }
+    budget.charge_size(size)?;
+    // Each param copies the combinations of the earlier ones.
+    budget.charge_operations(size.saturating_mul(matrix.params.len()))?;
+    let included = matrix.include.iter().flat_map(|include| &include.params);
+    let comparison = ELEMENT_SIZE * (matrix.include.len() + included.count());
+    budget.charge_operations(comparison.saturating_mul(count + matrix.include.len()))
 }
 
 fn multiply_combinations(all: &[Values], param: &Param) -> Vec<Values> {
@@ -183,7 +216,8 @@ mod tests {
     }
 
     fn shown(matrix: &Matrix) -> Vec<String> {
-        combinations(matrix)
+        combinations(matrix, &Budget::new())
+            .expect("a small matrix")
             .iter()
             .map(|combination| {
                 let values: Vec<String> = combination
@@ -253,5 +287,6 @@ mod tests {
         let huge: Vec<Param> = (0..80).map(|i| array(&format!("p{i}"), &["1", "2"])).collect();
         let matrix = Matrix { params: huge, include: vec![] };
         assert_eq!(count(&matrix), usize::MAX);
+        assert_eq!(combinations(&matrix, &Budget::new()), Err(Exceeded::Size));
     }
 }

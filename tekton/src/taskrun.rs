@@ -8,6 +8,7 @@ mod workspaces;
 
 use serde_json::json;
 
+use crate::budget::Budget;
 use crate::duration::GoDuration;
 use crate::flags::FeatureFlags;
 use crate::matrix::Combination;
@@ -40,6 +41,8 @@ pub struct ChildInput<'a> {
     pub is_finally: bool,
     /// Tekton's feature flags, which also contain the default timeout.
     pub flags: &'a FeatureFlags,
+    /// The budget of the whole run, which is charged for the new run.
+    pub budget: &'a Budget,
 }
 
 impl ChildInput<'_> {
@@ -121,7 +124,7 @@ fn service_account(settings: &PipelineTaskRunSpec, flags: &FeatureFlags) -> Stri
 /// Creates the TaskRun for a task of a Pipeline. The caller adds the UID and the creation time.
 ///
 /// Possible reasons of the error: `CreateRunFailed` (for example if a required workspace is
-/// missing) and `InvalidParamValue`.
+/// missing), `InvalidParamValue` and `LimitExceeded`.
 pub fn build(input: &ChildInput<'_>) -> Result<TaskRun, Rejection> {
     let settings = task_run_settings(input.run, &input.task.name);
     let params = input.params();
@@ -160,18 +163,19 @@ pub fn build(input: &ChildInput<'_>) -> Result<TaskRun, Rejection> {
     spec.step_specs = settings.step_specs;
     spec.sidecar_specs = settings.sidecar_specs;
     spec.compute_resources = settings.compute_resources;
-    validate_task_run(task_run, input.flags)
+    input.budget.charge(&task_run)?;
+    validate_task_run(task_run, input)
 }
 
 /// Validates a new TaskRun like Tekton's webhook. This can find errors that were not visible in the
 /// Pipeline, for example if an embedded task uses undeclared keys of its object params.
-fn validate_task_run(task_run: TaskRun, flags: &FeatureFlags) -> Result<TaskRun, Rejection> {
+fn validate_task_run(task_run: TaskRun, input: &ChildInput<'_>) -> Result<TaskRun, Rejection> {
     let spec = task_run.spec.task_spec.as_ref();
     if !spec.is_some_and(|spec| spec.params.iter().any(|param| param.r#type == "object")) {
         return Ok(task_run);
     }
     let object = Object::TaskRun(Box::new(task_run));
-    let errors = crate::validate::validate(&object, flags);
+    let errors = crate::validate::validate_within(&object, input.flags, input.budget)?;
     match object {
         Object::TaskRun(task_run) if errors.is_empty() => Ok(*task_run),
         _ => {
@@ -210,6 +214,7 @@ pub fn build_custom_run(input: &ChildInput<'_>) -> Result<CustomRun, Rejection> 
             "spec": embedded.spec,
         });
     }
+    input.budget.charge(&custom_run)?;
     Ok(custom_run)
 }
 
@@ -237,6 +242,7 @@ pub fn build_pipeline_run(input: &ChildInput<'_>) -> Result<PipelineRun, Rejecti
         ..PipelineRunSpec::default()
     };
     crate::load::pipeline_run_defaults(&mut run, input.flags);
+    input.budget.charge(&run)?;
     Ok(run)
 }
 

@@ -10,6 +10,7 @@ use tenon_intake::RunMaterials;
 use tenon_member::{history, masking};
 use tenon_proto::agent::v1::{AttemptId, TaskInvocation};
 use tenon_tekton::Object;
+use tenon_tekton::budget::Budget;
 use tenon_tekton::k8s::Secret;
 use tenon_tekton::load::parse_tree;
 use tenon_tekton::pod::{PlanInput, plan};
@@ -93,6 +94,7 @@ impl EndedRun {
             retry_count: attempt.saturating_sub(1) as usize,
             run_uid: &run_uid,
             flags: &submission.flags,
+            budget: &Budget::new(),
         })?;
         let pod = planned.pod;
         let objects = materials.select(&pod);

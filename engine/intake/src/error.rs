@@ -1,5 +1,6 @@
 //! The errors of this crate.
 
+use tenon_tekton::budget::{self, Exceeded};
 use tenon_tekton::load::Diagnostic;
 
 /// The result type of functions that process a request to start runs.
@@ -30,6 +31,12 @@ pub enum Error {
     /// An internal error of Tenon, which the user cannot solve.
     #[error("{0}")]
     Internal(String),
+}
+
+impl From<Exceeded> for Error {
+    fn from(exceeded: Exceeded) -> Error {
+        Error::request("manifest", budget::ERROR_CODE, exceeded.to_string())
+    }
 }
 
 impl Error {

@@ -10,6 +10,8 @@ use super::error::{Error, Result};
 
 /// The exclusive upper bound that Tekton enforces for `max-result-size`, in bytes.
 const RESULT_SIZE_LIMIT: u32 = 1_572_864;
+/// Maximum length in bytes of a setting that is a text. Defaults are copied into many objects.
+const MAX_TEXT_BYTES: usize = 1 << 10;
 /// The Tekton feature flag that compresses termination messages, so that more results fit in them.
 const COMPRESSION_FLAG: &str = "enable-termination-message-compression";
 
@@ -57,6 +59,11 @@ pub fn parse<'a>(
             });
         };
         *flag = match flag {
+            Value::String(_) if text.len() > MAX_TEXT_BYTES => {
+                return Err(flag_error(format!(
+                    "the value of {name} is longer than the limit of {MAX_TEXT_BYTES} bytes"
+                )));
+            }
             Value::String(_) => Value::from(text),
             // As in Tekton's ConfigMap, the value of an object is a text with YAML.
             Value::Null | Value::Object(_) => parse_tree(text).map_err(|error| {
@@ -113,6 +120,7 @@ mod tests {
         assert_eq!(logs.results_from, ResultsFrom::SidecarLogs);
         let account = parsed("default-service-account", "builder").unwrap();
         assert_eq!(account.defaults.default_service_account, "builder");
+        assert!(parsed("default-service-account", &"x".repeat(MAX_TEXT_BYTES + 1)).is_err());
         let template = parsed("default-pod-template", "nodeSelector:\n  disk: ssd\n").unwrap();
         let template = template.defaults.default_pod_template.unwrap();
         assert_eq!(template.node_selector["disk"], "ssd");

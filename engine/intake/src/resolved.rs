@@ -62,6 +62,7 @@ pub fn prepare_with(
         // The declared types can change the values of params, and thereby the references that
         // contain them.
         add_all(submission);
+        submission.check_expansion()?;
         cluster::mark_for_cluster(request, submission, remark)?;
     }
     Ok(prepared)

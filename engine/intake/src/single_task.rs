@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
+use tenon_tekton::budget::{Budget, Exceeded};
 use tenon_tekton::load::{Bundle, Document};
 use tenon_tekton::matrix::combinations;
 use tenon_tekton::object::Object;
@@ -69,6 +70,7 @@ fn object_name(document: &Document) -> &str {
 impl TaskInPipeline<'_> {
     /// Creates the `spec` of a PipelineRun that runs only this task of the Pipeline.
     pub(super) fn single_task_spec(&self, request: &RunRequest) -> Result<Value> {
+        let budget = Budget::new();
         let mut task = self.task.clone();
         task.when.clear();
         task.run_after.clear();
@@ -76,7 +78,7 @@ impl TaskInPipeline<'_> {
         if let Some(matrix) = &mut task.matrix
             && !selected.is_empty()
         {
-            *matrix = select_combinations(matrix, &selected)
+            *matrix = select_combinations(matrix, &selected, &budget)?
                 .ok_or_else(|| no_combination_error(&task.name, matrix, &selected))?;
         }
         let required = RequiredResults::of_task(&task);
@@ -84,7 +86,8 @@ impl TaskInPipeline<'_> {
         if !missing.is_empty() {
             return Err(self.missing_inputs_error(request, &task, &missing));
         }
-        required.replace_references(&mut task, &given);
+        required.replace_references(&mut task, &given, &budget);
+        budget.check()?;
         let declared = self.spec.params.iter().map(|spec| self.declare_param(spec, &task));
         // Declare the results and the selected values of the matrix as params too, so that they are
         // not reported as unknown params.
@@ -211,7 +214,11 @@ fn params_of_matrix(matrix: &Matrix) -> impl Iterator<Item = &Param> {
 ///
 /// Values that contain variables are unknown until the run starts, so they are assumed to equal the
 /// selected value.
-fn select_combinations(matrix: &Matrix, selected: &SelectedValues) -> Option<Matrix> {
+fn select_combinations(
+    matrix: &Matrix,
+    selected: &SelectedValues,
+    budget: &Budget,
+) -> Result<Option<Matrix>, Exceeded> {
     let mut matrix = matrix.clone();
     for param in &mut matrix.params {
         let mut values = match &param.value {
@@ -239,14 +246,14 @@ fn select_combinations(matrix: &Matrix, selected: &SelectedValues) -> Option<Mat
             values.iter().any(|value| param.value.as_str() == Some(value.as_str()))
         })
     };
-    let mut kept = combinations(&matrix);
+    let mut kept = combinations(&matrix, budget)?;
     kept.retain(|combination| {
         let has_param = |name: &String| combination.params.iter().any(|it| it.name == *name);
         selected.keys().all(has_param) && combination.params.iter().all(is_selected)
     });
     let is_array = |param: &Param| param.value.as_str().is_some_and(|it| it.contains("[*]"));
     if kept.is_empty() {
-        return None;
+        return Ok(None);
     }
     if kept.iter().flat_map(|combination| &combination.params).any(is_array) {
         // The combinations cannot be listed, because a variable can have any number of values.
@@ -259,7 +266,7 @@ fn select_combinations(matrix: &Matrix, selected: &SelectedValues) -> Option<Mat
             }
         }
         matrix.include.retain(|include| include.params.iter().all(is_selected));
-        return Some(matrix);
+        return Ok(Some(matrix));
     }
     let include = kept.into_iter().map(|combination| {
         let all = matrix.include.iter().filter(|include| {
@@ -268,7 +275,7 @@ fn select_combinations(matrix: &Matrix, selected: &SelectedValues) -> Option<Mat
         let names: Vec<&str> = all.map(|include| include.name.as_str()).collect();
         IncludeParams { name: names.join(" ").trim().to_owned(), params: combination.params }
     });
-    Some(Matrix { params: Vec::new(), include: include.collect() })
+    Ok(Some(Matrix { params: Vec::new(), include: include.collect() }))
 }
 
 fn has_variable(value: &str) -> bool {
@@ -351,7 +358,12 @@ impl RequiredResults {
 
     /// Substitutes the user-supplied values for references to other tasks, as if those tasks had
     /// run.
-    fn replace_references(&self, task: &mut PipelineTask, given: &BTreeMap<String, ParamValue>) {
+    fn replace_references(
+        &self,
+        task: &mut PipelineTask,
+        given: &BTreeMap<String, ParamValue>,
+        budget: &Budget,
+    ) {
         let results: Vec<ResolvedRef> = self
             .results
             .iter()
@@ -366,7 +378,7 @@ impl RequiredResults {
                 Some(ResolvedRef { reference, value, task_run: String::new() })
             })
             .collect();
-        let mut with = replacements(&results);
+        let mut with = replacements(&results, budget);
         for outcome in &self.outcomes {
             let value = given.get(outcome).and_then(ParamValue::as_str).unwrap_or(DEFAULT_STATUS);
             with.set(outcome.clone(), value);
@@ -415,8 +427,8 @@ mod tests {
         for (name, value) in params {
             values.entry((*name).to_owned()).or_default().push((*value).to_owned());
         }
-        let matrix = select_combinations(&matrix, &values)?;
-        let shown = combinations(&matrix).into_iter().map(|combination| {
+        let matrix = select_combinations(&matrix, &values, &Budget::new()).unwrap()?;
+        let shown = combinations(&matrix, &Budget::new()).unwrap().into_iter().map(|combination| {
             let values = combination.params.iter();
             let values = values.map(|param| param.value.as_str().unwrap_or("?").to_owned());
             values.collect::<Vec<_>>().join(" ")

@@ -7,6 +7,7 @@
 mod declaration;
 
 use serde::{Deserialize, Serialize};
+use tenon_tekton::budget::{Budget, ELEMENT_SIZE};
 use tenon_tekton::params::task_replacements;
 use tenon_tekton::substitute::Replacements;
 use tenon_tekton::v1::ParamValue;
@@ -57,10 +58,14 @@ impl Engine {
         if specs.is_empty() {
             return Ok(specs);
         }
-        let variables = variables(task_run);
+        let budget = Budget::new();
+        let variables = variables(task_run, &budget);
         for spec in &mut specs {
             spec.name = resolve_name(&spec.name, task_run, &variables);
             variables.apply_to_list(&mut spec.paths);
+            let lines = spec.paths.iter().map(|paths| paths.lines().count());
+            let charged = budget.charge_size(ELEMENT_SIZE.saturating_mul(lines.sum()));
+            charged.map_err(|exceeded| exceeded.to_string())?;
             spec.paths = spec.paths.iter().flat_map(|paths| declaration::lines(paths)).collect();
         }
         // A param with an empty default value turns an artifact off.
@@ -98,9 +103,9 @@ fn parse_declarations(task_run: &TaskRunState) -> Result<Vec<ArtifactSpec>, Stri
 }
 
 /// Returns the variables that the names and paths of artifacts can contain.
-fn variables(task_run: &TaskRunState) -> Replacements {
+fn variables<'b>(task_run: &TaskRunState, budget: &'b Budget) -> Replacements<'b> {
     let spec = &task_run.resolved.spec;
-    let mut variables = task_replacements(&spec.params, &task_run.object.spec.params);
+    let mut variables = task_replacements(&spec.params, &task_run.object.spec.params, budget);
     for binding in &task_run.object.spec.workspaces {
         let declared = spec.workspaces.iter().find(|it| it.name == binding.name);
         let path = match declared.map(|it| it.mount_path.as_str()) {
@@ -116,7 +121,7 @@ fn variables(task_run: &TaskRunState) -> Replacements {
 ///
 /// The default name is that of the task. In a matrix, a name without variables gets the values of
 /// the combination as a suffix, so that the combinations have different names.
-fn resolve_name(declared: &str, task_run: &TaskRunState, variables: &Replacements) -> String {
+fn resolve_name(declared: &str, task_run: &TaskRunState, variables: &Replacements<'_>) -> String {
     let default = task_run.matrix.as_ref().map_or(&task_run.task, |cell| &cell.parent);
     let mut name = variables.apply(declared).into_owned();
     if name.trim().is_empty() {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use tenon_tekton::budget::{Budget, Exceeded};
 use tenon_tekton::matrix::{self, Combination};
 use tenon_tekton::names;
 use tenon_tekton::pipelinerun::{
@@ -58,7 +59,7 @@ impl Run {
         let Some(pipeline) = &mut self.pipeline else {
             return Ok(());
         };
-        let start = prepare_children(pipeline, &self.task_runs, index)?;
+        let start = prepare_children(pipeline, &self.task_runs, index, &self.materials.budget)?;
         self.check_names(&start.names)?;
         for (position, name) in start.names.iter().enumerate() {
             let combination = start.combinations.get(position);
@@ -109,6 +110,7 @@ impl Run {
             return Ok(());
         };
         let state = &pipeline.tasks[index];
+        let budget = &self.materials.budget;
         let mut object = build(&ChildInput {
             run: &pipeline.object,
             workspaces: &start.workspaces,
@@ -118,12 +120,17 @@ impl Run {
             combination,
             is_finally: index >= pipeline.dag_len,
             flags: &self.materials.flags,
+            budget,
         })?;
         let metadata = &mut object.metadata;
         metadata.uid = self.id().object_uid("TaskRun", name);
         metadata.creation_timestamp = Some(now.to_seconds_string());
         metadata.generation = 1;
-        let shown = display_name(&state.task, &object.spec.params);
+        let shown = display_name(&state.task, &object.spec.params, budget);
+        // The TaskRun gets its own copy of these values.
+        let ResolvedTask { name: task_name, spec, labels, annotations } = resolved.as_ref();
+        let descriptions = [&shown, &state.task.description, &spec.display_name, &spec.description];
+        budget.charge(&(task_name, labels, annotations, descriptions))?;
         let mut task_run = TaskRunState::new(
             self.id(),
             object,
@@ -167,10 +174,12 @@ fn prepare_children(
     pipeline: &mut PipelineState,
     task_runs: &[TaskRunState],
     index: usize,
+    budget: &Budget,
 ) -> Result<ChildTemplate, Rejection> {
     let context = task_context(pipeline, index);
     let task = &mut pipeline.tasks[index].task;
-    apply_task_contexts(task, &context);
+    apply_task_contexts(task, &context, budget);
+    budget.check()?;
     check_matrix_types(task)?;
     let matrixed = matrix::is_matrixed(task.matrix.as_ref());
     let (mut count, mut combinations) = (1, Vec::new());
@@ -185,16 +194,21 @@ fn prepare_children(
             );
             return Err(Rejection::new("PipelineValidationFailed", message));
         }
-        combinations = matrix::combinations(matrix);
+        combinations = matrix::combinations(matrix, budget)?;
+    }
+    // The status of the PipelineRun repeats these fields for each child.
+    budget.charge_copies(&(&task.when, &task.display_name), count)?;
+    if let (Some(spec), Some(position)) = (&pipeline.spec, index.checked_sub(pipeline.dag_len)) {
+        budget.charge_copies(&spec.finally.get(position).map(|task| &task.when), count)?;
     }
     let names = names::task_run_names(pipeline.name(), &pipeline.tasks[index].task.name, count);
     Ok(ChildTemplate {
         combinations,
         matrixed,
         names,
-        resolved: task_with_results(pipeline, task_runs, index),
+        resolved: task_with_results(pipeline, task_runs, index, budget)?,
         is_pipeline: is_pipeline(&pipeline.tasks[index].task),
-        workspaces: workspace_bindings(pipeline),
+        workspaces: workspace_bindings(pipeline, budget)?,
     })
 }
 
@@ -211,23 +225,29 @@ fn task_with_results(
     pipeline: &PipelineState,
     task_runs: &[TaskRunState],
     index: usize,
-) -> Option<Arc<ResolvedTask>> {
+    budget: &Budget,
+) -> Result<Option<Arc<ResolvedTask>>, Exceeded> {
     let state = &pipeline.tasks[index];
-    let resolved = state.resolved.as_ref()?;
+    let Some(resolved) = &state.resolved else { return Ok(None) };
     let embedded = resolved.name.is_none();
     if !embedded || !mentions_results(&resolved.spec) {
-        return Some(resolved.clone());
+        return Ok(Some(resolved.clone()));
     }
-    let mut copy = resolved.as_ref().clone();
-    propagate_results(&mut copy.spec, finished_tasks(pipeline));
-    apply_to_task_spec(&mut copy.spec, &artifacts(pipeline, task_runs));
-    Some(Arc::new(copy))
+    let mut copy = budget.copy(resolved.as_ref())?;
+    propagate_results(&mut copy.spec, finished_tasks(pipeline), budget);
+    apply_to_task_spec(&mut copy.spec, &artifacts(pipeline, task_runs, budget));
+    budget.check()?;
+    Ok(Some(Arc::new(copy)))
 }
 
 /// Returns the values of `$(tasks.TASK.outputs.NAME)` and `$(tasks.TASK.inputs.NAME)` for all tasks
 /// that have ended.
-fn artifacts(pipeline: &PipelineState, task_runs: &[TaskRunState]) -> Replacements {
-    let mut variables = Replacements::new();
+fn artifacts<'b>(
+    pipeline: &PipelineState,
+    task_runs: &[TaskRunState],
+    budget: &'b Budget,
+) -> Replacements<'b> {
+    let mut variables = Replacements::new(budget);
     for state in pipeline.tasks.iter().filter(|state| state.finish.is_some()) {
         let mut all = Artifacts::default();
         for child in &state.children {
@@ -246,12 +266,17 @@ fn mentions_results(value: &impl serde::Serialize) -> bool {
     serde_json::to_string(value).is_ok_and(|text| text.contains("$(tasks."))
 }
 
-fn workspace_bindings(pipeline: &PipelineState) -> Vec<tenon_tekton::v1::WorkspaceBinding> {
+fn workspace_bindings(
+    pipeline: &PipelineState,
+    budget: &Budget,
+) -> Result<Vec<tenon_tekton::v1::WorkspaceBinding>, Exceeded> {
+    budget.charge_reading(&pipeline.workspaces)?;
     let mut bindings = pipeline.workspaces.clone();
     if !bindings.is_empty() && mentions_results(&bindings) {
-        apply_results_to_bindings(&mut bindings, finished_tasks(pipeline));
+        apply_results_to_bindings(&mut bindings, finished_tasks(pipeline), budget);
     }
-    bindings
+    budget.check()?;
+    Ok(bindings)
 }
 
 /// Returns the sizes of earlier matrix tasks: the number of TaskRuns and the length of each array

@@ -142,7 +142,8 @@ impl PipelineState {
             if state.is_scheduled() || state.invalid.is_some() {
                 continue;
             }
-            let fate = decide_task(&mut again, task_runs, index, self.is_stopping());
+            let fate =
+                decide_task(&mut again, task_runs, index, self.is_stopping(), &Default::default());
             match state.skip {
                 Some(skip) => assert_eq!(fate, TaskDecision::Skip(skip)),
                 None => assert_eq!(fate, TaskDecision::Wait),

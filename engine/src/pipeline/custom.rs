@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tenon_tekton::pipelinerun::display_name;
 use tenon_tekton::pipelinerun::is_custom_task;
 use tenon_tekton::rejection::Rejection;
 use tenon_tekton::taskrun::{ChildInput, build_custom_run};
@@ -43,7 +44,10 @@ impl Run {
             combination: start.combinations.get(position),
             is_finally: index >= pipeline.dag_len,
             flags: &self.materials.flags,
+            budget: &self.materials.budget,
         })?;
+        let budget = &self.materials.budget;
+        budget.charge(&display_name(&state.task, &object.spec.params, budget))?;
         object.metadata.uid = self.id().object_uid("CustomRun", name);
         object.metadata.creation_timestamp = Some(now.to_seconds_string());
         object.metadata.generation = 1;
@@ -386,7 +390,10 @@ impl Run {
         may_retry: bool,
     ) {
         let state = &self.custom_runs[index];
-        let retry = may_retry && state.may_retry(verdict);
+        // The status of each earlier attempt stays in the run.
+        let retry = may_retry
+            && state.may_retry(verdict)
+            && self.materials.budget.charge(&(state.status(), verdict)).is_ok();
         let (start, begun) = (state.start, state.begun.unwrap_or(state.start));
         if let Some(printed) = state.attempt.printed {
             let mut event = self.custom_event(index, Kind::StepEnd, now);

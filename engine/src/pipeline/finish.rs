@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use tenon_tekton::budget::Budget;
 use tenon_tekton::matrix;
 use tenon_tekton::results::{matrix_values, pipeline_results};
 use tenon_tekton::v1::{ParamValue, TaskRunResult};
@@ -288,7 +289,7 @@ impl Run {
         };
         let cancelled = pipeline.cancel == Some(CancelMode::Cancelled) && !pipeline.timed_out;
         if !cancelled && pipeline.fatal.is_none() {
-            collect_results(pipeline);
+            collect_results(pipeline, &self.materials.budget);
         }
         self.push_skip_events(now, log, rest);
         self.end_pipeline(now, log, false);
@@ -364,7 +365,7 @@ fn halted_verdict(
 
 /// Computes the Pipeline's results from its tasks' results. A reference to a missing value fails
 /// the run, even if all tasks succeeded. The remaining results are still set.
-fn collect_results(pipeline: &mut PipelineState) {
+fn collect_results(pipeline: &mut PipelineState, budget: &Budget) {
     let Some(spec) = &pipeline.spec else {
         return;
     };
@@ -376,10 +377,15 @@ fn collect_results(pipeline: &mut PipelineState) {
             Some(finish.results.as_slice())
         },
         |name| task(name).map(task_status),
+        budget,
     );
-    if let Some(rejection) = found.rejection(pipeline.name()) {
+    let (rejection, results) = match found {
+        Ok(found) => (found.rejection(pipeline.name()), found.results),
+        Err(exceeded) => (Some(exceeded.into()), Vec::new()),
+    };
+    if let Some(rejection) = rejection {
         let reason = rejection.reason.to_owned();
         pipeline.end = Some((ConditionStatus::False, reason, rejection.message));
     }
-    pipeline.results = found.results;
+    pipeline.results = results;
 }

@@ -20,6 +20,11 @@ impl Run {
     /// PipelineRun if nothing is left to do. `Run::advance` calls this function again if an attempt
     /// has ended immediately.
     pub(crate) fn advance_pipeline(&mut self, now: Time, log: &mut EventBuffer) {
+        if let Err(exceeded) = self.materials.budget.check()
+            && !self.is_halted()
+        {
+            self.halt(now, log, exceeded.into());
+        }
         if self.is_halted() {
             self.end_if_finished(now, log);
             return;
@@ -54,8 +59,12 @@ impl Run {
             if pipeline.tasks[index].is_scheduled() {
                 continue;
             }
-            if let Err(rejection) = skip::apply_available_results(pipeline, &self.task_runs, index)
-            {
+            if let Err(rejection) = skip::apply_available_results(
+                pipeline,
+                &self.task_runs,
+                index,
+                &self.materials.budget,
+            ) {
                 self.halt(now, log, rejection);
                 return;
             }
@@ -69,7 +78,13 @@ impl Run {
                 continue;
             }
             let before = state.skip.take();
-            match skip::decide_task(pipeline, &self.task_runs, index, stopping) {
+            match skip::decide_task(
+                pipeline,
+                &self.task_runs,
+                index,
+                stopping,
+                &self.materials.budget,
+            ) {
                 TaskDecision::Wait => {}
                 TaskDecision::Start => start.push(index),
                 TaskDecision::Skip(reason) => pipeline.tasks[index].skip = Some(reason),
@@ -124,8 +139,14 @@ impl Run {
             let known = statuses
                 .iter()
                 .map(|(name, status, reason)| (name.as_str(), *status, reason.as_str()));
-            apply_statuses(&mut pipeline.tasks[index].task, known, aggregate);
-            let fate = skip::decide_finally_task(pipeline, &self.task_runs, index);
+            apply_statuses(
+                &mut pipeline.tasks[index].task,
+                known,
+                aggregate,
+                &self.materials.budget,
+            );
+            let fate =
+                skip::decide_finally_task(pipeline, &self.task_runs, index, &self.materials.budget);
             if fate != TaskDecision::Skip(SkipReason::Results) {
                 pipeline.finally_start.get_or_insert(now);
             }

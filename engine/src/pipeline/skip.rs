@@ -2,6 +2,7 @@
 //! as in Tekton, and lead to the same reasons.
 
 use serde::{Deserialize, Serialize};
+use tenon_tekton::budget::Budget;
 use tenon_tekton::matrix;
 use tenon_tekton::pipelinerun::{apply_results, check_params, evaluate_when};
 use tenon_tekton::rejection::Rejection;
@@ -97,8 +98,9 @@ pub(super) fn decide_task(
     task_runs: &[TaskRunState],
     index: usize,
     stopping: bool,
+    budget: &Budget,
 ) -> TaskDecision {
-    let missing = match apply_available_results(pipeline, task_runs, index) {
+    let missing = match apply_available_results(pipeline, task_runs, index, budget) {
         Ok(missing) => missing,
         Err(rejection) => return TaskDecision::Fatal(rejection),
     };
@@ -117,7 +119,7 @@ pub(super) fn decide_task(
         .any(|parent| pipeline.tasks[*parent].skip.is_some_and(|why| why != SkipReason::When));
     let state = &pipeline.tasks[index];
     if parents_done {
-        match evaluate_when(pipeline.name(), &state.task) {
+        match evaluate_when(pipeline.name(), &state.task, budget) {
             Ok(true) => {}
             Ok(false) => return TaskDecision::Skip(SkipReason::When),
             Err(rejection) => return TaskDecision::Fatal(rejection),
@@ -156,14 +158,15 @@ pub(super) fn decide_finally_task(
     pipeline: &mut PipelineState,
     task_runs: &[TaskRunState],
     index: usize,
+    budget: &Budget,
 ) -> TaskDecision {
-    match apply_available_results(pipeline, task_runs, index) {
+    match apply_available_results(pipeline, task_runs, index, budget) {
         Ok(None) => {}
         Ok(Some(_)) => return TaskDecision::Skip(SkipReason::Results),
         Err(rejection) => return TaskDecision::Fatal(rejection),
     }
     let state = &pipeline.tasks[index];
-    match evaluate_when(pipeline.name(), &state.task) {
+    match evaluate_when(pipeline.name(), &state.task, budget) {
         Ok(true) => {}
         Ok(false) => return TaskDecision::Skip(SkipReason::When),
         Err(rejection) => return TaskDecision::Fatal(rejection),
@@ -191,12 +194,13 @@ pub(super) fn apply_available_results(
     pipeline: &mut PipelineState,
     task_runs: &[TaskRunState],
     index: usize,
+    budget: &Budget,
 ) -> Result<Option<MissingResult>, Rejection> {
     if pipeline.tasks[index].results_applied {
         return Ok(None);
     }
     let state = &pipeline.tasks[index];
-    let resolved = match resolve(&state.task, |name| producer(pipeline, task_runs, name)) {
+    let resolved = match resolve(&state.task, |name| producer(pipeline, task_runs, name), budget)? {
         Ok(resolved) => resolved,
         Err(error @ MissingResult::OutOfBounds { .. }) => {
             let metadata = &pipeline.object.metadata;
@@ -210,9 +214,10 @@ pub(super) fn apply_available_results(
         }
         Err(missing) => return Ok(Some(missing)),
     };
-    let with = replacements(&resolved);
+    let with = replacements(&resolved, budget);
     let state = &mut pipeline.tasks[index];
     apply_results(&mut state.task, &with);
+    budget.check()?;
     state.results_applied = true;
     let PipelineTaskState { task, resolved, .. } = &pipeline.tasks[index];
     match resolved {

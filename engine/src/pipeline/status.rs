@@ -1,5 +1,6 @@
 //! Computes the `status` of a PipelineRun as Tekton would write it.
 
+use tenon_tekton::budget::Budget;
 use tenon_tekton::pipelinerun::display_name;
 use tenon_tekton::v1::{
     ChildStatusReference, PipelineRun, PipelineRunStatus, SkippedTask, TaskRun, WhenExpression,
@@ -22,10 +23,11 @@ impl Run {
     ) -> PipelineRun {
         let (status, reason, message) = pipeline.verdict();
         let since = ended_at.unwrap_or_else(|| self.latest_transition(pipeline, start));
+        let budget = Budget::new();
         let children = pipeline.tasks.iter().flat_map(|state| {
             let children = state.children.iter();
             children.map(|child| {
-                let mut reference = self.child_reference(pipeline, state, *child);
+                let mut reference = self.child_reference(pipeline, state, *child, &budget);
                 restore_statuses(pipeline, &state.task.name, &mut reference.when_expressions);
                 reference
             })
@@ -65,6 +67,7 @@ impl Run {
         pipeline: &PipelineState,
         state: &PipelineTaskState,
         child: Child,
+        budget: &Budget,
     ) -> ChildStatusReference {
         let (api_version, kind, name, params) = match child {
             Child::TaskRun(index) => {
@@ -85,7 +88,7 @@ impl Run {
             api_version: api_version.to_owned(),
             kind: kind.to_owned(),
             name: name.clone(),
-            display_name: display_name(&state.task, params),
+            display_name: display_name(&state.task, params, budget),
             pipeline_task_name: state.task.name.clone(),
             when_expressions: state.task.when.clone(),
         }

@@ -10,6 +10,8 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use tenon_tekton::budget::LIMIT_EXCEEDED;
+use tenon_tekton::pipelinerun::display_name;
 use tenon_tekton::rejection::Rejection;
 use tenon_tekton::taskrun::{ChildInput, build_pipeline_run};
 use tenon_tekton::v1::{Pipeline, PipelineRun, PipelineTask, Task, WorkspaceBinding};
@@ -23,6 +25,7 @@ use crate::event::{Event, Kind, Status};
 use crate::event_buffer::{EventBuffer, non_empty};
 use crate::outcome::RunOutcome;
 use crate::pipeline::{Child, ConditionStatus, PipelineState};
+use crate::resolved::MAX_PIPELINE_DEPTH;
 use crate::taskrun::TaskRunOutcomeKind;
 use crate::work::StopReason;
 
@@ -194,6 +197,7 @@ impl Run {
         workspaces: &[WorkspaceBinding],
     ) -> Result<(), Rejection> {
         let Some(pipeline) = &self.pipeline else { return Ok(()) };
+        self.check_depth()?;
         let task = &pipeline.tasks[index].task;
         let mut object = build_pipeline_run(&ChildInput {
             run: &pipeline.object,
@@ -204,7 +208,10 @@ impl Run {
             combination: None,
             is_finally: index >= pipeline.dag_len,
             flags: &self.materials.flags,
+            budget: &self.materials.budget,
         })?;
+        let budget = &self.materials.budget;
+        budget.charge(&display_name(task, &object.spec.params, budget))?;
         object.metadata.uid = self.id().object_uid("PipelineRun", name);
         object.metadata.creation_timestamp = Some(now.to_seconds_string());
         object.metadata.generation = 1;
@@ -240,8 +247,12 @@ impl Run {
         let materials = &self.materials;
         let nothing = ReferencedObjects::default();
         let library = materials.library.as_deref().unwrap_or(&nothing);
-        let (name, referenced) =
-            resolve_pipeline(&mut state.object, &library.pipelines, &materials.resolved)?;
+        let (name, referenced) = resolve_pipeline(
+            &mut state.object,
+            &library.pipelines,
+            &materials.resolved,
+            &materials.budget,
+        )?;
         if referenced.is_some() {
             self.check_cycle(&name)?;
         }
@@ -254,10 +265,22 @@ impl Run {
             None => Ok(()),
         };
         if state.spec.is_none() {
-            state.spec = spec.cloned();
+            state.spec = spec.and_then(|spec| materials.budget.copy(spec).ok());
         }
         state.object.spec.pipeline_spec = embedded;
         found
+    }
+
+    /// Returns an error if a child of the current PipelineRun would be nested too deeply.
+    fn check_depth(&self) -> Result<(), Rejection> {
+        let parent = |level: &usize| Some(self.inner.get(level.checked_sub(1)?)?.parent.0);
+        if std::iter::successors(Some(self.level), parent).count() <= MAX_PIPELINE_DEPTH {
+            return Ok(());
+        }
+        let message = format!(
+            "Pipelines in Pipelines exceed the limit of {MAX_PIPELINE_DEPTH} levels: move the innermost tasks to an outer Pipeline"
+        );
+        Err(Rejection::new(LIMIT_EXCEEDED, message))
     }
 
     /// Returns an error if a child PipelineRun would execute one of its ancestor Pipelines, which

@@ -3,6 +3,7 @@
 
 mod cache;
 mod child_pipelines;
+mod expansion;
 mod objects;
 mod reject;
 mod resolve;
@@ -18,6 +19,7 @@ pub(crate) use submit::resolve_task_run;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
+use tenon_tekton::budget::Budget;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::k8s::ServiceAccount;
 use tenon_tekton::rejection::Rejection;
@@ -67,6 +69,10 @@ pub(crate) struct RunInputs {
     /// See [`crate::Submission::origin`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) origin: Option<Box<crate::VerifiedOrigin>>,
+    /// Limits the growth of the run, including its child PipelineRuns. Only commands may charge it,
+    /// because it is part of the replicated state.
+    #[serde(default)]
+    pub(crate) budget: Budget,
 }
 
 /// The state of a run, which is a PipelineRun with all its tasks or a single TaskRun.
@@ -236,9 +242,10 @@ impl Run {
         }
     }
 
-    /// Returns the time at which a command is applied. This is `now`, unless a previous command for
-    /// the run had a later time.
+    /// Begins a change of the run, and returns its time. This is `now`, unless a previous command
+    /// for the run had a later time.
     pub(crate) fn clock(&mut self, now: Time) -> Time {
+        self.materials.budget.reset_operations();
         self.clock = self.clock.max(now);
         self.clock
     }
@@ -478,6 +485,10 @@ impl Run {
             self.active.insert(index);
             if !self.needs_cache_lookup(now, index) {
                 again |= self.wait_for_agent(now, log, index);
+            }
+            if again && self.materials.budget.is_exceeded() {
+                // The PipelineRun now ends, and cancels the rest of the queue.
+                break;
             }
         }
         again

@@ -2,6 +2,7 @@
 //! status.
 
 use tenon_tekton::Object;
+use tenon_tekton::budget::Budget;
 use tenon_tekton::v1::{PipelineRun, TaskRun};
 
 use super::Run;
@@ -40,9 +41,10 @@ impl Run {
         runs: Vec<PipelineRun>,
         task_runs: impl IntoIterator<Item = TaskRun>,
     ) -> Vec<Object> {
+        let budget = Budget::new();
         let task_runs = self.task_runs.iter().zip(task_runs).map(|(state, object)| {
             let task_run = TaskRun { status: Some(state.status()), ..object };
-            Object::TaskRun(Box::new(self.with_provenance(state, task_run)))
+            Object::TaskRun(Box::new(self.with_provenance(state, task_run, &budget)))
         });
         let custom_runs = self.custom_runs.iter().map(|run| run.object_with_status());
         let runs = runs.into_iter().map(|run| Object::PipelineRun(Box::new(run)));
@@ -57,14 +59,19 @@ impl Run {
         let Some(pipeline) = &self.pipeline else { return Vec::new() };
         let mut run = self.pipeline_run_with_status(pipeline, self.start, self.ended_at);
         if let (Some(reference), Some(status)) = (&run.spec.pipeline_ref, &mut run.status) {
-            let reference = pipeline_run_reference(&pipeline.object, reference);
+            let reference = pipeline_run_reference(&pipeline.object, reference, &Budget::new());
             status.provenance = provenance(&self.materials.resolved, &reference);
         }
         std::iter::once(run).chain(self.child_pipeline_runs()).collect()
     }
 
     /// Adds the provenance of a remotely fetched Task and StepActions to the TaskRun's status.
-    fn with_provenance(&self, state: &TaskRunState, mut task_run: TaskRun) -> TaskRun {
+    fn with_provenance(
+        &self,
+        state: &TaskRunState,
+        mut task_run: TaskRun,
+        budget: &Budget,
+    ) -> TaskRun {
         let resolved = &self.materials.resolved;
         let Some(mut status) = task_run.status.take_if(|_| !resolved.is_empty()) else {
             return task_run;
@@ -72,7 +79,7 @@ impl Run {
         if let Some(reference) = &task_run.spec.task_ref {
             let reference = match self.pipeline {
                 Some(_) => reference.clone(),
-                None => task_run_reference(&task_run, reference),
+                None => task_run_reference(&task_run, reference, budget),
             };
             status.provenance = provenance(resolved, &task_reference(&reference));
             let verdict = self.materials.verdict_of_task(Some(&reference));
@@ -82,7 +89,7 @@ impl Run {
         for (state, step) in status.steps.iter_mut().zip(&spec.steps) {
             if let Some(reference) = &step.r#ref {
                 let reference =
-                    step_action_reference(reference, &spec.params, &task_run.spec.params);
+                    step_action_reference(reference, &spec.params, &task_run.spec.params, budget);
                 state.provenance = provenance(resolved, &reference);
             }
         }

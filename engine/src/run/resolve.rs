@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use tenon_tekton::budget::Budget;
 use tenon_tekton::pipelinerun::{
     PreparedPipelineRun, ResolvedTask, check_applied, check_tasks, is_custom_task, prepare,
 };
@@ -60,6 +61,7 @@ pub(crate) fn resolve_pipeline<'a>(
     object: &mut PipelineRun,
     pipelines: &'a Pipelines,
     resolved: &BTreeMap<String, ResolvedReference>,
+    budget: &Budget,
 ) -> Result<(String, Option<&'a PipelineSpec>), Rejection> {
     let name = object.metadata.name.clone();
     let namespace = object.metadata.namespace.clone();
@@ -81,12 +83,14 @@ pub(crate) fn resolve_pipeline<'a>(
             missing(format!("error when getting Pipeline for PipelineRun {name}: {why}"))
         }),
         false => {
-            let reference = pipeline_run_reference(object, reference);
+            let reference = pipeline_run_reference(object, reference, budget);
+            budget.check()?;
             pipelines.get(&reference.key()).ok_or_else(|| {
                 missing(not_resolved(&resolved::missing_object_message(resolved, &reference)))
             })
         }
     }?;
+    budget.charge(&pipeline.metadata)?;
     let metadata = &mut object.metadata;
     for (key, value) in &pipeline.metadata.labels {
         let labels = &mut metadata.labels;
@@ -120,12 +124,13 @@ fn check_pipeline_task(
     task: &PipelineTask,
     pipelines: &Pipelines,
     resolved: &BTreeMap<String, ResolvedReference>,
+    budget: &Budget,
 ) -> Result<(), Rejection> {
     let Some(reference) = &task.pipeline_ref else { return Ok(()) };
     let why = if reference.resolver.is_empty() {
         (!pipelines.contains_key(&reference.name)).then(|| no_such_pipeline(&reference.name))
     } else {
-        let error = resolved.get(&child_pipeline_reference(run, task, reference).key());
+        let error = resolved.get(&child_pipeline_reference(run, task, reference, budget).key());
         let error = error.and_then(|found| found.error.as_ref());
         error.map(|error| not_resolved(&format!("error requesting remote resource: {error}")))
     };
@@ -148,23 +153,26 @@ pub(super) fn resolve(
     materials: &RunInputs,
     rerun: Option<&Rerun>,
 ) -> Result<(), Rejection> {
+    let budget = &materials.budget;
     materials.check_run(&state.object, pipeline)?;
-    let prepared = prepare(&state.object, spec, pipeline, &materials.flags)?;
+    let prepared = prepare(&state.object, spec, pipeline, &materials.flags, budget)?;
     let original = spec;
     let PreparedPipelineRun { spec, mut workspaces, tasks: graph, finally: _ } = prepared;
     if let Some(claims) = rerun.and_then(|rerun| rerun.claims.as_ref()) {
         claim_templates(&mut workspaces, &claims.uid);
     }
-    state.spec = Some(spec.clone());
+    state.spec = Some(budget.copy(&spec)?);
     let metadata = &state.object.metadata;
     check_applied(&spec, &format!("{}/{pipeline}", metadata.namespace), &materials.flags)?;
     let mut resolved = BTreeMap::new();
     for task in spec.tasks.iter().chain(&spec.finally) {
         let known = (tasks, &materials.resolved);
-        if let Some(found) = resolve_pipeline_task(task, known, &metadata.namespace, pipeline)? {
+        if let Some(found) =
+            resolve_pipeline_task(task, known, &metadata.namespace, pipeline, budget)?
+        {
             resolved.insert(task.name.clone(), found);
         }
-        check_pipeline_task(&state.object, pipeline, task, pipelines, &materials.resolved)?;
+        check_pipeline_task(&state.object, pipeline, task, pipelines, &materials.resolved, budget)?;
         materials.check_pipeline_task(&state.object, task)?;
     }
     let pipeline_task = spec.tasks.iter().chain(&spec.finally).find(|task| is_pipeline(task));
@@ -175,7 +183,7 @@ pub(super) fn resolve(
         );
         return Err(Rejection::user("PipelineValidationFailed", message));
     }
-    check_tasks(&state.object, original, &spec, &resolved, &materials.flags)?;
+    check_tasks(&state.object, original, &spec, &resolved, &materials.flags, budget)?;
     state.workspaces = workspaces;
     state.dag_len = spec.tasks.len();
     state.order = graph.topological_order();
@@ -201,6 +209,7 @@ pub(crate) fn resolve_pipeline_task(
     (tasks, resolved): (&Tasks, &BTreeMap<String, ResolvedReference>),
     namespace: &str,
     pipeline: &str,
+    budget: &Budget,
 ) -> Result<Option<ResolvedTask>, Rejection> {
     if is_custom_task(task) {
         return Ok(None);
@@ -215,11 +224,12 @@ pub(crate) fn resolve_pipeline_task(
                 "Pipeline {namespace}/{pipeline} can't be Run; it contains Tasks that don't exist: Couldn't retrieve Task \"{name}\": {why}"
             );
             Rejection::new("CouldntGetTask", message)
-        });
-        return found.map(Some);
+        })?;
+        budget.charge(&found)?;
+        return Ok(Some(found));
     }
     let embedded = task.task_spec.as_ref();
-    let spec = embedded.map(|embedded| embedded.task_spec.clone());
+    let spec = embedded.map(|embedded| budget.copy(&embedded.task_spec)).transpose()?;
     Ok(Some(ResolvedTask { spec: spec.unwrap_or_default(), ..ResolvedTask::default() }))
 }
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use tenon_tekton::budget::Budget;
 use tenon_tekton::graph::Graph;
 use tenon_tekton::k8s::ObjectMeta;
 use tenon_tekton::pipelinerun::ResolvedTask;
@@ -99,6 +100,7 @@ impl Run {
             library: None,
             verdicts: BTreeMap::new(),
             origin,
+            budget: Budget::new(),
         };
         match run {
             RunObject::PipelineRun(object) => {
@@ -200,11 +202,13 @@ fn submit_task_run(
         }
         _ => object.metadata.name.clone(),
     };
-    let (resolved, refusal) = match resolve_task_run(&object, tasks, &run.materials.resolved) {
-        Ok(resolved) => (resolved, refusal),
-        Err(rejection) => (ResolvedTask::default(), Some(refusal.unwrap_or(rejection))),
-    };
-    let reference = object.spec.task_ref.as_ref().map(|it| task_run_reference(&object, it));
+    let budget = &run.materials.budget;
+    let (resolved, refusal) =
+        match resolve_task_run(&object, tasks, &run.materials.resolved, budget) {
+            Ok(resolved) => (resolved, refusal),
+            Err(rejection) => (ResolvedTask::default(), Some(refusal.unwrap_or(rejection))),
+        };
+    let reference = object.spec.task_ref.as_ref().map(|it| task_run_reference(&object, it, budget));
     let refusal = refusal.or(run.materials.check_task(reference.as_ref()).err());
     let refusal =
         managed_by_others("TaskRun", &object.metadata.name, object.spec.managed_by.as_deref())
@@ -241,10 +245,12 @@ pub(crate) fn resolve_task_run(
     object: &TaskRun,
     tasks: &Tasks,
     resolved: &BTreeMap<String, ResolvedReference>,
+    budget: &Budget,
 ) -> Result<ResolvedTask, Rejection> {
     let name = &object.metadata.name;
     if let Some(reference) = &object.spec.task_ref {
-        let applied = task_run_reference(object, reference);
+        let applied = task_run_reference(object, reference, budget);
+        budget.check()?;
         return resolve_task(&applied, tasks, resolved).map_err(|why| {
             let message = match reference.resolver.is_empty() {
                 true => format!("error when listing tasks for taskRun {name}: {why}"),
@@ -288,7 +294,8 @@ fn submit_pipeline_run(
     let mut state = new_pipeline_state(object);
     state.cancel = mode;
     let mut description = None;
-    let outcome = match resolve_pipeline(&mut state.object, pipelines, &run.materials.resolved) {
+    let RunInputs { resolved, budget, .. } = &run.materials;
+    let outcome = match resolve_pipeline(&mut state.object, pipelines, resolved, budget) {
         Ok((name, referenced)) => {
             let runs = mode != Some(CancelMode::Cancelled) && !waits;
             let embedded = state.object.spec.pipeline_spec.take();
@@ -402,7 +409,7 @@ impl Run {
             return;
         }
         let run = self.id();
-        self.task_runs[0].refuse(run, now, &rejection);
+        self.task_runs[0].refuse(run, now, &rejection, &self.materials.budget);
         let outcome = RunOutcome {
             status: Status::Failed,
             reason,

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use tenon_tekton::budget::Budget;
 use tenon_tekton::k8s::{Condition, ObjectMeta};
 use tenon_tekton::rejection::Rejection;
 use tenon_tekton::trusted::{VerificationResult, verify};
@@ -26,7 +27,7 @@ impl RunInputs {
             let task = tasks.get(key).map(|task| &task.metadata);
             let metadata = task.or_else(|| Some(&pipelines.get(key)?.metadata))?;
             let uri = found.source["uri"].as_str().unwrap_or_default();
-            Some((key.clone(), verify(metadata, uri, namespace, &self.flags)?))
+            Some((key.clone(), verify(metadata, uri, namespace, &self.flags, &self.budget)?))
         });
         self.verdicts = judged.collect::<BTreeMap<_, _>>();
     }
@@ -51,19 +52,20 @@ impl RunInputs {
 
     /// Returns the result of the signature check for the Pipeline of a PipelineRun. `None` if the
     /// Pipeline was not checked.
-    fn verdict_of_run(&self, run: &PipelineRun) -> Option<&VerificationResult> {
+    fn verdict_of_run(&self, run: &PipelineRun, budget: &Budget) -> Option<&VerificationResult> {
         let reference = run.spec.pipeline_ref.as_ref().filter(|it| !it.resolver.is_empty())?;
-        self.verdicts.get(&pipeline_run_reference(run, reference).key())
+        self.verdicts.get(&pipeline_run_reference(run, reference, budget).key())
     }
 
     fn verdict_of_pipeline_task(
         &self,
         run: &PipelineRun,
         task: &PipelineTask,
+        budget: &Budget,
     ) -> Option<&VerificationResult> {
         let reference = task.pipeline_ref.as_ref().filter(|it| !it.resolver.is_empty());
         match reference {
-            Some(it) => self.verdicts.get(&child_pipeline_reference(run, task, it).key()),
+            Some(it) => self.verdicts.get(&child_pipeline_reference(run, task, it, budget).key()),
             None => self.verdict_of_task(task.task_ref.as_ref()),
         }
     }
@@ -71,7 +73,9 @@ impl RunInputs {
     /// Returns an error if the signature of the PipelineRun's Pipeline is invalid. `pipeline` is
     /// the name of the Pipeline.
     pub(super) fn check_run(&self, run: &PipelineRun, pipeline: &str) -> Result<(), Rejection> {
-        refuse(self.verdict_of_run(run), &run.metadata, pipeline)
+        let verdict = self.verdict_of_run(run, &self.budget);
+        self.budget.check()?;
+        refuse(verdict, &run.metadata, pipeline)
     }
 
     /// Returns an error if the signature of a PipelineTask's Task or Pipeline is invalid.
@@ -80,7 +84,9 @@ impl RunInputs {
         run: &PipelineRun,
         task: &PipelineTask,
     ) -> Result<(), Rejection> {
-        refuse(self.verdict_of_pipeline_task(run, task), &run.metadata, &task.name)
+        let verdict = self.verdict_of_pipeline_task(run, task, &self.budget);
+        self.budget.check()?;
+        refuse(verdict, &run.metadata, &task.name)
     }
 
     /// Returns the PipelineRun status condition for signature verification. It reports the first
@@ -95,10 +101,11 @@ impl RunInputs {
         }
         let run = &pipeline.object;
         let name = run.metadata.labels.get("tekton.dev/pipeline").map_or("", String::as_str);
-        let own = self.verdict_of_run(run).map(|verdict| (name, verdict));
+        let budget = Budget::new();
+        let own = self.verdict_of_run(run, &budget).map(|verdict| (name, verdict));
         let tasks = pipeline.spec.iter().flat_map(|spec| spec.tasks.iter().chain(&spec.finally));
         let of_tasks = tasks.filter_map(|task| {
-            Some((task.name.as_str(), self.verdict_of_pipeline_task(run, task)?))
+            Some((task.name.as_str(), self.verdict_of_pipeline_task(run, task, &budget)?))
         });
         let all: Vec<_> = own.into_iter().chain(of_tasks).collect();
         let is_fatal = |(_, verdict): &&(&str, &VerificationResult)| {

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use tenon_tekton::Object;
+use tenon_tekton::budget::Budget;
 use tenon_tekton::k8s::ObjectMeta;
 use tenon_tekton::rejection::Rejection;
 use tenon_tekton::v1::{PipelineRunStatus, TaskRunStatus};
@@ -99,6 +100,7 @@ impl Run {
             library: None,
             verdicts: BTreeMap::new(),
             origin: submission.origin.clone(),
+            budget: Budget::new(),
         };
         let object = &submission.run;
         let mut run = Run::new(now, header, object.metadata(), object.workspaces(), materials);

@@ -52,8 +52,8 @@ impl TaskRunState {
                 AttemptChange::None
             }
             Err(refusal) => {
-                let spec = self.resolved.spec.clone();
-                self.attempt.task_spec = Some(Arc::new(spec));
+                let spec = ctx.materials.budget.copy(&self.resolved.spec);
+                self.attempt.task_spec = spec.ok().map(Arc::new);
                 let verdict = TaskRunOutcome {
                     kind: TaskRunOutcomeKind::Failed,
                     reason: refusal.reason.to_owned(),
@@ -271,7 +271,9 @@ impl TaskRunState {
         let status = verdict.kind.event_status();
         self.close_steps_if_announced(ctx, time, status, &verdict.reason);
         self.push_task_start(ctx, began);
-        let retry = self.may_retry(&verdict);
+        // The status of each earlier attempt stays in the run.
+        let retry = self.may_retry(&verdict)
+            && ctx.materials.budget.charge(&(self.attempt_status(), &verdict)).is_ok();
         self.remember(ctx, &verdict);
         let kind = if retry { Kind::TaskRetry } else { Kind::TaskEnd };
         let mut event = self.task_event(ctx.header, kind, time);
@@ -318,8 +320,7 @@ impl TaskRunState {
     }
 
     pub(super) fn retry(&mut self, run: RunId) {
-        let mut archived = self.status();
-        archived.retries_status = Vec::new();
+        let archived = self.attempt_status();
         self.retries_status.push(archived);
         let next = Attempt::new(run, self.name(), self.attempt.number + 1);
         self.attempt = next;

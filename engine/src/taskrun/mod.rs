@@ -22,6 +22,7 @@ pub(crate) use status::condition;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use tenon_tekton::budget::{Budget, LIMIT_EXCEEDED};
 use tenon_tekton::pipelinerun::ResolvedTask;
 use tenon_tekton::pod::Pod;
 use tenon_tekton::rejection::Rejection;
@@ -192,18 +193,21 @@ impl TaskRunState {
     /// Checks that the Pod of the TaskRun can be created. Returns the reason if Tekton would reject
     /// it.
     pub(crate) fn check_plan(&self, ctx: &Context<'_>) -> Result<(), Rejection> {
-        plan::plan_pod(self, ctx).map(|_| ())
+        plan::check_pod(self, ctx)
     }
 
     /// Ends a standalone TaskRun that was rejected before it started. Emits no events.
-    pub(crate) fn refuse(&mut self, run: RunId, now: Time, rejection: &Rejection) {
+    pub(crate) fn refuse(&mut self, run: RunId, now: Time, rejection: &Rejection, budget: &Budget) {
         // Tekton retries a rejected TaskRun and rejects it again each time. Pending TaskRuns are
         // not retried.
         let retries = match rejection.reason {
-            "TaskRunPending" => 0,
+            "TaskRunPending" | LIMIT_EXCEEDED => 0,
             _ => usize::try_from(self.object.spec.retries).unwrap_or(0).min(MAX_REJECTED_RETRIES),
         };
         for _ in 0..retries {
+            if budget.charge(&(&self.resolved.spec, &rejection.message)).is_err() {
+                break;
+            }
             self.refuse_once(now, rejection);
             self.retry(run);
         }

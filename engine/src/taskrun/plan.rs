@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use tenon_tekton::budget::Budget;
 use tenon_tekton::pipelinerun::ResolvedTask;
 use tenon_tekton::pod::{Plan, PlanInput, plan};
 use tenon_tekton::rejection::Rejection;
@@ -16,6 +17,14 @@ pub(super) fn plan_pod(task_run: &TaskRunState, ctx: &Context<'_>) -> Result<Pla
     plan_of(&task_run.object, &task_run.resolved, task_run.retries_status.len(), ctx.materials)
 }
 
+/// Checks that the Pod of the next attempt can be created. The Pod is discarded, so the budget of
+/// the run is not charged.
+pub(super) fn check_pod(task_run: &TaskRunState, ctx: &Context<'_>) -> Result<(), Rejection> {
+    let retry_count = task_run.retries_status.len();
+    let budget = ctx.materials.budget.clone();
+    plan_within(&task_run.object, &task_run.resolved, retry_count, ctx.materials, &budget).map(drop)
+}
+
 /// Creates the Pod specification for an attempt of a TaskRun. `retry_count` is the number of
 /// earlier attempts.
 pub(crate) fn plan_of(
@@ -24,12 +33,22 @@ pub(crate) fn plan_of(
     retry_count: usize,
     materials: &RunInputs,
 ) -> Result<Plan, Rejection> {
+    plan_within(object, resolved, retry_count, materials, &materials.budget)
+}
+
+fn plan_within(
+    object: &TaskRun,
+    resolved: &ResolvedTask,
+    retry_count: usize,
+    materials: &RunInputs,
+    budget: &Budget,
+) -> Result<Plan, Rejection> {
     let known = (&materials.step_actions, &materials.resolved);
     let account = match object.spec.service_account_name.as_str() {
         "" => "default",
         name => name,
     };
-    let step_actions = find_step_actions(&resolved.spec, &object.spec.params, known)?;
+    let step_actions = find_step_actions(&resolved.spec, &object.spec.params, known, budget)?;
     plan(&PlanInput {
         task_run: object,
         task_spec: &resolved.spec,
@@ -39,6 +58,7 @@ pub(crate) fn plan_of(
         retry_count,
         run_uid: &materials.run_uid,
         flags: &materials.flags,
+        budget,
     })
 }
 
@@ -47,6 +67,7 @@ pub(crate) fn find_step_actions(
     spec: &TaskSpec,
     given: &[Param],
     (actions, resolved): (&BTreeMap<String, StepAction>, &BTreeMap<String, ResolvedReference>),
+    budget: &Budget,
 ) -> Result<BTreeMap<usize, StepActionSpec>, Rejection> {
     let mut found = BTreeMap::new();
     for (index, step) in spec.steps.iter().enumerate() {
@@ -64,13 +85,14 @@ pub(crate) fn find_step_actions(
                 .get(&reference.name)
                 .ok_or_else(|| missing(not_found("stepactions", &reference.name))),
             false => {
-                let reference = step_action_reference(reference, &spec.params, given);
+                let reference = step_action_reference(reference, &spec.params, given, budget);
+                budget.check()?;
                 actions
                     .get(&reference.key())
                     .ok_or_else(|| missing(resolved::missing_object_message(resolved, &reference)))
             }
         }?;
-        found.insert(index, action.spec.clone());
+        found.insert(index, budget.copy(&action.spec)?);
     }
     Ok(found)
 }

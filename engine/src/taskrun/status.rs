@@ -29,6 +29,11 @@ pub(crate) fn condition(status: &str, reason: &str, message: &str, since: Time) 
 impl TaskRunState {
     /// Returns the current `status` of the TaskRun as Tekton would write it.
     pub(crate) fn status(&self) -> TaskRunStatus {
+        TaskRunStatus { retries_status: self.retries_status.clone(), ..self.attempt_status() }
+    }
+
+    /// Returns the `status` of the current attempt, without those of earlier attempts.
+    pub(super) fn attempt_status(&self) -> TaskRunStatus {
         let attempt = &self.attempt;
         let step_results = results::collect(self).step_results;
         let with_pod =
@@ -66,7 +71,6 @@ impl TaskRunState {
                 None => serde_json::Value::Null,
             },
             task_spec: attempt.task_spec.as_deref().cloned(),
-            retries_status: self.retries_status.clone(),
             ..TaskRunStatus::default()
         }
     }

@@ -4,10 +4,10 @@
 //! of `&&`, `||` and `?:` are always evaluated, so that type errors are found everywhere. The body
 //! of a macro such as `exists` is parsed again for each element.
 
-use crate::PositionedError;
 use crate::functions::{call_function, call_method};
 use crate::tokens::Token;
 use crate::value::{Value, apply_operator, no_overload_error};
+use crate::{PositionedError, pattern};
 
 /// The maximum depth of nested brackets in an expression.
 const MAX_DEPTH: usize = 64;
@@ -32,7 +32,12 @@ impl<'t> Parser<'t> {
         Parser { tokens, next: 0, bound: Vec::new(), depth: 0, work: 0 }
     }
 
-    pub fn parse_all(mut self) -> Result<Value> {
+    /// Returns the cost of the evaluation so far.
+    pub fn cost(&self) -> usize {
+        self.work.min(MAX_COST)
+    }
+
+    pub fn parse_all(&mut self) -> Result<Value> {
         let value = self.parse_expression()?;
         match self.peek() {
             Token::End => Ok(value),
@@ -65,11 +70,13 @@ impl<'t> Parser<'t> {
 
     /// Adds to the cost of the evaluation. Returns an error if the cost exceeds the limit.
     fn add_cost(&mut self, cost: usize) -> Result<()> {
-        self.work += cost;
-        match self.work > MAX_COST {
-            true => Err(self.error_here("the expression takes too long to evaluate")),
-            false => Ok(()),
+        self.work = self.work.saturating_add(cost);
+        if self.work > MAX_COST {
+            let why =
+                format!("the expression takes too long to evaluate: the limit is {MAX_COST} steps");
+            return Err(self.error_here(why));
         }
+        Ok(())
     }
 
     fn accept_sign(&mut self, sign: &str) -> bool {
@@ -230,7 +237,7 @@ impl<'t> Parser<'t> {
             let key = self.parse_expression()?;
             self.expect_sign(":")?;
             let value = self.parse_expression()?;
-            self.add_cost(entries.len())?;
+            self.add_cost(entries.len().saturating_mul(key.weight()))?;
             if entries.iter().any(|(other, _)| *other == key) {
                 return Err(self.error_here("Failed with repeated key"));
             }
@@ -253,8 +260,12 @@ impl<'t> Parser<'t> {
         if self.accept_sign("(") {
             let values = self.parse_list(")")?;
             self.add_cost(values.iter().map(Value::weight).sum())?;
+            if let ("matches", [Value::Text(text), Value::Text(pattern)]) = (name, &values[..]) {
+                return pattern::matches(text, pattern, |cost| self.add_cost(cost));
+            }
             return call_function(at, name, &values);
         }
+        self.add_cost(name.len() / 16)?;
         let bound = self.bound.iter().rev().find(|(bound, _)| *bound == name);
         let Some((_, value)) = bound else {
             let why = format!("undeclared reference to '{name}' (in container '')");
@@ -279,13 +290,19 @@ impl<'t> Parser<'t> {
                     return Err(self.unexpected_token("a name"));
                 };
                 self.next += 1;
+                self.add_cost(1 + name.len() / 16)?;
                 value = match self.accept_sign("(") {
                     false => get_element(at, value, &Value::Text(name.clone()))?,
                     true if is_macro(name) => self.parse_macro(at, name, value)?,
                     true => {
                         let values = self.parse_list(")")?;
                         self.add_cost(value.weight())?;
-                        call_method(at, name, &value, &values)?
+                        match (name.as_str(), &value, &values[..]) {
+                            ("matches", Value::Text(text), [Value::Text(pattern)]) => {
+                                pattern::matches(text, pattern, |cost| self.add_cost(cost))?
+                            }
+                            _ => call_method(at, name, &value, &values)?,
+                        }
                     }
                 };
             } else {

@@ -1,6 +1,5 @@
 //! The functions of CEL's standard library, except for those on bytes, times and durations.
-
-use regex_lite::Regex;
+//! [`crate::pattern`] evaluates valid calls of `matches`.
 
 use crate::PositionedError;
 use crate::value::{Value, no_overload_error};
@@ -107,10 +106,6 @@ pub fn call_method(
             Value::Bool(text.starts_with(part))
         }
         ("endsWith", Value::Text(text), [Value::Text(part)]) => Value::Bool(text.ends_with(part)),
-        ("matches", Value::Text(text), [Value::Text(pattern)]) => match Regex::new(pattern) {
-            Ok(pattern) => Value::Bool(pattern.is_match(text)),
-            Err(error) => Value::Failed(format!("error parsing regexp: {error}")),
-        },
         _ => {
             let all: Vec<&Value> = std::iter::once(value).chain(others).collect();
             return Err(no_overload_error(at, name, &all));

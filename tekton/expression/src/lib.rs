@@ -13,6 +13,7 @@
 
 mod evaluate;
 mod functions;
+mod pattern;
 mod tokens;
 mod value;
 
@@ -49,7 +50,7 @@ impl std::error::Error for Error {}
 /// # Errors
 /// Returns the position and a description of the first error.
 pub fn check(text: &str) -> Result<(), Error> {
-    evaluate(text).map(|_| ())
+    evaluate(text, &mut 0).map(|_| ())
 }
 
 /// Returns whether the value of an expression is `true`.
@@ -58,11 +59,19 @@ pub fn check(text: &str) -> Result<(), Error> {
 /// Returns an error if the expression is invalid, if its evaluation fails, or if its value is not a
 /// boolean.
 pub fn is_true(text: &str) -> Result<bool, Error> {
-    match evaluate(text)? {
+    is_true_with_cost(text).0
+}
+
+/// Evaluates an expression like [`is_true`], and also returns the cost of the evaluation. Callers
+/// that evaluate many expressions limit the sum of these costs.
+pub fn is_true_with_cost(text: &str) -> (Result<bool, Error>, usize) {
+    let mut cost = 0;
+    let result = evaluate(text, &mut cost).and_then(|value| match value {
         Value::Bool(answer) => Ok(answer),
         Value::Failed(why) => Err(Error::Failed(why)),
         _ => Err(Error::Failed(format!("the CEL expression {text} is not evaluated to a boolean"))),
-    }
+    });
+    (result, cost)
 }
 
 /// A syntax error or type error, and its position in the expression.
@@ -73,14 +82,19 @@ struct PositionedError {
     why: String,
 }
 
-fn evaluate(text: &str) -> Result<Value, Error> {
+fn evaluate(text: &str, cost: &mut usize) -> Result<Value, Error> {
     let length = text.chars().count();
     if length > MAX_LENGTH {
         let why =
             format!("expression code point size exceeds limit: size: {length}, limit {MAX_LENGTH}");
         return Err(Error::Wrong(why));
     }
-    let found = tokens::tokens(text).and_then(|tokens| Parser::new(&tokens).parse_all());
+    let found = tokens::tokens(text).and_then(|tokens| {
+        let mut parser = Parser::new(&tokens);
+        let value = parser.parse_all();
+        *cost = tokens.len() + parser.cost();
+        value
+    });
     found.map_err(|fault| Error::Wrong(format_error(text, &fault)))
 }
 

@@ -81,6 +81,9 @@ fn time_and_depth_are_limited() {
         format!("['aaaaaaaaaaaaaaaa']{doubled} == []"),
         format!("[1]{wrapped} == []"),
         "x".repeat(100_001),
+        format!("[{}].map(x, {{}}.{})", "1,".repeat(20_000), "k".repeat(50_000)),
+        format!("'{}'.matches('(a?){{500}}b')", "a".repeat(90_000)),
+        format!("[{}].all(x, 'a'.matches('a{{3000}}'))", "1,".repeat(20_000)),
     ] {
         assert!(check(&text).is_err(), "{}", &text[..40]);
     }

@@ -14,6 +14,8 @@ pub struct DecodedObject {
     pub api_version: String,
     pub found: Vec<Finding>,
     pub v1beta1_fields: Vec<String>,
+    /// See [`DecodeResult::size`].
+    pub size: usize,
 }
 
 const TEKTON: &[&str] = &["tekton.dev/v1", "tekton.dev/v1beta1"];
@@ -244,8 +246,9 @@ fn decode_object<'de, T: serde::Deserialize<'de> + Default>(
     mode: DecodeMode,
     wrap: impl FnOnce(T) -> Object,
 ) -> DecodedObject {
-    let DecodeResult { value, found, v1beta1_fields } = decode::decode(tree.root, tree.text, mode);
-    DecodedObject { object: wrap(value), api_version: String::new(), found, v1beta1_fields }
+    let DecodeResult { value, found, v1beta1_fields, size } =
+        decode::decode(tree.root, tree.text, mode);
+    DecodedObject { object: wrap(value), api_version: String::new(), found, v1beta1_fields, size }
 }
 
 fn decode_boxed_object<'de, T: serde::Deserialize<'de> + Default>(
@@ -283,6 +286,6 @@ fn pipeline_run(tree: DocumentTree<'_>, mode: DecodeMode) -> DecodedObject {
     decoded
 }
 
-fn reject(code: &'static str, message: String, path: &str, span: Span) -> Finding {
+pub(super) fn reject(code: &'static str, message: String, path: &str, span: Span) -> Finding {
     Finding { code, message, path: path.to_owned(), span, help: None, aborts: true, warning: false }
 }

@@ -53,6 +53,7 @@ pub use suggest::nearest;
 pub(crate) use v1beta1::removed_field;
 pub use yaml::{MAX_BYTES, MAX_DEPTH, MAX_NODES};
 
+use crate::budget::{self, Budget};
 use crate::flags::FeatureFlags;
 use crate::object::Object;
 use crate::trusted;
@@ -128,6 +129,7 @@ pub fn load_filled(
         loaded: LoadResult::default(),
         ignored: IgnoredObjects::default(),
         external_secrets: Vec::new(),
+        budget: Budget::new(),
     };
     for source in sources {
         loader.load_source(&Arc::new(source.clone()));
@@ -150,6 +152,8 @@ struct Loader<'a> {
     ignored: IgnoredObjects,
     /// The placeholder Secrets for the ExternalSecrets in the files.
     external_secrets: Vec<Document>,
+    /// Limits the size of all decoded objects.
+    budget: Budget,
 }
 
 impl Loader<'_> {
@@ -181,7 +185,7 @@ impl Loader<'_> {
     }
 
     fn load_document(&mut self, source: &Arc<Source>, index: usize, mut root: Node) {
-        if root.is_null() {
+        if root.is_null() || self.budget.is_exceeded() {
             return;
         }
         if external_secrets::is_external_secret(&root) {
@@ -210,6 +214,21 @@ impl Loader<'_> {
                 return;
             }
         };
+        // Each run gets a copy of the default podTemplate.
+        let is_run = matches!(decoded.object, Object::TaskRun(_) | Object::PipelineRun(_));
+        let template = self.flags.defaults.default_pod_template.as_ref().filter(|_| is_run);
+        if self
+            .budget
+            .charge_size(decoded.size)
+            .and_then(|()| self.budget.charge(&template))
+            .is_err()
+        {
+            let limit = budget::MAX_SIZE >> 20;
+            let message = format!("the objects in the files exceed the size limit of {limit} MiB");
+            let found = kinds::reject(budget::ERROR_CODE, message, "", root.span);
+            self.loaded.diagnostics.push(Diagnostic::from_decode(found, source));
+            return;
+        }
         // Pipelines-as-Code ignores unknown fields, so they are only warnings.
         if self.is_pipelines_as_code || is_in_tekton_directory(source) {
             let unknown = decoded.found.iter_mut().filter(|found| found.code == UNKNOWN_FIELD);

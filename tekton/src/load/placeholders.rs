@@ -17,6 +17,9 @@ use super::{Document, Source};
 /// with `~` to the placeholder's length.
 const MASK: &str = "q~~~~";
 
+/// Maximum number of warnings about placeholders without a value in one document.
+const MAX_WARNINGS: usize = 100;
+
 /// A YAML text in which each placeholder `{{ name }}` is temporarily replaced with a plain word of
 /// the same length, so that the YAML parser accepts the text.
 pub struct MaskedText<'t> {
@@ -346,7 +349,8 @@ impl<'t> MissingValues<'t> {
             }
             _ => return,
         };
-        if self.found.iter().any(|found| found.message == message) {
+        let is_full = warning && self.found.len() >= MAX_WARNINGS;
+        if is_full || self.found.iter().any(|found| found.message == message) {
             return;
         }
         self.found.push(Finding {

@@ -434,3 +434,16 @@ fn diagnostics_never_quote_a_secret() {
     let found = Source::from_bytes("s.yaml", &bytes).unwrap_err();
     assert!(!found.render(false).contains("hunter2"), "{}", found.render(false));
 }
+
+#[test]
+fn short_items_cannot_become_a_huge_object() {
+    let steps = "{},".repeat(100_000);
+    let text = format!(
+        "apiVersion: tekton.dev/v1\nkind: Task\nmetadata: {{name: t}}\nspec: {{steps: [{steps}]}}"
+    );
+    let source = Source { name: "task.yaml".to_owned(), text: text.into() };
+    let loaded = load(&[source], &FeatureFlags::default());
+    let codes: Vec<&str> = loaded.diagnostics.iter().map(|found| found.code).collect();
+    assert_eq!(codes, ["too-large/expansion"]);
+    assert!(loaded.bundle.documents.is_empty());
+}

@@ -8,6 +8,7 @@ mod pipeline;
 
 pub use pipeline::pipeline_replacements;
 
+use crate::budget::Budget;
 use crate::resultref::expressions;
 use crate::substitute::Replacements;
 use crate::v1::{Param, ParamSpec, ParamValue};
@@ -35,7 +36,10 @@ pub const TASK_PATTERNS: &[Pattern] = &[dotted, double_quoted, single_quoted, le
 
 /// Registers a param's value for variable substitution, once for each reference syntax in
 /// `patterns`.
-pub fn set_param(to: &mut Replacements, name: &str, value: &ParamValue, patterns: &[Pattern]) {
+pub fn set_param(to: &mut Replacements<'_>, name: &str, value: &ParamValue, patterns: &[Pattern]) {
+    if to.budget().is_exceeded() {
+        return;
+    }
     match value {
         ParamValue::String(text) => {
             for pattern in patterns {
@@ -45,9 +49,7 @@ pub fn set_param(to: &mut Replacements, name: &str, value: &ParamValue, patterns
         ParamValue::Array(items) => {
             for pattern in patterns {
                 let key = pattern(name);
-                for (i, item) in items.iter().enumerate() {
-                    to.set(format!("{key}[{i}]"), item.clone());
-                }
+                to.set_all(items.iter().enumerate().map(|(i, item)| (format!("{key}[{i}]"), item)));
                 to.set_array(key, items.clone());
             }
         }
@@ -58,9 +60,7 @@ pub fn set_param(to: &mut Replacements, name: &str, value: &ParamValue, patterns
                 merged.extend(entries.iter().map(|(k, v)| (k.clone(), v.clone())));
                 to.set_object(key, merged);
             }
-            for (key, item) in entries {
-                to.set(format!("params.{name}.{key}"), item.clone());
-            }
+            to.set_all(entries.iter().map(|(key, item)| (format!("params.{name}.{key}"), item)));
         }
     }
 }
@@ -71,8 +71,8 @@ fn refers_to_params(default: &ParamValue) -> bool {
 
 /// Returns the variable substitutions for the default values of a Task's params. A default can
 /// reference another param, but only one level deep.
-pub fn default_replacements(specs: &[ParamSpec]) -> Replacements {
-    let mut all = Replacements::new();
+pub fn default_replacements<'b>(specs: &[ParamSpec], budget: &'b Budget) -> Replacements<'b> {
+    let mut all = Replacements::new(budget);
     for spec in specs {
         if let Some(default) = spec.default.as_ref().filter(|d| !refers_to_params(d)) {
             set_param(&mut all, &spec.name, default, TASK_PATTERNS);
@@ -82,19 +82,18 @@ pub fn default_replacements(specs: &[ParamSpec]) -> Replacements {
         let Some(text) = spec.default.as_ref().and_then(ParamValue::as_str) else {
             continue;
         };
-        if !text.contains("$(params.") {
+        if !text.contains("$(params.") || budget.is_exceeded() {
             continue;
         }
         // As in Tekton, each reference is replaced in the original default. If there are several
         // references, only the last one is therefore replaced.
-        let mut resolved = None;
-        for expression in expressions(text).filter(|e| e.starts_with("params.")) {
-            if let Some(value) = all.get(expression) {
-                resolved = Some(text.replace(&format!("$({expression})"), value));
-            }
-        }
-        if let Some(value) = resolved {
-            set_param(&mut all, &spec.name, &ParamValue::String(value), TASK_PATTERNS);
+        let references = expressions(text).filter(|name| name.starts_with("params."));
+        let known = references.filter_map(|name| Some((name, all.get(name)?)));
+        if let Some((name, value)) = known.last() {
+            let mut last = Replacements::new(budget);
+            last.set(name, value);
+            let value = ParamValue::String(last.apply(text).into_owned());
+            set_param(&mut all, &spec.name, &value, TASK_PATTERNS);
         }
     }
     all
@@ -102,8 +101,12 @@ pub fn default_replacements(specs: &[ParamSpec]) -> Replacements {
 
 /// Returns the variable substitutions for the given params, in every reference syntax in
 /// `patterns`.
-pub fn param_replacements(params: &[Param], patterns: &[Pattern]) -> Replacements {
-    let mut all = Replacements::new();
+pub fn param_replacements<'b>(
+    params: &[Param],
+    patterns: &[Pattern],
+    budget: &'b Budget,
+) -> Replacements<'b> {
+    let mut all = Replacements::new(budget);
     for param in params {
         set_param(&mut all, &param.name, &param.value, patterns);
     }
@@ -112,8 +115,12 @@ pub fn param_replacements(params: &[Param], patterns: &[Pattern]) -> Replacement
 
 /// Returns the variable substitutions for a TaskRun's params. Unset params fall back to the Task's
 /// defaults. Object params fall back key by key.
-pub fn task_replacements(specs: &[ParamSpec], params: &[Param]) -> Replacements {
-    let mut all = default_replacements(specs);
+pub fn task_replacements<'b>(
+    specs: &[ParamSpec],
+    params: &[Param],
+    budget: &'b Budget,
+) -> Replacements<'b> {
+    let mut all = default_replacements(specs, budget);
     for param in params {
         set_param(&mut all, &param.name, &param.value, TASK_PATTERNS);
     }

@@ -2,6 +2,7 @@
 //! ten levels deep.
 
 use super::{PIPELINE_PATTERNS, param_replacements, set_param};
+use crate::budget::Budget;
 use crate::rejection::Rejection;
 use crate::resultref::expressions;
 use crate::substitute::{Kinds, Replacements};
@@ -14,11 +15,12 @@ const MAX_DEFAULT_DEPTH: usize = 10;
 /// default value in the Pipeline is used.
 ///
 /// Tekton shows the error message after the prefix `Failed to apply parameters to …: `.
-pub fn pipeline_replacements(
+pub fn pipeline_replacements<'b>(
     specs: &[ParamSpec],
     params: &[Param],
-) -> Result<Replacements, Rejection> {
-    let mut all = param_replacements(params, PIPELINE_PATTERNS);
+    budget: &'b Budget,
+) -> Result<Replacements<'b>, Rejection> {
+    let mut all = param_replacements(params, PIPELINE_PATTERNS, budget);
     let is_given = |spec: &&ParamSpec| {
         spec.default.is_some() && !params.iter().any(|param| param.name == spec.name)
     };
@@ -36,19 +38,21 @@ pub fn pipeline_replacements(
             set_param(&mut all, &spec.name, &value, PIPELINE_PATTERNS);
         }
     }
+    budget.check()?;
     Ok(all)
 }
 
 fn resolve_default<'a>(
     spec: &'a ParamSpec,
     defaults: &[&'a ParamSpec],
-    all: &mut Replacements,
+    all: &mut Replacements<'_>,
     visiting: &mut Vec<&'a str>,
 ) -> Result<(), Rejection> {
     let failed = |text: String| {
         Rejection::new("PipelineValidationFailed", format!("parameter resolution failed: {text}"))
     };
     let key = format!("params.{}", spec.name);
+    all.budget().check()?;
     if all.get(&key).is_some() {
         return Ok(());
     }

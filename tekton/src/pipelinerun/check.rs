@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::{ResolvedTask, is_custom_task};
+use crate::budget::Budget;
 use crate::flags::FeatureFlags;
 use crate::params::check;
 use crate::rejection::{Rejection, go_list};
@@ -25,6 +26,7 @@ pub fn check_tasks(
     spec: &PipelineSpec,
     tasks: &BTreeMap<String, ResolvedTask>,
     flags: &FeatureFlags,
+    budget: &Budget,
 ) -> Result<(), Rejection> {
     let run_name = &run.metadata.name;
     let all: Vec<&PipelineTask> = spec.tasks.iter().chain(&spec.finally).collect();
@@ -44,7 +46,7 @@ pub fn check_tasks(
         }
     }
     for task in &all {
-        evaluate_when(run_name, task)?;
+        evaluate_when(run_name, task, budget)?;
     }
     let by_name: HashMap<&str, &PipelineTask> =
         all.iter().map(|task| (task.name.as_str(), *task)).collect();
@@ -77,9 +79,13 @@ pub fn check_tasks(
 /// Returns true if the `when` expressions of a task allow it to run, and false if the task must be
 /// skipped.
 ///
-/// Possible reason of the error: `CELEvaluationFailed`.
-pub fn evaluate_when(run_name: &str, task: &PipelineTask) -> Result<bool, Rejection> {
-    crate::when::evaluate(&task.when).map_err(|error| {
+/// Possible reasons of the error: `CELEvaluationFailed`, `LimitExceeded`.
+pub fn evaluate_when(
+    run_name: &str,
+    task: &PipelineTask,
+    budget: &Budget,
+) -> Result<bool, Rejection> {
+    crate::when::evaluate(&task.when, budget)?.map_err(|error| {
         Rejection::user("CELEvaluationFailed", format!("Error evaluating CEL {run_name}: {error}"))
     })
 }
@@ -298,7 +304,8 @@ mod tests {
         ] {
             let spec: PipelineSpec = serde_json::from_value(spec).expect("a PipelineSpec");
             let flags = FeatureFlags::default();
-            let error = check_tasks(&run, &spec, &spec, &tasks, &flags).expect_err(reason);
+            let error =
+                check_tasks(&run, &spec, &spec, &tasks, &flags, &Budget::new()).expect_err(reason);
             assert_eq!((error.reason, error.message.as_str()), (reason, message));
         }
     }

@@ -1,5 +1,6 @@
 //! Checks a PipelineRun before its Tasks are resolved, and applies its values to the Pipeline.
 
+use crate::budget::Budget;
 use crate::flags::FeatureFlags;
 use crate::graph::Graph;
 use crate::matrix;
@@ -32,13 +33,16 @@ pub struct PreparedPipelineRun {
 /// Possible reasons of the error: `PipelineInvalidGraph`, `ParameterMissing`,
 /// `ParameterTypeMismatch`, `InvalidParamValue`, `ObjectParameterMissKeys`,
 /// `ParamArrayIndexingInvalid`, `InvalidWorkspaceBindings`, `InvalidTaskRunSpecs`,
-/// `PipelineValidationFailed`.
+/// `PipelineValidationFailed`, `LimitExceeded`.
 pub fn prepare(
     run: &PipelineRun,
     spec: &PipelineSpec,
     pipeline_name: &str,
     flags: &FeatureFlags,
+    budget: &Budget,
 ) -> Result<PreparedPipelineRun, Rejection> {
+    let mut applied = budget.copy(spec)?;
+    budget.charge_reading(&run.spec.params)?;
     let namespace = &run.metadata.namespace;
     let run_name = format!("PipelineRun {namespace}/{}", run.metadata.name);
     let pipeline = format!("Pipeline {namespace}/{pipeline_name}");
@@ -58,22 +62,24 @@ pub fn prepare(
     check_workspaces(run, spec, &run_name, &pipeline)?;
     check_task_run_specs(run, spec, &run_name)?;
 
-    let mut workspaces = run.spec.workspaces.clone();
-    let given = params::param_replacements(&run.spec.params, PIPELINE_PATTERNS);
+    let mut workspaces = budget.copy(&run.spec.workspaces)?;
+    let given = params::param_replacements(&run.spec.params, PIPELINE_PATTERNS, budget);
     for binding in &mut workspaces {
         apply_to_binding(binding, &given);
     }
-    let mut applied = spec.clone();
-    let values =
-        params::pipeline_replacements(&spec.params, &run.spec.params).map_err(|error| {
-            Rejection::user(
-                "PipelineValidationFailed",
-                format!("Failed to apply parameters to {pipeline}: {error}"),
-            )
-        })?;
+    drop(given);
+    let values = params::pipeline_replacements(&spec.params, &run.spec.params, budget);
+    budget.check()?;
+    let values = values.map_err(|error| {
+        Rejection::user(
+            "PipelineValidationFailed",
+            format!("Failed to apply parameters to {pipeline}: {error}"),
+        )
+    })?;
     apply_to_pipeline_spec(&mut applied, &values);
-    apply_contexts(&mut applied, pipeline_name, run);
-    apply_workspaces(&mut applied, run);
+    apply_contexts(&mut applied, pipeline_name, run, budget);
+    apply_workspaces(&mut applied, run, budget);
+    budget.check()?;
     Ok(PreparedPipelineRun { spec: applied, workspaces, tasks, finally })
 }
 
@@ -208,8 +214,12 @@ fn check_task_run_specs(
 }
 
 /// Returns the values of the variables `$(context.pipelineRun.*)` and `$(context.pipeline.name)`.
-pub(crate) fn context_replacements(pipeline_name: &str, run: &PipelineRun) -> Replacements {
-    let mut with = Replacements::new();
+pub(crate) fn context_replacements<'b>(
+    pipeline_name: &str,
+    run: &PipelineRun,
+    budget: &'b Budget,
+) -> Replacements<'b> {
+    let mut with = Replacements::new(budget);
     with.set("context.pipelineRun.name", run.metadata.name.clone());
     with.set("context.pipeline.name", pipeline_name);
     with.set("context.pipelineRun.namespace", run.metadata.namespace.clone());
@@ -217,8 +227,13 @@ pub(crate) fn context_replacements(pipeline_name: &str, run: &PipelineRun) -> Re
     with
 }
 
-fn apply_contexts(spec: &mut PipelineSpec, pipeline_name: &str, run: &PipelineRun) {
-    let with = context_replacements(pipeline_name, run);
+fn apply_contexts(
+    spec: &mut PipelineSpec,
+    pipeline_name: &str,
+    run: &PipelineRun,
+    budget: &Budget,
+) {
+    let with = context_replacements(pipeline_name, run, budget);
     for task in spec.tasks.iter_mut().chain(&mut spec.finally) {
         // Unlike params, context variables are also replaced in the `displayName` of a task with a
         // matrix.
@@ -227,8 +242,8 @@ fn apply_contexts(spec: &mut PipelineSpec, pipeline_name: &str, run: &PipelineRu
     apply_to_pipeline_spec(spec, &with);
 }
 
-fn apply_workspaces(spec: &mut PipelineSpec, run: &PipelineRun) {
-    let mut with = Replacements::new();
+fn apply_workspaces(spec: &mut PipelineSpec, run: &PipelineRun, budget: &Budget) {
+    let mut with = Replacements::new(budget);
     for declared in &spec.workspaces {
         with.set(format!("workspaces.{}.bound", declared.name), "false");
     }

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::budget::Budget;
 use crate::resultref;
 use crate::substitute::{Kinds, Replacements};
 use crate::v1::{Param, PipelineTask, TaskSpec};
@@ -22,7 +23,7 @@ pub struct TaskContext {
     pub result_lengths: BTreeMap<(String, String), usize>,
 }
 
-fn apply_to_fields(task: &mut PipelineTask, with: &Replacements, kinds: Kinds) {
+fn apply_to_fields(task: &mut PipelineTask, with: &Replacements<'_>, kinds: Kinds) {
     with.apply_to_params(&mut task.params, kinds);
     with.apply_to_when(&mut task.when, kinds);
     if let Some(reference) = &mut task.task_ref {
@@ -34,7 +35,7 @@ fn apply_to_fields(task: &mut PipelineTask, with: &Replacements, kinds: Kinds) {
 
 /// Replaces variables that refer to results of other tasks. `with` comes from
 /// [`crate::results::replacements`].
-pub fn apply_results(task: &mut PipelineTask, with: &Replacements) {
+pub fn apply_results(task: &mut PipelineTask, with: &Replacements<'_>) {
     if with.is_empty() {
         return;
     }
@@ -59,8 +60,9 @@ pub fn apply_statuses<'a>(
     task: &mut PipelineTask,
     statuses: impl IntoIterator<Item = (&'a str, &'a str, &'a str)>,
     aggregate: &str,
+    budget: &Budget,
 ) {
-    let mut with = Replacements::new();
+    let mut with = Replacements::new(budget);
     for (name, status, reason) in statuses {
         with.set(format!("tasks.{name}.status"), status);
         with.set(format!("tasks.{name}.reason"), reason);
@@ -71,8 +73,8 @@ pub fn apply_statuses<'a>(
 
 /// Substitutes `$(context.pipelineTask.retries)` and matrix counts such as
 /// `$(tasks.T.matrix.length)` in a task. The counts come from `context`.
-pub fn apply_task_contexts(task: &mut PipelineTask, context: &TaskContext) {
-    let mut with = Replacements::new();
+pub fn apply_task_contexts(task: &mut PipelineTask, context: &TaskContext, budget: &Budget) {
+    let mut with = Replacements::new(budget);
     with.set("context.pipelineTask.retries", task.retries.to_string());
     // As in Tekton, the number of matrix runs is only available if `params` refers to it. It is
     // then replaced in all fields.
@@ -110,12 +112,13 @@ pub fn apply_task_contexts(task: &mut PipelineTask, context: &TaskContext) {
 
 /// Returns the variable substitutions for the results of finished tasks. Only the
 /// `tasks.T.results.R` syntax is covered.
-fn result_variables<'a>(
+fn result_variables<'a, 'b>(
     finished: impl IntoIterator<Item = (&'a str, &'a [crate::v1::TaskRunResult])>,
-) -> Replacements {
+    budget: &'b Budget,
+) -> Replacements<'b> {
     use crate::v1::ParamValue;
-    let mut with = Replacements::new();
-    for (task, results) in finished {
+    let mut with = Replacements::new(budget);
+    for (task, results) in finished.into_iter().take_while(|_| !budget.is_exceeded()) {
         for result in results {
             let key = format!("tasks.{task}.results.{}", result.name);
             match &result.value {
@@ -138,8 +141,9 @@ fn result_variables<'a>(
 pub fn propagate_results<'a>(
     spec: &mut TaskSpec,
     finished: impl IntoIterator<Item = (&'a str, &'a [crate::v1::TaskRunResult])>,
+    budget: &Budget,
 ) {
-    let with = result_variables(finished);
+    let with = result_variables(finished, budget);
     crate::substitute::apply_to_task_spec(spec, &with);
 }
 
@@ -148,11 +152,12 @@ pub fn propagate_results<'a>(
 pub fn apply_results_to_bindings<'a>(
     bindings: &mut [crate::v1::WorkspaceBinding],
     finished: impl IntoIterator<Item = (&'a str, &'a [crate::v1::TaskRunResult])>,
+    budget: &Budget,
 ) {
     if bindings.is_empty() {
         return;
     }
-    let with = result_variables(finished);
+    let with = result_variables(finished, budget);
     for binding in bindings {
         crate::substitute::apply_to_binding(binding, &with);
     }
@@ -160,8 +165,12 @@ pub fn apply_results_to_bindings<'a>(
 
 /// Returns the display name of a TaskRun. Uses the names of the matching matrix `include` entries,
 /// or else the task's `displayName`.
-pub fn display_name(task: &PipelineTask, params: &[Param]) -> String {
-    let mut with = Replacements::new();
+pub fn display_name(task: &PipelineTask, params: &[Param], budget: &Budget) -> String {
+    let has_includes = task.matrix.as_ref().is_some_and(|matrix| !matrix.include.is_empty());
+    if !has_includes && !task.display_name.contains("$(") {
+        return task.display_name.clone();
+    }
+    let mut with = Replacements::new(budget);
     for param in params {
         if let Some(text) = param.value.as_str() {
             with.set(format!("params.{}", param.name), text);
@@ -208,7 +217,7 @@ mod tests {
             json!({"name": "f", "retries": 2, "displayName": "after $(tasks.a.status)",
             "params": [{"name": "p", "value": "$(tasks.a.status) $(tasks.a.reason) $(tasks.status) $(tasks.b.status)"}]}),
         );
-        apply_statuses(&mut last, [("a", "Failed", "StepFailed")], "Failed");
+        apply_statuses(&mut last, [("a", "Failed", "StepFailed")], "Failed", &Budget::new());
         assert_eq!(value(&last), "Failed StepFailed Failed $(tasks.b.status)");
         assert_eq!(last.display_name, "after Failed");
 
@@ -220,7 +229,7 @@ mod tests {
             json!({"name": "c", "retries": 2, "params": [{"name": "p", "value":
             "$(tasks.m.matrix.length) $(tasks.m.matrix.r.length) $(context.pipelineTask.retries)"}]}),
         );
-        apply_task_contexts(&mut counting, &context);
+        apply_task_contexts(&mut counting, &context, &Budget::new());
         assert_eq!(value(&counting), "3 2 2");
     }
 
@@ -237,7 +246,7 @@ mod tests {
         let mut spec: TaskSpec = serde_json::from_value(json!({"steps": [
             {"script": "echo $(tasks.t.results.s)", "args": ["$(tasks.t.results.a[*])"]}]}))
         .expect("a TaskSpec");
-        propagate_results(&mut spec, [("t", &results[..])]);
+        propagate_results(&mut spec, [("t", &results[..])], &Budget::new());
         assert_eq!(spec.steps[0].script, "echo x");
         assert_eq!(spec.steps[0].args, ["1", "2"]);
     }
@@ -247,8 +256,13 @@ mod tests {
         let matrixed = task(json!({"name": "m", "displayName": "build $(params.os)", "matrix": {
             "params": [{"name": "os", "value": ["linux", "mac"]}],
             "include": [{"name": "penguin on $(params.os)", "params": [{"name": "os", "value": "linux"}]}]}}));
-        let of =
-            |os: &str| display_name(&matrixed, &[Param { name: "os".into(), value: os.into() }]);
+        let of = |os: &str| {
+            display_name(
+                &matrixed,
+                &[Param { name: "os".into(), value: os.into() }],
+                &Budget::new(),
+            )
+        };
         assert_eq!(of("linux"), "penguin on linux");
         assert_eq!(of("mac"), "build mac");
     }

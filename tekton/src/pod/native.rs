@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 
+use crate::budget::{Budget, Exceeded, OBJECT_SIZE};
 use crate::k8s::{EnvFromSource, EnvSource, EnvVar};
 use crate::resultref::exact_expression;
 use crate::v1::{Param, ParamValue, Step, StepResult};
@@ -25,6 +26,18 @@ pub const NATIVE_PROGRAM: &str = "/tekton/native/tenon";
 pub const NATIVE_SECRET: &str = "secret.";
 /// The prefix of environment variables that contain the params of a native step.
 const PARAM_PREFIX: &str = "param:";
+
+/// Charges the environment variables that [`pass_params`] creates.
+pub(super) fn charge_params(params: &[Param], budget: &Budget) -> Result<(), Exceeded> {
+    params.iter().try_for_each(|Param { name, value }| {
+        let variables = match value {
+            ParamValue::String(_) => 1,
+            ParamValue::Array(items) => items.len(),
+            ParamValue::Object(entries) => entries.len(),
+        };
+        budget.charge_size(variables.saturating_mul(OBJECT_SIZE + name.len()))
+    })
+}
 
 /// Stores the params of a native step in its environment variables, from which
 /// [`restore_native_params`] reads them.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Dns, Pod, check, merge, quantity, stepaction, usage, workspaces};
+use crate::budget::{Budget, Exceeded};
 use crate::flags::{ApiFields, FeatureFlags, ResultsFrom};
 use crate::k8s::{EnvVar, PodTemplate, ResourceRequirements, ServiceAccount};
 use crate::names::{pod_name, step_container};
@@ -44,6 +45,8 @@ pub struct PlanInput<'a> {
     pub run_uid: &'a str,
     /// Tekton's feature flags, which also contain the default settings of Pods.
     pub flags: &'a FeatureFlags,
+    /// The budget of the whole run, which is charged for the plan.
+    pub budget: &'a Budget,
 }
 
 /// The plan for one attempt of a TaskRun.
@@ -60,40 +63,48 @@ pub struct Plan {
 }
 
 /// The reason why the Pod of a TaskRun cannot be created: `TaskRunValidationFailed`,
-/// `InvalidParamValue`, `TaskRunResolutionFailed` or `PodCreationFailed`.
+/// `InvalidParamValue`, `TaskRunResolutionFailed`, `PodCreationFailed` or `LimitExceeded`.
 pub type PlanError = Rejection;
 
 /// Plans the Pod for one attempt of a TaskRun.
 pub fn plan(input: &PlanInput<'_>) -> Result<Plan, PlanError> {
-    let bound = workspaces::with_defaults(input.task_run, input.task_spec, &input.flags.defaults);
+    let plan = create_plan(input);
+    // An exceeded budget leaves variables unchanged, which can cause any other error.
+    input.budget.check()?;
+    plan
+}
+
+fn create_plan(input: &PlanInput<'_>) -> Result<Plan, PlanError> {
+    let budget = input.budget;
+    let mut spec = budget.copy(input.task_spec)?;
+    let bound = workspaces::with_defaults(input.task_run, &spec, &input.flags.defaults, budget)?;
     let input = &PlanInput { task_run: &bound, ..*input };
     let task_run = input.task_run;
-    let mut spec = input.task_spec.clone();
-    stepaction::inline(&mut spec, task_run, input.step_actions)?;
+    stepaction::inline(&mut spec, task_run, input.step_actions, budget)?;
     check::check(input, &spec)?;
 
-    let mut bindings = task_run.spec.workspaces.clone();
+    let mut bindings = budget.copy(&task_run.spec.workspaces)?;
     workspaces::claim_templates(&mut bindings, &task_run.metadata.uid);
-    let values = task_replacements(&spec.params, &task_run.spec.params);
+    let values = task_replacements(&spec.params, &task_run.spec.params, budget);
     for binding in &mut bindings {
         apply_to_binding(binding, &values);
     }
-    let volumes = workspaces::volumes(&bindings);
+    let volumes = workspaces::volumes(&bindings, budget)?;
 
     apply_variables(input, &mut spec, &values);
     workspaces::declare_bound(&mut spec, &bindings);
-    workspaces::apply_variables(&mut spec, &bindings, &volumes);
-    let stored = spec.clone();
+    workspaces::apply_variables(&mut spec, &bindings, &volumes, budget)?;
+    let stored = budget.copy(&spec)?;
 
     if let Some(error) = usage::unknown_params(&spec) {
         return Err(creation_failed(task_run, &error));
     }
-    workspaces::mount(&mut spec, &bindings, &volumes);
-    let mut credentials = Replacements::new();
+    workspaces::mount(&mut spec, &bindings, &volumes, budget)?;
+    let mut credentials = Replacements::new(budget);
     credentials.set("credentials.path", CREDENTIALS_DIR);
     apply_to_task_spec(&mut spec, &credentials);
 
-    let mut template = task_run.spec.pod_template.clone().unwrap_or_default();
+    let mut template = budget.copy(&task_run.spec.pod_template)?.unwrap_or_default();
     apply_to_pod_template(&mut template, &values);
     let pod = build(input, spec, template.clone())?;
     Ok(Plan { pod, task_spec: stored, template })
@@ -118,11 +129,11 @@ fn creation_failed(task_run: &TaskRun, error: &str) -> Rejection {
 
 /// Substitutes all variables in a Task except workspace variables. The order matches Tekton's,
 /// which matters because values can contain other variables.
-fn apply_variables(input: &PlanInput<'_>, spec: &mut TaskSpec, values: &Replacements) {
+fn apply_variables(input: &PlanInput<'_>, spec: &mut TaskSpec, values: &Replacements<'_>) {
     apply_to_task_spec(spec, values);
 
     let metadata = &input.task_run.metadata;
-    let mut contexts = Replacements::new();
+    let mut contexts = Replacements::new(input.budget);
     contexts.set("context.taskRun.name", metadata.name.clone());
     contexts.set("context.task.name", input.task_name);
     contexts.set("context.taskRun.namespace", metadata.namespace.clone());
@@ -132,7 +143,7 @@ fn apply_variables(input: &PlanInput<'_>, spec: &mut TaskSpec, values: &Replacem
 
     for (i, step) in spec.steps.iter_mut().enumerate() {
         let directory = format!("{STEPS_DIR}/{}", step_container(&step.name, i));
-        let mut own = Replacements::new();
+        let mut own = Replacements::new(input.budget);
         for result in &step.results {
             let path = format!("{directory}/results/{}", result.name);
             set_result_path(&mut own, "step.results", &result.name, &path);
@@ -141,17 +152,17 @@ fn apply_variables(input: &PlanInput<'_>, spec: &mut TaskSpec, values: &Replacem
             apply_to_step(step, &own);
         }
     }
-    let mut results = Replacements::new();
+    let mut results = Replacements::new(input.budget);
     for result in &spec.results {
         let path = format!("/tekton/results/{}", result.name);
         set_result_path(&mut results, "results", &result.name, &path);
     }
     apply_to_task_spec(spec, &results);
 
-    let mut exit_codes = Replacements::new();
+    let mut exit_codes = Replacements::new(input.budget);
     for (i, step) in spec.steps.iter_mut().enumerate() {
         let name = step_container(&step.name, i);
-        let mut artifacts = Replacements::new();
+        let mut artifacts = Replacements::new(input.budget);
         artifacts
             .set("step.artifacts.path", format!("{STEPS_DIR}/{name}/artifacts/provenance.json"));
         artifacts.set("artifacts.path", "/tekton/artifacts/provenance.json");
@@ -162,7 +173,7 @@ fn apply_variables(input: &PlanInput<'_>, spec: &mut TaskSpec, values: &Replacem
     apply_to_task_spec(spec, &exit_codes);
 }
 
-fn set_result_path(to: &mut Replacements, prefix: &str, name: &str, path: &str) {
+fn set_result_path(to: &mut Replacements<'_>, prefix: &str, name: &str, path: &str) {
     to.set(format!("{prefix}.{name}.path"), path);
     to.set(format!("{prefix}[{name:?}].path"), path);
     to.set(format!("{prefix}['{name}'].path"), path);
@@ -177,10 +188,22 @@ fn build(
     let defaults = &input.flags.defaults;
     let metadata = &task_run.metadata;
     let mut steps = std::mem::take(&mut spec.steps);
+    // Each step gets a copy of the step template and of some settings of the run.
+    let budget = input.budget;
+    budget.charge(&(metadata, &defaults.default_managed_by_label_value))?;
+    budget.charge_copies(&template.env, steps.len())?;
+    let variables = template.env.len() * steps.len();
+    budget.charge_operations(variables.saturating_mul(defaults.default_forbidden_env.len()))?;
+    budget.charge_copies(&task_run.spec.compute_resources, steps.len())?;
+    let default_resources = &defaults.default_container_resource_requirements;
+    if !default_resources.is_empty() {
+        budget.charge_copies(default_resources, steps.len() + spec.sidecars.len())?;
+    }
     if let Some(step_template) = &spec.step_template {
+        budget.charge_copies(step_template, steps.len())?;
         merge::merge_template(step_template, &mut steps);
     }
-    override_steps(&mut steps, &task_run.spec.step_specs);
+    override_steps(&mut steps, &task_run.spec.step_specs, budget)?;
     if let Some(resources) = &task_run.spec.compute_resources {
         share_resources(&mut steps, resources);
     }
@@ -209,7 +232,7 @@ fn build(
         defaults.fill_resources(&format!("step-{}", step.name), &mut step.compute_resources);
     }
     let mut sidecars = std::mem::take(&mut spec.sidecars);
-    override_sidecars(&mut sidecars, &task_run.spec.sidecar_specs);
+    override_sidecars(&mut sidecars, &task_run.spec.sidecar_specs, budget)?;
     for sidecar in &mut sidecars {
         let container = format!("sidecar-{}", sidecar.name);
         defaults.fill_resources(&container, &mut sidecar.compute_resources);
@@ -233,6 +256,7 @@ fn build(
     let managed_by = defaults.default_managed_by_label_value.clone();
     labels.insert("app.kubernetes.io/managed-by".into(), managed_by);
     let account = input.service_account;
+    budget.charge(&account)?;
     let mut image_pull_secrets = template.image_pull_secrets;
     if image_pull_secrets.is_empty() {
         image_pull_secrets = account.map(|a| a.image_pull_secrets.clone()).unwrap_or_default();
@@ -301,24 +325,38 @@ fn credential_secrets(account: Option<&ServiceAccount>) -> Vec<String> {
     names
 }
 
-fn override_steps(steps: &mut [Step], overrides: &[TaskRunStepSpec]) {
+fn override_steps(
+    steps: &mut [Step],
+    overrides: &[TaskRunStepSpec],
+    budget: &Budget,
+) -> Result<(), Exceeded> {
     for step in steps {
         if let Some(over) = overrides.iter().rfind(|over| over.name == step.name) {
-            let base =
-                std::mem::replace(&mut step.compute_resources, over.compute_resources.clone());
+            let base = std::mem::replace(
+                &mut step.compute_resources,
+                budget.copy(&over.compute_resources)?,
+            );
             merge::merge_resources(&mut step.compute_resources, &base);
         }
     }
+    Ok(())
 }
 
-fn override_sidecars(sidecars: &mut [Sidecar], overrides: &[TaskRunStepSpec]) {
+fn override_sidecars(
+    sidecars: &mut [Sidecar],
+    overrides: &[TaskRunStepSpec],
+    budget: &Budget,
+) -> Result<(), Exceeded> {
     for sidecar in sidecars {
         if let Some(over) = overrides.iter().rfind(|over| over.name == sidecar.name) {
-            let base =
-                std::mem::replace(&mut sidecar.compute_resources, over.compute_resources.clone());
+            let base = std::mem::replace(
+                &mut sidecar.compute_resources,
+                budget.copy(&over.compute_resources)?,
+            );
             merge::merge_resources(&mut sidecar.compute_resources, &base);
         }
     }
+    Ok(())
 }
 
 /// Distributes the resources of a TaskRun among its steps. The requests are divided equally, but

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::native;
+use crate::budget::{Budget, ELEMENT_SIZE};
 use crate::params::{TASK_PATTERNS, default_replacements, set_param, task_replacements};
 use crate::rejection::{Rejection, go_list};
 use crate::resultref::{exact_expression, expressions, parse_step};
@@ -21,17 +22,21 @@ pub(super) fn inline(
     spec: &mut TaskSpec,
     task_run: &TaskRun,
     actions: &BTreeMap<usize, StepActionSpec>,
+    budget: &Budget,
 ) -> Result<(), Rejection> {
     if spec.steps.iter().all(|step| step.r#ref.is_none()) {
         return Ok(());
     }
-    let values = task_replacements(&spec.params, &task_run.spec.params);
+    let values = task_replacements(&spec.params, &task_run.spec.params, budget);
     for (i, step) in spec.steps.iter_mut().enumerate() {
         let Some(reference) = &step.r#ref else {
             continue;
         };
         let result = match actions.get(&i) {
-            Some(action) => inline_step_action(step, action, &values),
+            Some(action) => {
+                budget.charge(action)?;
+                inline_step_action(step, action, &values)
+            }
             None => Err(format!("stepactions.tekton.dev {:?} not found", reference.name)),
         };
         result.map_err(|error| {
@@ -49,14 +54,16 @@ pub(super) fn inline(
 pub fn embed_step_actions(
     spec: &mut TaskSpec,
     actions: &BTreeMap<usize, StepActionSpec>,
+    budget: &Budget,
 ) -> Result<(), String> {
     for (i, action) in actions {
         let Some(step) = spec.steps.get_mut(*i) else { continue };
+        budget.charge(action).map_err(|exceeded| exceeded.to_string())?;
         check_params(&step.params, &action.params)?;
         let given = std::mem::take(&mut step.params);
         let mut from_action = step_from_action(action);
-        let mut with = Replacements::new();
-        for (name, value) in effective_params(&given, &action.params)? {
+        let mut with = Replacements::new(budget);
+        for (name, value) in effective_params(&given, &action.params, budget)? {
             let declared = action.params.iter().find(|declared| declared.name == name);
             let whole = value.as_str().and_then(|text| {
                 let whole = exact_expression(text)?.strip_suffix("[*]")?;
@@ -74,26 +81,28 @@ pub fn embed_step_actions(
         apply_to_step(&mut from_action, &with);
         override_step(step, from_action);
     }
-    Ok(())
+    budget.check().map_err(|exceeded| exceeded.to_string())
 }
 
 fn inline_step_action(
     step: &mut Step,
     action: &StepActionSpec,
-    values: &Replacements,
+    values: &Replacements<'_>,
 ) -> Result<(), String> {
     check_params(&step.params, &action.params)?;
     let mut given = std::mem::take(&mut step.params);
     values.apply_to_params(&mut given, Kinds::All);
+    let budget = values.budget();
     if action.image == native::NATIVE_IMAGE {
+        native::charge_params(&given, budget).map_err(|exceeded| exceeded.to_string())?;
         override_step(step, step_from_action(action));
         native::pass_params(step, &given);
         return Ok(());
     }
 
     let mut from_action = step_from_action(action);
-    let mut with = default_replacements(&action.params);
-    for (name, value) in effective_params(&given, &action.params)? {
+    let mut with = default_replacements(&action.params, budget);
+    for (name, value) in effective_params(&given, &action.params, budget)? {
         set_param(&mut with, name, &value, TASK_PATTERNS);
     }
     pass_step_results(&mut with, &from_action, &given, &action.params)?;
@@ -169,6 +178,7 @@ fn check_params(given: &[Param], declared: &[ParamSpec]) -> Result<(), String> {
 fn effective_params<'a>(
     given: &[Param],
     declared: &'a [ParamSpec],
+    budget: &Budget,
 ) -> Result<Vec<(&'a str, ParamValue)>, String> {
     let mut done: Vec<(&str, ParamValue)> = Vec::with_capacity(declared.len());
     let mut waiting: Vec<(&str, &str)> = Vec::new();
@@ -190,16 +200,21 @@ fn effective_params<'a>(
             let mut value = (*text).to_owned();
             let references = expressions(text).filter_map(|e| e.strip_prefix("params."));
             for reference in references {
+                if budget.charge_operations(ELEMENT_SIZE + done.len() + text.len()).is_err() {
+                    return true;
+                }
                 let Some((_, known)) = done.iter().find(|(other, _)| *other == reference) else {
                     unresolved.get_or_insert((*name, reference));
                     return true;
                 };
-                let text = known.as_str().unwrap_or_default();
-                value = value.replace(&format!("$(params.{reference})"), text);
+                let mut with = Replacements::new(budget);
+                with.set(format!("params.{reference}"), known.as_str().unwrap_or_default());
+                with.apply_to(&mut value);
             }
             done.push((name, ParamValue::String(value)));
             false
         });
+        budget.check().map_err(|exceeded| exceeded.to_string())?;
         if waiting.len() == before {
             let (name, reference) = unresolved.unwrap_or_default();
             return Err(if declared.iter().any(|spec| spec.name == reference) {
@@ -215,7 +230,7 @@ fn effective_params<'a>(
 /// Forwards results of earlier steps that are passed as StepAction params. The results are not
 /// known yet, so each param reference is rewritten to reference the result directly.
 fn pass_step_results(
-    with: &mut Replacements,
+    with: &mut Replacements<'_>,
     step: &Step,
     given: &[Param],
     declared: &[ParamSpec],
@@ -245,17 +260,21 @@ fn pass_step_results(
 
 /// Adds substitutions that redirect references to an array or object param to the variable
 /// `source`, which holds the same value.
-fn set_references(with: &mut Replacements, step: &Step, spec: &ParamSpec, source: &str) {
+fn set_references(with: &mut Replacements<'_>, step: &Step, spec: &ParamSpec, source: &str) {
+    let budget = with.budget();
     if spec.r#type == "object" {
-        for key in spec.properties.keys() {
+        for key in spec.properties.keys().take_while(|_| !budget.is_exceeded()) {
             with.set(format!("params.{}.{key}", spec.name), format!("$({source}.{key})"));
         }
         return;
     }
     for pattern in TASK_PATTERNS {
+        if budget.charge_reading(step).is_err() {
+            return;
+        }
         let key = pattern(&spec.name);
         with.set(format!("{key}[*]"), format!("$({source}[*])"));
-        for index in used_indexes(step, &key) {
+        for index in used_indexes(step, &key).into_iter().take_while(|_| !budget.is_exceeded()) {
             with.set(format!("{key}[{index}]"), format!("$({source}[{index}])"));
         }
     }
@@ -273,7 +292,7 @@ fn used_indexes(step: &Step, key: &str) -> Vec<usize> {
 }
 
 /// Returns an error if a param's value and its default disagree on being a string or an array.
-fn check_types(with: &Replacements) -> Result<(), String> {
+fn check_types(with: &Replacements<'_>) -> Result<(), String> {
     let both = with.array_keys().filter(|key| with.get(key).is_some()).min();
     match both {
         None => Ok(()),

@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use crate::budget::{Budget, Exceeded};
 use crate::k8s::{PersistentVolumeClaimVolumeSource, Volume, VolumeMount};
 use crate::names::{claim_name, workspace_volume_name};
 use crate::settings::Defaults;
@@ -35,10 +36,12 @@ pub(super) fn with_defaults<'a>(
     task_run: &'a TaskRun,
     spec: &TaskSpec,
     defaults: &Defaults,
-) -> Cow<'a, TaskRun> {
+    budget: &Budget,
+) -> Result<Cow<'a, TaskRun>, Exceeded> {
     let Some(binding) = &defaults.default_task_run_workspace_binding else {
-        return Cow::Borrowed(task_run);
+        return Ok(Cow::Borrowed(task_run));
     };
+    budget.charge_copies(binding, spec.workspaces.len())?;
     let bound = &task_run.spec.workspaces;
     let is_bound = |name: &str| bound.iter().any(|binding| binding.name == name);
     let unbound = spec.workspaces.iter().filter(|it| !it.optional && !is_bound(&it.name));
@@ -46,12 +49,15 @@ pub(super) fn with_defaults<'a>(
         unbound.map(|it| WorkspaceBinding { name: it.name.clone(), ..binding.clone() }).collect();
     let mut task_run = task_run.clone();
     task_run.spec.workspaces.extend(added);
-    Cow::Owned(task_run)
+    Ok(Cow::Owned(task_run))
 }
 
 /// Returns the volume for each workspace, by the name of the workspace. Workspaces with the same
 /// PersistentVolumeClaim share a volume.
-pub(super) fn volumes(bindings: &[WorkspaceBinding]) -> BTreeMap<String, Volume> {
+pub(super) fn volumes(
+    bindings: &[WorkspaceBinding],
+    budget: &Budget,
+) -> Result<BTreeMap<String, Volume>, Exceeded> {
     let mut of_workspace: BTreeMap<String, Volume> = BTreeMap::new();
     let mut of_claim: BTreeMap<&str, Volume> = BTreeMap::new();
     let mut used = Vec::with_capacity(bindings.len());
@@ -72,9 +78,10 @@ pub(super) fn volumes(bindings: &[WorkspaceBinding]) -> BTreeMap<String, Volume>
             Some(claim) => of_claim.entry(&claim.claim_name).or_insert(volume).clone(),
             None => volume,
         };
+        budget.charge(&volume)?;
         of_workspace.insert(binding.name.clone(), volume);
     }
-    of_workspace
+    Ok(of_workspace)
 }
 
 /// Adds declarations for the workspaces that the run provides but the Task does not declare. A Task
@@ -109,9 +116,11 @@ pub(super) fn apply_variables(
     spec: &mut TaskSpec,
     bindings: &[WorkspaceBinding],
     volumes: &BTreeMap<String, Volume>,
-) {
-    let mut with = Replacements::new();
+    budget: &Budget,
+) -> Result<(), Exceeded> {
+    let mut with = Replacements::new(budget);
     for declaration in &spec.workspaces.clone() {
+        budget.check()?;
         let name = &declaration.name;
         let variable = format!("workspaces.{name}.path");
         let is_bound = bindings.iter().any(|binding| binding.name == *name);
@@ -122,7 +131,7 @@ pub(super) fn apply_variables(
         }
         with.set(format!("workspaces.{name}.bound"), "true");
         let path = |path: &str| {
-            let mut with = Replacements::new();
+            let mut with = Replacements::new(budget);
             with.set(variable.clone(), path);
             with
         };
@@ -149,6 +158,7 @@ pub(super) fn apply_variables(
         );
     }
     apply_to_task_spec(spec, &with);
+    budget.check()
 }
 
 /// Adds the volumes of all workspaces to the Task, and mounts them in its steps and sidecars.
@@ -156,9 +166,10 @@ pub(super) fn mount(
     spec: &mut TaskSpec,
     bindings: &[WorkspaceBinding],
     volumes: &BTreeMap<String, Volume>,
-) {
+    budget: &Budget,
+) -> Result<(), Exceeded> {
     if bindings.is_empty() {
-        return;
+        return Ok(());
     }
     declare_bound(spec, bindings);
     let usages = |spec: &TaskSpec, name: &str| {
@@ -179,6 +190,7 @@ pub(super) fn mount(
             ..VolumeMount::default()
         };
         if usages(spec, &binding.name) {
+            budget.charge_copies(&mount, spec.steps.len() + spec.sidecars.len())?;
             for step in &mut spec.steps {
                 mount_isolated(&step.workspaces, &binding.name, &mount, &mut step.volume_mounts);
             }
@@ -191,6 +203,7 @@ pub(super) fn mount(
                 );
             }
         } else {
+            budget.charge_copies(&mount, spec.sidecars.len() + 1)?;
             for sidecar in &mut spec.sidecars {
                 let mounts = &mut sidecar.volume_mounts;
                 if !mounts.iter().any(|own| own.mount_path == mount.mount_path) {
@@ -204,6 +217,7 @@ pub(super) fn mount(
             spec.volumes.push(volume.clone());
         }
     }
+    Ok(())
 }
 
 fn mount_isolated(

@@ -58,7 +58,7 @@ impl Artifacts {
 
     /// Adds substitutions for references to these artifacts, such as `$(tasks.T.outputs.A)`, where
     /// `T` is `task`. A reference without the name `A` selects the first artifact.
-    pub fn variables(&self, task: &str, to: &mut Replacements) {
+    pub fn variables(&self, task: &str, to: &mut Replacements<'_>) {
         for (kind, all) in [("inputs", &self.inputs), ("outputs", &self.outputs)] {
             for (index, artifact) in all.iter().enumerate() {
                 let values = serde_json::to_string(&artifact.values).unwrap_or_default();
@@ -88,7 +88,8 @@ mod tests {
         all.merge(Artifacts::read(&image("2", "")));
         all.merge(Artifacts::read("no JSON"));
         assert!(all.outputs[0].build_output);
-        let mut variables = Replacements::new();
+        let budget = crate::budget::Budget::new();
+        let mut variables = Replacements::new(&budget);
         all.variables("build", &mut variables);
         let values = r#"[{"digest":{"sha256":"1"},"uri":"pkg:oci/a\u0026b"},{"digest":{"sha256":"2"},"uri":"pkg:oci/a\u0026b"}]"#;
         assert_eq!(variables.get("tasks.build.outputs.image"), Some(values));

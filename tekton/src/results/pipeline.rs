@@ -1,5 +1,6 @@
 //! Computes the results of a Pipeline from the results of its tasks.
 
+use crate::budget::{Budget, Exceeded};
 use crate::resultref::{expressions, parse_result_name};
 use crate::substitute::{Kinds, Replacements};
 use crate::v1::{ParamValue, PipelineResult, PipelineRunResult, TaskRunResult};
@@ -37,9 +38,10 @@ pub fn pipeline_results<'a>(
     declared: &[PipelineResult],
     results_of: impl Fn(&str) -> Option<&'a [TaskRunResult]>,
     status_of: impl Fn(&str) -> Option<&'a str>,
-) -> PipelineResults {
+    budget: &Budget,
+) -> Result<PipelineResults, Exceeded> {
     let mut found = PipelineResults::default();
-    let mut with = Replacements::new();
+    let mut with = Replacements::new(budget);
     for result in declared {
         let mut references: Vec<&str> = Vec::new();
         crate::resultref::visit_value(&result.value, &mut |text| {
@@ -50,6 +52,8 @@ pub fn pipeline_results<'a>(
         }
         let mut is_valid = true;
         for reference in references {
+            // Each invalid reference adds the name of the result to the error message.
+            budget.charge_size(result.name.len())?;
             match set_reference(&mut with, reference, &results_of) {
                 ReferenceState::Valid => {}
                 ReferenceState::NoResult { task } => {
@@ -71,7 +75,8 @@ pub fn pipeline_results<'a>(
             found.results.push(PipelineRunResult { name: result.name.clone(), value });
         }
     }
-    found
+    budget.check()?;
+    Ok(found)
 }
 
 enum ReferenceState<'r> {
@@ -81,7 +86,7 @@ enum ReferenceState<'r> {
 }
 
 fn set_reference<'r, 'a>(
-    with: &mut Replacements,
+    with: &mut Replacements<'_>,
     reference: &'r str,
     results_of: impl Fn(&str) -> Option<&'a [TaskRunResult]>,
 ) -> ReferenceState<'r> {
@@ -143,7 +148,9 @@ mod tests {
                 &[declared(text)],
                 |task| (task != "gone").then_some(&produced[..]),
                 |task| Some(if task == "bad" { "Failed" } else { "Succeeded" }),
+                &Budget::new(),
             )
+            .expect("small results")
         };
         for (text, expected) in [
             ("$(tasks.t.results.s)!", Some(ParamValue::from("text!"))),

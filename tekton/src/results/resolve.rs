@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::budget::{Budget, ELEMENT_SIZE, Exceeded};
 use crate::resultref::{ResultRef, result_refs};
 use crate::substitute::Replacements;
 use crate::v1::{ParamValue, PipelineTask, TaskRunResult};
@@ -103,12 +104,17 @@ pub fn matrix_values(runs: &[(&str, &[TaskRunResult])], result: &str) -> Vec<Str
 pub fn resolve<'a>(
     task: &PipelineTask,
     producer: impl Fn(&str) -> Option<Producer<'a>>,
-) -> Result<Vec<ResolvedRef>, MissingResult> {
+    budget: &Budget,
+) -> Result<Result<Vec<ResolvedRef>, MissingResult>, Exceeded> {
     let mut resolved = Vec::new();
     let mut seen = BTreeSet::new();
+    let mut size = 0;
     for reference in result_refs(task) {
         if seen.insert(reference.clone()) {
-            resolved.push(resolve_one(reference, &producer)?);
+            match resolve_charged(reference, &producer, &mut size, budget)? {
+                Ok(found) => resolved.push(found),
+                Err(missing) => return Ok(Err(missing)),
+            }
         }
     }
     let beyond = resolved.iter().find_map(|ResolvedRef { reference, value, .. }| {
@@ -116,7 +122,7 @@ pub fn resolve<'a>(
         let (reference, size) = (reference.clone(), items.len());
         (index >= size).then_some(MissingResult::OutOfBounds { reference, size })
     });
-    beyond.map_or(Ok(resolved), Err)
+    Ok(beyond.map_or(Ok(resolved), Err))
 }
 
 /// Returns the values of the results that a task refers to. Results without a value are omitted,
@@ -124,16 +130,41 @@ pub fn resolve<'a>(
 pub fn resolve_some<'a>(
     task: &PipelineTask,
     producer: impl Fn(&str) -> Option<Producer<'a>>,
-) -> Vec<ResolvedRef> {
+    budget: &Budget,
+) -> Result<Vec<ResolvedRef>, Exceeded> {
     let references: BTreeSet<ResultRef> = result_refs(task).into_iter().collect();
-    references.into_iter().filter_map(|it| resolve_one(it, &producer).ok()).collect()
+    let mut resolved = Vec::new();
+    let mut size = 0;
+    for reference in references {
+        resolved.extend(resolve_charged(reference, &producer, &mut size, budget)?.ok());
+    }
+    Ok(resolved)
 }
 
-fn resolve_one<'a>(
+/// Resolves one reference, and charges the copy of its value. `size` is the total size of the
+/// values that were resolved for the same task.
+fn resolve_charged<'a>(
     reference: ResultRef,
     producer: &impl Fn(&str) -> Option<Producer<'a>>,
+    size: &mut usize,
+    budget: &Budget,
+) -> Result<Result<ResolvedRef, MissingResult>, Exceeded> {
+    let from = producer(&reference.pipeline_task);
+    let runs = from.iter().flat_map(|from| &from.runs);
+    budget.charge_operations(runs.map(|(_, results)| ELEMENT_SIZE + results.len()).sum())?;
+    let resolved = resolve_one(reference, from);
+    if let Ok(resolved) = &resolved {
+        *size += budget.charge_reading(&resolved.value)?;
+        budget.check_room(*size)?;
+    }
+    Ok(resolved)
+}
+
+fn resolve_one(
+    reference: ResultRef,
+    producer: Option<Producer<'_>>,
 ) -> Result<ResolvedRef, MissingResult> {
-    let Some(from) = producer(&reference.pipeline_task) else {
+    let Some(from) = producer else {
         return Err(MissingResult::NoTask { reference });
     };
     if !from.finished {
@@ -161,15 +192,18 @@ fn resolve_one<'a>(
 
 /// Returns the variables for the values of results, such as `tasks.build.results.image`. They
 /// include all notations that Tekton accepts, such as `results['image']`.
-pub fn replacements<'a>(resolved: impl IntoIterator<Item = &'a ResolvedRef>) -> Replacements {
-    let mut all = Replacements::new();
+pub fn replacements<'b>(resolved: &[ResolvedRef], budget: &'b Budget) -> Replacements<'b> {
+    let mut all = Replacements::new(budget);
+    let mut seen = BTreeSet::new();
     for ResolvedRef { reference, value, .. } in resolved {
-        set_result(&mut all, &reference.pipeline_task, &reference.result, value);
+        if !budget.is_exceeded() && seen.insert((&reference.pipeline_task, &reference.result)) {
+            set_result(&mut all, &reference.pipeline_task, &reference.result, value);
+        }
     }
     all
 }
 
-fn set_result(all: &mut Replacements, task: &str, result: &str, value: &ParamValue) {
+fn set_result(all: &mut Replacements<'_>, task: &str, result: &str, value: &ParamValue) {
     // In the forms with brackets, there is no dot after `results`.
     let keys = [
         format!("tasks.{task}.results.{result}"),
@@ -180,9 +214,9 @@ fn set_result(all: &mut Replacements, task: &str, result: &str, value: &ParamVal
         match value {
             ParamValue::String(text) => all.set(key, text.clone()),
             ParamValue::Array(items) => {
-                for (i, item) in items.iter().enumerate() {
-                    all.set(format!("{key}[{i}]"), item.clone());
-                }
+                all.set_all(
+                    items.iter().enumerate().map(|(i, item)| (format!("{key}[{i}]"), item)),
+                );
                 all.set_array(key, items.clone());
             }
             ParamValue::Object(entries) => {
@@ -246,8 +280,9 @@ mod tests {
             ),
         ] {
             let mut task = task(value);
-            let found = resolve(&task, producer).map(|resolved| {
-                crate::pipelinerun::apply_results(&mut task, &replacements(&resolved));
+            let budget = Budget::new();
+            let found = resolve(&task, producer, &budget).expect("small results").map(|resolved| {
+                crate::pipelinerun::apply_results(&mut task, &replacements(&resolved, &budget));
                 task.params[0].value.clone()
             });
             assert_eq!(found.map_err(|error| error.to_string()), expected.map_err(str::to_owned));

@@ -35,7 +35,7 @@ macro_rules! container {
     };
 }
 
-fn apply_to_container(container: Container<'_>, with: &Replacements) {
+fn apply_to_container(container: Container<'_>, with: &Replacements<'_>) {
     with.apply_to(container.image);
     with.apply_to(container.image_pull_policy);
     with.apply_to_list(container.command);
@@ -68,7 +68,7 @@ fn apply_to_container(container: Container<'_>, with: &Replacements) {
 
 /// Replaces variables in a step of a Task. The field `params` stays unchanged, because
 /// [`apply_to_task_spec`] processes it.
-pub fn apply_to_step(step: &mut Step, with: &Replacements) {
+pub fn apply_to_step(step: &mut Step, with: &Replacements<'_>) {
     with.apply_to(&mut step.script);
     with.apply_to(&mut step.on_error);
     for stream in [&mut step.stdout_config, &mut step.stderr_config].into_iter().flatten() {
@@ -80,17 +80,17 @@ pub fn apply_to_step(step: &mut Step, with: &Replacements) {
 }
 
 /// Replaces variables in a sidecar of a Task.
-pub fn apply_to_sidecar(sidecar: &mut Sidecar, with: &Replacements) {
+pub fn apply_to_sidecar(sidecar: &mut Sidecar, with: &Replacements<'_>) {
     with.apply_to(&mut sidecar.script);
     with.apply_to(&mut sidecar.name);
     apply_to_container(container!(sidecar), with);
 }
 
-fn apply_to_template(template: &mut StepTemplate, with: &Replacements) {
+fn apply_to_template(template: &mut StepTemplate, with: &Replacements<'_>) {
     apply_to_container(container!(template), with);
 }
 
-fn apply_to_items(items: &mut [KeyToPath], with: &Replacements) {
+fn apply_to_items(items: &mut [KeyToPath], with: &Replacements<'_>) {
     for item in items {
         with.apply_to(&mut item.key);
         with.apply_to(&mut item.path);
@@ -98,7 +98,7 @@ fn apply_to_items(items: &mut [KeyToPath], with: &Replacements) {
 }
 
 /// Replaces variables in a volume of a Task or podTemplate.
-pub(super) fn apply_to_volume(volume: &mut Volume, with: &Replacements) {
+pub(super) fn apply_to_volume(volume: &mut Volume, with: &Replacements<'_>) {
     with.apply_to(&mut volume.name);
     if let Some(source) = &mut volume.config_map {
         with.apply_to(&mut source.name);
@@ -134,8 +134,8 @@ pub(super) fn apply_to_volume(volume: &mut Volume, with: &Replacements) {
 
 /// Replaces variables in a Task. As in Tekton, some fields do not support variables and stay
 /// unchanged.
-pub fn apply_to_task_spec(spec: &mut TaskSpec, with: &Replacements) {
-    if with.is_empty() {
+pub fn apply_to_task_spec(spec: &mut TaskSpec, with: &Replacements<'_>) {
+    if with.is_empty() || with.budget().is_exceeded() {
         return;
     }
     for step in &mut spec.steps {

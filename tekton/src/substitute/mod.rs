@@ -3,6 +3,9 @@
 //! Each text is processed once, so a variable in an inserted value is not replaced. Unknown
 //! variables stay unchanged, and unchanged texts are not copied. The submodules define which fields
 //! are processed. The callers create the variables, with one [`Replacements`] for each phase.
+//!
+//! Every set of variables belongs to a [`Budget`], which is charged for each inserted value. If the
+//! budget is exceeded, nothing more is replaced, and the caller gets an error from [`Budget::check`].
 
 mod fields;
 mod pipeline;
@@ -17,13 +20,20 @@ pub use pipeline::{apply_to_pipeline_spec, apply_to_pipeline_task};
 pub use pod_template::apply_to_pod_template;
 pub use workspace::apply_to_binding;
 
+use crate::budget::{Budget, ELEMENT_SIZE, Exceeded, OBJECT_SIZE};
 use crate::resultref::{exact_expression, find_open};
 use crate::v1::{Param, ParamValue, WhenExpression};
 
+/// The size in bytes that each variable adds to its name and value.
+const VARIABLE_SIZE: usize = 128;
+
 /// A set of variables and the values to substitute for them in one pass. Names have the form
 /// `params.x`, without `$(` and `)`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Replacements {
+#[derive(Debug)]
+pub struct Replacements<'b> {
+    budget: &'b Budget,
+    /// The approximate memory of all variables, in bytes.
+    size: usize,
     strings: HashMap<String, String>,
     arrays: HashMap<String, Vec<String>>,
     objects: HashMap<String, BTreeMap<String, String>>,
@@ -43,27 +53,73 @@ pub enum Kinds {
     All,
 }
 
-impl Replacements {
+impl<'b> Replacements<'b> {
     /// Creates an empty set of variables.
-    pub fn new() -> Self {
-        Self::default()
+    pub fn new(budget: &'b Budget) -> Self {
+        Replacements {
+            budget,
+            size: 0,
+            strings: HashMap::new(),
+            arrays: HashMap::new(),
+            objects: HashMap::new(),
+            longest: 0,
+        }
+    }
+
+    /// Returns the budget that the variables and their substitution are charged to.
+    pub fn budget(&self) -> &'b Budget {
+        self.budget
+    }
+
+    /// Returns a copy of all variables.
+    fn try_clone(&self) -> Result<Self, Exceeded> {
+        self.budget.charge_operations(self.size)?;
+        Ok(Replacements {
+            strings: self.strings.clone(),
+            arrays: self.arrays.clone(),
+            objects: self.objects.clone(),
+            ..*self
+        })
+    }
+
+    /// Charges a new variable, and returns whether the budget has room for it.
+    fn reserve(&mut self, key: &str, value_size: usize) -> bool {
+        let size = VARIABLE_SIZE + key.len() + value_size;
+        self.size = self.size.saturating_add(size);
+        self.budget.check_room(self.size).and_then(|()| self.budget.charge_operations(size)).is_ok()
     }
 
     /// Sets the value of a string variable. `key` is its name without `$(` and `)`.
     pub fn set(&mut self, key: impl Into<String>, value: impl Into<String>) {
-        let key = key.into();
-        self.longest = self.longest.max(key.len());
-        self.strings.insert(key, value.into());
+        let (key, value) = (key.into(), value.into());
+        if self.reserve(&key, value.len()) {
+            self.longest = self.longest.max(key.len());
+            self.strings.insert(key, value);
+        }
+    }
+
+    /// Sets a string variable for each pair of a name and a value. Stops if the budget is exceeded.
+    pub fn set_all<'v>(&mut self, variables: impl Iterator<Item = (String, &'v String)>) {
+        let budget = self.budget;
+        for (key, value) in variables.take_while(|_| !budget.is_exceeded()) {
+            self.set(key, value);
+        }
     }
 
     /// Sets the items of an array variable. `key` is its name without `$(` and `)`.
     pub fn set_array(&mut self, key: impl Into<String>, items: Vec<String>) {
-        self.arrays.insert(key.into(), items);
+        let key = key.into();
+        if self.reserve(&key, array_size(&items)) {
+            self.arrays.insert(key, items);
+        }
     }
 
     /// Sets the entries of an object variable. `key` is its name without `$(` and `)`.
     pub fn set_object(&mut self, key: impl Into<String>, entries: BTreeMap<String, String>) {
-        self.objects.insert(key.into(), entries);
+        let key = key.into();
+        if self.reserve(&key, object_size(&entries)) {
+            self.objects.insert(key, entries);
+        }
     }
 
     /// Returns the value of a string variable.
@@ -96,23 +152,17 @@ impl Replacements {
         self.strings.is_empty() && self.arrays.is_empty() && self.objects.is_empty()
     }
 
-    /// Adds the variables of `other`. If both sets contain a variable, the value of `other` is
-    /// used, but the entries of objects are combined.
-    pub fn extend(&mut self, other: Replacements) {
-        self.longest = self.longest.max(other.longest);
-        self.strings.extend(other.strings);
-        self.arrays.extend(other.arrays);
-        for (key, entries) in other.objects {
-            self.objects.entry(key).or_default().extend(entries);
-        }
-    }
-
     /// Returns the text with all string variables replaced. Variables that are not in this set stay
     /// unchanged.
     pub fn apply<'a>(&self, text: &'a str) -> Cow<'a, str> {
+        self.try_apply(text).unwrap_or(Cow::Borrowed(text))
+    }
+
+    fn try_apply<'a>(&self, text: &'a str) -> Result<Cow<'a, str>, Exceeded> {
         if self.strings.is_empty() {
-            return Cow::Borrowed(text);
+            return Ok(Cow::Borrowed(text));
         }
+        self.budget.charge_operations(text.len() + 1)?;
         let mut replaced: Option<String> = None;
         // The text before the offset `copied` is already in `replaced`. The search continues at
         // `at`.
@@ -122,10 +172,13 @@ impl Replacements {
             let inner = &text[start + 2..];
             at = start + 2;
             let window = &inner.as_bytes()[..inner.len().min(self.longest + 1)];
-            let Some(length) = window.iter().position(|byte| *byte == b')') else {
+            let length = window.iter().position(|byte| *byte == b')');
+            self.budget.charge_operations(ELEMENT_SIZE + length.unwrap_or(window.len()))?;
+            let Some(length) = length else {
                 continue;
             };
             if let Some(value) = self.strings.get(&inner[..length]) {
+                self.budget.charge_size(value.len())?;
                 let output = replaced.get_or_insert_with(|| String::with_capacity(text.len()));
                 output.push_str(&text[copied..start]);
                 output.push_str(value);
@@ -133,13 +186,13 @@ impl Replacements {
                 copied = at;
             }
         }
-        match replaced {
+        Ok(match replaced {
             None => Cow::Borrowed(text),
             Some(mut output) => {
                 output.push_str(&text[copied..]);
                 Cow::Owned(output)
             }
-        }
+        })
     }
 
     /// Replaces all string variables in a text. Variables that are not in this set stay unchanged.
@@ -160,6 +213,13 @@ impl Replacements {
         self.arrays.get(key).or_else(|| self.arrays.get(key_without_star)).map(Vec::as_slice)
     }
 
+    /// Returns a copy of the items of an array variable, or no items if the budget is exceeded.
+    fn copy_items(&self, items: &[String]) -> Vec<String> {
+        let is_allowed =
+            !self.budget.is_exceeded() && self.budget.charge_size(array_size(items)).is_ok();
+        if is_allowed { items.to_vec() } else { Vec::new() }
+    }
+
     /// Replaces variables in each item of a list. An item that consists only of an array variable
     /// is replaced with the items of the array.
     pub fn apply_to_list(&self, list: &mut Vec<String>) {
@@ -167,7 +227,7 @@ impl Replacements {
             *list = list
                 .drain(..)
                 .flat_map(|mut item| match self.whole_array(&item) {
-                    Some(items) => items.to_vec(),
+                    Some(items) => self.copy_items(items),
                     None => {
                         self.apply_to(&mut item);
                         vec![item]
@@ -182,6 +242,9 @@ impl Replacements {
     /// Replaces variables in the value of a param. A string that consists only of an array or
     /// object variable becomes an array or object.
     pub fn apply_to_value(&self, value: &mut ParamValue, kinds: Kinds) {
+        if self.budget.is_exceeded() {
+            return;
+        }
         match value {
             ParamValue::Array(items) if kinds >= Kinds::StringsAndArrays => {
                 self.apply_to_list(items);
@@ -199,11 +262,13 @@ impl Replacements {
                 if kinds == Kinds::All
                     && let Some(entries) = self.objects.get(key)
                 {
-                    *value = ParamValue::Object(entries.clone());
+                    if self.budget.charge_size(object_size(entries)).is_ok() {
+                        *value = ParamValue::Object(entries.clone());
+                    }
                 } else if kinds >= Kinds::StringsAndArrays
                     && let Some(items) = self.arrays.get(key)
                 {
-                    *value = ParamValue::Array(items.clone());
+                    *value = ParamValue::Array(self.copy_items(items));
                 } else {
                     self.apply_to(text);
                 }
@@ -242,7 +307,13 @@ impl Replacements {
             if arrays && self.names_array(&when.input) {
                 let mut items = vec![std::mem::take(&mut when.input)];
                 self.apply_to_list(&mut items);
-                when.input = escape_markup(&serde_json::Value::from(items).to_string());
+                // Escapes can make the JSON text several times as long as the items.
+                let markup = items.iter().map(|item| item.matches(['<', '>', '&']).count());
+                if self.budget.charge_size(5 * markup.sum::<usize>()).is_ok()
+                    && self.budget.charge(&items).is_ok()
+                {
+                    when.input = escape_markup(&serde_json::Value::from(items).to_string());
+                }
             } else {
                 self.apply_to(&mut when.input);
             }
@@ -254,6 +325,15 @@ impl Replacements {
             }
         }
     }
+}
+
+fn array_size(items: &[String]) -> usize {
+    items.iter().map(|item| ELEMENT_SIZE + item.len()).sum()
+}
+
+fn object_size(entries: &BTreeMap<String, String>) -> usize {
+    let sizes = entries.iter().map(|(key, value)| 2 * ELEMENT_SIZE + key.len() + value.len());
+    OBJECT_SIZE + sizes.sum::<usize>()
 }
 
 /// Escapes `<`, `>` and `&` in JSON text as `\u003c` and so on, like Go's JSON encoder.

@@ -8,15 +8,15 @@ use crate::params::PIPELINE_PATTERNS;
 use crate::v1::{ParamValue, PipelineSpec, PipelineTask};
 
 /// Replaces variables in all tasks of a Pipeline, including `finally` tasks.
-pub fn apply_to_pipeline_spec(spec: &mut PipelineSpec, with: &Replacements) {
+pub fn apply_to_pipeline_spec(spec: &mut PipelineSpec, with: &Replacements<'_>) {
     for task in spec.tasks.iter_mut().chain(&mut spec.finally) {
         apply_to_pipeline_task(task, with);
     }
 }
 
 /// Replaces variables in a task of a Pipeline, including the Task that it may contain (`taskSpec`).
-pub fn apply_to_pipeline_task(task: &mut PipelineTask, with: &Replacements) {
-    if with.is_empty() {
+pub fn apply_to_pipeline_task(task: &mut PipelineTask, with: &Replacements<'_>) {
+    if with.is_empty() || with.budget().is_exceeded() {
         return;
     }
     with.apply_to_params(&mut task.params, Kinds::All);
@@ -45,11 +45,11 @@ pub fn apply_to_pipeline_task(task: &mut PipelineTask, with: &Replacements) {
 
 /// Substitutes variables in an inline Task (`taskSpec`). The task's own params shadow Pipeline
 /// params of the same name.
-fn apply_to_embedded_spec(task: &mut PipelineTask, with: &Replacements) {
+fn apply_to_embedded_spec(task: &mut PipelineTask, with: &Replacements<'_>) {
     let Some(embedded) = &mut task.task_spec else {
         return;
     };
-    let shadows = |with: &Replacements| {
+    let shadows = |with: &Replacements<'_>| {
         task.params.iter().any(|param| {
             PIPELINE_PATTERNS.iter().any(|pattern| {
                 let key = pattern(&param.name);
@@ -63,7 +63,7 @@ fn apply_to_embedded_spec(task: &mut PipelineTask, with: &Replacements) {
         apply_to_task_spec(&mut embedded.task_spec, with);
         return;
     }
-    let mut scoped = with.clone();
+    let Ok(mut scoped) = with.try_clone() else { return };
     for param in &task.params {
         for pattern in PIPELINE_PATTERNS {
             let key = pattern(&param.name);
@@ -84,9 +84,11 @@ fn apply_to_embedded_spec(task: &mut PipelineTask, with: &Replacements) {
                     ParamValue::Object(entries) => entries.clone(),
                     _ => Default::default(),
                 };
-                for (name, value) in &entries {
-                    scoped.set(format!("params.{}.{name}", param.name), value.clone());
-                }
+                scoped.set_all(
+                    entries
+                        .iter()
+                        .map(|(name, value)| (format!("params.{}.{name}", param.name), value)),
+                );
                 scoped.set_object(key, entries);
             }
         }

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::{Replacements, fields};
 use crate::k8s::PodTemplate;
 
-fn apply_to_json(value: &mut Value, with: &Replacements) {
+fn apply_to_json(value: &mut Value, with: &Replacements<'_>) {
     match value {
         Value::String(text) => with.apply_to(text),
         Value::Array(items) => items.iter_mut().for_each(|item| apply_to_json(item, with)),
@@ -17,7 +17,7 @@ fn apply_to_json(value: &mut Value, with: &Replacements) {
 }
 
 /// Replaces variables in a podTemplate.
-pub fn apply_to_pod_template(template: &mut PodTemplate, with: &Replacements) {
+pub fn apply_to_pod_template(template: &mut PodTemplate, with: &Replacements<'_>) {
     template.node_selector = std::mem::take(&mut template.node_selector)
         .into_iter()
         .map(|(key, value)| (with.apply(&key).into_owned(), with.apply(&value).into_owned()))

@@ -3,8 +3,8 @@
 use super::*;
 use proptest::prelude::*;
 
-fn vars() -> Replacements {
-    let mut vars = Replacements::new();
+fn vars(budget: &Budget) -> Replacements<'_> {
+    let mut vars = Replacements::new(budget);
     vars.set("params.a", "1");
     vars.set("params.b", "$(params.a)");
     vars.set_array("params.list", vec!["x".into(), "y".into()]);
@@ -31,9 +31,9 @@ fn texts_are_processed_once() {
         ("$(params.list[*])", "$(params.list[*])"),
         ("", ""),
     ] {
-        assert_eq!(vars().apply(text), expected, "{text}");
+        assert_eq!(vars(&Budget::new()).apply(text), expected, "{text}");
     }
-    assert!(matches!(vars().apply("$(date)"), Cow::Borrowed(_)));
+    assert!(matches!(vars(&Budget::new()).apply("$(date)"), Cow::Borrowed(_)));
 }
 
 #[test]
@@ -45,7 +45,7 @@ fn references_to_arrays_are_replaced_with_their_items() {
         (list(&["-$(params.list[*])"]), list(&["-$(params.list[*])"])),
     ] {
         let mut replaced = items;
-        vars().apply_to_list(&mut replaced);
+        vars(&Budget::new()).apply_to_list(&mut replaced);
         assert_eq!(replaced, expected);
     }
 }
@@ -65,7 +65,7 @@ fn a_single_reference_gets_the_type_of_its_value() {
         (" $(params.list[*])", Kinds::All, " $(params.list[*])".into()),
     ] {
         let mut value = ParamValue::from(text);
-        vars().apply_to_value(&mut value, kinds);
+        vars(&Budget::new()).apply_to_value(&mut value, kinds);
         assert_eq!(value, expected, "{text} {kinds:?}");
     }
 }
@@ -78,7 +78,7 @@ fn when_expressions_can_refer_to_arrays() {
         values: list(&["$(params.list[*])", "$(params.a)", "z"]),
         cel: "'$(params.a)' == '1'".into(),
     }];
-    vars().apply_to_when(&mut when, Kinds::All);
+    vars(&Budget::new()).apply_to_when(&mut when, Kinds::All);
     assert_eq!(when[0].input, r#"["x","y"]"#);
     assert_eq!(when[0].values, ["x", "y", "1", "z"]);
     assert_eq!(when[0].cel, "'1' == '1'");
@@ -132,7 +132,8 @@ fn maps() -> impl Strategy<Value = BTreeMap<String, String>> {
 proptest! {
     #[test]
     fn the_result_equals_that_of_the_reference_implementation(text in texts(), map in maps()) {
-        let mut with = Replacements::new();
+        let budget = Budget::new();
+        let mut with = Replacements::new(&budget);
         for (key, value) in &map {
             with.set(key.clone(), value.clone());
         }
@@ -148,7 +149,8 @@ proptest! {
 
     #[test]
     fn a_second_pass_changes_nothing_without_new_references(text in texts(), value in "[a-z]{0,3}") {
-        let mut with = Replacements::new();
+        let budget = Budget::new();
+        let mut with = Replacements::new(&budget);
         with.set("params.a", value);
         let once = with.apply(&text).into_owned();
         // An inserted value can complete an outer reference, so a second pass can replace at most

@@ -4,7 +4,7 @@ use super::Replacements;
 use crate::k8s::KeyToPath;
 use crate::v1::WorkspaceBinding;
 
-fn apply_to_items(items: &mut [KeyToPath], with: &Replacements) {
+fn apply_to_items(items: &mut [KeyToPath], with: &Replacements<'_>) {
     for item in items {
         with.apply_to(&mut item.key);
         with.apply_to(&mut item.path);
@@ -13,7 +13,7 @@ fn apply_to_items(items: &mut [KeyToPath], with: &Replacements) {
 
 /// Replaces variables in a workspace that a TaskRun or PipelineRun provides, such as in the name of
 /// its Secret.
-pub fn apply_to_binding(binding: &mut WorkspaceBinding, with: &Replacements) {
+pub fn apply_to_binding(binding: &mut WorkspaceBinding, with: &Replacements<'_>) {
     with.apply_to(&mut binding.sub_path);
     if let Some(claim) = &mut binding.persistent_volume_claim {
         with.apply_to(&mut claim.claim_name);

@@ -20,6 +20,7 @@ fn child(
 ) -> Result<TaskRun, Rejection> {
     let task: PipelineTask = serde_json::from_value(task).expect("a PipelineTask");
     build(&ChildInput {
+        budget: &Budget::new(),
         run,
         workspaces: &run.spec.workspaces,
         task: &task,

@@ -104,6 +104,7 @@ pub(super) fn child_workspaces(input: &ChildInput<'_>) -> Result<Vec<WorkspaceBi
     let mut wanted = input.task.workspaces.clone();
     if let Some(embedded) = &input.task.task_spec {
         let used = used_workspaces(&embedded.task_spec).map_err(failed)?;
+        input.budget.charge_operations(used.len().saturating_mul(wanted.len()))?;
         let unnamed: Vec<&str> = used
             .into_iter()
             .filter(|name| !wanted.iter().any(|given| given.name == *name))
@@ -114,7 +115,8 @@ pub(super) fn child_workspaces(input: &ChildInput<'_>) -> Result<Vec<WorkspaceBi
         }));
     }
     let pipeline = input.run.spec.pipeline_ref.as_ref();
-    let contexts = context_replacements(pipeline.map_or("", |p| p.name.as_str()), input.run);
+    let contexts =
+        context_replacements(pipeline.map_or("", |p| p.name.as_str()), input.run, input.budget);
     let mut bindings = Vec::with_capacity(wanted.len());
     for given in &wanted {
         let of_run = match given.workspace.as_str() {
@@ -138,7 +140,7 @@ pub(super) fn child_workspaces(input: &ChildInput<'_>) -> Result<Vec<WorkspaceBi
                 input.task.name
             )));
         };
-        let mut binding = bound.clone();
+        let mut binding = input.budget.copy(bound)?;
         binding.name = given.name.clone();
         binding.sub_path = combined_sub_path(&bound.sub_path, &given.sub_path);
         contexts.apply_to(&mut binding.sub_path);

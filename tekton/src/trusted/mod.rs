@@ -6,15 +6,16 @@
 //! [`store_checksums`]).
 
 mod key;
+mod pattern;
 mod policy;
 
 use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use regex::Regex;
 use serde::{Deserialize, Serialize};
 
+use crate::budget::Budget;
 use crate::flags::FeatureFlags;
 use crate::k8s::ObjectMeta;
 use crate::load::Node;
@@ -73,25 +74,33 @@ pub(crate) fn store_checksums(root: &Node, object: &mut Object) {
     }
 }
 
+/// The number of operations that reading a key or checking a signature is charged as.
+const SIGNATURE_OPERATIONS: usize = 200_000;
+
 /// Returns true for the annotation with checksums that the loader adds to signed objects.
 pub fn is_own_annotation(key: &str) -> bool {
     key == CHECKSUMS_ANNOTATION
 }
 
 /// Verifies the signature of a Task or Pipeline fetched from `uri` for a run in `namespace`.
-/// Returns `None` if no policy applies and the settings allow unverified resources.
+/// Returns `None` if no policy applies and the settings allow unverified resources. If the budget is
+/// exceeded, the verification fails.
 pub fn verify(
     metadata: &ObjectMeta,
     uri: &str,
     namespace: &str,
     flags: &FeatureFlags,
+    budget: &Budget,
 ) -> Option<VerificationResult> {
+    if let Err(exceeded) = budget.check() {
+        return Some(VerificationResult::Failed(exceeded.to_string()));
+    }
     let settings = &flags.defaults;
     let policies = settings.verification_policies.iter().flatten().filter(|policy| {
         let own = &policy.metadata.namespace;
         own.is_empty() || own == namespace
     });
-    let matched = match matching_policies(policies, uri) {
+    let matched = match matching_policies(policies, uri, budget) {
         Ok(matched) => matched,
         Err(why) => {
             return Some(VerificationResult::Failed(format!(
@@ -113,7 +122,7 @@ pub fn verify(
     let (warning, enforced): (Vec<_>, Vec<_>) =
         matched.into_iter().partition(|policy| policy.spec.mode == "warn");
     let failed = |policies: &[&VerificationPolicy]| {
-        policies.iter().find_map(|policy| verify_signature(policy, metadata).err())
+        policies.iter().find_map(|policy| verify_signature(policy, metadata, budget).err())
     };
     Some(match (failed(&enforced), failed(&warning)) {
         (Some(why), _) => VerificationResult::Failed(why),
@@ -125,6 +134,7 @@ pub fn verify(
 fn matching_policies<'p>(
     policies: impl Iterator<Item = &'p VerificationPolicy>,
     uri: &str,
+    budget: &Budget,
 ) -> Result<Vec<&'p VerificationPolicy>, String> {
     // The git resolver adds this prefix to its URLs.
     let uri = uri.trim();
@@ -132,7 +142,7 @@ fn matching_policies<'p>(
     let mut matched = Vec::new();
     for policy in policies {
         for resource in &policy.spec.resources {
-            let pattern = Regex::new(&match_whole_url(&resource.pattern))
+            let pattern = pattern::compile(&match_whole_url(&resource.pattern), uri.len(), budget)
                 .map_err(|error| format!("regex failed to match: {error}"))?;
             if pattern.is_match(uri) {
                 matched.push(policy);
@@ -155,7 +165,11 @@ fn match_whole_url(pattern: &str) -> String {
 }
 
 /// Returns an error unless the signature was created with one of the policy's keys.
-fn verify_signature(policy: &VerificationPolicy, metadata: &ObjectMeta) -> Result<(), String> {
+fn verify_signature(
+    policy: &VerificationPolicy,
+    metadata: &ObjectMeta,
+    budget: &Budget,
+) -> Result<(), String> {
     let annotation = |key: &str| metadata.annotations.get(key).map(String::as_str);
     let signature = STANDARD.decode(annotation(SIGNATURE).unwrap_or_default());
     let signature =
@@ -165,6 +179,11 @@ fn verify_signature(policy: &VerificationPolicy, metadata: &ObjectMeta) -> Resul
         return Err(why.to_owned());
     }
     let sums: Vec<Vec<u8>> = sums.split(' ').flat_map(|sum| STANDARD.decode(sum)).collect();
+    let checks = policy.spec.authorities.len().saturating_mul(sums.len().max(1));
+    let charged = budget.charge_reading(&(policy, metadata));
+    charged
+        .and_then(|_| budget.charge_operations(checks.saturating_mul(SIGNATURE_OPERATIONS)))
+        .map_err(|exceeded| exceeded.to_string())?;
     let mut fits = false;
     for authority in &policy.spec.authorities {
         let key = key::Key::from_authority(authority)

@@ -6,6 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
+use crate::budget::Budget;
 use crate::k8s::ObjectMeta;
 use crate::load::{Node, Source, parse_values};
 use crate::object::{Absent, object};
@@ -75,6 +76,7 @@ impl Absent for VerificationPolicySpec {
 /// Reads the VerificationPolicies from files. Their public keys can be in Secrets in the same
 /// files. Returns an error message if a policy is invalid.
 pub fn policies(sources: &[Source]) -> Result<Vec<VerificationPolicy>, String> {
+    let budget = Budget::new();
     let has_any = sources.iter().any(|source| source.text.contains("VerificationPolicy"));
     let texts = sources.iter().filter(|_| has_any);
     // Files with syntax errors are skipped, because other code reports these errors.
@@ -89,7 +91,7 @@ pub fn policies(sources: &[Source]) -> Result<Vec<VerificationPolicy>, String> {
             ("tekton.dev/v1alpha1", "VerificationPolicy") => {
                 let policy: VerificationPolicy = crate::json::from_value(&json(&document))
                     .map_err(|error| format!("{source}: VerificationPolicy: {error}"))?;
-                if let Some(why) = find_error(&policy.spec) {
+                if let Some(why) = find_error(&policy.spec, &budget) {
                     let name = &policy.metadata.name;
                     return Err(format!("{source}: VerificationPolicy {name:?}: {why}"));
                 }
@@ -127,15 +129,18 @@ fn only_value(secret: &Value) -> Option<String> {
 
 /// Returns the error that Tekton's webhook reports for an invalid VerificationPolicy, or `None` if
 /// the policy is valid.
-fn find_error(spec: &VerificationPolicySpec) -> Option<String> {
+fn find_error(spec: &VerificationPolicySpec, budget: &Budget) -> Option<String> {
     if spec.resources.is_empty() {
         return Some("missing field(s): resources".to_owned());
     }
     if spec.authorities.is_empty() {
         return Some("missing field(s): authorities".to_owned());
     }
-    if let Some(pattern) =
-        spec.resources.iter().map(|it| &it.pattern).find(|it| regex::Regex::new(it).is_err())
+    if let Some(pattern) = spec
+        .resources
+        .iter()
+        .map(|it| &it.pattern)
+        .find(|pattern| super::pattern::compile(pattern, 0, budget).is_err())
     {
         return Some(format!("invalid value: {pattern}: ResourcePattern"));
     }

@@ -65,7 +65,7 @@ fn signatures_of_all_key_types_are_verified() {
     for (key, signature) in KEYS {
         let flags = flags(&policy(&data(key), ""), NoMatchPolicy::Ignore);
         let task = TASK.replace("SIGNATURE", signature);
-        let judged = |text: &str| verify(&metadata(text), HOME, "default", &flags);
+        let judged = |text: &str| verify(&metadata(text), HOME, "default", &flags, &Budget::new());
         assert_eq!(judged(&task), Some(VerificationResult::Passed), "{key}");
         let changed = task.replace("built", "broken");
         let forged = changed.replace("annotations: {", FORGED);
@@ -82,7 +82,7 @@ fn all_matching_policies_apply_and_warnings_do_not_prevent_a_run() {
     let task = metadata(&TASK.replace("SIGNATURE", signature));
     let (right, wrong) = (policy(&data(key), ""), policy(&data(KEYS[0].0), ""));
     let judged = |text: &str, uri: &str, no_match: NoMatchPolicy| {
-        verify(&task, uri, "default", &flags(text, no_match))
+        verify(&task, uri, "default", &flags(text, no_match), &Budget::new())
     };
     let both = format!("{right}{wrong}");
     assert!(matches!(
@@ -121,6 +121,7 @@ fn unavailable_keys_are_reported() {
         HOME,
         "default",
         &flags(&policy(key, more), NoMatchPolicy::Ignore),
+        &Budget::new(),
     ) {
         Some(VerificationResult::Failed(why)) => why,
         other => panic!("{key}: {other:?}"),
@@ -135,7 +136,10 @@ fn unavailable_keys_are_reported() {
         STANDARD.encode(pem)
     );
     let flags = flags(&policy("{secretRef: {name: s}}", &secret), NoMatchPolicy::Ignore);
-    assert_eq!(verify(&task, HOME, "default", &flags), Some(VerificationResult::Passed));
+    assert_eq!(
+        verify(&task, HOME, "default", &flags, &Budget::new()),
+        Some(VerificationResult::Passed)
+    );
 
     for (text, why) in [
         (policy("{}", ""), "expected exactly one, got neither: key[0].data, key[0].kms"),
@@ -147,4 +151,14 @@ fn unavailable_keys_are_reported() {
         let found = policies(&source(&text)).unwrap_err();
         assert!(found.contains(why), "{found}");
     }
+}
+
+#[test]
+fn policies_that_exceed_the_budget_fail_the_verification() {
+    let mut flags = flags(&policy(&data(KEYS[2].0), ""), NoMatchPolicy::Ignore);
+    let policies = flags.defaults.verification_policies.as_mut().unwrap();
+    policies[0].spec.resources[0].pattern = format!("(?i){}", r"\pL".repeat(1_000));
+    let task = metadata(&TASK.replace("SIGNATURE", KEYS[2].1));
+    let verdict = verify(&task, HOME, "default", &flags, &Budget::new());
+    assert!(matches!(verdict, Some(VerificationResult::Failed(why)) if why.contains("operations")));
 }

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::field_error::FieldError;
-use super::{help_texts, validate_document};
+use super::{help_texts, validate_document_within};
+use crate::budget::{self, Budget};
 use crate::flags::FeatureFlags;
 use crate::load::{
     Diagnostic, Document, Node, RelatedPosition, Span, Value, nearest, removed_field,
@@ -16,15 +17,22 @@ const MAX_ERRORS: usize = 100;
 const MAX_POSITIONS: usize = 20;
 
 /// Validates documents like Tekton's webhook. Returns errors with source positions and help texts,
-/// in the order of the documents.
+/// in the order of the documents. All documents share one [`Budget`].
 pub fn check<'a>(
     documents: impl IntoIterator<Item = &'a Document>,
     flags: &FeatureFlags,
 ) -> Vec<Diagnostic> {
     let mut found = Vec::new();
     let documents: Vec<&Document> = documents.into_iter().collect();
+    let budget = Budget::new();
     for document in &documents {
-        let errors = validate_document(document, flags);
+        let errors = match validate_document_within(document, flags, &budget) {
+            Ok(errors) => errors,
+            Err(exceeded) => {
+                found.push(document.diagnostic(budget::ERROR_CODE, exceeded.to_string(), "spec"));
+                break;
+            }
+        };
         let more = errors.len().saturating_sub(MAX_ERRORS);
         let told = errors.into_iter().take(MAX_ERRORS);
         found.extend(told.map(|error| locate(document, &documents, error)));

@@ -99,6 +99,9 @@ impl FieldError {
     }
 }
 
+/// Maximum number of errors in a list. An error in a `stepTemplate` is repeated for each step.
+const MAX_COLLECTED_ERRORS: usize = 10_000;
+
 /// A list of validation errors. It allocates no memory while it is empty.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FieldErrors(Vec<FieldError>);
@@ -118,7 +121,16 @@ impl From<Option<FieldError>> for FieldErrors {
 impl FieldErrors {
     /// Appends errors to the list.
     pub(crate) fn also(&mut self, errors: impl Into<FieldErrors>) {
+        if self.0.len() > MAX_COLLECTED_ERRORS {
+            return;
+        }
         self.0.append(&mut errors.into().0);
+        if self.0.len() > MAX_COLLECTED_ERRORS {
+            self.0.truncate(MAX_COLLECTED_ERRORS);
+            let message =
+                format!("the validation stops at the limit of {MAX_COLLECTED_ERRORS} errors");
+            self.0.push(FieldError::about(message, []));
+        }
     }
 
     /// Returns true if there are no errors.

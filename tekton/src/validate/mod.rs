@@ -10,6 +10,7 @@ mod dns;
 mod empty_properties;
 mod field_error;
 mod help_texts;
+mod limits;
 mod matrix;
 mod params;
 mod pipeline;
@@ -36,6 +37,7 @@ pub use dns::label_faults;
 pub use field_error::FieldError;
 pub use step::has_artifact;
 
+use crate::budget::{Budget, Exceeded};
 use crate::flags::{ApiFields, FeatureFlags};
 use crate::load::{Document, Node};
 use crate::object::Object;
@@ -44,17 +46,38 @@ use field_error::FieldErrors;
 /// Returns the errors that Tekton's webhook would report for an object. Objects that do not belong
 /// to Tekton have no errors.
 pub fn validate(object: &Object, flags: &FeatureFlags) -> Vec<FieldError> {
-    validate_object(Context::new(flags), object).into_merged()
+    validate_within(object, flags, &Budget::new()).unwrap_or_else(limit_error)
+}
+
+/// Validates an object like [`validate`], and charges the cost to `budget`.
+pub(crate) fn validate_within(
+    object: &Object,
+    flags: &FeatureFlags,
+    budget: &Budget,
+) -> Result<Vec<FieldError>, Exceeded> {
+    Ok(validate_object(Context::new(flags), object, budget)?.into_merged())
+}
+
+fn limit_error(exceeded: Exceeded) -> Vec<FieldError> {
+    vec![FieldError::new(exceeded.to_string(), "spec")]
 }
 
 /// Returns the errors that Tekton's webhook would report for a YAML document. In contrast to
 /// [`validate`], documents with the API version v1beta1 are checked by the rules of this version.
 pub fn validate_document(document: &Document, flags: &FeatureFlags) -> Vec<FieldError> {
+    validate_document_within(document, flags, &Budget::new()).unwrap_or_else(limit_error)
+}
+
+fn validate_document_within(
+    document: &Document,
+    flags: &FeatureFlags,
+    budget: &Budget,
+) -> Result<Vec<FieldError>, Exceeded> {
     let mut context = Context { written: Some(&document.root), ..Context::new(flags) };
     if document.declared_api_version == "tekton.dev/v1beta1" {
         context.version = Version::V1beta1;
     }
-    let mut errors = validate_object(context, &document.object);
+    let mut errors = validate_object(context, &document.object, budget)?;
     if context.version == Version::V1beta1 {
         errors.also(v1beta1::check(document));
     }
@@ -65,18 +88,23 @@ pub fn validate_document(document: &Document, flags: &FeatureFlags) -> Vec<Field
     }
     let mut errors = errors.into_merged();
     empty_properties::remove_errors(&document.root, &mut errors);
-    errors
+    Ok(errors)
 }
 
-fn validate_object(context: Context<'_>, object: &Object) -> FieldErrors {
-    match object {
+fn validate_object(
+    context: Context<'_>,
+    object: &Object,
+    budget: &Budget,
+) -> Result<FieldErrors, Exceeded> {
+    limits::charge(object, budget)?;
+    Ok(match object {
         Object::Task(task) => task::check(context, task),
         Object::Pipeline(pipeline) => pipeline::check(context, pipeline),
         Object::TaskRun(run) => taskrun::check(context, run),
         Object::PipelineRun(run) => pipelinerun::check(context, run),
         Object::StepAction(action) => stepaction::check(context, action),
         _ => FieldErrors::default(),
-    }
+    })
 }
 
 /// The API version of a document, which determines the validation rules.

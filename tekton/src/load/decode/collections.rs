@@ -4,6 +4,7 @@ use serde::de::{DeserializeSeed, Error as _, MapAccess, SeqAccess};
 
 use super::path::Path;
 use super::{Decoder, DeserializeError};
+use crate::budget::MAX_SIZE;
 use crate::load::node::{Entry, Node};
 
 /// Provides the items of a YAML list to serde, one after another.
@@ -28,6 +29,12 @@ impl<'de> SeqAccess<'de> for Items<'de, '_> {
         let Some((index, node)) = self.items.next() else {
             return Ok(None);
         };
+        // An item as short as `{}` can become a struct with many fields.
+        let size = &self.parent.context.size;
+        size.set(size.get() + size_of::<T::Value>());
+        if size.get() > MAX_SIZE {
+            return Ok(None);
+        }
         seed.deserialize(Decoder {
             node,
             path: &Path::Index(self.parent.path, index),

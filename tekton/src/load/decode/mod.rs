@@ -15,7 +15,7 @@ mod scalars;
 mod shape;
 pub mod types;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 
 use serde::de::{Deserializer, Visitor, value::StrDeserializer};
 use serde::forward_to_deserialize_any;
@@ -60,6 +60,9 @@ pub struct DecodeResult<T> {
     /// The paths of fields that exist in the API version v1beta1, but were renamed or removed in
     /// v1.
     pub v1beta1_fields: Vec<String>,
+    /// The memory of the value and of the items of its lists in bytes, without their texts. If it
+    /// exceeds [`MAX_SIZE`](crate::budget::MAX_SIZE), the lists are incomplete.
+    pub size: usize,
 }
 
 /// Converts a YAML document to the type `T`. `text` is the content of its file. If there are
@@ -75,6 +78,7 @@ pub fn decode<'de, T: serde::Deserialize<'de> + Default>(
         found: RefCell::default(),
         unexplained_fields: RefCell::default(),
         v1beta1_fields: RefCell::default(),
+        size: Cell::new(size_of::<T>()),
     };
     let decoder = Decoder { node: root, path: &Path::Root, owner: "", context: &context };
     let value = T::deserialize(decoder).unwrap_or_else(|error: DeserializeError| {
@@ -98,7 +102,7 @@ pub fn decode<'de, T: serde::Deserialize<'de> + Default>(
         let tree = StructTree::of::<T>();
         unexplained_fields.into_iter().for_each(|at| found[at].help = tree.help(&found[at].path));
     }
-    DecodeResult { value, found, v1beta1_fields }
+    DecodeResult { value, found, v1beta1_fields, size: context.size.get() }
 }
 
 /// Maximum number of errors and warnings that are reported for a document.
@@ -111,6 +115,8 @@ struct Context<'c> {
     /// The indexes in `found` of the unknown-field errors that still need a help text.
     unexplained_fields: RefCell<Vec<usize>>,
     v1beta1_fields: RefCell<Vec<String>>,
+    /// See [`DecodeResult::size`].
+    size: Cell<usize>,
 }
 
 impl Context<'_> {

@@ -16,7 +16,7 @@ fn prepared(spec: &serde_json::Value) -> Result<PreparedPipelineRun, Rejection> 
     let run = run(spec);
     let pipeline = run.spec.pipeline_spec.clone().expect("an embedded Pipeline");
     let flags = FeatureFlags::default();
-    let prepared = prepare(&run, &pipeline, "pr", &flags)?;
+    let prepared = prepare(&run, &pipeline, "pr", &flags, &Budget::new())?;
     check_applied(&prepared.spec, "ns/pr", &flags)?;
     Ok(prepared)
 }

@@ -20,6 +20,7 @@ fn plan_with(
         .map(|(i, action)| (*i, serde_json::from_value(action.clone()).expect("a StepAction")))
         .collect();
     plan(&PlanInput {
+        budget: &Budget::new(),
         task_run: &task_run,
         task_spec: &spec,
         task_name: "tr",

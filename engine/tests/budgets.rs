@@ -1,0 +1,234 @@
+//! Runs that grow after parsing fail alone, with the name of the limit. The submissions are not
+//! validated, like those in a stored log.
+
+use proptest::prelude::*;
+use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
+use serde_json::{Value, json};
+use tenon_engine::event::Status;
+use tenon_engine::{RunId, Submission};
+use tenon_tekton::budget::{Exceeded, MAX_SIZE};
+
+use super::sim::*;
+
+const SIZE: &str = "size limit of 64 MiB";
+
+fn text(kilobytes: usize) -> String {
+    "x".repeat(kilobytes << 10)
+}
+
+fn param(name: &str, value: impl Into<Value>) -> Value {
+    json!({"name": name, "value": value.into()})
+}
+
+fn script(script: &str) -> Value {
+    json!({"steps": [{"name": "s", "image": "busybox", "script": script}]})
+}
+
+fn numbers(count: usize) -> Vec<String> {
+    (0..count).map(|number| number.to_string()).collect()
+}
+
+fn add_object<T: serde::de::DeserializeOwned>(
+    objects: &mut std::collections::BTreeMap<String, T>,
+    name: &str,
+    spec: Value,
+) {
+    let object = json!({"metadata": {"name": name}, "spec": spec});
+    objects.insert(name.to_owned(), serde_json::from_value(object).unwrap());
+}
+
+/// Returns params whose defaults each repeat the previous param.
+fn growing_defaults(count: usize, copies: usize) -> Vec<Value> {
+    let default = |number: usize| match number {
+        0 => text(1),
+        _ => format!("$(params.p{})", number - 1).repeat(copies),
+    };
+    (0..count)
+        .map(|number| json!({"name": format!("p{number}"), "default": default(number)}))
+        .collect()
+}
+
+/// Asserts that the run fails with a message about `limit`, and that the next run succeeds.
+#[track_caller]
+fn fails_alone(mut sim: Sim, limit: &str) {
+    let outcome = sim.finish();
+    assert_eq!((outcome.status, &*outcome.reason), (Status::Failed, "LimitExceeded"));
+    assert!(outcome.message.contains(limit), "{}", outcome.message);
+    let next = pipeline(json!({"tasks": [task("a", &[], json!({}))]}));
+    sim.next(RunId(ulid::Ulid(8)), "next", next);
+    assert_eq!(sim.finish().status, Status::Succeeded);
+}
+
+#[track_caller]
+fn is_refused_and_fails_alone(submission: Submission) {
+    assert_eq!(submission.check_expansion(), Err(Exceeded::Size));
+    fails_alone(Sim::new(submission), SIZE);
+}
+
+#[test]
+fn a_param_that_is_used_many_times() {
+    let spec = script(&"$(params.a) ".repeat(20_000));
+    let params = [param("a", text(200))];
+    is_refused_and_fails_alone(task_run(json!({"params": params, "taskSpec": spec, "retries": 9})));
+    let tasks = [json!({"name": "t", "taskSpec": spec})];
+    is_refused_and_fails_alone(pipeline_run(
+        json!({"params": params, "pipelineSpec": {"tasks": tasks}}),
+    ));
+}
+
+#[test]
+fn an_array_of_empty_strings_that_is_used_many_times() {
+    let step = json!({"image": "busybox", "args": vec!["$(params.a[*])"; 20_000]});
+    let params = [param("a", vec![""; 20_000])];
+    is_refused_and_fails_alone(task_run(json!({"params": params, "taskSpec": {"steps": [step]}})));
+}
+
+#[test]
+fn defaults_that_refer_to_other_params() {
+    let params = growing_defaults(9, 100);
+    let steps = &script("true")["steps"];
+    is_refused_and_fails_alone(task_run(json!({"taskSpec": {"params": params, "steps": steps}})));
+    is_refused_and_fails_alone(pipeline(
+        json!({"params": params, "tasks": [task("a", &[], json!({}))]}),
+    ));
+    let mut with_action = task_run(json!({"taskSpec": {"steps": [{"ref": {"name": "a"}}]}}));
+    add_object(&mut with_action.step_actions, "a", json!({"image": "busybox", "params": params}));
+    is_refused_and_fails_alone(with_action);
+}
+
+#[test]
+fn a_template_for_many_steps() {
+    let env = [param("A", text(500))];
+    let spec =
+        json!({"stepTemplate": {"image": "busybox", "env": env}, "steps": vec![json!({}); 2_000]});
+    is_refused_and_fails_alone(task_run(json!({"taskSpec": spec})));
+    let spec = json!({"steps": vec![json!({"image": "busybox"}); 2_000]});
+    is_refused_and_fails_alone(task_run(json!({"podTemplate": {"env": env}, "taskSpec": spec})));
+}
+
+#[test]
+fn a_large_task_with_many_references() {
+    let reference =
+        |name: &String| json!({"name": format!("t{name}"), "taskRef": {"name": "large"}});
+    let tasks: Vec<Value> = numbers(2_000).iter().map(reference).collect();
+    let mut submission = pipeline(json!({"tasks": tasks}));
+    add_object(&mut submission.tasks, "large", script(&text(1_000)));
+    is_refused_and_fails_alone(submission);
+}
+
+#[test]
+fn matrices_count_together() {
+    let matrixed = |name: &String| {
+        let matrix = json!({"params": [param("n", numbers(200))]});
+        task(&format!("t{name}x"), &[], json!({"matrix": matrix, "params": [param("p", text(20))]}))
+    };
+    let tasks: Vec<Value> = numbers(100).iter().map(matrixed).collect();
+    fails_alone(Sim::new(pipeline(json!({"tasks": tasks}))), SIZE);
+}
+
+#[test]
+fn a_result_that_is_used_many_times() {
+    let uses = "$(tasks.a.results.r)".repeat(30_000);
+    let first = task("a", &["r"], json!({}));
+    for spec in [
+        json!({"tasks": [first, task("b", &[], json!({"params": [param("p", uses.clone())]}))]}),
+        json!({"tasks": [first, {"name": "b", "runAfter": ["a"], "taskSpec": script(&uses)}]}),
+        json!({"tasks": [first], "finally": [task("b", &[], json!({"when": [{"input": uses, "operator": "in", "values": ["y"]}]}))]}),
+        json!({"tasks": [first], "results": [param("all", uses.clone())]}),
+    ] {
+        let writes_result = AgentBehavior::Succeeds(writes(&[("r", &text(3))]));
+        fails_alone(Sim::new(pipeline(spec)).does("a", &[writes_result]), SIZE);
+    }
+}
+
+#[test]
+fn retries_of_a_task_that_can_never_start() {
+    let without_image = json!({"steps": [{"name": "s", "script": text(100)}]});
+    let tasks = [json!({"name": "t", "retries": 2_000_000_000, "taskSpec": without_image})];
+    fails_alone(Sim::new(pipeline(json!({"tasks": tasks}))), SIZE);
+}
+
+/// Creates Pipelines that each run the next one `width` times.
+fn nested_pipelines(depth: usize, width: usize) -> Submission {
+    let mut submission = pipeline_run(json!({"pipelineRef": {"name": "p0"}}));
+    for level in 0..depth {
+        let next = json!({"name": format!("p{}", level + 1)});
+        let child = |name: &String| json!({"name": format!("t{name}"), "pipelineRef": next});
+        let tasks: Vec<Value> = numbers(width).iter().map(child).collect();
+        let spec = json!({"description": text(20), "tasks": tasks});
+        add_object(&mut submission.pipelines, &format!("p{level}"), spec);
+    }
+    let last = json!({"tasks": [task("a", &[], json!({}))]});
+    add_object(&mut submission.pipelines, &format!("p{depth}"), last);
+    submission
+}
+
+#[test]
+fn pipelines_that_multiply_each_other() {
+    let mut submission = nested_pipelines(12, 10);
+    let remote = json!({"steps": [{"ref": {"resolver": "git"}}]});
+    add_object(&mut submission.tasks, "unused", remote);
+    assert_eq!(submission.unresolved(), []);
+    fails_alone(Sim::new(submission), SIZE);
+}
+
+#[test]
+fn pipelines_that_are_nested_too_deeply() {
+    assert_eq!(Sim::new(nested_pipelines(16, 1)).finish().status, Status::Succeeded);
+    let mut sim = Sim::new(nested_pipelines(17, 1));
+    assert_eq!(sim.finish().status, Status::Failed);
+    let mut messages = sim.events.iter().filter_map(|event| event.message.as_ref());
+    assert!(messages.any(|message| message.contains("limit of 16 levels")));
+}
+
+#[test]
+fn a_large_ordinary_pipeline_is_within_the_limits() {
+    let mut tasks: Vec<Value> =
+        numbers(500).iter().map(|name| task(&format!("t{name}"), &[], json!({}))).collect();
+    let matrix = json!({"params": [param("n", numbers(256))]});
+    tasks.push(json!({"name": "matrix", "matrix": matrix, "taskSpec": script(&text(30))}));
+    let submission = pipeline(json!({"tasks": tasks}));
+    assert_eq!(submission.check_expansion(), Ok(()));
+    assert_eq!(Sim::new(submission).finish().status, Status::Succeeded);
+}
+
+/// Each factor multiplies the size of the run. Whatever their product is, the run stays within its
+/// budget, and fails only if the product is too large.
+#[test]
+fn random_factors_never_make_a_run_larger_than_its_budget() {
+    let seed = std::env::var("SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1_u64);
+    println!("SEED={seed}");
+    let random = TestRng::from_seed(RngAlgorithm::ChaCha, &seed.to_le_bytes().repeat(4));
+    let config =
+        Config { cases: 16, max_shrink_iters: 0, failure_persistence: None, ..Config::default() };
+    let factor = || prop::sample::select(vec![1_usize, 2, 3_000]);
+    let factors = (factor(), factor(), factor(), factor(), 1..3_usize);
+    let property =
+        |(bytes, run_uses, task_uses, steps, combinations): (usize, usize, usize, usize, usize)| {
+            let large =
+                [bytes, run_uses, task_uses, steps].iter().filter(|factor| **factor > 2).count();
+            let spec = json!({
+                "params": [{"name": "p", "type": "string"}, {"name": "n", "type": "string"}],
+                "stepTemplate": {"image": "busybox", "args": ["$(params.p)".repeat(task_uses)]},
+                "steps": vec![json!({}); steps],
+            });
+            let tasks = [json!({
+                "name": "t",
+                "params": [param("p", "$(params.a)".repeat(run_uses))],
+                "matrix": {"params": [param("n", numbers(combinations))]},
+                "taskSpec": spec,
+            })];
+            let params = [param("a", "x".repeat(30 * bytes))];
+            let submission =
+                pipeline_run(json!({"params": params, "pipelineSpec": {"tasks": tasks}}));
+            let sim = Sim::new(submission);
+            let stored = sim.task_runs().into_values().filter_map(|run| run.status?.task_spec);
+            let args =
+                stored.filter_map(|spec| spec.step_template).flat_map(|template| template.args);
+            prop_assert!(args.map(|arg| arg.len()).sum::<usize>() <= MAX_SIZE);
+            let reason = sim.engine.outcome(RUN).map(|outcome| outcome.reason);
+            prop_assert_eq!(reason.as_deref(), (large > 1).then_some("LimitExceeded"));
+            Ok(())
+        };
+    TestRunner::new_with_rng(config, random).run(&factors, property).unwrap();
+}

@@ -1,0 +1,35 @@
+//! The function `matches`, whose cost depends on the size of the compiled regular expression.
+
+use regex_lite::RegexBuilder;
+
+use crate::PositionedError;
+use crate::value::Value;
+
+/// The size limits in bytes with which a pattern is compiled, until one is sufficient. The library
+/// does not reveal the size in another way.
+const SIZE_LIMITS: [usize; 5] = [1 << 10, 4 << 10, 16 << 10, 64 << 10, 256 << 10];
+/// The number of bytes of a compiled pattern that cost one step for each byte of the text.
+const BYTES_PER_STEP: usize = 256;
+
+/// Returns whether a regular expression matches a part of the text. `charge` receives the cost of
+/// each stage before it runs.
+pub fn matches(
+    text: &str,
+    pattern: &str,
+    mut charge: impl FnMut(usize) -> Result<(), PositionedError>,
+) -> Result<Value, PositionedError> {
+    let mut failure = String::new();
+    for size in SIZE_LIMITS {
+        charge(pattern.len() + size / 32)?;
+        match RegexBuilder::new(pattern).size_limit(size).build() {
+            Ok(regex) => {
+                // The search stores the positions of all groups for each state of the pattern.
+                charge((size / 32).saturating_mul(regex.captures_len()))?;
+                charge((size / BYTES_PER_STEP).saturating_mul(text.len()))?;
+                return Ok(Value::Bool(regex.is_match(text)));
+            }
+            Err(error) => failure = format!("error parsing regexp: {error}"),
+        }
+    }
+    Ok(Value::Failed(failure))
+}

@@ -1,0 +1,315 @@
+//! The budget that limits how much a run can grow after it was parsed.
+//!
+//! A small document can describe a huge run: variables, matrices, templates and references copy
+//! their values many times. Each function that multiplies its input therefore takes a [`Budget`],
+//! and charges it before it makes a copy. The charges depend only on the input, so all coordinators
+//! reach a limit at the same point.
+//!
+//! Once a limit is exceeded, every further charge fails and variables are no longer replaced. The
+//! functions that create a TaskRun or a Pod then return an error, so that an incomplete result is
+//! never executed.
+
+use std::cell::Cell;
+use std::io;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use serde::{Deserialize, Serialize};
+use serde_json::ser::Formatter;
+
+use crate::rejection::Rejection;
+
+/// Maximum size of an expanded run with all its TaskRuns, Pods and retries, in bytes.
+pub const MAX_SIZE: usize = 64 << 20;
+/// Maximum number of operations for one change of a run. Reading or copying a byte is one
+/// operation.
+pub const MAX_OPERATIONS: usize = 500_000_000;
+/// The size in bytes that each item of a list and each field of an object adds to its content.
+pub const ELEMENT_SIZE: usize = 32;
+/// The size in bytes that each object adds to its fields, because unset fields need memory too.
+pub const OBJECT_SIZE: usize = 384;
+
+/// The reason in the status of a run that has exceeded a limit.
+pub const LIMIT_EXCEEDED: &str = "LimitExceeded";
+/// The error code for a request or document that exceeds a limit of the budget.
+pub const ERROR_CODE: &str = "too-large/expansion";
+
+/// The limit of a [`Budget`] that was exceeded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum Exceeded {
+    /// See [`MAX_SIZE`].
+    #[error(
+        "expanding params, results, matrices, templates and retries exceeds the size limit of {} \
+         MiB for a run: pass large values in a workspace, or split the run",
+        MAX_SIZE >> 20
+    )]
+    Size,
+    /// See [`MAX_OPERATIONS`].
+    #[error(
+        "expanding params, results, matrices, templates and conditions exceeds the limit of {} \
+         million operations for a run: use fewer or smaller values, or split the run",
+        MAX_OPERATIONS / 1_000_000
+    )]
+    Operations,
+}
+
+impl From<Exceeded> for Rejection {
+    fn from(exceeded: Exceeded) -> Rejection {
+        Rejection::new(LIMIT_EXCEEDED, exceeded.to_string())
+    }
+}
+
+/// The memory and the operations that the expansion of one run has used.
+///
+/// Only one thread at a time charges a budget. The fields are atomic so that it can be charged
+/// through a shared reference.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(from = "Spending", into = "Spending")]
+pub struct Budget {
+    size: AtomicUsize,
+    operations: AtomicUsize,
+    exceeded: OnceLock<Exceeded>,
+}
+
+/// The stored form of a [`Budget`].
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct Spending {
+    size: usize,
+    operations: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    exceeded: Option<Exceeded>,
+}
+
+impl Budget {
+    /// Creates an unused budget. A function that is called for each task or step must receive the
+    /// budget of its caller instead.
+    pub fn new() -> Budget {
+        Budget::default()
+    }
+
+    /// Fails if any charge has exceeded a limit.
+    pub fn check(&self) -> Result<(), Exceeded> {
+        self.exceeded.get().map_or(Ok(()), |exceeded| Err(*exceeded))
+    }
+
+    /// Returns true if any charge has exceeded a limit.
+    pub fn is_exceeded(&self) -> bool {
+        self.check().is_err()
+    }
+
+    /// Returns the number of bytes that were charged for lasting copies.
+    pub fn size(&self) -> usize {
+        self.size.load(Ordering::Relaxed)
+    }
+
+    /// Restarts the count of operations for the next change of the run.
+    pub fn reset_operations(&mut self) {
+        *self.operations.get_mut() = 0;
+    }
+
+    /// Charges operations that need no lasting memory, such as a search.
+    pub fn charge_operations(&self, count: usize) -> Result<(), Exceeded> {
+        self.check()?;
+        let total = self.operations.load(Ordering::Relaxed).saturating_add(count);
+        if total > MAX_OPERATIONS {
+            return Err(*self.exceeded.get_or_init(|| Exceeded::Operations));
+        }
+        self.operations.store(total, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Checks that there is room for temporary data of this size in bytes.
+    pub fn check_room(&self, bytes: usize) -> Result<(), Exceeded> {
+        self.check()?;
+        if self.size().saturating_add(bytes) > MAX_SIZE {
+            return Err(*self.exceeded.get_or_init(|| Exceeded::Size));
+        }
+        Ok(())
+    }
+
+    /// Charges a lasting copy of this size in bytes.
+    pub fn charge_size(&self, bytes: usize) -> Result<(), Exceeded> {
+        self.check_room(bytes)?;
+        self.size.store(self.size() + bytes, Ordering::Relaxed);
+        self.charge_operations(bytes)
+    }
+
+    /// Charges `count` lasting copies of a value.
+    pub fn charge_copies(&self, value: &impl Serialize, count: usize) -> Result<(), Exceeded> {
+        self.check()?;
+        let Weight { size, comparisons } = Weight::of(value);
+        self.charge_size(size.saturating_mul(count))?;
+        self.charge_operations(comparisons.saturating_mul(count))
+    }
+
+    /// Charges a value that the run keeps.
+    pub fn charge(&self, value: &impl Serialize) -> Result<(), Exceeded> {
+        self.charge_copies(value, 1)
+    }
+
+    /// Charges the operations to process a value, and returns its size in bytes.
+    pub fn charge_reading(&self, value: &impl Serialize) -> Result<usize, Exceeded> {
+        self.check()?;
+        let Weight { size, comparisons } = Weight::of(value);
+        self.charge_operations(size.saturating_add(comparisons))?;
+        Ok(size)
+    }
+
+    /// Returns a copy of a value if the budget allows it.
+    pub fn copy<T: Clone + Serialize>(&self, value: &T) -> Result<T, Exceeded> {
+        self.charge(value)?;
+        Ok(value.clone())
+    }
+
+    fn spending(&self) -> Spending {
+        Spending {
+            size: self.size(),
+            operations: self.operations.load(Ordering::Relaxed),
+            exceeded: self.check().err(),
+        }
+    }
+}
+
+impl From<Spending> for Budget {
+    fn from(Spending { size, operations, exceeded }: Spending) -> Budget {
+        let exceeded = exceeded.map_or_else(OnceLock::new, OnceLock::from);
+        Budget { size: size.into(), operations: operations.into(), exceeded }
+    }
+}
+
+impl From<Budget> for Spending {
+    fn from(budget: Budget) -> Spending {
+        budget.spending()
+    }
+}
+
+impl Clone for Budget {
+    fn clone(&self) -> Budget {
+        self.spending().into()
+    }
+}
+
+impl PartialEq for Budget {
+    fn eq(&self, other: &Budget) -> bool {
+        self.spending() == other.spending()
+    }
+}
+
+/// The cost of a value. It is derived from the JSON form, so that it includes every field.
+struct Weight {
+    /// The approximate memory in bytes.
+    size: usize,
+    /// The sum of the squared lengths of all lists of objects. Steps, params, volumes and similar
+    /// objects are found by name with a linear search.
+    comparisons: usize,
+}
+
+impl Weight {
+    fn of(value: &impl Serialize) -> Weight {
+        let (size, comparisons) = (Cell::new(0), Cell::new(0));
+        let counter = ElementCounter {
+            size: &size,
+            comparisons: &comparisons,
+            open_lists: Vec::new(),
+            is_list_item: false,
+        };
+        let mut serializer = serde_json::Serializer::with_formatter(ByteCounter(&size), counter);
+        // Only maps whose keys are not strings cannot be serialized. No budget has room for them.
+        let size = value.serialize(&mut serializer).map_or(usize::MAX, |()| size.get());
+        Weight { size, comparisons: comparisons.get() }
+    }
+}
+
+fn increase(counter: &Cell<usize>, amount: usize) -> io::Result<()> {
+    counter.set(counter.get().saturating_add(amount));
+    Ok(())
+}
+
+/// Counts the bytes of JSON text without storing them.
+struct ByteCounter<'a>(&'a Cell<usize>);
+
+impl io::Write for ByteCounter<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        increase(self.0, bytes.len()).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Counts the objects, fields and list items of JSON text.
+struct ElementCounter<'a> {
+    size: &'a Cell<usize>,
+    comparisons: &'a Cell<usize>,
+    /// The number of objects in each list that has not ended yet.
+    open_lists: Vec<usize>,
+    /// True if the next value is an item of a list.
+    is_list_item: bool,
+}
+
+impl Formatter for ElementCounter<'_> {
+    fn begin_array<W: ?Sized + io::Write>(&mut self, _: &mut W) -> io::Result<()> {
+        self.open_lists.push(0);
+        Ok(())
+    }
+
+    fn end_array<W: ?Sized + io::Write>(&mut self, _: &mut W) -> io::Result<()> {
+        let objects = self.open_lists.pop().unwrap_or(0);
+        increase(self.comparisons, objects.saturating_mul(objects))
+    }
+
+    fn begin_array_value<W: ?Sized + io::Write>(&mut self, _: &mut W, _: bool) -> io::Result<()> {
+        self.is_list_item = true;
+        increase(self.size, ELEMENT_SIZE)
+    }
+
+    fn begin_object<W: ?Sized + io::Write>(&mut self, _: &mut W) -> io::Result<()> {
+        if let Some(objects) = self.open_lists.last_mut().filter(|_| self.is_list_item) {
+            *objects += 1;
+        }
+        increase(self.size, OBJECT_SIZE)
+    }
+
+    fn begin_object_key<W: ?Sized + io::Write>(&mut self, _: &mut W, _: bool) -> io::Result<()> {
+        self.is_list_item = false;
+        increase(self.size, ELEMENT_SIZE)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn elements_count_even_if_they_are_empty() {
+        let texts = Weight::of(&vec![""; 1000]);
+        assert!(texts.size >= 1000 * ELEMENT_SIZE && texts.comparisons == 0);
+        let objects = Weight::of(&json!({"steps": vec![json!({"ref": {}}); 1000]}));
+        assert!(objects.size >= 2000 * OBJECT_SIZE);
+        assert_eq!(objects.comparisons, 1000 * 1000);
+    }
+
+    #[test]
+    fn an_exceeded_budget_refuses_everything_even_after_it_was_stored() {
+        let mut budget = Budget::new();
+        assert_eq!(budget.charge_size(MAX_SIZE), Ok(()));
+        assert_eq!(budget.charge_size(1), Err(Exceeded::Size));
+        budget.reset_operations();
+        let stored: Budget = serde_json::from_value(json!(budget)).expect("a budget");
+        assert_eq!(stored, budget);
+        assert_eq!(stored.charge_operations(0), Err(Exceeded::Size));
+    }
+
+    #[test]
+    fn operations_are_counted_for_each_change() {
+        let mut budget = Budget::new();
+        assert_eq!(budget.charge_operations(MAX_OPERATIONS), Ok(()));
+        budget.reset_operations();
+        assert_eq!(budget.charge_operations(MAX_OPERATIONS), Ok(()));
+        assert_eq!(budget.charge_operations(1), Err(Exceeded::Operations));
+    }
+}

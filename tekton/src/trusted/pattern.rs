@@ -1,0 +1,43 @@
+//! Compiles the regular expressions of VerificationPolicies. A run can bring its own policies, so
+//! the compilation and the search are charged to its budget.
+
+use regex::{Regex, RegexBuilder};
+
+use crate::budget::{Budget, Exceeded};
+
+/// The size limits in bytes with which a pattern is compiled, until one is sufficient. The library
+/// does not reveal the size in another way.
+const SIZE_LIMITS: [usize; 3] = [16 << 10, 128 << 10, 1 << 20];
+/// The operations to parse one byte of a pattern.
+const PARSE_OPERATIONS: usize = 500;
+/// The operations to add the other letter case to a class of characters.
+const CASE_FOLDING_OPERATIONS: usize = 1_000_000;
+
+/// The reason why a pattern cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum PatternError {
+    #[error(transparent)]
+    Invalid(#[from] regex::Error),
+    #[error(transparent)]
+    Exceeded(#[from] Exceeded),
+}
+
+/// Compiles a pattern, and charges one search in a text with `text_length` bytes.
+pub(super) fn compile(
+    pattern: &str,
+    text_length: usize,
+    budget: &Budget,
+) -> Result<Regex, PatternError> {
+    let has_flags = pattern.split("(?").skip(1).any(|group| !group.starts_with(':'));
+    let classes = if has_flags { pattern.matches(['[', '\\']).count() } else { 0 };
+    let parsing = PARSE_OPERATIONS * pattern.len() + CASE_FOLDING_OPERATIONS * classes;
+    let mut failure = regex::Error::CompiledTooBig(0);
+    for size in SIZE_LIMITS {
+        budget.charge_operations(parsing + 4 * size + (size / 64).saturating_mul(text_length))?;
+        match RegexBuilder::new(pattern).size_limit(size).build() {
+            Err(error @ regex::Error::CompiledTooBig(_)) => failure = error,
+            compiled => return Ok(compiled?),
+        }
+    }
+    Err(failure.into())
+}
