@@ -7,6 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use tenon_proto::agent::v1::{AttemptId, TaskInvocation};
+use tenon_tekton::budget::Budget;
 use tenon_tekton::pod::Pod;
 
 use crate::policy::{Policy, REJECTION_REASON};
@@ -144,6 +145,7 @@ pub fn build(
         volumes: &volumes,
         credentials: &credential_files,
         credential_dirs: &credential_dirs,
+        budget: &Budget::new(),
     };
     let mut plan = PodPlan {
         hostname: host_name(&pod.name),
@@ -172,6 +174,7 @@ pub fn build(
             planned.map_err(|error| add_step_context(error, "sidecar", &sidecar.name, &attempt))?,
         );
     }
+    context.budget.check().map_err(PodRefusal::from)?;
     check_isolation(pod, &plan, machine)?;
     super::limits::apply(&mut plan, dir, machine, pod, &volumes);
     let secret_values = materials.secrets.values().flat_map(|s| s.values.values());

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use tenon_confined::ConfinedDir;
 use tenon_entrypoint::{CredentialFile, Mode, OnError, Spec, WaitFile, When, WhenOperator};
 use tenon_proto::agent::v1::AttemptId;
+use tenon_tekton::budget::Budget;
 use tenon_tekton::k8s::{ResourceRequirements, SecurityContext, Volume, VolumeMount};
 use tenon_tekton::pod::{DIRECTORY_DRIVER, NATIVE_IMAGE, Pod};
 use tenon_tekton::v1::{Sidecar, Step};
@@ -43,6 +44,8 @@ pub struct PlanContext<'a> {
     pub volumes: &'a Volumes,
     pub credentials: &'a [CredentialFile],
     pub credential_dirs: &'a [(String, PathBuf)],
+    /// Limits the expansion of variables in all containers.
+    pub budget: &'a Budget,
 }
 
 /// Creates the plan for the container of a step.
@@ -59,6 +62,7 @@ pub fn step_plan(
         &step.env_from,
         &step.env,
         &step.compute_resources,
+        context.budget,
     )?;
     native::set_environment(&mut env, step, index);
     super::env::add_default_variables(context.machine, &mut env);
@@ -166,6 +170,7 @@ pub fn sidecar_plan(
         &sidecar.env_from,
         &sidecar.env,
         &sidecar.compute_resources,
+        context.budget,
     )?;
     super::env::add_default_variables(context.machine, &mut env);
     let entry =
@@ -256,7 +261,7 @@ fn entry(
     env: &Env,
 ) -> Result<ContainerCommand, BuildError> {
     let expanded = |texts: &[String]| -> Vec<String> {
-        texts.iter().map(|text| expand(text, |name| env.get(name))).collect()
+        texts.iter().map(|text| expand(text, context.budget, |name| env.get(name))).collect()
     };
     if !script.is_empty() {
         if script.trim_start().starts_with("#!win") {
@@ -316,7 +321,7 @@ impl Mounts {
             let sub_path = if mount.sub_path_expr.is_empty() {
                 mount.sub_path.clone()
             } else {
-                expand(&mount.sub_path_expr, |name| env.get(name))
+                expand(&mount.sub_path_expr, context.budget, |name| env.get(name))
             };
             let is_visible =
                 !volume.on_host || context.machine.visible_files == VisibleFiles::Everything;

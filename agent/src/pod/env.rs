@@ -4,6 +4,7 @@
 //! The error messages are those of the kubelet.
 
 use tenon_proto::agent::v1::AttemptId;
+use tenon_tekton::budget::{Budget, Exceeded};
 use tenon_tekton::k8s::{EnvFromSource, EnvVar, KeySelector, ResourceRequirements};
 use tenon_tekton::pod::Pod;
 
@@ -22,6 +23,7 @@ pub fn environment(
     env_from: &[EnvFromSource],
     env: &[EnvVar],
     resources: &ResourceRequirements,
+    budget: &Budget,
 ) -> Result<Env, PodRefusal> {
     let mut built = Env::default();
     // Variables with these names in the Task have priority, because they are set later.
@@ -32,13 +34,13 @@ pub fn environment(
         built.set("TRACEPARENT", traceparent.clone());
     }
     for source in env_from {
-        add_all(&mut built, materials, source)?;
+        add_all(&mut built, materials, source, budget)?;
     }
     for variable in env {
         let value = match &variable.value_from {
-            None => Some(expand(&variable.value, |name| built.get(name))),
+            None => Some(expand(&variable.value, budget, |name| built.get(name))),
             Some(_) if !variable.value.is_empty() => {
-                Some(expand(&variable.value, |name| built.get(name)))
+                Some(expand(&variable.value, budget, |name| built.get(name)))
             }
             Some(from) => {
                 if let Some(selector) = &from.config_map_key_ref {
@@ -58,6 +60,7 @@ pub fn environment(
             }
         };
         if let Some(value) = value {
+            budget.charge_size(value.len())?;
             built.set(&variable.name, value);
         }
     }
@@ -97,6 +100,7 @@ fn add_all(
     built: &mut Env,
     materials: &Materials,
     source: &EnvFromSource,
+    budget: &Budget,
 ) -> Result<(), PodRefusal> {
     let (values, name, kind, optional) = if let Some(from) = &source.config_map_ref {
         let values = materials.config_maps.get(&from.name).map(|map| &map.texts);
@@ -115,6 +119,7 @@ fn add_all(
     };
     for (key, value) in values {
         let variable = format!("{}{key}", source.prefix);
+        budget.charge_size(variable.len() + value.len())?;
         // Like the kubelet, skip keys that are not valid names of variables.
         if !variable.is_empty() && !variable.contains('=') && !variable.contains('\0') {
             built.set(&variable, String::from_utf8_lossy(value).into_owned());
@@ -271,6 +276,12 @@ fn machine_capacity(resource: &str) -> i128 {
     amount * 1_000_000_000
 }
 
+impl From<Exceeded> for PodRefusal {
+    fn from(exceeded: Exceeded) -> PodRefusal {
+        refuse(format!("cannot create the environment variables and arguments: {exceeded}"))
+    }
+}
+
 fn refuse(message: String) -> PodRefusal {
     PodRefusal { reason: "CreateContainerConfigError", message }
 }
@@ -328,6 +339,7 @@ mod tests {
             &serde_json::from_value::<Vec<EnvFromSource>>(env_from).unwrap(),
             &serde_json::from_value::<Vec<EnvVar>>(env).unwrap(),
             &resources,
+            &Budget::new(),
         )
         .map_err(|refusal| refusal.message)
     }

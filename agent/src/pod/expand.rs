@@ -4,8 +4,11 @@
 //! not exist. `$$` is replaced by `$`, so that `$$(NAME)` results in `$(NAME)`. Inserted values are
 //! not expanded again.
 
+use tenon_tekton::budget::Budget;
+
 /// Replaces each `$(NAME)` in a text by the value that `lookup` returns for the variable `NAME`.
-pub fn expand<'a>(text: &str, lookup: impl Fn(&str) -> Option<&'a str>) -> String {
+/// If the budget is exceeded, the result is incomplete.
+pub fn expand<'a>(text: &str, budget: &Budget, lookup: impl Fn(&str) -> Option<&'a str>) -> String {
     let mut expanded = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(at) = rest.find('$') {
@@ -18,11 +21,13 @@ pub fn expand<'a>(text: &str, lookup: impl Fn(&str) -> Option<&'a str>) -> Strin
             match tail.split_once(')') {
                 Some((name, tail)) => {
                     match lookup(name) {
+                        Some(value) if budget.charge_size(value.len()).is_err() => break,
                         Some(value) => expanded.push_str(value),
                         None => expanded.extend(["$(", name, ")"]),
                     }
                     rest = tail;
                 }
+                None if budget.charge_operations(tail.len()).is_err() => break,
                 None => {
                     expanded.push_str("$(");
                     rest = tail;
@@ -67,7 +72,7 @@ mod tests {
             ("$()", "empty"),
             ("ä$ö$(A)", "ä$öa"),
         ] {
-            assert_eq!(expand(text, lookup), expected, "{text}");
+            assert_eq!(expand(text, &Budget::new(), lookup), expected, "{text}");
         }
     }
 }
