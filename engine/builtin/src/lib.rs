@@ -11,6 +11,7 @@ mod check;
 pub mod drivers;
 mod fields;
 pub mod run;
+pub mod run_tree;
 pub mod wait;
 mod when;
 

@@ -5,6 +5,8 @@
 
 use serde_json::{Map, Value, json};
 
+use crate::run_tree::{DEPTH, child_depth};
+
 /// The label that links a child run to its parent. Its value is the ID of the run whose task
 /// started the child.
 pub const PARENT: &str = "tenon.dev/parent-run";
@@ -29,10 +31,11 @@ pub fn pipeline_run(custom_run: &Value, name: &str, parent: &str) -> Value {
         }
     }
     let metadata = &custom_run["metadata"];
+    let labels = json!({PARENT: parent, DEPTH: child_depth(custom_run).to_string()});
     json!({
         "apiVersion": "tekton.dev/v1",
         "kind": "PipelineRun",
-        "metadata": {"name": name, "namespace": metadata["namespace"], "labels": {PARENT: parent}},
+        "metadata": {"name": name, "namespace": metadata["namespace"], "labels": labels},
         "spec": spec,
     })
 }

@@ -14,6 +14,7 @@ use tenon_tekton::pipelinerun::TENON_API_VERSION;
 use tenon_webclient::AllowedHosts;
 
 use crate::fields::FieldError;
+use crate::run_tree::RunTrees;
 
 pub use run::{ChildRun, ChildRunControl, ChildRunOutcome};
 
@@ -39,7 +40,7 @@ pub fn executors(runs: impl ChildRunControl, surroundings: ExecutorPermissions) 
     Executors::new(EXECUTOR_NAME)
         .parallel(MAX_PARALLEL_CALLS)
         .with(TENON_API_VERSION, "Approval", approval::ApprovalExecutor { is_own_machine })
-        .with(TENON_API_VERSION, "Run", run::RunExecutor { runs })
+        .with(TENON_API_VERSION, "Run", run::RunExecutor { runs, trees: RunTrees::default() })
         .with(TENON_API_VERSION, "Wait", wait::WaitExecutor::new(hosts, is_own_machine))
 }
 

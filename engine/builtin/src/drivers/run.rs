@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tenon_executor::{Answer, Ended, Executor, Outcome, Task, Trouble};
+use tenon_tekton::budget::LIMIT_EXCEEDED;
 
 use super::{now, still_waiting};
 use crate::run::pipeline_run;
+use crate::run_tree::{RunTrees, child_depth};
 
 /// The lower and upper bounds of the polling interval for a child run. Within these bounds, the
 /// interval is a tenth of the run's age.
@@ -61,6 +63,7 @@ pub trait ChildRunControl: Send + Sync + 'static {
 
 pub(super) struct RunExecutor<R> {
     pub(super) runs: R,
+    pub(super) trees: RunTrees,
 }
 
 impl<R: ChildRunControl> Executor for RunExecutor<R> {
@@ -72,9 +75,21 @@ impl<R: ChildRunControl> Executor for RunExecutor<R> {
                 return Ok(Answer::failed(message).reason("RunRemoved"));
             }
             None => {
+                let reservation = match self.trees.reserve(&task.run_id, child_depth(&task.object))
+                {
+                    Ok(reservation) => reservation,
+                    Err(limit) => {
+                        return Ok(
+                            Answer::failed_for_good(limit.to_string()).reason(LIMIT_EXCEEDED)
+                        );
+                    }
+                };
                 let run = pipeline_run(&task.object, &task.key, &task.run_id);
                 match self.runs.start(&task.run_id, run, task.answer_within).await? {
-                    Ok(child) => child,
+                    Ok(child) => {
+                        reservation.confirm(&child.id);
+                        child
+                    }
                     Err(why) => return Ok(Answer::failed_for_good(why).reason("RunRefused")),
                 }
             }
