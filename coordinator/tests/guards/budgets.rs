@@ -1,1 +1,59 @@
 //! Input that grows after parsing cannot stop a coordinator.
+
+use serde_json::json;
+use tenon_engine::command::RunObject;
+use tokio::time::{Duration, Instant};
+
+use crate::repositories::{ON_REQUEST, add, outcome, process_repositories, run, started, with_key};
+use crate::support::forge::{Repository, TestForge, request, tell};
+use crate::support::{TestNode, cluster_with, prepare_run, stop};
+
+/// Returns a TaskRun whose script contains a param of 200 kB `uses` times.
+fn repeating_run(uses: usize) -> String {
+    let step = json!({"name": "s", "image": "busybox", "script": "$(params.a) ".repeat(uses)});
+    let params = [json!({"name": "a", "value": "x".repeat(200_000)})];
+    let spec = json!({"params": params, "taskSpec": {"steps": [step]}});
+    json!({"apiVersion": "tekton.dev/v1", "kind": "TaskRun", "metadata": {"name": "large"}, "spec": spec})
+        .to_string()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_run_that_grows_too_much_is_refused_or_fails_alone() {
+    let mut node = TestNode::start("n1").await;
+    let refused = node.post("/v1/runs", json!({"manifest": repeating_run(20_000)})).await;
+    assert_eq!(refused.fault(), (413, "too-large/expansion".to_owned()));
+    assert!(refused.text().contains("size limit of 64 MiB"), "{refused:?}");
+
+    // A coordinator without this check can write the same run to the log.
+    let mut prepared = prepare_run(&repeating_run(1), "default");
+    let RunObject::TaskRun(task_run) = &mut prepared.submission.run else { panic!("no TaskRun") };
+    task_run.spec.task_spec.as_mut().unwrap().steps[0].script = "$(params.a) ".repeat(20_000);
+    let deadline = Instant::now() + Duration::from_secs(60);
+    let id = node.handle().submit_run(prepared, None, false, deadline).await.unwrap().run.id;
+    node.restart().await;
+    assert_eq!(node.wait_for_run_status(&id, "failed").await["reason"], "LimitExceeded");
+    node.submit().await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_expensive_condition_prevents_only_its_own_run() {
+    let forge = TestForge::start().await;
+    let doubling = format!("size([\"a\"]{}) == 0", ".map(x, x + x)".repeat(32));
+    let repository = Repository::new(&[
+        (".tekton/a.yaml", &run("doubling", &[("on-cel-expression", &doubling)])),
+        (".tekton/b.yaml", &run("check", &ON_REQUEST)),
+    ]);
+    let mut nodes = cluster_with(1, with_key).await;
+    let _duties = process_repositories(&nodes);
+    add(&nodes[0], "app", &repository, &forge).await;
+    repository.git(&["checkout", "--quiet", "-B", "topic", "main"]);
+    let commit = repository.commit(&[("a", "changed")]);
+
+    tell(&nodes[0].url, "app", "one", &request(&commit, 1, "open", false)).await;
+
+    let delivery = outcome(&nodes[0], "app", "one").await;
+    assert_eq!(started(&delivery).into_keys().collect::<Vec<_>>(), ["check"]);
+    assert!(delivery.to_string().contains("size limit of 16 MiB"), "{delivery}");
+    stop(&mut nodes).await;
+}

@@ -2,11 +2,22 @@
 //! parses: filters for past runs, and the expressions of Pipelines-as-Code.
 //!
 //! These expressions come from users, and the parser and the evaluator are recursive. All code that
-//! uses the crate `cel` must therefore run inside [`with_limits`].
+//! uses the crate `cel` must therefore run inside [`with_limits`]. Its evaluator has no cost limit,
+//! so only [`with_expression`] may call it.
+
+mod charges;
+mod evaluate;
+mod instrument;
+mod meter;
+mod pattern;
 
 use std::thread;
 
 use cel::ParseErrors;
+
+pub use evaluate::{EvaluationError, Expression, Library, Predicate, Variable, with_expression};
+pub use meter::{CostBudget, Limit, MAX_COST, MAX_TOTAL_COST, MAX_VALUE_SIZE, Meter};
+pub use pattern::{MAX_PATTERN_BYTES, Pattern, PatternError};
 
 /// Maximum length of an expression, in bytes.
 pub const MAX_EXPRESSION_BYTES: usize = 4 << 10;
@@ -64,3 +75,6 @@ pub fn with_limits<T: Send>(
     });
     result.map_err(ExpressionError::at_start)
 }
+
+#[cfg(test)]
+mod tests;

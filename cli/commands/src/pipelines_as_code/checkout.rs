@@ -259,7 +259,7 @@ impl Checkout {
             values.extend(known_values(event, &commit, sender.as_deref().unwrap_or_default()));
         }
         if event.kind == TriggerKind::PullRequest {
-            let number = compute("body.number", event, &values);
+            let number = compute("body.number", event, &values).ok().flatten();
             let number = number.unwrap_or_else(|| UNKNOWN_NUMBER.to_string());
             values.insert(PULL_REQUEST_NUMBER.to_owned(), number);
         }

@@ -2,8 +2,9 @@
 //! rows.
 
 use std::fmt;
+use std::sync::{Arc, Mutex};
 
-use regex::Regex;
+use tenon_cel::Pattern;
 
 use super::Value;
 
@@ -126,7 +127,7 @@ pub(crate) enum FilterFunction {
     Contains,
     StartsWith,
     EndsWith,
-    Matches(Regex),
+    Matches(Arc<Mutex<Pattern>>),
     Size,
     String,
     Timestamp,

@@ -1,12 +1,18 @@
 //! Functions and arithmetic operators of filters.
 
+use std::sync::PoisonError;
+
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde_json::Value as Json;
+use tenon_cel::CostBudget;
 use tenon_tekton::duration::GoDuration;
 
 use super::expression::{FilterFunction, TimePart};
 use super::value::Value;
+
+/// Maximum length in bytes of a text that `+` creates. A longer text counts as a missing value.
+const MAX_JOINED_BYTES: usize = 1 << 20;
 
 pub(super) fn evaluate_unary<'a>(function: &FilterFunction, value: Value<'a>) -> Value<'a> {
     if let Value::Unknown = value {
@@ -19,7 +25,12 @@ pub(super) fn evaluate_unary<'a>(function: &FilterFunction, value: Value<'a>) ->
             _ => Value::Null,
         },
         FilterFunction::Matches(pattern) => match &value {
-            Value::Text(text) => Value::Bool(pattern.is_match(text)),
+            Value::Text(text) => {
+                let mut pattern = pattern.lock().unwrap_or_else(PoisonError::into_inner);
+                pattern
+                    .is_match(text, &CostBudget::default().meter())
+                    .map_or(Value::Null, Value::Bool)
+            }
             _ => Value::Null,
         },
         FilterFunction::Size => size_of(&value),
@@ -94,6 +105,9 @@ pub(super) fn evaluate_binary<'a>(
             FilterFunction::Contains => return Value::Bool(text.contains(part.as_ref())),
             FilterFunction::StartsWith => return Value::Bool(text.starts_with(part.as_ref())),
             FilterFunction::EndsWith => return Value::Bool(text.ends_with(part.as_ref())),
+            FilterFunction::Add if text.len() + part.len() > MAX_JOINED_BYTES => {
+                return Value::Null;
+            }
             FilterFunction::Add if matches!(one, Value::Text(_)) => {
                 return Value::owned(format!("{text}{part}"));
             }

@@ -1,10 +1,12 @@
 //! Converts the syntax tree of the crate `cel` to an [`Expression`], and resolves the names of
 //! variables, constants and functions.
 
+use std::cell::Cell;
+use std::sync::{Arc, Mutex};
+
 use cel::common::ast::{CallExpr, Expr, IdedExpr, LiteralValue, SourceInfo, operators};
 use cel::parser::Parser;
-use regex::Regex;
-use tenon_cel::ExpressionError;
+use tenon_cel::{CostBudget, ExpressionError, Meter, Pattern};
 
 use super::FilterError;
 use super::expression::{
@@ -16,6 +18,9 @@ use crate::run_facts::type_of;
 
 /// Maximum nesting depth of a filter expression. It is limited because the evaluation is recursive.
 const MAX_DEPTH: usize = 100;
+/// Maximum number of calls of `matches`, `contains` and `string` in a filter. Each of them can read
+/// or copy a whole record.
+const MAX_TEXT_CALLS: usize = 32;
 /// The fields of the filter variable `summary`, which holds a run's summary in the Tekton Results
 /// API.
 const SUMMARY_FIELDS: [&str; 6] =
@@ -27,7 +32,12 @@ type Result<T> = std::result::Result<T, FilterError>;
 pub(super) fn parse_expression(text: &str) -> Result<Expression<FieldPath>> {
     let parsed = Parser::new().parse_with_source_info(text);
     let (tree, positions) = parsed.map_err(ExpressionError::from)?;
-    let converter = Converter { text, positions };
+    let converter = Converter {
+        text,
+        positions,
+        meter: CostBudget::default().meter(),
+        text_calls: Cell::new(0),
+    };
     let expression = converter.convert(&tree, 0)?;
     converter.check_boolean(&tree, &expression)?;
     Ok(expression)
@@ -45,6 +55,10 @@ fn error_at(text: &str, byte: usize, message: String) -> FilterError {
 struct Converter<'a> {
     text: &'a str,
     positions: SourceInfo,
+    /// Limits the cost of compiling the regular expressions of the filter.
+    meter: Meter,
+    /// See [`MAX_TEXT_CALLS`].
+    text_calls: Cell<usize>,
 }
 
 impl Converter<'_> {
@@ -201,13 +215,9 @@ impl Converter<'_> {
                         ));
                     }
                 };
-                let pattern = Regex::new(&pattern);
-                FilterFunction::Matches(pattern.map_err(|error| {
-                    let description = error.to_string();
-                    let description =
-                        description.lines().next_back().unwrap_or_default().to_owned();
-                    self.error(nodes[1], format!("invalid regular expression: {description}"))
-                })?)
+                let pattern = Pattern::new(&pattern, &self.meter);
+                let pattern = pattern.map_err(|error| self.error(nodes[1], error.to_string()))?;
+                FilterFunction::Matches(Arc::new(Mutex::new(pattern)))
             }
             _ => find_function(name, is_member, arguments.len()).ok_or_else(|| {
                 let message = match name.trim_matches(['_', '@', '?', ':']) {
@@ -217,6 +227,18 @@ impl Converter<'_> {
                 self.error(node, message)
             })?,
         };
+        if matches!(
+            function,
+            FilterFunction::Matches(_) | FilterFunction::Contains | FilterFunction::String
+        ) {
+            self.text_calls.set(self.text_calls.get() + 1);
+            if self.text_calls.get() > MAX_TEXT_CALLS {
+                let message = format!(
+                    "the filter exceeds the limit of {MAX_TEXT_CALLS} calls of matches, contains and string"
+                );
+                return Err(self.error(node, message));
+            }
+        }
         if matches!(function, FilterFunction::And | FilterFunction::Or | FilterFunction::Not) {
             for (node, argument) in nodes.iter().zip(&arguments) {
                 self.check_boolean(node, argument)?;

@@ -117,3 +117,15 @@ fn errors_contain_the_position_in_the_filter() {
         let _ = Filter::new(&hostile).map(|filter| filter.is_empty());
     }
 }
+
+#[test]
+fn expensive_filters_are_refused() {
+    for (filter, limit) in [
+        (vec!["string(data)"; 300].join(", "), "limit of 32 calls"),
+        (r"name.matches('(\\w{100}){100}')".to_owned(), "limit of 1048576 bytes"),
+        (vec![r"name.matches('\\w{30}')"; 30].join(", "), "cost limit"),
+    ] {
+        let error = Filter::new(&format!("name in [{filter}]")).unwrap_err();
+        assert!(error.message.contains(limit), "{error}");
+    }
+}

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use tenon_cel::{CostBudget, Limit, Meter};
 use tenon_tekton::load::{Diagnostic, Document, PIPELINES_AS_CODE_PREFIX, Severity, nearest};
 
 use super::{decide, expression, named, pattern::AnnotationPattern};
@@ -73,6 +74,11 @@ impl AnnotationError {
         help: impl Into<String>,
     ) -> AnnotationError {
         AnnotationError { key: key.to_owned(), message: message.into(), help: help.into() }
+    }
+
+    /// Creates the error for an annotation whose evaluation exceeds a limit.
+    pub(super) fn limit(key: &str, limit: Limit) -> AnnotationError {
+        AnnotationError::new(key, limit.to_string(), "use fewer or simpler conditions")
     }
 
     /// Converts the error to a diagnostic that shows the position of the annotation in its
@@ -153,10 +159,12 @@ pub fn waits_for(annotations: &BTreeMap<String, String>) -> Option<String> {
 /// without a message.
 pub fn check(documents: &[Document]) -> Vec<Diagnostic> {
     let mut found = find_unknown(documents);
+    let budget = CostBudget::default();
     for document in documents {
         let Some(metadata) = document.object.metadata() else { continue };
         let names = annotation_names(document).filter(|name| check_name(name).is_none());
-        let faults = names.filter_map(|name| check_value(&metadata.annotations, name));
+        let faults =
+            names.filter_map(|name| check_value(&metadata.annotations, name, &budget.meter()));
         found.extend(faults.map(|fault| fault.locate(document, Severity::Warning)));
     }
     found
@@ -194,14 +202,18 @@ fn check_name(name: &str) -> Option<AnnotationError> {
     Some(AnnotationError::new(name, "Pipelines-as-Code does not support this annotation", help))
 }
 
-fn check_value(annotations: &BTreeMap<String, String>, name: &str) -> Option<AnnotationError> {
+fn check_value(
+    annotations: &BTreeMap<String, String>,
+    name: &str,
+    meter: &Meter,
+) -> Option<AnnotationError> {
     let result = match name {
         "on-event" | "on-label" | "pipeline" => parse_list(annotations, name).map(|_| ()),
         "on-target-branch" | "on-path-change" | "on-path-change-ignore" => {
-            parse_patterns(annotations, name).map(|_| ())
+            parse_patterns(annotations, name, meter).map(|_| ())
         }
-        "on-cel-expression" => expression::check(get(annotations, name)?),
-        "on-comment" => decide::parse_comment_pattern(get(annotations, name)?).map(|_| ()),
+        "on-cel-expression" => expression::check(get(annotations, name)?, meter),
+        "on-comment" => decide::parse_comment_pattern(get(annotations, name)?, meter).map(|_| ()),
         name if named::is_task(name) => parse_list(annotations, name).map(|_| ()),
         _ => Ok(()),
     };
@@ -212,13 +224,15 @@ fn check_value(annotations: &BTreeMap<String, String>, name: &str) -> Option<Ann
 pub(super) fn parse_patterns(
     annotations: &BTreeMap<String, String>,
     name: &str,
+    meter: &Meter,
 ) -> Result<Option<Vec<AnnotationPattern>>, AnnotationError> {
     let pattern = |item: String| {
         let item = match name {
             "on-target-branch" => full_branch_name(&item),
             _ => item,
         };
-        AnnotationPattern::new(&item).map_err(|message| AnnotationError::new(name, message, ""))
+        AnnotationPattern::new(&item, meter)
+            .map_err(|error| AnnotationError::new(name, error.to_string(), ""))
     };
     let Some(items) = parse_list(annotations, name)? else { return Ok(None) };
     items.into_iter().map(pattern).collect::<Result<_, _>>().map(Some)

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use regex::Regex;
+use tenon_cel::{CostBudget, Meter, Pattern};
 
 use super::annotations::{AnnotationError, full_branch_name, get, parse_list, parse_patterns};
 use super::event::{ChangedFiles, TriggerEvent, TriggerKind};
@@ -30,7 +30,9 @@ pub fn answer(
         let Some(expected) = get(annotations, "on-comment") else {
             return not_started("comments do not start it".to_owned());
         };
-        return match parse_comment_pattern(expected)?.is_match(comment.trim()) {
+        let meter = event.budget.meter();
+        let is_match = parse_comment_pattern(expected, &meter)?.is_match(comment.trim(), &meter);
+        return match is_match.map_err(|limit| AnnotationError::limit("on-comment", limit))? {
             true => Ok(TriggerDecision::Starts),
             false => not_started(format!("it waits for a comment that matches {expected}")),
         };
@@ -53,21 +55,14 @@ pub fn answer(
     {
         return not_started(format!("it waits for {}", events.join(", ")));
     }
-    let branches = parse_patterns(annotations, "on-target-branch")?;
     let target = full_branch_name(&event.target_branch);
-    if let Some(branches) = &branches
-        && !branches.iter().any(|pattern| pattern.matches(&target))
-    {
+    let branches = match_patterns(annotations, "on-target-branch", event, &[&target])?;
+    if branches == Some(false) {
         let expected = parse_list(annotations, "on-target-branch")?.unwrap_or_default();
         return not_started(format!("it waits for the branch {}", expected.join(", ")));
     }
-    let changed = |name| match parse_patterns(annotations, name)? {
-        Some(paths) => {
-            let is_match = |path| paths.iter().any(|pattern| pattern.matches(path));
-            Ok(Some(event.files.all().any(is_match)))
-        }
-        None => Ok(None),
-    };
+    let paths: Vec<&str> = event.files.all().collect();
+    let changed = |name| match_patterns(annotations, name, event, &paths);
     if changed("on-path-change")? == Some(false) {
         return not_started("none of the files that it waits for has changed".to_owned());
     }
@@ -87,17 +82,29 @@ pub fn answer(
     })
 }
 
+/// Returns whether a pattern of the annotation `name` matches one of the texts. Returns `None` if
+/// the annotation is missing.
+fn match_patterns(
+    annotations: &BTreeMap<String, String>,
+    name: &str,
+    event: &TriggerEvent,
+    texts: &[&str],
+) -> Result<Option<bool>, AnnotationError> {
+    let meter = event.budget.meter();
+    let Some(patterns) = parse_patterns(annotations, name, &meter)? else { return Ok(None) };
+    for pattern in patterns {
+        let is_match = pattern.matches_any(texts.iter().copied(), &meter);
+        if is_match.map_err(|limit| AnnotationError::limit(name, limit))? {
+            return Ok(Some(true));
+        }
+    }
+    Ok(Some(false))
+}
+
 /// Parses the regular expression in the annotation `on-comment`.
-pub(super) fn parse_comment_pattern(text: &str) -> Result<Regex, AnnotationError> {
-    Regex::new(text).map_err(|error| {
-        // The last line describes the error. The lines before it show the position.
-        let message = error.to_string();
-        let message = message.lines().last().unwrap_or_default().trim().to_owned();
-        AnnotationError::new(
-            "on-comment",
-            format!("invalid regular expression: {message}"),
-            "for example ^/deploy",
-        )
+pub(super) fn parse_comment_pattern(text: &str, meter: &Meter) -> Result<Pattern, AnnotationError> {
+    Pattern::new(text, meter).map_err(|error| {
+        AnnotationError::new("on-comment", error.to_string(), "for example ^/deploy")
     })
 }
 
@@ -130,9 +137,14 @@ pub fn common(runs: &[&BTreeMap<String, String>]) -> Option<TriggerKind> {
         annotations.retain(|key, _| is_relevant(key));
         !matches!(answer(&annotations, &event), Ok(TriggerDecision::Waits(_)) | Err(_))
     };
+    let budget = CostBudget::default();
     [TriggerKind::Push, TriggerKind::PullRequest].into_iter().find(|kind| {
         branches.iter().any(|branch| {
-            let event = TriggerEvent { files: files.clone(), ..TriggerEvent::new(*kind, branch) };
+            let event = TriggerEvent {
+                files: files.clone(),
+                budget: budget.clone(),
+                ..TriggerEvent::new(*kind, branch)
+            };
             runs.iter().all(|&annotations| starts(annotations, &event))
         })
     })

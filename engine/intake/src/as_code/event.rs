@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use tenon_cel::CostBudget;
+
 use super::payload::WebhookPayload;
 
 /// The kind of an event in a Git repository.
@@ -53,6 +55,8 @@ pub struct TriggerEvent {
     pub params: BTreeMap<String, String>,
     /// The text of a comment on a pull request, if the event is a comment.
     pub comment: Option<String>,
+    /// Limits the cost of all conditions and placeholders that are evaluated for the event.
+    pub budget: CostBudget,
 }
 
 /// The files that the commits of an event have changed, as paths relative to the root of the
@@ -111,6 +115,7 @@ impl TriggerEvent {
             assumed_payload: None,
             params: BTreeMap::new(),
             comment: None,
+            budget: CostBudget::default(),
         }
     }
 

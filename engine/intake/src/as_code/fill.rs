@@ -1,15 +1,22 @@
 //! Replaces the placeholders `{{ name }}` in files with their values.
 
-use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde_json::json;
+use tenon_cel::Limit;
+use tenon_tekton::budget::{self, ELEMENT_SIZE};
 use tenon_tekton::load::{Diagnostic, Placeholder, Severity, Source, fill_placeholders};
 
 use super::event::{TriggerEvent, TriggerKind};
 use super::payload::compute;
 use super::values::{PlaceholderValues, check_value};
+
+/// Maximum size of all values that are inserted into the files of one run, in bytes.
+const MAX_INSERTED_BYTES: usize = 4 << 20;
+/// Maximum number of errors about the placeholders of one run.
+const MAX_FAULTS: usize = 20;
 
 /// Replaces the placeholders `{{ name }}` in files, and records their names.
 pub struct PlaceholderFiller {
@@ -24,8 +31,15 @@ pub struct PlaceholderFiller {
     /// The placeholders that were replaced with an empty string because they only apply to another
     /// kind of event.
     pub emptied: RefCell<BTreeSet<String>>,
-    /// Errors about values that cannot be inserted safely at the position of their placeholder.
+    /// Errors about values that cannot be inserted safely at the position of their placeholder, or
+    /// that exceed a limit.
     pub faults: RefCell<Vec<Diagnostic>>,
+    /// The values of the expressions that were already evaluated.
+    computed: RefCell<BTreeMap<String, String>>,
+    /// The size of all values so far, in bytes.
+    inserted: Cell<usize>,
+    /// True if a limit was exceeded. No further placeholder is then replaced.
+    has_exceeded_limit: Cell<bool>,
 }
 
 impl PlaceholderFiller {
@@ -42,6 +56,9 @@ impl PlaceholderFiller {
             used: RefCell::default(),
             emptied: RefCell::default(),
             faults: RefCell::default(),
+            computed: RefCell::default(),
+            inserted: Cell::new(0),
+            has_exceeded_limit: Cell::new(false),
         }
     }
 
@@ -49,40 +66,92 @@ impl PlaceholderFiller {
     pub fn fill(&self, source: &Source) -> Source {
         let shared = Arc::new(source.clone());
         fill_placeholders(source, &mut |placeholder| {
-            let value = self.value(placeholder)?;
-            self.used.borrow_mut().insert(placeholder.name.to_owned());
-            let Err(error) = check_value(&value, placeholder) else { return Some(value) };
+            if self.has_exceeded_limit.get() {
+                return None;
+            }
             let name = placeholder.name;
-            self.faults.borrow_mut().push(Diagnostic {
-                code: "placeholder/code",
-                severity: Severity::Error,
-                message: format!("the value of {{{{ {name} }}}} {}: {value}", error.effect),
-                path: String::new(),
-                details: String::new(),
-                source: Arc::clone(&shared),
-                span: placeholder.place(&source.text),
-                help: Some(error.help.replace("NAME", name)),
-                related: Vec::new(),
-            });
-            None
+            let report = |code, message, help| {
+                let mut faults = self.faults.borrow_mut();
+                if faults.len() < MAX_FAULTS {
+                    faults.push(Diagnostic {
+                        code,
+                        severity: Severity::Error,
+                        message,
+                        path: String::new(),
+                        details: String::new(),
+                        source: Arc::clone(&shared),
+                        span: placeholder.place(&source.text),
+                        help: Some(help),
+                        related: Vec::new(),
+                    });
+                }
+                None
+            };
+            let exceed = |limit: String| {
+                self.has_exceeded_limit.set(true);
+                let help = "use fewer or simpler placeholders, or compute the value in a step";
+                report(
+                    budget::ERROR_CODE,
+                    format!("cannot replace this placeholder: {limit}"),
+                    help.to_owned(),
+                )
+            };
+            let value = match self.value(placeholder) {
+                Ok(value) => value?,
+                Err(limit) => return exceed(limit.to_string()),
+            };
+            if !self.reserve(&value, placeholder) {
+                let limit = MAX_INSERTED_BYTES >> 20;
+                return exceed(format!(
+                    "the values of all placeholders exceed the size limit of {limit} MiB"
+                ));
+            }
+            self.used.borrow_mut().insert(name.to_owned());
+            let Err(error) = check_value(&value, placeholder) else { return Some(value) };
+            let message = format!("the value of {{{{ {name} }}}} {}: {value}", error.effect);
+            report("placeholder/code", message, error.help.replace("NAME", name))
         })
+    }
+
+    /// Counts a value, and returns whether all values together are within the limit.
+    fn reserve(&self, value: &str, placeholder: &Placeholder<'_>) -> bool {
+        // In a block scalar, each line of the value is indented.
+        let indentation =
+            value.matches('\n').count().saturating_mul(placeholder.node.span.column as usize);
+        let size = (ELEMENT_SIZE + value.len()).saturating_add(indentation);
+        self.inserted.set(self.inserted.get().saturating_add(size));
+        self.inserted.get() <= MAX_INSERTED_BYTES
+    }
+
+    /// Evaluates the expression of a placeholder, unless it was evaluated before.
+    fn compute_once(&self, name: &str) -> Result<Option<String>, Limit> {
+        let mut computed = self.computed.borrow_mut();
+        if !computed.contains_key(name)
+            && let Some(value) = compute(name, &self.event, &self.values)?
+        {
+            computed.insert(name.to_owned(), value);
+        }
+        Ok(computed.get(name).cloned())
     }
 
     /// Looks up the value of a placeholder, or returns `None` if it has none.
     ///
     /// User-supplied values also apply to names that a server would normally define in its
     /// settings. They do not apply to text that is probably not meant as a placeholder.
-    fn value(&self, placeholder: &Placeholder<'_>) -> Option<String> {
+    fn value(&self, placeholder: &Placeholder<'_>) -> Result<Option<String>, Limit> {
         let name = placeholder.name;
         let is_placeholder = placeholder.is_known() || placeholder.is_bare || placeholder.is_all;
         let given = self.given.iter().rfind(|(given, _)| given == name && is_placeholder);
         let known = given.map(|(_, value)| value).or_else(|| self.values.get(name));
-        let value = known.cloned().or_else(|| compute(name, &self.event, &self.values));
+        let value = match known {
+            Some(value) => Some(value.clone()),
+            None => self.compute_once(name)?,
+        };
         if value.is_none() && belongs_to_other_event(name, self.event.kind) {
             self.emptied.borrow_mut().insert(name.to_owned());
-            return Some(String::new());
+            return Ok(Some(String::new()));
         }
-        value
+        Ok(value)
     }
 }
 

@@ -12,16 +12,17 @@ use tenon_tekton::load::parse_tree;
 pub fn owners(owners: &str, aliases: &str) -> BTreeSet<String> {
     let (owners, aliases) =
         (parse_tree(owners).unwrap_or_default(), parse_tree(aliases).unwrap_or_default());
+    let parts = [&owners, &owners["filters"][".*"]];
+    let lists = parts.into_iter().flat_map(|part| [&part["approvers"], &part["reviewers"]]);
+    // A group is expanded only once, however often it is listed.
+    let listed: BTreeSet<String> = lists.flat_map(names).collect();
     let mut all = BTreeSet::new();
-    for part in [&owners, &owners["filters"][".*"]] {
-        for list in ["approvers", "reviewers"] {
-            for name in names(&part[list]) {
-                let group = &aliases["aliases"][&name];
-                match group.is_array() {
-                    true => all.extend(names(group)),
-                    false => _ = all.insert(name),
-                }
-            }
+    for name in listed {
+        let group = &aliases["aliases"][&name];
+        if group.is_array() {
+            all.extend(names(group));
+        } else {
+            all.insert(name);
         }
     }
     all.into_iter().map(|name| name.to_lowercase()).collect()

@@ -1,80 +1,209 @@
 //! Patterns for branches and paths in the annotations of Pipelines-as-Code. They support `*` for
 //! any text (including `/`), `?`, `[a-z]`, `[!a]` and `{one,other}`.
+//!
+//! A pattern is matched against all changed files of an event, so each step is charged to a meter.
 
-use regex::Regex;
+use std::iter::Peekable;
+use std::ops::RangeInclusive;
+use std::str::Chars;
+
+use tenon_cel::{Limit, Meter};
+
+/// The cost of parsing one byte of a pattern.
+const PARSE_COST: usize = 256;
+/// The cost of visiting one element of a pattern for one character of a text.
+const STEP_COST: usize = 2;
+
+/// The reason why a pattern cannot be parsed.
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidPattern {
+    #[error("the `{0}` of the pattern {1:?} is not closed")]
+    NotClosed(char, String),
+    #[error("{0:?} is not a valid pattern")]
+    EmptyClass(String),
+    #[error(transparent)]
+    Limit(#[from] Limit),
+}
 
 /// A pattern for branches or paths. It must match the whole text, not only a part.
 #[derive(Debug)]
-pub struct AnnotationPattern(Regex);
+pub struct AnnotationPattern {
+    elements: Vec<Element>,
+    /// The text with which each match ends. It rules out most paths without a search.
+    suffix: String,
+}
+
+#[derive(Debug)]
+enum Element {
+    Character(char),
+    /// One character that is in one of the ranges, or in none of them if the class is negated.
+    Class {
+        ranges: Vec<RangeInclusive<char>>,
+        is_negated: bool,
+    },
+    AnyText,
+    /// Continues at each of these indexes without reading a character.
+    Branches(Vec<usize>),
+}
 
 impl AnnotationPattern {
-    /// Parses a pattern for branches or paths. Returns an error message if the pattern is invalid.
-    pub fn new(pattern: &str) -> Result<AnnotationPattern, String> {
-        let mut regex = String::from("(?s)^");
+    /// Parses a pattern for branches or paths.
+    pub fn new(pattern: &str, meter: &Meter) -> Result<AnnotationPattern, InvalidPattern> {
+        meter.charge(PARSE_COST.saturating_mul(pattern.len() + 1))?;
+        let mut elements = Vec::new();
+        let mut suffix = String::new();
+        // For each open `{`, the indexes of the `{` and of its commas.
+        let mut groups: Vec<Vec<usize>> = Vec::new();
         let mut chars = pattern.chars().peekable();
-        let mut open_braces = 0;
         while let Some(c) = chars.next() {
-            match c {
-                '*' => regex.push_str(".*"),
-                '?' => regex.push('.'),
-                '{' => {
-                    open_braces += 1;
-                    regex.push_str("(?:");
+            let index = elements.len();
+            let element = match (c, groups.last_mut()) {
+                ('*', _) => {
+                    while chars.next_if_eq(&'*').is_some() {}
+                    Element::AnyText
                 }
-                '}' if open_braces > 0 => {
-                    open_braces -= 1;
-                    regex.push(')');
+                ('?', _) => Element::Class { ranges: Vec::new(), is_negated: true },
+                ('[', _) => parse_class(&mut chars, pattern)?,
+                ('{', _) => {
+                    groups.push(vec![index]);
+                    Element::Branches(Vec::new())
                 }
-                ',' if open_braces > 0 => regex.push('|'),
-                '[' => {
-                    regex.push('[');
-                    if chars.next_if_eq(&'!').is_some() {
-                        regex.push('^');
-                    }
-                    let is_closed = chars.by_ref().any(|c| match c {
-                        ']' => true,
-                        '-' => {
-                            regex.push('-');
-                            false
-                        }
-                        c => {
-                            regex.push_str(&regex::escape(c.encode_utf8(&mut [0; 4])));
-                            false
-                        }
-                    });
-                    if !is_closed {
-                        return Err(format!("the `[` of the pattern {pattern:?} is not closed"));
-                    }
-                    regex.push(']');
+                (',', Some(group)) => {
+                    group.push(index);
+                    Element::Branches(Vec::new())
                 }
-                '\\' => {
-                    let next = chars.next().unwrap_or('\\');
-                    regex.push_str(&regex::escape(next.encode_utf8(&mut [0; 4])));
+                ('}', Some(group)) => {
+                    // The `{` leads to each alternative, and each comma leads to the `}`.
+                    elements[group[0]] = Element::Branches(group.iter().map(|at| at + 1).collect());
+                    group[1..]
+                        .iter()
+                        .for_each(|comma| elements[*comma] = Element::Branches(vec![index]));
+                    groups.pop();
+                    Element::Branches(vec![index + 1])
                 }
-                c => regex.push_str(&regex::escape(c.encode_utf8(&mut [0; 4]))),
+                ('\\', _) => Element::Character(chars.next().unwrap_or('\\')),
+                (c, _) => Element::Character(c),
+            };
+            match element {
+                Element::Character(c) => suffix.push(c),
+                _ => suffix.clear(),
             }
+            elements.push(element);
         }
-        if open_braces > 0 {
-            return Err(format!("the `{{` of the pattern {pattern:?} is not closed"));
+        if !groups.is_empty() {
+            return Err(InvalidPattern::NotClosed('{', pattern.to_owned()));
         }
-        regex.push('$');
-        let regex =
-            Regex::new(&regex).map_err(|_| format!("{pattern:?} is not a valid pattern"))?;
-        Ok(AnnotationPattern(regex))
+        Ok(AnnotationPattern { elements, suffix })
     }
 
-    /// Whether the pattern matches the whole text.
-    pub fn matches(&self, text: &str) -> bool {
-        self.0.is_match(text)
+    /// Returns whether the pattern matches one of the texts completely.
+    pub fn matches_any<'t>(
+        &self,
+        texts: impl Iterator<Item = &'t str>,
+        meter: &Meter,
+    ) -> Result<bool, Limit> {
+        let mut search = Search {
+            elements: &self.elements,
+            visited: vec![0; self.elements.len() + 1],
+            round: 0,
+            pending: Vec::new(),
+            active: Vec::new(),
+        };
+        for text in texts {
+            meter.charge(4 * STEP_COST + self.suffix.len().min(text.len()) / 8)?;
+            if text.ends_with(&self.suffix) && search.matches(text, meter)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+/// Parses a class of characters after its `[`.
+fn parse_class(chars: &mut Peekable<Chars<'_>>, pattern: &str) -> Result<Element, InvalidPattern> {
+    let is_negated = chars.next_if_eq(&'!').is_some();
+    let content: Vec<char> = std::iter::from_fn(|| chars.next_if(|c| *c != ']')).collect();
+    chars.next().ok_or_else(|| InvalidPattern::NotClosed('[', pattern.to_owned()))?;
+    let mut ranges = Vec::new();
+    let mut rest = &content[..];
+    while let [first, '-', last, others @ ..] | [first @ last, others @ ..] = rest {
+        ranges.push(*first..=*last);
+        rest = others;
+    }
+    if ranges.is_empty() || ranges.iter().any(RangeInclusive::is_empty) {
+        return Err(InvalidPattern::EmptyClass(pattern.to_owned()));
+    }
+    Ok(Element::Class { ranges, is_negated })
+}
+
+/// Follows all possible paths through a pattern at once, so that it reads each character once.
+struct Search<'p> {
+    elements: &'p [Element],
+    /// For each element and for the end of the pattern, the last round that has reached it.
+    visited: Vec<usize>,
+    round: usize,
+    /// The indexes that the previous character leads to.
+    pending: Vec<usize>,
+    /// The indexes of the elements that can read the next character.
+    active: Vec<usize>,
+}
+
+impl Search<'_> {
+    fn matches(&mut self, text: &str, meter: &Meter) -> Result<bool, Limit> {
+        self.pending.push(0);
+        meter.charge(STEP_COST * self.follow_branches())?;
+        for c in text.chars() {
+            for &index in &self.active {
+                self.pending.extend(match &self.elements[index] {
+                    Element::Character(expected) => (*expected == c).then_some(index + 1),
+                    Element::Class { ranges, is_negated } => {
+                        (ranges.iter().any(|range| range.contains(&c)) != *is_negated)
+                            .then_some(index + 1)
+                    }
+                    Element::AnyText => Some(index),
+                    Element::Branches(_) => None,
+                });
+            }
+            if self.pending.is_empty() {
+                return Ok(false);
+            }
+            meter.charge(STEP_COST * self.follow_branches())?;
+        }
+        Ok(self.visited.last() == Some(&self.round))
+    }
+
+    /// Computes `active` from `pending`, and returns the number of steps.
+    fn follow_branches(&mut self) -> usize {
+        self.round += 1;
+        self.active.clear();
+        let mut steps = 0;
+        while let Some(index) = self.pending.pop() {
+            steps += 1;
+            if std::mem::replace(&mut self.visited[index], self.round) == self.round {
+                continue;
+            }
+            let Some(element) = self.elements.get(index) else { continue };
+            self.active.push(index);
+            match element {
+                Element::Character(_) => {}
+                Element::Class { ranges, .. } => steps += ranges.len(),
+                Element::AnyText => self.pending.push(index + 1),
+                Element::Branches(targets) => self.pending.extend(targets),
+            }
+        }
+        steps
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use tenon_cel::CostBudget;
+
     use super::*;
 
     #[test]
     fn patterns_match_branches_and_paths() {
+        let meter = CostBudget::default().meter();
         for (pattern, text, matches) in [
             ("main", "main", true),
             ("main", "maintenance", false),
@@ -91,15 +220,21 @@ mod tests {
             ("\\*", "*", true),
             ("\\*", "a", false),
             ("}", "}", true),
+            ("*.{js,{c,h}pp,}", "a.b.hpp", true),
+            ("*.{js,{c,h}pp,}", "a.", true),
+            ("{a,b}c", "abc", false),
+            ("[a-]é?", "-éü", true),
         ] {
             assert_eq!(
-                AnnotationPattern::new(pattern).unwrap().matches(text),
-                matches,
+                AnnotationPattern::new(pattern, &meter)
+                    .unwrap()
+                    .matches_any([text].into_iter(), &meter),
+                Ok(matches),
                 "{pattern} {text}"
             );
         }
         for broken in ["[a", "{a", "[]", "[z-a]", "["] {
-            assert!(AnnotationPattern::new(broken).is_err(), "{broken}");
+            assert!(AnnotationPattern::new(broken, &meter).is_err(), "{broken}");
         }
     }
 }

@@ -3,19 +3,22 @@
 //! request with which the Git server reported the event.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
+use std::sync::OnceLock;
 
-use cel::{Context, Env, Program, Value, extensions, to_value};
+use cel::{Value, to_value};
 use serde_json::Value as Json;
+use tenon_cel::{EvaluationError, Expression, Library, Limit, Variable, with_expression};
 
 use super::event::TriggerEvent;
 use super::expression::files_by_change;
 use super::values::PlaceholderValues;
 
 /// The body and headers of the webhook request with which a Git server reports an event.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug)]
 pub struct WebhookPayload {
     body: Json,
+    /// The body as a CEL value. The first expression that uses it converts it.
+    converted: OnceLock<Option<Variable>>,
     /// The HTTP headers with their original names.
     headers: BTreeMap<String, String>,
 }
@@ -25,7 +28,7 @@ impl WebhookPayload {
     /// header that names the event.
     pub fn from_github(event_type: &str, body: Json) -> WebhookPayload {
         let headers = [("X-GitHub-Event".to_owned(), event_type.to_owned())].into();
-        WebhookPayload { body, headers }
+        WebhookPayload { body, converted: OnceLock::new(), headers }
     }
 
     /// Parses the JSON body of a webhook request. HTTP headers and an empty line can precede the
@@ -47,40 +50,56 @@ impl WebhookPayload {
         let headers =
             headers.map(|(name, value)| (name.trim().to_owned(), value.trim().to_owned()));
         match serde_json::from_str(body) {
-            Ok(body @ Json::Object(_)) => Ok(WebhookPayload { body, headers: headers.collect() }),
+            Ok(body @ Json::Object(_)) => {
+                Ok(WebhookPayload { body, converted: OnceLock::new(), headers: headers.collect() })
+            }
             Ok(_) => Err("the body of a webhook delivery must be a JSON object".to_owned()),
             Err(error) => Err(format!("the body is not valid JSON: {error}")),
         }
     }
 
-    /// Adds the variables `body` and `headers`, which annotations can use. The names of headers are
-    /// in lower case.
-    pub(super) fn add_variables(&self, context: &mut Context<'_, '_>) {
-        self.add_variables_with(context, |name| name.to_ascii_lowercase());
-    }
-
-    fn add_variables_with(&self, context: &mut Context<'_, '_>, name: impl Fn(&str) -> String) {
-        let headers = self.headers.iter().map(|(known, value)| (name(known), value.clone()));
-        context.add_variable_from_value("headers", headers.collect::<HashMap<String, String>>());
-        // Every JSON value can be represented in CEL.
-        context.add_variable_from_value("body", to_value(&self.body).unwrap_or(Value::Null));
+    /// Defines the variables `body` and `headers`. `header_name` converts the names of headers.
+    pub(super) fn define_variables(
+        &self,
+        expression: &mut Expression,
+        header_name: fn(&str) -> String,
+    ) -> Result<(), Limit> {
+        let convert = || Variable::new(to_value(&self.body).ok()?);
+        if expression.uses_variable("body")
+            && let Some(body) = self.converted.get_or_init(convert)
+        {
+            expression.share("body", body.clone());
+        }
+        let headers = self.headers.iter().map(|(name, value)| (header_name(name), value.clone()));
+        expression.define("headers", || headers.collect::<HashMap<String, String>>())
     }
 }
 
 /// Evaluates the expression in a placeholder. Returns `None` if the placeholder has no expression
 /// or a value is missing. A failing `cel:` expression yields an empty string, as in
-/// Pipelines-as-Code.
-pub fn compute(name: &str, event: &TriggerEvent, values: &PlaceholderValues) -> Option<String> {
+/// Pipelines-as-Code, unless it exceeds a limit.
+pub fn compute(
+    name: &str,
+    event: &TriggerEvent,
+    values: &PlaceholderValues,
+) -> Result<Option<String>, Limit> {
     let (text, is_cel) = match name.strip_prefix("cel:") {
         Some(text) => (text.trim(), true),
         None if is_path(name) => (name, false),
-        None => return None,
+        None => return Ok(None),
     };
-    let computed = tenon_cel::with_limits(text, || evaluate(text, event, values, is_cel));
-    match computed.ok()? {
-        Evaluation::Value(value) => Some(value),
-        Evaluation::Failed if is_cel => Some(String::new()),
-        Evaluation::Failed | Evaluation::MissingPayload => None,
+    if text.len() > tenon_cel::MAX_EXPRESSION_BYTES {
+        return Ok(None);
+    }
+    let evaluation =
+        with_expression(text, Library::Extended, &event.budget.meter(), |expression| {
+            evaluate(expression, event, is_cel.then_some(values))
+        });
+    match evaluation {
+        Ok(Evaluation::Value(value)) => Ok(Some(value)),
+        Ok(Evaluation::MissingPayload) => Ok(None),
+        Err(EvaluationError::Limit(limit)) => Err(limit),
+        Ok(Evaluation::NotJson) | Err(_) => Ok(is_cel.then(String::new)),
     }
 }
 
@@ -93,45 +112,35 @@ fn is_path(name: &str) -> bool {
 
 enum Evaluation {
     Value(String),
-    Failed,
+    /// The value has no JSON form.
+    NotJson,
     /// The expression uses the webhook request, but there is none for this event.
     MissingPayload,
 }
 
+/// Evaluates the expression of a placeholder. `values` becomes the variable `pac`.
 fn evaluate(
-    text: &str,
+    mut expression: Expression,
     event: &TriggerEvent,
-    values: &PlaceholderValues,
-    is_cel: bool,
-) -> Evaluation {
-    let mut env = Env::stdlib();
-    let extended =
-        env.add_extension(extensions::strings).and_then(|()| env.add_extension(extensions::lists));
-    let env = Arc::new(env);
-    let program: Program = match extended.map(|()| env.compile(text)) {
-        Ok(Ok(program)) => program,
-        _ => return Evaluation::Failed,
-    };
-    let mut context = Context::with_env(env);
-    context.add_variable_from_value("files", files_by_change(event));
-    if is_cel {
-        let values = values.iter().map(|(name, value)| (name.clone(), value.clone()));
-        context.add_variable_from_value("pac", values.collect::<HashMap<String, String>>());
+    values: Option<&PlaceholderValues>,
+) -> Result<Evaluation, EvaluationError> {
+    expression.define("files", || files_by_change(event))?;
+    if let Some(values) = values {
+        expression.define("pac", || values.clone().into_iter().collect::<HashMap<_, _>>())?;
     }
     match &event.payload {
-        Some(payload) => payload.add_variables_with(&mut context, canonical_header_name),
-        None if ["body", "headers"].iter().any(|name| program.references().has_variable(name)) => {
-            return Evaluation::MissingPayload;
+        Some(payload) => payload.define_variables(&mut expression, canonical_header_name)?,
+        None if ["body", "headers"].iter().any(|name| expression.uses_variable(name)) => {
+            return Ok(Evaluation::MissingPayload);
         }
         None => {}
     }
-    match program.execute(&context) {
-        Ok(Value::String(text)) => Evaluation::Value(text.to_string()),
-        Ok(other) => {
-            other.json().map_or(Evaluation::Failed, |json| Evaluation::Value(json.to_string()))
+    Ok(match expression.evaluate()? {
+        Value::String(text) => Evaluation::Value(text.to_string()),
+        other => {
+            other.json().map_or(Evaluation::NotJson, |json| Evaluation::Value(json.to_string()))
         }
-        Err(_) => Evaluation::Failed,
-    }
+    })
 }
 
 /// Returns the name of an HTTP header with upper-case initials, for example `X-Github-Event`, as Go

@@ -243,7 +243,7 @@ fn only_conditions_can_use_an_assumed_webhook_delivery() {
     let condition = "body.repository.full_name == 'org/app' && headers['x-github-event'] == event";
     assert_eq!(ask(condition), Ok(TriggerDecision::Starts));
     assert!(ask("body.unknown == 1").unwrap_err().help.contains("--payload FILE"));
-    assert_eq!(compute("body.number", &event, &PlaceholderValues::new()), None);
+    assert_eq!(compute("body.number", &event, &PlaceholderValues::new()), Ok(None));
 }
 
 #[test]
@@ -269,8 +269,12 @@ fn placeholders_can_use_the_webhook_delivery() {
         ("revision", None, None),
         ("bodyguard", None, None),
     ] {
-        assert_eq!(compute(name, &with, &values).as_deref(), sent, "{name}");
-        assert_eq!(compute(name, &without, &values).as_deref(), unsent, "{name}, nothing sent");
+        assert_eq!(compute(name, &with, &values).unwrap().as_deref(), sent, "{name}");
+        assert_eq!(
+            compute(name, &without, &values).unwrap().as_deref(),
+            unsent,
+            "{name}, nothing sent"
+        );
     }
     let ask = annotations(&[(
         "on-cel-expression",
@@ -282,5 +286,53 @@ fn placeholders_can_use_the_webhook_delivery() {
         [("", "not valid"), ("[1]", "object"), ("A: b\n\nno", "not valid"), ("{", "not valid")]
     {
         assert!(WebhookPayload::parse(text).unwrap_err().contains(why), "{text}");
+    }
+}
+
+#[test]
+fn expensive_conditions_name_their_limit() {
+    let doubled = format!("size(['a']{}) == 0", ".map(x, x + x)".repeat(32));
+    let wildcards = format!("[{}]", "*a".repeat(2_000) + "*b*");
+    let paths = vec!["a".repeat(4_000); 100];
+    let event = request(&paths.iter().map(String::as_str).collect::<Vec<_>>());
+    let comment = TriggerEvent { comment: Some("é".repeat(30_000)), ..request(&[]) };
+    for (name, value, event, limit) in [
+        ("on-cel-expression", doubled.as_str(), &event, "size limit of 16 MiB"),
+        ("on-path-change", &wildcards, &event, "cost limit of 100000000 units"),
+        ("on-comment", r"\b(é?){2000}x", &comment, "cost limit of 100000000 units"),
+        ("on-comment", r"(\w{100}){100}", &comment, "limit of 1048576 bytes"),
+    ] {
+        let error = answer(&annotations(&[(name, value)]), event).unwrap_err();
+        assert!(error.message.contains(limit), "{name}: {}", error.message);
+    }
+    let other = annotations(&[("on-cel-expression", "event == 'pull_request'")]);
+    assert_eq!(answer(&other, &event), Ok(TriggerDecision::Starts));
+}
+
+#[test]
+fn ordinary_conditions_work_for_many_changed_files() {
+    let paths: Vec<String> =
+        (0..20_000).map(|n| format!("services/api/src/module{n}/file.rs")).collect();
+    let event = request(&paths.iter().map(String::as_str).collect::<Vec<_>>());
+    let condition =
+        r"!files.all.exists(f, f.matches('^docs/.*\\.md$')) && !'**/*.{md,txt}'.pathChanged()";
+    let annotations = annotations(&[("on-cel-expression", condition)]);
+    assert_eq!(answer(&annotations, &event), Ok(TriggerDecision::Starts));
+}
+
+#[test]
+fn placeholders_cannot_make_a_file_huge() {
+    let values = PlaceholderValues::from([("trigger_comment".to_owned(), "x".repeat(60_000))]);
+    for (text, limit) in [
+        ("{{ trigger_comment }}".repeat(20_000), "size limit of 4 MiB"),
+        (format!("{{{{ cel: ['a']{}[0] }}}}", ".map(x, x + x)".repeat(32)), "size limit of 16 MiB"),
+    ] {
+        let filler = PlaceholderFiller::new(values.clone(), push("main"), Vec::new());
+        let text = format!("description: |\n  {text}\n").into();
+        let filled = filler.fill(&tenon_tekton::load::Source { name: "run.yaml".to_owned(), text });
+        assert!(filled.text.len() < 5 << 20);
+        let [fault] = &filler.faults.take()[..] else { panic!("expected one error") };
+        assert_eq!(fault.code, "too-large/expansion");
+        assert!(fault.message.contains(limit), "{}", fault.message);
     }
 }

@@ -1,0 +1,125 @@
+//! Regular expressions from users, whose compilation and searches are charged to a [`Meter`].
+//!
+//! A search normally builds a DFA on demand, and then costs little for each byte. If the DFA gets
+//! too large, the search is repeated with an NFA, and is charged for the worst case in advance.
+
+use std::fmt;
+
+use regex_automata::Input;
+use regex_automata::hybrid::dfa::{Cache, DFA};
+use regex_automata::nfa::thompson::pikevm::PikeVM;
+use regex_automata::nfa::thompson::{self, NFA, WhichCaptures};
+
+use crate::meter::{Limit, Meter};
+
+/// Maximum length of a regular expression, in bytes.
+pub const MAX_PATTERN_BYTES: usize = 4 << 10;
+/// Maximum size of a compiled regular expression and of its DFA, in bytes.
+const MAX_COMPILED_BYTES: usize = 1 << 20;
+/// The cost of parsing one byte of a pattern, which can name a large class of Unicode characters.
+const PARSE_COST: usize = 2_000;
+/// The cost of adding the other letter case to a class of characters.
+const CASE_FOLDING_COST: usize = 1_000_000;
+/// The cost of creating one byte of a compiled pattern or of its DFA.
+const BUILD_COST: usize = 16;
+/// The cost of one state of the NFA for one byte of the text.
+const STATE_COST: usize = 4;
+
+/// The reason why a regular expression cannot be compiled.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PatternError {
+    /// The pattern is invalid or too large. Contains a description.
+    Invalid(String),
+    /// The compilation exceeds a cost limit.
+    Limit(Limit),
+}
+
+impl fmt::Display for PatternError {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            PatternError::Invalid(why) => write!(out, "invalid regular expression: {why}"),
+            PatternError::Limit(limit) => limit.fmt(out),
+        }
+    }
+}
+
+impl std::error::Error for PatternError {}
+
+impl From<Limit> for PatternError {
+    fn from(limit: Limit) -> PatternError {
+        PatternError::Limit(limit)
+    }
+}
+
+/// A compiled regular expression.
+#[derive(Clone, Debug)]
+pub struct Pattern {
+    dfa: DFA,
+    cache: Cache,
+    nfa: PikeVM,
+}
+
+impl Pattern {
+    /// Compiles a regular expression with the syntax of the crate `regex`.
+    pub fn new(pattern: &str, meter: &Meter) -> Result<Pattern, PatternError> {
+        if pattern.len() > MAX_PATTERN_BYTES {
+            let why = format!("it is longer than the limit of {MAX_PATTERN_BYTES} bytes");
+            return Err(PatternError::Invalid(why));
+        }
+        meter.charge(PARSE_COST * (pattern.len() + 1) + case_folding_cost(pattern))?;
+        let config = thompson::Config::new()
+            .nfa_size_limit(Some(MAX_COMPILED_BYTES))
+            .which_captures(WhichCaptures::Implicit);
+        let nfa = match NFA::compiler().configure(config).build(pattern) {
+            Ok(nfa) => nfa,
+            Err(error) if error.size_limit().is_some() => {
+                meter.charge(BUILD_COST * MAX_COMPILED_BYTES)?;
+                let why = format!("it needs more than the limit of {MAX_COMPILED_BYTES} bytes");
+                return Err(PatternError::Invalid(why));
+            }
+            Err(error) => return Err(invalid(&error)),
+        };
+        meter.charge(BUILD_COST * nfa.memory_usage())?;
+        let config = DFA::config()
+            .cache_capacity(MAX_COMPILED_BYTES)
+            .skip_cache_capacity_check(true)
+            .minimum_cache_clear_count(Some(0))
+            .unicode_word_boundary(true);
+        let dfa = DFA::builder().configure(config).build_from_nfa(nfa.clone());
+        let dfa = dfa.map_err(|error| invalid(&error))?;
+        let nfa = PikeVM::new_from_nfa(nfa).map_err(|error| invalid(&error))?;
+        Ok(Pattern { cache: dfa.create_cache(), dfa, nfa })
+    }
+
+    /// Returns whether the pattern matches a part of the text.
+    pub fn is_match(&mut self, text: &str, meter: &Meter) -> Result<bool, Limit> {
+        meter.charge(2 * text.len())?;
+        let before = self.cache.memory_usage();
+        let found = self.dfa.try_search_fwd(&mut self.cache, &Input::new(text).earliest(true));
+        meter.charge(BUILD_COST * self.cache.memory_usage().saturating_sub(before))?;
+        if let Ok(found) = found {
+            return Ok(found.is_some());
+        }
+        let states = self.nfa.get_nfa().states().len();
+        meter.charge((STATE_COST * states).saturating_mul(text.len() + 1))?;
+        Ok(self.nfa.is_match(&mut self.nfa.create_cache(), text))
+    }
+}
+
+/// Returns the cost of the classes in a pattern that ignores the case of letters.
+fn case_folding_cost(pattern: &str) -> usize {
+    let has_flag = |group: &str| {
+        group.chars().take_while(|c| c.is_ascii_alphabetic() || *c == '-').any(|flag| flag == 'i')
+    };
+    if !pattern.split("(?").skip(1).any(has_flag) {
+        return 0;
+    }
+    let classes = ["[", "\\p", "\\P"].map(|start| pattern.matches(start).count());
+    CASE_FOLDING_COST * classes.iter().sum::<usize>()
+}
+
+fn invalid(error: &dyn std::error::Error) -> PatternError {
+    let description = error.source().unwrap_or(error).to_string();
+    // The last line describes the error. The lines before it show the position.
+    PatternError::Invalid(description.lines().next_back().unwrap_or_default().trim().to_owned())
+}
