@@ -1,5 +1,9 @@
 //! Read-only access to the files of a project.
 
+use std::rc::Rc;
+
+use tenon_tekton::budget::Budget;
+
 /// The files in a directory of a project and in its subdirectories.
 pub struct Project<'a> {
     /// The path of this directory relative to the project root, with a trailing slash. Empty for
@@ -7,6 +11,8 @@ pub struct Project<'a> {
     prefix: String,
     paths: Vec<String>,
     read: &'a dyn Fn(&str) -> Result<String, String>,
+    /// Limits the import of all CI files of the project.
+    pub(crate) budget: Rc<Budget>,
 }
 
 impl<'a> Project<'a> {
@@ -16,14 +22,15 @@ impl<'a> Project<'a> {
     /// files that are not in `paths`.
     pub fn new(mut paths: Vec<String>, read: &'a dyn Fn(&str) -> Result<String, String>) -> Self {
         paths.sort();
-        Project { prefix: String::new(), paths, read }
+        Project { prefix: String::new(), paths, read, budget: Rc::default() }
     }
 
     pub(crate) fn subdirectory(&self, name: &str) -> Project<'a> {
         let prefix = format!("{name}/");
         let paths = self.paths().filter_map(|path| path.strip_prefix(&prefix));
         let paths = paths.map(str::to_owned).collect();
-        Project { prefix: format!("{}{prefix}", self.prefix), paths, read: self.read }
+        let prefix = format!("{}{prefix}", self.prefix);
+        Project { prefix, paths, read: self.read, budget: Rc::clone(&self.budget) }
     }
 
     pub(crate) fn paths(&self) -> impl Iterator<Item = &str> {

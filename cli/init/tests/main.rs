@@ -5,6 +5,7 @@
 mod detection;
 mod github;
 mod gitlab;
+mod limits;
 
 use std::process::Command;
 

@@ -3,7 +3,10 @@
 
 use std::collections::BTreeSet;
 
+use tenon_tekton::budget::{Budget, Exceeded};
+
 use super::Location;
+use super::limits::limit_note;
 use super::yaml::INVALID_FILE;
 use crate::pipeline::{Params, Pipeline, Task, param_reference, reserve_name, to_name};
 use crate::{Note, TaskOrigin};
@@ -112,7 +115,11 @@ struct AddedJob<'a> {
 }
 
 /// Creates a pipeline from the sorted jobs of several files.
-pub fn create_pipeline(files: &[Vec<Job>], notes: &mut Vec<Note>) -> Pipeline {
+pub fn create_pipeline(
+    files: &[Vec<Job>],
+    notes: &mut Vec<Note>,
+    budget: &Budget,
+) -> Result<Pipeline, Note> {
     let mut pipeline = Pipeline::default();
     let mut names = BTreeSet::new();
     for jobs in files {
@@ -121,15 +128,18 @@ pub fn create_pipeline(files: &[Vec<Job>], notes: &mut Vec<Note>) -> Pipeline {
             let is_needed = |other: &AddedJob<'_>| job.needs.iter().any(|id| id == other.id);
             let earlier =
                 added.iter().filter(|it| is_needed(it) || job.after.iter().any(|id| id == it.id));
-            let ancestors: BTreeSet<String> =
-                earlier.flat_map(|it| it.ancestors.iter().chain(&it.tasks)).cloned().collect();
+            let exceeded = |exceeded| limit_note(exceeded, &job.location);
+            let ancestors = collect_ancestors(earlier, budget).map_err(exceeded)?;
             let run_after = direct_ancestors(&ancestors, &added);
             let disabled = job.disabled.clone().or_else(|| {
                 let other = added.iter().find(|it| it.is_disabled && is_needed(it))?;
                 Some(format!("it needs the job {}, which does not run by default", other.id))
             });
             let mut tasks = merge_variants(&base_name(job, files), &job.variants);
+            budget.charge_copies(&run_after, tasks.len()).map_err(exceeded)?;
             for task in &mut tasks {
+                // In the worst case, each name that is in use is tried.
+                budget.charge_operations(64 * names.len()).map_err(exceeded)?;
                 task.name = reserve_name(&task.name, &mut names);
                 task.run_after.clone_from(&run_after);
                 describe_task(task, job, disabled.as_deref(), &mut pipeline, notes);
@@ -144,7 +154,21 @@ pub fn create_pipeline(files: &[Vec<Job>], notes: &mut Vec<Note>) -> Pipeline {
             pipeline.tasks.extend(tasks);
         }
     }
-    pipeline
+    Ok(pipeline)
+}
+
+/// Returns the tasks of the given jobs, and all tasks that end before them.
+fn collect_ancestors<'a>(
+    jobs: impl Iterator<Item = &'a AddedJob<'a>>,
+    budget: &Budget,
+) -> Result<BTreeSet<String>, Exceeded> {
+    let mut ancestors = BTreeSet::new();
+    for job in jobs {
+        budget.charge_operations(8 * (job.ancestors.len() + job.tasks.len()))?;
+        ancestors.extend(job.ancestors.iter().chain(&job.tasks));
+    }
+    budget.charge(&ancestors)?;
+    Ok(ancestors.into_iter().cloned().collect())
 }
 
 /// Returns a job's direct dependencies, omitting those already implied by another dependency.

@@ -7,6 +7,7 @@
 mod github;
 mod gitlab;
 mod jobs;
+mod limits;
 mod script;
 mod services;
 mod yaml;
@@ -15,6 +16,7 @@ use crate::Note;
 use crate::pipeline::{Pipeline, VARIABLE_MARK};
 use crate::project::Project;
 use jobs::Job;
+use limits::limit_note;
 
 /// The directory with the workflows of GitHub Actions.
 pub const GITHUB_DIRECTORY: &str = ".github/workflows";
@@ -22,6 +24,9 @@ pub const GITHUB_DIRECTORY: &str = ".github/workflows";
 pub const GITLAB_FILE: &str = ".gitlab-ci.yml";
 /// Maximum number of combinations in a matrix. GitHub and Tekton have the same limit.
 const MAX_COMBINATIONS: usize = 256;
+
+/// Maximum length of the message of a note, in characters.
+const MAX_MESSAGE_LENGTH: usize = 1_000;
 
 /// A line in a CI file.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -37,7 +42,8 @@ impl Location {
 
     /// Creates a note about this line. The message can contain any text from the file.
     fn note(&self, code: &'static str, message: impl AsRef<str>) -> Note {
-        let message = message.as_ref().replace(VARIABLE_MARK, "$").replace(char::is_control, " ");
+        let message: String = message.as_ref().chars().take(MAX_MESSAGE_LENGTH).collect();
+        let message = message.replace(VARIABLE_MARK, "$").replace(char::is_control, " ");
         Note { file: self.file.to_string(), line: self.line, code, message }
     }
 }
@@ -62,7 +68,13 @@ pub fn import_project(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Pi
             }
         }
         let mut task_notes = Vec::new();
-        let pipeline = jobs::create_pipeline(&translated, &mut task_notes);
+        let pipeline = match jobs::create_pipeline(&translated, &mut task_notes, &project.budget) {
+            Ok(pipeline) => pipeline,
+            Err(error) => {
+                notes.push(error);
+                return None;
+            }
+        };
         if pipeline.tasks.iter().any(|task| !task.is_disabled) {
             notes.extend(task_notes);
             if files == &workflows && !gitlab.is_empty() {
@@ -90,7 +102,8 @@ pub fn import_files(
 ) -> Result<Pipeline, Vec<Note>> {
     let translated = files.iter().map(|file| translate_file(project, file, true, notes));
     let translated: Vec<_> = translated.collect::<Result<_, _>>().map_err(|error| vec![error])?;
-    let pipeline = jobs::create_pipeline(&translated, notes);
+    let pipeline =
+        jobs::create_pipeline(&translated, notes, &project.budget).map_err(|error| vec![error])?;
     if pipeline.tasks.is_empty() {
         let message = "the file contains no job that can be translated";
         notes.extend(
@@ -112,9 +125,20 @@ fn translate_file(
 ) -> Result<Vec<Job>, Note> {
     let root = yaml::read(project, file)?;
     let is_github = file.contains(GITHUB_DIRECTORY) || root.has("on") && root.has("jobs");
-    let jobs = match is_github {
-        true => github::translate(project, &root, is_selected, notes)?,
-        false => gitlab::translate(project, root, notes)?,
+    let location = root.location.clone();
+    let earlier_notes = notes.len();
+    let jobs = if is_github {
+        github::translate(project, &root, is_selected, notes)
+    } else {
+        gitlab::translate(project, root, notes)
     };
-    jobs::sort_by_dependencies(jobs, notes)
+    // Each dependency is searched among all jobs.
+    let needs: usize = jobs.iter().flatten().map(|job| job.needs.len()).sum();
+    let count = jobs.as_ref().map_or(0, Vec::len);
+    if let Err(exceeded) = project.budget.charge_operations(needs.saturating_mul(8 * count)) {
+        // The translation has ended early, so its notes can be wrong.
+        notes.truncate(earlier_notes);
+        return Err(limit_note(exceeded, &location));
+    }
+    jobs::sort_by_dependencies(jobs?, notes)
 }

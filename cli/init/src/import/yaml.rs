@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use granit_parser::{Event, Parser, ScalarStyle};
 
 use super::Location;
+use super::limits::limit_note;
 use crate::Note;
 use crate::pipeline::VARIABLE_MARK;
 use crate::project::Project;
@@ -137,6 +138,7 @@ pub fn read(project: &Project<'_>, file: &str) -> Result<Node, Note> {
     if text.len() > MAX_FILE_SIZE {
         return Err(invalid(format!("the file is larger than the limit of {MAX_FILE_SIZE} bytes")));
     }
+    project.budget.charge_size(text.len()).map_err(|exceeded| limit_note(exceeded, &start))?;
     let mut builder = TreeBuilder::default();
     let mut parser = Parser::new_from_str(&text);
     while let Some(result) = parser.next_event() {
@@ -149,7 +151,11 @@ pub fn read(project: &Project<'_>, file: &str) -> Result<Node, Note> {
             break;
         }
         let location = at(span.start.line());
-        builder.add_event(event, location.clone()).map_err(|it| location.note(INVALID_FILE, it))?;
+        let copied_before = builder.copied_size;
+        let added = builder.add_event(event, location.clone());
+        let size = size_of::<Node>() + builder.copied_size - copied_before;
+        project.budget.charge_size(size).map_err(|exceeded| limit_note(exceeded, &location))?;
+        added.map_err(|why| location.note(INVALID_FILE, why))?;
     }
     let root = builder.root.filter(|root| !root.entries().is_empty());
     root.ok_or_else(|| invalid("the file does not contain a YAML mapping with jobs".to_owned()))
@@ -244,7 +250,7 @@ fn create_map(children: Vec<Node>) -> Value {
     while let (Some(key), Some(node)) = (children.next(), children.next()) {
         let name = key.text().unwrap_or_default().to_owned();
         if name == "<<" {
-            merged.splice(0..0, node.items().iter().flat_map(Node::entries).cloned());
+            merged.push(node);
             continue;
         }
         let node = Node { location: key.location, value: node.value };
@@ -254,6 +260,9 @@ fn create_map(children: Vec<Node>) -> Value {
             None => entries.push((name, node)),
         }
     }
+    // The entries of a later `<<` come first, and take precedence.
+    let merged = merged.iter().rev().flat_map(Node::items).flat_map(Node::entries);
+    let mut merged: Vec<(String, Node)> = merged.cloned().collect();
     merged.retain(|(name, _)| indexes.insert(name.clone(), 0).is_none());
     merged.extend(entries);
     Value::Map(merged)

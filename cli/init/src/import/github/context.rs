@@ -126,6 +126,9 @@ impl<'a> JobContext<'a> {
                 (Value::Variable(name), Target::Script | Target::Quoted) => format!("${{{name}}}"),
                 _ => return Err(UnknownExpression(expression.to_owned())),
             };
+            if self.workflow.project.budget.charge_size(part.len()).is_err() {
+                return Err(UnknownExpression(expression.to_owned()));
+            }
             result.push_str(&part);
             rest = after;
         }
@@ -184,7 +187,19 @@ impl<'a> JobContext<'a> {
         self.script.lines.iter().any(|line| line.starts_with(&format!("export {name}=")))
     }
 
+    /// Returns a copy of the value of a variable, or `Unknown` if the budget is exceeded.
     fn lookup(&mut self, path: &[String]) -> Value {
+        let budget = &self.workflow.project.budget;
+        if budget.is_exceeded() {
+            return Value::Unknown;
+        }
+        match self.find_variable(path) {
+            Value::Known(value) if budget.charge(&value).is_err() => Value::Unknown,
+            value => value,
+        }
+    }
+
+    fn find_variable(&mut self, path: &[String]) -> Value {
         let names: Vec<&str> = path.iter().map(String::as_str).collect();
         match (&names[..], self.has_failed) {
             (["matrix", ..], _) => select(&self.matrix, &path[1..]),
@@ -255,7 +270,7 @@ impl<'a> JobContext<'a> {
             }
             Some(input) => input
                 .get("default")
-                .map_or(Some(Json::Null), to_json)
+                .map_or(Some(Json::Null), |default| to_json(default, &self.workflow.project.budget))
                 .map_or(Value::Unknown, Value::Known),
             None => Value::Known(Json::Null),
         }

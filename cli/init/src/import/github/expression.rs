@@ -308,6 +308,9 @@ fn call(name: &str, arguments: &[Json]) -> Option<Json> {
         }
         ("join", [Json::Array(items), rest @ ..]) => {
             let separator = rest.first().map_or(",".to_owned(), to_text);
+            if items.len().saturating_mul(separator.len()) > MAX_TEXT_LENGTH {
+                return None;
+            }
             let text = items.iter().map(to_text).collect::<Vec<_>>().join(&separator);
             Some(text).filter(|it| it.len() <= MAX_TEXT_LENGTH)?.into()
         }

@@ -1,6 +1,7 @@
 //! Computes the combinations of a matrix with GitHub's rules for `include` and `exclude`.
 
 use serde_json::{Map, Value as Json};
+use tenon_tekton::budget::{Budget, Exceeded};
 
 use super::expression::{Value, evaluate, split_template};
 use crate::import::MAX_COMBINATIONS;
@@ -12,9 +13,10 @@ pub type Combination = Map<String, Json>;
 const MAX_PRODUCT: usize = 16 * MAX_COMBINATIONS;
 
 /// Returns the combinations of a matrix, or the reason why they cannot be computed.
-pub fn combinations(matrix: &Node) -> Result<Vec<Combination>, String> {
+pub fn combinations(matrix: &Node, budget: &Budget) -> Result<Vec<Combination>, String> {
     let too_large = || format!("its matrix has more than {MAX_COMBINATIONS} combinations");
-    let Some(Json::Object(mut dimensions)) = to_json(matrix) else {
+    let exceeded = |exceeded: Exceeded| exceeded.to_string();
+    let Some(Json::Object(mut dimensions)) = to_json(matrix, budget) else {
         return Err("its matrix is computed at run time, or is not a mapping".to_owned());
     };
     let [include, exclude] = ["include", "exclude"].map(|key| {
@@ -33,6 +35,9 @@ pub fn combinations(matrix: &Node) -> Result<Vec<Combination>, String> {
         if all.len().saturating_mul(values.len()) > MAX_PRODUCT {
             return Err(too_large());
         }
+        budget.charge_copies(&all, values.len()).map_err(exceeded)?;
+        budget.charge_copies(values, all.len()).map_err(exceeded)?;
+        budget.charge_copies(key, all.len() * values.len()).map_err(exceeded)?;
         let extend = |base: &Combination, value: &Json| {
             let mut combination = base.clone();
             combination.insert(key.clone(), value.clone());
@@ -40,6 +45,10 @@ pub fn combinations(matrix: &Node) -> Result<Vec<Combination>, String> {
         };
         all = all.iter().flat_map(|base| values.iter().map(|value| extend(base, value))).collect();
     }
+    let size = budget.charge_reading(&all).map_err(exceeded)?;
+    budget
+        .charge_operations((size / 16).saturating_mul(include.len() + exclude.len()))
+        .map_err(exceeded)?;
     all.retain(|combination| !exclude.iter().any(|pattern| is_subset(pattern, combination)));
     let original_count = all.len();
     for entry in include {
@@ -48,6 +57,7 @@ pub fn combinations(matrix: &Node) -> Result<Vec<Combination>, String> {
         fixed.retain(|key, _| dimensions.contains_key(key));
         let mut is_new = true;
         for combination in all[..original_count].iter_mut().filter(|it| is_subset(&fixed, it)) {
+            budget.charge(&entry).map_err(exceeded)?;
             combination.extend(entry.clone());
             is_new = false;
         }
@@ -69,17 +79,21 @@ fn is_subset(pattern: &Combination, combination: &Combination) -> bool {
 }
 
 /// Converts a YAML value to JSON. Returns `None` if it contains an expression that is not constant.
-pub fn to_json(node: &Node) -> Option<Json> {
+pub fn to_json(node: &Node, budget: &Budget) -> Option<Json> {
     Some(match &node.value {
         yaml::Value::Null | yaml::Value::Reference(_) => Json::Null,
-        yaml::Value::List(items) => items.iter().map(to_json).collect::<Option<_>>()?,
+        yaml::Value::List(items) => {
+            items.iter().map(|item| to_json(item, budget)).collect::<Option<_>>()?
+        }
         yaml::Value::Map(entries) => {
-            let entries = entries.iter().map(|(key, node)| Some((key.clone(), to_json(node)?)));
+            let entries =
+                entries.iter().map(|(key, node)| Some((key.clone(), to_json(node, budget)?)));
             Json::Object(entries.collect::<Option<_>>()?)
         }
         yaml::Value::Scalar { text, is_quoted } => match split_template(text) {
+            Some(_) if budget.is_exceeded() => return None,
             Some(("", expression, "")) => match evaluate(expression, &mut |_| Value::Unknown) {
-                Value::Known(value) => value,
+                Value::Known(value) if budget.charge(&value).is_ok() => value,
                 _ => return None,
             },
             Some(_) => return None,

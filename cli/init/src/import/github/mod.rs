@@ -14,6 +14,7 @@ mod steps;
 use serde_json::Value as Json;
 
 use super::jobs::{Job, Variant, check_job_count};
+use super::limits::charge_job;
 use super::services::{add_sidecar, host_aliases};
 use super::yaml::{INVALID_FILE, Node};
 use crate::deployment::is_deployment_name;
@@ -65,7 +66,8 @@ pub fn translate(
     }
     let event = check_event.or(events.first().copied()).unwrap_or("push");
     let workflow = Workflow { project, root, event };
-    Ok(jobs.iter().map(|(id, job)| translate_job(&workflow, id, job, notes)).collect())
+    let jobs = jobs.iter().take_while(|_| !project.budget.is_exceeded());
+    Ok(jobs.map(|(id, job)| translate_job(&workflow, id, job, notes)).collect())
 }
 
 /// Returns whether `event` triggers the workflow for ordinary code changes, rather than only for
@@ -90,6 +92,7 @@ fn translate_job(workflow: &Workflow<'_>, id: &str, node: &Node, notes: &mut Vec
     let omit = |reason: &str| {
         node.location.note("init/job", format!("job {id} is omitted, because {reason}"))
     };
+    let budget = &workflow.project.budget;
     let matrix = node.get("strategy").and_then(|strategy| strategy.get("matrix"));
     let is_codeql = |step: &&Node| {
         step.text_of("uses").is_some_and(|it| it.starts_with("github/codeql-action/init"))
@@ -97,7 +100,7 @@ fn translate_job(workflow: &Workflow<'_>, id: &str, node: &Node, notes: &mut Vec
     let combinations = match (node.text_of("uses"), matrix) {
         _ if node.items_of("steps").iter().any(is_codeql) => Err("it runs CodeQL".to_owned()),
         (Some(other), _) => Err(format!("it calls the workflow {other}")),
-        (None, Some(matrix)) => matrix::combinations(matrix),
+        (None, Some(matrix)) => matrix::combinations(matrix, budget),
         (None, None) => Ok(vec![matrix::Combination::new()]),
     };
     let combinations = combinations.unwrap_or_else(|reason| {
@@ -109,7 +112,12 @@ fn translate_job(workflow: &Workflow<'_>, id: &str, node: &Node, notes: &mut Vec
     let mut context = JobContext::new(workflow, id, node, Json::Null);
     job.disabled = job.disabled.or(check_condition(&mut context));
     let mut reasons = Vec::new();
+    let shared = ["env", "defaults"].map(|key| workflow.root.get(key).map_or(0, Node::size));
+    let size = id.len() + node.size() - matrix.map_or(0, Node::size) + shared.iter().sum::<usize>();
     for combination in &combinations {
+        if charge_job(size, budget).and_then(|()| budget.charge(combination)).is_err() {
+            break;
+        }
         let values = combination.values().filter(|it| !it.is_object()).map(to_text).collect();
         let mut context = JobContext::new(workflow, id, node, Json::Object(combination.clone()));
         match translate_combination(&mut context, is_deployment) {

@@ -1,7 +1,12 @@
 //! Resolves `include`, `extends`, `!reference` and `default` in a GitLab CI file.
 
+use std::rc::Rc;
+
+use tenon_tekton::budget::Budget;
+
 use crate::Note;
 use crate::import::jobs::check_job_count;
+use crate::import::limits::limit_note;
 use crate::import::yaml::{self, INVALID_FILE, MAX_COPIED_SIZE, MAX_DEPTH, Node, Value};
 use crate::project::{Project, is_inside};
 
@@ -29,12 +34,17 @@ pub struct Config {
     pub root: Node,
     /// The total size of the values that were copied for `extends` and `!reference`.
     copied_size: usize,
+    budget: Rc<Budget>,
 }
 
 impl Config {
     pub fn load(project: &Project<'_>, root: Node, notes: &mut Vec<Note>) -> Result<Config, Note> {
         let mut included = vec![root.location.file.to_string()];
-        Ok(Config { root: add_includes(project, root, &mut included, notes)?, copied_size: 0 })
+        Ok(Config {
+            root: add_includes(project, root, &mut included, notes)?,
+            copied_size: 0,
+            budget: Rc::clone(&project.budget),
+        })
     }
 
     /// Returns all jobs with their inherited values.
@@ -75,6 +85,8 @@ impl Config {
         depth: usize,
         notes: &mut Vec<Note>,
     ) -> Result<Option<Node>, Note> {
+        let searched = self.budget.charge_operations(self.root.entries().len());
+        searched.map_err(|exceeded| limit_note(exceeded, &self.root.location))?;
         let Some(job) = self.root.get(name).cloned() else { return Ok(None) };
         self.count_copy(&job)?;
         if depth > MAX_INHERITANCE {
@@ -87,14 +99,14 @@ impl Config {
         for parent in job.items_of("extends") {
             let name = parent.text().unwrap_or_default();
             match self.inherit(name, depth + 1, notes)? {
-                Some(template) => merge(&mut merged, template),
+                Some(template) => merge(&mut merged, template, &self.budget)?,
                 None => notes.push(parent.location.note(
                     "init/include",
                     format!("the template {name} is ignored, because no imported file defines it"),
                 )),
             }
         }
-        merge(&mut merged, job);
+        merge(&mut merged, job, &self.budget)?;
         Ok(Some(merged))
     }
 
@@ -157,19 +169,22 @@ pub fn inherits(job: &Node, section: &str, key: &str) -> bool {
 
 /// Deep-merges `update` into `base`. Mappings are merged recursively; all other values are
 /// replaced.
-fn merge(base: &mut Node, update: Node) {
+fn merge(base: &mut Node, update: Node, budget: &Budget) -> Result<(), Note> {
     base.location = update.location;
     match (&mut base.value, update.value) {
         (Value::Map(entries), Value::Map(updates)) => {
             for (key, node) in updates {
+                let searched = budget.charge_operations(entries.len());
+                searched.map_err(|exceeded| limit_note(exceeded, &node.location))?;
                 match entries.iter_mut().find(|(other, _)| *other == key) {
-                    Some((_, existing)) => merge(existing, node),
+                    Some((_, existing)) => merge(existing, node, budget)?,
                     None => entries.push((key, node)),
                 }
             }
         }
         (value, update) => *value = update,
     }
+    Ok(())
 }
 
 /// Resolves the local `include` entries of a GitLab CI file and merges the file on top of them.
@@ -201,8 +216,12 @@ fn add_includes(
                 .note(INVALID_FILE, format!("more than {MAX_INCLUDES} files are included")));
         }
         included.push(path.to_owned());
-        merge(&mut merged, add_includes(project, yaml::read(project, path)?, included, notes)?);
+        merge(
+            &mut merged,
+            add_includes(project, yaml::read(project, path)?, included, notes)?,
+            &project.budget,
+        )?;
     }
-    merge(&mut merged, root);
+    merge(&mut merged, root, &project.budget)?;
     Ok(merged)
 }

@@ -5,8 +5,13 @@ mod config;
 mod rules;
 mod variables;
 
+use std::rc::Rc;
+
+use tenon_tekton::budget::Budget;
+
 use super::MAX_COMBINATIONS;
 use super::jobs::{Job, Variant, to_param};
+use super::limits::{charge_job, limit_note};
 use super::script::{JobScript, PROJECT_DIRECTORY, path_pattern};
 use super::services::{add_sidecar, host_aliases};
 use super::yaml::Node;
@@ -38,12 +43,17 @@ pub fn translate(
         ".pre" => 0,
         name => 1 + stages.iter().position(|stage| *stage == name).unwrap_or(stages.len()),
     };
+    let budget = &project.budget;
+    let job_stages: Vec<usize> = nodes.iter().map(|(_, node)| stage_of(node)).collect();
     let mut jobs = Vec::new();
-    for (id, node) in &nodes {
+    for ((id, node), stage) in nodes.iter().zip(&job_stages) {
+        let exceeded = |exceeded| limit_note(exceeded, &node.location);
+        charge_job(job_size(id, node, &config.root), budget).map_err(exceeded)?;
         let mut job = Job { id: id.clone(), location: node.location.clone(), ..Job::default() };
         if !node.has("needs") {
-            let earlier = nodes.iter().filter(|(_, other)| stage_of(other) < stage_of(node));
-            job.after = earlier.map(|(id, _)| id.clone()).collect();
+            let earlier = nodes.iter().zip(&job_stages).filter(|(_, other)| *other < stage);
+            job.after = earlier.map(|((id, _), _)| id.clone()).collect();
+            budget.charge(&job.after).map_err(exceeded)?;
         }
         let mut sources = job.after.clone();
         for need in node.items_of("needs") {
@@ -65,7 +75,7 @@ pub fn translate(
         sources.retain(|name| {
             nodes.iter().any(|(id, other)| id == name && !artifact_paths(other).is_empty())
         });
-        if let Err(reason) = add_variants(&mut job, node, &config.root, &sources, notes) {
+        if let Err(reason) = add_variants(&mut job, node, &config.root, &sources, notes, budget) {
             job.variants.clear();
             notes.push(
                 node.location.note("init/job", format!("job {id} is omitted, because {reason}")),
@@ -74,6 +84,11 @@ pub fn translate(
         jobs.push(job);
     }
     Ok(jobs)
+}
+
+/// Returns the size of the values from which a job is translated, in bytes.
+fn job_size(id: &str, job: &Node, root: &Node) -> usize {
+    id.len() + job.size() + root.get("variables").map_or(0, Node::size)
 }
 
 fn artifact_paths(job: &Node) -> Vec<&Node> {
@@ -94,26 +109,32 @@ fn add_variants(
     root: &Node,
     sources: &[String],
     notes: &mut Vec<Note>,
+    budget: &Rc<Budget>,
 ) -> Result<(), String> {
-    let mut variables = Variables::default();
+    let mut variables = Variables::new(budget);
     let global =
         root.entries_of("variables").iter().filter(|it| config::inherits(node, "variables", &it.0));
     global.chain(node.entries_of("variables")).for_each(|entry| variables.add(entry));
-    let rule = rules::find_active_rule(node, &variables.to_map());
+    let rule = rules::find_active_rule(node, &variables.to_map(), budget);
     job.disabled = deployment_reason(&job.id, node, &variables).or(rule.err().map(str::to_owned));
     let rule = rule.unwrap_or(node);
     rule.entries_of("variables").iter().for_each(|entry| variables.add(entry));
     check_supported(node)?;
-    let combinations = variables::combinations(node)
+    let combinations = variables::combinations(node, budget)
         .ok_or_else(|| format!("`parallel` must result in 1 to {MAX_COMBINATIONS} jobs"))?;
-    for combination in &combinations {
+    let size = job_size(&job.id, node, root);
+    for (index, combination) in combinations.iter().enumerate() {
+        // The caller has charged the first instance.
+        let charged = charge_job(if index == 0 { 0 } else { size }, budget)
+            .and_then(|()| budget.charge(&sources));
+        charged.map_err(|exceeded| exceeded.to_string())?;
         let mut script = JobScript::default();
         let own = create_variables(job, node, &variables, combination, &mut script);
         job.disabled =
             job.disabled.take().or_else(|| deployment_reason(&job.id, node, &own.constants));
         set_image(node, &own.constants, &mut script)?;
         own.with_params.apply(&mut script);
-        add_services(node, &own.with_params, &mut script, notes);
+        add_services(node, &own.with_params, &mut script, notes, budget);
         let instance = instance_id(combination);
         add_commands(node, &artifact_name(&job.id, &instance), sources, &mut script, notes);
         artifacts::declare(&job.id, node, &own.with_params, &mut script.task, notes);
@@ -222,9 +243,15 @@ fn set_image(job: &Node, variables: &Variables, script: &mut JobScript) -> Resul
     Ok(())
 }
 
-fn add_services(job: &Node, variables: &Variables, script: &mut JobScript, notes: &mut Vec<Note>) {
+fn add_services(
+    job: &Node,
+    variables: &Variables,
+    script: &mut JobScript,
+    notes: &mut Vec<Note>,
+    budget: &Budget,
+) {
     let mut hosts = Vec::new();
-    for service in job.items_of("services") {
+    for service in job.items_of("services").into_iter().take_while(|_| !budget.is_exceeded()) {
         let image =
             variables.expand(service.text().or(service.text_of("name")).unwrap_or_default());
         if image.is_empty() || image.contains("dind") || image.contains('$') {

@@ -3,12 +3,15 @@
 
 use std::collections::BTreeMap;
 
-use regex_lite::Regex;
+use regex_lite::RegexBuilder;
+use tenon_tekton::budget::Budget;
 
 use crate::import::yaml::Node;
 
 /// Maximum nesting depth of the parentheses in a condition.
 const MAX_NESTING: usize = 32;
+/// Maximum size of a compiled regular expression, in bytes.
+const MAX_PATTERN_SIZE: usize = 64 << 10;
 const BRANCH: &str = "local";
 
 /// The predefined variables of a branch pipeline and of a merge request pipeline.
@@ -27,7 +30,11 @@ type Variables<'a> = BTreeMap<&'a str, &'a str>;
 
 /// Returns the rule that triggers a GitLab job, or the job itself if it has no rules. The error
 /// explains why the job does not start automatically.
-pub fn find_active_rule<'a>(job: &'a Node, own: &Variables<'_>) -> Result<&'a Node, &'static str> {
+pub fn find_active_rule<'a>(
+    job: &'a Node,
+    own: &Variables<'_>,
+    budget: &Budget,
+) -> Result<&'a Node, &'static str> {
     let mut reason =
         "its rules exclude merge requests and pushes to branches other than the default one";
     for predefined in PIPELINES {
@@ -39,10 +46,10 @@ pub fn find_active_rule<'a>(job: &'a Node, own: &Variables<'_>) -> Result<&'a No
             ("CI_DEFAULT_BRANCH", "main"),
         ]);
         let is_match =
-            |rule: &&Node| rule.text_of("if").is_none_or(|it| evaluate(it, &variables, 0));
+            |rule: &&Node| rule.text_of("if").is_none_or(|it| evaluate(it, &variables, 0, budget));
         let rule = match job.get("rules") {
             Some(_) => job.items_of("rules").into_iter().find(is_match),
-            None => Some(job).filter(|_| is_selected_by_refs(job, &variables)),
+            None => Some(job).filter(|_| is_selected_by_refs(job, &variables, budget)),
         };
         let Some(rule) = rule else { continue };
         match rule.text_of("when").or(job.text_of("when")) {
@@ -56,12 +63,12 @@ pub fn find_active_rule<'a>(job: &'a Node, own: &Variables<'_>) -> Result<&'a No
 }
 
 /// Evaluates the older keywords `only` and `except`.
-fn is_selected_by_refs(job: &Node, variables: &Variables<'_>) -> bool {
+fn is_selected_by_refs(job: &Node, variables: &Variables<'_>, budget: &Budget) -> bool {
     let is_push = variables.contains_key("CI_COMMIT_BRANCH");
     let matches_ref = |name: &&str| match *name {
         "branches" | "pushes" => is_push,
         "merge_requests" => !is_push,
-        _ => matches_pattern(BRANCH, name),
+        _ => matches_pattern(BRANCH, name, budget),
     };
     let results = |key: &str| {
         let Some(filter) = job.get(key) else { return Vec::new() };
@@ -69,7 +76,7 @@ fn is_selected_by_refs(job: &Node, variables: &Variables<'_>) -> bool {
         let conditions = filter.texts_of("variables");
         let by_ref = (!refs.is_empty()).then(|| refs.iter().any(matches_ref));
         let by_variable = (!conditions.is_empty())
-            .then(|| conditions.iter().any(|it| evaluate(it, variables, 0)));
+            .then(|| conditions.iter().any(|it| evaluate(it, variables, 0, budget)));
         by_ref.into_iter().chain(by_variable).collect()
     };
     (is_push || job.has("only"))
@@ -78,12 +85,12 @@ fn is_selected_by_refs(job: &Node, variables: &Variables<'_>) -> bool {
 }
 
 /// Evaluates a condition such as `$A == "b" && ($C || $D =~ /e/)`. Invalid syntax counts as false.
-fn evaluate(condition: &str, variables: &Variables<'_>, depth: usize) -> bool {
+fn evaluate(condition: &str, variables: &Variables<'_>, depth: usize, budget: &Budget) -> bool {
     let condition = condition.trim();
-    if depth > MAX_NESTING {
+    if depth > MAX_NESTING || budget.charge_operations(condition.len()).is_err() {
         return false;
     }
-    let is_true = |part: &&str| evaluate(part, variables, depth + 1);
+    let is_true = |part: &&str| evaluate(part, variables, depth + 1, budget);
     let (alternatives, requirements) = (split(condition, "||"), split(condition, "&&"));
     if alternatives.len() > 1 {
         return alternatives.iter().any(is_true);
@@ -97,7 +104,11 @@ fn evaluate(condition: &str, variables: &Variables<'_>, depth: usize) -> bool {
     let value = |operand: &str| match operand.trim() {
         "null" => None,
         text => match text.strip_prefix('$') {
-            Some(name) => variables.get(name.trim_matches(['{', '}'])).map(|it| (*it).to_owned()),
+            Some(name) => variables
+                .get(name.trim_matches(['{', '}']))
+                .copied()
+                .filter(|value| budget.charge_operations(value.len()).is_ok())
+                .map(str::to_owned),
             None => Some(text.trim_matches(['"', '\'']).to_owned()),
         },
     };
@@ -105,7 +116,9 @@ fn evaluate(condition: &str, variables: &Variables<'_>, depth: usize) -> bool {
         if let [left, right] = split(condition, operator)[..] {
             let (left, right) = (value(left), value(right));
             let is_match = match operator.ends_with('~') {
-                true => matches_pattern(&left.unwrap_or_default(), &right.unwrap_or_default()),
+                true => {
+                    matches_pattern(&left.unwrap_or_default(), &right.unwrap_or_default(), budget)
+                }
                 false => left == right,
             };
             return is_match != operator.starts_with('!');
@@ -137,11 +150,16 @@ fn split<'a>(condition: &'a str, operator: &str) -> Vec<&'a str> {
 }
 
 /// Returns whether a text matches a regular expression in the notation `/pattern/flags`.
-fn matches_pattern(text: &str, pattern: &str) -> bool {
+fn matches_pattern(text: &str, pattern: &str, budget: &Budget) -> bool {
     let Some((pattern, flags)) = pattern.strip_prefix('/').and_then(|it| it.rsplit_once('/'))
     else {
         return false;
     };
     let prefix = if flags.contains('i') { "(?i)" } else { "" };
-    Regex::new(&format!("{prefix}{pattern}")).is_ok_and(|regex| regex.is_match(text))
+    // Only a counted repetition creates more states than the pattern has characters.
+    let states = if pattern.contains('{') { MAX_PATTERN_SIZE / 32 } else { pattern.len() };
+    let groups = pattern.matches('(').count();
+    let mut builder = RegexBuilder::new(&format!("{prefix}{pattern}"));
+    budget.charge_operations((8 * states).saturating_mul(text.len() + groups + 16)).is_ok()
+        && builder.size_limit(MAX_PATTERN_SIZE).build().is_ok_and(|regex| regex.is_match(text))
 }

@@ -1,6 +1,10 @@
 //! Translates the variables of a GitLab job, including those of `parallel`.
 
-use std::collections::BTreeMap;
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use tenon_tekton::budget::{Budget, ELEMENT_SIZE};
 
 use crate::import::MAX_COMBINATIONS;
 use crate::import::script::JobScript;
@@ -14,8 +18,12 @@ const MAX_INDIRECTION: usize = 8;
 const MAX_VALUE_LENGTH: usize = 1 << 16;
 
 /// The variables of a job in the order of their definition.
-#[derive(Clone, Default)]
-pub struct Variables(Vec<Variable>);
+#[derive(Clone)]
+pub struct Variables {
+    all: Vec<Variable>,
+    /// If the budget is exceeded, variables are no longer expanded, and the import fails.
+    budget: Rc<Budget>,
+}
 
 #[derive(Clone)]
 struct Variable {
@@ -26,33 +34,55 @@ struct Variable {
 }
 
 impl Variables {
+    pub fn new(budget: &Rc<Budget>) -> Variables {
+        Variables { all: Vec::new(), budget: Rc::clone(budget) }
+    }
+
     pub fn set(&mut self, name: &str, value: &str) {
-        self.0.retain(|other| other.name != name);
-        self.0.push(Variable { name: name.to_owned(), value: value.to_owned(), is_expanded: true });
+        self.all.retain(|other| other.name != name);
+        self.all.push(Variable {
+            name: name.to_owned(),
+            value: value.to_owned(),
+            is_expanded: true,
+        });
     }
 
     /// Adds an entry of the mapping `variables`.
     pub fn add(&mut self, (name, node): &(String, Node)) {
         self.set(name, node.text().or(node.text_of("value")).unwrap_or_default());
-        if let Some(last) = self.0.last_mut() {
+        if let Some(last) = self.all.last_mut() {
             last.is_expanded = node.text_of("expand") != Some("false");
         }
     }
 
     pub fn to_map(&self) -> BTreeMap<&str, &str> {
-        self.0.iter().map(|it| (it.name.as_str(), it.value.as_str())).collect()
+        self.all.iter().map(|it| (it.name.as_str(), it.value.as_str())).collect()
     }
 
     /// Expands references to the known variables in `text`. References to unknown variables are
     /// left unchanged.
     pub fn expand(&self, text: &str) -> String {
-        let values = self.to_map();
         let mut text = text.to_owned();
+        if !text.contains('$')
+            || self.budget.charge_operations(ELEMENT_SIZE * self.all.len()).is_err()
+        {
+            return text;
+        }
+        let values = self.to_map();
         for _ in 0..MAX_INDIRECTION {
-            let replace =
-                |name: &str| values.get(name).map_or(format!("${{{name}}}"), |it| (*it).to_owned());
+            let inserted = Cell::new(0_usize);
+            let replace = |name: &str| {
+                let Some(value) = values.get(name) else { return format!("${{{name}}}") };
+                inserted.set(inserted.get().saturating_add(value.len()));
+                if inserted.get() > MAX_VALUE_LENGTH { String::new() } else { (*value).to_owned() }
+            };
             let expanded = replace_references(&text, str::to_owned, replace);
-            if expanded.len() > MAX_VALUE_LENGTH {
+            let is_charged = self.budget.charge_operations(text.len()).is_ok()
+                && self.budget.charge_size(inserted.get().min(MAX_VALUE_LENGTH)).is_ok();
+            if !is_charged
+                || inserted.get().max(expanded.len()) > MAX_VALUE_LENGTH
+                || expanded == text
+            {
                 break;
             }
             text = expanded;
@@ -64,26 +94,33 @@ impl Variables {
     pub fn to_env(&self) -> Vec<(String, EnvValue)> {
         let value =
             |it: &Variable| if it.is_expanded { self.expand(&it.value) } else { it.value.clone() };
-        let variables = self.0.iter().filter(|it| shell::is_variable_name(&it.name));
-        variables.map(|it| (it.name.clone(), EnvValue::Text(value(it)))).collect()
+        let variables = self.all.iter().filter(|it| shell::is_variable_name(&it.name));
+        let is_charged =
+            |variable: &&Variable| self.budget.charge(&(&variable.name, &variable.value)).is_ok();
+        variables
+            .take_while(is_charged)
+            .map(|it| (it.name.clone(), EnvValue::Text(value(it))))
+            .collect()
     }
 
     /// Adds the variables to a task. Variables that refer to other variables are exported in the
     /// script instead, in dependency order.
     pub fn apply(&self, script: &mut JobScript) {
-        let valid = self.0.iter().filter(|it| shell::is_variable_name(&it.name));
+        let valid = self.all.iter().filter(|it| shell::is_variable_name(&it.name));
         let (mut pending, simple): (Vec<_>, Vec<_>) = valid.partition(|it| it.value.contains('$'));
         script
             .task
             .env
             .extend(simple.iter().map(|it| (it.name.clone(), EnvValue::Text(it.value.clone()))));
+        let mut names: BTreeSet<&str> =
+            pending.iter().map(|variable| variable.name.as_str()).collect();
         while !pending.is_empty() {
             let is_ready = |it: &&Variable| {
-                shell::variables(&it.value)
-                    .all(|name| name == it.name || pending.iter().all(|other| other.name != name))
+                shell::variables(&it.value).all(|name| name == it.name || !names.contains(name))
             };
             let Variable { name, value, is_expanded } =
                 pending.remove(pending.iter().position(is_ready).unwrap_or(0));
+            names.remove(name.as_str());
             let word = if *is_expanded { to_shell_word(value) } else { shell::quote(value) };
             script.push(format!("export {name}={word}"));
         }
@@ -106,7 +143,10 @@ pub fn replace_references(
     while let Some((before, after)) = rest.split_once('$') {
         pending.push_str(before);
         let end = after.find(|c| !shell::is_name_character(c)).unwrap_or(after.len());
-        let braced = after.strip_prefix('{').and_then(|it| it.split_once('}'));
+        let braced = after.strip_prefix('{').and_then(|inner| {
+            let (name, rest) = inner.split_at(inner.find(|c| !shell::is_name_character(c))?);
+            Some((name, rest.strip_prefix('}')?))
+        });
         let (name, remainder) = braced.unwrap_or(after.split_at(end));
         if shell::is_variable_name(name) {
             result.extend([literal(&std::mem::take(&mut pending)), reference(name)]);
@@ -123,7 +163,7 @@ pub fn replace_references(
 pub type Combination = Vec<(String, String)>;
 
 /// Returns the variables of each instance of a job, or `None` if there are too many instances.
-pub fn combinations(job: &Node) -> Option<Vec<Combination>> {
+pub fn combinations(job: &Node, budget: &Budget) -> Option<Vec<Combination>> {
     let Some(parallel) = job.get("parallel") else { return Some(vec![Vec::new()]) };
     let mut all: Vec<Combination> = Vec::new();
     if let Some(count) = parallel.text() {
@@ -142,6 +182,9 @@ pub fn combinations(job: &Node) -> Option<Vec<Combination>> {
             if all.len() + product.len() * values.len() > MAX_COMBINATIONS {
                 return None;
             }
+            budget.charge_copies(&product, values.len()).ok()?;
+            budget.charge_copies(&values, product.len()).ok()?;
+            budget.charge_copies(name, product.len() * values.len()).ok()?;
             let extend = |base: &Combination, value: &str| {
                 [base.clone(), vec![(name.clone(), value.to_owned())]].concat()
             };

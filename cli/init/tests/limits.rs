@@ -1,0 +1,58 @@
+//! Tests CI files that grow when their variables, matrices and templates are expanded.
+
+use super::*;
+
+const WORKFLOW: &str = ".github/workflows/ci.yml";
+const GITLAB: &str = ".gitlab-ci.yml";
+
+fn lines(count: usize, line: impl Fn(usize) -> String) -> String {
+    (0..count).map(line).collect()
+}
+
+#[track_caller]
+fn exceeds_a_limit(file: &str, text: &str) {
+    let error = import_error(file, text);
+    assert!(error.contains("templates of the CI files exceeds the"), "{error:.500}");
+}
+
+#[test]
+fn workflow_variables_that_double_each_other() {
+    let env = lines(60, |n| format!("  V{}: ${{{{ env.V{n} }}}}${{{{ env.V{n} }}}}\n", n + 1));
+    let text = format!("on: push\nenv:\n  V0: x\n{env}jobs: {{a: {{steps: [{{run: make}}]}}}}");
+    exceeds_a_limit(WORKFLOW, &text);
+    assert_eq!(create(&[(WORKFLOW, &text), ("go.mod", "")]).names(), ["go"]);
+}
+
+#[test]
+fn a_large_value_in_each_combination_of_a_matrix() {
+    let (large, numbers) = ("x".repeat(300_000), lines(64, |n| format!("{n}, ")));
+    let matrix = format!("{{a: [{large}], b: [{numbers}], c: [{numbers}]}}");
+    exceeds_a_limit(
+        WORKFLOW,
+        &format!("on: push\njobs: {{a: {{strategy: {{matrix: {matrix}}}}}}}"),
+    );
+    let jobs = lines(100, |n| format!("job{n}: {{script: [make], parallel: 200}}\n"));
+    exceeds_a_limit(GITLAB, &format!("variables: {{A: {large}}}\n{jobs}"));
+}
+
+#[test]
+fn gitlab_variables_that_are_used_many_times() {
+    let (large, uses) = ("x".repeat(100_000), "$A".repeat(30_000));
+    let created =
+        create(&[(GITLAB, &format!("a: {{variables: {{A: {large}}}, script: ['{uses}']}}"))]);
+    assert!(created.plan.pipeline.len() < 1 << 20);
+    let variables = lines(2_000, |n| format!("V{n}: $A, "));
+    let job = format!(
+        "{{variables: {{A: {}, {variables}}}, services: [redis], script: [make]}}",
+        &large[..60_000]
+    );
+    exceeds_a_limit(GITLAB, &format!("a: {job}"));
+}
+
+#[test]
+fn expensive_patterns_in_rules() {
+    let rules = "{if: '$A =~ /(x?){900}y/'}, ".repeat(100);
+    let job =
+        format!("{{variables: {{A: {}}}, script: [make], rules: [{rules}]}}", "x".repeat(100_000));
+    exceeds_a_limit(GITLAB, &format!("a: {job}"));
+}
