@@ -45,7 +45,7 @@ mod session;
 pub mod shell;
 pub mod spool;
 mod task_files;
-mod test_reports;
+pub mod test_reports;
 mod user_shells;
 mod workspaces;
 

@@ -74,7 +74,7 @@ fn corpus_and_its_mutations_never_panic() {
     let seed: u64 = number("LOAD_SEED").unwrap_or(0x7e40_0001);
     let rounds: u64 = number("LOAD_ROUNDS").unwrap_or(5_000);
     println!("LOAD_SEED={seed} LOAD_ROUNDS={rounds}");
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus/load");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fuzz/seeds/load");
     let mut paths: Vec<_> = std::fs::read_dir(&folder)
         .expect("the corpus is part of the repository")
         .map(|entry| entry.expect("the folder can be listed").path())

@@ -69,7 +69,7 @@ pub fn test(words: &[String], ask: bool) -> Result {
         results.add_check(&name, status.success());
         step.finish();
         if is_installed("cargo-fuzz") {
-            results.run_check("fuzzing for 20 seconds", fuzz);
+            results.run_check("fuzzing", fuzz);
         }
     }
     drop(environment);
@@ -140,12 +140,19 @@ impl Drop for Simulation {
     }
 }
 
-/// Tests the YAML loader of `tenon-tekton` with random input. This requires cargo-fuzz and a
-/// nightly compiler.
+/// Runs each fuzz target for a few seconds. This requires cargo-fuzz.
 fn fuzz() -> Result {
-    let folder = crate_folder("tenon-tekton")?.join("fuzz").display().to_string();
-    let cargo_fuzz = ["run", "nightly", "cargo", "fuzz", "run", "--fuzz-dir", &folder];
-    run(command("rustup", cargo_fuzz.iter().chain(&["load", "--", "-max_total_time=20"])))
+    let folder = crate_folder("tenon-tests")?.join("fuzz").display().to_string();
+    for target in read_output(cargo(&["fuzz", "list", "--fuzz-dir", &folder]))?.lines() {
+        let [corpus, seeds] = ["corpus", "seeds"].map(|kind| format!("{folder}/{kind}/{target}"));
+        std::fs::create_dir_all(&corpus).map_err(|error| format!("{corpus}: {error}"))?;
+        let mut fuzzer = cargo(&["fuzz", "run", "--fuzz-dir", &folder, "--sanitizer", "none"]);
+        fuzzer.args([target, &corpus, &seeds, "--", "-max_total_time=5"]);
+        // This variable lets a stable compiler accept the options of cargo-fuzz.
+        fuzzer.env("RUSTC_BOOTSTRAP", "1");
+        run(fuzzer)?;
+    }
+    Ok(())
 }
 
 /// Returns the command that builds and runs all tests. It uses nextest if it is installed, and

@@ -18,6 +18,8 @@ use crate::mask::Masker;
 use crate::pod::PodPlan;
 use crate::task_files::WritableMounts;
 
+pub use encoding::decode;
+
 /// The annotation of a Task that contains the glob patterns of its test reports.
 pub const ANNOTATION: &str = "tenon.dev/test-reports";
 
@@ -45,13 +47,13 @@ fn add_failure(tested: &mut Tested, failure: TestFailure) {
 }
 
 /// Parses a test report in JUnit or TAP format.
-fn parse(text: &str) -> Result<Tested, ReportError> {
+pub fn parse(text: &str) -> Result<Tested, ReportError> {
     let text = text.trim_start_matches('\u{feff}');
     if text.trim_start().starts_with('<') { junit::parse(text) } else { tap::parse(text) }
 }
 
 /// Reads the test reports that an attempt has written, and sends their summary to the coordinators.
-pub async fn report_tests(attempt: &Attempt<'_>, plan: &PodPlan) {
+pub(crate) async fn report_tests(attempt: &Attempt<'_>, plan: &PodPlan) {
     if plan.test_reports.is_empty() {
         return;
     }

@@ -1,12 +1,12 @@
-//! Passes arbitrary bytes to the loader, and formats its messages.
+//! Passes arbitrary bytes to the loader and the validation, and formats their messages.
 //!
-//! Run `cargo +nightly fuzz run load` in the parent folder. The ordinary test
-//! `tekton/tests/load_corpus.rs` also uses the corpus.
+//! The ordinary test `tekton/tests/load_corpus.rs` also uses the seeds of this target.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Source, load};
+use tenon_tekton::validate;
 use tenon_tekton::yaml_out::to_yaml;
 
 fuzz_target!(|bytes: &[u8]| {
@@ -18,7 +18,8 @@ fuzz_target!(|bytes: &[u8]| {
         }
     };
     let loaded = load(&[source], &FeatureFlags::default());
-    for found in &loaded.diagnostics {
+    let invalid = validate::check(&loaded.bundle.documents, &FeatureFlags::default());
+    for found in loaded.diagnostics.iter().chain(&invalid) {
         assert!(found.span.line > 0);
         let _ = found.render(true);
     }
