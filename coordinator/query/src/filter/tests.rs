@@ -121,7 +121,7 @@ fn errors_contain_the_position_in_the_filter() {
 #[test]
 fn expensive_filters_are_refused() {
     for (filter, limit) in [
-        (vec!["string(data)"; 300].join(", "), "limit of 32 calls"),
+        (vec!["string(data)"; 100].join(", "), "limit of 32 calls"),
         (r"name.matches('(\\w{100}){100}')".to_owned(), "limit of 1048576 bytes"),
         (vec![r"name.matches('\\w{30}')"; 30].join(", "), "cost limit"),
     ] {
