@@ -29,7 +29,7 @@ async fn a_run_that_grows_too_much_is_refused_or_fails_alone() {
     let RunObject::TaskRun(task_run) = &mut prepared.submission.run else { panic!("no TaskRun") };
     task_run.spec.task_spec.as_mut().unwrap().steps[0].script = "$(params.a) ".repeat(20_000);
     let deadline = Instant::now() + Duration::from_secs(60);
-    let id = node.handle().submit_run(prepared, None, false, deadline).await.unwrap().run.id;
+    let id = node.handle().submit_run(prepared, crate::support::manual_origin("default"), None, false, deadline).await.unwrap().run.id;
     node.restart().await;
     assert_eq!(node.wait_for_run_status(&id, "failed").await["reason"], "LimitExceeded");
     node.submit().await;
