@@ -419,7 +419,11 @@ fn working_dir(mounts: &mut Mounts, path: &str) -> Result<Option<String>, BuildE
         && let Some((bind, rest)) = mounts.find(&path)
         && let Ok(source) = bind.open_directory()
     {
-        source.find_or_create_shared(rest).map_err(|error| volumes::path_error(&path, error))?;
+        match source.find_or_create_shared(rest) {
+            // The path contains a link that only the container can follow.
+            Err(error) if error.kind() == std::io::ErrorKind::InvalidInput => {}
+            created => _ = created.map_err(|error| volumes::path_error(&path, error))?,
+        }
     }
     Ok(Some(path))
 }

@@ -29,6 +29,8 @@ const MEASURE_INTERVAL: Duration = Duration::from_secs(2);
 const IDLE_FACTOR: u32 = 20;
 /// The reason that Tekton reports if the kubelet has evicted a Pod.
 const EVICTION_REASON: &str = "PodEvicted";
+/// The error message for a directory whose size cannot be measured.
+const TOO_DEEP: &str = "the task was stopped, because a volume with a size limit has more than 128 levels of directories";
 
 /// The memory that the containers of an attempt can use, in bytes. `None` stands for no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -61,9 +63,16 @@ impl MemoryBudget {
     }
 
     /// Returns the size of an `emptyDir` in memory. Volumes without a `sizeLimit` get equal shares.
+    /// The others shrink in proportion if they exceed the limit of a step together.
     pub(super) fn volume_size(&self, pod: &Pod, volume: &Volume) -> Option<u64> {
         match requested_size(volume) {
-            Some(bytes) => Some(bytes.min(self.container.unwrap_or(bytes))),
+            Some(bytes) => {
+                let in_memory = pod.volumes.iter().filter(|other| is_in_memory(other));
+                let total: u128 = in_memory.filter_map(requested_size).map(u128::from).sum();
+                let allowed = self.container.map_or(total, u128::from).min(total);
+                let share = (u128::from(bytes) * allowed).checked_div(total);
+                Some(share.and_then(|share| u64::try_from(share).ok()).unwrap_or(bytes).max(1))
+            }
             None => {
                 let sharing = pod.volumes.iter().filter(|other| is_in_memory(other));
                 let sharing = sharing.filter(|other| requested_size(other).is_none());
@@ -125,7 +134,8 @@ impl SizeLimit {
             if let Ok(Ok(bytes)) = tokio::task::spawn_blocking(measure).await
                 && bytes > self.bytes
             {
-                return PodRefusal { reason: EVICTION_REASON, message: self.message.clone() };
+                let message = if bytes == u64::MAX { TOO_DEEP } else { &self.message };
+                return PodRefusal { reason: EVICTION_REASON, message: message.to_owned() };
             }
             interval = MEASURE_INTERVAL.max(start.elapsed() * IDLE_FACTOR);
         }

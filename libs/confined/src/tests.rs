@@ -110,3 +110,10 @@ fn the_size_of_a_tree_counts_each_file_once() {
     volume.hard_link(&volume.find("inner/data").unwrap(), "again").unwrap();
     assert_eq!(volume.used_bytes() >> 20, 1);
 }
+
+#[test]
+fn files_cannot_hide_in_a_tree_that_is_too_deep_to_measure() {
+    let (_base, volume) = volume();
+    volume.find_or_create("deeper/".repeat(130)).unwrap();
+    assert_eq!(volume.used_bytes(), u64::MAX);
+}

@@ -15,6 +15,8 @@ use crate::{ConfinedDir, descriptor_path};
 
 /// Maximum number of nested directories that are open at the same time.
 const MAX_OPEN_LEVELS: usize = 64;
+/// Maximum depth of a tree whose size can be measured.
+const MAX_MEASURED_LEVELS: usize = 128;
 
 impl ConfinedDir {
     /// Removes a file or a directory tree of any depth, if it exists. Read-only directories of the
@@ -30,7 +32,7 @@ impl ConfinedDir {
     }
 
     /// Returns the number of bytes that the files in this directory occupy. Directories that cannot
-    /// be read, and files that are nested deeper than 64 levels, are not counted.
+    /// be read are not counted. A tree with more than 128 levels counts as `u64::MAX` bytes.
     pub fn used_bytes(&self) -> u64 {
         self.add_up(0, &mut HashSet::new())
     }
@@ -41,8 +43,10 @@ impl ConfinedDir {
             if metadata.is_dir() || metadata.nlink() == 1 || linked_files.insert(metadata.ino()) {
                 bytes = bytes.saturating_add(metadata.blocks().saturating_mul(512));
             }
+            if metadata.is_dir() && depth == MAX_MEASURED_LEVELS {
+                return u64::MAX;
+            }
             if metadata.is_dir()
-                && depth < MAX_OPEN_LEVELS
                 && let Ok(inner) = self.child(&name)
             {
                 bytes = bytes.saturating_add(inner.add_up(depth + 1, linked_files));
