@@ -15,6 +15,7 @@ use crate::deadline_queue::DeadlineQueue;
 use crate::event_buffer::EventBuffer;
 use crate::explain::Explanation;
 use crate::groups::{GroupId, Groups};
+use crate::growth::LargeRuns;
 use crate::run::Run;
 use crate::runs::{RunCopy, Runs};
 use crate::shared::SharedClaims;
@@ -39,6 +40,7 @@ pub struct Engine {
     pub(crate) loosened: BTreeSet<GroupId>,
     pub(crate) shared: SharedClaims,
     pub(crate) memo: TaskCache,
+    large_runs: LargeRuns,
     changed: BTreeSet<RunId>,
     /// The agents that have received or finished an attempt since the last call of
     /// [`Engine::take_moved`].
@@ -80,6 +82,7 @@ impl Engine {
             loosened: BTreeSet::new(),
             shared: SharedClaims::default(),
             memo: TaskCache::default(),
+            large_runs: LargeRuns::default(),
             changed: BTreeSet::new(),
             moved: BTreeSet::new(),
         }
@@ -100,7 +103,9 @@ impl Engine {
                 let id = submission.run_id;
                 if !self.runs.contains_key(&id) {
                     let admission = self.admission(now, &mut log, &submission);
-                    self.runs.insert(id, Run::submit(now, &mut log, *submission, admission));
+                    let ceiling = self.large_runs.ceiling(id, submission.origin.as_deref());
+                    self.runs
+                        .insert(id, Run::submit(now, &mut log, *submission, admission, ceiling));
                     self.update_indexes(id);
                 }
             }
@@ -172,6 +177,8 @@ impl Engine {
     pub(crate) fn change(&mut self, id: RunId, now: Time, change: impl FnOnce(&mut Run, Time)) {
         if let Some(run) = self.runs.get_mut(&id) {
             let now = run.clock(now);
+            let ceiling = self.large_runs.ceiling(id, run.materials.origin.as_deref());
+            run.materials.budget.set_ceiling(ceiling);
             change(run, now);
             self.update_indexes(id);
         }
@@ -181,12 +188,15 @@ impl Engine {
     /// may have changed a run.
     fn update_indexes(&mut self, id: RunId) {
         self.changed.insert(id);
+        let parent = self.runs.get(&id).and_then(|run| run.materials.origin.as_ref()?.parent());
+        let of_parent = parent.and_then(|parent| Some(self.runs.get(&parent)?.claims.clone()));
         let Some(run) = self.runs.get_mut(&id) else {
             return;
         };
         self.due.set(id, run.next_deadline());
         self.loosened.extend(self.groups.set(id, run.group_state()));
-        self.shared.apply_changes(run);
+        self.large_runs.update(run);
+        self.shared.apply_changes(run, of_parent.as_ref());
         self.memo.apply_changes(run);
         for (agent, usage, placed) in run.moved.drain(..) {
             self.moved.insert(agent.clone());
@@ -443,6 +453,7 @@ impl Engine {
         let id = run.id();
         self.due.set(id, run.next_deadline());
         self.groups.set(id, run.group_state());
+        self.large_runs.update(&run);
         self.memo.import(&run);
         for (agent, usage) in run.placed_on() {
             update_usage(&mut self.used, agent.to_owned(), usage, true);

@@ -24,7 +24,8 @@ const KEY: &str = "tenon.dev/concurrency-key";
 const LIMIT: &str = "tenon.dev/concurrency-limit";
 const POLICY: &str = "tenon.dev/concurrency-policy";
 const SNAPSHOTS: &str = "tenon.dev/workspace-snapshots";
-const CLAIM_SCOPE: &str = "tenon.dev/claim-scope";
+/// The annotation with which a main branch lets manual runs write to its shared claims.
+pub const CLAIM_SCOPE: &str = "tenon.dev/claim-scope";
 /// The reason that is shown for a run that is rejected because one of its `tenon.dev/` annotations
 /// is invalid.
 const INVALID_ANNOTATION: &str = "InvalidTenonAnnotation";
@@ -167,6 +168,14 @@ fn substitute_params(key: &str, params: &[Param]) -> Result<String, Rejection> {
             return Err(invalid(KEY, key, &expected));
         };
         out.push_str(value);
+        // A character has at most four bytes.
+        if out.len() > 4 * MAX_KEY_LENGTH {
+            return Err(invalid(
+                KEY,
+                key,
+                "at most 253 characters, including the values of params",
+            ));
+        }
         rest = after;
     }
     out.push_str(rest);

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::claims::{Claim, Files, claim_key};
+use crate::claims::{Claim, Files, RunClaims, claim_key};
 use crate::origin::ClaimAccess;
 use crate::plan::ClaimLocation;
 use crate::report::WorkspaceUse;
@@ -211,12 +211,13 @@ impl SharedClaims {
         keys.filter(|(_, key)| held.contains(key)).collect()
     }
 
-    /// Updates the shared PersistentVolumeClaims after a command has changed a run.
-    pub(crate) fn apply_changes(&mut self, run: &mut Run) {
+    /// Updates the shared PersistentVolumeClaims after a command has changed a run. `of_parent`
+    /// contains the claims of the run that has started it, if there is one.
+    pub(crate) fn apply_changes(&mut self, run: &mut Run, of_parent: Option<&RunClaims>) {
         let (id, now) = (run.id(), run.latest());
         for act in std::mem::take(&mut run.acts) {
             match act {
-                ClaimChange::Waits(index) => self.bind_claim_names(run, index),
+                ClaimChange::Waits(index) => self.bind_claim_names(run, index, of_parent),
                 ClaimChange::Takes(index, agent) => {
                     let needs = run.task_runs[index].requirements();
                     for (_, key) in self.shared_keys(run, &needs.claims) {
@@ -255,7 +256,7 @@ impl SharedClaims {
 
     /// Resolves each claim name of a waiting attempt to either a shared PersistentVolumeClaim or
     /// the run's own claim. The binding holds for the rest of the run.
-    fn bind_claim_names(&mut self, run: &mut Run, index: usize) {
+    fn bind_claim_names(&mut self, run: &mut Run, index: usize, of_parent: Option<&RunClaims>) {
         let needs = run.task_runs[index].requirements().clone();
         for name in &needs.claims {
             let key = claim_key(&run.header.namespace, name);
@@ -273,7 +274,10 @@ impl SharedClaims {
             let origin = run.materials.origin.as_deref();
             let access = origin.map(|origin| origin.claim_access(claim.reserved_by.is_some()));
             if access == Some(ClaimAccess::PrivateCopy) {
-                run.claims.add_copy(key, claim.place.as_ref());
+                // A nested run continues with the files of its parent's copy.
+                let parent_copy =
+                    of_parent.and_then(|claims| claims.get(&run.header.namespace, name));
+                run.claims.add_copy(key, parent_copy.or(claim.place.as_ref()));
                 continue;
             }
             self.change(&key, |claim| {

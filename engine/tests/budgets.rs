@@ -232,3 +232,29 @@ fn random_factors_never_make_a_run_larger_than_its_budget() {
         };
     TestRunner::new_with_rng(config, random).run(&factors, property).unwrap();
 }
+
+#[test]
+fn a_concurrency_key_cannot_grow() {
+    let spec = json!({"params": [param("a", text(200))], "taskSpec": script("true")});
+    let mut submission = task_run(spec);
+    let annotations = &mut submission.run.metadata_mut().annotations;
+    annotations.insert("tenon.dev/concurrency-key".into(), "$(params.a)".repeat(20_000));
+    assert_eq!(Sim::new(submission).finish().reason, "InvalidTenonAnnotation");
+}
+
+#[test]
+fn large_runs_of_a_repository_share_a_limit_that_leaves_room_for_the_main_branch() {
+    let mut engine = tenon_engine::Engine::new();
+    let mut submit = |number: u128, origin, copies: usize| {
+        let steps = script(&"$(params.a)".repeat(copies));
+        let run = task_run(json!({"params": [param("a", text(100))], "taskSpec": steps}));
+        let run_id = RunId(ulid::Ulid(number));
+        let submission = Box::new(Submission { run_id, ..super::origins::with(origin, run) });
+        engine.apply(tenon_engine::Command::Submit { time: tenon_engine::Time(1), submission });
+        engine.outcome(run_id).map(|outcome| outcome.message.clone())
+    };
+    let refusal = (1..40).find_map(|number| submit(number, super::origins::fork(7), 100));
+    assert!(refusal.unwrap().contains("common size limit of 256 MiB"));
+    assert_eq!(submit(40, super::origins::fork(7), 0), None);
+    assert_eq!(submit(41, super::origins::main_branch(), 100), None);
+}

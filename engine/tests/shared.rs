@@ -317,3 +317,13 @@ fn a_main_branch_can_share_its_claims_with_manual_runs() {
     test.execute(origins::with(origins::manual(), build(3)), "manual");
     assert_eq!(test.claim().place.unwrap().snapshot(), Some("manual"));
 }
+
+#[test]
+fn the_nested_run_of_a_pull_request_starts_with_the_files_of_its_parent() {
+    let mut test = ClaimTest::default();
+    test.make();
+    test.execute(origins::with(origins::main_branch(), build(1)), "main");
+    test.execute(origins::with(origins::pull_request(7), build(2)), "parent");
+    let nested = origins::with(origins::pull_request(7).for_nested_run(id(2)), build(3));
+    assert_eq!(test.execute(nested, "nested"), Files::Saved("parent".to_owned()));
+}

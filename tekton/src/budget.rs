@@ -21,6 +21,8 @@ use crate::rejection::Rejection;
 
 /// Maximum size of an expanded run with all its TaskRuns, Pods and retries, in bytes.
 pub const MAX_SIZE: usize = 64 << 20;
+/// Maximum total size of the active runs that share a limit, in bytes.
+pub const MAX_SHARED_SIZE: usize = 256 << 20;
 /// Maximum number of operations for one change of a run. Reading or copying a byte is one
 /// operation.
 pub const MAX_OPERATIONS: usize = 500_000_000;
@@ -51,6 +53,13 @@ pub enum Exceeded {
         MAX_OPERATIONS / 1_000_000
     )]
     Operations,
+    /// See [`MAX_SHARED_SIZE`].
+    #[error(
+        "the active nested runs and runs of repositories in this namespace exceed their common \
+         size limit of {} MiB: start fewer large runs at once, or pass large values in a workspace",
+        MAX_SHARED_SIZE >> 20
+    )]
+    SharedSize,
 }
 
 impl From<Exceeded> for Rejection {
@@ -69,6 +78,8 @@ pub struct Budget {
     size: AtomicUsize,
     operations: AtomicUsize,
     exceeded: OnceLock<Exceeded>,
+    /// The size in bytes that other runs leave for this one. It is set for each change of the run.
+    ceiling: Option<usize>,
 }
 
 /// The stored form of a [`Budget`].
@@ -86,6 +97,22 @@ impl Budget {
     /// budget of its caller instead.
     pub fn new() -> Budget {
         Budget::default()
+    }
+
+    /// Creates an unused budget for a run that shares [`MAX_SHARED_SIZE`] with other runs, which leave
+    /// it `ceiling` bytes.
+    pub fn with_ceiling(ceiling: Option<usize>) -> Budget {
+        Budget { ceiling, ..Budget::default() }
+    }
+
+    /// Returns the size in bytes that other runs leave for this one.
+    pub fn ceiling(&self) -> Option<usize> {
+        self.ceiling
+    }
+
+    /// Sets the size in bytes that other runs leave for this one.
+    pub fn set_ceiling(&mut self, ceiling: Option<usize>) {
+        self.ceiling = ceiling;
     }
 
     /// Fails if any charge has exceeded a limit.
@@ -122,8 +149,12 @@ impl Budget {
     /// Checks that there is room for temporary data of this size in bytes.
     pub fn check_room(&self, bytes: usize) -> Result<(), Exceeded> {
         self.check()?;
-        if self.size().saturating_add(bytes) > MAX_SIZE {
+        let size = self.size().saturating_add(bytes);
+        if size > MAX_SIZE {
             return Err(*self.exceeded.get_or_init(|| Exceeded::Size));
+        }
+        if self.ceiling.is_some_and(|ceiling| size > ceiling) {
+            return Err(*self.exceeded.get_or_init(|| Exceeded::SharedSize));
         }
         Ok(())
     }
@@ -174,7 +205,7 @@ impl Budget {
 impl From<Spending> for Budget {
     fn from(Spending { size, operations, exceeded }: Spending) -> Budget {
         let exceeded = exceeded.map_or_else(OnceLock::new, OnceLock::from);
-        Budget { size: size.into(), operations: operations.into(), exceeded }
+        Budget { size: size.into(), operations: operations.into(), exceeded, ceiling: None }
     }
 }
 
@@ -186,7 +217,7 @@ impl From<Budget> for Spending {
 
 impl Clone for Budget {
     fn clone(&self) -> Budget {
-        self.spending().into()
+        Budget { ceiling: self.ceiling, ..self.spending().into() }
     }
 }
 

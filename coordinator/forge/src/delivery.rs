@@ -102,6 +102,9 @@ pub struct StatusReport {
     pub request: Option<u64>,
     /// The project ID of the fork that the commit comes from. Only used for GitLab.
     pub source_project: String,
+    /// Whether a push to the main branch has caused this status.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_of_main_branch: bool,
     /// The run that this commit status tracks, or `None` if the status is final.
     pub run: Option<String>,
     /// How many finished runs of this PipelineRun to retain. Older runs are deleted when this run

@@ -17,7 +17,8 @@ use tenon_member::fault::Fault;
 use tenon_member::replica::ObjectKey;
 use tenon_member::threads::apply_thread::now;
 use tenon_webclient::AllowedHosts;
-use tokio::time::Instant;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout_at};
 
 use super::Handle;
 use super::origins::trusted_origin;
@@ -25,12 +26,15 @@ use crate::blocking;
 
 /// The timeout for finding or cancelling a run that a task has started.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of child runs that are prepared at the same time.
+const MAX_PREPARATIONS: usize = 2;
 /// The constant that is used instead of a request hash in the idempotency keys of runs started by
 /// tasks. It must never change, because a key cannot be reused with a different request.
 const IDEMPOTENCY_REQUEST: &str = "started by a task";
 
-/// Starts child runs on behalf of tasks, and reports their status.
-struct NodeRuns(Handle);
+/// Starts child runs on behalf of tasks, and reports their status. The semaphore limits how many of
+/// them are prepared at the same time, because each can need the memory of a whole budget.
+struct NodeRuns(Handle, Semaphore);
 
 #[expect(clippy::needless_pass_by_value, reason = "map_err passes the error by value")]
 fn to_trouble(fault: Fault) -> Trouble {
@@ -62,7 +66,8 @@ impl Handle {
         let (link, end) = ExecutorLink::pair();
         self.executor(link);
         let surroundings = ExecutorPermissions { hosts, is_own_machine: false };
-        let executors = executors(NodeRuns(self.clone()), surroundings);
+        let executors =
+            executors(NodeRuns(self.clone(), Semaphore::new(MAX_PREPARATIONS)), surroundings);
         self.shared.runtime.spawn(converse(executors, end));
     }
 }
@@ -125,15 +130,18 @@ impl ChildRunControl for NodeRuns {
                 (prepared, origin)
             }))
         };
-        let prepared = blocking(prepare).await.map_err(to_trouble)?;
-        let (prepared, origin) = match prepared {
-            Ok(prepared) => prepared,
-            Err(why) => return Ok(Err(why)),
-        };
         // The deadline is before the end of the call, so that the run does not start after the call
         // has failed.
         let within = if within.is_zero() { REQUEST_TIMEOUT } else { within.mul_f64(0.8) };
         let deadline = Instant::now() + within;
+        let permit = timeout_at(deadline, self.1.acquire()).await;
+        let permit = permit.map_err(|_| Trouble::new("other runs are being prepared"))?;
+        let prepared = blocking(prepare).await.map_err(to_trouble)?;
+        drop(permit);
+        let (prepared, origin) = match prepared {
+            Ok(prepared) => prepared,
+            Err(why) => return Ok(Err(why)),
+        };
         match self.0.submit_run(Box::new(prepared), origin, Some(key), false, deadline).await {
             Ok(started) => Ok(Ok(ChildRun { id: started.run.id, end: None })),
             Err(fault) => match fault.code().split('/').next() {

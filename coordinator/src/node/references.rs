@@ -312,7 +312,11 @@ impl Handle {
     async fn complete_run(&self, draft: RequestDraft, held: &Submission) -> Result<PreparedRun> {
         let runs = self.complete(draft, &namespace_of(held)).await?.into_iter();
         let mut runs = runs.filter(|it| it.submission.run_id == held.run_id);
-        runs.next().ok_or_else(|| Fault::internal("the stored documents belong to another run"))
+        let run = runs
+            .next()
+            .ok_or_else(|| Fault::internal("the stored documents belong to another run"))?;
+        super::runs::check_secret_size(&run)?;
+        Ok(run)
     }
 
     async fn propose_result(&self, mut complete: PreparedRun) -> Result<()> {

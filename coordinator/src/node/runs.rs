@@ -21,6 +21,10 @@ use super::origins::{check_namespace, copy_claims, trusted_origin};
 use super::repositories::{activity, secrets};
 use crate::{api_types, blocking};
 
+/// Maximum number of lines and entries in all Secrets of a run. Each of them is masked in many
+/// encodings, which takes time on the thread that applies all commands.
+const MAX_SECRET_PARTS: usize = 20_000;
+
 /// The options for rerunning a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RerunOptions {
@@ -77,6 +81,7 @@ impl Handle {
         deadline: Instant,
     ) -> Result<StartedRun> {
         check_namespace(history::namespace_of(&prepared.submission).as_str(), &origin.namespace)?;
+        check_secret_size(&prepared)?;
         let member = self.require_member()?;
         self.attach_origin(&member, &mut prepared, origin).await?;
         self.check_storage_quota(history::namespace_of(&prepared.submission), key.as_ref()).await?;
@@ -226,6 +231,19 @@ impl Handle {
         };
         Ok(Some(api_types::to_api_explanation(&record, explanation, &waiting)))
     }
+}
+
+/// Fails if masking the Secrets of a run would need too much time and memory.
+pub(super) fn check_secret_size(prepared: &PreparedRun) -> Result<()> {
+    let count = prepared.materials.count_parts_to_mask();
+    if count <= MAX_SECRET_PARTS {
+        return Ok(());
+    }
+    let message = format!(
+        "the Secrets of the run have {count} lines and entries; the limit is {MAX_SECRET_PARTS}"
+    );
+    Err(Fault::new("too-large/secrets", message)
+        .hint("move data that is not confidential to a ConfigMap"))
 }
 
 fn resumable(run: RunId) -> Fault {

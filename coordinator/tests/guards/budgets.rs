@@ -6,7 +6,7 @@ use tokio::time::{Duration, Instant};
 
 use crate::repositories::{ON_REQUEST, add, outcome, process_repositories, run, started, with_key};
 use crate::support::forge::{Repository, TestForge, request, tell};
-use crate::support::{TestNode, cluster_with, prepare_run, stop};
+use crate::support::{cluster_with, prepare_run, stop};
 
 /// Returns a TaskRun whose script contains a param of 200 kB `uses` times.
 fn repeating_run(uses: usize) -> String {
@@ -19,7 +19,7 @@ fn repeating_run(uses: usize) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_run_that_grows_too_much_is_refused_or_fails_alone() {
-    let mut node = TestNode::start("n1").await;
+    let mut node = cluster_with(1, with_key).await.remove(0);
     let refused = node.post("/v1/runs", json!({"manifest": repeating_run(20_000)})).await;
     assert_eq!(refused.fault(), (413, "too-large/expansion".to_owned()));
     assert!(refused.text().contains("size limit of 64 MiB"), "{refused:?}");
@@ -29,7 +29,14 @@ async fn a_run_that_grows_too_much_is_refused_or_fails_alone() {
     let RunObject::TaskRun(task_run) = &mut prepared.submission.run else { panic!("no TaskRun") };
     task_run.spec.task_spec.as_mut().unwrap().steps[0].script = "$(params.a) ".repeat(20_000);
     let deadline = Instant::now() + Duration::from_secs(60);
-    let id = node.handle().submit_run(prepared, crate::support::manual_origin("default"), None, false, deadline).await.unwrap().run.id;
+    let id = node
+        .handle()
+        .submit_run(prepared, crate::support::manual_origin("default"), None, false, deadline)
+        .await
+        .unwrap()
+        .run
+        .id;
+    node.stop().await;
     node.restart().await;
     assert_eq!(node.wait_for_run_status(&id, "failed").await["reason"], "LimitExceeded");
     node.submit().await;
@@ -56,4 +63,20 @@ async fn an_expensive_condition_prevents_only_its_own_run() {
     assert_eq!(started(&delivery).into_keys().collect::<Vec<_>>(), ["check"]);
     assert!(delivery.to_string().contains("size limit of 16 MiB"), "{delivery}");
     stop(&mut nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn secrets_with_too_many_lines_are_refused() {
+    let mut node = cluster_with(1, with_key).await.remove(0);
+    let secret = json!({
+        "apiVersion": "v1", "kind": "Secret", "metadata": {"name": "lines"},
+        "stringData": {"key": "a line\n".repeat(30_000)},
+    });
+    let step =
+        json!({"name": "s", "image": "busybox", "envFrom": [{"secretRef": {"name": "lines"}}]});
+    let spec = json!({"taskSpec": {"steps": [step]}});
+    let run = json!({"apiVersion": "tekton.dev/v1", "kind": "TaskRun", "metadata": {"name": "r"}, "spec": spec});
+    let refused = node.post("/v1/runs", json!({"manifest": format!("{secret}\n---\n{run}")})).await;
+    assert_eq!(refused.fault(), (413, "too-large/secrets".to_owned()));
+    node.stop().await;
 }

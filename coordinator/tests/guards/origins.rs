@@ -1,5 +1,7 @@
 //! Decisions about trust use the verified origin of a run, and never its labels.
 
+use std::sync::atomic::{AtomicU32, Ordering};
+
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
@@ -25,6 +27,7 @@ struct Team {
     repository: Repository,
     forge: TestForge,
     tasks: JoinSet<()>,
+    commits: AtomicU32,
 }
 
 impl Team {
@@ -33,7 +36,7 @@ impl Team {
         let (repository, forge) = (Repository::new(&[]), TestForge::start().await);
         add(&nodes[0], "app", &repository, &forge).await;
         let tasks = process_repositories(&nodes);
-        Team { nodes, repository, forge, tasks }
+        Team { nodes, repository, forge, tasks, commits: AtomicU32::new(0) }
     }
 
     fn node(&self) -> &TestNode {
@@ -53,7 +56,9 @@ impl Team {
         event: impl FnOnce(&str) -> (&'static str, Value),
     ) -> String {
         self.repository.git(&["checkout", "--quiet", "-B", branch]);
-        let commit = self.repository.commit(&[(".tekton/build.yaml", file)]);
+        // Commits with the same content are identical if they are made within one second.
+        let file = format!("{file}# {}\n", self.commits.fetch_add(1, Ordering::Relaxed));
+        let commit = self.repository.commit(&[(".tekton/build.yaml", &file)]);
         self.repository.git(&["checkout", "--quiet", "main"]);
         tell(&self.node().url, "app", &commit, &event(&commit)).await;
         let delivery = outcome(self.node(), "app", &commit).await;
@@ -147,6 +152,27 @@ async fn a_pull_request_only_deletes_its_own_runs() {
     for run in kept {
         assert_eq!(team.get(&run).await["status"], "succeeded");
     }
+    team.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pull_request_for_a_commit_of_the_main_branch_leaves_its_statuses_alone() {
+    let team = Team::start().await;
+    let main = team.push("main", &build("", "")).await;
+    let commit = text(&team.get(&main).await["commit"]);
+    for (id, number, is_fork) in [("fork", 8, true), ("own", 7, false)] {
+        tell(&team.node().url, "app", id, &request(&commit, number, "open", is_fork)).await;
+        outcome(team.node(), "app", id).await;
+    }
+
+    let expected =
+        ["Pipelines as Code CI / build", "Pipelines as Code CI / build (pull request 7)"];
+    let names = wait_until("two statuses", async || {
+        let names = team.forge.statuses(&commit).into_iter().map(|(name, _)| name);
+        Some(names.collect::<std::collections::BTreeSet<_>>()).filter(|names| names.len() > 1)
+    })
+    .await;
+    assert_eq!(Vec::from_iter(names), expected);
     team.stop().await;
 }
 

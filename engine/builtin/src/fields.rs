@@ -3,7 +3,11 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
+use tenon_tekton::budget::ELEMENT_SIZE;
 use tenon_tekton::load::nearest;
+
+/// Maximum total size of the params that are inserted into the fields of a task, in bytes.
+const MAX_INSERTED_BYTES: usize = 1 << 20;
 
 /// An error in a field of a built-in task.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,12 +47,14 @@ pub struct TaskFields {
     values: BTreeMap<String, Value>,
     /// Whether values can still contain variables, because the task has not started yet.
     can_have_variables: bool,
+    /// Whether the inserted params exceed [`MAX_INSERTED_BYTES`]. There are no values then.
+    is_too_large: bool,
 }
 
 impl TaskFields {
     /// Creates the fields from a YAML document. The values can still contain variables.
     pub(crate) fn from_document(values: BTreeMap<String, Value>) -> TaskFields {
-        TaskFields { values, can_have_variables: true }
+        TaskFields { values, can_have_variables: true, is_too_large: false }
     }
 
     /// Reads the fields from the CustomRun of a task that has started. All variables are already
@@ -60,53 +66,72 @@ impl TaskFields {
             .filter_map(|it| Some((it["name"].as_str()?.to_owned(), it["value"].clone())))
             .collect();
         let Some(fields) = spec["customSpec"]["spec"].as_object() else {
-            return TaskFields { values: params, can_have_variables: false };
+            return TaskFields { values: params, ..TaskFields::default() };
         };
-        let values =
-            fields.iter().map(|(name, value)| (name.clone(), replace_params(value, &params)));
-        TaskFields { values: values.collect(), can_have_variables: false }
+        let mut inserter = ParamInserter::new(&params);
+        let values = fields.iter().map(|(name, value)| Some((name.clone(), inserter.fill(value)?)));
+        match values.collect() {
+            Some(values) => TaskFields { values, ..TaskFields::default() },
+            None => TaskFields { is_too_large: true, ..TaskFields::default() },
+        }
     }
 
     pub(crate) fn read(&self) -> FieldReader<'_> {
-        FieldReader { fields: self, expected: Vec::new(), errors: Vec::new() }
+        let too_large = self.is_too_large.then(|| {
+            let limit = MAX_INSERTED_BYTES >> 20;
+            FieldError::new("", format!("the inserted params exceed the size limit of {limit} MiB"))
+        });
+        FieldReader { fields: self, expected: Vec::new(), errors: Vec::from_iter(too_large) }
     }
 }
 
 /// Replaces `$(params.NAME)` with the params of the task. Tekton does not replace variables inside
 /// a custom task.
-fn replace_params(value: &Value, params: &BTreeMap<String, Value>) -> Value {
-    match value {
-        Value::String(text) => {
-            for (name, value) in params {
-                if [format!("$(params.{name})"), format!("$(params.{name}[*])")].contains(text) {
-                    return value.clone();
-                }
-            }
-            // Replace each variable only once, from left to right. Variables inside of values are
-            // not replaced.
-            let mut result = String::new();
-            let mut rest = text.as_str();
-            while let Some((before, after)) = rest.split_once("$(params.") {
-                result.push_str(before);
-                let found = after
-                    .split_once(')')
-                    .and_then(|(name, after)| Some((params.get(name)?.as_str()?, after)));
-                match found {
-                    Some((value, after)) => {
-                        result.push_str(value);
-                        rest = after;
-                    }
-                    None => {
-                        result.push_str("$(params.");
-                        rest = after;
-                    }
-                }
-            }
-            result.push_str(rest);
-            Value::String(result)
+struct ParamInserter<'a> {
+    /// The value of each param, and its size in bytes.
+    params: BTreeMap<&'a str, (&'a Value, usize)>,
+    /// The number of bytes that can still be inserted.
+    remaining: usize,
+}
+
+impl<'a> ParamInserter<'a> {
+    fn new(params: &'a BTreeMap<String, Value>) -> ParamInserter<'a> {
+        let size = |value: &Value| {
+            value.to_string().len() + ELEMENT_SIZE * value.as_array().map_or(1, Vec::len)
+        };
+        let params = params.iter().map(|(name, value)| (name.as_str(), (value, size(value))));
+        ParamInserter { params: params.collect(), remaining: MAX_INSERTED_BYTES }
+    }
+
+    /// Returns the value with its params inserted, or `None` if they exceed the limit.
+    fn fill(&mut self, value: &Value) -> Option<Value> {
+        match value {
+            Value::String(text) => self.fill_text(text),
+            Value::Array(items) => items.iter().map(|item| self.fill(item)).collect(),
+            other => Some(other.clone()),
         }
-        Value::Array(items) => items.iter().map(|item| replace_params(item, params)).collect(),
-        other => other.clone(),
+    }
+
+    fn fill_text(&mut self, text: &str) -> Option<Value> {
+        let name = text.strip_prefix("$(params.").and_then(|rest| rest.strip_suffix(')'));
+        let name = name.map(|name| name.strip_suffix("[*]").unwrap_or(name));
+        if let Some(&(value, size)) = name.and_then(|name| self.params.get(name)) {
+            self.remaining = self.remaining.checked_sub(size)?;
+            return Some(value.clone());
+        }
+        // Variables inside of the inserted values are not replaced.
+        let mut parts = text.split("$(params.");
+        let mut result = parts.next().unwrap_or_default().to_owned();
+        for part in parts {
+            let param = part.split_once(')').and_then(|(name, rest)| {
+                let &(value, size) = self.params.get(name)?;
+                Some((value.as_str()?, size, rest))
+            });
+            let (value, size, rest) = param.unwrap_or(("$(params.", 0, part));
+            self.remaining = self.remaining.checked_sub(size)?;
+            result.extend([value, rest]);
+        }
+        Some(Value::String(result))
     }
 }
 
@@ -199,6 +224,17 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn the_inserted_params_have_a_size_limit() {
+        let params = json!([{"name": "a", "value": "x".repeat(200_000)}]);
+        for message in [json!("$(params.a)".repeat(20_000)), json!(vec!["$(params.a)"; 20_000])] {
+            let spec = json!({"params": params, "customSpec": {"spec": {"message": message}}});
+            let errors =
+                TaskFields::from_custom_run(&json!({"spec": spec})).read().end().unwrap_err();
+            assert_eq!(errors[0].message, "the inserted params exceed the size limit of 1 MiB");
+        }
+    }
 
     #[test]
     fn params_are_fields_or_replace_variables() {

@@ -81,6 +81,11 @@ impl RunMaterials {
         }
     }
 
+    /// Estimates how many values must be masked separately: lines, and the entries of JSON and XML.
+    pub fn count_parts_to_mask(&self) -> usize {
+        self.values_to_mask().iter().map(|value| value.split(['\n', ',', '<']).count()).sum()
+    }
+
     /// Returns the values of all Secrets, so that they can be masked in step output.
     pub fn values_to_mask(&self) -> Vec<String> {
         let mut values = BTreeSet::new();

@@ -145,6 +145,11 @@ impl VerifiedOrigin {
         VerifiedOrigin { from_fork: self.from_fork, ..manual }
     }
 
+    /// Returns the run whose task has started this run.
+    pub(crate) fn parent(&self) -> Option<RunId> {
+        (self.starter.kind == StarterKind::ParentRun).then(|| self.starter.name.parse().ok())?
+    }
+
     pub fn has_repository(&self) -> bool {
         !self.repository.is_empty()
     }

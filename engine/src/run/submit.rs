@@ -32,12 +32,14 @@ use crate::{RunId, Time, TraceContext};
 pub(crate) type Tasks = BTreeMap<String, Task>;
 
 impl Run {
-    /// Creates a run from a submission and starts it, unless it has to wait.
+    /// Creates a run from a submission and starts it, unless it has to wait. `ceiling` is the size
+    /// that other runs leave for it.
     pub(crate) fn submit(
         now: Time,
         log: &mut EventBuffer,
         submission: Submission,
         admission: Admission,
+        ceiling: Option<usize>,
     ) -> Run {
         let trace = TraceContext::of(submission.run_id, &submission.run);
         let header = EventHeader::new(submission.run_id, trace);
@@ -48,11 +50,11 @@ impl Run {
             return Run::new_waiting(now, log, submission, None);
         }
         match admission {
-            Admission::Begins => Run::begin(now, log, header, submission, None),
+            Admission::Begins => Run::begin(now, log, header, submission, None, ceiling),
             Admission::Waits(message) => Run::new_waiting(now, log, submission, Some(message)),
             Admission::Refused(message) => {
                 let refusal = Rejection::new(GROUP_FULL, message);
-                Run::begin(now, log, header, submission, Some(refusal))
+                Run::begin(now, log, header, submission, Some(refusal), ceiling)
             }
         }
     }
@@ -64,6 +66,7 @@ impl Run {
         header: EventHeader,
         submission: Submission,
         refusal: Option<Rejection>,
+        ceiling: Option<usize>,
     ) -> Run {
         let policy = RunPolicy::of(&submission);
         let Submission {
@@ -100,7 +103,7 @@ impl Run {
             library: None,
             verdicts: BTreeMap::new(),
             origin,
-            budget: Budget::new(),
+            budget: Budget::with_ceiling(ceiling),
         };
         match run {
             RunObject::PipelineRun(object) => {

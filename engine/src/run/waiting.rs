@@ -208,13 +208,25 @@ impl Run {
                 return;
             }
         };
-        *self = Run::begin(now, log, self.header.clone(), *held, refusal);
+        self.begin_held(now, log, *held, refusal);
+    }
+
+    /// Replaces this waiting run with the started run.
+    fn begin_held(
+        &mut self,
+        now: Time,
+        log: &mut EventBuffer,
+        held: Submission,
+        refusal: Option<Rejection>,
+    ) {
+        let ceiling = self.materials.budget.ceiling();
+        *self = Run::begin(now, log, self.header.clone(), held, refusal, ceiling);
     }
 
     /// Starts a run that has waited because its concurrency group was full.
     pub(crate) fn start_waiting_run(&mut self, now: Time, log: &mut EventBuffer) {
         if let Some(held) = self.held.take() {
-            *self = Run::begin(now, log, self.header.clone(), *held, None);
+            self.begin_held(now, log, *held, None);
         }
     }
 
@@ -288,7 +300,7 @@ impl Run {
                     run.spec.status_message = message.to_owned();
                 }
             }
-            *self = Run::begin(now, log, self.header.clone(), *held, None);
+            self.begin_held(now, log, *held, None);
         }
     }
 

@@ -86,6 +86,10 @@ pub async fn submit_runs(
                 for warning in answer.warnings.iter().filter(|it| it.code.starts_with("quota/")) {
                     terminal::remark(&format!("warning: {}", warning.message));
                 }
+                for warning in answer.warnings.iter().filter(|warning| warning.code.starts_with("origin/")) {
+                    terminal::remark(&format!("warning: {}", warning.message));
+                    terminal::remark(&format!("help: {}", warning.hint));
+                }
                 if args.output == Output::Pretty && !args.quiet && !answer.page.is_empty() {
                     let url = match answer.page_url.is_empty() {
                         true => format!("{}{}", remote.client.current_node(), answer.page),

@@ -19,7 +19,7 @@ pub fn charge_job(size: usize, budget: &Budget) -> Result<(), Exceeded> {
 /// Creates the error for a file whose import exceeds a limit.
 pub fn limit_note(exceeded: Exceeded, location: &Location) -> Note {
     let limit = match exceeded {
-        Exceeded::Size => format!("size limit of {} MiB", MAX_SIZE >> 20),
+        Exceeded::Size | Exceeded::SharedSize => format!("size limit of {} MiB", MAX_SIZE >> 20),
         Exceeded::Operations => {
             format!("limit of {} million operations", MAX_OPERATIONS / 1_000_000)
         }

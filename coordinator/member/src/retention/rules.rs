@@ -149,6 +149,8 @@ pub struct RuleEvaluator<'a> {
     groups: HashMap<(usize, Vec<String>), u64>,
     /// For each rule, the total size of the runs that were evaluated so far.
     bytes: Vec<u64>,
+    /// Like `bytes`, but only for main branches, whose runs other runs must not displace.
+    bytes_of_main: Vec<u64>,
     clock: AgeClock,
 }
 
@@ -171,6 +173,7 @@ impl<'a> RuleEvaluator<'a> {
             rules: rules.iter().map(parsed).collect(),
             groups: HashMap::new(),
             bytes: vec![0; rules.len()],
+            bytes_of_main: vec![0; rules.len()],
             clock: clock.into(),
         }
     }
@@ -201,6 +204,11 @@ impl<'a> RuleEvaluator<'a> {
         *count += 1;
         let count = *count;
         self.bytes[at] = self.bytes[at].saturating_add(run.bytes);
+        let mut bytes = self.bytes[at];
+        if run.origin().is_main_branch {
+            bytes = self.bytes_of_main[at].saturating_add(run.bytes);
+            self.bytes_of_main[at] = bytes;
+        }
         if let Some(keep) = rule.keep.filter(|keep| count > *keep) {
             let of: Vec<String> = group.into_iter().filter(|part| !part.is_empty()).collect();
             let of = of.join(" / ");
@@ -217,7 +225,7 @@ impl<'a> RuleEvaluator<'a> {
                 "the run is older than the maximum age in {name}"
             ));
         }
-        if rule.bytes.is_some_and(|most| self.bytes[at] > most) {
+        if rule.bytes.is_some_and(|most| bytes > most) {
             return RetentionDecision::Remove(format!(
                 "newer runs already use the maximum size in {name}"
             ));

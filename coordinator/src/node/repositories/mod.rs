@@ -20,6 +20,7 @@ mod existing_runs;
 mod failures;
 mod forge_requests;
 pub mod keys;
+mod main_statuses;
 mod outcome;
 mod reruns;
 mod reviews;

@@ -46,6 +46,7 @@ impl RepositoryWorker {
             self.process_event(repository, delivery, event, &mut outcome).await?;
             outcome.truncate();
         }
+        self.protect_statuses_of_main_branch(repository, &mut outcome.reports).await?;
         for report in &mut outcome.reports {
             let is_it =
                 |it: &&StatusReport| (&it.commit, &it.name) == (&report.commit, &report.name);
@@ -330,6 +331,7 @@ impl RepositoryWorker {
         outcome.reports.push(StatusReport {
             run: Some(started.id),
             keep: run.keep,
+            is_of_main_branch: started.main_branch,
             secret_help: describe_withheld_secrets(repository, event).unwrap_or_default(),
             ..StatusReport::new(event, &checkout.commit, name)
         });
