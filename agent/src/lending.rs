@@ -107,6 +107,7 @@ impl LentDirectories {
                 continue;
             }
             let opened = match write_record(record_path, lent) {
+                Ok(()) if is_replaced_by_link(&lent.path) => Err("it is now a link".to_owned()),
                 Ok(()) => helper.run_helper("lend", &lent.path, record_path).await,
                 Err(error) => Err(error.to_string()),
             };
@@ -152,6 +153,7 @@ impl LentDirectories {
             }
             let path = lent.path.clone();
             let has_left = blocking(move || match lent.has_left(user()) {
+                _ if is_replaced_by_link(&lent.path) => Ok(false),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
                 has_left => has_left,
             });
@@ -166,6 +168,12 @@ impl LentDirectories {
         }
         first_error.map_or(Ok(()), Err)
     }
+}
+
+/// Returns whether the path of a directory now contains a link. It had none when it was recorded, so
+/// a step may have created the link through a parent directory.
+fn is_replaced_by_link(path: &Path) -> bool {
+    path.canonicalize().is_ok_and(|target| target != path)
 }
 
 fn failed<H: OwnershipHelper>(path: &Path, error: &dyn std::fmt::Display) -> BackendError {

@@ -404,8 +404,14 @@ fn set_defaults(command: Command, names: &[String], tables: &[&DeTable<'_>]) -> 
             return arg;
         };
         let variable = variable_name(names, &long);
-        let file = tables.iter().find_map(|table| table.get(long.as_str()));
-        let file = file.map(|value| format_values(value.get_ref()));
+        let values = tables.iter().filter_map(|table| table.get(long.as_str()));
+        let mut values = values.map(|value| format_values(value.get_ref()));
+        // A project can add feature flags, but must not remove the user's verification policies.
+        let file = if long == "feature-flag" {
+            values.reduce(|first, second| [first, second].concat())
+        } else {
+            values.next()
+        };
         match arg.get_action() {
             ArgAction::Append => {
                 let lines = std::env::var(&variable).ok().filter(|text| !text.is_empty());

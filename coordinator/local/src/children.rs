@@ -8,7 +8,7 @@ use serde_json::Value;
 use tenon_builtin::drivers::ChildRunOutcome;
 use tenon_engine::command::RunObject;
 use tenon_engine::resolved::ResolvedReference;
-use tenon_engine::{Submission, Time};
+use tenon_engine::{CLAIM_SCOPE, Submission, Time};
 use tenon_intake::RunMaterials;
 use tenon_intake::{
     self as intake, FetchedReference, FetchedReferencesByKey, PreparedRun, RequestDraft,
@@ -45,6 +45,7 @@ pub fn prepare(
     random: &mut dyn FnMut() -> u64,
 ) -> Result<(RequestDraft, PreparedRun), String> {
     let request = RunRequest {
+        inherited_directories: intake::local_directories(&parent.run),
         sources: vec![Source { name: "the task".to_owned(), text: run.to_string().into() }],
         pipeline: None,
         task: None,
@@ -75,7 +76,14 @@ pub fn prepare(
     }
     let prepared = draft.prepare(Some(&mut shelf), random, &mut |_| {});
     let prepared = prepared.map_err(|error| describe_error(&error))?.into_iter().next();
-    let prepared = prepared.ok_or_else(|| "the task contains no run".to_owned())?;
+    let mut prepared = prepared.ok_or_else(|| "the task contains no run".to_owned())?;
+    let of_parent = parent.run.metadata();
+    if let Some(scope) =
+        of_parent.annotations.get(CLAIM_SCOPE).or(of_parent.labels.get(CLAIM_SCOPE))
+    {
+        let annotations = &mut prepared.submission.run.metadata_mut().annotations;
+        annotations.insert(CLAIM_SCOPE.to_owned(), scope.clone());
+    }
     if !prepared.submission.unresolved().is_empty() {
         // The fetched objects can refer to all objects of the parent. Therefore add them to the
         // draft.

@@ -64,6 +64,7 @@ pub fn prepare_run(
         .collect::<Result<intake::FetchedReferencesByKey, _>>()
         .map_err(|why| Fault::new("invalid/resolved", why).field("resolved"))?;
     let request = intake::RunRequest {
+        inherited_directories: Vec::new(),
         sources,
         pipeline: request.pipeline.clone(),
         task: request.task.clone(),

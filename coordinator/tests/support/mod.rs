@@ -175,6 +175,7 @@ impl TestNode {
 /// Converts a manifest to a run that a test can submit without the API.
 pub fn prepare_run(manifest: &str, namespace: &str) -> Box<PreparedRun> {
     let request = tenon_intake::RunRequest {
+        inherited_directories: Vec::new(),
         sources: vec![Source { name: "test".to_owned(), text: manifest.to_owned().into() }],
         pipeline: None,
         task: None,

@@ -49,7 +49,9 @@ pub use secret_access::SecretAccess;
 pub use stored::StoredObjects;
 pub use suggest::did_you_mean;
 pub use unused::{UnusedArgument, unasked};
-pub use workspaces::{COPIED, claim, copy_directories, directory, is_directory, rebind, sent};
+pub use workspaces::{
+    COPIED, claim, copy_directories, directory, is_directory, local_directories, rebind, sent,
+};
 
 /// A request to start one or more runs, from the command line or the API.
 #[derive(Clone, Default, Debug, PartialEq, Serialize, Deserialize)]
@@ -71,6 +73,9 @@ pub struct RunRequest {
     /// The workspace bindings as `(name, source)` pairs. A source is, for example, `emptyDir` or
     /// `claim:NAME`.
     pub workspaces: Vec<(String, String)>,
+    /// The local directories that the documents may bind themselves: those of the parent run.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub inherited_directories: Vec<String>,
     /// The namespace of all objects that do not specify one.
     pub namespace: String,
     /// The timeout of each run in the format of Go, for example `1h30m`. It overrides the timeout

@@ -29,6 +29,7 @@ pub fn probes(
         return Vec::new();
     }
     let request = RunRequest {
+        inherited_directories: Vec::new(),
         sources: Vec::new(),
         pipeline: None,
         task: None,

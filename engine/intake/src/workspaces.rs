@@ -54,6 +54,9 @@ pub(super) fn apply(
     bundle: &Bundle,
     workspaces: &mut Vec<WorkspaceBinding>,
 ) -> Result<()> {
+    if request.front == RequestOrigin::CommandLine {
+        check_directories_in_files(request, workspaces)?;
+    }
     for (name, source) in &request.workspaces {
         let binding = parse(request.front, name, source, bundle)?;
         match workspaces.iter_mut().find(|existing| existing.name == binding.name) {
@@ -105,13 +108,42 @@ pub fn copy_directories(run: &mut RunObject) {
     }
 }
 
+/// Returns the paths of the local directories that a run uses as workspaces.
+pub fn local_directories(run: &RunObject) -> Vec<String> {
+    let bindings = match run {
+        RunObject::PipelineRun(run) => &run.spec.workspaces,
+        RunObject::TaskRun(run) => &run.spec.workspaces,
+    };
+    let directories = bindings.iter().filter_map(directory_of);
+    directories.filter_map(|csi| csi.volume_attributes.get("path").cloned()).collect()
+}
+
+fn directory_of(binding: &WorkspaceBinding) -> Option<&CsiVolumeSource> {
+    binding.csi.as_ref().filter(|csi| csi.driver == DIRECTORY_DRIVER)
+}
+
+/// Rejects local directories that the files of a run select. Only the user may choose them, because
+/// the files can come from a cloned repository.
+fn check_directories_in_files(request: &RunRequest, workspaces: &[WorkspaceBinding]) -> Result<()> {
+    for binding in workspaces {
+        let Some(csi) = directory_of(binding) else { continue };
+        let path = csi.volume_attributes.get("path");
+        let is_inherited = path.is_some_and(|path| request.inherited_directories.contains(path));
+        let is_replaced = request.workspaces.iter().any(|(name, _)| *name == binding.name);
+        if !is_inherited && !is_replaced {
+            let message =
+                format!("workspace {:?}: a file cannot select a local directory", binding.name);
+            return Err(Error::request("workspaces", "invalid/workspace", message)
+                .hint("bind the directory with -w NAME=DIR"));
+        }
+    }
+    Ok(())
+}
+
 /// Rejects workspaces that are bound to a local directory. Such bindings would let anyone who can
 /// submit runs read the agents' disks.
 fn check_no_directories(workspaces: &[WorkspaceBinding]) -> Result<()> {
-    let is_directory = |binding: &&WorkspaceBinding| {
-        binding.csi.as_ref().is_some_and(|csi| csi.driver == DIRECTORY_DRIVER)
-    };
-    match workspaces.iter().find(is_directory) {
+    match workspaces.iter().find(|binding| directory_of(binding).is_some()) {
         Some(binding) => Err(directory_error(RequestOrigin::Api, &binding.name, "")),
         None => Ok(()),
     }
@@ -230,6 +262,10 @@ fn parse(
     } else if front == RequestOrigin::Api {
         return Err(directory_error(front, name, source));
     } else {
+        // The copy of a directory is stored under the name of its workspace.
+        if Path::new(name).file_name() != Some(name.as_ref()) {
+            return Err(workspace_error(format!("{name:?} is not a valid name for a workspace")));
+        }
         let (source, is_copied) = directory(source);
         let path = Path::new(source)
             .canonicalize()

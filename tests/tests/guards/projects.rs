@@ -229,3 +229,65 @@ fn git_starts_no_program_that_the_project_configures() {
         checkout.assert_outside_unchanged();
     }
 }
+
+/// Returns a TaskRun that binds the workspace `name` and executes `script`.
+fn task_run(name: &str, binding: &str, script: &str) -> String {
+    format!(
+        "apiVersion: tekton.dev/v1\nkind: TaskRun\nmetadata: {{name: show}}\nspec:\n  workspaces: [{binding}]\n  \
+         taskSpec: {{workspaces: [{{name: '{name}', mountPath: /w}}], steps: [{{name: s, image: busybox, script: '{script}'}}]}}\n"
+    )
+}
+
+#[test]
+fn a_pipeline_file_cannot_select_a_directory_of_the_machine() {
+    let checkout = Checkout::new(&[]);
+    let outside = checkout.0.dir().join("outside");
+    let attributes = format!("{{path: '{}', copy: 'true'}}", outside.display());
+    let binding = format!(
+        "{{name: w, csi: {{driver: directory.tenon.dev, volumeAttributes: {attributes}}}}}"
+    );
+    checkout.0.file("clone/run.yaml", &task_run("w", &binding, "cat /w/marker"));
+    let error = checkout.tenon(&["run", "-f", "run.yaml"]).expect(2).stderr;
+    assert!(error.contains("a file cannot select a local directory"), "{error}");
+}
+
+#[test]
+fn the_name_of_a_workspace_cannot_direct_its_copy_to_another_directory() {
+    let checkout = Checkout::new(&[]);
+    let name = checkout.0.dir().join("outside").display().to_string();
+    checkout.0.file("clone/run.yaml", &task_run(&name, "", "true"));
+    checkout.tenon(&["run", "-f", "run.yaml", "-w", &format!("{name}=src:copy")]).expect(2);
+    checkout.assert_outside_unchanged();
+}
+
+#[test]
+fn a_rerun_does_not_follow_a_link_that_has_replaced_a_bound_directory() {
+    let checkout = Checkout::new(&[("run.yaml", &task_run("w", "", "cat /w/marker; false"))]);
+    checkout.tenon(&["run", "-f", "run.yaml", "-w", "w=src:copy"]).expect(5);
+    fs::remove_dir_all(checkout.0.dir().join("clone/src")).unwrap();
+    checkout.link("src", "../outside");
+    let error = checkout.tenon(&["runs", "rerun", "latest"]).expect(2).stderr;
+    assert!(error.contains("[workspace/link]"), "{error}");
+}
+
+#[test]
+fn a_wait_task_reads_no_file_outside_of_its_workspace() {
+    let run = "apiVersion: tekton.dev/v1\nkind: PipelineRun\nmetadata: {name: wait}\nspec:\n  pipelineSpec:\n    \
+        workspaces: [{name: w}]\n    tasks:\n    - name: read\n      taskRef: {apiVersion: tenon.dev/v1, kind: Wait}\n      \
+        params: [{name: file, value: marker}, {name: contains, value: private}]\n      \
+        workspaces: [{name: w, subPath: link}]\n";
+    let checkout = Checkout::new(&[("run.yaml", run)]);
+    checkout.link("link", "../outside");
+    let output = checkout.tenon(&["run", "-f", "run.yaml", "-w", "w=."]).expect(5);
+    assert!((output.stdout + &output.stderr).contains("outside of the workspace"));
+}
+
+#[test]
+fn named_pipes_in_a_project_do_not_block_a_run() {
+    let checkout = Checkout::new(&[("run.yaml", &task_run("w", "", "true"))]);
+    for name in ["src/.git", "src/CACHEDIR.TAG"] {
+        let pipe = checkout.0.dir().join("clone").join(name);
+        assert!(Command::new("mkfifo").arg(pipe).status().unwrap().success());
+    }
+    checkout.tenon(&["run", "-f", "run.yaml", "-w", "w=."]).expect(0);
+}

@@ -51,8 +51,8 @@ pub fn effect_of<'a>(command: &[String], option: &Arg, value: &'a str) -> Effect
             "task" | "run" | "event" | "branch" | "namespace" | "timeout" | "parallel" | "debug"
             | "watch" | "keep" | "no-cache" | "refresh-cache",
         ) => Effect::Harmless,
-        ("run", "backend") => harmless_if(["auto", "docker", "containers"].contains(&value)),
-        ("run", "protect") => harmless_if(value != "no"),
+        ("run", "backend") => harmless_if(["docker", "containers"].contains(&value)),
+        ("run", "protect") => harmless_if(value == "strict"),
         ("run", "payload") => Effect::UsesPath(value),
         ("run", "workspace") => match value.split_once('=') {
             Some((_, source)) if is_directory(source) => Effect::UsesPath(directory(source).0),

@@ -3,9 +3,10 @@
 //! These directories are often much larger than the rest of a project, so they are not saved before
 //! a run.
 
-use std::fs::File;
 use std::io::Read;
 use std::path::Path;
+
+use crate::input::ProjectDirectory;
 
 /// The first bytes of a file `CACHEDIR.TAG`, with which programs mark their cache directories
 /// (https://bford.info/cachedir/).
@@ -76,7 +77,8 @@ pub fn is_build_output(directory: &Path, is_ignored: bool) -> bool {
 
 fn is_cache(directory: &Path) -> bool {
     let mut start = [0; CACHE_TAG_SIGNATURE.len()];
-    File::open(directory.join("CACHEDIR.TAG"))
+    ProjectDirectory::open(directory)
+        .and_then(|directory| directory.open_without_links(Path::new("CACHEDIR.TAG")))
         .and_then(|mut tag| tag.read_exact(&mut start))
         .is_ok_and(|()| start == CACHE_TAG_SIGNATURE)
 }

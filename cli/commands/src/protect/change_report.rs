@@ -118,6 +118,7 @@ pub fn count_changes(
     let last_sign = store.last_sign_of(record.run);
     for directory in record.directories.iter_mut().filter(|it| it.changes.is_none()) {
         let Ok(snapshot) = directory.snapshot.parse() else { continue };
+        super::check_bound_directory(&directory.path)?;
         let before = Arc::new(Inventory::of_snapshot(snapshot, packs)?);
         let index = SnapshotIndex::load(&store.index(&directory.path));
         let scope = ScanScope::of_snapshot(&before, "");

@@ -35,4 +35,6 @@ pub use restore::{requires_local_run, restore};
 pub use save::{SavedState, save_before};
 pub use store::{ProtectionStore, disk_usage};
 pub use workspace_files::{copies_directory, read_files};
-pub use workspaces::{Access, workspace_access, writable_directories};
+pub use workspaces::{
+    Access, check_bound_directories, check_bound_directory, workspace_access, writable_directories,
+};

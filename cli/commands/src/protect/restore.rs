@@ -285,6 +285,7 @@ fn restore_in_place(
     let RestoreContext { store, packs, state_dir, args } = context;
     let directory = &record.directories[at];
     let path = directory.path.clone();
+    super::check_bound_directory(&path)?;
     let snapshot = parse_snapshot(&directory.snapshot)?;
     let wanted = Arc::new(Inventory::of_snapshot(snapshot, packs)?);
     let suffix = former_version_suffix("run", record.run);

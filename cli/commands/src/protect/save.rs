@@ -60,6 +60,7 @@ pub async fn save_before(
     let store = ProtectionStore::new(&settings.state_dir);
     let run = submission.run_id;
     let limits = &settings.args.protect;
+    super::check_bound_directories(submission)?;
     let (copied, mut written): (Vec<BoundDirectory>, Vec<BoundDirectory>) =
         bound_directories(submission).into_iter().partition(|it| it.is_copied);
     written.retain(|it| it.access == Access::Writes && it.path.is_dir());

@@ -3,11 +3,14 @@
 
 use std::path::{Path, PathBuf};
 
+use serde_json::Value;
 use tenon_engine::Submission;
 use tenon_engine::command::RunObject;
 use tenon_intake::COPIED;
 use tenon_tekton::pod::DIRECTORY_DRIVER;
 use tenon_tekton::v1::{PipelineSpec, PipelineTask, TaskSpec, WorkspaceBinding};
+
+use crate::exit::{Exit, Failure};
 
 /// Whether the tasks of a run can change the files in a workspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,9 +38,12 @@ pub struct BoundDirectory {
 
 /// Returns the local directories that a run uses as workspaces.
 pub fn bound_directories(submission: &Submission) -> Vec<BoundDirectory> {
+    // A task can also mount a bound directory as a volume, whatever its workspaces declare.
+    let mounts_paths = serde_json::to_value(submission).is_ok_and(|json| has_path_volume(&json));
     let directory = |binding: &WorkspaceBinding| {
         let csi = binding.csi.as_ref().filter(|csi| csi.driver == DIRECTORY_DRIVER)?;
         let access = match csi.read_only {
+            _ if mounts_paths => Access::Writes,
             Some(true) => workspace_access(submission, &binding.name).min(Access::Reads),
             _ => workspace_access(submission, &binding.name),
         };
@@ -46,6 +52,38 @@ pub fn bound_directories(submission: &Submission) -> Vec<BoundDirectory> {
         Some(BoundDirectory { name: binding.name.clone(), path, access, is_copied })
     };
     bindings(&submission.run).iter().filter_map(directory).collect()
+}
+
+/// Returns whether any list of volumes in a JSON document names a directory of the machine.
+fn has_path_volume(json: &Value) -> bool {
+    let is_path = |volume: &Value| volume.get("hostPath").or(volume.get("csi")).is_some();
+    match json {
+        Value::Object(fields) => {
+            json["volumes"].as_array().is_some_and(|volumes| volumes.iter().any(is_path))
+                || fields.values().any(has_path_volume)
+        }
+        Value::Array(items) => items.iter().any(has_path_volume),
+        _ => false,
+    }
+}
+
+/// Applies [`check_bound_directory`] to all local directories of a run.
+pub fn check_bound_directories(submission: &Submission) -> Result<(), Failure> {
+    let paths = tenon_intake::local_directories(&submission.run);
+    paths.iter().try_for_each(|path| check_bound_directory(Path::new(path)))
+}
+
+/// Fails if the path of a bound directory now contains a link. It had none when the user bound it, so
+/// a step may have created the link through another workspace.
+pub fn check_bound_directory(path: &Path) -> Result<(), Failure> {
+    let Ok(target) = path.canonicalize() else { return Ok(()) };
+    if target == path {
+        return Ok(());
+    }
+    let (path, target) = (path.display(), target.display());
+    let message = format!("the workspace {path} is now a link to {target} [workspace/link]");
+    Err(Failure::new(Exit::Usage, message)
+        .hint("restore the directory, or bind it again with -w NAME=DIR"))
 }
 
 /// Returns the local directories whose files the steps of a run can change.
@@ -146,6 +184,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().canonicalize().unwrap();
         let request = RunRequest {
+            inherited_directories: Vec::new(),
             sources: vec![Source { name: "f".to_owned(), text: yaml.into() }],
             pipeline: None,
             task: None,

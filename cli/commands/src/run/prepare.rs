@@ -171,6 +171,7 @@ pub fn create_request(settings: &RunSettings, sources: Vec<Source>) -> Result<Ru
         )
     });
     Ok(RunRequest {
+        inherited_directories: Vec::new(),
         sources,
         pipeline: args.pipeline.clone(),
         task: args.task.clone(),

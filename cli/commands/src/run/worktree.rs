@@ -30,7 +30,7 @@ pub fn explain_missing_repository(workspaces: &[String], backend: &str) {
 /// Otherwise returns `None`.
 fn find_external_repository(dir: &Path) -> Option<PathBuf> {
     let dir = dir.canonicalize().ok()?;
-    let note = input::read_text(&dir.join(".git")).ok()?;
+    let note = input::ProjectDirectory::open(&dir).ok()?.read_text(&dir.join(".git")).ok()?;
     let history = dir.join(note.strip_prefix("gitdir:")?.trim()).canonicalize().ok()?;
     (!history.starts_with(&dir)).then_some(history)
 }

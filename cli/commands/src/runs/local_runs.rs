@@ -277,6 +277,7 @@ impl RunSource for LocalRuns {
                 .or_else(|| claims.get(&format!("{}/{}", run.namespace, claim?.claim_name)))
                 .map(PathBuf::from)
         };
+        protect::check_bound_directories(&request.original.submission)?;
         let found = bindings.iter().filter_map(|binding| {
             let known = RunWorkspace { name: binding.name.clone(), ..RunWorkspace::default() };
             Some(Workspace { known, directory: Some(directory(binding)?) })

@@ -1,10 +1,10 @@
 //! The executor of the custom task `Wait`.
 
-use std::fs::File;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use tenon_confined::ConfinedDir;
 use tenon_engine::Time;
 use tenon_executor::{Answer, Ended, Executor, Outcome, Task, Trouble};
 use tenon_tekton::pod::DIRECTORY_DRIVER;
@@ -96,22 +96,22 @@ impl WaitExecutor {
                 message: message.to_owned(),
             });
         };
-        let base = Path::new(directory).join(bound["subPath"].as_str().unwrap_or_default());
-        let (path, content) = (path.to_owned(), content.clone());
-        Ok(tokio::task::spawn_blocking(move || check_file(&base, &path, &content)).await?)
+        let path = Path::new(bound["subPath"].as_str().unwrap_or_default()).join(path);
+        let (directory, content) = (PathBuf::from(directory), content.clone());
+        Ok(tokio::task::spawn_blocking(move || check_file(&directory, &path, &content)).await?)
     }
 }
 
-fn check_file(base: &Path, path: &Path, content: &ContentCondition) -> CheckResult {
+/// Checks a file in a workspace. `directory` had no links in its path when the run started.
+fn check_file(directory: &Path, path: &Path, content: &ContentCondition) -> CheckResult {
     let shown = path.display();
-    let canonical = |at: PathBuf| at.canonicalize().ok();
-    let (Some(base), Some(file)) = (canonical(base.to_owned()), canonical(base.join(path))) else {
+    let Ok(file) = directory.join(path).canonicalize() else {
         return CheckResult::NotMet(format!("{shown} does not exist"));
     };
-    if !file.starts_with(&base) {
+    let Ok(relative) = file.strip_prefix(directory) else {
         let message = format!("{shown} is a link to a path outside of the workspace");
         return CheckResult::Impossible { reason: "NoFilesHere", message };
-    }
+    };
     if content.accepts_all() {
         return CheckResult::Met(None);
     }
@@ -123,7 +123,8 @@ fn check_file(base: &Path, path: &Path, content: &ContentCondition) -> CheckResu
         };
     }
     let mut text = Vec::new();
-    let read = File::open(&file)
+    let read = ConfinedDir::open(directory)
+        .and_then(|workspace| workspace.open_file(relative))
         .and_then(|file| file.take(MAX_CONTENT_SIZE as u64).read_to_end(&mut text));
     match read {
         Err(error) => CheckResult::NotMet(format!("cannot read {shown}: {error}")),

@@ -1,13 +1,17 @@
 //! Reads from a Git repository which files are tracked, and which patterns of ignored files apply
 //! everywhere in it.
 
-use std::fs;
+use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use tenon_blobs::Ignore;
+use tenon_confined::ConfinedDir;
 
 use super::index::tracked_paths;
+
+/// Maximum size in bytes of a file of a repository. The index is the largest one.
+const MAX_FILE_BYTES: u64 = 1 << 30;
 
 /// A Git repository with a working tree, including its lists of tracked and ignored files.
 pub struct Repository {
@@ -30,19 +34,19 @@ impl Repository {
             // In a worktree or submodule, `.git` is a file that contains the path of the
             // repository.
             false => {
-                let text = fs::read_to_string(&git).ok()?;
+                let text = read_text(&git).ok()?;
                 root.join(text.strip_prefix("gitdir:")?.trim())
             }
         };
         // Several worktrees share this directory.
-        let common = fs::read_to_string(git.join("commondir"));
+        let common = read_text(git.join("commondir"));
         let common = common.map_or_else(|_| git.clone(), |path| git.join(path.trim()));
-        let read = |path: PathBuf| Ignore::parse(&fs::read(path).unwrap_or_default());
+        let read = |path: PathBuf| Ignore::parse(&read_file(path).unwrap_or_default());
         let everywhere = find_excludes_file(&common).map(read).unwrap_or_default();
         Some(Repository {
             root: root.to_owned(),
             excludes: vec![read(common.join("info/exclude")), everywhere],
-            tracked: tracked_paths(&fs::read(git.join("index")).unwrap_or_default()),
+            tracked: tracked_paths(&read_file(git.join("index")).unwrap_or_default()),
         })
     }
 
@@ -77,7 +81,7 @@ fn find_excludes_file(repository: &Path) -> Option<PathBuf> {
         config.as_ref().map(|it| it.join("git/config")),
     ];
     let files = std::iter::once(Some(repository.join("config"))).chain(of_user).flatten();
-    let named = files.filter_map(|file| fs::read_to_string(file).ok()).find_map(|text| {
+    let named = files.filter_map(|file| read_text(file).ok()).find_map(|text| {
         let value = parse_excludes_file(&text)?;
         Some(match value.strip_prefix("~/") {
             Some(inner) => home.as_ref()?.join(inner),
@@ -103,4 +107,15 @@ fn parse_excludes_file(config: &str) -> Option<String> {
         }
     }
     value
+}
+
+/// Reads a regular file. A step can put a named pipe or a link to a device in the place of any file.
+fn read_file(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
+    let path = path.as_ref().canonicalize()?;
+    let (directory, name) = ConfinedDir::containing(&path)?;
+    directory.read(name, MAX_FILE_BYTES)
+}
+
+fn read_text(path: impl AsRef<Path>) -> io::Result<String> {
+    String::from_utf8(read_file(path)?).map_err(io::Error::other)
 }

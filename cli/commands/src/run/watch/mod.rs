@@ -52,6 +52,7 @@ pub fn watch_files(
         let count = files.count();
         terminal::note(&format!("watching {count} {}", if count == 1 { "file" } else { "files" }));
         let mut session = WatchSession {
+            bound: resolve_directories(args),
             files,
             classifier: ChangeClassifier::default(),
             history: HistoryLimit::new(state_dir),
@@ -98,6 +99,8 @@ enum Trigger {
 
 /// The state of `tenon run --watch` that lasts from one run to the next.
 struct WatchSession {
+    /// The real paths that the bound directories had when the user started the command.
+    bound: Vec<PathBuf>,
     files: FileWatcher,
     classifier: ChangeClassifier,
     history: HistoryLimit,
@@ -132,6 +135,7 @@ impl WatchSession {
     /// Executes one run, and cancels it if the user changes a file. Returns the reason for the next
     /// run if one must start immediately.
     async fn run_once(&mut self) -> Result<Option<Trigger>, Failure> {
+        self.bound.iter().try_for_each(|path| crate::protect::check_bound_directory(path))?;
         let mut process = RunProcess::start()?;
         self.classifier.begin_run();
         self.files.reload_ignore_rules();
@@ -248,6 +252,14 @@ fn is_stdout_closed() -> bool {
     let mut stdout = libc::pollfd { fd: libc::STDOUT_FILENO, events: 0, revents: 0 };
     // SAFETY: `stdout` is one valid `pollfd`.
     unsafe { libc::poll(&raw mut stdout, 1, 0) > 0 }
+}
+
+/// Returns the real paths of the directories in the `-w` options.
+fn resolve_directories(args: &RunArgs) -> Vec<PathBuf> {
+    let sources = args.workspace.iter().filter_map(|workspace| Some(workspace.split_once('=')?.1));
+    let directories = sources.filter(|source| tenon_intake::is_directory(source));
+    let real_path = |source| Path::new(tenon_intake::directory(source).0).canonicalize().ok();
+    directories.filter_map(real_path).collect()
 }
 
 /// Lists the first few files for a note. The paths are relative to the working directory.
