@@ -141,6 +141,7 @@ impl RunPolicy {
 }
 
 fn invalid(key: &str, value: &str, expected: &str) -> Rejection {
+    let value: String = value.chars().take(2 * MAX_KEY_LENGTH).collect();
     Rejection::new(
         INVALID_ANNOTATION,
         format!("{key} has the invalid value {value:?}: use {expected}"),

@@ -134,7 +134,7 @@ fn a_result_that_is_used_many_times() {
         json!({"tasks": [first, task("b", &[], json!({"params": [param("p", uses.clone())]}))]}),
         json!({"tasks": [first, {"name": "b", "runAfter": ["a"], "taskSpec": script(&uses)}]}),
         json!({"tasks": [first], "finally": [task("b", &[], json!({"when": [{"input": uses, "operator": "in", "values": ["y"]}]}))]}),
-        json!({"tasks": [first], "results": [param("all", uses.clone())]}),
+        json!({"tasks": [first], "results": [param("all", uses)]}),
     ] {
         let writes_result = AgentBehavior::Succeeds(writes(&[("r", &text(3))]));
         fails_alone(Sim::new(pipeline(spec)).does("a", &[writes_result]), SIZE);
@@ -251,7 +251,7 @@ fn large_runs_of_a_repository_share_a_limit_that_leaves_room_for_the_main_branch
         let run_id = RunId(ulid::Ulid(number));
         let submission = Box::new(Submission { run_id, ..super::origins::with(origin, run) });
         engine.apply(tenon_engine::Command::Submit { time: tenon_engine::Time(1), submission });
-        engine.outcome(run_id).map(|outcome| outcome.message.clone())
+        engine.outcome(run_id).map(|outcome| outcome.message)
     };
     let refusal = (1..40).find_map(|number| submit(number, super::origins::fork(7), 100));
     assert!(refusal.unwrap().contains("common size limit of 256 MiB"));

@@ -63,7 +63,7 @@ impl MemoryBudget {
     }
 
     /// Returns the size of an `emptyDir` in memory. Volumes without a `sizeLimit` get equal shares.
-    /// The others shrink in proportion if they exceed the limit of a step together.
+    /// Volumes with a `sizeLimit` shrink in proportion if their sum exceeds the limit of a step.
     pub(super) fn volume_size(&self, pod: &Pod, volume: &Volume) -> Option<u64> {
         match requested_size(volume) {
             Some(bytes) => {

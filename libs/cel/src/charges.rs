@@ -114,7 +114,7 @@ pub(crate) fn size_of(value: &dyn Val) -> usize {
             map.inner().iter().map(|(key, item)| size_of(key.inner()) + size_of(item.as_ref()));
         2 * ELEMENT_SIZE + sizes.sum::<usize>()
     } else if let Some(optional) = value.downcast_ref::<CelOptional<'_>>() {
-        optional.inner().map_or(0, |inner| size_of(inner))
+        optional.inner().map_or(0, size_of)
     } else if let Some(bytes) = value.downcast_ref::<CelBytes<'_>>() {
         bytes.inner().len()
     } else {

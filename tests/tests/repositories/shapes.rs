@@ -473,7 +473,8 @@ fn a_clone_with_the_secret_for_git(world: &World) {
 
     it.said(8, "MEMBER", "/cancel", "created");
     assert_eq!(world.ended(&other)["status"], "cancelled");
-    wait_until("the oldest of three to be gone", || {
+    begin(7, "synchronize", "echo tests better");
+    wait_until("the oldest of three runs of one pull request to be gone", || {
         let runs = world.fleet.json(&["runs", "list"]);
         let ids: Vec<&str> =
             runs.as_array().unwrap().iter().map(|it| it["id"].as_str().unwrap()).collect();
