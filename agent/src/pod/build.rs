@@ -110,7 +110,11 @@ pub fn build(
     if !pod.sidecars.is_empty() {
         dir.close_gate()?;
     }
-    let volumes = volumes::make(dir, machine, pod, &materials)?;
+    let file_budget = Budget::new();
+    let credentials_size = credentials::estimate_size(&pod.credential_secrets, &materials);
+    // Each step gets its own copy of the credentials.
+    volumes::charge_files(&file_budget, credentials_size.saturating_mul(pod.steps.len()))?;
+    let volumes = volumes::make(dir, machine, pod, &materials, &file_budget)?;
     let token_files = super::token_files::find(dir, pod)?;
     let fs_group = super::fs_group::apply(pod, &machine.claims, &volumes)?;
     let mut warnings = Vec::new();
@@ -128,7 +132,7 @@ pub fn build(
     let mut credential_dirs = Vec::new();
     for name in credentials::secrets_with_credentials(&pod.credential_secrets, &materials) {
         let source = dir.private().join("creds-secrets").join(name);
-        volumes::write_values(&source, &materials.secrets[name].values)?;
+        volumes::write_values(&source, &materials.secrets[name].values, &file_budget)?;
         credential_dirs.push((name.to_owned(), source));
     }
 

@@ -10,6 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
 use tenon_entrypoint::CredentialFile;
+use tenon_tekton::budget::OBJECT_SIZE;
 
 use super::{Materials, SecretValues};
 
@@ -69,6 +70,19 @@ pub fn secrets_with_credentials<'a>(
     };
     let there = names.iter().filter(|name| materials.secrets.get(*name).is_some_and(is_used));
     there.map(String::as_str).collect()
+}
+
+/// Estimates the size in bytes of [`credential_files`] without creating them. The files can repeat
+/// the values of a Secret for each address in its annotations.
+pub fn estimate_size(names: &[String], materials: &Materials) -> usize {
+    let size = |name: &str| {
+        let secret = &materials.secrets[name];
+        let values: usize = secret.values.values().map(Vec::len).sum();
+        let addresses = annotation_values(secret, "tekton.dev/");
+        let entries = addresses.iter().map(|address| OBJECT_SIZE + address.len() + values);
+        entries.fold(values, usize::saturating_add)
+    };
+    secrets_with_credentials(names, materials).into_iter().map(size).fold(0, usize::saturating_add)
 }
 
 fn file(path: &str, contents: impl Into<Vec<u8>>) -> CredentialFile {
@@ -165,7 +179,7 @@ fn git_ssh(
             continue;
         }
         for address in annotation_values(secret, "tekton.dev/git-") {
-            if !addresses.contains(&address) {
+            if !keys.contains_key(&address) {
                 addresses.push(address.clone());
             }
             keys.entry(address).or_default().push((name, secret));

@@ -9,6 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use tenon_confined::ConfinedDir;
+use tenon_tekton::budget::{Budget, MAX_SIZE, OBJECT_SIZE};
 use tenon_tekton::k8s::{HostPathVolumeSource, KeyToPath, Volume, VolumeProjection};
 use tenon_tekton::pod::{DIRECTORY_DRIVER, Pod};
 
@@ -104,10 +105,11 @@ pub fn make(
     machine: &MachineContext,
     pod: &Pod,
     materials: &Materials,
+    budget: &Budget,
 ) -> Result<BTreeMap<String, VolumeLocation>, BuildError> {
     let mut made = BTreeMap::new();
     for volume in &pod.volumes {
-        let mounted = make_one(dir, machine, pod, materials, volume)?;
+        let mounted = make_one(dir, machine, pod, materials, volume, budget)?;
         made.insert(volume.name.clone(), mounted);
     }
     Ok(made)
@@ -119,14 +121,17 @@ fn make_one(
     pod: &Pod,
     materials: &Materials,
     volume: &Volume,
+    budget: &Budget,
 ) -> Result<VolumeLocation, BuildError> {
     let name = safe_name(&volume.name)?;
     if let Some(source) = &volume.config_map {
         let mode = source.default_mode;
         let files = match materials.config_maps.get(&source.name) {
-            Some(map) => project(&map.files(), &source.items, mode, source.optional, || {
-                format!("configmap references non-existent config key: {}", source.name)
-            })?,
+            Some(map) => {
+                project(&map.files(), &source.items, mode, source.optional, budget, || {
+                    format!("configmap references non-existent config key: {}", source.name)
+                })?
+            }
             None if source.optional == Some(true) => Vec::new(),
             None => {
                 return Err(missing(volume, &format!("configmap \"{}\" not found", source.name)));
@@ -139,9 +144,11 @@ fn make_one(
     if let Some(source) = &volume.secret {
         let mode = source.default_mode;
         let files = match materials.secrets.get(&source.secret_name) {
-            Some(secret) => project(&secret.values, &source.items, mode, source.optional, || {
-                format!("references non-existent secret key: {}", source.secret_name)
-            })?,
+            Some(secret) => {
+                project(&secret.values, &source.items, mode, source.optional, budget, || {
+                    format!("references non-existent secret key: {}", source.secret_name)
+                })?
+            }
             None if source.optional == Some(true) => Vec::new(),
             None => {
                 let message = format!("secret \"{}\" not found", source.secret_name);
@@ -155,14 +162,21 @@ fn make_one(
     if let Some(source) = &volume.projected {
         let mut files = Vec::new();
         for projection in &source.sources {
-            files.extend(projected(pod, materials, volume, projection, source.default_mode)?);
+            files.extend(projected(
+                pod,
+                materials,
+                volume,
+                projection,
+                source.default_mode,
+                budget,
+            )?);
         }
         let source = dir.private_volume(name);
         write_files(&source, &files)?;
         return Ok(VolumeLocation::generated(source));
     }
     if let Some(source) = &volume.downward_api {
-        let files = downward(pod, &source.items, source.default_mode)?;
+        let files = downward(pod, &source.items, source.default_mode, budget)?;
         let source = dir.volume(name);
         write_files(&source, &files)?;
         return Ok(VolumeLocation::generated(source));
@@ -300,30 +314,47 @@ struct VolumeFile {
     mode: u32,
 }
 
+impl VolumeFile {
+    /// Copies the contents if the budget allows it.
+    fn new(path: &str, contents: &[u8], mode: u32, budget: &Budget) -> Result<Self, BuildError> {
+        charge_files(budget, OBJECT_SIZE + contents.len())?;
+        Ok(VolumeFile { path: path.to_owned(), contents: contents.to_vec(), mode })
+    }
+}
+
+/// Charges the size in bytes of files that the agent creates for a task.
+pub(super) fn charge_files(budget: &Budget, bytes: usize) -> Result<(), PodRefusal> {
+    budget.charge_size(bytes).map_err(|_| PodRefusal {
+        reason: "CreateContainerConfigError",
+        message: format!(
+            "the files for the task's ConfigMaps, Secrets, Pod fields and credentials exceed the \
+             size limit of {} MiB: use fewer copies of large values, or pass them in a workspace",
+            MAX_SIZE >> 20
+        ),
+    })
+}
+
 fn project(
     values: &BTreeMap<String, Vec<u8>>,
     items: &[KeyToPath],
     default_mode: Option<i32>,
     optional: Option<bool>,
+    budget: &Budget,
     missing_key: impl Fn() -> String,
 ) -> Result<Vec<VolumeFile>, BuildError> {
     let mode = |own: Option<i32>| own.or(default_mode).unwrap_or(0o644) as u32 & 0o777;
     if items.is_empty() {
-        let file = |(key, contents): (&String, &Vec<u8>)| VolumeFile {
-            path: key.clone(),
-            contents: contents.clone(),
-            mode: mode(None),
+        let file = |(key, contents): (&String, &Vec<u8>)| {
+            VolumeFile::new(key, contents, mode(None), budget)
         };
-        return Ok(values.iter().map(file).collect());
+        return values.iter().map(file).collect();
     }
     let mut files = Vec::new();
     for item in items {
         match values.get(&item.key) {
-            Some(contents) => files.push(VolumeFile {
-                path: item.path.clone(),
-                contents: contents.clone(),
-                mode: mode(item.mode),
-            }),
+            Some(contents) => {
+                files.push(VolumeFile::new(&item.path, contents, mode(item.mode), budget)?)
+            }
             None if optional == Some(true) => {}
             None => {
                 return Err(BuildError::Refused(PodRefusal {
@@ -342,31 +373,37 @@ fn projected(
     volume: &Volume,
     projection: &VolumeProjection,
     mode: Option<i32>,
+    budget: &Budget,
 ) -> Result<Vec<VolumeFile>, BuildError> {
     if let Some(source) = &projection.secret {
         return match materials.secrets.get(&source.name) {
-            Some(secret) => project(&secret.values, &source.items, mode, source.optional, || {
-                format!("references non-existent secret key: {}", source.name)
-            }),
+            Some(secret) => {
+                project(&secret.values, &source.items, mode, source.optional, budget, || {
+                    format!("references non-existent secret key: {}", source.name)
+                })
+            }
             None if source.optional == Some(true) => Ok(Vec::new()),
             None => Err(missing(volume, &format!("secret \"{}\" not found", source.name))),
         };
     }
     if let Some(source) = &projection.config_map {
         return match materials.config_maps.get(&source.name) {
-            Some(map) => project(&map.files(), &source.items, mode, source.optional, || {
-                format!("configmap references non-existent config key: {}", source.name)
-            }),
+            Some(map) => {
+                project(&map.files(), &source.items, mode, source.optional, budget, || {
+                    format!("configmap references non-existent config key: {}", source.name)
+                })
+            }
             None if source.optional == Some(true) => Ok(Vec::new()),
             None => Err(missing(volume, &format!("configmap \"{}\" not found", source.name))),
         };
     }
     if let Some(source) = &projection.downward_api {
-        return downward(pod, &source.items, mode);
+        return downward(pod, &source.items, mode, budget);
     }
     // The file stays empty until the agent has received a token from the cluster.
     if let Some(token) = &projection.service_account_token {
-        return project(&[(token.path.clone(), Vec::new())].into(), &[], mode, None, String::new);
+        let empty = [(token.path.clone(), Vec::new())].into();
+        return project(&empty, &[], mode, None, budget, String::new);
     }
     Err(BuildError::Refused(PodRefusal {
         reason: "CreateContainerConfigError",
@@ -381,6 +418,7 @@ fn downward(
     pod: &Pod,
     items: &serde_json::Value,
     default_mode: Option<i32>,
+    budget: &Budget,
 ) -> Result<Vec<VolumeFile>, BuildError> {
     let mut files = Vec::new();
     for item in items.as_array().into_iter().flatten() {
@@ -394,18 +432,19 @@ fn downward(
             pod_field(pod, &text(&item["fieldRef"]["fieldPath"]))
         };
         let own_mode = item["mode"].as_i64().and_then(|mode| u32::try_from(mode).ok());
-        files.push(VolumeFile {
-            path: text(&item["path"]),
-            contents: contents.map_err(BuildError::Refused)?.into_bytes(),
-            mode: own_mode.unwrap_or(default_mode.unwrap_or(0o644) as u32) & 0o777,
-        });
+        let mode = own_mode.unwrap_or(default_mode.unwrap_or(0o644) as u32) & 0o777;
+        files.push(VolumeFile::new(&text(&item["path"]), contents?.as_bytes(), mode, budget)?);
     }
     Ok(files)
 }
 
 /// Creates a file for each value of a ConfigMap or Secret. The key is the name of the file.
-pub fn write_values(root: &Path, values: &BTreeMap<String, Vec<u8>>) -> Result<(), BuildError> {
-    let files = project(values, &[], None, None, String::new)?;
+pub fn write_values(
+    root: &Path,
+    values: &BTreeMap<String, Vec<u8>>,
+    budget: &Budget,
+) -> Result<(), BuildError> {
+    let files = project(values, &[], None, None, budget, String::new)?;
     write_files(root, &files)
 }
 
@@ -546,14 +585,16 @@ mod tests {
             item("cpu", "step-s", "limits.cpu", "1m"),
             item("memory", "step-s", "limits.memory", "1Mi"),
         ]);
-        let files = downward(&pod, &items, None).unwrap();
+        let files = downward(&pod, &items, None, &Budget::new()).unwrap();
         let files: Vec<(&str, &[u8], u32)> =
             files.iter().map(|file| (&*file.path, &*file.contents, file.mode)).collect();
         assert_eq!(
             files,
             [("name", &b"p"[..], 0o644), ("cpu", b"1500", 0o400), ("memory", b"64", 0o400)]
         );
-        let error = downward(&pod, &json!([item("x", "step-t", "limits.cpu", "1")]), None).err();
+        let error =
+            downward(&pod, &json!([item("x", "step-t", "limits.cpu", "1")]), None, &Budget::new())
+                .err();
         assert!(error.unwrap().to_string().contains("container step-t not found"));
     }
 }

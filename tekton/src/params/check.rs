@@ -156,9 +156,12 @@ fn index_references(text: &str) -> impl Iterator<Item = (&str, &str, usize)> {
             let start = rest.find("$(params")?;
             let found = &rest[start..];
             rest = &found["$(params".len()..];
-            let Some(end) = found.find(')') else { continue };
-            let whole = &found[..=end];
-            let inner = &found["$(params".len()..end];
+            // The search ends at the next `$`, so that no part of the text is read many times.
+            let (inner, after) = rest.split_at(rest.find([')', '$'])?);
+            if !after.starts_with(')') {
+                continue;
+            }
+            let whole = &found[..=found.len() - after.len()];
             let Some((name, index)) = inner.strip_suffix(']').and_then(|i| i.rsplit_once('['))
             else {
                 continue;

@@ -29,6 +29,52 @@ fn environment_variables_that_double_each_other_fail_their_task() {
 }
 
 #[test]
+fn a_volume_with_many_copies_of_a_large_value_fails_its_task() {
+    let data = json!({"key": "x".repeat(500_000)});
+    let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "large"}, "data": data});
+    let items: Vec<Value> =
+        (0..200).map(|n| json!({"key": "key", "path": format!("{n}")})).collect();
+    let volume = json!({"name": "copies", "configMap": {"name": "large", "items": items}});
+    let run =
+        task_run(&json!({"volumes": [volume], "steps": [{"image": "busybox", "script": "true"}]}));
+    let output = Tenon::host().run(&format!("{map}\n---\n{run}"), &["-o", "json"]).expect(5);
+    assert!(output.stdout.contains("credentials exceed the size limit"), "{output:?}");
+}
+
+#[test]
+fn large_credentials_for_many_addresses_fail_their_task() {
+    let address = |n| (format!("tekton.dev/git-{n}"), json!(format!("host-{n}.example.com")));
+    let annotations: serde_json::Map<_, _> = (0..1_000).map(address).collect();
+    let secret = json!({
+        "apiVersion": "v1", "kind": "Secret", "type": "kubernetes.io/ssh-auth",
+        "metadata": {"name": "ssh", "annotations": annotations},
+        "stringData": {"ssh-privatekey": "private", "known_hosts": "x".repeat(100_000)},
+    });
+    let account = json!({
+        "apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default"},
+        "secrets": [{"name": "ssh"}],
+    });
+    let run = task_run(&json!({"steps": [{"image": "busybox", "script": "true"}]}));
+    let file = format!("{secret}\n---\n{account}\n---\n{run}");
+    let output = Tenon::host().run(&file, &["-o", "json"]).expect(5);
+    assert!(output.stdout.contains("credentials exceed the size limit"), "{output:?}");
+}
+
+#[test]
+fn an_index_is_checked_behind_many_unfinished_references() {
+    let args = format!("{} $(params.list[5])", "$(params".repeat(2_000));
+    let param = json!({"name": "list", "type": "array", "default": ["only"]});
+    let run = task_run(
+        &json!({"params": [param], "steps": [{"image": "busybox", "command": ["echo"], "args": [args]}]}),
+    );
+    let output = Tenon::host().run(&run, &["-o", "json"]);
+    assert!(
+        format!("{output:?}").contains("non-existent param references:[$(params.list[5])]"),
+        "{output:?}"
+    );
+}
+
+#[test]
 fn a_pipeline_that_starts_itself_ends_at_the_depth_limit() {
     let pipeline = "\
 apiVersion: tekton.dev/v1
