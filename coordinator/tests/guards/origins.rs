@@ -160,6 +160,12 @@ async fn a_pull_request_for_a_commit_of_the_main_branch_leaves_its_statuses_alon
     let team = Team::start().await;
     let main = team.push("main", &build("", "")).await;
     let commit = text(&team.get(&main).await["commit"]);
+    // Events of strangers replace the stored deliveries.
+    for number in 100..305 {
+        let closed = request(&commit, number, "close", true);
+        tell(&team.node().url, "app", &format!("closed-{number}"), &closed).await;
+    }
+    outcome(team.node(), "app", "closed-304").await;
     for (id, number, is_fork) in [("fork", 8, true), ("own", 7, false)] {
         tell(&team.node().url, "app", id, &request(&commit, number, "open", is_fork)).await;
         outcome(team.node(), "app", id).await;

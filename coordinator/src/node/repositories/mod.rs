@@ -427,13 +427,18 @@ impl RepositoryWorker {
     }
 
     /// Deletes processed deliveries of a repository that are too old, or that exceed the maximum
-    /// number of stored deliveries. Keeps the deliveries of pull requests that wait for an approval.
+    /// number of stored deliveries. Keeps the deliveries of pull requests that wait for an approval,
+    /// and the newest one of the main branch, which protects the statuses of its commit.
     async fn delete_old_deliveries(&self, name: &str) -> Result<()> {
         // The order of these reads matters: an approval first changes the stage of a delivery, and
         // then removes its pull request from the list.
         let held = self.prune_held_requests(name).await?;
         let mut all = self.deliveries_of(name).await?;
         all.retain(|it| !held.contains(&it.id));
+        let is_of_main_branch = |it: &Delivery| it.reports.iter().any(|it| it.is_of_main_branch);
+        if let Some(newest) = all.iter().rposition(is_of_main_branch) {
+            all.remove(newest);
+        }
         let too_many = all.len().saturating_sub(MAX_STORED_DELIVERIES);
         let before = now().0 - MAX_DELIVERY_AGE_MS;
         let old = all.iter().enumerate().filter(|(at, it)| {
