@@ -252,6 +252,49 @@ fn a_pipeline_file_cannot_select_a_directory_of_the_machine() {
 }
 
 #[test]
+fn the_changes_of_a_nested_run_to_a_bound_directory_can_be_restored() {
+    let checkout = Checkout::new(&[]);
+    let source = checkout.0.dir().join("clone/src");
+    let csi = format!(
+        "{{driver: directory.tenon.dev, volumeAttributes: {{path: '{}'}}}}",
+        source.display()
+    );
+    let run = format!(
+        "apiVersion: tekton.dev/v1
+kind: PipelineRun
+metadata: {{name: parent}}
+spec:
+  pipelineSpec:
+    workspaces: [{{name: w}}]
+    tasks:
+    - name: child
+      taskSpec:
+        apiVersion: tenon.dev/v1
+        kind: Run
+        spec:
+          workspaces: [{{name: w, csi: {csi}}}]
+          pipelineSpec:
+            workspaces: [{{name: w}}]
+            tasks:
+            - name: write
+              workspaces: [{{name: w}}]
+              taskSpec:
+                workspaces: [{{name: w}}]
+                steps: [{{image: busybox, script: 'echo changed >$(workspaces.w.path)/marker'}}]
+"
+    );
+    checkout.0.file("clone/run.yaml", &run);
+    checkout.tenon(&["run", "-f", "run.yaml", "-w", "w=src"]).expect(0);
+    assert_eq!(fs::read_to_string(source.join("marker")).unwrap(), "changed\n");
+
+    let runs = checkout.tenon(&["runs", "list", "-o", "json"]).expect(0).stdout;
+    let runs: Vec<serde_json::Value> = serde_json::from_str(&runs).unwrap();
+    let parent = runs.last().unwrap()["id"].as_str().unwrap();
+    checkout.tenon(&["runs", "restore", parent]).expect(0);
+    assert_eq!(fs::read_to_string(source.join("marker")).unwrap(), "public\n");
+}
+
+#[test]
 fn the_name_of_a_workspace_cannot_direct_its_copy_to_another_directory() {
     let checkout = Checkout::new(&[]);
     let name = checkout.0.dir().join("outside").display().to_string();
