@@ -17,6 +17,7 @@ mod sessions;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use sha2::{Digest, Sha256};
 use tenon_engine::claims::{ClaimUse, Files};
 use tenon_engine::command::CancelMode;
 use tenon_engine::custom::ExecutorResponse;
@@ -98,7 +99,9 @@ pub(crate) struct LeaderDuties {
 
 struct LoadedMaterials {
     materials: RunMaterials,
-    secrets: SecretValues,
+    secrets: Arc<SecretValues>,
+    /// The digest of the values that `secrets` was created from.
+    digest: [u8; 32],
 }
 
 impl LeaderDuties {
@@ -179,8 +182,15 @@ impl LeaderDuties {
 
     /// Keeps the decrypted Secrets and ConfigMaps of a run in memory.
     pub(crate) fn store_materials(&mut self, run: RunId, materials: RunMaterials) {
-        let secrets = SecretValues::new(materials.values_to_mask());
-        self.loaded.insert(run, LoadedMaterials { materials, secrets });
+        let values = materials.values_to_mask();
+        let add = |all: Sha256, value: &String| all.chain_update(Sha256::digest(value));
+        let digest: [u8; 32] = values.iter().fold(Sha256::new(), add).finalize().into();
+        // The search index of large Secrets is expensive, so runs with equal Secrets share it.
+        let secrets = match self.loaded.values().find(|other| other.digest == digest) {
+            Some(other) => Arc::clone(&other.secrets),
+            None => Arc::new(SecretValues::new(values)),
+        };
+        self.loaded.insert(run, LoadedMaterials { materials, secrets, digest });
     }
 
     /// Evicts a run's decrypted Secrets and ConfigMaps from memory after the stored versions have
