@@ -235,7 +235,7 @@ impl Handle {
 
 /// Fails if masking the Secrets of a run would need too much time and memory.
 pub(super) fn check_secret_size(prepared: &PreparedRun) -> Result<()> {
-    let count = prepared.materials.count_parts_to_mask();
+    let count = prepared.materials.count_parts_to_mask(MAX_SECRET_PARTS);
     if count <= MAX_SECRET_PARTS {
         return Ok(());
     }

@@ -68,15 +68,19 @@ async fn an_expensive_condition_prevents_only_its_own_run() {
 #[tokio::test(flavor = "multi_thread")]
 async fn secrets_with_too_many_lines_are_refused() {
     let mut node = cluster_with(1, with_key).await.remove(0);
-    let secret = json!({
-        "apiVersion": "v1", "kind": "Secret", "metadata": {"name": "lines"},
-        "stringData": {"key": "a line\n".repeat(30_000)},
-    });
     let step =
         json!({"name": "s", "image": "busybox", "envFrom": [{"secretRef": {"name": "lines"}}]});
     let spec = json!({"taskSpec": {"steps": [step]}});
     let run = json!({"apiVersion": "tekton.dev/v1", "kind": "TaskRun", "metadata": {"name": "r"}, "spec": spec});
-    let refused = node.post("/v1/runs", json!({"manifest": format!("{secret}\n---\n{run}")})).await;
-    assert_eq!(refused.fault(), (413, "too-large/secrets".to_owned()));
+    let lines = "a-secret-line\n".repeat(30_000);
+    for value in [json!({"file": lines}).to_string(), lines] {
+        let secret = json!({
+            "apiVersion": "v1", "kind": "Secret", "metadata": {"name": "lines"},
+            "stringData": {"key": value},
+        });
+        let refused =
+            node.post("/v1/runs", json!({"manifest": format!("{secret}\n---\n{run}")})).await;
+        assert_eq!(refused.fault(), (413, "too-large/secrets".to_owned()));
+    }
     node.stop().await;
 }

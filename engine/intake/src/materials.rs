@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use tenon_engine::VerifiedOrigin;
 use tenon_tekton::external_secret::ExternalSecret;
 use tenon_tekton::k8s::{ConfigMap, EnvFromSource, EnvVar, Secret, Volume};
+use tenon_tekton::mask::count_texts;
 use tenon_tekton::pod::Pod;
 
 use super::{RequestDraft, SecretAccess};
@@ -81,9 +82,15 @@ impl RunMaterials {
         }
     }
 
-    /// Estimates how many values must be masked separately: lines, and the entries of JSON and XML.
-    pub fn count_parts_to_mask(&self) -> usize {
-        self.values_to_mask().iter().map(|value| value.split(['\n', ',', '<']).count()).sum()
+    /// Estimates how many values must be masked separately: lines, the entries of JSON and XML, and
+    /// those of encoded files. The result is a lower bound if it exceeds `limit`.
+    pub fn count_parts_to_mask(&self, limit: usize) -> usize {
+        let values = self.values_to_mask();
+        let written = values.iter().map(|value| value.split(['\n', ',', '<']).count()).sum();
+        if written > limit {
+            return written;
+        }
+        values.iter().map(|value| count_texts(value.as_bytes())).sum::<usize>().max(written)
     }
 
     /// Returns the values of all Secrets, so that they can be masked in step output.

@@ -68,6 +68,13 @@ pub enum Form {
     Escaped(usize),
 }
 
+/// Returns the number of texts that a [`Masker`] searches for this value, without their encodings.
+pub fn count_texts(value: &[u8]) -> usize {
+    let mut count = 0;
+    contents::secret_texts(value, &mut |_, _| count += 1);
+    count
+}
+
 impl Masker {
     /// Creates a masker that replaces the given secret values.
     pub fn new<'a>(values: impl IntoIterator<Item = &'a [u8]>) -> Masker {
