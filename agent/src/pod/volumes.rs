@@ -353,7 +353,7 @@ fn project(
     for item in items {
         match values.get(&item.key) {
             Some(contents) => {
-                files.push(VolumeFile::new(&item.path, contents, mode(item.mode), budget)?)
+                files.push(VolumeFile::new(&item.path, contents, mode(item.mode), budget)?);
             }
             None if optional == Some(true) => {}
             None => {
