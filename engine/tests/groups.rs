@@ -253,6 +253,27 @@ fn a_pending_run_joins_its_group_when_it_is_released() {
 }
 
 #[test]
+fn a_pending_run_with_remote_tasks_starts_when_its_group_has_room() {
+    let mut story = GroupTest::new();
+    let mut pending = pipeline_run(json!({
+        "status": "PipelineRunPending",
+        "pipelineSpec": {"tasks": [task("t", &[], json!({}))]},
+    }));
+    pending.can_be_released = true;
+    let mut submission = Box::new(Submission { run_id: id(1), ..pending.clone() });
+    pending.to_resolve = true;
+    story.submit_as(1, &[DEPLOY], pending);
+    story.submit(2, &[DEPLOY]);
+    story.apply(Command::Release { time: story.now, run: id(1) });
+    let (key, value) = DEPLOY;
+    submission.run.metadata_mut().annotations.insert(format!("tenon.dev/{key}"), value.to_owned());
+    story.apply(Command::Resolve { time: story.now, submission });
+    assert_eq!(story.running(), [2]);
+    story.end(2);
+    assert_eq!(story.running(), [1]);
+}
+
+#[test]
 fn invalid_annotations_are_rejected() {
     let mut story = GroupTest::new();
     story.submit(1, &[DEPLOY, ("concurrency-limit", "none")]);

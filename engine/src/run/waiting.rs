@@ -38,6 +38,14 @@ pub(super) fn is_pending(run: &RunObject) -> bool {
     }
 }
 
+/// Removes the `spec.status` of a run.
+fn clear_status(run: &mut RunObject) {
+    match run {
+        RunObject::PipelineRun(run) => run.spec.status.clear(),
+        RunObject::TaskRun(run) => run.spec.status.clear(),
+    }
+}
+
 /// Returns Tekton's reason and message for a run whose remote Tasks and Pipelines have not been
 /// fetched yet.
 fn resolving_reason(run: &RunObject) -> (&'static str, String) {
@@ -155,10 +163,7 @@ impl Run {
             return;
         }
         let Some(mut held) = self.held.take() else { return };
-        match &mut held.run {
-            RunObject::PipelineRun(run) => run.spec.status.clear(),
-            RunObject::TaskRun(run) => run.spec.status.clear(),
-        }
+        clear_status(&mut held.run);
         self.continue_start(now, log, held, admission);
     }
 
@@ -183,6 +188,10 @@ impl Run {
         // Users have already seen the metadata of the waiting run, so it must not change.
         complete.run.metadata_mut().clone_from(held.run.metadata());
         complete.to_resolve = false;
+        // Only released runs are resolved, but `complete` has the status that was submitted.
+        if is_pending(&complete.run) {
+            clear_status(&mut complete.run);
+        }
         self.continue_start(now, log, complete, admission);
     }
 
@@ -258,7 +267,7 @@ impl Run {
     /// Returns how many runs of the concurrency group can run at the same time, according to the
     /// settings of this run.
     pub(crate) fn group_limit(&self) -> u32 {
-        let held = self.held.as_deref().and_then(Run::current_group_settings);
+        let held = self.held.as_deref().and_then(Run::future_group_settings);
         held.map_or(1, |(_, membership)| membership.limit)
     }
 
@@ -270,7 +279,7 @@ impl Run {
         }
         if let Some(held) = &self.held {
             self.held_by_group.as_ref()?;
-            let (group, _) = Run::current_group_settings(held)?;
+            let (group, _) = Run::future_group_settings(held)?;
             let priority = RunPolicy::of(held).unwrap_or_default().priority;
             return Some((group, GroupState::Waits(turn(priority, self.start))));
         }
