@@ -74,7 +74,8 @@ fn script_of(unit: &Path) -> String {
     script
 }
 
-/// Asserts that both services form a cluster and run a pipeline, without any configuration.
+/// Asserts that both services form a cluster and run a pipeline. The only setting makes steps run on
+/// the host, because the machine has no network to pull images from.
 fn services_work(prefix: &Path) {
     let dir = TempDir::new().unwrap();
     let socket = dir.path().join("notify");
@@ -97,6 +98,7 @@ fn services_work(prefix: &Path) {
         .env_clear()
         .env("PATH", format!("{}/bin:/usr/sbin:/usr/bin:/sbin:/bin", prefix.display()))
         .env("NOTIFY_SOCKET", &socket)
+        .env("TENON_AGENT_BACKEND", "host")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
