@@ -222,7 +222,8 @@ impl RunClaims {
         self.0.insert(key, Claim { home, owner: None, moves: 0, files, users });
     }
 
-    /// Adds a private copy of a shared claim. The copy is empty if the claim has no snapshot.
+    /// Adds a claim that starts with the saved files of the shared claim `original`, but never
+    /// changes them. It starts empty if `original` is missing or has no snapshot.
     pub(crate) fn add_copy(&mut self, key: String, original: Option<&Claim>) {
         match original.and_then(Claim::private_copy) {
             Some(copy) => _ = self.0.insert(key, copy),

@@ -66,7 +66,8 @@ pub(crate) fn all_logins_in(pull_configs: &[Vec<u8>]) -> Vec<RegistryCredentials
     entries.filter_map(|(key, entry)| from_entry(entry, key)?.into_login()).collect()
 }
 
-/// Returns the entries for registries of each Docker configuration.
+/// Parses Docker configuration files. Returns one JSON object for each file, which maps registry
+/// addresses to their credentials.
 fn parse_auths(pull_configs: &[Vec<u8>]) -> Vec<Value> {
     let parse = |config: &Vec<u8>| {
         let mut config: Value = serde_json::from_slice(config).unwrap_or_default();

@@ -81,7 +81,8 @@ impl MemoryBudget {
         }
     }
 
-    /// Applies the budget to a container. Returns a warning if this lowers the Task's own limit.
+    /// Limits the memory of a container to the maximum that the agent allows. Returns a warning if
+    /// the Task has asked for a higher limit.
     fn limit_container(&self, plan: &mut ContainerPlan, command: &str) -> Option<String> {
         let allowed = i64::try_from(self.container?).ok()?;
         let resources = &mut plan.resources;

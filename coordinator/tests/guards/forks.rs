@@ -75,7 +75,8 @@ impl Project {
         self.node.post("/v1/repositories", settings).await.json()
     }
 
-    /// Sets a field of a stored object, to create a state that the API cannot create here.
+    /// Changes one field of an object directly in the store. Tests use this for states that they
+    /// cannot reach through the API.
     async fn set_field(&self, key: ObjectKey, field: &str, value: Value) {
         let handle = self.node.handle();
         let stored = block_in_place(|| handle.stored_object(&key)).unwrap().unwrap();

@@ -83,7 +83,7 @@ mod tests {
         assert!(check(&bytes, ProtoType::Message).is_err());
         let mut inside = vec![0x3a, 0x02, 0x9b, 0x06];
         assert!(check(&inside, ProtoType::Message).is_err());
-        // The same content in an unknown field is never decoded as a message.
+        // The content of an unknown field is never decoded as a message, so it is accepted.
         inside[0] = 0x62;
         assert_eq!(check(&inside, ProtoType::Message), Ok(()));
     }

@@ -16,7 +16,7 @@ use crate::node::Handle;
 /// of a period in milliseconds.
 const PERIOD_MS: i64 = 3_600_000;
 
-/// Somebody who can have access to a snapshot.
+/// The identity to which access to a workspace snapshot is granted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Holder {
     /// The API token with this ID.

@@ -118,7 +118,8 @@ enum Evaluation {
     MissingPayload,
 }
 
-/// Evaluates the expression of a placeholder. `values` becomes the variable `pac`.
+/// Evaluates the CEL expression in a `{{ cel: … }}` placeholder. The expression can read `values`
+/// through the variable `pac`.
 fn evaluate(
     mut expression: Expression,
     event: &TriggerEvent,
