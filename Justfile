@@ -24,7 +24,7 @@ fix:
 images:
     cargo xtask images
 
-# Measure the values in docs/performance.md
+# Measure the values in docs/operate/performance.md
 bench suite="local" *options:
     cargo xtask bench {{suite}} {{options}}
 

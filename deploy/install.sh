@@ -1,5 +1,5 @@
 #!/bin/sh
-# Downloads a release of Tenon, verifies its checksum and installs it. See docs/install.md.
+# Downloads a release of Tenon, verifies its checksum and installs it. See docs/start/install.md.
 #
 # The shell reads the whole block in braces before it runs the first command. An incomplete download
 # of this script therefore does nothing.

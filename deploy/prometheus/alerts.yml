@@ -1,4 +1,4 @@
-# Alert rules for a Tenon cluster. docs/alerts.md describes them.
+# Alert rules for a Tenon cluster. docs/operate/alerts.md describes them.
 groups:
   - name: tenon
     rules:

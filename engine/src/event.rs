@@ -1,4 +1,4 @@
-//! The events of runs, as described in docs/events.md.
+//! The events of runs, as described in docs/reference/events.md.
 //!
 //! The JSON form of an event is exactly its line in the event stream. Stored events can therefore
 //! be printed without conversion. The only exception is step output: one event contains many lines
@@ -76,7 +76,7 @@ pub struct MatrixCell {
     pub params: BTreeMap<String, ParamValue>,
 }
 
-/// An event in the event stream of Tenon. The keys are described in docs/events.md. Empty values
+/// An event in the event stream of Tenon. The keys are described in docs/reference/events.md. Empty values
 /// are omitted from the JSON.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -1,5 +1,5 @@
 //! The resource usage of steps and tasks. It is the value of the key `usage` in events (see
-//! docs/events.md).
+//! docs/reference/events.md).
 
 use serde::{Deserialize, Serialize};
 

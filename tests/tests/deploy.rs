@@ -51,7 +51,7 @@ fn dashboard_and_alerts_ask_for_figures_that_nodes_have() {
     let alerts = fs::read_to_string(deploy("prometheus/alerts.yml")).unwrap();
     let name = Regex::new("(tenon|tekton)_[a-z_]+").unwrap();
     // Some metrics only appear in secured clusters, or some seconds after the start.
-    let manual = fs::read_to_string(deploy("../docs/alerts.md")).unwrap();
+    let manual = fs::read_to_string(deploy("../docs/operate/alerts.md")).unwrap();
     let mut asked = 0;
     for (file, text) in [("dashboard", &dashboard), ("alerts", &alerts)] {
         for found in name.find_iter(text) {

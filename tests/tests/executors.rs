@@ -54,7 +54,7 @@ fn until_in_contact(fleet: &Fleet, kind: &str, count: usize) {
 
 /// Returns the code blocks in this language from the manual's page about executors.
 fn blocks(language: &str) -> Vec<String> {
-    let page = fs::read_to_string(repository().join("docs/executors.md")).unwrap();
+    let page = fs::read_to_string(repository().join("docs/pipelines/executors.md")).unwrap();
     let begin = format!("```{language}\n");
     let blocks = page.split(&begin).skip(1);
     blocks.map(|block| block.split("```").next().unwrap().to_owned()).collect()

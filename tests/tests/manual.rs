@@ -26,9 +26,12 @@ fn repository() -> PathBuf {
 
 /// Returns the name and the code blocks of each page of the manual.
 fn read_pages() -> Vec<(String, Vec<Block>)> {
-    let docs = fs::read_dir(repository().join("docs")).unwrap();
-    let docs = docs.map(|entry| format!("docs/{}", entry.unwrap().file_name().display()));
-    let mut names: Vec<String> = docs.filter(|name| name.ends_with(".md")).collect();
+    let mut names = Vec::new();
+    for folder in ["start", "pipelines", "operate", "reference", "develop"] {
+        for entry in fs::read_dir(repository().join("docs").join(folder)).unwrap() {
+            names.push(format!("docs/{folder}/{}", entry.unwrap().file_name().display()));
+        }
+    }
     names.extend(["README.md".to_owned(), "deploy/README.md".to_owned()]);
     names.sort();
     let fence =

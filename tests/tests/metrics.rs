@@ -90,7 +90,7 @@ fn in_prometheus_own_format(metrics: &str) -> String {
 
 /// Returns the name and type of each documented metric, and whether it has labels.
 fn documented() -> Vec<(String, bool, String)> {
-    let text = include_str!("../../docs/operations.md");
+    let text = include_str!("../../docs/operate/operations.md");
     let mut found = Vec::new();
     for row in text.lines().filter(|line| line.starts_with("| `tenon_")) {
         let mut cells = row.split('|').skip(1).map(str::trim);

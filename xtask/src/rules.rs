@@ -5,7 +5,7 @@ use std::path::Path;
 use crate::command::{Result, command, read_output, repository};
 use crate::workspace::{Crate, Workspace};
 
-/// The names of the crates that must not use I/O, clocks or threads (see docs/architecture.md).
+/// The names of the crates that must not use I/O, clocks or threads (see docs/develop/architecture.md).
 const PURE_CRATES: [&str; 3] = ["tenon-tekton", "tenon-engine", "tenon-init"];
 
 /// Code patterns that indicate I/O, clock or thread use. The crates in `PURE_CRATES` may contain

@@ -119,7 +119,7 @@ mod tests {
     #[test]
     fn other_crates_are_not_affected_by_tests_and_documents() {
         assert_eq!(select(&["engine/tests/cancel.rs"]), expected("engine", ""));
-        assert_eq!(select(&["engine/README.md", "docs/api.md"]), expected("", ""));
+        assert_eq!(select(&["engine/README.md", "docs/reference/api.md"]), expected("", ""));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Exit codes of `tenon` (see docs/cli.md), and the error type of all commands.
+//! Exit codes of `tenon` (see docs/start/cli.md), and the error type of all commands.
 //!
 //! The function `main` prints a [`Failure`] once, on stderr.
 

@@ -1,5 +1,5 @@
 //! The metrics of a coordinator, for Prometheus and for OpenTelemetry backends. Their names must
-//! not change, and `docs/operations.md` lists them.
+//! not change, and `docs/operate/operations.md` lists them.
 //!
 //! Counters and histograms are updated through [`Metrics`] when something happens. Gauges are read
 //! from the coordinator only when metrics are requested.
@@ -418,9 +418,9 @@ mod tests {
     #[test]
     fn the_manual_lists_exactly_the_existing_metrics() {
         let manual = concat!(
-            include_str!("../../../docs/operations.md"),
-            include_str!("../../../docs/alerts.md"),
-            include_str!("../../../docs/repositories.md"),
+            include_str!("../../../docs/operate/operations.md"),
+            include_str!("../../../docs/operate/alerts.md"),
+            include_str!("../../../docs/pipelines/repositories.md"),
         );
         let metrics = Metrics::new();
         // Metrics with labels appear only after their first measurement.
@@ -456,7 +456,7 @@ mod tests {
         for name in &names {
             assert!(
                 manual.contains(&format!("`{name}`")) || manual.contains(&format!("`{name}{{")),
-                "docs/operations.md does not name {name}"
+                "docs/operate/operations.md does not name {name}"
             );
         }
         names.sort();

@@ -146,7 +146,7 @@ impl RunQuery {
 /// Parses a CEL filter.
 pub fn read_filter(text: &str) -> Result<Filter> {
     Filter::new(text).map_err(|invalid| {
-        let hint = "docs/history.md describes the fields for filters, for example data.metadata.name == 'build'";
+        let hint = "docs/pipelines/history.md describes the fields for filters, for example data.metadata.name == 'build'";
         let mut fault = Fault::new("invalid/filter", invalid.to_string()).hint(hint).field("filter");
         if let Some(detail) = fault.0.details.last_mut() {
             (detail.line, detail.column) = (invalid.line, invalid.column);

@@ -49,7 +49,7 @@ impl Error {
     /// Returns a suggestion for solving the problem.
     pub fn hint(&self) -> &'static str {
         match self {
-            Error::Config(_) => "docs/sign-in.md describes the keys of the configuration",
+            Error::Config(_) => "docs/operate/sign-in.md describes the keys of the configuration",
             Error::Provider(_) => {
                 "try again later; if the error persists, ask an administrator to check the sign-in configuration"
             }

@@ -1,4 +1,4 @@
-//! Webhook messages with batches of events, which have the format in `docs/events.md`.
+//! Webhook messages with batches of events, which have the format in `docs/reference/events.md`.
 
 use serde_json::{Value, json};
 use tenon_engine::{Event, Time};

@@ -50,7 +50,7 @@ impl RunStatus {
         }
     }
 
-    /// Returns the exit code of `tenon run` for this status (docs/events.md), or `None` if the run
+    /// Returns the exit code of `tenon run` for this status (docs/reference/events.md), or `None` if the run
     /// has not ended.
     pub fn exit_code(self) -> Option<i32> {
         match self {

@@ -38,7 +38,7 @@ pub fn to_placeholder(root: &Node) -> Result<Secret, Finding> {
         message: format!("this ExternalSecret is ignored, because {problem}"),
         path: String::new(),
         span,
-        help: Some("docs/external-secrets.md lists the supported fields".to_owned()),
+        help: Some("docs/pipelines/external-secrets.md lists the supported fields".to_owned()),
         aborts: false,
         warning: true,
     })

@@ -1,4 +1,4 @@
-//! The suite `build`: measures an installation from source, as in docs/install.md.
+//! The suite `build`: measures an installation from source, as in docs/start/install.md.
 
 use std::fs;
 

@@ -58,7 +58,7 @@ pub fn to_json(measures: &[Measure]) -> String {
     serde_json::to_string_pretty(&rows).expect("plain values are always valid JSON")
 }
 
-/// Formats measured values as a Markdown table for docs/performance.md.
+/// Formats measured values as a Markdown table for docs/operate/performance.md.
 pub fn to_table(measures: &[Measure]) -> String {
     let mut table =
         String::from("| measure | value | rival | goal | met |\n|---|---:|---:|---:|---|\n");

@@ -1,4 +1,4 @@
-//! `cargo xtask bench`: measures the values in docs/performance.md.
+//! `cargo xtask bench`: measures the values in docs/operate/performance.md.
 //!
 //! Most measurements include a baseline, such as `docker run`, that is measured at the same time on
 //! the same machine. A missed goal is part of the output, but not an error.

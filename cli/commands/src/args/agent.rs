@@ -105,7 +105,7 @@ pub struct AgentArgs {
 
     /// Program that fetches the values of ExternalSecrets from a secret store such as Vault
     ///
-    /// The agent runs the program without a shell and without arguments. docs/external-secrets.md
+    /// The agent runs the program without a shell and without arguments. docs/pipelines/external-secrets.md
     /// describes its input and output.
     #[arg(long, value_name = "PROGRAM", help_heading = EXECUTION)]
     pub external_secrets_command: Option<PathBuf>,

@@ -8,7 +8,7 @@ use super::Output;
 
 /// Configure the ID tokens with which steps log in to Vault or to cloud providers
 ///
-/// A step requests an ID token with a projected serviceAccountToken volume. docs/id-tokens.md
+/// A step requests an ID token with a projected serviceAccountToken volume. docs/pipelines/id-tokens.md
 /// describes the volume and the claims of the token.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \

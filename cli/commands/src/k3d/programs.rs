@@ -67,7 +67,7 @@ fn run_command(command: &mut Command) -> Result<String, Failure> {
 fn installation_hint(program: &str) -> &'static str {
     match program {
         "k3d" => {
-            "see https://k3d.io for the installation, or use another Kubernetes cluster with Tekton (docs/clusters.md)"
+            "see https://k3d.io for the installation, or use another Kubernetes cluster with Tekton (docs/operate/clusters.md)"
         }
         _ => "see https://kubernetes.io/docs/tasks/tools for the installation",
     }

@@ -196,7 +196,7 @@ fn runs_stored_pipeline(args: &RunArgs) -> bool {
     args.files.file.is_empty() && name.is_some_and(|name| !input::may_define(name))
 }
 
-/// Returns the exit code of `tenon run` for the result of a run. docs/events.md describes the
+/// Returns the exit code of `tenon run` for the result of a run. docs/reference/events.md describes the
 /// codes.
 pub fn exit_code(outcome: &RunOutcome) -> Exit {
     if outcome.rejected {
