@@ -2,8 +2,7 @@
 //! messages of the control API their JSON form.
 
 use std::error::Error;
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use prost_build::Config;
 use prost_types::FileDescriptorSet;
@@ -89,29 +88,6 @@ fn main() -> Result<(), Box<dyn Error>> {
         .client_mod_attribute(".", "#[cfg(feature = \"grpc\")]")
         .server_mod_attribute(".", "#[cfg(feature = \"grpc\")]");
     services.compile_fds_with_config(files, config)?;
-    share_code_of_unary_methods(&out)?;
-    Ok(())
-}
-
-/// Inserts the conversions of `src/unary.rs` into the generated gRPC clients and servers. If tonic
-/// generates different text and nothing is replaced, the program still works, but is larger.
-fn share_code_of_unary_methods(out: &Path) -> io::Result<()> {
-    for entry in std::fs::read_dir(out)? {
-        let path = entry?.path();
-        if path.extension().is_some_and(|extension| extension == "rs") {
-            let code = std::fs::read_to_string(&path)?
-                .replace(
-                    "self.inner.unary(req, path, codec).await",
-                    "let req = crate::unary::encode_request(req); \
-                     crate::unary::decode_response(self.inner.unary(req, path, codec).await?)",
-                )
-                .replace(
-                    "grpc.unary(method, req)",
-                    "grpc.unary(crate::unary::Method::new(method), req)",
-                );
-            std::fs::write(&path, code)?;
-        }
-    }
     Ok(())
 }
 

@@ -5,12 +5,10 @@
 
 use std::marker::PhantomData;
 
-use prost::bytes::{Buf as _, BufMut as _};
-use prost::{DecodeError, Message};
+use prost::Message;
 use tonic::Status;
-use tonic::codec::{BufferSettings, DecodeBuf, Decoder, EncodeBuf, Encoder};
-
-use crate::unary::Encoded;
+use tonic::codec::{BufferSettings, EncodeBuf, Encoder};
+use tonic_prost::ProstDecoder;
 
 /// The initial size in bytes of the buffers of each gRPC stream. They grow for larger messages.
 const INITIAL_BUFFER_BYTES: usize = 256;
@@ -31,84 +29,36 @@ impl<T, U> Default for Codec<T, U> {
     }
 }
 
-impl<T: Payload, U: Payload> tonic::codec::Codec for Codec<T, U> {
+impl<T, U> tonic::codec::Codec for Codec<T, U>
+where
+    T: Message + Send + 'static,
+    U: Message + Default + Send + 'static,
+{
     type Encode = T;
     type Decode = U;
     type Encoder = Encode<T>;
-    type Decoder = Decode<U>;
+    type Decoder = ProstDecoder<U>;
 
     fn encoder(&mut self) -> Encode<T> {
         Encode(PhantomData)
     }
 
-    fn decoder(&mut self) -> Decode<U> {
-        Decode(PhantomData)
+    fn decoder(&mut self) -> ProstDecoder<U> {
+        ProstDecoder::new(buffers())
     }
 }
 
-/// The content of a gRPC message: a generated message type, or a message that is already encoded.
-pub trait Payload: Sized + Send + 'static {
-    /// Appends the message to the buffer.
-    fn write(self, buffer: &mut EncodeBuf<'_>) -> Result<(), Status>;
-
-    /// Reads the whole buffer as one message.
-    fn read(buffer: &mut DecodeBuf<'_>) -> Result<Self, Status>;
-}
-
-impl<T: Message + Default + Send + 'static> Payload for T {
-    fn write(self, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        buffer.reserve(self.encoded_len());
-        self.encode(buffer).map_err(|error| Status::internal(error.to_string()))
-    }
-
-    fn read(buffer: &mut DecodeBuf<'_>) -> Result<T, Status> {
-        T::decode(buffer).map_err(|error| invalid_message(&error))
-    }
-}
-
-impl Payload for Encoded {
-    fn write(self, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        buffer.put_slice(&self.0);
-        Ok(())
-    }
-
-    fn read(buffer: &mut DecodeBuf<'_>) -> Result<Encoded, Status> {
-        Ok(Encoded(buffer.copy_to_bytes(buffer.remaining())))
-    }
-}
-
-/// Returns the status that the gRPC specification requires for a message that cannot be decoded.
-pub(crate) fn invalid_message(error: &DecodeError) -> Status {
-    Status::internal(error.to_string())
-}
-
-/// Writes each outgoing `T` as the bytes of a gRPC message.
+/// The encoder for messages of the type `T`.
 #[derive(Clone, Debug)]
 pub struct Encode<T>(PhantomData<T>);
 
-impl<T: Payload> Encoder for Encode<T> {
+impl<T: Message> Encoder for Encode<T> {
     type Item = T;
     type Error = Status;
 
     fn encode(&mut self, item: T, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        item.write(buffer)
-    }
-
-    fn buffer_settings(&self) -> BufferSettings {
-        buffers()
-    }
-}
-
-/// Converts the bytes of each received gRPC message to a `T`.
-#[derive(Clone, Debug)]
-pub struct Decode<T>(PhantomData<T>);
-
-impl<T: Payload> Decoder for Decode<T> {
-    type Item = T;
-    type Error = Status;
-
-    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<T>, Status> {
-        T::read(buffer).map(Some)
+        buffer.reserve(item.encoded_len());
+        item.encode(buffer).map_err(|error| Status::internal(error.to_string()))
     }
 
     fn buffer_settings(&self) -> BufferSettings {

@@ -7,8 +7,6 @@ mod json;
 mod results;
 #[cfg(feature = "grpc")]
 pub mod status;
-#[cfg(feature = "grpc")]
-mod unary;
 
 /// Messages between an agent and a coordinator.
 pub mod agent {
