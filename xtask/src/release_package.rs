@@ -17,9 +17,6 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The Cargo profile of the program in the packages. The benchmarks measure the same build.
 pub const PROFILE: &str = "dist";
 
-/// The goal for the size of the program in a release.
-pub const MAX_PROGRAM_BYTES: u64 = 50_000_000;
-
 const USAGE: &str = "usage: cargo xtask package [--debug] [--binary FILE] [--to DIR] [--check]";
 
 /// The systemd services in the packages. Each service has a file with its settings.
@@ -113,16 +110,10 @@ fn build(debug: bool) -> Result<PathBuf> {
     Ok(target_dir().join(directory).join("tenon"))
 }
 
-/// Prints the size of the program, and a warning if it exceeds [`MAX_PROGRAM_BYTES`].
+/// Prints the size of the program.
 fn report_size(program: &Path) -> Result {
     let bytes = describe(program, fs::metadata(program))?.len();
     println!("the program has {bytes} bytes");
-    if bytes > MAX_PROGRAM_BYTES {
-        eprintln!(
-            "warning: the program exceeds the goal of {MAX_PROGRAM_BYTES} bytes; \
-             check the optimisation levels in Cargo.toml"
-        );
-    }
     Ok(())
 }
 

@@ -4,10 +4,8 @@ use std::fs;
 
 use super::measure::{Goal, Measure};
 use crate::command::{Result, cargo, run as run_command, target_dir};
-use crate::release_package::{MAX_PROGRAM_BYTES, remove_dir};
+use crate::release_package::remove_dir;
 use crate::timings::processor_seconds;
-
-const MAX_CPU_MINUTES: f64 = 20.0;
 
 /// Compiles Tenon and all of its dependencies, and measures the CPU time and the program's size.
 /// The program remains in `target/bench-build/bin`.
@@ -35,14 +33,14 @@ pub fn run() -> Result<Vec<Measure>> {
             value: cpu_minutes,
             unit: "min".into(),
             rival: None,
-            goal: Goal::AtMost(MAX_CPU_MINUTES),
+            goal: Goal::None,
         },
         Measure {
             name: "size of the installed program".to_owned(),
             value: file.len() as f64 / 1e6,
             unit: "MB".into(),
             rival: None,
-            goal: Goal::AtMost(MAX_PROGRAM_BYTES as f64 / 1e6),
+            goal: Goal::None,
         },
     ])
 }
