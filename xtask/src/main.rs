@@ -10,7 +10,6 @@ mod bench;
 mod changes;
 mod chaos;
 mod command;
-mod compiler_wrapper;
 mod debian_packages;
 mod docker_daemon;
 mod images;
@@ -39,9 +38,6 @@ const USAGE_ERROR: u8 = 2;
 
 fn main() -> ExitCode {
     let mut args: Vec<String> = std::env::args().skip(1).collect();
-    if args.first().is_some_and(|first| compiler_wrapper::is_compiler_call(first)) {
-        return compiler_wrapper::compile(&args);
-    }
     let is_ci = std::env::var("CI").as_deref() == Ok("true");
     let ask = !is_ci && args.iter().all(|arg| arg != "--yes");
     args.retain(|arg| arg != "--yes");

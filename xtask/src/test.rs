@@ -5,15 +5,13 @@
 
 use std::process::{Child, Command, Stdio};
 
-use crate::command::{
-    Result, cargo, command, is_installed, read_lines, read_output, run, target_dir,
-};
+use crate::command::{Result, cargo, command, is_installed, read_output, run, target_dir};
 use crate::scope::Scope;
 use crate::test_environment::TestEnvironment;
 use crate::test_results::{TestResults, TestRunner};
 use crate::timings::{self, Step};
 use crate::workspace::{Workspace, crate_folder};
-use crate::{compiler_wrapper, rules, verify, web};
+use crate::{lints, rules, verify, web};
 
 /// The number of schedules that the simulation tries when all tests run.
 const SIMULATED_SCHEDULES: &str = "1000";
@@ -23,22 +21,23 @@ const SIMULATED_SCHEDULES: &str = "1000";
 pub fn test(words: &[String], ask: bool) -> Result {
     let mut results = TestResults::default();
     let runs_all = words.is_empty();
+    let workspace = Workspace::load()?;
+    let crates = Scope::everything(&workspace).changed;
     if runs_all {
         // These checks take seconds. Their errors should not appear after a long build.
-        let workspace = Workspace::load()?;
-        let crates = Scope::everything(&workspace).changed;
         results.run_check("formatting", || verify::check_formatting(&crates));
         results.run_check("repository rules", || rules::check(&workspace, &crates));
     }
-    let (environment, warnings) = if ask {
+    let environment = if ask {
         // The output of a parallel build would hide the questions.
         let environment = TestEnvironment::prepare(&mut results, runs_all, ask)?;
-        (environment, build(runs_all)?)
+        build()?;
+        environment
     } else {
         prepare_during_build(&mut results, runs_all)?
     };
     if runs_all {
-        results.add_check("lints", warnings == 0);
+        results.run_check("lints", || lints::check(&crates));
     }
     let simulation = if runs_all { Some(Simulation::start()?) } else { None };
     if runs_all {
@@ -46,7 +45,7 @@ pub fn test(words: &[String], ask: bool) -> Result {
     }
 
     let step = Step::start("tests");
-    let (mut tests, runner) = create_test_command(runs_all)?;
+    let (mut tests, runner) = create_test_command();
     tests.arg("--no-fail-fast");
     match runner {
         TestRunner::Nextest => {
@@ -83,38 +82,28 @@ pub fn test(words: &[String], ask: bool) -> Result {
     if results.failed == 0 { Ok(()) } else { Err("some tests failed".to_owned()) }
 }
 
-/// Builds the tests, and prepares the services that they need at the same time. Returns these
-/// services, and the number of crates with compiler warnings.
-fn prepare_during_build(
-    results: &mut TestResults,
-    runs_all: bool,
-) -> Result<(TestEnvironment, u64)> {
+/// Builds the tests, and prepares the services that they need at the same time.
+fn prepare_during_build(results: &mut TestResults, runs_all: bool) -> Result<TestEnvironment> {
     std::thread::scope(|scope| {
-        let build = scope.spawn(|| build(runs_all));
+        let build = scope.spawn(build);
         let environment = TestEnvironment::prepare(results, runs_all, false).map_err(|error| {
             // The build continues, because the next run can use its results.
             println!("    {error}");
             "cannot prepare the environment of the tests; see the message above".to_owned()
         });
-        let warnings = build.join().map_err(|_| "the build thread panicked".to_owned())?;
-        Ok((environment?, warnings?))
+        build.join().map_err(|_| "the build thread panicked".to_owned())??;
+        environment
     })
 }
 
-/// Builds all programs and tests. Returns the number of crates with compiler warnings.
-fn build(with_lints: bool) -> Result<u64> {
+/// Builds all programs and tests.
+fn build() -> Result {
     let step = Step::start("build");
-    let (mut build, _) = create_test_command(with_lints)?;
+    let (mut build, _) = create_test_command();
     build.arg("--no-run");
-    let mut warnings = 0;
-    let succeeded = read_lines(build, |line| {
-        println!("{line}");
-        // Cargo prints one such line for each crate with warnings.
-        let is_summary = line.starts_with("warning: `") && line.contains(" generated ");
-        warnings += u64::from(is_summary);
-    })?;
+    run(build).map_err(|_| "cannot build the tests".to_owned())?;
     step.finish();
-    if succeeded { Ok(warnings) } else { Err("cannot build the tests".to_owned()) }
+    Ok(())
 }
 
 /// A simulation that runs in the background. It is killed when this value is dropped.
@@ -157,19 +146,12 @@ fn fuzz() -> Result {
 
 /// Returns the command that builds and runs all tests. It uses nextest if it is installed, and
 /// otherwise `cargo test`.
-///
-/// With lints, [`compiler_wrapper`] replaces the compiler, because a separate run of clippy would
-/// check all dependencies again.
-fn create_test_command(with_lints: bool) -> Result<(Command, TestRunner)> {
+fn create_test_command() -> (Command, TestRunner) {
     let has_nextest =
         is_installed("cargo-nextest") && read_output(cargo(&["nextest", "--version"])).is_ok();
-    let (mut command, runner) = if has_nextest {
+    if has_nextest {
         (cargo(&["nextest", "run", "--locked", "--workspace"]), TestRunner::Nextest)
     } else {
         (cargo(&["test", "--locked", "--workspace"]), TestRunner::Cargo)
-    };
-    if with_lints {
-        compiler_wrapper::enable(&mut command)?;
     }
-    Ok((command, runner))
 }
