@@ -18,11 +18,20 @@ use flate2::write::GzEncoder;
 
 type Error = Box<dyn std::error::Error>;
 
+/// The sources of the entrypoint: its crate, the crates of this repository that it uses, and the
+/// versions of external crates.
+const INPUTS: [&str; 5] = [
+    "entrypoint/src",
+    "entrypoint/Cargo.toml",
+    "../libs/confined",
+    "../tekton/expression",
+    "../Cargo.lock",
+];
+
 fn main() -> Result<(), Error> {
-    println!("cargo::rerun-if-changed=build.rs");
-    println!("cargo::rerun-if-changed=entrypoint/src");
-    println!("cargo::rerun-if-changed=entrypoint/Cargo.toml");
-    println!("cargo::rerun-if-changed=../libs/confined/src");
+    for input in INPUTS {
+        println!("cargo::rerun-if-changed={input}");
+    }
     println!("cargo::rerun-if-env-changed=TENON_ENTRYPOINT");
 
     let out = PathBuf::from(variable("OUT_DIR")?);
