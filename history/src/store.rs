@@ -10,9 +10,8 @@ use std::path::{Path, PathBuf};
 
 use tenon_engine::RunId;
 
-use crate::log;
 use crate::writer::summarize_events;
-use crate::{Error, Result, RunReader, RunStatus, RunWriter, Summary};
+use crate::{Error, Result, RunReader, RunStatus, RunWriter, Summary, log};
 
 /// Returns the state directory: `$TENON_STATE_DIR`, `$XDG_STATE_HOME/tenon` or
 /// `~/.local/state/tenon`, whichever is set first. If the home directory is unknown too, returns a
