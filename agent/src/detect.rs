@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use crate::backend::{Backend, BackendError, BackendOptions};
-use crate::cluster::{ClusterBackend, ClusterOptions};
-use crate::docker::DockerBackend;
-use crate::docker::endpoint::{self, DaemonSetting};
-use crate::host::{HostBackend, probe_containers};
+use crate::backends::docker::DockerBackend;
+use crate::backends::docker::endpoint::{self, DaemonSetting};
+use crate::backends::kubernetes::{ClusterBackend, ClusterOptions};
+use crate::backends::linux::{HostBackend, probe_containers};
 
 /// The display name of the `containers` backend, used when telling the user which backend was
 /// selected.

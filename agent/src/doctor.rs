@@ -6,8 +6,8 @@ use std::path::Path;
 
 use bollard::Docker;
 
-use crate::docker::endpoint::{self, Endpoint};
-use crate::docker::file_access::{self, FileAccess};
+use crate::backends::docker::endpoint::{self, Endpoint};
+use crate::backends::docker::file_access::{self, FileAccess};
 use crate::housekeeping::disk::images_below;
 
 /// The result of checking one requirement of the agent on this machine.

@@ -21,9 +21,9 @@ use std::sync::mpsc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use crate::backends::{docker, linux};
 use crate::clock::since_boot;
 use crate::owner::{boot_id, is_dead, owner};
-use crate::{docker, host};
 
 /// The maximum interval at which the guard process checks whether the agent's lease has expired.
 /// Also used as the retry delay after an error.
@@ -320,7 +320,7 @@ async fn enforce_lease(args: &GuardArgs) -> Result<usize, String> {
     let kill = args.on_expiry == OnExpiry::Kill;
     let count = match args.backend.as_str() {
         "docker" => docker::freeze_all(&args.owner, kill).await.map_err(|error| error.message)?,
-        _ => host::freeze_all(&args.data_dir, kill),
+        _ => linux::freeze_all(&args.data_dir, kill),
     };
     if count > 0 {
         eprintln!(

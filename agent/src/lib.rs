@@ -1,8 +1,8 @@
 //! The agent: receives attempts from a coordinator, executes them on a backend, and reports every
 //! event.
 //!
-//! [`Agent`] is the main component. [`backend::Backend`] is the interface that Docker, the host and
-//! Kubernetes clusters implement. [`pod`] contains the code that all backends share. The agent
+//! [`Agent`] is the main component. [`backend::Backend`] is the interface that the [`backends`]
+//! implement. [`pod`] contains the code that all backends share. The agent
 //! makes no decisions about pipelines; that is the task of the engine.
 
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests control their own files"))]
@@ -11,14 +11,12 @@ mod agent;
 mod artifacts;
 mod attempt;
 pub mod backend;
+pub mod backends;
 pub mod clock;
-pub mod cluster;
-mod containers;
 mod credentials;
 mod departure;
 #[allow(clippy::disallowed_methods, reason = "only examines files of the machine")]
 pub mod detect;
-pub mod docker;
 #[allow(clippy::disallowed_methods, reason = "only examines files of the machine")]
 pub mod doctor;
 mod ended_attempts;
@@ -26,7 +24,6 @@ pub mod entrypoint_binary;
 mod failure;
 pub mod guard;
 pub mod health;
-pub mod host;
 pub mod housekeeping;
 mod image_map;
 pub mod lease;
@@ -40,7 +37,9 @@ pub mod policy;
 mod preparation;
 mod probe;
 mod process;
+mod proxies;
 pub mod record;
+mod runner;
 mod session;
 pub mod shell;
 pub mod spool;

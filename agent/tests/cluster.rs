@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tenon_agent::backend::{Backend, BackendOptions, Cancel};
-use tenon_agent::cluster::{ClusterBackend, ClusterOptions, checks};
+use tenon_agent::backends::kubernetes::{ClusterBackend, ClusterOptions, checks};
 use tenon_agent::owner::Owner;
 use tenon_journal::output;
 use tenon_proto::agent::v1::ended::Outcome;

@@ -5,12 +5,13 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::support::{self, IMAGE, Machine, docker};
 use serde_json::json;
 use tenon_agent::backend::{Backend, BackendOptions};
-use tenon_agent::docker::DockerBackend;
+use tenon_agent::backends::docker::DockerBackend;
 use tenon_agent::housekeeping::{DataInUse, HousekeepingOptions};
 use tenon_agent::owner::Owner;
+
+use crate::support::{self, IMAGE, Machine, docker};
 
 fn owner(data: &tempfile::TempDir) -> Owner {
     let data_dir = data.path().display().to_string();

@@ -6,13 +6,14 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use crate::host_support::{self, Machine, Reports, TIMEOUT, backend, life, pod, step};
 use serde_json::json;
 use tenon_agent::backend::{Backend, Cancel};
+use tenon_agent::backends::linux::HostBackend;
 use tenon_agent::clock::since_boot;
 use tenon_agent::guard::{self, Guard, GuardArgs, GuardOptions, OnExpiry};
-use tenon_agent::host::HostBackend;
 use tenon_proto::agent::v1::{Ending, TaskInvocation, ended::Outcome, report::What};
+
+use crate::host_support::{self, Machine, Reports, TIMEOUT, backend, life, pod, step};
 
 /// Creates the backend of a restarted agent with the same directory and incarnation.
 fn next_agent(machine: &Machine) -> HostBackend {

@@ -10,19 +10,19 @@ use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use select::{SelectedFiles, select_files};
 use tenon_blobs::{ChunkStore, Filter, LocalStore, Options};
 use tenon_confined::descriptor_path;
 use tenon_journal::output::format_size;
 use tenon_proto::agent::v1::{ArtifactRequest, ArtifactsSaved, SavedArtifact, report};
 
 use crate::clock::now_ms;
-use crate::containers::Attempt;
 use crate::failure::Failure;
 use crate::mask::Masker;
 use crate::pod::PodPlan;
+use crate::runner::Attempt;
 use crate::task_files::WritableMounts;
 use crate::workspaces::retry;
-use select::{SelectedFiles, select_files};
 
 /// The annotation of a Task that declares its artifacts.
 pub const ANNOTATION: &str = "tenon.dev/artifacts";

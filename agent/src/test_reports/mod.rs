@@ -13,9 +13,9 @@ use tenon_excerpt::find_in_text;
 use tenon_proto::agent::v1::{TestFailure, Tested, report};
 
 use crate::clock::now_ms;
-use crate::containers::Attempt;
 use crate::mask::Masker;
 use crate::pod::PodPlan;
+use crate::runner::Attempt;
 use crate::task_files::WritableMounts;
 
 pub use encoding::decode;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use tenon_agent::backend::{Backend, BackendOptions, BoxFuture, Cancel, Sink};
-use tenon_agent::host::{self, HostBackend};
+use tenon_agent::backends::linux::{self, HostBackend};
 use tenon_agent::owner::Owner;
 use tenon_agent::record::{Mark, PendingMark};
 use tenon_proto::agent::v1::{
@@ -100,7 +100,7 @@ impl Machine {
     fn of(owner: impl Fn(&Path) -> Owner) -> Self {
         let data = tempfile::tempdir().unwrap();
         let owner = owner(data.path());
-        host::probe(data.path()).expect("the kernel lets this user make containers");
+        linux::probe(data.path()).expect("the kernel lets this user make containers");
         Self { backend: backend(data.path(), owner), data }
     }
 

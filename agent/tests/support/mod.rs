@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use serde_json::{Value, json};
 use tenon_agent::backend::{Backend, BackendOptions, BoxFuture, Cancel, Sink};
-use tenon_agent::docker::DockerBackend;
+use tenon_agent::backends::docker::DockerBackend;
 use tenon_agent::policy::Policy;
 use tenon_agent::record::PendingMark;
 use tenon_journal::output;

@@ -44,14 +44,14 @@ pub fn doctor(args: &DoctorArgs, server: Option<&str>, state_dir: &Path) -> Resu
         docker_works &= check.ok || !check.required;
         findings.push(CheckResult::from(check));
     }
-    let containers = tenon_agent::host::check_containers(&data_dir);
+    let containers = tenon_agent::backends::linux::check_containers(&data_dir);
     let runs_images = containers.iter().all(|check| check.ok || !check.required);
     findings.extend(containers.into_iter().map(CheckResult::from));
     let host = check_host(&data_dir);
     // One working backend is sufficient. However, a run does not fall back to another backend if
     // the user has selected a Docker daemon.
-    let falls_back =
-        (runs_images || host.ok) && tenon_agent::docker::endpoint::selected_daemon().is_none();
+    let falls_back = (runs_images || host.ok)
+        && tenon_agent::backends::docker::endpoint::selected_daemon().is_none();
     let works = state.ok && (docker_works || falls_back);
     findings.splice(0..0, [state, report_disk_usage(state_dir)]);
     findings.push(host);
@@ -92,7 +92,7 @@ fn check_docker(data_dir: &Path) -> Result<Vec<tenon_agent::doctor::Check>, Fail
 /// Checks whether steps can run on the Kubernetes cluster that `--backend cluster` would use.
 fn check_kubernetes(data_dir: &Path, kube: &KubeArgs) -> Result<Vec<CheckResult>, Failure> {
     let options = kube.options();
-    let checks = runtime()?.block_on(tenon_agent::cluster::checks(data_dir, &options));
+    let checks = runtime()?.block_on(tenon_agent::backends::kubernetes::checks(data_dir, &options));
     let finding = |check: tenon_agent::doctor::Check| {
         const ONLY: &str = "only needed for --backend cluster";
         let hint = match (check.ok, check.hint.is_empty()) {
@@ -107,7 +107,7 @@ fn check_kubernetes(data_dir: &Path, kube: &KubeArgs) -> Result<Vec<CheckResult>
 
 /// Checks whether steps can run directly on this machine, without Docker.
 fn check_host(data_dir: &Path) -> CheckResult {
-    let (ok, message, hint) = match tenon_agent::host::probe(data_dir) {
+    let (ok, message, hint) = match tenon_agent::backends::linux::probe(data_dir) {
         Ok(()) => (true, "steps can run without Docker".to_owned(), ""),
         Err(error) => (false, error.to_string(), "only needed where there is no Docker"),
     };

@@ -1,7 +1,7 @@
 //! Creates the policy that defines what tasks may access on this machine, from the `--allow-*`
 //! flags.
 
-use tenon_agent::docker::endpoint::{Endpoint, endpoint};
+use tenon_agent::backends::docker::endpoint::{Endpoint, endpoint};
 use tenon_agent::policy::{Policy, is_capability};
 use tenon_tekton::pod::HostPermission;
 

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use serde::{Deserialize, Serialize};
-use tenon_agent::cluster::ClusterOptions;
+use tenon_agent::backends::kubernetes::ClusterOptions;
 
 /// The Kubernetes cluster that executes runs with `--backend cluster`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args, Serialize, Deserialize)]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use tenon_agent::backend::Backend;
-use tenon_agent::cluster::check_directory_sizes;
+use tenon_agent::backends::kubernetes::check_directory_sizes;
 use tenon_blobs::{
     Ignore, LocalStore, Options, Progress, SaveResult, SnapshotIndex, restore, save,
 };

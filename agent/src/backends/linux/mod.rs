@@ -1,0 +1,402 @@
+//! The backends `host` and `containers`, which run attempts without a container engine.
+//!
+//! Each step and sidecar is a process tree with its own mount, PID, IPC and UTS namespaces. If the
+//! agent does not run as root, it also has its own user namespace. The launcher, which is part of
+//! the embedded entrypoint program, creates these namespaces.
+//!
+//! On the backend `containers`, steps run in their images, with the isolation that [`runtime`] adds.
+//!
+//! On the host backend, steps see the files of the machine read-only.
+//! `/tekton` and `/workspace` belong to the attempt.
+//! `/tmp`, `/var/tmp`, `/dev/shm` and the home directory are private and initially empty. Steps can
+//! create other top-level paths, which nobody else sees. The network is that of the machine: steps
+//! reach sidecars on localhost, but two attempts cannot use the same port at the same time. Images
+//! and resource limits are ignored.
+//!
+//! In a cluster, containers continue to run if the agent dies. The launchers are recorded in files,
+//! and a restarted agent continues the attempts. With `tenon run`, a launcher kills its container
+//! as soon as the `tenon` process ends, which it notices through a closed pipe.
+
+mod attempt;
+mod freeze;
+mod launch_request;
+mod launcher;
+mod launcher_files;
+mod runtime;
+mod shell;
+mod sidecar;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Mutex, PoisonError};
+use std::time::SystemTime;
+
+use attempt::HostContainers;
+use tenon_entrypoint::Launch;
+use tenon_proto::agent::v1::{AttemptId, RunSpec, TaskInvocation, ended};
+
+use crate::backend::{
+    Backend, BackendError, BackendOptions, BoxFuture, Cancel, RecoveredWork, Sink,
+};
+use crate::entrypoint_binary;
+use crate::housekeeping::orphans::Orphans;
+use crate::housekeeping::{DataInUse, claims as claims_of};
+use crate::owner::{disown_directory, own_directory};
+use crate::pod::{PodDir, attempt_key, claims, is_executable, make_dir, remove_tree, runs_dir};
+use crate::record::Mark;
+use crate::runner::{self, open_shell, shell_options};
+use crate::shell::{ShellRequest, Streams};
+pub(crate) use freeze::freeze_all;
+use runtime::Runtime;
+pub use runtime::checks::{checks as check_containers, probe as probe_containers};
+
+/// The backend that runs attempts as processes of this machine.
+pub struct HostBackend {
+    options: BackendOptions,
+    entrypoint_dir: PathBuf,
+    /// Whether the user was already told that this backend ignores the images of steps.
+    has_warned: AtomicBool,
+    orphans: Mutex<Orphans>,
+    /// The runtime that runs steps in their images, or `None` on the host backend.
+    runtime: Option<Runtime>,
+}
+
+impl HostBackend {
+    /// Creates the host backend, and prepares the agent's directory. Does not check whether the
+    /// kernel allows containers, because that would take longer than a step. [`probe`] makes this
+    /// check.
+    #[expect(clippy::disallowed_methods, reason = "a directory of the agent")]
+    pub fn new(mut options: BackendOptions) -> Result<HostBackend, BackendError> {
+        let fail = |error: std::io::Error| BackendError {
+            code: "agent/data-dir",
+            message: format!(
+                "cannot write to the agent's directory {}: {error}",
+                options.data_dir.display()
+            ),
+        };
+        let entrypoint_dir = entrypoint_binary::place(&options.data_dir).map_err(fail)?;
+        options.data_dir = fs::canonicalize(&options.data_dir).map_err(fail)?;
+        check_mount_options(&entrypoint_dir)?;
+        Ok(HostBackend {
+            options,
+            entrypoint_dir,
+            has_warned: AtomicBool::new(false),
+            orphans: Mutex::default(),
+            runtime: None,
+        })
+    }
+
+    /// Creates the backend `containers`, which runs steps in their images. Does not check whether
+    /// the kernel allows this. [`probe_containers`] makes this check.
+    pub fn with_images(options: BackendOptions) -> Result<HostBackend, BackendError> {
+        let backend = HostBackend::new(options)?;
+        let runtime = Runtime::open(&backend.options, backend.launcher())?;
+        Ok(HostBackend { runtime: Some(runtime), ..backend })
+    }
+
+    /// Removes a directory tree, even if steps have created files in it as other users.
+    fn remove_tree(&self, path: &Path) -> io::Result<()> {
+        match (remove_tree(path), &self.runtime) {
+            (Err(error), Some(runtime)) if error.kind() == io::ErrorKind::PermissionDenied => {
+                runtime.purge(path).and_then(|()| remove_tree(path))
+            }
+            (removed, _) => removed,
+        }
+    }
+
+    /// Removes the directories of an attempt. The one on the disk is removed last, because it
+    /// records that the attempt was started here.
+    fn remove_attempt(&self, dir: &PodDir) -> io::Result<()> {
+        self.remove_tree(dir.private()).and_then(|()| self.remove_tree(dir.root()))
+    }
+
+    /// Returns the container runtime, but only if its steps can create files owned by users other
+    /// than the agent's user.
+    fn runtime_with_users(&self) -> Option<&Runtime> {
+        self.runtime.as_ref().filter(|runtime| runtime.has_other_users())
+    }
+
+    fn runs_dir(&self) -> PathBuf {
+        runs_dir(&self.options.data_dir)
+    }
+
+    fn run_dir(&self, run_id: &str) -> PathBuf {
+        self.runs_dir().join(run_id)
+    }
+
+    fn launcher(&self) -> PathBuf {
+        self.entrypoint_dir.join("entrypoint")
+    }
+}
+
+/// Fails if programs in the agent's directory cannot be started, because its file system was
+/// mounted with `noexec`.
+pub(crate) fn check_mount_options(directory: &Path) -> Result<(), BackendError> {
+    match is_executable(directory) {
+        Ok(false) => Err(BackendError {
+            code: "agent/noexec",
+            message: format!(
+                "the file system of {} is mounted with the option noexec, so the agent cannot start \
+                 its programs there",
+                directory.display()
+            ),
+        }),
+        // If this is unknown, starting a program will show it.
+        _ => Ok(()),
+    }
+}
+
+/// Returns whether the agent runs as root.
+fn is_root() -> bool {
+    // SAFETY: `geteuid` has no preconditions.
+    unsafe { libc::geteuid() == 0 }
+}
+
+/// Checks whether the current user can run steps without a container engine, by starting an empty
+/// container. The error contains the reason and a suggestion.
+pub fn probe(data_dir: &Path) -> Result<(), BackendError> {
+    try_container(data_dir, "host/forbidden", |_| Ok(()))
+}
+
+/// Starts a container that does nothing. `configure` can change its request. If the container
+/// fails, the error has the given code and the message of the launcher.
+#[expect(clippy::disallowed_methods, reason = "a directory of the agent")]
+fn try_container(
+    data_dir: &Path,
+    code: &'static str,
+    configure: impl FnOnce(&mut Launch) -> io::Result<()>,
+) -> Result<(), BackendError> {
+    let fail = |message: String| BackendError { code, message };
+    let io = |error: io::Error| fail(format!("cannot start a test container: {error}"));
+    let entrypoint_dir = entrypoint_binary::place(data_dir).map_err(io)?;
+    check_mount_options(&entrypoint_dir)?;
+    let root =
+        fs::canonicalize(data_dir).map_err(io)?.join(format!("probe-{}", std::process::id()));
+    make_dir(&root, 0o700).map_err(io)?;
+    let result = try_launch(&entrypoint_dir, &root.join("root"), configure);
+    let _ = remove_tree(&root);
+    let output = result.map_err(io)?;
+    if output.status.success() {
+        return Ok(());
+    }
+    Err(fail(String::from_utf8_lossy(&output.stderr).trim().to_owned()))
+}
+
+fn try_launch(
+    entrypoint_dir: &Path,
+    root: &Path,
+    configure: impl FnOnce(&mut Launch) -> io::Result<()>,
+) -> io::Result<std::process::Output> {
+    make_dir(root, 0o700)?;
+    let bin = launch_request::path_to_text(entrypoint_dir)?;
+    let mut launch = Launch {
+        user_namespace: !is_root(),
+        root: launch_request::path_to_text(root)?,
+        mounts: vec![launch_request::bind("/tekton/bin", bin, true)],
+        argv: vec![crate::pod::ENTRYPOINT.to_owned(), "purge".to_owned(), "/tmp".to_owned()],
+        ..Launch::default()
+    };
+    configure(&mut launch)?;
+    let mut child = Command::new(entrypoint_dir.join("entrypoint"))
+        .arg("launch")
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped())
+        .spawn()?;
+    // The pipe stays open until the launcher has ended, because closing it kills the container.
+    let mut stdin = child.stdin.take();
+    if let Some(stdin) = &mut stdin {
+        stdin.write_all(&launch.encode())?;
+    }
+    child.wait_with_output()
+}
+
+impl Backend for HostBackend {
+    fn name(&self) -> &'static str {
+        if self.runtime.is_some() { "containers" } else { "host" }
+    }
+
+    fn data_dir(&self) -> Option<&Path> {
+        Some(&self.options.data_dir)
+    }
+
+    fn prepare<'a>(&'a self, run: &'a RunSpec) -> BoxFuture<'a, Result<(), BackendError>> {
+        Box::pin(async move { own_directory(&self.run_dir(&run.run_id), &self.options.owner) })
+    }
+
+    fn run_task<'a>(
+        &'a self,
+        task: &'a TaskInvocation,
+        sink: &'a dyn Sink,
+        cancel: &'a Cancel,
+    ) -> BoxFuture<'a, ended::Outcome> {
+        let make = |attempt| HostContainers::new(self, attempt);
+        Box::pin(runner::run(&self.options, task, sink, cancel, make))
+    }
+
+    fn shell<'a>(
+        &'a self,
+        task: &'a TaskInvocation,
+        order: &'a ShellRequest,
+        streams: Streams,
+        sink: &'a dyn Sink,
+    ) -> BoxFuture<'a, Result<i32, BackendError>> {
+        Box::pin(async move {
+            let options = shell_options(&self.options);
+            let make = |attempt| HostContainers::new(self, attempt);
+            let (again, code) = open_shell(&options, task, order, streams, sink, make).await?;
+            let claims = again.claims.as_deref().map(|claims| self.remove_tree(claims));
+            if let Err(error) = self.remove_attempt(&again.dir).and(claims.unwrap_or(Ok(()))) {
+                tracing::warn!(%error, "cannot remove the directory of a shell");
+            }
+            code
+        })
+    }
+
+    fn recovered_work(&self) -> BoxFuture<'_, Result<RecoveredWork, BackendError>> {
+        Box::pin(async move { PodDir::left(&self.options.data_dir, &self.options.owner) })
+    }
+
+    fn adopt<'a>(
+        &'a self,
+        attempt: &'a AttemptId,
+        marks: &'a BTreeMap<u32, Mark>,
+        sink: &'a dyn Sink,
+        cancel: &'a Cancel,
+    ) -> BoxFuture<'a, ended::Outcome> {
+        let make = |attempt| HostContainers::new(self, attempt);
+        Box::pin(runner::adopt(&self.options, attempt, marks, sink, cancel, make))
+    }
+
+    fn lend(&self, directories: Vec<PathBuf>) -> BoxFuture<'_, Result<(), BackendError>> {
+        Box::pin(async move {
+            let Some(runtime) = self.runtime_with_users() else { return Ok(()) };
+            runtime.lending.record_directories(runtime, directories).await
+        })
+    }
+
+    fn take_back(&self) -> BoxFuture<'_, Result<(), BackendError>> {
+        Box::pin(async move {
+            let Some(runtime) = self.runtime_with_users() else { return Ok(()) };
+            runtime.lending.restore_ownership(runtime, true).await
+        })
+    }
+
+    fn images(&self) -> BoxFuture<'_, Vec<String>> {
+        Box::pin(async move { self.runtime.as_ref().map(Runtime::image_names).unwrap_or_default() })
+    }
+
+    fn thaw<'a>(&'a self, attempt: &'a AttemptId) -> BoxFuture<'a, Result<(), BackendError>> {
+        Box::pin(async move {
+            if let Ok(dir) = PodDir::of(&self.options.data_dir, &attempt_key(attempt)) {
+                freeze::thaw(dir.root());
+            }
+            Ok(())
+        })
+    }
+
+    fn forget<'a>(&'a self, attempt: &'a AttemptId) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let dir = match PodDir::of(&self.options.data_dir, &attempt_key(attempt)) {
+                Ok(dir) => dir,
+                Err(error) => {
+                    return tracing::warn!(%error, "cannot access the directory of an attempt");
+                }
+            };
+            // Containers can still be running if the agent has failed during the attempt.
+            launcher_files::kill_all(dir.root()).await;
+            if self.options.keep {
+                return;
+            }
+            if let Err(error) = self.remove_attempt(&dir) {
+                tracing::warn!(%error, "cannot remove the directory of an attempt");
+            }
+        })
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "a directory of the agent")]
+    fn cleanup<'a>(
+        &'a self,
+        run_id: &'a str,
+        keep_claims: bool,
+    ) -> BoxFuture<'a, Result<(), BackendError>> {
+        Box::pin(async move {
+            let dir = self.run_dir(run_id);
+            if self.options.keep || keep_claims && claims::of_run(&dir).is_dir() {
+                disown_directory(&dir);
+                return Ok(());
+            }
+            self.remove_tree(&dir).map_err(|error| BackendError {
+                code: "infra/agent-files",
+                message: format!("cannot remove {}: {error}", dir.display()),
+            })
+        })
+    }
+
+    fn run_housekeeping<'a>(&'a self, needed: &'a DataInUse) -> BoxFuture<'a, Vec<String>> {
+        Box::pin(async move {
+            let mut done = Vec::new();
+            let keys = PodDir::keys(&self.options.data_dir, &self.options.owner);
+            let orphans = {
+                let mut orphans = self.orphans.lock().unwrap_or_else(PoisonError::into_inner);
+                orphans.find(keys, &needed.attempts)
+            };
+            for key in orphans {
+                let dir = PodDir::of(&self.options.data_dir, &key);
+                // If containers are still running, they are killed now, and the directory is
+                // removed in the next pass.
+                let gone = dir.and_then(|dir| match launcher_files::kill(dir.root()) {
+                    true => self.remove_attempt(&dir),
+                    false => Ok(()),
+                });
+                match gone {
+                    Ok(()) => done.push(format!("removed the files of the unknown attempt {key}")),
+                    Err(error) => {
+                        tracing::warn!(
+                            %key, %error,
+                            "cannot remove the files of an unknown attempt"
+                        );
+                    }
+                }
+            }
+            if let Some(runtime) = &self.runtime {
+                runtime.remove_abandoned_control_groups();
+            }
+            let keep = self.options.house.keep_claims;
+            for dir in claims_of::expired_claims(&self.runs_dir(), needed, keep, SystemTime::now())
+            {
+                match self.remove_tree(&dir) {
+                    Ok(()) => {
+                        done.push(format!("removed unused claims: {}", dir.display()));
+                    }
+                    Err(error) => {
+                        tracing::warn!(
+                            path = %dir.display(), %error,
+                            "cannot remove unused claims"
+                        );
+                    }
+                }
+            }
+            done
+        })
+    }
+
+    fn disk_paths(&self) -> BoxFuture<'_, Vec<PathBuf>> {
+        Box::pin(async move { vec![self.options.data_dir.clone()] })
+    }
+
+    fn reap(&self) -> BoxFuture<'_, Result<usize, BackendError>> {
+        Box::pin(async move {
+            let (data_dir, me) = (&self.options.data_dir, &self.options.owner);
+            for root in PodDir::abandoned(data_dir, me) {
+                launcher_files::kill_all(&root).await;
+            }
+            let groups = self.runtime.as_ref().map_or(0, Runtime::remove_abandoned_control_groups);
+            Ok(groups + PodDir::reap_with(data_dir, me, &|path| self.remove_tree(path)))
+        })
+    }
+}

@@ -1,0 +1,142 @@
+//! Converts the plan of a container and its image to a request for the launcher.
+
+use std::ffi::CString;
+use std::io;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
+
+use tenon_confined::ConfinedDir;
+use tenon_entrypoint::{ImageLaunch, Launch, Mount};
+use tenon_tekton::pod::NATIVE_PROGRAM;
+
+use super::images::{ContainerImage, NATIVE_PASSWD};
+use super::users::User;
+use super::{Runtime, network, seccomp};
+use crate::backends::linux::launch_request::{
+    DEFAULT_PATH, bind, mount_of, own_program, path_to_text, tmpfs,
+};
+use crate::pod::{ContainerPlan, ENTRYPOINT, PodDir, SPEC_DIR, SPEC_FILE, make_dir};
+use crate::runner::Attempt;
+
+/// The magic numbers of file systems that cannot be the upper layer of an overlay: overlayfs, NFS,
+/// FUSE, 9p and SMB.
+const UNSUITABLE_FILE_SYSTEMS: [i128; 5] =
+    [0x794c_7630, 0x6969, 0x6573_5546, 0x0102_1997, 0xfe53_4d42];
+
+/// Returns the directory in which a container stores its changes to the image.
+pub fn changes_dir(dir: &PodDir, container: &str) -> PathBuf {
+    dir.root().join(format!("changes-{container}"))
+}
+
+/// Returns whether containers can store their changes to the image on the file system of a
+/// directory. If not, they store them in memory.
+pub fn can_store_changes(directory: &Path) -> bool {
+    let Ok(path) = CString::new(directory.as_os_str().as_bytes()) else { return false };
+    // SAFETY: an all-zero `statfs` is valid, and `path` ends with a null byte.
+    unsafe {
+        let mut found: libc::statfs = std::mem::zeroed();
+        libc::statfs(path.as_ptr(), &raw mut found) == 0
+            && !UNSUITABLE_FILE_SYSTEMS.contains(&i128::from(found.f_type))
+    }
+}
+
+impl Runtime {
+    /// Creates the request that tells a launcher to create a container from an image.
+    pub(super) fn create_request(
+        &self,
+        attempt: &Attempt<'_>,
+        hostname: &str,
+        plan: &ContainerPlan,
+        image: &ContainerImage,
+        user: &User,
+    ) -> io::Result<Launch> {
+        let (dir, rights) = (&attempt.dir, &plan.rights);
+        let root = dir.private().join("root");
+        make_dir(&root, 0o700)?;
+        let changes = path_to_text(&changes_dir(dir, &plan.container))?;
+        let mut settings = ImageLaunch {
+            changes: can_store_changes(dir.root()).then_some(changes),
+            volumes: image.config.volumes.clone(),
+            read_only: rights.read_only_root,
+            privileged: rights.privileged,
+            masks_kernel_files: !rights.privileged && !rights.proc_unmasked,
+            no_network: plan.spec.no_network,
+            maps_user: !user.exists_in(&self.ownership),
+            seccomp_filters: seccomp::filters(rights)?,
+            control_groups: self
+                .control_groups
+                .groups(&plan.resources, attempt.options.policy.pids_limit),
+            oom_file: path_to_text(&dir.private().join(format!("oom-{}", plan.container)))?,
+            ..ImageLaunch::default()
+        };
+        if let Some(unpacked) = &image.unpacked {
+            settings.layers_dir = path_to_text(&unpacked.layers_dir)?;
+            settings.layers.clone_from(&unpacked.layers);
+            let lock_files = unpacked.lock_files.iter().map(|path| path_to_text(path));
+            settings.lock_files = lock_files.collect::<io::Result<_>>()?;
+        }
+        let image_dir = Some(image.config.working_dir.as_str()).filter(|it| !it.is_empty());
+        Ok(Launch {
+            root: path_to_text(&root)?,
+            hostname: hostname.to_owned(),
+            mounts: mounts(dir, plan, image)?,
+            cwd: plan.working_dir.as_deref().or(image_dir).unwrap_or("/").to_owned(),
+            uid: Some(user.uid),
+            gid: Some(user.gid),
+            groups: user.groups_in(&self.ownership),
+            capabilities: if rights.privileged { u64::MAX } else { rights.capabilities.bits() },
+            no_new_privileges: rights.no_new_privileges,
+            argv: vec![ENTRYPOINT.to_owned(), "run".to_owned(), format!("{SPEC_DIR}/{SPEC_FILE}")],
+            env: environment(hostname, &user.home, &image.config.env),
+            image: Some(settings),
+            ..Launch::default()
+        })
+    }
+}
+
+/// Returns a container's base environment, excluding variables set by the Task. Later entries
+/// override earlier ones.
+fn environment(hostname: &str, home: &str, of_image: &[String]) -> Vec<(String, String)> {
+    let defaults = [("PATH", DEFAULT_PATH), ("HOSTNAME", hostname), ("HOME", home)];
+    let all = defaults.into_iter().chain(of_image.iter().filter_map(|it| it.split_once('=')));
+    all.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+}
+
+fn mounts(dir: &PodDir, plan: &ContainerPlan, image: &ContainerImage) -> io::Result<Vec<Mount>> {
+    let mut mounts = Vec::new();
+    if image.unpacked.is_none() {
+        mounts.extend(native_mounts(dir, image)?);
+    }
+    for name in network::FILE_NAMES {
+        let source = path_to_text(&dir.private().join(name))?;
+        mounts.push(bind(&format!("/etc/{name}"), source, plan.rights.read_only_root));
+    }
+    for one in &plan.binds {
+        mounts.push(mount_of(one)?);
+    }
+    mounts.extend(plan.tmpfs.iter().map(|one| tmpfs(&one.target, one.mode, one.size)));
+    // Parent directories come first. For equal targets, the mount of the Task remains on top.
+    mounts.sort_by(|a, b| a.target.cmp(&b.target));
+    Ok(mounts)
+}
+
+/// Returns the mounts that provide the files of a native step, whose image is empty.
+fn native_mounts(dir: &PodDir, image: &ContainerImage) -> io::Result<Vec<Mount>> {
+    let passwd = dir.private().join("passwd");
+    // All containers of the attempt and its shells mount the same file.
+    let private = ConfinedDir::open(dir.private())?;
+    if private.metadata("passwd").is_err() {
+        private.write("passwd", NATIVE_PASSWD.as_bytes(), 0o644)?;
+    }
+    let mut mounts = vec![
+        tmpfs("/tmp", 0o1777, None),
+        tmpfs("/root", 0o700, None),
+        bind("/etc/passwd", path_to_text(&passwd)?, true),
+    ];
+    for (target, source) in &image.native_files {
+        let target = path_to_text(target)?;
+        let source = if target == NATIVE_PROGRAM { own_program()? } else { path_to_text(source)? };
+        mounts.push(bind(&target, source, true));
+    }
+    Ok(mounts)
+}
