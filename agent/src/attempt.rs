@@ -2,39 +2,19 @@
 //! runs, and ends with exactly one final report.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use tenon_blobs::ChunkStore;
 use tenon_proto::agent::v1::{
-    AttemptId, Ended, Infra, Progress, RunSpec, Started, Stopped, TaskInvocation, ended, report,
+    Ended, Infra, RunSpec, Started, Stopped, TaskInvocation, ended, report,
 };
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::Semaphore;
 
-use crate::CredentialSources;
-use crate::backend::{Backend, BoxFuture, Cancel, Sink};
+use crate::attempt_sink::AttemptSink;
+use crate::backend::{Backend, Sink};
+use crate::cancel::Cancel;
 use crate::clock::now_ms;
-use crate::preparation::PreparationTimer;
-use crate::record::{Mark, PendingMark};
+use crate::record::Mark;
 use crate::workspaces::{ClaimsInUse, Workspaces};
-
-/// A message from a running attempt to the agent's main loop.
-pub(crate) enum AttemptMessage {
-    Report(Box<UnnumberedReport>),
-    Progress(Progress),
-    /// Requests a notification as soon as all earlier reports of this attempt are stored safely.
-    Flush(oneshot::Sender<()>),
-}
-
-/// A status report from a task attempt, before the main loop assigns it a sequence number.
-pub(crate) struct UnnumberedReport {
-    pub(crate) attempt: AttemptId,
-    pub(crate) time_ms: i64,
-    pub(crate) what: report::What,
-    pub(crate) marked: Option<PendingMark>,
-    /// Notified when the report is stored on disk. `None` if the sender does not wait for this.
-    pub(crate) safe: Option<oneshot::Sender<()>>,
-}
 
 /// Returns the report that an attempt has ended with the given outcome.
 pub(crate) fn end_report(outcome: ended::Outcome) -> report::What {
@@ -137,122 +117,5 @@ pub(crate) async fn kill_after(cancel: Cancel, grace: Duration) {
     tokio::select! {
         () = tokio::time::sleep(grace) => cancel.kill.cancel(),
         () = cancel.kill.cancelled() => {}
-    }
-}
-
-/// Sends the events of one attempt to the agent's main loop, which reports them to the
-/// coordinators.
-pub(crate) struct AttemptSink {
-    pub(crate) attempt: AttemptId,
-    pub(crate) reports: mpsc::Sender<AttemptMessage>,
-    preparing: PreparationTimer,
-    /// The chunk store of the cluster. It is set when the attempt starts or is resumed.
-    chunk_store: OnceLock<Option<Arc<dyn ChunkStore>>>,
-    credentials: CredentialSources,
-}
-
-impl AttemptSink {
-    pub(crate) fn new(attempt: AttemptId, reports: mpsc::Sender<AttemptMessage>) -> AttemptSink {
-        let (preparing, chunk_store, credentials) = Default::default();
-        AttemptSink { attempt, reports, preparing, chunk_store, credentials }
-    }
-
-    /// Gives the attempt access to ID tokens and external secrets.
-    pub(crate) fn with_credentials(self, credentials: &CredentialSources) -> AttemptSink {
-        AttemptSink { credentials: credentials.clone(), ..self }
-    }
-
-    /// Reports the end of the attempt, and waits until the report is stored safely. Only then can
-    /// the files of the attempt be deleted.
-    pub(crate) async fn end(&self, ended: Ended) {
-        let (safe, is_safe) = oneshot::channel();
-        let (time_ms, what) = (now_ms(), report::What::Ended(ended));
-        self.report_preparation(&what, time_ms).await;
-        let reported = UnnumberedReport {
-            attempt: self.attempt.clone(),
-            time_ms,
-            what,
-            marked: None,
-            safe: Some(safe),
-        };
-        let _ = self.reports.send(AttemptMessage::Report(Box::new(reported))).await;
-        self.wait_until_stored(is_safe).await;
-    }
-
-    /// Reports how long the attempt's preparation took. Does nothing unless the upcoming report
-    /// `what` marks the end of the preparation.
-    async fn report_preparation(&self, what: &report::What, time_ms: i64) {
-        if let Some(what) = self.preparing.take_report(what, time_ms) {
-            let attempt = self.attempt.clone();
-            let reported = UnnumberedReport { attempt, time_ms, what, marked: None, safe: None };
-            // The main loop runs longer than the attempts, so the channel is open.
-            let _ = self.reports.send(AttemptMessage::Report(Box::new(reported))).await;
-        }
-    }
-
-    /// Waits until all earlier reports of this attempt are stored safely.
-    pub(crate) async fn flush(&self) {
-        let (safe, is_safe) = oneshot::channel();
-        let _ = self.reports.send(AttemptMessage::Flush(safe)).await;
-        self.wait_until_stored(is_safe).await;
-    }
-
-    async fn wait_until_stored(&self, is_safe: oneshot::Receiver<()>) {
-        // The main loop has ended without an answer. The next process of the agent will continue
-        // the attempt.
-        if is_safe.await.is_err() {
-            std::future::pending::<()>().await;
-        }
-    }
-}
-
-impl Sink for AttemptSink {
-    fn report(
-        &self,
-        time_ms: i64,
-        what: report::What,
-        marked: Option<PendingMark>,
-    ) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
-            self.report_preparation(&what, time_ms).await;
-            let attempt = self.attempt.clone();
-            let reported = UnnumberedReport { attempt, time_ms, what, marked, safe: None };
-            // The main loop runs longer than the attempts, so the channel is open.
-            let _ = self.reports.send(AttemptMessage::Report(Box::new(reported))).await;
-        })
-    }
-
-    fn credential_sources(&self) -> CredentialSources {
-        self.credentials.clone()
-    }
-
-    fn pulled(&self, image: &str, since_ms: i64) {
-        self.preparing.pulled(image, since_ms);
-    }
-
-    fn chunk_store(&self) -> Option<Arc<dyn ChunkStore>> {
-        self.chunk_store.get()?.clone()
-    }
-
-    fn progress(&self, what: &str, done: u64, total: u64) {
-        let _ = self.reports.try_send(AttemptMessage::Progress(Progress {
-            attempt: Some(self.attempt.clone()),
-            what: what.to_owned(),
-            done,
-            total,
-            note: false,
-        }));
-    }
-
-    fn note<'a>(&'a self, what: &'a str) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            let note = Progress {
-                attempt: Some(self.attempt.clone()),
-                what: what.to_owned(),
-                note: true,
-                ..Progress::default()
-            };
-            let _ = self.reports.send(AttemptMessage::Progress(note)).await;
-        })
     }
 }

@@ -5,24 +5,21 @@
 //! more.
 
 use std::collections::BTreeMap;
-use std::future::Future;
 use std::path::PathBuf;
-use std::pin::Pin;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use tenon_proto::agent::v1::{AttemptId, Infra, RunSpec, TaskInvocation, ended, report};
-use tokio_util::sync::CancellationToken;
 
+use crate::cancel::Cancel;
+use crate::error::BackendError;
 use crate::health::Health;
 use crate::housekeeping::{DataInUse, HousekeepingOptions};
-use crate::lease::LeaseView;
 use crate::owner::Owner;
+use crate::pod::RecoveredWork;
 use crate::policy::Policy;
 use crate::record::{Mark, PendingMark};
 use crate::shell::{OnFailure, ShellRequest, Streams};
-
-/// A boxed future. Traits whose methods return it can be used as trait objects.
-pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// A system that can execute attempts: Docker, Tenon's own container runtime, the host itself, or a
 /// Kubernetes cluster.
@@ -199,34 +196,6 @@ pub trait Sink: Send + Sync {
     }
 }
 
-/// Tells an attempt when to stop, and whether the agent's lease allows it to run.
-#[derive(Clone, Debug, Default)]
-pub struct Cancel {
-    /// A token that is cancelled when the attempt must stop. The backend then sends SIGTERM to the
-    /// containers, or SIGKILL if `kill` is cancelled too.
-    pub stop: CancellationToken,
-    /// A token that is cancelled when the grace period has expired and the containers must be
-    /// killed. Without a grace period, it is cancelled before `stop`.
-    pub kill: CancellationToken,
-    /// A token that is cancelled when the attempt's result is no longer needed, for example because
-    /// the attempt was moved to another agent.
-    pub unwanted: CancellationToken,
-    /// A token that is cancelled, before `stop`, when the agent shuts down or loses its lease. In
-    /// that case, work in an external system such as a Kubernetes cluster keeps running.
-    pub leaving: CancellationToken,
-    /// The agent's lease. While it is not valid, the attempt must not start any containers.
-    pub lease: LeaseView,
-}
-
-/// The attempts and runs that an earlier process of this agent has left behind.
-#[derive(Clone, Debug, Default)]
-pub struct RecoveredWork {
-    /// The attempts that the earlier process had started.
-    pub attempts: Vec<AttemptId>,
-    /// The IDs of the runs that still have files or other resources on the backend.
-    pub runs: Vec<String>,
-}
-
 /// The options that all backends have in common.
 #[derive(Clone, Debug, Default)]
 pub struct BackendOptions {
@@ -251,14 +220,4 @@ pub struct BackendOptions {
     pub house: HousekeepingOptions,
     /// A handler that is called when a step fails, before its containers are removed.
     pub on_failure: Option<Arc<dyn OnFailure>>,
-}
-
-/// An error of a backend, such as an unreachable Docker daemon.
-#[derive(Debug, thiserror::Error)]
-#[error("{code}: {message}")]
-pub struct BackendError {
-    /// A stable code that identifies the kind of error, such as `docker/unreachable`.
-    pub code: &'static str,
-    /// The error message for the user: what failed, where, why, and what to do.
-    pub message: String,
 }

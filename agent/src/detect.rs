@@ -3,11 +3,12 @@
 
 use std::sync::Arc;
 
-use crate::backend::{Backend, BackendError, BackendOptions};
+use crate::backend::{Backend, BackendOptions};
 use crate::backends::docker::DockerBackend;
 use crate::backends::docker::endpoint::{self, DaemonSetting};
 use crate::backends::kubernetes::{ClusterBackend, ClusterOptions};
 use crate::backends::linux::{HostBackend, probe_containers};
+use crate::error::BackendError;
 
 /// The display name of the `containers` backend, used when telling the user which backend was
 /// selected.

@@ -113,7 +113,8 @@ async fn check_file_access(docker: &Docker, data_dir: &Path) -> (Check, Option<F
         detail,
         hint: hint.to_owned(),
     };
-    let found = crate::pod::make_dir(data_dir, 0o700).and_then(|()| fs::canonicalize(data_dir));
+    let found =
+        crate::directories::make_dir(data_dir, 0o700).and_then(|()| fs::canonicalize(data_dir));
     let Ok(data_dir) = found else {
         return (check(false, "cannot create the agent's directory".to_owned(), ""), None);
     };
@@ -134,7 +135,8 @@ async fn check_file_access(docker: &Docker, data_dir: &Path) -> (Check, Option<F
 
 fn check_data_directory(data_dir: &Path) -> Check {
     let probe = data_dir.join(".probe");
-    let written = crate::pod::make_dir(data_dir, 0o700).and_then(|()| fs::write(&probe, b"x"));
+    let written =
+        crate::directories::make_dir(data_dir, 0o700).and_then(|()| fs::write(&probe, b"x"));
     let _ = fs::remove_file(&probe);
     Check {
         name: "agent directory",

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use flate2::read::GzDecoder;
 
-use crate::pod::make_dir;
+use crate::directories::make_dir;
 
 static COMPRESSED: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/tenon-entrypoint.gz"));
 /// A hash that identifies this version of the entrypoint program.

@@ -18,9 +18,11 @@ use tenon_entrypoint::lent::LentDirectory;
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
-use crate::backend::{BackendError, BackendOptions, Sink};
+use crate::backend::{BackendOptions, Sink};
+use crate::directories::{entries, make_dir, unique_number, user};
+use crate::error::BackendError;
 use crate::owner::{Owner, is_dead};
-use crate::pod::{ContainerPlan, entries, make_dir, unique_number, user};
+use crate::pod::ContainerPlan;
 
 /// The error message for the usual reason why the helper cannot change the ownership or permissions
 /// of all files in a directory.

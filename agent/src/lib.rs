@@ -10,17 +10,21 @@
 mod agent;
 mod artifacts;
 mod attempt;
+mod attempt_sink;
 pub mod backend;
 pub mod backends;
+pub mod cancel;
 pub mod clock;
 mod credentials;
 mod departure;
 #[allow(clippy::disallowed_methods, reason = "only examines files of the machine")]
 pub mod detect;
+mod directories;
 #[allow(clippy::disallowed_methods, reason = "only examines files of the machine")]
 pub mod doctor;
 mod ended_attempts;
 pub mod entrypoint_binary;
+pub mod error;
 mod failure;
 pub mod guard;
 pub mod health;
@@ -40,6 +44,7 @@ mod process;
 mod proxies;
 pub mod record;
 mod runner;
+mod running_attempt;
 mod session;
 pub mod shell;
 pub mod spool;

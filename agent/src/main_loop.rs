@@ -22,14 +22,17 @@ use tokio::task::{Id, JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use crate::agent::AgentOptions;
-use crate::attempt::{self, AttemptMessage, UnnumberedReport};
-use crate::backend::{Backend, Cancel, RecoveredWork};
+use crate::attempt;
+use crate::attempt_sink::{AttemptMessage, UnnumberedReport};
+use crate::backend::Backend;
+use crate::cancel::Cancel;
 use crate::clock::now_ms;
 use crate::ended_attempts::EndedAttempts;
 use crate::guard::{Guard, OnExpiry};
 use crate::housekeeping::DataInUse;
 use crate::lease::{Lease, SentHeartbeats};
 use crate::outgoing::Outgoing;
+use crate::pod::RecoveredWork;
 use crate::spool::{RecoveredSpool, Spool, SpoolError, SpoolProgress};
 use crate::workspaces::Workspaces;
 

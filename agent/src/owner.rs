@@ -7,15 +7,11 @@
 
 #![expect(clippy::disallowed_methods, reason = "no container mounts these files")]
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use crate::backend::BackendError;
-use crate::pod::{entries, make_dir};
-
-/// The name of the file that records the owner of its parent directory.
-pub const OWNER_FILE: &str = "owner";
+use crate::directories::{OWNER_FILE, entries, make_dir};
+use crate::error::BackendError;
 
 /// The prefix of owner names that refer to an agent of a cluster, not to a process.
 const AGENT_PREFIX: &str = "agent:";

@@ -10,12 +10,12 @@ mod protocols;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tenon_tekton::k8s::{HttpGetAction, IntOrString, LifecycleHandler, Probe};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-use crate::backend::BoxFuture;
 use crate::pod::ContainerPlan;
 pub use protocols::Connection;
 

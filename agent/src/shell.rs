@@ -10,8 +10,10 @@ use tenon_proto::agent::v1::{AttemptId, ended::Outcome};
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 
-use crate::backend::{BackendError, BoxFuture, Cancel};
+use crate::cancel::Cancel;
+use crate::error::BackendError;
 use crate::failure::Failure;
+use futures_util::future::BoxFuture;
 
 /// The command that a shell runs if the user specifies none. It starts bash if the image contains
 /// it, and sh otherwise.

@@ -8,6 +8,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use futures_util::stream::poll_fn;
 use tenon_client::Access;
 use tenon_client::connect::{MAX_MESSAGE, connect};
@@ -24,7 +25,9 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tonic::Streaming;
 
-use crate::backend::{Backend, BackendError, BoxFuture, Cancel, Sink};
+use crate::backend::{Backend, Sink};
+use crate::cancel::Cancel;
+use crate::error::BackendError;
 use crate::record::PendingMark;
 use crate::shell::{ShellRequest, Streams, TerminalOutput, TerminalSize};
 use crate::workspaces::Workspaces;

@@ -4,8 +4,9 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tenon_agent::backend::{Backend, BackendOptions, Cancel};
+use tenon_agent::backend::{Backend, BackendOptions};
 use tenon_agent::backends::kubernetes::{ClusterBackend, ClusterOptions, checks};
+use tenon_agent::cancel::Cancel;
 use tenon_agent::owner::Owner;
 use tenon_journal::output;
 use tenon_proto::agent::v1::ended::Outcome;

@@ -1,10 +1,11 @@
 //! Tests of steps on a real Docker daemon: their order, results, directories and cleanup.
 
-use crate::support::{IMAGE, Machine, WITH_ENTRYPOINT};
 use serde_json::json;
-use tenon_agent::backend::Cancel;
+use tenon_agent::cancel::Cancel;
 use tenon_proto::agent::v1::Ending;
 use tenon_proto::agent::v1::ended::Outcome;
+
+use crate::support::{IMAGE, Machine, WITH_ENTRYPOINT};
 
 #[tokio::test]
 async fn single_step_is_reported() {

@@ -4,13 +4,15 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::support::{self, Machine, StoredReports, docker, invocation};
 use serde_json::json;
-use tenon_agent::backend::{Backend, Cancel};
+use tenon_agent::backend::Backend;
+use tenon_agent::cancel::Cancel;
 use tenon_proto::agent::v1::RunSpec;
 use tenon_proto::agent::v1::ended::Outcome;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::task::JoinSet;
+
+use crate::support::{self, Machine, StoredReports, docker, invocation};
 
 const DAEMON: &str = "/var/run/docker.sock";
 

@@ -4,12 +4,14 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use crate::host_support::{Machine, Reports, pod, step};
 use serde_json::json;
-use tenon_agent::backend::{Backend, Cancel};
+use tenon_agent::backend::Backend;
+use tenon_agent::cancel::Cancel;
 use tenon_proto::agent::v1::{
     AttemptId, Ending, RunSpec, TaskInvocation, ended::Outcome, report::What,
 };
+
+use crate::host_support::{Machine, Reports, pod, step};
 
 #[tokio::test]
 async fn steps_run_in_order_and_share_what_tekton_shares() {

@@ -7,8 +7,9 @@ use std::task::Poll;
 use std::time::Duration;
 
 use serde_json::json;
-use tenon_agent::backend::{Backend, Cancel};
+use tenon_agent::backend::Backend;
 use tenon_agent::backends::linux::HostBackend;
+use tenon_agent::cancel::Cancel;
 use tenon_agent::clock::since_boot;
 use tenon_agent::guard::{self, Guard, GuardArgs, GuardOptions, OnExpiry};
 use tenon_proto::agent::v1::{Ending, TaskInvocation, ended::Outcome, report::What};

@@ -7,9 +7,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::coordinators::{Cluster, Node, RUN, cluster, serve};
-use tenon_agent::backend::{Backend, BackendError, BoxFuture, Cancel, RecoveredWork, Sink};
+use futures_util::future::BoxFuture;
+use tenon_agent::backend::{Backend, Sink};
+use tenon_agent::cancel::Cancel;
+use tenon_agent::error::BackendError;
 use tenon_agent::guard::{GuardOptions, OnExpiry};
+use tenon_agent::pod::RecoveredWork;
 use tenon_agent::record::Mark;
 use tenon_agent::spool::{DiskSpool, SpoolOptions};
 use tenon_agent::{Agent, AgentOptions, ConnectionChange, ServeOptions};
@@ -21,6 +24,8 @@ use tokio::net::TcpListener;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
+
+use crate::coordinators::{Cluster, Node, RUN, cluster, serve};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -20,7 +20,7 @@ use crate::clock::now_ms;
 use crate::failure::Failure;
 use crate::mask::Masker;
 use crate::pod::PodPlan;
-use crate::runner::Attempt;
+use crate::running_attempt::Attempt;
 use crate::task_files::WritableMounts;
 use crate::workspaces::retry;
 

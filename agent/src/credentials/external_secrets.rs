@@ -13,7 +13,7 @@ use tenon_tekton::k8s::Secret;
 
 use super::command::SecretsCommand;
 use super::{CredentialSources, config_error, explain_refusal, request_failure, unless_stopped};
-use crate::backend::Cancel;
+use crate::cancel::Cancel;
 use crate::failure::Failure;
 
 /// An attempt whose external secrets have been fetched or removed.

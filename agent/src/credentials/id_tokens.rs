@@ -17,7 +17,7 @@ use tenon_proto::agent::v1::{AttemptId, IssueTokenRequest};
 use tokio::time::sleep;
 
 use super::{CredentialSources, explain_refusal, unless_stopped};
-use crate::backend::Cancel;
+use crate::cancel::Cancel;
 use crate::failure::Failure;
 use crate::pod::{PodDir, PodPlan, TokenFile, VisibleFiles};
 use crate::record::AttemptMasker;

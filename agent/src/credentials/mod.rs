@@ -9,12 +9,12 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use command::SecretsCommand;
 use tenon_client::{Client, Options};
 
-use crate::backend::Cancel;
+use crate::cancel::Cancel;
 use crate::failure::Failure;
 use crate::session::ServeOptions;
-use command::SecretsCommand;
 
 /// The sources from which an agent obtains ID tokens and external secrets. The default value has no
 /// sources, as in a local run.

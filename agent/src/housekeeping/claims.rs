@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use super::DataInUse;
-use crate::owner::OWNER_FILE;
+use crate::directories::OWNER_FILE;
 
 /// Returns the directories of failed runs whose workspace volumes (claims) have gone unused for at
 /// least `keep`. These directories can be deleted.

@@ -14,7 +14,8 @@ use tenon_proto::agent::v1::{AttemptId, Infra, Stop, TaskInvocation, Welcome, en
 use tokio::task::JoinSet;
 
 use super::{MainLoop, SHUTDOWN_GRACE};
-use crate::attempt::{self, AttemptSink};
+use crate::attempt;
+use crate::attempt_sink::AttemptSink;
 use crate::clock::since_boot;
 use crate::guard::{Guard, OnExpiry};
 use crate::lease::Lease;

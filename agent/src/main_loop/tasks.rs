@@ -6,8 +6,9 @@ use tenon_proto::agent::v1::{EndRun, Ended, Infra, RunSpec, Stop, Stopped, TaskI
 use tokio::task::{Id, JoinError};
 
 use super::{MainLoop, SHUTDOWN_GRACE};
-use crate::attempt::{self, AttemptSink};
-use crate::backend::Cancel;
+use crate::attempt;
+use crate::attempt_sink::AttemptSink;
+use crate::cancel::Cancel;
 use crate::clock::now_ms;
 
 impl MainLoop {

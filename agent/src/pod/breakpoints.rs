@@ -13,8 +13,8 @@ use tenon_entrypoint::breakpoint::{BreakpointKind, RELEASES, Release};
 use tenon_proto::agent::v1::{AttemptId, TaskInvocation};
 use tenon_tekton::pod::Pod;
 
-use super::dir::make_dir;
 use super::{PodDir, attempt_key};
+use crate::directories::make_dir;
 
 /// The name of the private file that stores the task attempt's specification. It is needed to open
 /// a shell while a step is paused at a breakpoint.

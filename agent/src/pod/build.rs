@@ -2,19 +2,19 @@
 //! their directories and files.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fmt, io};
 
 use tenon_proto::agent::v1::{AttemptId, TaskInvocation};
 use tenon_tekton::budget::Budget;
 use tenon_tekton::pod::Pod;
 
-use crate::policy::{Policy, REJECTION_REASON};
-use crate::test_reports;
-
 use super::container::{PlanContext, sidecar_plan, step_plan};
-use super::{Claims, Materials, MemoryBudget, PodDir, PodPlan, PodRefusal, credentials, volumes};
+use super::{
+    Claims, Materials, MemoryBudget, PodDir, PodPlan, PodRefusal, TEST_REPORTS_ANNOTATION,
+    credentials, volumes,
+};
+use crate::policy::{Policy, REJECTION_REASON};
 
 /// The properties of this machine that determine how containers are created: paths, variables and
 /// permissions.
@@ -160,7 +160,7 @@ pub fn build(
             .collect(),
         dns: pod.dns.clone(),
         host_network: pod.host_network,
-        test_reports: pod.annotations.get(test_reports::ANNOTATION).cloned().unwrap_or_default(),
+        test_reports: pod.annotations.get(TEST_REPORTS_ANNOTATION).cloned().unwrap_or_default(),
         fs_group,
         token_files,
         warnings,

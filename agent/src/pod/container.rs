@@ -23,8 +23,9 @@ use super::plan::{
 };
 use super::{
     Materials, PodDir, READY_FILE, RECORD_DIR, SPEC_DIR, VisibleFiles, breakpoints, quantity,
-    scripts, user, volumes,
+    scripts, volumes,
 };
+use crate::directories::user;
 use crate::native::plan as native;
 use crate::policy::Rights;
 

@@ -25,11 +25,8 @@ mod volumes;
 
 pub use build::{BuildError, DefaultEnv, MachineContext, VisibleFiles, build};
 pub use claims::Claims;
-pub use dir::{PodDir, attempt_key};
-pub(crate) use dir::{
-    READY_CONTENT, entries, is_executable, make_dir, private_base, remove_tree, runs_dir,
-    unique_number, user,
-};
+pub use dir::{PodDir, RecoveredWork, attempt_key};
+pub(crate) use dir::{READY_CONTENT, runs_dir};
 pub use fs_group::GroupedVolumes;
 pub use limits::{MemoryBudget, SizeLimit, machine_memory};
 pub use materials::{ConfigMapValues, Materials, SecretValues};
@@ -50,3 +47,5 @@ pub const RECORD_DIR: &str = "/tekton/.record";
 pub const ENTRYPOINT: &str = "/tekton/bin/entrypoint";
 /// The file that the first step waits for. The step starts as soon as the file is not empty.
 pub const READY_FILE: &str = "/tekton/downward/ready";
+/// The annotation of a Task that contains the glob patterns of its test reports.
+pub const TEST_REPORTS_ANNOTATION: &str = "tenon.dev/test-reports";

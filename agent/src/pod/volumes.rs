@@ -14,11 +14,10 @@ use tenon_tekton::k8s::{HostPathVolumeSource, KeyToPath, Volume, VolumeProjectio
 use tenon_tekton::pod::{DIRECTORY_DRIVER, Pod};
 
 use super::build::{BuildError, MachineContext, VisibleFiles};
-use super::dir::make_dir;
 use super::env::{container_resource_field, pod_field};
-use super::{Bind, Claims, Materials, PodDir, PodRefusal, limits, paths};
+use super::{Bind, Claims, Materials, PodDir, PodRefusal, TEST_REPORTS_ANNOTATION, limits, paths};
+use crate::directories::make_dir;
 use crate::policy::Policy;
-use crate::test_reports;
 
 /// The file or directory on this machine that backs a volume.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -254,7 +253,7 @@ fn size_limit(machine: &MachineContext, pod: &Pod, volume: &Volume) -> Option<u6
         mount.name == volume.name && !(mount.sub_path.is_empty() && mount.sub_path_expr.is_empty())
     });
     let is_read_by_agent = pod.breakpoints.is_some()
-        || pod.annotations.contains_key(test_reports::ANNOTATION)
+        || pod.annotations.contains_key(TEST_REPORTS_ANNOTATION)
         || pod.annotations.contains_key(crate::artifacts::ANNOTATION);
     limit.filter(|&bytes| bytes > 0 && !has_parts && !is_read_by_agent)
 }

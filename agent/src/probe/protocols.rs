@@ -112,8 +112,8 @@ mod tests {
     use tokio_rustls::TlsAcceptor;
 
     use super::super::{SidecarAccess, run_probe};
-    use crate::backend::BoxFuture;
     use crate::pod::{ContainerCommand, ContainerKind, ContainerPlan, PullPolicy};
+    use futures_util::future::BoxFuture;
 
     use super::*;
 

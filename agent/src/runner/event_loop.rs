@@ -4,17 +4,17 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
-use futures_util::future::{FutureExt as _, join_all};
+use futures_util::future::{BoxFuture, FutureExt as _, join_all};
 use futures_util::stream::{BoxStream, FuturesUnordered, StreamExt as _};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::{Attempt, ContainerEvent, Containers, Signal};
-use crate::backend::BoxFuture;
+use super::{ContainerEvent, Containers, Signal};
 use crate::failure::Failure;
 use crate::pod::{ContainerPlan, PodPlan, PodRefusal};
 use crate::probe;
 use crate::record::{self, AttemptMasker, Mark, RecordEvent, RecordFile, RecordFollower};
+use crate::running_attempt::Attempt;
 
 /// The maximum number of containers of an attempt that are started in parallel.
 const MAX_PARALLEL_STARTS: usize = 4;

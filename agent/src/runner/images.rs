@@ -2,9 +2,9 @@
 
 use tenon_entrypoint::signal;
 
-use super::Attempt;
 use crate::failure::Failure;
 use crate::pod::{ContainerPlan, PodPlan};
+use crate::running_attempt::Attempt;
 
 /// Writes a container's spec file, which tells the entrypoint to run the step's command or the
 /// image's default command. The other arguments come from the image configuration.

@@ -18,6 +18,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::OnceLock;
 
+use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -25,7 +26,8 @@ use tenon_proto::agent::v1::{AttemptId, Ran, TaskInvocation, ended::Outcome};
 use tenon_tekton::pod::Pod;
 
 use crate::artifacts::save_artifacts;
-use crate::backend::{BackendOptions, BoxFuture, Cancel, Sink};
+use crate::backend::{BackendOptions, Sink};
+use crate::cancel::Cancel;
 use crate::credentials::external_secrets;
 use crate::credentials::id_tokens::TokenWriter;
 use crate::failure::Failure;
@@ -36,25 +38,9 @@ use crate::pod::{
 };
 use crate::probe::SidecarAccess;
 use crate::record::{AttemptMasker, ContainerDetails, Mark, RecordFile, mark};
+use crate::running_attempt::Attempt;
 use crate::{entrypoint_binary, test_reports};
 pub use shell::{InteractiveContainers, open_shell, shell_options};
-
-/// One attempt to run a task on this agent, with everything that its containers need.
-#[derive(Clone)]
-pub struct Attempt<'a> {
-    pub options: &'a BackendOptions,
-    pub id: AttemptId,
-    /// The name of the attempt on this machine, which is part of the names of its directories and
-    /// containers.
-    pub key: String,
-    pub dir: PodDir,
-    pub sink: &'a dyn Sink,
-    pub cancel: &'a Cancel,
-    /// Whether the attempt was started before an agent restart and is now being resumed.
-    pub adopted: bool,
-    /// The index and exit code of the first step that has failed. Empty if none has failed yet.
-    pub failed: OnceLock<(usize, i32)>,
-}
 
 /// A signal for a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

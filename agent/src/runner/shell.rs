@@ -7,12 +7,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use futures_util::future::BoxFuture;
 use tenon_confined::ConfinedDir;
 use tenon_proto::agent::v1::{AttemptId, TaskInvocation};
 use tenon_tekton::pod::Pod;
 
-use super::{Attempt, Containers, machine_context};
-use crate::backend::{BackendError, BackendOptions, BoxFuture, Sink};
+use super::{Containers, machine_context};
+use crate::backend::{BackendOptions, Sink};
+use crate::error::BackendError;
 use crate::failure::Failure;
 use crate::owner::{Owner, own_directory};
 use crate::pod::breakpoints::HeldStep;
@@ -20,6 +22,7 @@ use crate::pod::{
     self, Bind, ContainerCommand, ContainerPlan, PodDir, PodPlan, VisibleFiles, attempt_key,
     path_error, runs_dir,
 };
+use crate::running_attempt::Attempt;
 use crate::shell::{FailedStep, ShellRequest, StepShells, Streams, TerminalOutput, TerminalSize};
 
 /// The directories that are private to each debug shell rather than shared with the attempt.

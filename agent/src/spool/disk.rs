@@ -115,7 +115,7 @@ impl DiskSpool {
             dir: dir.display().to_string(),
             why: why.to_string(),
         };
-        crate::pod::make_dir(&parent, 0o700).map_err(|error| damaged(&parent, &error))?;
+        crate::directories::make_dir(&parent, 0o700).map_err(|error| damaged(&parent, &error))?;
         let lock = lock(&options.data_dir)?;
         let lives = incarnations(&parent).map_err(|error| damaged(&parent, &error))?;
         let incarnation = match &lives[..] {

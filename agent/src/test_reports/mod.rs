@@ -15,13 +15,10 @@ use tenon_proto::agent::v1::{TestFailure, Tested, report};
 use crate::clock::now_ms;
 use crate::mask::Masker;
 use crate::pod::PodPlan;
-use crate::runner::Attempt;
+use crate::running_attempt::Attempt;
 use crate::task_files::WritableMounts;
 
 pub use encoding::decode;
-
-/// The annotation of a Task that contains the glob patterns of its test reports.
-pub const ANNOTATION: &str = "tenon.dev/test-reports";
 
 /// The maximum number of test cases that are counted in one test report.
 const MAX_CASES: u32 = 10_000;

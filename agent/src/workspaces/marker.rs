@@ -14,8 +14,8 @@ use tenon_proto::agent::v1::ClaimUse;
 use tenon_proto::agent::v1::claim_use::From;
 
 use super::is_whole;
+use crate::directories::make_dir;
 use crate::owner::boot_id;
-use crate::pod::make_dir;
 
 /// Identifies which version of a persistent workspace (claim) a directory contains.
 ///

@@ -26,11 +26,14 @@ use tenon_proto::agent::v1::{
 use tokio::sync::{OwnedMutexGuard, OwnedRwLockReadGuard, RwLock};
 use tokio_util::sync::CancellationToken;
 
-use crate::attempt::AttemptSink;
-use crate::backend::{Backend, BackendError, Cancel, Sink};
+use crate::attempt_sink::AttemptSink;
+use crate::backend::{Backend, Sink};
+use crate::cancel::Cancel;
+use crate::directories::{make_dir, remove_tree, unique_number, user};
+use crate::error::BackendError;
 use crate::lease::LeaseView;
 use crate::owner::{Owner, own_directory};
-use crate::pod::{claims, make_dir, remove_tree, unique_number, user};
+use crate::pod::claims;
 pub(crate) use chunks::CoordinatorChunks;
 use marker::Marker;
 use notes::Notes;

@@ -4,16 +4,16 @@
 
 #![expect(clippy::disallowed_methods, reason = "no container mounts these files")]
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use prost::Message;
 use tenon_proto::agent::v1::ended::Outcome;
 use tenon_proto::agent::v1::{AttemptId, ClaimUse, Ended, TaskInvocation};
 
 use super::marker::write_durably;
-use crate::pod::{attempt_key, make_dir};
+use crate::directories::make_dir;
+use crate::pod::attempt_key;
 
 const CLAIMS_SUFFIX: &str = "uses";
 const OUTCOME_SUFFIX: &str = "outcome";

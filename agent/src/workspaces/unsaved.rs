@@ -6,7 +6,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Workspaces;
 use super::marker::Marker;
-use crate::backend::Cancel;
+use crate::cancel::Cancel;
 
 impl Workspaces {
     /// Saves a workspace that no task is using, and returns the ID of the snapshot. Returns `None`

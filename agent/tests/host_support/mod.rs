@@ -8,9 +8,11 @@ use std::path::Path;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use serde_json::json;
-use tenon_agent::backend::{Backend, BackendOptions, BoxFuture, Cancel, Sink};
+use tenon_agent::backend::{Backend, BackendOptions, Sink};
 use tenon_agent::backends::linux::{self, HostBackend};
+use tenon_agent::cancel::Cancel;
 use tenon_agent::owner::Owner;
 use tenon_agent::record::{Mark, PendingMark};
 use tenon_proto::agent::v1::{

@@ -7,9 +7,11 @@
 use std::process::Command;
 use std::sync::{Arc, Mutex, OnceLock};
 
+use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
-use tenon_agent::backend::{Backend, BackendOptions, BoxFuture, Cancel, Sink};
+use tenon_agent::backend::{Backend, BackendOptions, Sink};
 use tenon_agent::backends::docker::DockerBackend;
+use tenon_agent::cancel::Cancel;
 use tenon_agent::policy::Policy;
 use tenon_agent::record::PendingMark;
 use tenon_journal::output;

@@ -10,7 +10,7 @@ use bollard::models::ContainerStateStatusEnum;
 use bollard::query_parameters::{
     InspectContainerOptions, KillContainerOptionsBuilder, StartContainerOptions,
 };
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::BoxStream;
 use serde::{Deserialize, Serialize};
 use tenon_entrypoint::relay::RelayRequest;
@@ -23,14 +23,14 @@ use super::pinned_mounts::PinnedMounts;
 use super::remote::RelayConnection;
 use super::sidecar::DockerSidecar;
 use super::{DockerBackend, error, labels};
-use crate::backend::BoxFuture;
 use crate::clock::now_ms;
 use crate::failure::Failure;
 use crate::pod::{DefaultEnv, PodPlan, READY_CONTENT, VisibleFiles};
 use crate::probe::SidecarAccess;
 use crate::record::{ContainerDetails, RecordFile};
 use crate::runner::images::has_cached_result;
-use crate::runner::{Attempt, ContainerEvent, Containers, Signal};
+use crate::runner::{ContainerEvent, Containers, Signal};
+use crate::running_attempt::Attempt;
 use crate::shell::TerminalSize;
 
 mod creation;

@@ -12,7 +12,7 @@ use bollard::{API_DEFAULT_VERSION, Docker};
 use serde_json::Value;
 
 use super::{registry, ssh};
-use crate::backend::BackendError;
+use crate::error::BackendError;
 
 /// The timeout for responses of the Docker daemon. It is long, because pulling images and starting
 /// containers can be slow.

@@ -2,7 +2,7 @@
 
 use bollard::errors::Error;
 
-use crate::backend::BackendError;
+use crate::error::BackendError;
 use crate::failure::Failure;
 
 impl Failure {

@@ -22,8 +22,8 @@ use tenon_confined::ConfinedDir;
 
 use super::error;
 use super::remote::image;
-use crate::backend::BackendError;
-use crate::pod::{private_base, remove_tree};
+use crate::directories::{private_base, remove_tree};
+use crate::error::BackendError;
 
 /// The way in which the Docker daemon can access the agent's files.
 #[derive(Clone, Debug, PartialEq, Eq)]

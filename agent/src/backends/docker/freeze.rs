@@ -11,7 +11,7 @@ use bollard::query_parameters::{KillContainerOptionsBuilder, ListContainersOptio
 use futures_util::future::join_all;
 
 use super::{connect, error, labels};
-use crate::backend::BackendError;
+use crate::error::BackendError;
 
 /// Returns whether the Docker daemon can pause containers. A rootless daemon needs cgroup version 2
 /// for this.

@@ -11,9 +11,11 @@ use super::images::Image;
 use super::remote::image;
 use super::user_mapping::UserMapping;
 use super::{DockerBackend, error};
-use crate::backend::{BackendError, Sink};
+use crate::backend::Sink;
+use crate::directories::user;
+use crate::error::BackendError;
 use crate::lending::OwnershipHelper;
-use crate::pod::{ContainerPlan, PodPlan, user};
+use crate::pod::{ContainerPlan, PodPlan};
 
 /// The mount point, inside the helper container, of the directory whose ownership is being changed.
 const DIRECTORY_MOUNT: &str = "/tekton/lent";

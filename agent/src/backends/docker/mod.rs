@@ -41,17 +41,18 @@ use bollard::query_parameters::{
     InspectContainerOptions, KillContainerOptionsBuilder, ListContainersOptionsBuilder,
     RemoveContainerOptionsBuilder,
 };
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use tenon_proto::agent::v1::{AttemptId, RunSpec, TaskInvocation, ended};
 
-use crate::backend::{
-    Backend, BackendError, BackendOptions, BoxFuture, Cancel, RecoveredWork, Sink,
-};
+use crate::backend::{Backend, BackendOptions, Sink};
+use crate::cancel::Cancel;
 pub use crate::entrypoint_binary::place as place_entrypoint;
+use crate::error::BackendError;
 use crate::health::Health;
 use crate::housekeeping::DataInUse;
 use crate::housekeeping::orphans::Orphans;
 use crate::owner::{disown_directory, is_of_this_machine, own_directory};
+use crate::pod::RecoveredWork;
 use crate::pod::{DefaultEnv, PodDir, PodPlan, VisibleFiles, attempt_key, claims, runs_dir};
 use crate::record::Mark;
 use crate::runner::{self, open_shell, shell_options};
@@ -117,7 +118,7 @@ impl DockerBackend {
         let file_access = file_access?;
         // Files that are copied to the daemon are not executed in the agent's directory.
         if file_access != FileAccess::Apart {
-            super::linux::check_mount_options(&options.data_dir)?;
+            crate::directories::check_mount_options(&options.data_dir)?;
         }
         // If the request has failed, default values are used.
         let machine = machine.unwrap_or_default();

@@ -14,12 +14,12 @@ use bollard::container::LogOutput;
 use bollard::errors::Error;
 use bollard::exec::{CreateExecOptions, StartExecOptions, StartExecResults};
 use bollard::query_parameters::InspectContainerOptions;
+use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio_util::io::StreamReader;
 
-use crate::backend::BoxFuture;
 use crate::pod::{ContainerPlan, ENTRYPOINT};
 use crate::probe::{
     Connection, RESPONSE_HEAD_BYTES, SidecarAccess, ask_directly, connect_directly,

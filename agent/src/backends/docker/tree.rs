@@ -10,8 +10,8 @@ use std::sync::{Mutex, PoisonError};
 use bollard::Docker;
 
 use super::helper::{self, HelperTask};
+use crate::directories::remove_tree;
 use crate::owner::Owner;
-use crate::pod::remove_tree;
 
 /// Removes directories, even if they contain files that containers have created as other users.
 pub struct TreeRemover {

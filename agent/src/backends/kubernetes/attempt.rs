@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::FutureExt as _;
+use futures_util::future::{BoxFuture, FutureExt as _};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -33,7 +33,8 @@ use super::state::{
     AttemptEnd, AttemptSelector, AttemptState, ContainerResult, ContainerState, find_state,
     merge_states,
 };
-use crate::backend::{BoxFuture, Cancel, Sink};
+use crate::backend::Sink;
+use crate::cancel::Cancel;
 use crate::failure::Failure;
 use crate::pod::{Materials, PodDir};
 use crate::record::{self, ContainerDetails, Mark, RecordEvent, RecordFile, RecordFollower, mark};

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::backend::BackendError;
+use crate::error::BackendError;
 
 /// The kind of error that a request to the Kubernetes cluster has caused. It determines how the
 /// agent reacts.

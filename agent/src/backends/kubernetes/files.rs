@@ -23,7 +23,7 @@ use super::error::{ApiError, ApiErrorKind};
 use super::mirror::mirror;
 use super::restricted;
 use super::run::{RunLocation, is_over, labels_of};
-use crate::backend::BackendError;
+use crate::error::BackendError;
 
 /// The number of bytes of an archive that are stored in one Secret. Kubernetes limits Secrets to 1
 /// MiB.

@@ -30,6 +30,7 @@ use std::time::Duration;
 
 use api::Api;
 use attempt::{FollowPlan, FollowedAttempt};
+use futures_util::future::BoxFuture;
 use hyper::Method;
 use tenon_proto::agent::v1::ended::Outcome;
 use tenon_proto::agent::v1::{AttemptId, RunSpec, TaskInvocation};
@@ -37,15 +38,16 @@ use tokio::process::Command;
 use tokio::sync::{OnceCell, watch};
 use tokio::task::JoinSet;
 
-use crate::backend::{
-    Backend, BackendError, BackendOptions, BoxFuture, Cancel, RecoveredWork, Sink,
-};
+use crate::backend::{Backend, BackendOptions, Sink};
+use crate::cancel::Cancel;
+use crate::directories::{make_dir, remove_tree};
+use crate::error::BackendError;
 use crate::failure::Failure;
 use crate::health::Health;
 use crate::housekeeping::DataInUse;
 use crate::housekeeping::orphans::Orphans;
 use crate::owner::{directories_of, disown_directory, own_directory};
-use crate::pod::{PodDir, attempt_key, make_dir, remove_tree};
+use crate::pod::{PodDir, RecoveredWork, attempt_key};
 use crate::record::Mark;
 pub use check::checks;
 use error::{ApiError, ApiErrorKind};

@@ -20,8 +20,8 @@ use tokio::task::JoinSet;
 
 use super::ClusterOptions;
 use super::error::{ApiError, ApiErrorKind};
-use crate::owner::{OWNER_FILE, is_dead, owner, unique_process_id};
-use crate::pod::{entries, make_dir, private_base, remove_tree, unique_number};
+use crate::directories::{OWNER_FILE, entries, make_dir, private_base, remove_tree, unique_number};
+use crate::owner::{is_dead, owner, unique_process_id};
 use crate::process::Process;
 
 /// The name of the file that identifies the running `kubectl proxy`, so that a later process of the

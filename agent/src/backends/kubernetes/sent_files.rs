@@ -9,7 +9,8 @@ use tenon_proto::agent::v1::{AttemptId, TaskInvocation};
 
 use super::run::{self, RunView};
 use super::{CLAIMS_DIR, ClusterBackend};
-use crate::backend::{Cancel, Sink};
+use crate::backend::Sink;
+use crate::cancel::Cancel;
 use crate::pod::claims;
 
 /// The timeout for copying files back from the cluster. The attempt's final report is held back for

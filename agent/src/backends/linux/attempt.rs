@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, ready};
 
+use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, StreamExt as _, iter, poll_fn};
 use serde::{Deserialize, Serialize};
 use tenon_confined::ConfinedDir;
@@ -21,14 +22,15 @@ use super::runtime::sandbox::Sandbox;
 use super::runtime::task::{ContainerInfo, ImageLocks, ImagePlan};
 use super::sidecar::HostSidecar;
 use super::{HostBackend, launch_request, launcher_files};
-use crate::backend::{Backend as _, BoxFuture};
+use crate::backend::Backend as _;
 use crate::failure::Failure;
 use crate::pod::{self, DefaultEnv, PodPlan, SPEC_FILE, VisibleFiles};
 use crate::probe::SidecarAccess;
 use crate::process;
 use crate::proxies::proxy_variables;
 use crate::record::ContainerDetails;
-use crate::runner::{Attempt, ContainerEvent, Containers, Signal};
+use crate::runner::{ContainerEvent, Containers, Signal};
+use crate::running_attempt::Attempt;
 
 /// The exit code with which a launcher reports that it could not create its container.
 const LAUNCH_FAILED: i32 = 125;
@@ -144,7 +146,7 @@ impl<'a> HostContainers<'a> {
         let (dir, data_dir) = (&self.attempt.dir, &self.attempt.options.data_dir);
         let hosts = write_hosts_file(plan, dir.root())?;
         let root = dir.root().join("root");
-        pod::make_dir(&root, 0o700)?;
+        crate::directories::make_dir(&root, 0o700)?;
         let mut requests = Vec::new();
         for one in plan.containers() {
             launch_request::check_user(one)?;

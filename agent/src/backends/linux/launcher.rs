@@ -8,12 +8,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
+use futures_util::future::BoxFuture;
 use tenon_entrypoint::KILL_SIGNAL;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{ChildStdin, Command};
 
 use super::launcher_files::{self, error_file, exit_file};
-use crate::backend::BoxFuture;
 use crate::owner::pid_and_start;
 use crate::process::Process;
 

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use tenon_entrypoint::KILL_SIGNAL;
 
-use crate::pod::make_dir;
+use crate::directories::make_dir;
 use crate::process::Process;
 
 /// The name of the file that lists the launchers of an attempt, the processes that create its

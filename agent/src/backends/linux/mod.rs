@@ -36,17 +36,19 @@ use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
 
 use attempt::HostContainers;
+use futures_util::future::BoxFuture;
 use tenon_entrypoint::Launch;
 use tenon_proto::agent::v1::{AttemptId, RunSpec, TaskInvocation, ended};
 
-use crate::backend::{
-    Backend, BackendError, BackendOptions, BoxFuture, Cancel, RecoveredWork, Sink,
-};
+use crate::backend::{Backend, BackendOptions, Sink};
+use crate::cancel::Cancel;
+use crate::directories::{check_mount_options, make_dir, remove_tree};
 use crate::entrypoint_binary;
+use crate::error::BackendError;
 use crate::housekeeping::orphans::Orphans;
 use crate::housekeeping::{DataInUse, claims as claims_of};
 use crate::owner::{disown_directory, own_directory};
-use crate::pod::{PodDir, attempt_key, claims, is_executable, make_dir, remove_tree, runs_dir};
+use crate::pod::{PodDir, RecoveredWork, attempt_key, claims, runs_dir};
 use crate::record::Mark;
 use crate::runner::{self, open_shell, shell_options};
 use crate::shell::{ShellRequest, Streams};
@@ -130,23 +132,6 @@ impl HostBackend {
 
     fn launcher(&self) -> PathBuf {
         self.entrypoint_dir.join("entrypoint")
-    }
-}
-
-/// Fails if programs in the agent's directory cannot be started, because its file system was
-/// mounted with `noexec`.
-pub(crate) fn check_mount_options(directory: &Path) -> Result<(), BackendError> {
-    match is_executable(directory) {
-        Ok(false) => Err(BackendError {
-            code: "agent/noexec",
-            message: format!(
-                "the file system of {} is mounted with the option noexec, so the agent cannot start \
-                 its programs there",
-                directory.display()
-            ),
-        }),
-        // If this is unknown, starting a program will show it.
-        _ => Ok(()),
     }
 }
 

@@ -8,10 +8,10 @@ use std::pin::Pin;
 use std::process::Stdio;
 use std::task::{Context, Poll};
 
+use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWriteExt as _, ReadBuf};
 use tokio::process::{Child, ChildStdin, Command};
 
-use crate::backend::BoxFuture;
 use crate::pod::{ContainerPlan, ENTRYPOINT};
 use crate::probe::{
     Connection, RESPONSE_HEAD_BYTES, SidecarAccess, ask_directly, connect_directly,

@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tenon_agent::ImageMap;
-use tenon_agent::backend::{Backend, BackendError, BackendOptions};
+use tenon_agent::backend::{Backend, BackendOptions};
 use tenon_agent::detect::{self, detect};
+use tenon_agent::error::BackendError;
 use tenon_agent::housekeeping::HousekeepingOptions;
 use tenon_agent::owner::Owner;
 use tenon_agent::policy::Policy;

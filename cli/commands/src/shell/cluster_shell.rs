@@ -2,7 +2,8 @@
 
 use std::future::pending;
 
-use tenon_agent::backend::{BackendError, Sink as _};
+use tenon_agent::backend::Sink as _;
+use tenon_agent::error::BackendError;
 use tenon_agent::shell::{Streams, TerminalOutput};
 use tenon_client::{Client, Error, Shell};
 use tenon_local::ended_run::objects_from_yaml;

@@ -12,8 +12,10 @@ mod terminal;
 use std::path::Path;
 use std::sync::Mutex;
 
+use futures_util::future::BoxFuture;
 use select_step::select_step;
-use tenon_agent::backend::{BackendError, BoxFuture, Sink};
+use tenon_agent::backend::Sink;
+use tenon_agent::error::BackendError;
 use tenon_agent::record::PendingMark;
 use tenon_agent::shell::ShellRequest;
 use tenon_history::{RunFile, RunStatus, Store, Summary};

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use tenon_agent::backend::BoxFuture;
+use futures_util::future::BoxFuture;
 use tenon_agent::shell::{FailedStep, OnFailure, ShellRequest, StepShells};
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;

@@ -6,7 +6,7 @@ use std::os::fd::AsRawFd as _;
 use std::pin::pin;
 use std::thread;
 
-use tenon_agent::backend::BackendError;
+use tenon_agent::error::BackendError;
 use tenon_agent::shell::{ShellRequest, Streams, TerminalInput, TerminalOutput, TerminalSize};
 use tokio::signal::unix::SignalKind;
 use tokio::sync::mpsc;

@@ -16,8 +16,9 @@ use crate::backends::docker::remote::{self, Helper, RelayConnection};
 use crate::backends::docker::{helper, ignored_limits, labels};
 use crate::failure::Failure;
 use crate::pod::{self, Bind, ContainerPlan, PodPlan};
+use crate::runner::Containers as _;
 use crate::runner::images::{pull_refusal, root_refusal, write_spec};
-use crate::runner::{Attempt, Containers as _};
+use crate::running_attempt::Attempt;
 
 impl DockerContainer {
     pub(super) fn new(id: String, plan: &ContainerPlan, image: &Image) -> DockerContainer {

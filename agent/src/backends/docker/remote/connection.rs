@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::RemoteFiles;
 use super::mirror::RecordMirror;
-use crate::backend::BackendError;
+use crate::error::BackendError;
 
 /// The maximum time without a connection to a Docker daemon on another machine. After that, the
 /// attempt fails.

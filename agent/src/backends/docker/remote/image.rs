@@ -8,9 +8,9 @@ use bollard::query_parameters::CreateImageOptionsBuilder;
 use futures_util::TryStreamExt as _;
 use tar::{EntryType, Header};
 
-use crate::backend::BackendError;
 use crate::backends::docker::error;
 use crate::entrypoint_binary::{self, ENTRYPOINT_HASH};
+use crate::error::BackendError;
 
 /// The name of the image for the agent's helper containers, without the tag.
 const IMAGE_NAME: &str = "tenon-entrypoint";

@@ -38,9 +38,10 @@ use tenon_entrypoint::relay::{HOLDER, RelayRequest};
 use tokio::io::AsyncWrite;
 
 use super::{error, labels};
-use crate::backend::BackendError;
+use crate::directories::private_base;
+use crate::error::BackendError;
 use crate::owner::Owner;
-use crate::pod::{ENTRYPOINT, private_base};
+use crate::pod::ENTRYPOINT;
 
 pub use abandoned::{abandoned_owners, reap_volumes, remove_volume, remove_volumes};
 pub use connection::{RECONNECT_TIMEOUT, RelayConnection};

@@ -16,7 +16,7 @@ use crate::pod::{PodDir, PodPlan};
 
 /// The files in an attempt's directory that are not uploaded to the remote Docker host. Only the
 /// agent needs them, to identify the attempt and to resume it after a restart.
-const AGENT_FILES: [&str; 3] = [crate::owner::OWNER_FILE, "begun", "adopt"];
+const AGENT_FILES: [&str; 3] = [crate::directories::OWNER_FILE, "begun", "adopt"];
 
 /// Returns the requests that create an attempt's files on the remote Docker host. Also deletes the
 /// local spec files, because they can contain Secrets. The entrypoint later deletes the remote

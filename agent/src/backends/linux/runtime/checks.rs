@@ -10,12 +10,12 @@ use tenon_images::Ownership;
 use super::control_groups::Hierarchies;
 use super::network::{CONNECTOR_REMEDY, Connector, shared_network};
 use super::{Limitation, detect_ownership, open_subordinate_ids, request, seccomp};
-use crate::backend::BackendError;
 use crate::backends::linux::launch_request::tmpfs;
 use crate::backends::linux::try_container;
+use crate::directories::user;
 use crate::doctor::Check;
 use crate::entrypoint_binary;
-use crate::pod::user;
+use crate::error::BackendError;
 use crate::policy::Rights;
 
 /// Checks whether the current user can run images, by starting a container with an empty image.

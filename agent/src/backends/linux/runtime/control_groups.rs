@@ -12,7 +12,8 @@ use std::time::Duration;
 use tenon_entrypoint::ControlGroup;
 
 use super::Limitation;
-use crate::pod::{Resources, entries, unique_number, user};
+use crate::directories::{entries, unique_number, user};
+use crate::pod::Resources;
 
 const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 /// The controllers that enforce the limits of containers.

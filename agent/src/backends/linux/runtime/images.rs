@@ -16,8 +16,8 @@ use crate::clock::now_ms;
 use crate::failure::Failure;
 use crate::native::programs::NativeImageFiles;
 use crate::pod::{ContainerPlan, PodPlan, PullPolicy};
-use crate::runner::Attempt;
 use crate::runner::images::pull_refusal;
+use crate::running_attempt::Attempt;
 
 /// The maximum number of local images whose names the agent reports to the coordinators.
 const MAX_REPORTED_IMAGES: usize = 100;

@@ -26,9 +26,11 @@ use control_groups::Hierarchies;
 use network::Connector;
 use tenon_images::{ImageStore, Ownership, StoreOptions, SubordinateIds, UserNamespace};
 
-use crate::backend::{BackendError, BackendOptions, Sink};
+use crate::backend::{BackendOptions, Sink};
+use crate::directories::{make_dir, user};
+use crate::error::BackendError;
 use crate::lending::{LentDirectories, OwnershipHelper};
-use crate::pod::{GroupedVolumes, make_dir, user};
+use crate::pod::GroupedVolumes;
 
 /// The state that all attempts of the backend `containers` share.
 pub struct Runtime {

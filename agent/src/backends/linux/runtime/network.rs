@@ -12,8 +12,9 @@ use tenon_entrypoint::TapInterface;
 use tenon_tekton::pod::Dns;
 
 use super::Limitation;
+use crate::directories::user;
 use crate::native::programs::in_path;
-use crate::pod::{PodPlan, user};
+use crate::pod::PodPlan;
 
 /// The IPv4 address assigned to every task that uses `pasta` for networking.
 const TASK_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 0, 2, 100);

@@ -15,8 +15,9 @@ use super::{Runtime, network, seccomp};
 use crate::backends::linux::launch_request::{
     DEFAULT_PATH, bind, mount_of, own_program, path_to_text, tmpfs,
 };
-use crate::pod::{ContainerPlan, ENTRYPOINT, PodDir, SPEC_DIR, SPEC_FILE, make_dir};
-use crate::runner::Attempt;
+use crate::directories::make_dir;
+use crate::pod::{ContainerPlan, ENTRYPOINT, PodDir, SPEC_DIR, SPEC_FILE};
+use crate::running_attempt::Attempt;
 
 /// The magic numbers of file systems that cannot be the upper layer of an overlay: overlayfs, NFS,
 /// FUSE, 9p and SMB.

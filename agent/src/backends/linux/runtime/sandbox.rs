@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tenon_images::Ownership;
 use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
@@ -14,13 +15,12 @@ use tokio::sync::Mutex;
 
 use super::Runtime;
 use super::network::{self, NameSettings};
-use crate::backend::BoxFuture;
 use crate::backends::linux::launch_request::path_to_text;
 use crate::backends::linux::launcher::{Launcher, LauncherResult, RecoveredLauncher};
 use crate::backends::linux::launcher_files::SANDBOX_INDEX;
 use crate::failure::Failure;
 use crate::pod::PodPlan;
-use crate::runner::Attempt;
+use crate::running_attempt::Attempt;
 
 /// The name of a marker file in the agent's directory, which records that `pasta` networking worked
 /// for the previous task. If it exists, containers start without waiting for `pasta`.

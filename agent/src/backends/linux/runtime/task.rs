@@ -16,8 +16,8 @@ use super::users::User;
 use super::{Limitation, Runtime, network};
 use crate::failure::Failure;
 use crate::pod::{ContainerPlan, PodDir, PodPlan, PodRefusal};
-use crate::runner::Attempt;
 use crate::runner::images::{has_cached_result, root_refusal, write_spec};
+use crate::running_attempt::Attempt;
 
 /// The data about the images of an attempt that a restarted agent needs to continue the attempt.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -102,7 +102,8 @@ impl Runtime {
         for image in prepared.requests.iter_mut().filter_map(|it| it.image.as_mut()) {
             image.saved_changes = step_changes.map(str::to_owned);
             // The directory of the attempt can be shared with earlier shells.
-            image.changes = image.changes.take().map(|it| it + &crate::pod::unique_number());
+            image.changes =
+                image.changes.take().map(|it| it + &crate::directories::unique_number());
         }
         Ok(prepared)
     }

@@ -1,0 +1,125 @@
+//! Creates, lists and removes the agent's own directories.
+
+use std::ffi::CString;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::{fs, io};
+
+use tenon_confined::ConfinedDir;
+
+use crate::error::BackendError;
+
+/// The name of the file that records the owner of its parent directory.
+pub const OWNER_FILE: &str = "owner";
+
+/// Returns the entries of a directory, or an empty list if it does not exist. Steps must not control
+/// any part of the path.
+#[expect(clippy::disallowed_methods, reason = "only for directories of the agent")]
+pub(crate) fn entries(dir: &Path) -> io::Result<Vec<fs::DirEntry>> {
+    match fs::read_dir(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        entries => entries?.collect(),
+    }
+}
+
+/// Returns the directory for files that can contain Secrets, and whether it is in memory. Without a
+/// memory file system, it is in `data_dir`.
+#[expect(clippy::disallowed_methods, reason = "no container mounts these files")]
+pub(crate) fn private_base(data_dir: &Path) -> (PathBuf, bool) {
+    let runtime_dir = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from);
+    let uid = user();
+    for base in [Some(PathBuf::from("/dev/shm")), runtime_dir].into_iter().flatten() {
+        let dir = base.join(format!("tenon-{uid}"));
+        if base.is_dir() && make_dir(&dir, 0o700).is_ok() && owned_by(&dir, uid) {
+            return (dir, true);
+        }
+    }
+    (data_dir.join("private"), false)
+}
+
+/// Returns the effective user ID of the current process.
+pub(crate) fn user() -> u32 {
+    // SAFETY: `geteuid` has no preconditions.
+    unsafe { libc::geteuid() }
+}
+
+/// Returns a number that this process has not used before, for unique names.
+pub(crate) fn unique_number() -> String {
+    static NEXT: AtomicU64 = AtomicU64::new(0);
+    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
+    let nanos = since.unwrap_or_default().as_nanos();
+    format!("{nanos}-{}", NEXT.fetch_add(1, Ordering::Relaxed))
+}
+
+/// Returns whether a directory belongs to the given user. If not, another user may have created it
+/// in a world-writable location.
+#[expect(clippy::disallowed_methods, reason = "no container mounts these files")]
+fn owned_by(dir: &Path, uid: u32) -> bool {
+    use std::os::unix::fs::MetadataExt;
+    fs::symlink_metadata(dir).is_ok_and(|meta| meta.is_dir() && meta.uid() == uid)
+}
+
+/// Returns whether the file system of a directory allows the execution of programs.
+#[expect(clippy::disallowed_methods, reason = "no container mounts these files")]
+pub(crate) fn is_executable(dir: &Path) -> io::Result<bool> {
+    fs::create_dir_all(dir)?;
+    let path = CString::new(dir.as_os_str().as_bytes())?;
+    // SAFETY: an all-zero `statvfs` is valid, the path ends with NUL, and both exist during the
+    // call.
+    let flags = unsafe {
+        let mut found: libc::statvfs = std::mem::zeroed();
+        if libc::statvfs(path.as_ptr(), &raw mut found) < 0 {
+            return Err(io::Error::last_os_error());
+        }
+        found.f_flag
+    };
+    Ok(flags & libc::ST_NOEXEC == 0)
+}
+
+/// Creates a directory and its parents, and sets its mode regardless of the umask. Steps must not
+/// control any part of the path.
+#[expect(clippy::disallowed_methods, reason = "only for directories of the agent")]
+pub(crate) fn make_dir(path: &Path, mode: u32) -> io::Result<()> {
+    fs::create_dir_all(path)?;
+    fs::set_permissions(path, fs::Permissions::from_mode(mode))
+}
+
+/// Removes a directory tree if it exists, fixing permissions where necessary.
+///
+/// The file that names the owner is removed last. If this process is killed, another one can then
+/// finish the removal.
+pub(crate) fn remove_tree(path: &Path) -> io::Result<()> {
+    let (parent, name) = match ConfinedDir::containing(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        opened => opened?,
+    };
+    if parent.metadata(name).is_ok_and(|found| found.is_dir())
+        && let Ok(tree) = parent.subdirectory(name)
+        && tree.metadata(OWNER_FILE).is_ok()
+        && let Ok(entries) = tree.entries()
+    {
+        for (entry, _) in entries.filter(|(entry, _)| entry != OWNER_FILE) {
+            tree.remove_tree(entry)?;
+        }
+    }
+    parent.remove_tree(name)
+}
+
+/// Fails if programs in the agent's directory cannot be started, because its file system was
+/// mounted with `noexec`.
+pub(crate) fn check_mount_options(directory: &Path) -> Result<(), BackendError> {
+    match is_executable(directory) {
+        Ok(false) => Err(BackendError {
+            code: "agent/noexec",
+            message: format!(
+                "the file system of {} is mounted with the option noexec, so the agent cannot start \
+                 its programs there",
+                directory.display()
+            ),
+        }),
+        // If this is unknown, starting a program will show it.
+        _ => Ok(()),
+    }
+}
