@@ -8,8 +8,7 @@ use tenon_client::connect::urls;
 use tenon_commands::args::InitArgs;
 use tenon_commands::exit::{Exit, Failure};
 use tenon_commands::{machine, secrets_key, terminal};
-use tenon_coordinator::node::ClusterChange;
-use tenon_coordinator::{Handle, Node, NodeOptions};
+use tenon_node::{ClusterChange, Handle, Node, NodeOptions};
 use tokio::time::Instant;
 
 use crate::owner::keep_owner;

@@ -11,9 +11,8 @@ use tenon_commands::exit::{Exit, Failure};
 use tenon_commands::references::resolver_options::{CredentialSources, login, settings};
 use tenon_commands::remote::needs_cluster;
 use tenon_commands::{joining, log, machine, notify, secrets_key, signals, terminal};
-use tenon_coordinator::node::references::ReferenceSettings;
-use tenon_coordinator::node::{ClusterChange, Readiness, TLS_DIR, certificate_hosts};
-use tenon_coordinator::{Handle, Node};
+use tenon_node::references::ReferenceSettings;
+use tenon_node::{ClusterChange, Handle, Node, Readiness, TLS_DIR, certificate_hosts};
 use tenon_reporter::otlp::{
     Destination, ExportError, LineExporter, MetricsExporter, Signal, SpanExporter,
 };

@@ -8,10 +8,10 @@ use tenon_client::connect::urls;
 use tenon_commands::args::{CoordinatorArgs, PlacementChoice, SnapshotsChoice};
 use tenon_commands::exit::{Exit, Failure};
 use tenon_commands::{machine, secrets_key};
-use tenon_coordinator::NodeOptions;
 use tenon_engine::plan::Packing;
-use tenon_member::coordinator::{LeaseTimes, PersistPoints};
-use tenon_member::retention::Policy;
+use tenon_node::NodeOptions;
+use tenon_replica::coordinator::{LeaseTimes, PersistPoints};
+use tenon_replica::retention::Policy;
 
 /// Checks the arguments of `tenon coordinator`, and converts them to options. `address` is the
 /// address on which the coordinator listens.

@@ -11,8 +11,8 @@ use tenon_client::connect::urls;
 use tenon_commands::args::{RecoverArgs, RestoreArgs};
 use tenon_commands::exit::{Exit, Failure};
 use tenon_commands::{machine, secrets_key, terminal};
-use tenon_coordinator::node::backup::RestoredBackup;
-use tenon_coordinator::node::{self, TLS_DIR};
+use tenon_node::backup::RestoredBackup;
+use tenon_node::{TLS_DIR, backup};
 use tenon_trust::AdminReset;
 
 use crate::owner::keep_owner;
@@ -31,7 +31,7 @@ pub fn restore(args: &RestoreArgs) -> Result<Exit, Failure> {
         Failure::new(Exit::Usage, format!("cannot read {}: {error}", args.file.display()))
     })?;
     let mut backup = BufReader::with_capacity(1 << 20, file);
-    let key = tenon_member::seal::key_of(&mut backup);
+    let key = tenon_replica::seal::key_of(&mut backup);
     secrets_key::check_backup_key(args, key.as_deref())?;
     let dir = &args.data_dir;
     let present = find_unexpected_files(dir)?;
@@ -45,7 +45,7 @@ pub fn restore(args: &RestoreArgs) -> Result<Exit, Failure> {
     }
     let is_new = !dir.exists();
     let RestoredBackup { cluster, url } = keep_owner(dir, || {
-        let restored = node::backup::restore(&mut backup, dir, &name, &url);
+        let restored = backup::restore(&mut backup, dir, &name, &url);
         let restored = restored.map_err(Failure::from).and_then(|restored| {
             key.iter().try_for_each(|key| secrets_key::store_fingerprint(dir, key))?;
             Ok(restored)
@@ -106,7 +106,7 @@ pub fn recover(args: &RecoverArgs) -> Result<Exit, Failure> {
             .hint("if they will never return, add --i-know-that-the-others-are-lost"));
     }
     let dir = &args.data_dir;
-    let cluster = keep_owner(dir, || node::backup::recover(dir).map_err(Failure::from))?;
+    let cluster = keep_owner(dir, || backup::recover(dir).map_err(Failure::from))?;
     terminal::note(&format!(
         "{} now contains the new cluster {cluster}; start its coordinator, delete the data of the other \
          coordinators, and add them again",

@@ -90,7 +90,7 @@ pub fn test_blobs() -> Result {
     let mut workspaces = create_ignored_test("tenon-tests", "workspaces_move_through_a_bucket");
     workspaces.env("TENON_BUCKET", "tenon").env("TENON_S3", &address);
     run(workspaces)?;
-    let mut events = create_ignored_test("tenon-coordinator", "events_go_through_a_bucket");
+    let mut events = create_ignored_test("tenon-node", "events_go_through_a_bucket");
     events
         .env("TENON_BUCKET", "tenon")
         .env("AWS_ENDPOINT_URL", format!("http://{address}"))

@@ -87,8 +87,7 @@ pub fn fix() -> Result {
     let clippy = ["clippy", "--workspace", "--all-targets", "--fix"];
     run(cargo(&[&clippy[..], &["--allow-dirty", "--allow-staged"]].concat()))?;
     // This test compares docs/openapi.json with the routes of the server.
-    let mut openapi =
-        cargo(&["test", "--package", "tenon-coordinator", "--test", "whole", "openapi"]);
+    let mut openapi = cargo(&["test", "--package", "tenon-node", "--test", "whole", "openapi"]);
     openapi.env("TENON_REWRITE", "1");
     run(openapi)
 }

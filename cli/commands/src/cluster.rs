@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use tenon_client::connect::urls;
 use tenon_client::{BackupError, Client, Options};
-use tenon_member::seal::key_of;
 use tenon_proto::control::v1::{
     AddMemberRequest, ClusterStatus, InitRequest, RemoveMemberRequest, TransferRequest,
 };
+use tenon_replica::seal::key_of;
 use tenon_reporter::pretty::format_size;
 
 use crate::agents::format_labels;

@@ -118,15 +118,15 @@ impl From<tenon_intake::Error> for Failure {
 
 /// Converts the error of a coordinator that cannot use its data directory to a failure of the
 /// command.
-impl From<tenon_member::Error> for Failure {
-    fn from(error: tenon_member::Error) -> Failure {
+impl From<tenon_replica::Error> for Failure {
+    fn from(error: tenon_replica::Error) -> Failure {
         Failure::new(Exit::Environment, format!("{error} [{}]", error.code()))
             .hint("check that the data directory is writable, the disk is not full, and no other coordinator uses the directory")
     }
 }
 
-impl From<tenon_member::fault::Fault> for Failure {
-    fn from(error: tenon_member::fault::Fault) -> Failure {
+impl From<tenon_replica::fault::Fault> for Failure {
+    fn from(error: tenon_replica::fault::Fault) -> Failure {
         let failure = Failure::new(Exit::Environment, &error);
         match error.0.hint.is_empty() {
             true => failure,

@@ -9,7 +9,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use tenon_member::seal::SealKey;
+use tenon_replica::seal::SealKey;
 
 use crate::args::{CoordinatorArgs, RestoreArgs};
 use crate::exit::{Exit, Failure};

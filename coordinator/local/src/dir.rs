@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use tenon_engine::task_cache::CachedResult;
-use tenon_member::{Error, Result};
+use tenon_replica::{Error, Result};
 
 /// Acquires the global lock for creating, removing or recovering Raft log directories, blocking if
 /// necessary. Dropping the returned file releases the lock.

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use tenon_engine::RunId;
 use tenon_intake::RunMaterials;
-use tenon_member::{history, masking};
 use tenon_proto::agent::v1::{AttemptId, TaskInvocation};
+use tenon_replica::{history, masking};
 use tenon_tekton::Object;
 use tenon_tekton::budget::Budget;
 use tenon_tekton::k8s::Secret;
@@ -43,7 +43,7 @@ impl EndedRun {
         original: StoredRunInput,
         stored: Option<&[u8]>,
         shown: &str,
-    ) -> tenon_member::Result<EndedRun> {
+    ) -> tenon_replica::Result<EndedRun> {
         let objects = match stored {
             Some(stored) => history::objects_from_json(stored)?,
             None => objects_from_yaml(shown)?,
@@ -117,11 +117,11 @@ impl EndedRun {
 }
 
 /// Parses the final objects of a run from YAML.
-pub fn objects_from_yaml(shown: &str) -> tenon_member::Result<Vec<Object>> {
+pub fn objects_from_yaml(shown: &str) -> tenon_replica::Result<Vec<Object>> {
     // The loader of the crate `tekton` would omit the status.
     let mut lines = String::new();
     for document in shown.split("\n---\n").filter(|it| !it.trim().is_empty()) {
-        let tree = parse_tree(document).map_err(tenon_member::Error::Record)?;
+        let tree = parse_tree(document).map_err(tenon_replica::Error::Record)?;
         lines.push_str(&tree.to_string());
         lines.push('\n');
     }

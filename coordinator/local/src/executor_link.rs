@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenon_executor::Executors;
-use tenon_member::threads::apply_thread::{ApplyInput, SessionMessage};
 use tenon_proto::executor::v1::{
     Answer, CoordinatorMessage, ExecutorMessage, Hello, executor_message::Message,
 };
+use tenon_replica::threads::apply_thread::{ApplyInput, SessionMessage};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 

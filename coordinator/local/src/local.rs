@@ -24,16 +24,16 @@ use tenon_engine::{RunId, RunOutcome, Submission, Time};
 use tenon_history::Store;
 use tenon_intake::{PreparedRun, RunMaterials};
 use tenon_journal::disk;
-use tenon_member::command::{Cancel, Command, Decide, Submit};
-use tenon_member::coordinator::{Coordinator, KEEP_CLAIMS_MS, LeaseTimes, Options, RequestResult};
-use tenon_member::recorder::{Recorder, RunDirectories};
-use tenon_member::replica::{Member, Replica, Reply, RetiredRun};
-use tenon_member::seal::SealKey;
-use tenon_member::threads::apply_thread::{ApplyInput, SessionMessage, now};
-use tenon_member::threads::status::CoordinatorStatus;
-use tenon_member::threads::{Inboxes, RunningThreads, ThreadConnections};
-use tenon_member::{Error, Result, fault::Fault, metrics::Metrics};
 use tenon_proto::agent::v1::{AgentMessage, CoordinatorMessage, Hello, Progress, agent_message};
+use tenon_replica::command::{Cancel, Command, Decide, Submit};
+use tenon_replica::coordinator::{Coordinator, KEEP_CLAIMS_MS, LeaseTimes, Options, RequestResult};
+use tenon_replica::recorder::{Recorder, RunDirectories};
+use tenon_replica::replica::{Member, Replica, Reply, RetiredRun};
+use tenon_replica::seal::SealKey;
+use tenon_replica::threads::apply_thread::{ApplyInput, SessionMessage, now};
+use tenon_replica::threads::status::CoordinatorStatus;
+use tenon_replica::threads::{Inboxes, RunningThreads, ThreadConnections};
+use tenon_replica::{Error, Result, fault::Fault, metrics::Metrics};
 use tenon_store::MemoryStore;
 use tenon_tekton::Object;
 use tenon_webclient::AllowedHosts;
@@ -385,7 +385,7 @@ impl RunSubmitter {
 /// Sends the outcome of an ended run to the caller that submitted the run.
 fn send_outcome(outcome_senders: &OutcomeSenders, ends: &watch::Sender<u64>, retired: RetiredRun) {
     if let Some(done) = lock(outcome_senders).remove(&retired.run) {
-        let objects = tenon_member::history::shown(retired.objects);
+        let objects = tenon_replica::history::shown(retired.objects);
         // The receiver may have been dropped.
         let _ = done.send(FinishedRun { outcome: retired.outcome, objects });
     }

@@ -10,7 +10,7 @@ use serde_json::Value;
 use tenon_engine::rerun::{Rerun, RerunError, has_volume};
 use tenon_engine::{RunId, Submission};
 use tenon_intake::{PreparedRun, RunMaterials};
-use tenon_member::{history, masking};
+use tenon_replica::{history, masking};
 use tenon_tekton::Object;
 use tenon_tekton::k8s::{ConfigMap, Secret};
 use tenon_tekton::v1::TaskRun;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use tenon_engine::{PipelineKey, RunId, Time};
-use tenon_member::replica::Children;
 use tenon_proto::control::v1::Run;
+use tenon_replica::replica::Children;
 
 /// The role that a Tekton Results record plays within its run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,14 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message;
-use tenon_coordinator::audit::Audit;
-use tenon_coordinator::node::RerunOptions;
-use tenon_coordinator::{Handle, StoredObjectReader, blocking};
 use tenon_engine::{RunId, Time};
 use tenon_intake::PreparedRun;
-use tenon_member::command::{Cancel, Command, Decide, Release};
-use tenon_member::fault::{Fault, Result};
-use tenon_member::metrics::Metrics;
+use tenon_node::audit::Audit;
+use tenon_node::{Handle, RerunOptions, StoredObjectReader, blocking};
 use tenon_proto::control::v1::{
     CancelRunRequest, DecideRunRequest, Detail, ExplainRunRequest, ExplainRunResponse,
     GetRunObjectsRequest, GetRunRequest, ListRunWorkspacesRequest, ListRunWorkspacesResponse,
@@ -23,6 +19,9 @@ use tenon_proto::control::v1::{
 };
 use tenon_query::fields;
 use tenon_query::runs::RunQuery;
+use tenon_replica::command::{Cancel, Command, Decide, Release};
+use tenon_replica::fault::{Fault, Result};
+use tenon_replica::metrics::Metrics;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -114,7 +113,7 @@ impl Api {
     /// namespace of the run.
     pub async fn check(&self, request: SubmitRequest, context: &RequestContext) -> Result<String> {
         let (prepared, _) = self.prepare(request, context).await?;
-        Ok(tenon_member::history::namespace_of(&prepared.submission))
+        Ok(tenon_replica::history::namespace_of(&prepared.submission))
     }
 
     /// Builds a startable run from a request, adding the stored objects that it references by name.
@@ -164,7 +163,7 @@ impl Api {
                 .encode_to_vec()
         })?;
         let (prepared, mut warnings) = self.prepare(request, &context).await?;
-        let namespace = tenon_member::history::namespace_of(&prepared.submission);
+        let namespace = tenon_replica::history::namespace_of(&prepared.submission);
         context.caller.add_audit_detail(format!("namespace {namespace}"));
         context.caller.check_namespace(&namespace)?;
         warnings.extend(self.origin_warnings(&prepared.submission).await);
@@ -343,7 +342,7 @@ impl Api {
     ) -> Result<RunObjects> {
         let run = fields::run_id(&request.id)?;
         let found = self.read(&context, run, move |node| node.run_objects(run)).await?;
-        Ok(RunObjects { yaml: tenon_member::history::objects_to_yaml(&found.objects) })
+        Ok(RunObjects { yaml: tenon_replica::history::objects_to_yaml(&found.objects) })
     }
 
     /// Lists the run's workspaces that are backed by persistent volumes (claims), with the location

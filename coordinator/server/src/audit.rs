@@ -3,7 +3,7 @@
 mod query;
 
 use axum::response::Response;
-use tenon_coordinator::audit::{AuditLogEntry, AuditedCall, current_time};
+use tenon_node::audit::{AuditLogEntry, AuditedCall, current_time};
 use tenon_proto::status::CODE_KEY;
 
 use super::access::{AuditOutcome, Caller, CallerIdentity, is_mutating, sensitive_data};

@@ -7,10 +7,8 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use tenon_coordinator::node::ObjectChange;
 use tenon_engine::Time;
-use tenon_member::fault::{Fault, Result};
-use tenon_member::replica::ObjectKey;
+use tenon_node::ObjectChange;
 use tenon_proto::control::v1::{
     AddBadgeRequest, Badge, ListBadgesRequest, ListBadgesResponse, PipelineSelector,
     RemoveBadgeRequest,
@@ -18,6 +16,8 @@ use tenon_proto::control::v1::{
 use tenon_query::fields;
 use tenon_query::index::RunResult;
 use tenon_query::trends::{to_key, to_selector};
+use tenon_replica::fault::{Fault, Result};
+use tenon_replica::replica::ObjectKey;
 
 use crate::access::now;
 use crate::api::{Api, RequestContext};

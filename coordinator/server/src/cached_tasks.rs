@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use tenon_coordinator::blocking;
 use tenon_engine::Time;
-use tenon_member::command::ClearCache;
-use tenon_member::fault::Result;
+use tenon_node::blocking;
 use tenon_proto::control::v1::{
     CachedTask, ClearCachedTasksRequest, ClearCachedTasksResponse, ListCachedTasksRequest,
     ListCachedTasksResponse,
 };
 use tenon_query::fields;
+use tenon_replica::command::ClearCache;
+use tenon_replica::fault::Result;
 
 use super::access::now;
 use super::api::{Api, RequestContext};

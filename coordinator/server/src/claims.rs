@@ -1,14 +1,14 @@
 //! API operations for claims: PersistentVolumeClaims that outlive a run.
 
-use tenon_coordinator::blocking;
 use tenon_engine::{RunId, Time};
-use tenon_member::command::{ChangeClaim, ClaimChange};
-use tenon_member::fault::{Fault, Result};
+use tenon_node::blocking;
 use tenon_proto::control::v1::{
     Claim, CreateClaimRequest, GetClaimRequest, ListClaimsRequest, ListClaimsResponse,
     RemoveClaimRequest, RemoveClaimResponse,
 };
 use tenon_query::fields;
+use tenon_replica::command::{ChangeClaim, ClaimChange};
+use tenon_replica::fault::{Fault, Result};
 
 use super::access::now;
 use super::api::{Api, RequestContext};

@@ -3,11 +3,11 @@
 
 use serde_json::Value;
 use tenon_id_tokens::{AttemptIdentity, Error, Issuer, SignedToken};
-use tenon_member::attempt_from_wire;
-use tenon_member::fault::{Fault, Result};
 use tenon_proto::agent::v1::{
     AttemptId, IssueTokenRequest, IssuedToken, SecretAuthorization, SecretRead, SecretReadRecorded,
 };
+use tenon_replica::attempt_from_wire;
+use tenon_replica::fault::{Fault, Result};
 
 use super::api::{Api, RequestContext};
 use super::id_tokens::{now_seconds, to_fault};

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use tenon_coordinator::object_keys::{DELIVERY, REPOSITORY, delivery_key, repository_key};
 use tenon_engine::Time;
 use tenon_forge::{
     CommitState, Delivery as StoredDelivery, Repository as StoredRepository, Stage, WebhookContent,
     WebhookRequest, is_same_server, to_web_url,
 };
-use tenon_member::fault::{Fault, Result};
+use tenon_node::object_keys::{DELIVERY, REPOSITORY, delivery_key, repository_key};
 use tenon_proto::control::v1::{
     Delivery, DeliveryRun, DeliveryStatus, ListDeliveriesRequest, ListDeliveriesResponse,
     RepeatDeliveryRequest,
 };
+use tenon_replica::fault::{Fault, Result};
 
 use super::access::now;
 use super::api::{Api, RequestContext};

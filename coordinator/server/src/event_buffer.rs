@@ -4,7 +4,7 @@
 use tenon_engine::Event;
 use tenon_history::StoredEvent;
 use tenon_journal::output::{self, Chunk, Line};
-use tenon_member::fault::{Fault, Result};
+use tenon_replica::fault::{Fault, Result};
 use tenon_reporter::json::JsonLineWriter;
 
 use crate::batch::LineBatch;

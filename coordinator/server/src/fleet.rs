@@ -1,14 +1,14 @@
 //! API operations for agents and executors.
 
-use tenon_coordinator::blocking;
 use tenon_engine::Time;
-use tenon_member::command::{AgentChange, ChangeAgent};
-use tenon_member::fault::{Fault, Result};
+use tenon_node::blocking;
 use tenon_proto::control::v1::{
     Agent, CordonAgentRequest, DrainAgentRequest, GetAgentRequest, ListAgentsRequest,
     ListAgentsResponse, ListExecutorsRequest, ListExecutorsResponse, RemoveAgentRequest,
     RemoveAgentResponse, UncordonAgentRequest,
 };
+use tenon_replica::command::{AgentChange, ChangeAgent};
+use tenon_replica::fault::{Fault, Result};
 use tenon_tekton::duration::GoDuration;
 
 use super::access::now;

@@ -1,15 +1,15 @@
 //! API operations for the settings and signing keys of ID tokens.
 
-use tenon_coordinator::object_keys::repository_key;
-use tenon_coordinator::stored;
 use tenon_engine::Time;
 use tenon_forge::Repository;
 use tenon_id_tokens::{Error, Issuer, KeyState, SigningKey};
-use tenon_member::fault::{Fault, Result};
-use tenon_member::threads::apply_thread::now;
+use tenon_node::object_keys::repository_key;
+use tenon_node::stored;
 use tenon_proto::control::v1::{
     GetIssuerRequest, IdTokenIssuer, IdTokenKey, RotateIssuerKeyRequest, SetIssuerRequest,
 };
+use tenon_replica::fault::{Fault, Result};
+use tenon_replica::threads::apply_thread::now;
 
 use super::api::{Api, RequestContext};
 

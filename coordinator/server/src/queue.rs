@@ -6,11 +6,11 @@ use serde::de::IntoDeserializer;
 use serde::de::value::StrDeserializer;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use tenon_coordinator::{Handle, blocking};
 use tenon_engine::plan::{Claimant, QUOTA_REASON_PREFIX, in_turns, turn};
 use tenon_engine::{RunId, Time};
-use tenon_member::fault::Result;
+use tenon_node::{Handle, blocking};
 use tenon_proto::control::v1::{ExplainRunResponse, Run, TaskExplanation};
+use tenon_replica::fault::Result;
 use tokio::time::Instant;
 
 use crate::access::Caller;

@@ -1,19 +1,18 @@
 //! API operations for quotas, which limit the resources that the runs of a namespace may use.
 
 use serde_json::{Map, Value, json};
-use tenon_coordinator::blocking;
-use tenon_coordinator::node::ObjectChange;
-use tenon_coordinator::node::quotas::{QuotaUsage, quota_warning};
 use tenon_engine::Usage;
 use tenon_engine::plan::quota::{QuotaResource, describe_holders, object, percent_used};
-use tenon_member::fault::{Fault, Result};
-use tenon_member::metrics::QuotaSample;
-use tenon_member::replica::{ObjectKey, StoredObject};
+use tenon_node::quotas::{QuotaUsage, quota_warning};
+use tenon_node::{ObjectChange, blocking};
 use tenon_proto::control::v1::{
     Detail, ListQuotasRequest, ListQuotasResponse, Quota, QuotaLimit, RemoveQuotaRequest,
     RemoveQuotaResponse, SetQuotaRequest,
 };
 use tenon_query::fields;
+use tenon_replica::fault::{Fault, Result};
+use tenon_replica::metrics::QuotaSample;
+use tenon_replica::replica::{ObjectKey, StoredObject};
 
 use crate::api::{Api, RequestContext};
 

@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::{Mutex, PoisonError};
 
-use tenon_coordinator::{Handle, blocking};
 use tenon_engine::RunId;
-use tenon_member::fault::Result;
-use tenon_member::replica::ChangedSubject;
+use tenon_node::{Handle, blocking};
 use tenon_proto::control::v1::Run;
 use tenon_query::test_reports::{TestHistory, TestsView};
+use tenon_replica::fault::Result;
+use tenon_replica::replica::ChangedSubject;
 use tokio::time::Instant;
 
 use crate::api::{Api, RequestContext};

@@ -7,9 +7,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tenon_coordinator::node::EventSource;
 use tenon_engine::RunId;
-use tenon_member::fault::{Fault, Result};
+use tenon_node::EventSource;
+use tenon_replica::fault::{Fault, Result};
 
 use super::event_filter::{EventFilter, EventHeader};
 use super::subscription::event_header;

@@ -2,20 +2,19 @@
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tenon_coordinator::node::ObjectChange;
-use tenon_coordinator::object_keys::{REPOSITORY, branches_key, delivery_key, repository_key};
-use tenon_coordinator::stored;
 use tenon_engine::Time;
 use tenon_forge::{Forge, Repository as StoredRepository};
 use tenon_id_tokens::Issuer;
-use tenon_member::fault::{Fault, Result};
-use tenon_member::replica::ObjectKey;
+use tenon_node::object_keys::{REPOSITORY, branches_key, delivery_key, repository_key};
+use tenon_node::{ObjectChange, stored};
 use tenon_proto::control::v1::{
     AddRepositoryRequest, AddRepositoryResponse, GetRepositoryRequest, ListRepositoriesRequest,
     ListRepositoriesResponse, RemoveRepositoryRequest, RemoveRepositoryResponse, Repository,
     TestRepositoryRequest, TestRepositoryResponse,
 };
 use tenon_query::fields;
+use tenon_replica::fault::{Fault, Result};
+use tenon_replica::replica::ObjectKey;
 use tenon_tekton::duration::GoDuration;
 use tenon_tekton::names::is_subdomain;
 

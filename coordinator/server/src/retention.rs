@@ -2,19 +2,18 @@
 
 use std::ops::ControlFlow;
 
-use tenon_coordinator::node::ObjectChange;
-use tenon_coordinator::{blocking, stored};
 use tenon_engine::{RunId, Time};
-use tenon_member::command::{Retain, RetentionChange};
-use tenon_member::fault::{Fault, Result};
-use tenon_member::retention::rules::{Pin, Rule, check};
-use tenon_member::retention::skipped::{SKIPPED_TIME, SkippedTime};
+use tenon_node::{ObjectChange, blocking, stored};
 use tenon_proto::control::v1::{
     GetRetentionRequest, PastRun, PinRunRequest, PinnedRun, RetentionPolicy, RetentionRule,
     SetRetentionRequest, SkippedTime as ShownTime, StayingRun, TestRetentionRequest,
     TestRetentionResponse, UnpinRunRequest, UnpinRunResponse,
 };
 use tenon_query::fields;
+use tenon_replica::command::{Retain, RetentionChange};
+use tenon_replica::fault::{Fault, Result};
+use tenon_replica::retention::rules::{Pin, Rule, check};
+use tenon_replica::retention::skipped::{SKIPPED_TIME, SkippedTime};
 
 use super::access::now;
 use super::api::{Api, RequestContext};

@@ -1,24 +1,24 @@
 //! API operations for the list "waiting for a person", and for approvals of pull requests and
 //! contributors.
 
-use tenon_coordinator::node::ObjectChange;
-use tenon_coordinator::node::repositories::OpenApproval;
-use tenon_coordinator::node::repositories::keys::{
-    CONTRIBUTOR, HELD_REQUEST, contributor_key, held_request_key, history_key, repository_scope,
-};
-use tenon_coordinator::object_keys::delivery_key;
 use tenon_engine::Time;
 use tenon_forge::{
     Contributor as StoredContributor, Delivery, HeldRequest, PULL_REQUEST_APPROVERS,
     PullRequestHistory, Repository, Review,
 };
-use tenon_member::fault::{Fault, Result};
+use tenon_node::ObjectChange;
+use tenon_node::object_keys::delivery_key;
+use tenon_node::repositories::OpenApproval;
+use tenon_node::repositories::keys::{
+    CONTRIBUTOR, HELD_REQUEST, contributor_key, held_request_key, history_key, repository_scope,
+};
 use tenon_proto::control::v1::{
     Contributor, DecidePullRequestRequest, DecidePullRequestResponse, ListContributorsRequest,
     ListContributorsResponse, ListWaitingRequest, ListWaitingResponse, WaitingItem,
     WaitingPullRequest, WithdrawContributorRequest,
 };
 use tenon_query::fields;
+use tenon_replica::fault::{Fault, Result};
 
 use crate::access::now;
 use crate::api::{Api, RequestContext};

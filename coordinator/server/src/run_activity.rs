@@ -1,11 +1,11 @@
 //! The API operation that shows who approved a run's tasks or pull request, and who started the run
 //! again.
 
-use tenon_coordinator::node::repositories::parse_decision;
 use tenon_engine::RunId;
-use tenon_member::fault::Result;
+use tenon_node::repositories::parse_decision;
 use tenon_proto::control::v1::{GetRunActivityRequest, RunActivity, RunDecision, SubscribeRequest};
 use tenon_query::fields;
+use tenon_replica::fault::Result;
 
 use crate::api::{Api, RequestContext};
 use crate::event_buffer::{DecodedEvent, DecodedEvents};

@@ -6,17 +6,16 @@ use std::ops::ControlFlow;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
-use tenon_coordinator::blocking;
-use tenon_coordinator::node::ObjectChange;
-use tenon_coordinator::node::repositories::keys::{REPOSITORY_SECRET, repository_scope};
 use tenon_engine::RunId;
-use tenon_member::fault::{Fault, Result};
-use tenon_member::replica::{ObjectKey, StoredObject};
+use tenon_node::repositories::keys::{REPOSITORY_SECRET, repository_scope};
+use tenon_node::{ObjectChange, blocking};
 use tenon_proto::control::v1::{
     ListSecretsRequest, ListSecretsResponse, RemoveSecretRequest, RemoveSecretResponse,
     SecretSummary, SetSecretRequest,
 };
 use tenon_query::fields;
+use tenon_replica::fault::{Fault, Result};
+use tenon_replica::replica::{ObjectKey, StoredObject};
 use tenon_tekton::names::is_subdomain;
 
 use crate::api::{Api, RequestContext};

@@ -8,18 +8,17 @@ use serde::de::IntoDeserializer;
 use serde::de::value::{Error as ValueError, StrDeserializer};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use tenon_coordinator::blocking;
-use tenon_coordinator::node::ObjectChange;
 use tenon_engine::Time;
 use tenon_engine::event::Status;
-use tenon_member::command::SINK;
-use tenon_member::fault::{Fault, Result};
-use tenon_member::replica::{ObjectKey, StoredObject};
+use tenon_node::{ObjectChange, blocking};
 use tenon_proto::control::v1::{
     AddSinkRequest, AddSinkResponse, GetSinkRequest, ListSinksRequest, ListSinksResponse,
     RemoveSinkRequest, RemoveSinkResponse, Sink as SinkInfo, TestSinkRequest, TestSinkResponse,
 };
 use tenon_query::fields;
+use tenon_replica::command::SINK;
+use tenon_replica::fault::{Fault, Result};
+use tenon_replica::replica::{ObjectKey, StoredObject};
 use tenon_sinks::{Format, Health, Progress, Sink, SinkResponse, SinkState, new_signing_key};
 
 use super::api::{Api, RequestContext};

@@ -1,16 +1,16 @@
 //! Converts a request to a run, and creates the idempotency key that makes retries safe.
 
 use sha2::{Digest, Sha256};
-use tenon_coordinator::StoredObjectReader;
 use tenon_engine::task_cache::recipe::{OFF, REFRESH};
 use tenon_engine::{Time, cluster_run};
 use tenon_intake::{
     self as intake, PreparedRun, RequestDraft, RequestNotice, RequestOrigin, flags,
 };
-use tenon_member::command::IdempotencyKey;
-use tenon_member::fault::{self, Fault, Result};
+use tenon_node::StoredObjectReader;
 use tenon_proto::control::v1::{Detail, SubmitRequest};
 use tenon_query::fields;
+use tenon_replica::command::IdempotencyKey;
+use tenon_replica::fault::{self, Fault, Result};
 use tenon_tekton::load::Source;
 
 use super::access::now;

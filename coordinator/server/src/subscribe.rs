@@ -1,11 +1,11 @@
 //! The API operation that opens an event stream, with its checks and limits.
 
-use tenon_coordinator::blocking;
 use tenon_engine::RunId;
-use tenon_member::fault::{Fault, Result};
-use tenon_member::metrics::OpenStreamGuard;
+use tenon_node::blocking;
 use tenon_proto::control::v1::SubscribeRequest;
 use tenon_query::fields;
+use tenon_replica::fault::{Fault, Result};
+use tenon_replica::metrics::OpenStreamGuard;
 
 use crate::Limits;
 use crate::api::{Api, RequestContext, stopping_error};

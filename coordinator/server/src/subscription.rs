@@ -8,11 +8,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenon_coordinator::node::{EventSource, Readiness};
-use tenon_coordinator::{Handle, blocking};
 use tenon_history::{self as history, StoredEvent};
-use tenon_member::fault::{Fault, Result};
-use tenon_member::metrics::OpenStreamGuard;
+use tenon_node::{EventSource, Handle, Readiness, blocking};
+use tenon_replica::fault::{Fault, Result};
+use tenon_replica::metrics::OpenStreamGuard;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -393,7 +392,7 @@ fn find_start(source: &EventSource, since: u64) -> Result<u64> {
 
 /// Returns the header of an event, or `None` if the record is not an event.
 pub fn event_header(record: &[u8]) -> Result<Option<&[u8]>> {
-    if !tenon_member::event_log::is_event(record) {
+    if !tenon_replica::event_log::is_event(record) {
         return Ok(None);
     }
     history::decode(record).map(|(header, _)| Some(header)).map_err(Fault::internal)

@@ -12,7 +12,7 @@
 //! };
 //! ```
 //!
-//! In a cluster, `tenon_coordinator::node::Handle::complete` does this before a run is accepted.
+//! In a cluster, `tenon_node::Handle::complete` does this before a run is accepted.
 //! Alternatively, the cluster accepts the run with the draft ([`RequestDraft::leave_to_cluster`]),
 //! and the leader fetches the references later.
 

@@ -5,9 +5,9 @@ use std::io::ErrorKind;
 
 use tenon_consensus::{ChangeKind, MembershipChange};
 use tenon_journal::disk::sim::{Fault, OperationKind, Random};
-use tenon_member::Error;
-use tenon_member::coordinator::Input;
-use tenon_member::threads::raft_thread::RaftInput;
+use tenon_replica::Error;
+use tenon_replica::coordinator::Input;
+use tenon_replica::threads::raft_thread::RaftInput;
 use tenon_store::StoreFault;
 use tokio::sync::oneshot;
 

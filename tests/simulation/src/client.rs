@@ -5,12 +5,12 @@ use std::collections::VecDeque;
 
 use tenon_engine::command::CancelMode;
 use tenon_engine::{RunId, Submission};
-use tenon_member::command::{
+use tenon_replica::command::{
     AgentChange, Cancel, ChangeAgent, ChangeObject, Command, Forget, IdempotencyKey, ObjectChange,
     Release, Submit,
 };
-use tenon_member::coordinator::{Input, Request, RequestError, RequestResult};
-use tenon_member::replica::{ObjectKey, Reply};
+use tenon_replica::coordinator::{Input, Request, RequestError, RequestResult};
+use tenon_replica::replica::{ObjectKey, Reply};
 
 use crate::agent::task_cache::use_cached;
 use crate::executors::use_custom;

@@ -2,8 +2,8 @@
 //! whether they are running or not.
 
 use tenon_journal::disk::sim::Random;
-use tenon_member::coordinator::{ClockComparison, Request};
-use tenon_member::retention::{Policy, find_removable_runs};
+use tenon_replica::coordinator::{ClockComparison, Request};
+use tenon_replica::retention::{Policy, find_removable_runs};
 
 use crate::queue::{MS, SECOND};
 use crate::settings::pick;

@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use tenon_engine::command::RunObject;
 use tenon_engine::{RunId, Submission};
 use tenon_journal::disk::sim::Random;
-use tenon_member::SessionId;
-use tenon_member::coordinator::Input;
 use tenon_proto::executor::v1 as proto;
 use tenon_proto::executor::v1::{Phase as Says, Verb};
+use tenon_replica::SessionId;
+use tenon_replica::coordinator::Input;
 use tenon_tekton::duration::GoDuration;
 use tenon_tekton::v1::TaskRef;
 

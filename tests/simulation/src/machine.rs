@@ -12,16 +12,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use tenon_consensus::{ConfState, Core, LogOptions, LogWriter, Outgoing, Position};
 use tenon_journal::disk::sim::{Random, SimDisk};
-use tenon_member::coordinator::{Input, Options, PersistPoints};
-use tenon_member::event_log::{EventLog, EventLogReader};
-use tenon_member::metrics::Metrics;
-use tenon_member::recorder::Recorder;
-use tenon_member::replica::snapshot::SnapshotSource;
-use tenon_member::replica::{Member, Replica, RunIndex};
-use tenon_member::threads::log_thread::{LogInput, LogThread};
-use tenon_member::threads::raft_thread::{Links, RaftInput, RaftThread};
-use tenon_member::threads::status::CoordinatorStatus;
-use tenon_member::{Coordinator, Error, SessionId, Token};
+use tenon_replica::coordinator::{Input, Options, PersistPoints};
+use tenon_replica::event_log::{EventLog, EventLogReader};
+use tenon_replica::metrics::Metrics;
+use tenon_replica::recorder::Recorder;
+use tenon_replica::replica::snapshot::SnapshotSource;
+use tenon_replica::replica::{Member, Replica, RunIndex};
+use tenon_replica::threads::log_thread::{LogInput, LogThread};
+use tenon_replica::threads::raft_thread::{Links, RaftInput, RaftThread};
+use tenon_replica::threads::status::CoordinatorStatus;
+use tenon_replica::{Coordinator, Error, SessionId, Token};
 use tenon_store::MemoryStore;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 

@@ -6,10 +6,10 @@ use std::fmt;
 use std::ops::ControlFlow;
 
 use tenon_engine::{AttemptId, RunId};
-use tenon_member::coordinator::{CommittedEntry, Input, RequestResult};
-use tenon_member::replica::Configuration;
-use tenon_member::{Coordinator, Token};
 use tenon_proto::agent::v1::ClaimUse;
+use tenon_replica::coordinator::{CommittedEntry, Input, RequestResult};
+use tenon_replica::replica::Configuration;
+use tenon_replica::{Coordinator, Token};
 
 use crate::agent::task_cache::IdenticalTasks;
 use crate::queue::Micros;

@@ -7,8 +7,8 @@ use serde_json::Value;
 use tenon_engine::command::RunObject;
 use tenon_engine::{AttemptId, RunId};
 use tenon_history as history;
-use tenon_member::coordinator::Input;
-use tenon_member::event_log::{DocumentKind, Record};
+use tenon_replica::coordinator::Input;
+use tenon_replica::event_log::{DocumentKind, Record};
 use tenon_store::Store as _;
 
 use crate::client::ClientRequest;

@@ -3,8 +3,8 @@
 //! changes.
 
 use tenon_engine::RunId;
-use tenon_member::command::{Command, Resolve};
-use tenon_member::coordinator::Input;
+use tenon_replica::command::{Command, Resolve};
+use tenon_replica::coordinator::Input;
 
 use crate::queue::SECOND;
 use crate::world::{Event, Life, Phase, World};

@@ -8,9 +8,9 @@ use std::ops::ControlFlow;
 use tenon_engine::{RunId, Time};
 use tenon_forge::{Delivery, Event, Repository, Stage};
 use tenon_journal::disk::sim::Random;
-use tenon_member::command::{ChangeObject, Command, IdempotencyKey, ObjectChange, Submit};
-use tenon_member::coordinator::Request;
-use tenon_member::replica::{ObjectKey, Reply};
+use tenon_replica::command::{ChangeObject, Command, IdempotencyKey, ObjectChange, Submit};
+use tenon_replica::coordinator::Request;
+use tenon_replica::replica::{ObjectKey, Reply};
 use tenon_schedule::{Schedule, ScheduleAction};
 
 use crate::client::ClientRequest;

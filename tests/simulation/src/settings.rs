@@ -2,7 +2,7 @@
 //! situations.
 
 use tenon_journal::disk::sim::Random;
-use tenon_member::coordinator::LeaseTimes;
+use tenon_replica::coordinator::LeaseTimes;
 
 use crate::clocks::Jumping;
 use crate::queue::{MS, Micros, SECOND};

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 use tenon_engine::{AttemptId, RunId};
 use tenon_journal::disk::sim::Random;
-use tenon_member::command::{ChangeClaim, ClaimChange, Command};
-use tenon_member::coordinator::Request;
 use tenon_proto::agent::v1::ClaimUse;
+use tenon_replica::command::{ChangeClaim, ClaimChange, Command};
+use tenon_replica::coordinator::Request;
 
 use crate::client::ClientRequest;
 use crate::oracle::{Oracle, Violation};

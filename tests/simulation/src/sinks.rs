@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use tenon_engine::{RunId, Time};
-use tenon_member::command::{ChangeObject, Command, Deliver, ObjectChange, SINK};
-use tenon_member::coordinator::{Input, Request, RequestResult};
-use tenon_member::event_log::events_of;
-use tenon_member::replica::ObjectKey;
+use tenon_replica::command::{ChangeObject, Command, Deliver, ObjectChange, SINK};
+use tenon_replica::coordinator::{Input, Request, RequestResult};
+use tenon_replica::event_log::events_of;
+use tenon_replica::replica::ObjectKey;
 use tenon_sinks::{Delivery, Progress, RunLookup, Sink, SinkResponse, Step};
 
 use crate::client::ClientRequest;

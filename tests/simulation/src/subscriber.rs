@@ -1,7 +1,7 @@
 //! Simulated subscribers, which read the events of a node, and can continue at another node.
 
 use tenon_history as history;
-use tenon_member::event_log::is_event;
+use tenon_replica::event_log::is_event;
 
 use crate::oracle::Violation;
 use crate::queue::MS;

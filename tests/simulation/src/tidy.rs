@@ -1,9 +1,9 @@
 //! Removes old runs, and event records that are not needed any more. Nodes also do this by
 //! themselves, but here, any node can do it at any time, even with outdated data.
 
-use tenon_member::command::{Command, Forget};
-use tenon_member::coordinator::Request;
-use tenon_member::retention::{Policy, find_removable_runs};
+use tenon_replica::command::{Command, Forget};
+use tenon_replica::coordinator::Request;
+use tenon_replica::retention::{Policy, find_removable_runs};
 
 use crate::world::{Life, World};
 

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use tenon_consensus::SnapshotMeta;
 use tenon_engine::{AttemptId, RunId, Submission, Time};
 use tenon_journal::disk::sim::Random;
-use tenon_member::coordinator::{Clocks, CloseReason, Input, Output, RequestResult};
-use tenon_member::metrics::Metrics;
-use tenon_member::replica::PersistPoint;
-use tenon_member::threads::raft_thread::RaftInput;
 use tenon_proto::agent::v1::{CoordinatorMessage, Hello};
 use tenon_proto::raft::v1::{Chunk, FetchRequest};
+use tenon_replica::coordinator::{Clocks, CloseReason, Input, Output, RequestResult};
+use tenon_replica::metrics::Metrics;
+use tenon_replica::replica::PersistPoint;
+use tenon_replica::threads::raft_thread::RaftInput;
 
 use crate::agent::Agent;
 use crate::client::Client;

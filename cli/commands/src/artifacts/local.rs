@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use tenon_blobs::{LocalStore, Options};
 use tenon_engine::RunId;
 use tenon_history::{RunFile, RunStatus, Store};
-use tenon_member::artifacts::{ArtifactRecord, local_directory};
 use tenon_proto::control::v1::{Artifact, ListArtifactsRequest, NamespaceArtifacts};
+use tenon_replica::artifacts::{ArtifactRecord, local_directory};
 
 use super::{ArtifactSource, Download};
 use crate::exit::{Exit, Failure};

@@ -15,7 +15,7 @@ use tenon_engine::command::{CancelMode, RunObject};
 use tenon_history::TaskCounts;
 use tenon_intake::{PreparedRun, is_directory};
 use tenon_local::{AgentLink, FinishedRun, LocalCoordinator, LocalOptions, RunHandle};
-use tenon_member::history::objects_to_yaml;
+use tenon_replica::history::objects_to_yaml;
 use tenon_reporter::follow::FollowResult;
 use tenon_tekton::pod::HostPermission;
 use tokio::sync::{broadcast, mpsc};
@@ -436,6 +436,6 @@ fn count_slots(settings: &RunSettings) -> usize {
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "map_err passes the error by value")]
-fn coordinator_failure(error: tenon_member::Error) -> Failure {
+fn coordinator_failure(error: tenon_replica::Error) -> Failure {
     state_directory_failure(Exit::Environment, format!("{error} [{}]", error.code()))
 }

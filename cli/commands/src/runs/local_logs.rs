@@ -6,11 +6,11 @@ use std::ops::ControlFlow;
 
 use tenon_engine::RunId;
 use tenon_history::{Error, Store};
-use tenon_member::fault::Fault;
 use tenon_proto::control::v1::{
     LogMarks, LogMarksRequest, LogPage, ReadLogRequest, SearchLogsRequest, SearchLogsResponse,
 };
 use tenon_query::lines::{LinePage, StepMarkers, search};
+use tenon_replica::fault::Fault;
 use tenon_reporter::logs::{Index, Records};
 
 use crate::exit::{Exit, Failure};

@@ -9,13 +9,13 @@ use tenon_history::{PrunePolicy, PrunedRun, RunFile, RunStatus, Store};
 use tenon_intake::COPIED;
 use tenon_local::ended_run::objects_from_yaml;
 use tenon_local::shown::summary as shown;
-use tenon_member::history::object_to_json;
 use tenon_proto::control::v1::{
     ListRunsRequest, LogMarks, LogMarksRequest, LogPage, ReadLogRequest, Run, RunWorkspace,
     SearchLogsRequest, SearchLogsResponse,
 };
 use tenon_query::runs::RunQuery;
 use tenon_query::{Filter, FilterResult, Index, RunFacts};
+use tenon_replica::history::object_to_json;
 use tenon_reporter::tail;
 use tenon_tekton::pod::DIRECTORY_DRIVER;
 use tenon_tekton::v1::{PipelineSpec, WorkspaceBinding};

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use tenon_engine::Time;
-use tenon_member::replica::Child;
+use tenon_replica::replica::Child;
 use tenon_tekton::names::possible_parents;
 
 use super::texts::InternedTexts;

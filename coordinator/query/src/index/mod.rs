@@ -5,10 +5,10 @@ mod pipelines;
 mod select;
 mod texts;
 
+use pipelines::PipelineColumns;
 use tenon_engine::RunId;
 
 use crate::run_facts::RunFacts;
-use pipelines::PipelineColumns;
 pub use pipelines::{EndedRun, IndexedPipeline, RunResult};
 pub use select::{CandidateRun, ListPosition, SearchScope, SearchTimeout, SortField, SortOrder};
 use texts::InternedTexts;
@@ -44,7 +44,7 @@ struct Row {
     pipeline: u32,
     key: PipelineColumns,
     reason: u32,
-    /// The interned list of the run's child objects ([`tenon_member::replica::Children`]), or
+    /// The interned list of the run's child objects ([`tenon_replica::replica::Children`]), or
     /// [`UNKNOWN_CHILDREN`].
     children: u32,
     status: u8,

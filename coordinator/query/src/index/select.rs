@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, BinaryHeap, HashMap};
 
 use tenon_engine::RunId;
-use tenon_member::replica::Children;
+use tenon_replica::replica::Children;
 
 use super::columns::{
     IndexColumn, PIPELINE, RowView, Subject, bind_filter, round_to_seconds, text_number,

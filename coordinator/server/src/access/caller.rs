@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use tenon_member::fault::{Fault, Result};
+use tenon_replica::fault::{Fault, Result};
 use tenon_trust::{Certificate, Grant, Grants, Millis, Role, Scope, Subject, Trust};
 
 use crate::session::BROWSER_SUFFIX;

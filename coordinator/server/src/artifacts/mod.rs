@@ -5,12 +5,9 @@ mod ticket;
 
 use std::sync::Arc;
 
-use tenon_coordinator::blocking;
-use tenon_coordinator::chunks::{ids_from_wire, to_wire};
 use tenon_engine::Time;
-use tenon_member::artifacts::{ArtifactFilter, ArtifactRecord, LimitChanges};
-use tenon_member::command::{ArtifactChange, ChangeArtifacts};
-use tenon_member::fault::{Fault, Result};
+use tenon_node::blocking;
+use tenon_node::chunks::{ids_from_wire, to_wire};
 use tenon_proto::agent::v1::Chunks;
 use tenon_proto::control::v1::{
     ArtifactFile, ArtifactStorage, GetArtifactChunksRequest, GetArtifactRequest,
@@ -18,6 +15,9 @@ use tenon_proto::control::v1::{
     RemoveArtifactRequest, RemoveArtifactResponse, SetArtifactLimitsRequest,
 };
 use tenon_query::fields;
+use tenon_replica::artifacts::{ArtifactFilter, ArtifactRecord, LimitChanges};
+use tenon_replica::command::{ArtifactChange, ChangeArtifacts};
+use tenon_replica::fault::{Fault, Result};
 
 use crate::access::now;
 use crate::api::{Api, RequestContext};

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use futures_util::stream;
-use tenon_coordinator::node::Readiness;
+use tenon_node::Readiness;
 use tonic::{Request, Response, Status};
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_server::Health;

@@ -2,8 +2,8 @@
 
 use axum::response::Response;
 use tenon_id_tokens::{Error, Issuer};
-use tenon_member::fault::{Fault, Result};
 use tenon_proto::control::v1::{GetIssuerRequest, RotateIssuerKeyRequest, SetIssuerRequest};
+use tenon_replica::fault::{Fault, Result};
 
 use super::{ApiCall, json};
 use crate::api::Api;

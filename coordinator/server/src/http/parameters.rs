@@ -4,7 +4,7 @@
 use axum::extract::Query;
 use axum::http::Uri;
 use tenon_intake::did_you_mean;
-use tenon_member::fault::{Fault, Result};
+use tenon_replica::fault::{Fault, Result};
 
 use super::query_parameters::Parameter;
 

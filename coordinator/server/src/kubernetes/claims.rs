@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use serde_json::{Value, json};
-use tenon_coordinator::Handle;
 use tenon_engine::RunId;
-use tenon_member::fault::Result;
-use tenon_member::replica::ObjectKey;
+use tenon_node::Handle;
 use tenon_proto::control::v1::Claim;
+use tenon_replica::fault::Result;
+use tenon_replica::replica::ObjectKey;
 
 /// The Kubernetes kind under which workspace volumes (claims) are exposed.
 pub const KIND: &str = "PersistentVolumeClaim";

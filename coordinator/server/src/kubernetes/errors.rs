@@ -5,7 +5,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use tenon_kubernetes::Status;
 use tenon_kubernetes::path::ObjectPath;
-use tenon_member::fault::Fault;
+use tenon_replica::fault::Fault;
 
 use crate::access::{AuditOutcome, Caller, CallerIdentity};
 use crate::fault::http_status;

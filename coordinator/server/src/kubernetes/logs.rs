@@ -8,14 +8,14 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use bytes::Bytes;
 use futures_util::stream;
-use tenon_coordinator::blocking;
 use tenon_engine::{Kind, Time};
 use tenon_journal::output::Line;
 use tenon_kubernetes::options::LogOptions;
 use tenon_kubernetes::path::ObjectPath;
 use tenon_kubernetes::{Status, pods};
-use tenon_member::replica::ObjectKey;
+use tenon_node::blocking;
 use tenon_proto::control::v1::SubscribeRequest;
+use tenon_replica::replica::ObjectKey;
 
 use super::KubernetesCall;
 use super::cache::load_run;

@@ -27,13 +27,17 @@ use axum::http::request::Parts;
 use axum::http::{Method, StatusCode, header};
 use axum::response::Response;
 use axum::routing::any;
+use cache::WatchCache;
+use errors::{KubernetesError, Result};
+use read::ObjectSelection;
+use responses::{content, json};
 use serde_json::Value;
-use tenon_coordinator::blocking;
 use tenon_kubernetes::options::ListOptions;
 use tenon_kubernetes::path::{self, ApiResource, ObjectPath};
 use tenon_kubernetes::table::IncludedObject;
 use tenon_kubernetes::{Status, accept, body, discovery, openapi};
-use tenon_member::fault::Fault;
+use tenon_node::blocking;
+use tenon_replica::fault::Fault;
 use tokio::time::{Duration, Instant};
 
 use super::access::{Caller, is_web_socket};
@@ -41,10 +45,6 @@ use super::api::{Api, RequestContext};
 use super::audit::CalledMethod;
 use super::background_tasks::BackgroundTasks;
 use super::http::body::read as read_body;
-use cache::WatchCache;
-use errors::{KubernetesError, Result};
-use read::ObjectSelection;
-use responses::{content, json};
 
 /// Maximum size, in bytes, of the body of a Kubernetes API request. Kubernetes has the same limit.
 const MAX_BODY_BYTES: usize = 3 << 20;

@@ -2,8 +2,8 @@
 //! namespaces that contain something, and those that were created explicitly.
 
 use serde_json::{Value, json};
-use tenon_coordinator::Handle;
 use tenon_engine::RunId;
+use tenon_node::Handle;
 
 /// The kind under which the cluster stores namespaces that clients have created explicitly.
 pub const KIND: &str = "Namespace";

@@ -6,14 +6,14 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use serde_json::Value;
-use tenon_coordinator::Handle;
 use tenon_engine::{RunId, Time};
 use tenon_kubernetes::kinds::ObjectOrigin;
 use tenon_kubernetes::options::ListOptions;
 use tenon_kubernetes::path::ObjectPath;
 use tenon_kubernetes::{ResourceKind, ResourceVersion, Status, convert};
-use tenon_member::replica::ObjectKey;
+use tenon_node::Handle;
 use tenon_query::page_token::PageToken;
+use tenon_replica::replica::ObjectKey;
 
 use super::cache::{CachedObject, ObjectSource, WatchCache, load_run};
 use super::errors::Result;

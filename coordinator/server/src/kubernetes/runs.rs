@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::http::StatusCode;
 use serde_json::Value;
-use tenon_coordinator::blocking;
 use tenon_engine::Time;
 use tenon_kubernetes::path::ObjectPath;
 use tenon_kubernetes::{Status, write};
-use tenon_member::command::{CancelTask, ChangeMetadata, MetadataChange};
-use tenon_member::fault::Fault;
-use tenon_member::replica::ObjectKey;
+use tenon_node::blocking;
 use tenon_proto::control::v1::{CancelRunRequest, ReleaseRunRequest, Run, SubmitRequest};
 use tenon_query::fields;
+use tenon_replica::command::{CancelTask, ChangeMetadata, MetadataChange};
+use tenon_replica::fault::Fault;
+use tenon_replica::replica::ObjectKey;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::references::MISSING;
 

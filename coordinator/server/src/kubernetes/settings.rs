@@ -5,14 +5,14 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
-use tenon_coordinator::settings::{
-    DEFAULTS_CONFIG_MAP, FLAGS_CONFIG_MAP, TEKTON_NAMESPACE, parse_settings, stored_settings,
-};
-use tenon_coordinator::{blocking, policies};
 use tenon_engine::RunId;
 use tenon_intake::{RequestOrigin, flags};
 use tenon_kubernetes::Status;
 use tenon_kubernetes::path::ObjectPath;
+use tenon_node::settings::{
+    DEFAULTS_CONFIG_MAP, FLAGS_CONFIG_MAP, TEKTON_NAMESPACE, parse_settings, stored_settings,
+};
+use tenon_node::{blocking, policies};
 use tenon_tekton::flags::{FeatureFlags, ResultsFrom};
 use tenon_tekton::settings::Defaults;
 

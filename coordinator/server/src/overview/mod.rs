@@ -8,17 +8,17 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;
-use tenon_coordinator::blocking;
+use task_states::TaskStates;
 use tenon_engine::RunId;
-use tenon_member::fault::{Fault, Result};
+use tenon_node::blocking;
 use tenon_proto::control::v1::{ExplainRunRequest, Run, SubscribeRequest};
+use tenon_replica::fault::{Fault, Result};
 use tenon_tekton::graph::dependencies;
 use tenon_tekton::v1::{PipelineRun, PipelineTask};
 
 use crate::api::{Api, RequestContext};
 use crate::event_buffer::DecodedEvents;
 use crate::subscription::StreamItem;
-use task_states::TaskStates;
 
 /// Maximum length, in bytes, of the annotations in the response. Longer ones are omitted, because
 /// `kubectl apply` stores complete documents in an annotation.

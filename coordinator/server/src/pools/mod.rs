@@ -3,17 +3,16 @@
 mod admission;
 mod limits;
 
-use tenon_coordinator::blocking;
-use tenon_coordinator::node::add_seconds;
 use tenon_engine::Time;
 use tenon_labels::LabelSelector;
-use tenon_member::demand::{AgentGroup, AgentSize};
-use tenon_member::fault::{Fault, Result};
+use tenon_node::{add_seconds, blocking};
 use tenon_proto::control::v1::{
     CreatePoolTokenRequest, CreatePoolTokenResponse, Demand, GetDemandRequest,
     ListPoolTokensRequest, ListPoolTokensResponse, PoolTokenInfo, RevokePoolTokensRequest,
     RevokePoolTokensResponse,
 };
+use tenon_replica::demand::{AgentGroup, AgentSize};
+use tenon_replica::fault::{Fault, Result};
 use tenon_trust::{Change, PoolChange, PoolToken, Pools, SecretHash, Token, TokenKind};
 
 use crate::access::now;

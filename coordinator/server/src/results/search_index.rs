@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
-use tenon_coordinator::{Handle, blocking};
 use tenon_engine::RunId;
-use tenon_member::fault::Result;
-use tenon_member::replica::{ChangedSubject, Children};
+use tenon_node::{Handle, blocking};
 use tenon_proto::control::v1::Run;
 use tenon_query::{Index, RunFacts};
+use tenon_replica::fault::Result;
+use tenon_replica::replica::{ChangedSubject, Children};
 use tokio_util::sync::CancellationToken;
 
 /// The interval between background updates of the search index. The coordinator keeps only a

@@ -1,11 +1,11 @@
 //! Converts stored runs to results and records of the Tekton Results API.
 
 use serde_json::Value as Json;
-use tenon_coordinator::Handle;
 use tenon_engine::RunId;
-use tenon_member::fault::Result;
+use tenon_node::Handle;
 use tenon_proto::tekton::results::v1alpha2::{Any, Record, RecordSummary, Result as RunResult};
 use tenon_query::{ResultsRecord, RunDocuments, RunFacts, created, type_of};
+use tenon_replica::fault::Result;
 use tokio::time::Instant;
 
 use super::operations::timestamp;

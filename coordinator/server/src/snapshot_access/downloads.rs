@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tenon_blobs::{ChunkId, EncodedChunk, SnapshotId};
-use tenon_coordinator::node::Holder;
+use tenon_node::Holder;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 

@@ -2,9 +2,9 @@
 //! message.
 
 use tenon_engine::AttemptId;
-use tenon_member::coordinator::Input;
 use tenon_proto::agent::v1 as proto;
 use tenon_proto::agent::v1::agent_message::Message as Says;
+use tenon_replica::coordinator::Input;
 
 use crate::queue::{MS, SECOND};
 use crate::world::{Event, World};

@@ -15,9 +15,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use tenon_engine::AttemptId;
 use tenon_journal::disk::sim::Random;
-use tenon_member::SessionId;
 use tenon_proto::agent::v1 as proto;
 use tenon_proto::agent::v1::report::What;
+use tenon_replica::SessionId;
 
 use crate::oracle::Violation;
 use crate::queue::{MS, Micros, SECOND};

@@ -1,11 +1,11 @@
 //! The sessions of simulated agents. An agent connects to nodes until the leader accepts it, and
 //! then repeats all reports that were not acknowledged.
 
-use tenon_member::SessionId;
-use tenon_member::coordinator::{CloseReason, Input};
 use tenon_proto::agent::v1 as proto;
 use tenon_proto::agent::v1::agent_message::Message as Says;
 use tenon_proto::agent::v1::coordinator_message::Message as Told;
+use tenon_replica::SessionId;
+use tenon_replica::coordinator::{CloseReason, Input};
 
 use crate::oracle::Violation;
 use crate::queue::{MS, Micros, SECOND};

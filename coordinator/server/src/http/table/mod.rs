@@ -74,7 +74,7 @@ macro_rules! handler {
             call: $crate::http::ApiCall,
         ) -> futures_util::future::BoxFuture<
             'static,
-            tenon_member::fault::Result<axum::response::Response>,
+            tenon_replica::fault::Result<axum::response::Response>,
         > {
             Box::pin($function(call))
         }

@@ -6,12 +6,12 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use tenon_coordinator::Handle;
 use tenon_engine::RunId;
 use tenon_kubernetes::kinds::{self, ObjectOrigin};
 use tenon_kubernetes::{events, pods};
-use tenon_member::fault::Result;
-use tenon_member::replica::{ChangedSubject, ObjectKey, StoredObject};
+use tenon_node::Handle;
+use tenon_replica::fault::Result;
+use tenon_replica::replica::{ChangedSubject, ObjectKey, StoredObject};
 
 use super::object::{key_of, set_kind};
 use super::state::{ObjectSource, SourceObjects};

@@ -7,7 +7,7 @@ use serde_json::Value;
 use tenon_kubernetes::accept::ResponseFormat;
 use tenon_kubernetes::watch::WatchEventType;
 use tenon_kubernetes::{ResourceKind, ResourceVersion};
-use tenon_member::replica::ObjectKey;
+use tenon_replica::replica::ObjectKey;
 
 /// A Kubernetes object in the watch cache, with its `resourceVersion`. It is kept in its storage
 /// API version.

@@ -14,7 +14,7 @@ use std::sync::{Arc, OnceLock};
 use serde_json::Value;
 use tenon_engine::RunId;
 use tenon_kubernetes::ResourceVersion;
-use tenon_member::replica::ObjectKey;
+use tenon_replica::replica::ObjectKey;
 
 use super::object::{CachedObject, key_of, uid_of};
 

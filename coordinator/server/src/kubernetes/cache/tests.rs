@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use tenon_engine::RunId;
 use tenon_kubernetes::ResourceVersion;
-use tenon_member::replica::ObjectKey;
+use tenon_replica::replica::ObjectKey;
 
 use super::state::{CacheChange, CacheState, ObjectSource, SourceObjects};
 

@@ -1,0 +1,137 @@
+//! The agents of the cluster, as returned by the API.
+
+use std::collections::BTreeMap;
+
+use tenon_engine::Time;
+use tenon_engine::explain::{Explanation, TaskState};
+use tenon_engine::work::Usage;
+use tenon_proto::control::v1::{Agent, AgentAttempt};
+use tenon_replica::coordinator::Coordinator;
+use tenon_replica::fault::Result;
+use tenon_replica::replica::AgentRecord;
+
+use super::Handle;
+use super::membership::stopping_error;
+
+impl Handle {
+    /// Returns all agents, sorted by name. Blocks the thread briefly.
+    pub fn agents(&self) -> Result<Vec<Agent>> {
+        self.require_member()?;
+        let look = |it: &Coordinator| list_agents(it, |record| !record.removed);
+        self.query_blocking(look).ok_or_else(stopping_error)
+    }
+
+    /// Returns an agent with the attempts that it is executing, or `None` if the agent does not
+    /// exist. Blocks the thread briefly.
+    pub fn agent(&self, name: &str) -> Result<Option<Agent>> {
+        self.require_member()?;
+        let wanted = name.to_owned();
+        self.query_blocking(move |it| find_agent(it, &wanted)).ok_or_else(stopping_error)
+    }
+}
+
+/// Returns the agents that are connected to the cluster. The leader uses its live sessions. Other
+/// nodes use the agent status in the replicated state.
+pub(crate) fn connected_agents(coordinator: &Coordinator) -> Vec<Agent> {
+    if !coordinator.is_leading() {
+        return list_agents(coordinator, AgentRecord::is_up);
+    }
+    let (meta, used) = (coordinator.replica().meta(), coordinator.replica().engine().used());
+    let known = coordinator.agents().filter_map(|hello| {
+        let record = meta.agents.get(&hello.name).filter(|record| !record.removed)?;
+        let mut agent = to_api_agent(&hello.name, record, used);
+        if !record.is_up() {
+            // The agent has just connected, and is not marked as up in the replicated state yet.
+            agent.state = "up".to_owned();
+        }
+        Some(agent)
+    });
+    known.collect()
+}
+
+/// Extends the explanation of each task whose agent is not ready with the reason why.
+pub(crate) fn explain_agents(
+    explanation: &mut Explanation,
+    agents: &BTreeMap<String, AgentRecord>,
+) {
+    for task in &mut explanation.tasks {
+        for task_run in &mut task.task_runs {
+            let agent = task_run.agent.as_ref().filter(|_| task_run.state != TaskState::Ended);
+            let record = agent.and_then(|agent| agents.get(agent));
+            let Some(record) = record.filter(|it| it.is_up() && !it.offer.is_ready()) else {
+                continue;
+            };
+            let why = &record.offer.not_ready_because;
+            let why = format!("; on {}, {why}", task_run.agent.as_deref().unwrap_or_default());
+            if task.message.ends_with(&task_run.message) {
+                task.message.push_str(&why);
+            }
+            task_run.message.push_str(&why);
+        }
+    }
+}
+
+fn list_agents(coordinator: &Coordinator, which: fn(&AgentRecord) -> bool) -> Vec<Agent> {
+    let replica = coordinator.replica();
+    let known = replica.meta().agents.iter().filter(|(_, record)| which(record));
+    let used = replica.engine().used();
+    known.map(|(name, record)| to_api_agent(name, record, used)).collect()
+}
+
+fn find_agent(coordinator: &Coordinator, name: &str) -> Option<Agent> {
+    let replica = coordinator.replica();
+    let record = replica.meta().agents.get(name).filter(|record| !record.removed)?;
+    let mut agent = to_api_agent(name, record, replica.engine().used());
+    let here = replica.engine().placed().filter(|(_, at)| *at == name);
+    agent.attempts = here
+        .map(|(attempt, _)| AgentAttempt {
+            run_id: attempt.run.to_string(),
+            task_run: attempt.task_run,
+            attempt: attempt.attempt,
+            placement: attempt.placement,
+        })
+        .collect();
+    Some(agent)
+}
+
+/// Converts an agent to the type that the API returns.
+fn to_api_agent(name: &str, record: &AgentRecord, used: &BTreeMap<String, Usage>) -> Agent {
+    let used = used.get(name).copied().unwrap_or_default();
+    let offer = record.offer.clone();
+    let deadline = record.drain.and_then(|drain| drain.deadline);
+    Agent {
+        name: name.to_owned(),
+        state: state(record, used.attempts).to_owned(),
+        slots: offer.slots,
+        running: used.attempts,
+        backends: offer.backends,
+        labels: offer.labels,
+        cpu_millis: offer.cpu_millis,
+        cpu_millis_used: used.cpu_millis,
+        memory_bytes: offer.memory_bytes,
+        memory_bytes_used: used.memory_bytes,
+        allowed_images: offer.allowed_images,
+        grants: offer.grants,
+        taints: offer.taints,
+        // If the agent is down, the reason is no longer known.
+        not_ready_because: if record.is_up() { offer.not_ready_because } else { String::new() },
+        seen_at: record.seen.to_string(),
+        drain_deadline: deadline.as_ref().map(Time::to_string).unwrap_or_default(),
+        software: offer.software,
+        incarnation: record.incarnation.clone(),
+        attempts: Vec::new(),
+    }
+}
+
+fn state(record: &AgentRecord, attempts: u32) -> &'static str {
+    match record {
+        record if record.stopped => "stopped",
+        record if record.down => "down",
+        record if record.drain.is_some() && attempts == 0 => "drained",
+        record if record.drain.is_some() => "draining",
+        record if record.offer.is_leaving() => "draining",
+        record if record.cordoned => "cordoned",
+        record if !record.offer.is_ready() => "not-ready",
+        _ => "up",
+    }
+}

@@ -1,0 +1,362 @@
+//! Storage of workspace chunks: either in a local store on each node, or in one object store for
+//! all nodes.
+//!
+//! With local stores, a chunk counts as stored when a majority of the voters has it on disk. It
+//! counts as existing only if a majority confirms this, because a failed upload may have reached a
+//! single node. A chunk can be read from any node. Chunks are deleted when the replicated state no
+//! longer refers to them ([`chunk_cleanup`]).
+
+mod artifacts;
+mod chunk_cleanup;
+mod cluster;
+mod owners;
+mod receipts;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use tenon_blobs::{ChunkId, ChunkStore, EncodedChunk, Error, LocalStore, ObjectStore};
+use tenon_proto::agent::v1::{ChunkIds, Chunks};
+use tenon_proto::raft::v1::chunks_request::Ask;
+use tenon_proto::raft::v1::peers_client::PeersClient;
+use tenon_proto::raft::v1::{ChunksReply, ChunksRequest};
+use tenon_replica::fault::{Fault, Result};
+use tokio::sync::{Mutex, Semaphore};
+use tonic::transport::Channel;
+
+use super::{Handle, NodeOptions, transport};
+use crate::blocking;
+use crate::chunks::{from_wire, ids_from_wire, to_fault, to_wire, verify_chunks};
+
+pub(crate) use chunk_cleanup::maintain_chunks;
+pub use receipts::Holder;
+
+/// The disk space, in bytes, reserved for the Raft log and the event log. Workspace chunks may not
+/// use it.
+const MIN_FREE_BYTES: u64 = 1 << 30;
+/// The timeout for a request to another node.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+/// The maximum number of uploads to slow nodes that continue in the background after a majority has
+/// stored the chunks.
+const MAX_BACKGROUND_UPLOADS: usize = 8;
+
+/// A node's storage backend for workspace chunks.
+#[derive(Clone)]
+pub(crate) enum Blobs {
+    /// A local store in the data directory.
+    Own(Arc<LocalStore>),
+    /// An object store that all nodes share.
+    Shared(Arc<ObjectStore>),
+}
+
+/// The connections to other nodes.
+pub(crate) struct PeerConnections {
+    clients: Mutex<BTreeMap<u64, (String, PeersClient<Channel>)>>,
+    background_uploads: Arc<Semaphore>,
+}
+
+impl Default for PeerConnections {
+    fn default() -> PeerConnections {
+        PeerConnections {
+            clients: Mutex::default(),
+            background_uploads: Arc::new(Semaphore::new(MAX_BACKGROUND_UPLOADS)),
+        }
+    }
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "map_err passes the error by value")]
+fn refused(error: Error) -> tenon_replica::Error {
+    tenon_replica::Error::Blobs { code: error.code(), message: error.to_string() }
+}
+
+impl Blobs {
+    pub fn open(options: &NodeOptions) -> tenon_replica::Result<Blobs> {
+        Ok(match &options.blobs {
+            Some(url) => {
+                let environment = ObjectStore::options_of_environment();
+                Blobs::Shared(Arc::new(ObjectStore::new(url, environment).map_err(refused)?))
+            }
+            None => {
+                let dir = options.data_dir.join("blobs");
+                Blobs::Own(Arc::new(LocalStore::open(&dir, MIN_FREE_BYTES).map_err(refused)?))
+            }
+        })
+    }
+
+    /// Returns the number of chunks on this node's disk, and their size in bytes.
+    pub fn size(&self) -> (u64, u64) {
+        match self {
+            Blobs::Own(store) => {
+                let size = store.size();
+                (size.chunks, size.bytes)
+            }
+            Blobs::Shared(_) => (0, 0),
+        }
+    }
+
+    fn store(&self) -> Arc<dyn ChunkStore> {
+        match self {
+            Blobs::Own(store) => store.clone(),
+            Blobs::Shared(store) => store.clone(),
+        }
+    }
+}
+
+impl Handle {
+    /// Returns the IDs of the chunks that an agent still has to upload, because a majority of the
+    /// coordinators does not have them yet.
+    pub async fn missing_chunks(&self, ids: Vec<ChunkId>) -> Result<Vec<ChunkId>> {
+        let blobs = self.require_member()?.blobs.clone();
+        if let Blobs::Shared(_) = blobs {
+            return self.with_store(&blobs, move |store| store.missing(&ids)).await;
+        }
+        let (me, voters) = self.voters()?;
+        let wire = ChunkIds { ids: ids.iter().map(|id| id.0.to_vec()).collect() };
+        let mut answers: FuturesUnordered<_> = voters
+            .iter()
+            .map(|voter| async {
+                match *voter == me {
+                    true => {
+                        let ids = ids.clone();
+                        self.with_store(&blobs, move |store| store.missing(&ids)).await
+                    }
+                    false => {
+                        let reply = self.request_chunks(*voter, Ask::Missing(wire.clone())).await?;
+                        let known = reply.missing.iter();
+                        Ok(known.filter_map(|id| ChunkId::from_bytes(id)).collect())
+                    }
+                }
+            })
+            .collect();
+        let needed = voters.len() / 2 + 1;
+        let mut there: BTreeMap<ChunkId, usize> = BTreeMap::new();
+        let (mut answered, mut failure) = (0, None);
+        while answered < needed
+            && let Some(answer) = answers.next().await
+        {
+            match answer {
+                Ok(missing) => {
+                    answered += 1;
+                    let missing: BTreeSet<ChunkId> = missing.into_iter().collect();
+                    for id in ids.iter().filter(|id| !missing.contains(id)) {
+                        *there.entry(*id).or_default() += 1;
+                    }
+                }
+                Err(fault) => failure = Some(fault),
+            }
+        }
+        if answered < needed {
+            return Err(failure.unwrap_or_else(no_majority));
+        }
+        let is_kept = |id: &ChunkId| there.get(id).is_some_and(|count| *count >= needed);
+        Ok(ids.iter().filter(|id| !is_kept(id)).copied().collect())
+    }
+
+    /// Stores chunks on a majority of the coordinators. The caller must have checked that the
+    /// chunks match their IDs.
+    pub async fn put_chunks(&self, chunks: Vec<EncodedChunk>) -> Result<()> {
+        let blobs = self.require_member()?.blobs.clone();
+        if let Blobs::Shared(_) = blobs {
+            return self.with_store(&blobs, move |store| store.put(&chunks)).await;
+        }
+        let (me, voters) = self.voters()?;
+        let mut answers: FuturesUnordered<_> = voters
+            .iter()
+            .map(|voter| {
+                let (handle, blobs, voter) = (self.clone(), blobs.clone(), *voter);
+                let chunks = chunks.clone();
+                async move {
+                    if voter == me {
+                        handle.with_store(&blobs, move |store| store.put(&chunks)).await
+                    } else {
+                        handle.request_chunks(voter, Ask::Put(to_wire(chunks))).await.map(|_| ())
+                    }
+                }
+            })
+            .collect();
+        let needed = voters.len() / 2 + 1;
+        let (mut kept, mut failure) = (0, None);
+        while let Some(answer) = answers.next().await {
+            match answer {
+                Ok(()) => kept += 1,
+                Err(fault) => failure = Some(fault),
+            }
+            if kept >= needed {
+                // Slow nodes get the chunks in the background, or later from the other nodes
+                // ([`chunk_cleanup`]).
+                if let Ok(permit) =
+                    self.shared.chunk_peers.background_uploads.clone().try_acquire_owned()
+                {
+                    self.shared.runtime.spawn(async move {
+                        while answers.next().await.is_some() {}
+                        drop(permit);
+                    });
+                }
+                return Ok(());
+            }
+        }
+        Err(failure.unwrap_or_else(no_majority))
+    }
+
+    /// Returns the chunks with the given IDs, in the same order. Fails with `not-found/chunk` if
+    /// one of them is not stored on any coordinator.
+    pub async fn get_chunks(&self, ids: Vec<ChunkId>) -> Result<Vec<EncodedChunk>> {
+        let member = self.require_member()?;
+        let mut found: BTreeMap<ChunkId, EncodedChunk> = BTreeMap::new();
+        let wanted = ids.clone();
+        if let Blobs::Shared(_) = member.blobs {
+            // The object store reports old chunks as missing, so that they are uploaded again.
+            return self.with_store(&member.blobs, move |store| store.get(&wanted)).await;
+        }
+        let here =
+            self.with_store(&member.blobs, move |store| read_existing(store, &wanted)).await?;
+        found.extend(here.into_iter().map(|chunk| (chunk.id, chunk)));
+        let mut failure = None;
+        let others: Vec<u64> = member.members.borrow().keys().copied().collect();
+        for node in others.into_iter().filter(|node| *node != member.identity.node) {
+            let left = ids.iter().filter(|id| !found.contains_key(id));
+            let left: Vec<Vec<u8>> = left.map(|id| id.0.to_vec()).collect();
+            if left.is_empty() {
+                break;
+            }
+            match self.request_chunks(node, Ask::Get(ChunkIds { ids: left })).await {
+                Ok(reply) => {
+                    let chunks = from_wire(Chunks { chunks: reply.chunks });
+                    let chunks = blocking(move || verify_chunks(chunks?)).await?;
+                    found.extend(chunks.into_iter().map(|chunk| (chunk.id, chunk)));
+                }
+                Err(fault) => failure = Some(fault),
+            }
+        }
+        let chunk = |id: &ChunkId| {
+            // The chunk is only reported as missing if all nodes have responded.
+            let missing =
+                || failure.clone().unwrap_or_else(|| to_fault(&Error::Missing { id: *id }));
+            found.get(id).cloned().ok_or_else(missing)
+        };
+        ids.iter().map(chunk).collect()
+    }
+
+    /// Handles another coordinator's request for locally stored chunks. Clients outside the cluster
+    /// get an error with a `peer/` code.
+    pub async fn answer_chunk_request(&self, request: ChunksRequest) -> Result<ChunksReply> {
+        self.check_header(&request.header.unwrap_or_default())?;
+        let blobs = self.require_member()?.blobs.clone();
+        let mut reply = ChunksReply::default();
+        match request.ask {
+            Some(Ask::Missing(ids)) => {
+                let ids = ids_from_wire(ids)?;
+                let missing = self.with_store(&blobs, move |store| store.missing(&ids)).await?;
+                reply.missing = missing.iter().map(|id| id.0.to_vec().into()).collect();
+            }
+            Some(Ask::Put(chunks)) => {
+                let chunks = from_wire(chunks)?;
+                let chunks = blocking(move || verify_chunks(chunks)).await?;
+                self.with_store(&blobs, move |store| store.put(&chunks)).await?;
+            }
+            Some(Ask::Get(ids)) => {
+                let ids = ids_from_wire(ids)?;
+                let chunks =
+                    self.with_store(&blobs, move |store| read_existing(store, &ids)).await?;
+                reply.chunks = to_wire(chunks).chunks;
+            }
+            None => {
+                return Err(Fault::new(
+                    "peer/malformed",
+                    "the request for chunks specifies no operation",
+                ));
+            }
+        }
+        Ok(reply)
+    }
+
+    /// Returns the ID of this node, and the IDs of all voters.
+    fn voters(&self) -> Result<(u64, BTreeSet<u64>)> {
+        let member = self.require_member()?;
+        let me = member.identity.node;
+        let configuration = member.standing.raft().conf_state;
+        let voters = configuration.voters.iter().chain(&configuration.voters_outgoing);
+        let mut voters: BTreeSet<u64> = voters.copied().collect();
+        if voters.is_empty() {
+            // The Raft status is not known yet.
+            voters.extend(member.members.borrow().keys());
+        }
+        Ok((me, voters))
+    }
+
+    /// Runs a chunk store operation on a blocking thread.
+    async fn with_store<T: Send + 'static>(
+        &self,
+        blobs: &Blobs,
+        work: impl FnOnce(&dyn ChunkStore) -> tenon_blobs::Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let store = blobs.store();
+        blocking(move || work(&*store).map_err(|error| to_fault(&error))).await
+    }
+
+    /// Sends a request for chunks to another node.
+    async fn request_chunks(&self, node: u64, ask: Ask) -> Result<ChunksReply> {
+        let member = self.require_member()?;
+        let url = member.members.borrow().get(&node).map(|member| member.url.clone());
+        let unreachable = |why: String| {
+            Fault::new("unavailable/peer", format!("cannot request chunks from node {node}: {why}"))
+        };
+        let url = url.ok_or_else(|| unreachable("its address is unknown".to_owned()))?;
+        let mut clients = self.shared.chunk_peers.clients.lock().await;
+        let known = clients.get(&node).filter(|(known, _)| *known == url);
+        let known = known.map(|(_, client)| client.clone());
+        drop(clients);
+        let mut client = match known {
+            Some(client) => client,
+            None => {
+                let own = self.shared.certificate();
+                let client =
+                    transport::connect(&url, node, own.as_ref()).await.map_err(&unreachable)?;
+                clients = self.shared.chunk_peers.clients.lock().await;
+                clients.insert(node, (url, client.clone()));
+                drop(clients);
+                client
+            }
+        };
+        let request = ChunksRequest { header: self.header(node), ask: Some(ask) };
+        match tokio::time::timeout(REQUEST_TIMEOUT, client.chunks(request)).await {
+            Ok(Ok(reply)) => Ok(reply.into_inner()),
+            Ok(Err(status)) => {
+                let refusal = tenon_proto::status::from_status(&status);
+                if refusal.code.starts_with("overloaded/") {
+                    let message = format!("node {node}: {}", refusal.message);
+                    return Err(Fault::new(refusal.code, message));
+                }
+                self.shared.chunk_peers.clients.lock().await.remove(&node);
+                Err(unreachable(status.message().to_owned()))
+            }
+            Err(_) => Err(unreachable("it does not respond".to_owned())),
+        }
+    }
+}
+
+/// Returns the requested chunks, except those that are missing or damaged in this store.
+fn read_existing(
+    store: &dyn ChunkStore,
+    ids: &[ChunkId],
+) -> tenon_blobs::Result<Vec<EncodedChunk>> {
+    let missing: BTreeSet<ChunkId> = store.missing(ids)?.into_iter().collect();
+    let mut there: Vec<ChunkId> = ids.iter().filter(|id| !missing.contains(id)).copied().collect();
+    loop {
+        match store.get(&there) {
+            // Another node may have an intact copy.
+            Err(Error::Damaged { id, .. } | Error::Missing { id }) => there.retain(|it| *it != id),
+            got => return got,
+        }
+    }
+}
+
+fn no_majority() -> Fault {
+    Fault::new(
+        "unavailable/no-quorum",
+        "cannot access workspace chunks, because too few coordinators respond",
+    )
+}

@@ -1,0 +1,162 @@
+//! Determines which snapshots the replicated state refers to, and to whom they belong.
+//!
+//! A snapshot belongs to the namespaces of the artifacts, persistent claims, cached tasks and runs
+//! that refer to it. An ended run refers to its snapshots while it can be resumed or repeated, or
+//! while its files can be downloaded.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use tenon_blobs::SnapshotId;
+use tenon_engine::Time;
+use tenon_engine::claims::Files;
+use tenon_replica::Coordinator;
+use tenon_replica::artifacts::ArtifactFilter;
+use tenon_replica::coordinator::KEEP_CLAIMS_MS;
+use tenon_replica::fault::{Fault, Result};
+use tenon_replica::replica::RunRecord;
+use tenon_replica::threads::apply_thread::now;
+use tokio::time::Instant;
+
+use super::Holder;
+use crate::membership::stopping_error;
+use crate::workspaces::kept_until;
+use crate::{Handle, blocking};
+
+/// The safety margin, in milliseconds, for which a finished run's snapshots are kept after they
+/// expire.
+const RETENTION_MARGIN_MS: i64 = 3_600_000;
+
+impl Handle {
+    /// Calls `visit` with the namespace and the ID of each snapshot that is still needed, until it
+    /// returns `Break`. A snapshot can occur several times. Blocks the thread.
+    pub fn visit_snapshots(
+        &self,
+        visit: &mut dyn FnMut(&str, SnapshotId) -> ControlFlow<()>,
+    ) -> Result<()> {
+        let member = self.require_member()?;
+        // The engine is read before the records. If a run ends in between, its record contains its
+        // snapshots.
+        let look =
+            |coordinator: &Coordinator| (engine_snapshots(coordinator), coordinator.age_clock());
+        let (in_engine, clock) = self.query_blocking(look).ok_or_else(stopping_error)?;
+        let clock = clock?;
+        let mut flow = in_engine.iter().try_for_each(|(namespace, id)| visit(namespace, *id));
+        if flow.is_continue() {
+            member.index.visit(None, &mut |record| {
+                let now = record.summary.ended.map_or_else(now, |ended| clock.now_since(ended));
+                let mut ids = snapshots_of(&record, now).into_iter();
+                flow = ids.try_for_each(|id| visit(&record.summary.namespace, id));
+                flow
+            })?;
+        }
+        if flow.is_continue() {
+            for artifact in member.artifacts.list(ArtifactFilter::default(), usize::MAX, &|_| true)
+            {
+                let id = artifact.saved.snapshot.as_deref().and_then(parse_snapshot_id);
+                if id.is_some_and(|id| visit(&artifact.namespace, id).is_break()) {
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether a snapshot belongs to one of the namespaces for which `is_wanted` is true.
+    pub async fn is_snapshot_of(
+        &self,
+        snapshot: SnapshotId,
+        is_wanted: impl Fn(&str) -> bool + Send + 'static,
+        deadline: Instant,
+    ) -> Result<bool> {
+        self.read_barrier(deadline).await?;
+        let handle = self.clone();
+        blocking(move || {
+            let mut is_found = false;
+            handle.visit_snapshots(&mut |namespace, id| {
+                is_found = id == snapshot && is_wanted(namespace);
+                if is_found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            })?;
+            Ok(is_found)
+        })
+        .await
+    }
+
+    /// Returns the snapshots from which the workspaces of an agent's current attempts are restored.
+    pub async fn snapshots_of_agent(&self, agent: String) -> Result<BTreeSet<SnapshotId>> {
+        let look = move |coordinator: &Coordinator| {
+            let engine = coordinator.replica().engine();
+            let attempts = engine.placed().filter(|(_, placed_on)| *placed_on == agent);
+            let uses = attempts.flat_map(|(attempt, _)| engine.claim_uses(&attempt));
+            let ids = uses.filter_map(|used| match used.files {
+                Files::Saved(id) => parse_snapshot_id(&id),
+                Files::None | Files::AtHome => None,
+            });
+            ids.collect()
+        };
+        self.query(look).await.ok_or_else(stopping_error)
+    }
+
+    /// Fails unless a new run in `namespace` may start with a snapshot. The snapshot must belong to
+    /// the namespace, or a user with access to its files must have passed it to the namespace.
+    pub(super) async fn check_snapshot_owner(
+        &self,
+        namespace: &str,
+        snapshot: SnapshotId,
+        deadline: Instant,
+    ) -> Result<()> {
+        let is_open_cluster = self.trust().borrow().authority.is_none();
+        let own = namespace.to_owned();
+        if is_open_cluster
+            || self.has_receipt(&Holder::Namespace(own.clone()), snapshot).await?
+            || self.is_snapshot_of(snapshot, move |owner| owner == own, deadline).await?
+        {
+            return Ok(());
+        }
+        let message = format!(
+            "snapshot {snapshot} does not belong to namespace {namespace}, and was not uploaded for this run"
+        );
+        Err(Fault::new("denied/snapshot", message)
+            .hint("upload the directory with the token that starts the run: tenon run -w NAME=DIR")
+            .field("workspaces"))
+    }
+}
+
+/// Returns the snapshots of active runs, persistent claims and cached tasks, with their namespaces.
+fn engine_snapshots(coordinator: &Coordinator) -> BTreeSet<(String, SnapshotId)> {
+    let engine = coordinator.replica().engine();
+    let of_runs = engine.runs().flat_map(|run| engine.claims(run));
+    let shared =
+        engine.shared_claims().filter_map(|(key, claim)| Some((key, claim.place.as_ref()?)));
+    let claims = of_runs.chain(shared).filter_map(|(key, claim)| {
+        let namespace = key.split_once('/').map_or("", |(namespace, _)| namespace);
+        Some((namespace, claim.snapshot()?))
+    });
+    let cached = engine.cached_results().flat_map(|result| {
+        result.workspaces.values().map(|snapshot| (result.namespace.as_str(), snapshot.id.as_str()))
+    });
+    let all = claims.chain(cached);
+    all.filter_map(|(namespace, id)| Some((namespace.to_owned(), parse_snapshot_id(id)?))).collect()
+}
+
+/// Returns the run's workspace snapshots that are still available for reruns or downloads.
+fn snapshots_of(record: &RunRecord, now: Time) -> Vec<SnapshotId> {
+    let ended = record.summary.ended.unwrap_or(now);
+    if ended.plus_millis(KEEP_CLAIMS_MS + RETENTION_MARGIN_MS) < now {
+        return Vec::new();
+    }
+    let is_kept =
+        kept_until(record).is_none_or(|until| until.plus_millis(RETENTION_MARGIN_MS) >= now);
+    let claims = record.homes.values().filter(|_| is_kept);
+    let snapshots = claims.filter_map(|claim| claim.snapshot());
+    // Even a successful run can be repeated with its initial directories.
+    snapshots
+        .chain(record.snapshots.iter().map(String::as_str))
+        .filter_map(parse_snapshot_id)
+        .collect()
+}
+
+/// Parses the ID of a snapshot. `None` if an agent has reported an invalid ID.
+fn parse_snapshot_id(text: &str) -> Option<SnapshotId> {
+    text.parse().ok()
+}

@@ -1,0 +1,66 @@
+//! Receipts, which give a token, a namespace or an agent temporary access to a snapshot that the
+//! replicated state does not assign to them, such as a directory that was just uploaded.
+//!
+//! A receipt is a small chunk whose content is derived from the secrets key, so that no client can
+//! create it. Like every chunk, it is visible to all coordinators, survives their restarts, and is
+//! deleted by the garbage collection.
+
+use tenon_blobs::{ChunkId, EncodedChunk, SnapshotId};
+use tenon_replica::fault::Result;
+use tenon_replica::threads::apply_thread::now;
+
+use crate::Handle;
+use crate::chunks::to_fault;
+
+/// A receipt is valid in the period in which it was issued, and in the next one. This is the length
+/// of a period in milliseconds.
+const PERIOD_MS: i64 = 3_600_000;
+
+/// The identity to which access to a workspace snapshot is granted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Holder {
+    /// The API token with this ID.
+    Token(String),
+    /// The runs in this namespace.
+    Namespace(String),
+    /// The agent with this name.
+    Agent(String),
+}
+
+impl Handle {
+    /// Records for at least an hour that `holder` has access to a snapshot.
+    pub async fn issue_receipt(&self, holder: &Holder, snapshot: SnapshotId) -> Result<()> {
+        let receipt = self.create_receipt(holder, snapshot, now().0 / PERIOD_MS)?;
+        if self.missing_chunks(vec![receipt.id]).await?.is_empty() {
+            return Ok(());
+        }
+        self.put_chunks(vec![receipt]).await
+    }
+
+    /// Returns whether `holder` has a valid receipt for a snapshot.
+    pub async fn has_receipt(&self, holder: &Holder, snapshot: SnapshotId) -> Result<bool> {
+        let current = now().0 / PERIOD_MS;
+        // The clock of the issuing coordinator may be slightly ahead.
+        let ids = (current - 1..=current + 1)
+            .map(|period| Ok(self.create_receipt(holder, snapshot, period)?.id))
+            .collect::<Result<Vec<_>>>()?;
+        let count = ids.len();
+        Ok(self.missing_chunks(ids).await?.len() < count)
+    }
+
+    fn create_receipt(
+        &self,
+        holder: &Holder,
+        snapshot: SnapshotId,
+        period: i64,
+    ) -> Result<EncodedChunk> {
+        let (kind, name) = match holder {
+            Holder::Token(id) => ("token", id),
+            Holder::Namespace(name) => ("namespace", name),
+            Holder::Agent(name) => ("agent", name),
+        };
+        // BLAKE3 is not subject to length extension, so a secret prefix authenticates the text.
+        let text = format!("{} receipt {period} {snapshot} {kind} {name}", self.secrets_key()?);
+        EncodedChunk::new(&ChunkId::of(text.as_bytes()).0).map_err(|error| to_fault(&error))
+    }
+}

@@ -1,0 +1,20 @@
+//! The results of cached tasks, as returned by the API.
+
+use tenon_local::shown::cached_task;
+use tenon_proto::control::v1::CachedTask;
+use tenon_replica::coordinator::Coordinator;
+use tenon_replica::fault::Result;
+
+use super::Handle;
+use super::membership::stopping_error;
+
+impl Handle {
+    /// Returns the task results in the cache, which later runs can reuse. Blocks the thread
+    /// briefly.
+    pub fn cached_tasks(&self) -> Result<Vec<CachedTask>> {
+        self.require_member()?;
+        let all =
+            |it: &Coordinator| it.replica().engine().cached_results().map(cached_task).collect();
+        self.query_blocking(all).ok_or_else(stopping_error)
+    }
+}

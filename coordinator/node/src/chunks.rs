@@ -1,0 +1,84 @@
+//! Converts chunks of workspace snapshots from and to protobuf messages, and checks them.
+
+use tenon_blobs::{ChunkId, ChunkStore, EncodedChunk, Error, SnapshotId};
+use tenon_proto::agent::v1::{ChunkIds, Chunks, PackedChunk};
+use tenon_replica::fault::{Fault, Result};
+
+/// Verifies that each chunk's ID matches the hash of its content, and returns the chunks.
+pub fn verify_chunks(chunks: Vec<EncodedChunk>) -> Result<Vec<EncodedChunk>> {
+    let verified = |chunk: EncodedChunk| EncodedChunk::received(chunk.id, chunk.bytes);
+    chunks
+        .into_iter()
+        .map(verified)
+        .collect::<tenon_blobs::Result<_>>()
+        .map_err(|error| to_fault(&error))
+}
+
+/// Converts the chunk IDs in a protobuf message. Fails if an ID has the wrong length.
+pub fn ids_from_wire(ids: ChunkIds) -> Result<Vec<ChunkId>> {
+    let id = |id: Vec<u8>| ChunkId::from_bytes(&id).ok_or_else(not_an_id);
+    ids.ids.into_iter().map(id).collect()
+}
+
+/// Converts the chunks in a protobuf message. Does not check whether their content matches their
+/// IDs.
+pub fn from_wire(chunks: Chunks) -> Result<Vec<EncodedChunk>> {
+    let chunk = |chunk: PackedChunk| {
+        let id = ChunkId::from_bytes(&chunk.id).ok_or_else(not_an_id)?;
+        Ok(EncodedChunk { id, bytes: chunk.packed })
+    };
+    chunks.chunks.into_iter().map(chunk).collect()
+}
+
+/// Converts chunks to a protobuf message.
+pub fn to_wire(chunks: Vec<EncodedChunk>) -> Chunks {
+    let chunk =
+        |chunk: EncodedChunk| PackedChunk { id: chunk.id.0.to_vec().into(), packed: chunk.bytes };
+    Chunks { chunks: chunks.into_iter().map(chunk).collect() }
+}
+
+fn not_an_id() -> Fault {
+    Fault::new("invalid/chunk", "invalid chunk ID: it must have 32 bytes")
+}
+
+/// Converts an error of the chunk store to an API error.
+pub fn to_fault(error: &Error) -> Fault {
+    let code = match error {
+        Error::Missing { .. } => "not-found/chunk",
+        Error::Damaged { .. } => "invalid/chunk",
+        Error::NoSpace { .. } => "overloaded/blobs-full",
+        Error::Remote { .. } => "unavailable/blobs",
+        _ => "internal/blobs",
+    };
+    Fault::new(code, error.to_string())
+}
+
+/// A view of a store for reading one snapshot, in which the roots of all other snapshots are missing.
+///
+/// The ID of a snapshot is public, and is also the ID of its root chunk. Without this view, a
+/// crafted manifest could present the root of a foreign snapshot as the content of a file. This
+/// would reveal the IDs of the other chunks, which are secret.
+pub struct SingleSnapshot<S> {
+    /// The store with the chunks of all snapshots.
+    pub store: S,
+    /// The snapshot that is read.
+    pub id: SnapshotId,
+}
+
+impl<S: ChunkStore> ChunkStore for SingleSnapshot<S> {
+    fn missing(&self, ids: &[ChunkId]) -> tenon_blobs::Result<Vec<ChunkId>> {
+        self.store.missing(ids)
+    }
+
+    fn put(&self, chunks: &[EncodedChunk]) -> tenon_blobs::Result<()> {
+        self.store.put(chunks)
+    }
+
+    fn get(&self, ids: &[ChunkId]) -> tenon_blobs::Result<Vec<EncodedChunk>> {
+        let chunks = self.store.get(ids)?;
+        match chunks.iter().find(|chunk| chunk.id != self.id.0 && chunk.is_snapshot_root()) {
+            Some(foreign) => Err(Error::Missing { id: foreign.id }),
+            None => Ok(chunks),
+        }
+    }
+}

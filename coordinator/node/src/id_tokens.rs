@@ -1,0 +1,93 @@
+//! Stores the settings and keys for ID tokens, and determines the identity of running attempts.
+
+use tenon_engine::AttemptId;
+use tenon_id_tokens::{AttemptIdentity, Issuer};
+use tenon_replica::Coordinator;
+use tenon_replica::command::ID_TOKEN_ISSUER;
+use tenon_replica::fault::{Fault, Result};
+use tenon_replica::replica::ObjectKey;
+use tokio::time::Instant;
+
+use super::Handle;
+use super::membership::stopping_error;
+use crate::{blocking, stored};
+
+/// The label in which Tekton records the name of a task in its pipeline.
+const TASK_LABEL: &str = "tekton.dev/pipelineTask";
+
+fn issuer_key() -> ObjectKey {
+    ObjectKey::new(ID_TOKEN_ISSUER, "", "issuer")
+}
+
+impl Handle {
+    /// Returns the settings and keys for ID tokens, which are empty until an admin sets them.
+    pub async fn id_token_issuer(&self) -> Result<Issuer> {
+        Ok(self.read_issuer().await?.0)
+    }
+
+    async fn read_issuer(&self) -> Result<(Issuer, u64)> {
+        let Some(stored) = stored::read::<Issuer>(self.clone(), issuer_key()).await? else {
+            return Ok((Issuer::default(), 0));
+        };
+        let unreadable = || Fault::internal("cannot parse the stored settings for ID tokens");
+        Ok((stored.value.ok_or_else(unreadable)?, stored.version))
+    }
+
+    /// Changes the settings or keys for ID tokens, and returns the result. If another request
+    /// changes them at the same time, `change` is called again with the newer value.
+    pub async fn change_id_token_issuer(
+        &self,
+        change: &(dyn Fn(&mut Issuer) -> Result<()> + Sync),
+        deadline: Instant,
+    ) -> Result<Issuer> {
+        self.read_barrier(deadline).await?;
+        loop {
+            let (known, version) = self.read_issuer().await?;
+            let mut issuer = known.clone();
+            change(&mut issuer)?;
+            if issuer == known {
+                return Ok(issuer);
+            }
+            let request = stored::change(issuer_key(), &issuer, version)?;
+            match self.change_object(request, deadline).await {
+                Err(fault) if fault.code().starts_with("conflict/object-") => {}
+                result => return result.map(|_| issuer),
+            }
+        }
+    }
+
+    /// Returns the identity of an attempt, without the details of its origin. Returns `None` if the
+    /// attempt is not running on any agent.
+    pub async fn find_running_attempt(&self, id: AttemptId) -> Result<Option<AttemptIdentity>> {
+        let find = move |coordinator: &Coordinator| {
+            let engine = coordinator.replica().engine();
+            Some(AttemptIdentity {
+                agent: engine.agent_of(&id)?.to_owned(),
+                task: engine.pod(&id)?.labels.get(TASK_LABEL).cloned().unwrap_or_default(),
+                run_id: id.run.to_string(),
+                task_run: id.task_run,
+                attempt: id.attempt,
+                ..AttemptIdentity::default()
+            })
+        };
+        self.query(find).await.ok_or_else(stopping_error)
+    }
+
+    /// Adds the namespace and the verified origin of its run to the identity of an attempt.
+    pub async fn add_run_origin(&self, identity: &mut AttemptIdentity) -> Result<()> {
+        let run = identity.run_id.parse().map_err(Fault::internal)?;
+        let handle = self.clone();
+        let origin = blocking(move || handle.run_origin(run)).await?;
+        identity.namespace.clone_from(&origin.namespace);
+        identity.origin = Some(origin).filter(|origin| origin.has_repository() || origin.from_fork);
+        Ok(())
+    }
+
+    /// Asks the forge for the repository ID of an attempt, unless the ID is already known.
+    pub async fn add_repository_id(&self, identity: &mut AttemptIdentity) -> Result<()> {
+        if let Some(origin) = identity.origin.as_mut().filter(|it| it.repository_id.is_empty()) {
+            origin.repository_id = self.fetch_repository_id(origin).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,76 @@
+//! The coordinator process: a member of a cluster with its connections to the other coordinators.
+//!
+//! The crate `tenon-replica` contains the member without the network. [`Node`] runs the member and
+//! connects it to the other coordinators. The crate `tenon-server` serves the API, and executes the
+//! requests with the methods of [`Handle`].
+
+mod agents;
+mod api_types;
+mod archive;
+pub mod audit;
+pub mod backup;
+mod blobs;
+mod blocking;
+mod cached_tasks;
+mod child_runs;
+pub mod chunks;
+mod claims;
+mod cluster_change;
+mod cluster_status;
+mod command_support;
+mod disk;
+mod documents;
+mod event_delivery;
+mod event_source;
+mod executors;
+mod full_disks;
+mod handle;
+mod id_tokens;
+pub mod identity;
+mod log_export;
+mod log_recovery;
+mod machine_metrics;
+mod membership;
+mod node;
+pub mod object_keys;
+mod objects;
+mod options;
+pub mod origins;
+mod peers;
+pub mod policies;
+mod pools;
+pub mod quotas;
+pub mod references;
+pub mod repositories;
+mod requests;
+mod retention;
+mod run_index;
+mod run_objects;
+pub mod run_records;
+mod runs;
+mod schedules;
+mod session;
+pub mod settings;
+mod shells;
+mod sinks;
+pub mod stored;
+mod stored_object_reader;
+mod trace_export;
+mod transport;
+mod trust;
+mod verification_policies;
+mod workspaces;
+
+pub use blobs::Holder;
+pub use blocking::blocking;
+pub use cluster_change::ClusterChange;
+pub use cluster_status::Readiness;
+pub use event_source::EventSource;
+pub use node::{Handle, MemberNode, Node, ResultStream};
+pub use objects::ObjectChange;
+pub use options::NodeOptions;
+pub use run_objects::RunObjects;
+pub use runs::{RerunOptions, StartedRun};
+pub use session::{SendingEnd, SessionChannels};
+pub use stored_object_reader::StoredObjectReader;
+pub use trust::{NODE_CERTIFICATE, TLS_DIR, add_seconds, certificate_hosts};

@@ -1,0 +1,113 @@
+//! Metrics of the machine, and the export of all metrics with OpenTelemetry.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tenon_consensus::Role;
+use tenon_replica::archive::RECORDS;
+use tenon_replica::fault::Result;
+use tenon_replica::metrics::MachineMeasurement;
+use tenon_replica::replica::ObjectKey;
+use tenon_reporter::otlp::{MetricsExporter, interval};
+use tenon_trust::CertificateExpiries;
+use tokio::time::Instant;
+
+use super::Handle;
+use crate::stored;
+
+/// The interval between measurements of the machine's resources.
+const MEASURE_INTERVAL: Duration = Duration::from_secs(15);
+/// The timeout for storing the time of the last backup in the cluster.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The latest backup of the cluster, which may have been created by any node.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct LastBackup {
+    /// The time of the backup, in seconds since 1970.
+    time: u64,
+}
+
+impl Handle {
+    /// Measures the resources of the machine regularly, until the node stops.
+    pub(crate) async fn measure_machine(self) {
+        loop {
+            let disk = self.member().map(|member| member.standing.storage.disk());
+            let disk = disk.filter(|disk| disk.total > 0);
+            let measured = MachineMeasurement {
+                disk_free: disk.map(|disk| disk.free),
+                disk_size: disk.map(|disk| disk.total),
+                archive_backlog: self.archive_backlog().await,
+                certificates: expiry_seconds(&self.certificate_expiries()),
+                last_backup: self.last_backup().await.unwrap_or_else(|error| {
+                    tracing::debug!(%error, "cannot read the time of the last backup");
+                    self.metrics().last_backup()
+                }),
+            };
+            self.metrics().machine.show(measured);
+            self.measure_quotas().await;
+            tokio::time::sleep(MEASURE_INTERVAL).await;
+        }
+    }
+
+    /// Returns the number of completed event log parts that are waiting to be archived, or 0 if
+    /// this node is not the leader.
+    async fn archive_backlog(&self) -> u64 {
+        let leads = self.member().is_some_and(|it| it.standing.raft().role == Role::Leader);
+        if self.options().archive.is_none() || !leads {
+            return 0;
+        }
+        let backlog = self.query(|coordinator| {
+            let meta = coordinator.replica().meta();
+            let archived = meta.retention.shelved_to().max(meta.first_record);
+            (meta.next_record / RECORDS).saturating_sub(archived / RECORDS)
+        });
+        backlog.await.unwrap_or_default()
+    }
+
+    /// Returns the time of the cluster's latest backup in seconds since 1970, or 0 if there is
+    /// none. If this node made that backup, also shares the time with the other nodes.
+    async fn last_backup(&self) -> Result<u64> {
+        if self.member().is_none() {
+            return Ok(0);
+        }
+        let key = ObjectKey::new("Backup", "", "last");
+        let kept = stored::read::<LastBackup>(self.clone(), key.clone()).await?;
+        let version = kept.as_ref().map_or(0, |kept| kept.version);
+        let known = kept.and_then(|kept| kept.value).unwrap_or_default().time;
+        let own = self.metrics().last_backup();
+        if own > known {
+            let change = stored::change(key, &LastBackup { time: own }, version)?;
+            self.change_object(change, Instant::now() + CHANGE_TIMEOUT).await?;
+        }
+        Ok(own.max(known))
+    }
+
+    /// Exports all metrics periodically until the node stops. If an export fails, that data point
+    /// is lost, but the counters keep accumulating.
+    pub async fn export_metrics(self, exporter: MetricsExporter) {
+        let mut fails = false;
+        loop {
+            tokio::time::sleep(interval()).await;
+            let figures = self.metrics().read(&self.gauges());
+            let sent = exporter.export(&figures).await;
+            self.metrics().push(if sent.is_ok() { "taken" } else { "failed" });
+            if let Err(error) = &sent
+                && !fails
+            {
+                tracing::warn!(%error, "cannot export metrics; will retry");
+            }
+            fails = sent.is_err();
+        }
+    }
+}
+
+/// Returns the earliest expiry time of each kind of certificate, in seconds since 1970.
+fn expiry_seconds(expiries: &CertificateExpiries) -> BTreeMap<&'static str, u64> {
+    let first_agent = expiries.agents.values().copied().min();
+    let kinds =
+        [("node", expiries.node), ("authority", expiries.authority), ("agent", first_agent)];
+    let seconds = |millis: i64| u64::try_from(millis / 1000).unwrap_or_default();
+    kinds.into_iter().filter_map(|(kind, at)| Some((kind, seconds(at?)))).collect()
+}

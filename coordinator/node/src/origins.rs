@@ -1,0 +1,118 @@
+//! Stores the verified origin of a new run, and reads that of an existing run.
+
+use std::collections::BTreeMap;
+
+use tenon_engine::origin::{Starter, StarterKind};
+use tenon_engine::{Claim, RunId, Submission, VerifiedOrigin};
+use tenon_intake::{PreparedRun, RunMaterials};
+use tenon_replica::command::ORIGINS;
+use tenon_replica::coordinator::RequestError;
+use tenon_replica::fault::{Fault, Result};
+use tenon_replica::replica::RunRecord;
+
+use super::{Handle, MemberNode};
+
+/// Fails if the files of a run request another namespace than the one that its starter may use.
+pub fn check_namespace(requested: &str, allowed: &str) -> Result<()> {
+    if requested == allowed {
+        return Ok(());
+    }
+    let message = format!(
+        "metadata.namespace is {requested}, but the runs of this repository or schedule must be in {allowed}"
+    );
+    let hint = format!("remove it, or add the repository or schedule with -n {requested}");
+    Err(Fault::new("invalid/namespace", message).hint(hint))
+}
+
+/// Returns the origin of a stored run, for decisions that grant access.
+///
+/// Older releases stored only the Git event, or nothing. Labels then only add details to a verified
+/// event, or restrict the run.
+pub(crate) fn trusted_origin(
+    submission: &Submission,
+    materials: &RunMaterials,
+    record: &RunRecord,
+) -> VerifiedOrigin {
+    if let Some(origin) = &submission.origin {
+        return (**origin).clone();
+    }
+    let estimate = record.origin().into_owned();
+    let Some(event) = materials.origin.clone() else {
+        let manual = VerifiedOrigin::manual(&estimate.namespace, Starter::default());
+        return VerifiedOrigin { from_fork: estimate.pull_request.is_some(), ..manual };
+    };
+    if event.starter.kind != StarterKind::Unknown {
+        return event;
+    }
+    VerifiedOrigin {
+        // Only nested runs have a Git event without its labels.
+        is_nested: !estimate.has_repository(),
+        is_main_branch: estimate.is_main_branch && estimate.git_ref == event.git_ref,
+        namespace: estimate.namespace,
+        source_branch: estimate.source_branch,
+        ..event
+    }
+}
+
+/// Replaces the claims of a resumed run with private copies. A manual run needs them, because it must
+/// not change the files from which the run of a repository can still be resumed.
+pub(crate) fn copy_claims(run: RunId, claims: &mut BTreeMap<String, Claim>) -> Result<()> {
+    for (key, claim) in claims {
+        *claim = claim.private_copy().ok_or_else(|| {
+            let message = format!(
+                "the claim {key} of run {run} has no snapshot, so a rerun with other files cannot get a copy of it"
+            );
+            Fault::new("conflict/claim-not-saved", message).hint("rerun all tasks, without --from-failed")
+        })?;
+    }
+    Ok(())
+}
+
+impl Handle {
+    /// Adds the origin to a run. While the cluster has older coordinators, only the Git event is
+    /// stored, as in their release.
+    pub(crate) async fn attach_origin(
+        &self,
+        member: &MemberNode,
+        prepared: &mut PreparedRun,
+        origin: VerifiedOrigin,
+    ) -> Result<()> {
+        prepared.submission.origin = None;
+        prepared.materials.origin = None;
+        match self.check_generation(member, ORIGINS).await {
+            Ok(()) => prepared.submission.origin = Some(Box::new(origin)),
+            Err(RequestError::OldMember(_)) if origin.has_repository() || origin.from_fork => {
+                prepared.materials.origin = Some(origin);
+            }
+            Err(RequestError::OldMember(_)) => {}
+            Err(error) => return Err(error.into()),
+        }
+        Ok(())
+    }
+
+    /// Returns the origin of a run, for decisions that grant access. Blocks the thread.
+    pub fn run_origin(&self, run: RunId) -> Result<VerifiedOrigin> {
+        let (submission, materials, record) = self.submission(run)?;
+        Ok(trusted_origin(&submission, &materials, &record))
+    }
+
+    /// Returns the origin under which a run is listed, or `None` if the run does not exist. Blocks
+    /// the thread.
+    pub(crate) fn listed_origin(&self, run: RunId) -> Result<Option<VerifiedOrigin>> {
+        let record = self.require_member()?.index.get(run)?;
+        Ok(record.map(|record| record.origin().into_owned()))
+    }
+
+    /// Returns the shared claims among `keys` that a main branch has reserved, each with the name of
+    /// the repository.
+    pub async fn find_reserved_claims(&self, keys: Vec<String>) -> Vec<(String, String)> {
+        let find = move |coordinator: &tenon_replica::Coordinator| {
+            let claims = coordinator.replica().engine().shared_claims();
+            let named = claims.filter(|(key, _)| keys.iter().any(|wanted| wanted == key));
+            let reserved =
+                named.filter_map(|(key, claim)| Some((key.to_owned(), claim.reserved_by.clone()?)));
+            reserved.collect::<Vec<_>>()
+        };
+        self.query(find).await.unwrap_or_default()
+    }
+}

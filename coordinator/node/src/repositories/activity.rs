@@ -1,0 +1,77 @@
+//! Records who started a run again and who approved its pull request, as annotations of the run.
+//!
+//! The annotations are read from the run's submission, which cannot be edited later. They are only
+//! displayed, and never grant a permission.
+
+use std::collections::BTreeMap;
+
+use tenon_engine::{RunId, Submission, Time};
+use tenon_forge::{CommentCommand, Event, Review};
+use tenon_proto::control::v1::{RunActivity, RunDecision};
+use tenon_replica::fault::Result;
+use tenon_tekton::load::PIPELINES_AS_CODE_PREFIX;
+
+use crate::Handle;
+
+/// The annotation with the name of the person who started the run with a rerun or a comment.
+const STARTED_BY: &str = "tenon.dev/started-by";
+/// The annotation with the action that started the run, such as `rerun` or `/retest`.
+const STARTED_WITH: &str = "tenon.dev/started-with";
+/// The annotation with the approval of the run's pull request, as JSON.
+const REVIEW: &str = "tenon.dev/review";
+
+/// Records in a run's annotations who triggered and who approved the event. Removes such
+/// annotations if the repository's files contain them, because a contributor could forge them.
+pub fn annotate_event(annotations: &mut BTreeMap<String, String>, event: &Event) {
+    annotations.retain(|key, _| ![STARTED_BY, STARTED_WITH, REVIEW].contains(&&**key));
+    if let Some(Ok(review)) = event.review.as_ref().map(serde_json::to_string) {
+        annotations.insert(REVIEW.to_owned(), review);
+    }
+    let action = match CommentCommand::parse(&event.comment) {
+        Some(CommentCommand::Retest(_)) => "/retest",
+        Some(CommentCommand::Test(_)) => "/test",
+        Some(CommentCommand::OkToTest(_)) => "/ok-to-test",
+        _ if event.is_comment() => "comment",
+        _ if event.is_rerun => "rerun",
+        _ => return,
+    };
+    annotate_start(annotations, &event.sender, action);
+}
+
+/// Records in the annotations of a rerun who started it.
+pub fn annotate_rerun(submission: &mut Submission, by: &str) {
+    annotate_start(&mut submission.run.metadata_mut().annotations, by, "rerun");
+}
+
+fn annotate_start(annotations: &mut BTreeMap<String, String>, by: &str, action: &str) {
+    annotations.insert(STARTED_BY.to_owned(), by.to_owned());
+    annotations.insert(STARTED_WITH.to_owned(), action.to_owned());
+}
+
+impl Handle {
+    /// Returns who started a run again, and the approval of its pull request. The result does not
+    /// contain the answers to Approval tasks. Blocks the thread.
+    pub fn submitted_activity(&self, run: RunId) -> Result<RunActivity> {
+        let (submission, _, _) = self.submission(run)?;
+        let annotations = &submission.run.metadata().annotations;
+        let read = |key: &str| annotations.get(key).cloned().unwrap_or_default();
+        let review = serde_json::from_str::<Review>(&read(REVIEW)).ok();
+        let to_decision = |review: Review| {
+            let number = read(&format!("{PIPELINES_AS_CODE_PREFIX}pull-request"));
+            let commit = read(&format!("{PIPELINES_AS_CODE_PREFIX}sha"));
+            RunDecision {
+                subject: format!("pull request {number} at commit {commit:.7}"),
+                by: review.by,
+                time: Time(review.time_ms).clamp_to_valid().to_seconds_string(),
+                approved: review.approved,
+                message: review.message,
+                ..RunDecision::default()
+            }
+        };
+        Ok(RunActivity {
+            started_by: read(STARTED_BY),
+            started_with: read(STARTED_WITH),
+            decisions: review.map(to_decision).into_iter().collect(),
+        })
+    }
+}

@@ -1,0 +1,174 @@
+//! Fetches the Tasks and Pipelines that the annotations of a PipelineRun refer to. They can be
+//! files of the same repository, files of other repositories on its server, or public.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use tenon_engine::resolved::Reference;
+use tenon_forge::{Repository, is_same_server};
+use tenon_intake::as_code::{FetchedSource, FileProvider, ResolverRequest};
+use tenon_tekton::load::Source;
+use tenon_tekton::v1::{Param, ParamValue};
+use tokio::runtime::Handle as Runtime;
+use tokio::time::Instant;
+
+use super::StepError;
+use super::checkout::{Checkout, MAX_FILE_BYTES, Revision};
+use super::secrets::find_secret_access;
+use super::submit::RunTrigger;
+use crate::Handle;
+use crate::references::FetchedReferences;
+
+/// The timeout for fetching all Tasks and Pipelines of a run.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(120);
+/// The maximum number of attempts to fetch files from an unresponsive server. With the backoff for
+/// webhook deliveries, the attempts span about 17 minutes.
+const MAX_ATTEMPTS: u32 = 8;
+/// The maximum number of files that the annotations of one run can refer to.
+const MAX_FILES: usize = 256;
+
+/// Fetches the Tasks and Pipelines that the annotations of a PipelineRun refer to.
+pub struct AnnotationFiles<'a> {
+    handle: &'a Handle,
+    trigger: &'a RunTrigger<'a>,
+    /// The number of files that were requested so far.
+    count: Cell<usize>,
+    /// The total size of the files that were read so far, in bytes.
+    bytes: Cell<usize>,
+}
+
+impl FileProvider for AnnotationFiles<'_> {
+    /// The message of a temporary error that prevents fetching a file.
+    type Error = String;
+
+    fn file(&self, path: &str) -> FetchedSource {
+        self.count_file()?;
+        match Runtime::current().block_on(self.trigger.checkout.read_file(path)) {
+            Ok(Some(text)) => self.count_bytes(Source { name: path.to_owned(), text: text.into() }),
+            Ok(None) => Err(("the commit does not contain this file".to_owned(), None)),
+            Err(error) => Err((error.to_string(), None)),
+        }
+    }
+
+    fn remote(&self, questions: Vec<ResolverRequest>) -> Result<Vec<FetchedSource>, String> {
+        let mut own: Vec<Option<FetchedSource>> = Vec::new();
+        for question in &questions {
+            own.push(match self.count_file() {
+                Err(exceeded) => Some(Err(exceeded)),
+                Ok(()) => {
+                    let found = Runtime::current().block_on(self.fetch_from_same_server(question));
+                    found?.map(|source| self.count_bytes(source))
+                }
+            });
+        }
+        let others = questions.into_iter().zip(&own).filter(|(_, own)| own.is_none());
+        let others = self.fetch_public(others.map(|(question, _)| question).collect())?;
+        let mut others = others.into_iter();
+        Ok(own.into_iter().filter_map(|own| own.or_else(|| others.next())).collect())
+    }
+}
+
+impl<'a> AnnotationFiles<'a> {
+    pub fn new(handle: &'a Handle, trigger: &'a RunTrigger<'a>) -> AnnotationFiles<'a> {
+        AnnotationFiles { handle, trigger, count: Cell::new(0), bytes: Cell::new(0) }
+    }
+
+    /// Counts a file before it is read. Fails if the run has exceeded one of its limits.
+    fn count_file(&self) -> Result<(), (String, Option<String>)> {
+        self.count.set(self.count.get() + 1);
+        if self.count.get() > MAX_FILES {
+            return Err((format!("the annotations exceed the limit of {MAX_FILES} files"), None));
+        }
+        self.check_bytes()
+    }
+
+    /// Counts the size of a file that was read. Fails if the files are now too large.
+    fn count_bytes(&self, source: Source) -> FetchedSource {
+        self.bytes.set(self.bytes.get() + source.text.len());
+        self.check_bytes().map(|()| source)
+    }
+
+    fn check_bytes(&self) -> Result<(), (String, Option<String>)> {
+        if self.bytes.get() > MAX_FILE_BYTES {
+            let mib = MAX_FILE_BYTES >> 20;
+            return Err((format!("the files in annotations exceed the limit of {mib} MiB"), None));
+        }
+        Ok(())
+    }
+
+    /// Fetches a file from another repository on the same server, with the access token of this
+    /// repository. `None` if the file is not there or cannot be accessed in this way.
+    async fn fetch_from_same_server(
+        &self,
+        question: &ResolverRequest,
+    ) -> Result<Option<Source>, String> {
+        let repository = self.trigger.repository;
+        let param = |name: &str| question.params.get(name).filter(|_| question.resolver == "git");
+        let [Some(url), Some(revision), Some(path)] = ["url", "revision", "pathInRepo"].map(param)
+        else {
+            return Ok(None);
+        };
+        if repository.token.is_none() || !is_same_server(url, &repository.url) {
+            return Ok(None);
+        }
+        let there = Repository { url: url.clone(), ..repository.clone() };
+        let revision = Revision::named(revision);
+        let text = async {
+            Checkout::fetch(self.handle, &there, &revision, None).await?.read_file(path).await
+        };
+        match text.await {
+            Err(StepError::Temporary(why)) if self.may_retry() => Err(why),
+            text => {
+                let source =
+                    |text: String| Source { name: question.name.clone(), text: text.into() };
+                Ok(text.ok().flatten().map(source))
+            }
+        }
+    }
+
+    /// Returns whether the files should be fetched again later after a temporary error.
+    fn may_retry(&self) -> bool {
+        self.trigger.delivery.tries < MAX_ATTEMPTS
+    }
+
+    /// Fetches public files without credentials.
+    fn fetch_public(&self, questions: Vec<ResolverRequest>) -> Result<Vec<FetchedSource>, String> {
+        let reference = |it: &ResolverRequest| {
+            let param = |(name, text): (&String, &String)| Param {
+                name: name.clone(),
+                value: ParamValue::String(text.clone()),
+            };
+            let params = it.params.iter().map(param).collect();
+            Reference { kind: "Task", resolver: it.resolver.to_owned(), params, task: None }
+        };
+        let wanted: Vec<Reference> = questions.iter().map(reference).collect();
+        let keys: Vec<String> = wanted.iter().map(Reference::key).collect();
+        let RunTrigger { repository, event, .. } = *self.trigger;
+        let secret_access = find_secret_access(repository, event);
+        let deadline = Instant::now() + FETCH_TIMEOUT;
+        let fetched = self.handle.fetch_references(
+            wanted,
+            &[],
+            &repository.namespace,
+            &secret_access,
+            deadline,
+        );
+        let fetched = Runtime::current().block_on(fetched);
+        if let Ok(FetchedReferences { unavailable_reason: Some(why), .. }) = &fetched
+            && self.may_retry()
+        {
+            return Err(why.clone());
+        }
+        let text = |(question, key): (ResolverRequest, String)| match &fetched {
+            Err(fault) => Err((fault.to_string(), None)),
+            Ok(found) => match found.answers.get(&key).map(|found| &found.text) {
+                Some(Ok(text)) => {
+                    self.count_bytes(Source { name: question.name, text: text.as_str().into() })
+                }
+                Some(Err(why)) => Err((why.clone(), None)),
+                None => Err(("the file was not fetched".to_owned(), None)),
+            },
+        };
+        Ok(questions.into_iter().zip(keys).map(text).collect())
+    }
+}

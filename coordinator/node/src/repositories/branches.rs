@@ -1,0 +1,211 @@
+//! Detects pushes that no webhook has reported. For this, the leader regularly compares the
+//! branches and tags of each repository with an earlier snapshot.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use tenon_backoff::Backoff;
+use tenon_forge::{BranchSnapshot, Repository, has_webhook_delivery, parse_ref_name};
+use tenon_replica::fault::{Fault, Result};
+use tokio::time::{Duration, Instant};
+
+use super::checkout::{git_error, run_with_credentials};
+use super::{MAX_DELIVERY_AGE_MS, MAX_STORED_DELIVERIES, RepositoryWorker, StepError, lock, now};
+use crate::object_keys::{branches_key, delivery_key};
+
+/// The maximum number of repositories whose branches are read at the same time.
+pub const PARALLEL_COMPARISONS: usize = 4;
+/// How long to wait for a push's webhook before the push is treated as missed.
+const WEBHOOK_GRACE_PERIOD: Duration = Duration::from_secs(60);
+/// The maximum time to wait between attempts to read the branches of a repository after failures.
+const MAX_BACKOFF: Duration = Duration::from_secs(3_600);
+/// The age at which the stored list of a repository's branches is rewritten even if unchanged, in
+/// milliseconds.
+const REFRESH_MS: i64 = 24 * 3_600_000;
+/// The maximum number of missed pushes (pushes without a webhook) for which runs are started. If
+/// more branches change at once, the repository was probably mirrored.
+const MAX_MISSED_PUSHES: usize = 1_000;
+/// The maximum age of a GitHub App's access token that is used to read branches. Each token is
+/// valid for one hour.
+const MAX_COMPARISON_TOKEN_AGE: Duration = Duration::from_secs(3_000);
+
+/// The schedule for polling a repository's branches, to detect changes since the last snapshot.
+pub struct ComparisonSchedule {
+    interval: Duration,
+    due: Instant,
+}
+
+impl ComparisonSchedule {
+    /// Creates a repository's polling schedule when this node becomes the leader. The first polls
+    /// are staggered across the interval. A new repository is polled immediately, because its first
+    /// snapshot is the baseline for detecting pushes.
+    fn new(repository: &Repository, interval: Duration) -> ComparisonSchedule {
+        let age_ms = u64::try_from(now().0 - repository.created_ms).unwrap_or_default();
+        let mut hasher = DefaultHasher::new();
+        repository.name.hash(&mut hasher);
+        let share = f64::from(u16::try_from(hasher.finish() >> 48).unwrap_or_default()) / 65_536.0;
+        let is_new = Duration::from_millis(age_ms) < interval;
+        let wait = if is_new { Duration::ZERO } else { interval.mul_f64(share) };
+        ComparisonSchedule { interval, due: Instant::now() + wait }
+    }
+
+    /// Returns whether it is time to compare the branches of a repository. Creates or updates the
+    /// schedule if necessary.
+    pub fn is_due(known: &mut Option<ComparisonSchedule>, repository: &Repository) -> bool {
+        let interval = repository.poll_interval();
+        match (interval, known.as_ref()) {
+            (None, _) => *known = None,
+            (Some(interval), Some(schedule)) if schedule.interval == interval => {}
+            (Some(interval), Some(_)) => {
+                *known = Some(ComparisonSchedule { interval, due: Instant::now() });
+            }
+            (Some(interval), None) => *known = Some(ComparisonSchedule::new(repository, interval)),
+        }
+        known.as_ref().is_some_and(|schedule| schedule.due <= Instant::now())
+    }
+
+    /// Sets the time of the next comparison. The interval doubles with each consecutive failure.
+    pub fn advance(&mut self, failures: u32) {
+        let backoff = Backoff::new(self.interval, MAX_BACKOFF.max(self.interval));
+        self.due = Instant::now() + backoff.delay(failures);
+    }
+}
+
+impl RepositoryWorker {
+    /// Compares the branches of a repository with the last snapshot. Only the first of several
+    /// consecutive failures is logged.
+    pub(super) async fn compare_branches(&self, repository: &Repository) -> Result<()> {
+        let name = &repository.name;
+        match self.find_missed_pushes(repository).await {
+            Ok(()) => {
+                if lock(&self.state).failed_comparisons.remove(name).is_some() {
+                    tracing::info!(
+                        repository = name,
+                        "the branches of this repository can be read again"
+                    );
+                }
+            }
+            Err(error) => {
+                let mut state = lock(&self.state);
+                state.tokens.remove(name);
+                let failures = state.failed_comparisons.entry(name.clone()).or_default();
+                *failures += 1;
+                if *failures == 1 {
+                    tracing::warn!(
+                        repository = name,
+                        %error,
+                        "cannot read the branches of this repository, so pushes that no webhook reports start no runs"
+                    );
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Finds pushes that no webhook reported, and stores a delivery for each. The new snapshot of
+    /// the branches is stored last, so that the same pushes are found again after an interruption.
+    async fn find_missed_pushes(&self, repository: &Repository) -> Result<()> {
+        // The time is taken before the branches are read, because a webhook may report the same
+        // pushes meanwhile.
+        let taken_ms = now().0;
+        let later = BranchSnapshot { branches: self.read_branches(repository).await?, taken_ms };
+        let key = branches_key(&repository.name);
+        let (earlier, version) = match self.read::<BranchSnapshot>(key.clone()).await? {
+            Some((earlier, version)) => (earlier, version),
+            None => (BranchSnapshot::default(), 0),
+        };
+        // Earlier releases stored no time, and only compared branches if an interval was set.
+        let is_usable = match earlier.taken_ms {
+            0 => version > 0 && repository.poll_ms.is_some(),
+            taken => taken_ms - taken < MAX_DELIVERY_AGE_MS,
+        };
+        if is_usable {
+            if earlier.branches != later.branches {
+                self.report_missed_pushes(repository, &earlier, &later, version).await?;
+            } else if taken_ms - earlier.taken_ms < REFRESH_MS {
+                return Ok(());
+            }
+        }
+        self.write(key, &later, version).await?;
+        Ok(())
+    }
+
+    async fn report_missed_pushes(
+        &self,
+        repository: &Repository,
+        earlier: &BranchSnapshot,
+        later: &BranchSnapshot,
+        version: u64,
+    ) -> Result<()> {
+        let name = &repository.name;
+        let mut deliveries = self.deliveries_of(name).await?;
+        let mut missed = earlier.find_missed_pushes_until(later, &deliveries, version);
+        // If a user has set an interval, the repository may have no webhook.
+        let has_webhook = repository.poll_ms.is_none() || has_webhook_delivery(&deliveries);
+        if has_webhook && !missed.is_empty() {
+            let interval = repository.poll_interval().unwrap_or(WEBHOOK_GRACE_PERIOD);
+            tokio::time::sleep(WEBHOOK_GRACE_PERIOD.min(interval)).await;
+            deliveries = self.deliveries_of(name).await?;
+            missed = earlier.find_missed_pushes_until(later, &deliveries, version);
+        }
+        let oldest_ms = deliveries.first().map_or(i64::MAX, |it| it.received_ms);
+        let are_forgotten =
+            deliveries.len() >= MAX_STORED_DELIVERIES && oldest_ms > earlier.taken_ms;
+        if missed.len() > MAX_MISSED_PUSHES || are_forgotten && !missed.is_empty() {
+            let pushes = missed.len();
+            tracing::warn!(
+                repository = name,
+                pushes,
+                "too many branches have changed at once, so none of these pushes starts runs"
+            );
+            return Ok(());
+        }
+        for mut delivery in missed {
+            delivery.missed = has_webhook && delivery.can_start();
+            if delivery.missed {
+                self.handle.metrics().missed_webhooks.add(1, &[]);
+                tracing::warn!(
+                    repository = name,
+                    what = delivery.describe(),
+                    "no webhook has reported this push, so its runs start late; check the webhook in the settings of the repository"
+                );
+            }
+            self.write(delivery_key(name, &delivery.id), &delivery, 0).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the latest commit of each branch and tag.
+    async fn read_branches(&self, repository: &Repository) -> Result<BTreeMap<String, String>> {
+        let unavailable =
+            |error: StepError| Fault::new("unavailable/repository", error.to_string());
+        let _permit = self.comparisons.acquire().await.map_err(Fault::internal)?;
+        let repository =
+            &self.with_token(repository, MAX_COMPARISON_TOKEN_AGE).await.map_err(unavailable)?;
+        std::fs::create_dir_all(&self.checkout_dir).map_err(Fault::internal)?;
+        let mut git = self.handle.configure_git(repository).await.map_err(unavailable)?;
+        let list = ["ls-remote", "--quiet", "--heads", "--tags", "--", &repository.url];
+        let output = run_with_credentials(&mut git, repository, &self.checkout_dir, &list)
+            .await
+            .map_err(unavailable)?;
+        if output.too_much {
+            let why = "the repository has too many branches and tags to compare them";
+            return Err(unavailable(StepError::Permanent(why.to_owned())));
+        }
+        if !output.status.success() {
+            return Err(unavailable(git_error(&git, &output)));
+        }
+        Ok(parse_ls_remote(&String::from_utf8_lossy(&output.stdout)))
+    }
+}
+
+/// Parses the output of `git ls-remote`. An annotated tag has a second line, which contains its
+/// commit.
+pub fn parse_ls_remote(text: &str) -> BTreeMap<String, String> {
+    let line = |line: &str| {
+        let (id, name) = line.split_once('\t')?;
+        let name = name.strip_suffix("^{}").unwrap_or(name);
+        Some((parse_ref_name(name)?, id.to_owned()))
+    };
+    text.lines().filter_map(line).collect()
+}

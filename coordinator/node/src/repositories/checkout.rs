@@ -1,0 +1,454 @@
+//! Fetches a commit of a repository with the program `git`, and reads its files and changes.
+
+use std::path::Path;
+use std::time::Duration;
+
+use tempfile::TempDir;
+use tenon_forge::{Event, EventKind, Forge, Repository, remove_credentials, to_full_ref};
+use tenon_intake::as_code::ChangedFiles;
+use tenon_resolve::git::{GitConfig, ProgramOutput};
+use tenon_tekton::load::Source;
+
+use super::StepError;
+use super::outcome::shorten;
+use crate::Handle;
+
+/// The timeout of a Git command.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
+/// The maximum size in bytes of a file that Git may write.
+const MAX_GIT_FILE_BYTES: u64 = 2 << 30;
+/// The maximum size in bytes of a single object that Git may hold in memory.
+const MAX_GIT_OBJECT_BYTES: u64 = 512 << 20;
+/// The maximum size of a Git command's output, in bytes.
+const MAX_OUTPUT_BYTES: usize = 16 << 20;
+/// The maximum number of YAML files below `.tekton/`.
+const MAX_FILES: usize = 1_000;
+/// The maximum total size of the YAML files below `.tekton/`, in bytes.
+pub const MAX_FILE_BYTES: usize = 8 << 20;
+/// The increasing depths tried when fetching Git history, until the merge base of a pull request is
+/// found.
+const FETCH_DEPTHS: [&str; 3] = ["--depth=50", "--depth=2000", "--depth=2147483647"];
+
+/// The name of the Git remote for the configured repository.
+const ORIGIN: &str = "origin";
+/// The name of the Git remote for the fork that contains the commits of a pull request.
+const FORK: &str = "fork";
+
+/// A fetched commit in a temporary directory, which is deleted when this value is dropped.
+pub struct Checkout {
+    git: GitConfig,
+    dir: TempDir,
+    /// The Git remote that contains the commit, and the name by which the commit can be fetched
+    /// from there.
+    source: (&'static str, String),
+    /// The complete commit ID.
+    pub commit: String,
+    /// The first line of the commit message.
+    pub title: String,
+    /// The name of the commit's author.
+    pub author: String,
+    /// The complete commit message.
+    pub message: String,
+}
+
+/// A commit to fetch.
+pub struct Revision {
+    /// The ID of the commit or its beginning. If empty, any commit is accepted.
+    commit: String,
+    /// The names by which the commit may be fetched, in order of preference.
+    names: Vec<String>,
+    /// The ref that contains the commit in a fork.
+    name_in_fork: String,
+}
+
+impl Revision {
+    /// Selects the commit of an event.
+    pub fn of_event(event: &Event) -> Revision {
+        let name_in_fork = to_full_ref(&event.source_branch);
+        let mut names = Vec::from_iter((event.commit.len() >= 40).then(|| event.commit.clone()));
+        match event.number {
+            Some(number) => names.extend([
+                format!("refs/pull/{number}/head"),
+                format!("refs/merge-requests/{number}/head"),
+                format!("refs/pull-requests/{number}/from"),
+                name_in_fork.clone(),
+            ]),
+            None => names.push(event.full_ref()),
+        }
+        Revision { commit: event.commit.clone(), names, name_in_fork }
+    }
+
+    /// Selects a commit by its complete ID, by `HEAD`, or by the name of a branch or tag.
+    pub fn named(name: &str) -> Revision {
+        let is_commit = name.len() >= 40 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let names = if is_commit || name == "HEAD" || name.starts_with("refs/") {
+            vec![name.to_owned()]
+        } else {
+            vec![format!("refs/heads/{name}"), format!("refs/tags/{name}")]
+        };
+        let commit = if is_commit { name.to_owned() } else { String::new() };
+        Revision { commit, names, name_in_fork: String::new() }
+    }
+}
+
+/// Returns the protocols, limits and credentials for a repository. [`Handle::configure_git`] adds
+/// the restrictions for its address.
+pub fn create_git_config(repository: &Repository) -> GitConfig {
+    let url = &*repository.url;
+    let protocols = match url.split_once("://") {
+        None if url.starts_with('/') => "file",
+        None => "ssh",
+        Some(("http", _)) => "http:https",
+        Some((scheme, _)) => scheme,
+    };
+    let settings = [
+        ("remote.origin.url", url),
+        ("remote.origin.promisor", "true"),
+        // Git streams larger files instead of holding them in memory.
+        ("core.bigFileThreshold", "16m"),
+    ];
+    let mut settings = settings.map(|(key, value)| (key.to_owned(), value.to_owned())).to_vec();
+    let is_web = url.starts_with("http");
+    let login = match (repository.forge, &repository.token) {
+        // An HTTP access token of Bitbucket Data Center has no user name. It must be sent in a
+        // header.
+        (Some(Forge::BitbucketServer), Some(token)) if is_web => {
+            let header = format!("http.{}.extraHeader", server_url(url));
+            settings.push((header, format!("Authorization: Bearer {token}")));
+            None
+        }
+        _ => repository.git_credentials().filter(|_| is_web),
+    };
+    GitConfig {
+        url: url.to_owned(),
+        login,
+        protocols: protocols.to_owned(),
+        settings,
+        environment: vec![("GIT_ALLOC_LIMIT".to_owned(), MAX_GIT_OBJECT_BYTES.to_string())],
+        largest_file: Some(MAX_GIT_FILE_BYTES),
+    }
+}
+
+/// Returns the `https://host:port/` prefix of a URL.
+fn server_url(url: &str) -> String {
+    let (scheme, rest) = url.split_once("://").unwrap_or(("https", url));
+    format!("{scheme}://{}/", rest.split('/').next().unwrap_or_default())
+}
+
+/// Runs a Git command with the repository's credentials. If Bitbucket Data Center rejects the
+/// token, retries with a user name and password, which a proxy may require.
+pub async fn run_with_credentials(
+    git: &mut GitConfig,
+    repository: &Repository,
+    dir: &Path,
+    args: &[&str],
+) -> Result<ProgramOutput, StepError> {
+    let mut output = run_git(git, dir, args, "").await?;
+    // With restricted addresses, Git follows no redirects. GitLab redirects to the URL with `.git`.
+    if output.stderr.contains("returned error: 30") && !git.url.ends_with(".git") {
+        git.settings.push((format!("url.{}.git.insteadOf", git.url), git.url.clone()));
+        git.url.push_str(".git");
+        output = run_git(git, dir, args, "").await?;
+    }
+    let is_header = |(key, _): &(String, String)| key.ends_with(".extraHeader");
+    if !output.is_denied() || !git.settings.iter().any(is_header) {
+        return Ok(output);
+    }
+    git.settings.retain(|setting| !is_header(setting));
+    git.login = repository.git_credentials();
+    run_git(git, dir, args, "").await
+}
+
+/// Runs a Git command with a timeout.
+pub async fn run_git(
+    git: &GitConfig,
+    dir: &Path,
+    args: &[&str],
+    input: &str,
+) -> Result<ProgramOutput, StepError> {
+    let run = git.run(dir, args, input.as_bytes(), MAX_OUTPUT_BYTES);
+    let output = tokio::time::timeout(COMMAND_TIMEOUT, run).await.map_err(|_| {
+        let seconds = COMMAND_TIMEOUT.as_secs();
+        StepError::Temporary(format!(
+            "{} did not respond to git within {seconds} s",
+            remove_credentials(&git.url)
+        ))
+    })?;
+    output.map_err(|error| StepError::Temporary(error.to_string()))
+}
+
+/// Converts the output of a failed Git command to an error. Network problems are temporary errors.
+pub fn git_error(git: &GitConfig, output: &ProgramOutput) -> StepError {
+    let url = remove_credentials(&git.url);
+    if let Some(limit) = find_exceeded_limit(output) {
+        return StepError::Permanent(format!("git cannot read {url}: {limit}"));
+    }
+    let message = format!("git cannot read {url}: {}", output.why());
+    match output.is_denied() || output.has_no_repository() {
+        true if git.login.is_some() => StepError::Permanent(format!(
+            "{message}; check the URL and the permissions of the token"
+        )),
+        true if git.url.starts_with("http") => StepError::Permanent(format!(
+            "{message}; check the URL. A private repository needs a token: --token-file FILE"
+        )),
+        true => StepError::Permanent(format!(
+            "{message}; check that the coordinators have permission to read it"
+        )),
+        false => StepError::Temporary(message),
+    }
+}
+
+/// Describes the limit that has stopped a Git command, if any.
+fn find_exceeded_limit(output: &ProgramOutput) -> Option<String> {
+    let has_error = |text: &str| output.stderr.contains(text);
+    let (what, bytes) = if output.too_much {
+        ("the output of git", MAX_OUTPUT_BYTES as u64)
+    } else if has_error("died of signal 25") || has_error("File too large") {
+        ("the size of the fetch", MAX_GIT_FILE_BYTES)
+    } else if has_error(" over limit ") {
+        ("the size of an object", MAX_GIT_OBJECT_BYTES)
+    } else {
+        return None;
+    };
+    Some(format!("{what} exceeds the limit of {} MiB", bytes >> 20))
+}
+
+impl Checkout {
+    /// Fetches a commit into a new directory. `fork` is the URL of the source repository of a pull
+    /// request. It is needed if the target repository may not contain the commit.
+    pub async fn fetch(
+        handle: &Handle,
+        repository: &Repository,
+        revision: &Revision,
+        fork: Option<&str>,
+    ) -> Result<Checkout, StepError> {
+        let parent_dir = &handle.checkout_dir();
+        std::fs::create_dir_all(parent_dir)
+            .map_err(|error| StepError::Temporary(error.to_string()))?;
+        let dir =
+            TempDir::new_in(parent_dir).map_err(|error| StepError::Temporary(error.to_string()))?;
+        let mut git = handle.configure_git(repository).await?;
+        if let Some(fork) = fork {
+            // Git uses both remotes when it fetches missing files later.
+            let settings = [("url", fork), ("promisor", "true")];
+            let settings =
+                settings.map(|(key, value)| (format!("remote.{FORK}.{key}"), value.to_owned()));
+            git.settings.extend(settings);
+        }
+        run_required(&git, dir.path(), &["init", "--quiet", "--bare", "."]).await?;
+        let mut last = None;
+        let in_fork = fork.map(|_| (FORK, revision.name_in_fork.clone()));
+        let in_origin = revision.names.iter().map(|name| (ORIGIN, name.clone()));
+        for source in in_fork.into_iter().chain(in_origin) {
+            let fetch = fetch("--depth=1", source.0, &[&source.1]);
+            let output = run_with_credentials(&mut git, repository, dir.path(), &fetch).await?;
+            if !output.status.success() {
+                if find_exceeded_limit(&output).is_some() {
+                    return Err(git_error(&git, &output));
+                }
+                last = Some(output);
+                continue;
+            }
+            // For an annotated tag, some forges send the ID of the tag object instead of the commit
+            // ID.
+            let itself = run_required(&git, dir.path(), &["rev-parse", "FETCH_HEAD"]).await?;
+            let about = ["log", "-1", "--format=%H%x00%s%x00%an%x00%B", "FETCH_HEAD^{commit}"];
+            let about = run_required(&git, dir.path(), &about).await?;
+            let mut about = about.trim_end_matches('\n').split('\0').map(str::to_owned);
+            let mut next = || about.next().unwrap_or_default();
+            let (commit, title, author, message) =
+                (next(), shorten(&next()), shorten(&next()), next());
+            // The branch may have changed since the event. In this case, the next name is tried.
+            if commit.starts_with(&revision.commit) || itself.starts_with(&revision.commit) {
+                return Ok(Checkout { git, dir, source, commit, title, author, message });
+            }
+        }
+        Err(match last {
+            Some(output) if !output.has_no_revision() => git_error(&git, &output),
+            _ if revision.commit.is_empty() => StepError::Permanent(format!(
+                "the repository has no branch or tag {}",
+                revision.names.join(" or ")
+            )),
+            _ => StepError::MissingCommit(format!(
+                "the repository does not contain commit {} anymore",
+                revision.commit
+            )),
+        })
+    }
+
+    async fn run_required(&self, args: &[&str]) -> Result<String, StepError> {
+        run_required(&self.git, self.dir.path(), args).await
+    }
+
+    async fn try_run(&self, args: &[&str]) -> Result<Option<String>, StepError> {
+        let output = run_git(&self.git, self.dir.path(), args, "").await?;
+        let text = || String::from_utf8_lossy(&output.stdout).trim().to_owned();
+        Ok(output.status.success().then(text))
+    }
+
+    /// Returns the output of `git ls-remote` for the repository's refs with these names.
+    pub async fn list_remote_refs(&self, names: &[&str]) -> Result<String, StepError> {
+        self.run_required(&[&["ls-remote", "--symref", "--", ORIGIN], names].concat()).await
+    }
+
+    /// Returns whether the commit has a directory `.tekton`, without reading its content.
+    pub async fn has_pipeline_directory(&self) -> Result<bool, StepError> {
+        Ok(!self.run_required(&["ls-tree", "-d", &self.commit, "--", ".tekton"]).await?.is_empty())
+    }
+
+    /// Returns all YAML files below `.tekton/`.
+    pub async fn read_pipeline_files(&self) -> Result<Vec<Source>, StepError> {
+        // With `-t`, the limit for the output also ends a walk through endless empty directories.
+        let list = ["ls-tree", "-r", "-t", "-z", &self.commit, "--", ".tekton/"];
+        let entries = self.run_required(&list).await?;
+        let parse_yaml_file = |entry: &str| {
+            let (details, name) = entry.split_once('\t')?;
+            let (_, id) = details.split_once(" blob ")?;
+            let is_yaml = name.ends_with(".yaml") || name.ends_with(".yml");
+            is_yaml.then(|| (name.to_owned(), id.to_owned()))
+        };
+        let (names, ids): (Vec<String>, Vec<String>) =
+            entries.split('\0').filter_map(parse_yaml_file).unzip();
+        if names.len() > MAX_FILES {
+            return Err(StepError::Permanent(format!(
+                ".tekton contains {} YAML files, but the limit is {MAX_FILES}",
+                names.len()
+            )));
+        }
+        let mut sources = Vec::new();
+        for (name, text) in names.into_iter().zip(self.read_files(&ids).await?) {
+            let text = text
+                .ok_or_else(|| StepError::Temporary(format!("git cannot read the file {name}")))?;
+            sources.push(Source { name, text: text.into() });
+        }
+        Ok(sources)
+    }
+
+    /// Returns the content of a file. `None` if the commit does not contain the file.
+    pub async fn read_file(&self, path: &str) -> Result<Option<String>, StepError> {
+        // Git reads one name from each line.
+        if path.contains('\n') {
+            return Ok(None);
+        }
+        let name = format!("{}:{}", self.commit, path.trim_start_matches('/'));
+        Ok(self.read_files(&[name]).await?.pop().flatten())
+    }
+
+    /// Returns the content of files in the latest commit of the default branch. `None` for each
+    /// file that does not exist.
+    pub async fn read_files_of_default_branch(
+        &self,
+        paths: &[&str],
+    ) -> Result<Vec<Option<String>>, StepError> {
+        self.run_required(&fetch("--depth=1", ORIGIN, &["HEAD"])).await?;
+        let main = self.run_required(&["rev-parse", "FETCH_HEAD^{commit}"]).await?;
+        let names: Vec<String> =
+            paths.iter().map(|path| format!("{}:{path}", main.trim())).collect();
+        self.read_files(&names).await
+    }
+
+    /// Reads files by their object IDs, or by names of the form `COMMIT:PATH`.
+    async fn read_files(&self, names: &[String]) -> Result<Vec<Option<String>>, StepError> {
+        if names.is_empty() {
+            return Ok(Vec::new());
+        }
+        let wanted = names.join("\n") + "\n";
+        let output = run_git(&self.git, self.dir.path(), &["cat-file", "--batch"], &wanted).await?;
+        if output.stdout.len() > MAX_FILE_BYTES {
+            return Err(StepError::Permanent(format!(
+                "the pipeline files exceed the limit of {} MiB",
+                MAX_FILE_BYTES >> 20
+            )));
+        }
+        if !output.status.success() {
+            return Err(git_error(&self.git, &output));
+        }
+        let mut rest = &output.stdout[..];
+        let mut texts = Vec::new();
+        for _ in names {
+            let end = rest.iter().position(|byte| *byte == b'\n').unwrap_or(rest.len());
+            let head = String::from_utf8_lossy(&rest[..end]).into_owned();
+            rest = rest.get(end + 1..).unwrap_or_default();
+            let mut words = head.rsplit(' ');
+            let size = words.next().and_then(|size| size.parse::<usize>().ok());
+            let Some(size) = size.filter(|_| words.next() == Some("blob")) else {
+                texts.push(None);
+                continue;
+            };
+            let body = rest.get(..size).unwrap_or_default();
+            texts.push(Some(String::from_utf8_lossy(body).into_owned()));
+            rest = rest.get(size + 1..).unwrap_or_default();
+        }
+        Ok(texts)
+    }
+
+    /// Returns the files that the event has changed. For a pull request, these are the changes
+    /// since the merge base. For a push, they are the changes since the previous commit of the
+    /// branch.
+    pub async fn find_changed_files(&self, event: &Event) -> Result<ChangedFiles, StepError> {
+        let base = match event.kind {
+            EventKind::Push => self.fetch_previous_commit(&event.before).await?,
+            _ => self.find_merge_base(&event.target_branch).await?,
+        };
+        let base = match base {
+            Some(base) => base,
+            // For a new branch, only the changes of the latest commit are known.
+            None => {
+                self.try_run(&self.refetch_args("--depth=2")).await?;
+                let parent = format!("{}^", self.commit);
+                let parent = self.try_run(&["rev-parse", "--verify", "--quiet", &parent]).await?;
+                match parent {
+                    Some(parent) => parent,
+                    // The first commit of a repository has no parent. It is compared with an empty
+                    // tree.
+                    None => self.run_required(&["hash-object", "-t", "tree", "/dev/null"]).await?,
+                }
+            }
+        };
+        // Only files with identical content count as renamed. To compare similar files, Git would
+        // have to fetch all of them.
+        let diff = ["diff-tree", "-r", "--name-status", "-z", "-M100%", base.trim(), &self.commit];
+        Ok(ChangedFiles::of_diff(&self.run_required(&diff).await?))
+    }
+
+    /// Returns the arguments to fetch the commit again with more of its history.
+    fn refetch_args<'a>(&'a self, depth: &'a str) -> Vec<&'a str> {
+        fetch(depth, self.source.0, &[&self.source.1])
+    }
+
+    async fn fetch_previous_commit(&self, commit: &str) -> Result<Option<String>, StepError> {
+        if commit.bytes().all(|byte| byte == b'0') {
+            return Ok(None);
+        }
+        let is_there = self.try_run(&fetch("--depth=1", ORIGIN, &[commit])).await?.is_some();
+        Ok(is_there.then(|| commit.to_owned()))
+    }
+
+    async fn find_merge_base(&self, target: &str) -> Result<Option<String>, StepError> {
+        let target = format!("{}:refs/heads/target", to_full_ref(target));
+        for depth in FETCH_DEPTHS {
+            self.run_required(&fetch(depth, ORIGIN, &[&target])).await?;
+            self.run_required(&self.refetch_args(depth)).await?;
+            let base = self.try_run(&["merge-base", "refs/heads/target", &self.commit]).await?;
+            if base.is_some() {
+                return Ok(base);
+            }
+        }
+        Ok(None)
+    }
+}
+
+fn fetch<'a>(depth: &'a str, remote: &'a str, wanted: &[&'a str]) -> Vec<&'a str> {
+    let mut args =
+        vec!["fetch", "--quiet", "--no-tags", "--force", depth, "--filter=blob:none", "--", remote];
+    args.extend(wanted);
+    args
+}
+
+async fn run_required(git: &GitConfig, dir: &Path, args: &[&str]) -> Result<String, StepError> {
+    let output = run_git(git, dir, args, "").await?;
+    match output.status.success() && !output.too_much {
+        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+        false => Err(git_error(git, &output)),
+    }
+}

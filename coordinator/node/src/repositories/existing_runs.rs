@@ -1,0 +1,195 @@
+//! Existing runs of a repository: cancels them, deletes them, or returns the successful ones.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use tenon_engine::RunId;
+use tenon_engine::command::CancelMode;
+use tenon_forge::{Event, EventKind, Repository};
+use tenon_proto::control::v1::Run;
+use tenon_replica::command::Cancel;
+use tenon_replica::fault::Result;
+use tenon_replica::threads::apply_thread::now;
+use tenon_tekton::load::PIPELINES_AS_CODE_PREFIX;
+
+use super::submit::run_name_label;
+use super::{RepositoryWorker, StepError, change_deadline};
+use crate::{Handle, blocking};
+
+/// The maximum number of runs that are searched, beginning with the latest.
+const MAX_SEARCHED_RUNS: usize = 20_000;
+
+/// A filter for the runs of a repository, according to their origins. Nested runs never match.
+#[derive(Clone, Debug)]
+pub struct RelatedRuns {
+    namespace: String,
+    repository: String,
+    /// The name of the PipelineRun, or `None` for all.
+    pipeline: Option<String>,
+    /// The full ref and the pull request, or `None` for all branches, tags and pull requests.
+    source: Option<(String, Option<u64>)>,
+}
+
+impl RelatedRuns {
+    /// Creates a filter for runs on the same branch or pull request as `event`. If `name` is given,
+    /// only runs of that PipelineRun match.
+    pub fn for_event(repository: &Repository, event: &Event, name: Option<&str>) -> RelatedRuns {
+        let source = match event.kind {
+            EventKind::Push => (event.full_ref(), None),
+            _ => (String::new(), event.number),
+        };
+        RelatedRuns {
+            namespace: repository.namespace.clone(),
+            repository: repository.name.clone(),
+            pipeline: name.map(str::to_owned),
+            source: Some(source),
+        }
+    }
+
+    fn matches(&self, run: &Run) -> bool {
+        let Some(origin) = &run.origin else { return false };
+        let has_name = |name: &String| {
+            run_name_label(name.trim_end_matches('-')) == run_name_label(&origin.pipeline)
+        };
+        let has_source = |(git_ref, pull_request): &(String, Option<u64>)| {
+            origin.git_ref == *git_ref && run.pull_request == *pull_request
+        };
+        run.namespace == self.namespace
+            && run.repository == self.repository
+            && !origin.pipeline.is_empty()
+            && self.pipeline.as_ref().is_none_or(has_name)
+            && self.source.as_ref().is_none_or(has_source)
+    }
+}
+
+impl RepositoryWorker {
+    /// Cancels the matching active runs and returns how many were cancelled.
+    ///
+    /// If `only_annotated` is set, a run must have the `cancel-in-progress` annotation.
+    pub(super) async fn cancel_runs(
+        &self,
+        related_runs: &RelatedRuns,
+        only_annotated: bool,
+    ) -> Result<usize, StepError> {
+        let found = self.find_active_runs(related_runs, only_annotated).await?;
+        let message = match only_annotated {
+            true => "the pull request was closed",
+            false => "a user commented /cancel",
+        };
+        self.cancel_all(&found, message).await?;
+        Ok(found.len())
+    }
+
+    /// Returns the matching runs that have not ended. If `only_annotated` is set, a run must have
+    /// the `cancel-in-progress` annotation.
+    pub(super) async fn find_active_runs(
+        &self,
+        related_runs: &RelatedRuns,
+        only_annotated: bool,
+    ) -> Result<Vec<Run>> {
+        let (handle, related_runs) = (self.handle.clone(), related_runs.clone());
+        blocking(move || {
+            let mut found = Vec::new();
+            for id in handle.live_runs()? {
+                if let Some(run) = handle.get_run(id)?.filter(|run| related_runs.matches(run))
+                    && (!only_annotated || handle.has_cancel_in_progress(id)?)
+                {
+                    found.push(run);
+                }
+            }
+            Ok(found)
+        })
+        .await
+    }
+
+    /// Cancels runs, and lets their `finally` tasks run. Runs that have already ended are ignored.
+    pub(super) async fn cancel_all(&self, runs: &[Run], message: &str) -> Result<(), StepError> {
+        for run in runs.iter().filter_map(|run| run.id.parse().ok()) {
+            let (mode, message) = (CancelMode::CancelledRunFinally, message.to_owned());
+            let cancel = Cancel { time: now(), run, mode, message, now: false, forget: false };
+            match self.handle.perform(cancel.into(), change_deadline()).await {
+                Err(fault) if fault.code() != "conflict/run-ended" => return Err(fault.into()),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the [`run_name_label`] of each PipelineRun that has succeeded for a commit.
+    pub(super) async fn find_successful_runs(
+        &self,
+        related_runs: &RelatedRuns,
+        commit: &str,
+    ) -> Result<BTreeSet<String>, StepError> {
+        let all = self.handle.find_related_runs(related_runs.clone()).await?;
+        let good = all.into_iter().filter(|run| run.status == "succeeded" && run.commit == commit);
+        Ok(good.filter_map(|run| Some(run_name_label(&run.origin?.pipeline))).collect())
+    }
+
+    /// Deletes ended runs of the same PipelineRun as the run `latest`, except the newest `keep` runs.
+    ///
+    /// A main branch limits its own runs and, separately, those of all other branches and pull
+    /// requests. Other runs only limit their own branch or pull request.
+    pub(super) async fn delete_older_runs(
+        &self,
+        latest: RunId,
+        keep: u32,
+    ) -> Result<(), StepError> {
+        let handle = self.handle.clone();
+        let origin = blocking(move || handle.listed_origin(latest)).await?;
+        let Some(origin) = origin else { return Ok(()) };
+        let related_runs = RelatedRuns {
+            namespace: origin.namespace.clone(),
+            repository: origin.repository.clone(),
+            pipeline: Some(origin.pipeline.clone()),
+            source: (!origin.is_main_branch).then(|| (origin.git_ref.clone(), origin.pull_request)),
+        };
+        let all = self.handle.find_related_runs(related_runs).await?;
+        let (main, others): (Vec<Run>, Vec<Run>) =
+            all.into_iter().filter(|run| run.ended_at.is_some()).partition(|run| run.main_branch);
+        let over = main.iter().skip(keep as usize).chain(others.iter().skip(keep as usize));
+        for run in over.filter_map(|run| run.id.parse::<RunId>().ok()) {
+            match self.handle.remove_run(run, true, change_deadline()).await {
+                // The run is still needed, or was already deleted.
+                Err(fault)
+                    if !["conflict", "not-found"].iter().any(|it| fault.code().starts_with(it)) =>
+                {
+                    return Err(fault.into());
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Handle {
+    /// Returns the runs that match a filter, beginning with the latest.
+    async fn find_related_runs(&self, related_runs: RelatedRuns) -> Result<Vec<Run>> {
+        let handle = self.clone();
+        let visit = move || {
+            let (mut found, mut seen) = (Vec::new(), 0);
+            handle.visit_runs(None, &mut |run| {
+                seen += 1;
+                if related_runs.matches(&run) {
+                    found.push(run);
+                }
+                if seen < MAX_SEARCHED_RUNS {
+                    ControlFlow::Continue(())
+                } else {
+                    ControlFlow::Break(())
+                }
+            })?;
+            Ok(found)
+        };
+        blocking(visit).await
+    }
+
+    /// Returns whether the annotation `cancel-in-progress` of a run is `true`.
+    fn has_cancel_in_progress(&self, run: RunId) -> Result<bool> {
+        let Some(found) = self.run_objects(run)? else { return Ok(false) };
+        let metadata = found.objects.first().and_then(tenon_tekton::Object::metadata);
+        let key = format!("{PIPELINES_AS_CODE_PREFIX}cancel-in-progress");
+        Ok(metadata.and_then(|it| it.annotations.get(&key)).is_some_and(|value| value == "true"))
+    }
+}

@@ -1,0 +1,475 @@
+//! Repositories whose pushes and pull requests start runs.
+//!
+//! The leader processes the stored webhook deliveries: it starts their runs and sends commit
+//! statuses. For each repository, it processes one delivery at a time. Repositories are independent
+//! of each other, so that a slow server does not delay the others.
+//!
+//! The result of each step is stored in the delivery, unless the delivery has changed meanwhile. If
+//! two leaders perform the same step, each run still starts only once, and one leader cannot store
+//! its result.
+
+pub(crate) mod activity;
+mod annotation_files;
+mod attempts;
+mod branches;
+mod check;
+mod checkout;
+mod commit_statuses;
+mod connections;
+mod existing_runs;
+mod failures;
+mod forge_requests;
+pub mod keys;
+mod main_statuses;
+mod outcome;
+mod reruns;
+mod reviews;
+mod run_metadata;
+pub(crate) mod secrets;
+mod selection;
+mod start_runs;
+mod submit;
+mod superseded_runs;
+#[cfg(test)]
+mod tests;
+mod verified_origin;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+pub use tenon_builtin::approval::OpenApproval;
+pub use tenon_builtin::approval_log::parse_decision;
+use tenon_consensus::Role;
+use tenon_forge::{Delivery, Repository, Stage};
+use tenon_replica::fault::{Fault, Result};
+use tenon_replica::replica::{ChangedSubject, ObjectKey};
+use tenon_replica::threads::apply_thread::now;
+use tenon_webclient::{Client, Options};
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use self::branches::{ComparisonSchedule, PARALLEL_COMPARISONS};
+use self::failures::{FORGE_BACKOFF, StepError};
+use self::reruns::KnownRuns;
+use super::Handle;
+use crate::ObjectChange;
+use crate::object_keys::{DELIVERY, REPOSITORY, deliveries_in, delivery_key};
+use crate::stored;
+
+/// The interval at which a node checks whether it is the leader and whether any work is due.
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The time to wait after a change, so that changes in quick succession are processed together.
+const CHANGE_BATCH_DELAY: Duration = Duration::from_millis(30);
+/// The timeout for storing a change in the cluster.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a GitHub App's access token is reused. This is short because tokens expire after an
+/// hour, and a run may need most of that hour.
+const MAX_TOKEN_AGE: Duration = Duration::from_secs(300);
+/// The maximum number of stored deliveries for each repository.
+const MAX_STORED_DELIVERIES: usize = 200;
+/// The maximum age of a stored delivery in milliseconds.
+const MAX_DELIVERY_AGE_MS: i64 = 14 * 24 * 3_600_000;
+
+/// Returns the deadline for storing a change in the cluster.
+fn change_deadline() -> Instant {
+    Instant::now() + CHANGE_TIMEOUT
+}
+
+/// A type of work for a repository. For each repository, only one task of each type runs at a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Work {
+    StartRuns,
+    SendStatuses,
+    CompareBranches,
+}
+
+/// A delivery that still has runs to start or commit statuses to send.
+struct OpenDelivery {
+    received_ms: i64,
+    stage: Stage,
+    next_ms: i64,
+    runs: BTreeSet<String>,
+    /// Whether the delivery has commit statuses to send.
+    has_statuses: bool,
+    /// Whether the commit statuses may have changed since they were last sent.
+    needs_update: bool,
+}
+
+/// The state that the background tasks share with the loop that starts them.
+#[derive(Default)]
+struct WorkerState {
+    busy: BTreeSet<(String, Work)>,
+    /// The repositories whose Git server asked to back off. Each entry holds the end of the pause
+    /// and the number of consecutive pauses.
+    paused: BTreeMap<String, (Instant, u32)>,
+    /// The repository and ID of each delivery whose commit statuses have to be sent again.
+    unsent: Vec<(String, String)>,
+    /// The cached GitHub App access tokens, by repository. Each entry holds the issue time and the
+    /// repository's configuration including the token.
+    tokens: BTreeMap<String, (Instant, Arc<Repository>)>,
+    /// The number of consecutive failures to read the branches of each repository.
+    failed_comparisons: BTreeMap<String, u32>,
+}
+
+/// Marks a type of work as running for a repository, until this value is dropped.
+struct WorkGuard {
+    state: Arc<Mutex<WorkerState>>,
+    key: (String, Work),
+}
+
+impl Drop for WorkGuard {
+    fn drop(&mut self) {
+        lock(&self.state).busy.remove(&self.key);
+    }
+}
+
+fn lock(state: &Mutex<WorkerState>) -> MutexGuard<'_, WorkerState> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The leader's copy of the stored repositories and deliveries.
+#[derive(Default)]
+struct LeaderCache {
+    /// The version of the stored objects that this cache reflects.
+    seen: Option<u64>,
+    repositories: BTreeMap<String, Arc<Repository>>,
+    /// The webhook deliveries that are not fully processed, keyed by repository and delivery ID.
+    open: BTreeMap<(String, String), OpenDelivery>,
+    /// The schedule for polling each repository's branches. Polling detects pushes that no webhook
+    /// reported.
+    schedules: BTreeMap<String, Option<ComparisonSchedule>>,
+    known_runs: KnownRuns,
+    state: Arc<Mutex<WorkerState>>,
+}
+
+/// Processes webhook deliveries and polls the branches of repositories. Cheap to clone.
+#[derive(Clone)]
+struct RepositoryWorker {
+    handle: Handle,
+    client: Client,
+    /// The directory for fetched commits.
+    checkout_dir: PathBuf,
+    state: Arc<Mutex<WorkerState>>,
+    /// Limits the number of repositories whose branches are read at the same time.
+    comparisons: Arc<Semaphore>,
+    /// A random number that identifies this process in the deliveries that it begins.
+    process_id: u32,
+    /// Held during each attempt for a delivery that was interrupted by the death of a coordinator.
+    interrupted_turn: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Handle {
+    /// Processes Git repository events while this node is the leader. Also measures the machine's
+    /// resources in the meantime. Runs until the node stops.
+    pub async fn process_repository_events(self) {
+        tokio::select! {
+            () = self.clone().measure_machine() => {}
+            () = self.watch_repositories() => {}
+        }
+    }
+
+    async fn watch_repositories(self) {
+        let mut became_member = self.became_member();
+        // The sender exists as long as this handle.
+        let _ = became_member.wait_for(|became| *became).await;
+        let Some(member) = self.member() else { return };
+        let client = match Client::new(&Options::default()) {
+            Ok(client) => client,
+            Err(error) => {
+                return tracing::error!(%error, "cannot create an HTTP client, so events of repositories start no runs");
+            }
+        };
+        let process_id = self.shared.disk.entropy() as u32;
+        let interrupted_turn = Arc::default();
+        let mut changes = member.changes.watch();
+        let mut cache = LeaderCache::default();
+        let comparisons = Arc::new(Semaphore::new(PARALLEL_COMPARISONS));
+        while !*member.ended.borrow() {
+            if member.standing.raft().role == Role::Leader {
+                let worker = RepositoryWorker {
+                    handle: self.clone(),
+                    client: client.clone(),
+                    checkout_dir: self.checkout_dir(),
+                    state: Arc::clone(&cache.state),
+                    comparisons: Arc::clone(&comparisons),
+                    process_id,
+                    interrupted_turn: Arc::clone(&interrupted_turn),
+                };
+                if let Err(error) = worker.start_due_work(&mut cache).await {
+                    tracing::warn!(%error, "cannot process the events of repositories; will retry");
+                }
+            } else {
+                cache = LeaderCache::default();
+            }
+            if tokio::time::timeout(LEADER_CHECK_INTERVAL, changes.changed()).await.is_ok() {
+                tokio::time::sleep(CHANGE_BATCH_DELAY).await;
+            }
+        }
+    }
+}
+
+impl RepositoryWorker {
+    /// Starts a task for all work that is due now.
+    async fn start_due_work(&self, cache: &mut LeaderCache) -> Result<()> {
+        self.update_cache(cache).await?;
+        for key in std::mem::take(&mut lock(&self.state).unsent) {
+            if let Some(open) = cache.open.get_mut(&key) {
+                open.needs_update = true;
+            }
+        }
+        let now_ms = now().0;
+        for (name, repository) in &cache.repositories {
+            let own = (name.clone(), String::new());
+            let own = cache.open.range_mut(own..).take_while(|((of, _), _)| of == name);
+            let mut all: Vec<(&String, &mut OpenDelivery)> =
+                own.map(|((_, id), open)| (id, open)).collect();
+            all.sort_by_key(|(_, open)| open.received_ms);
+            let is_due =
+                |open: &OpenDelivery| open.stage == Stage::Waiting && open.next_ms <= now_ms;
+            let waiting = all.iter().filter(|(_, open)| is_due(open));
+            let waiting: Vec<String> = waiting.map(|(id, _)| (*id).clone()).collect();
+            if !waiting.is_empty()
+                && let Some(guard) = self.begin_work(name, Work::StartRuns)
+            {
+                let (worker, repository) =
+                    (self.for_repository(repository)?, Arc::clone(repository));
+                self.spawn(
+                    guard,
+                    async move { worker.start_runs_of_all(&repository, waiting).await },
+                );
+            }
+            let is_paused =
+                lock(&self.state).paused.get(name).is_some_and(|it| it.0 > Instant::now());
+            let unsent = |open: &OpenDelivery| open.has_statuses && open.needs_update && !is_paused;
+            if all.iter().any(|(_, open)| unsent(open))
+                && let Some(guard) = self.begin_work(name, Work::SendStatuses)
+            {
+                let unsent_ids =
+                    all.iter_mut().filter(|(_, open)| unsent(open)).map(|(id, open)| {
+                        open.needs_update = false;
+                        id.clone()
+                    });
+                let unsent_ids: Vec<String> = unsent_ids.collect();
+                let (worker, repository) =
+                    (self.for_repository(repository)?, Arc::clone(repository));
+                self.spawn(guard, async move {
+                    worker.send_all_statuses(&repository, unsent_ids).await
+                });
+            }
+            let schedule = cache.schedules.entry(name.clone()).or_default();
+            if ComparisonSchedule::is_due(schedule, repository)
+                && let Some(schedule) = schedule
+                && let Some(guard) = self.begin_work(name, Work::CompareBranches)
+            {
+                let failures = lock(&self.state).failed_comparisons.get(name).copied();
+                schedule.advance(failures.unwrap_or_default());
+                let (worker, repository) =
+                    (self.for_repository(repository)?, Arc::clone(repository));
+                self.spawn(guard, async move { worker.compare_branches(&repository).await });
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a worker whose client only reaches the servers that a repository may use.
+    fn for_repository(&self, repository: &Repository) -> Result<RepositoryWorker> {
+        let mut worker = self.clone();
+        if repository.has_restricted_addresses {
+            worker.client = self.handle.create_forge_client(repository)?;
+        }
+        Ok(worker)
+    }
+
+    /// Returns the configuration of a repository with its access token. For a GitHub App, the token
+    /// was issued at most `max_age` ago.
+    async fn with_token(
+        &self,
+        repository: &Repository,
+        max_age: Duration,
+    ) -> Result<Arc<Repository>, StepError> {
+        let with =
+            |token: &Option<String>| Repository { token: token.clone(), ..repository.clone() };
+        if let Some((since, known)) = lock(&self.state).tokens.get(&repository.name)
+            && since.elapsed() < max_age
+            && **known == with(&known.token)
+        {
+            return Ok(Arc::clone(known));
+        }
+        let found = Arc::new(forge_requests::with_token(&self.client, repository).await?);
+        if repository.app.is_some() {
+            let known = (Instant::now(), Arc::clone(&found));
+            lock(&self.state).tokens.insert(repository.name.clone(), known);
+        }
+        Ok(found)
+    }
+
+    /// Marks a type of work for a repository as running. Returns `None` if the same work is already
+    /// running.
+    fn begin_work(&self, name: &str, work: Work) -> Option<WorkGuard> {
+        let key = (name.to_owned(), work);
+        let is_free = lock(&self.state).busy.insert(key.clone());
+        is_free.then(|| WorkGuard { state: Arc::clone(&self.state), key })
+    }
+
+    fn spawn(&self, guard: WorkGuard, work: impl Future<Output = Result<()>> + Send + 'static) {
+        self.handle.shared.runtime.spawn(async move {
+            let result = work.await;
+            if let Err(error) = result {
+                tracing::warn!(repository = guard.key.0, %error, "cannot store the result of a repository's event; will retry");
+            }
+        });
+    }
+
+    /// Updates the leader's cache with the latest changes of stored repositories and deliveries.
+    async fn update_cache(&self, cache: &mut LeaderCache) -> Result<()> {
+        let changes = self.handle.changes();
+        let version = changes.version();
+        let known = cache.seen.and_then(|seen| changes.since(seen));
+        let Some(changed) = known else {
+            cache.repositories = self.all_repositories().await?;
+            cache.open.clear();
+            for name in cache.repositories.keys() {
+                let all = self.deliveries_of(name).await?;
+                let all = all.into_iter().filter(|it| it.stage != Stage::Done);
+                cache
+                    .open
+                    .extend(all.map(|it| ((name.clone(), it.id.clone()), to_open_delivery(&it))));
+            }
+            if !cache.repositories.is_empty() {
+                self.report_reruns(None).await?;
+            }
+            cache.seen = Some(version);
+            return Ok(());
+        };
+        let mut new_runs = Vec::new();
+        for (_, changed) in changed {
+            match changed {
+                ChangedSubject::Object(key) if key.kind == REPOSITORY => {
+                    cache.repositories = self.all_repositories().await?;
+                }
+                ChangedSubject::Object(key) if key.kind == DELIVERY => {
+                    let Some(name) = deliveries_in(&key) else { continue };
+                    let at = (name.to_owned(), key.name.clone());
+                    let known = self.read::<Delivery>(Arc::unwrap_or_clone(key)).await?;
+                    cache.open.remove(&at);
+                    let known = known.filter(|(it, _)| it.stage != Stage::Done);
+                    cache.open.extend(known.map(|(it, _)| (at, to_open_delivery(&it))));
+                }
+                ChangedSubject::Run(run) | ChangedSubject::Removed { run, .. } => {
+                    if cache.known_runs.add(run) {
+                        new_runs.push(run);
+                    }
+                    let run = run.to_string();
+                    let has_it = |open: &&mut OpenDelivery| open.runs.contains(&run);
+                    cache
+                        .open
+                        .values_mut()
+                        .filter(has_it)
+                        .for_each(|open| open.needs_update = true);
+                }
+                ChangedSubject::Object(_) => {}
+            }
+        }
+        if !new_runs.is_empty() && !cache.repositories.is_empty() {
+            self.report_reruns(Some(new_runs)).await?;
+        }
+        cache.seen = Some(version);
+        Ok(())
+    }
+
+    async fn all_repositories(&self) -> Result<BTreeMap<String, Arc<Repository>>> {
+        let all = self.all::<Repository>(REPOSITORY, None).await?;
+        Ok(all.into_iter().map(|it| (it.name.clone(), Arc::new(it))).collect())
+    }
+
+    /// Returns the stored deliveries of a repository, sorted by time.
+    async fn deliveries_of(&self, name: &str) -> Result<Vec<Delivery>> {
+        let namespace = delivery_key(name, "").namespace;
+        let mut all = self.all::<Delivery>(DELIVERY, Some(namespace)).await?;
+        all.sort_by_key(|it| it.received_ms);
+        Ok(all)
+    }
+
+    async fn all<T: DeserializeOwned + Send + 'static>(
+        &self,
+        kind: &'static str,
+        namespace: Option<String>,
+    ) -> Result<Vec<T>> {
+        stored::all(self.handle.clone(), kind, namespace).await
+    }
+
+    /// Returns a stored object and its version. `None` if it does not exist, or if this release
+    /// cannot read it.
+    async fn read<T: DeserializeOwned>(&self, key: ObjectKey) -> Result<Option<(T, u64)>> {
+        let found = stored::read(self.handle.clone(), key).await?;
+        Ok(found.and_then(|found| Some((found.value?, found.version))))
+    }
+
+    /// Stores an object if the stored version is still `version`. Returns `false` if it is not.
+    async fn write(&self, key: ObjectKey, it: &impl Serialize, version: u64) -> Result<bool> {
+        let change = stored::change(key, it, version)?;
+        match self.handle.change_object(change, change_deadline()).await {
+            Ok(_) => Ok(true),
+            Err(fault) if is_conflict(&fault) => Ok(false),
+            Err(fault) => Err(fault),
+        }
+    }
+
+    async fn start_runs_of_all(&self, repository: &Repository, ids: Vec<String>) -> Result<()> {
+        for id in ids {
+            self.process_delivery(repository, &id).await?;
+        }
+        self.delete_old_deliveries(&repository.name).await
+    }
+
+    /// Deletes processed deliveries of a repository that are too old, or that exceed the maximum
+    /// number of stored deliveries. Keeps the deliveries of pull requests that wait for an approval,
+    /// and the newest one of the main branch, which protects the statuses of its commit.
+    async fn delete_old_deliveries(&self, name: &str) -> Result<()> {
+        // The order of these reads matters: an approval first changes the stage of a delivery, and
+        // then removes its pull request from the list.
+        let held = self.prune_held_requests(name).await?;
+        let mut all = self.deliveries_of(name).await?;
+        all.retain(|it| !held.contains(&it.id));
+        let is_of_main_branch = |it: &Delivery| it.reports.iter().any(|it| it.is_of_main_branch);
+        if let Some(newest) = all.iter().rposition(is_of_main_branch) {
+            all.remove(newest);
+        }
+        let too_many = all.len().saturating_sub(MAX_STORED_DELIVERIES);
+        let before = now().0 - MAX_DELIVERY_AGE_MS;
+        let old = all.iter().enumerate().filter(|(at, it)| {
+            it.stage == Stage::Done && (*at < too_many || it.received_ms < before)
+        });
+        for (_, it) in old {
+            let change =
+                ObjectChange { key: delivery_key(name, &it.id), content: None, expected: None };
+            match self.handle.change_object(change, change_deadline()).await {
+                Err(fault) if !is_conflict(&fault) => return Err(fault),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+fn to_open_delivery(delivery: &Delivery) -> OpenDelivery {
+    OpenDelivery {
+        received_ms: delivery.received_ms,
+        stage: delivery.stage,
+        next_ms: delivery.next_ms,
+        runs: delivery.reports.iter().filter_map(|report| report.run.clone()).collect(),
+        has_statuses: !delivery.reports.is_empty(),
+        needs_update: true,
+    }
+}
+
+/// Returns whether a change failed because someone else changed, created or deleted the object in
+/// the meantime.
+fn is_conflict(fault: &Fault) -> bool {
+    ["conflict/object-changed", "conflict/object-exists", "not-found/object"]
+        .contains(&fault.code())
+}

@@ -1,0 +1,91 @@
+//! Reports reruns to the forge: the commit status of a run shows the progress of its latest rerun.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use tenon_engine::RunId;
+use tenon_forge::Delivery;
+use tenon_proto::control::v1::Run;
+use tenon_replica::fault::Result;
+
+use super::RepositoryWorker;
+use crate::blocking;
+use crate::object_keys::delivery_key;
+
+/// The number of recent runs that a new leader scans, to find reruns whose commit status the
+/// previous leader did not update.
+const LATEST_RUNS: usize = 500;
+/// The maximum number of run IDs in [`KnownRuns`].
+const MAX_KNOWN_RUNS: usize = 10_000;
+
+/// The IDs of runs that were checked recently. A run changes many times, but only has to be checked
+/// once.
+#[derive(Default)]
+pub struct KnownRuns(BTreeSet<RunId>);
+
+impl KnownRuns {
+    /// Adds a run ID. Returns `true` if the run was not checked recently.
+    pub fn add(&mut self, run: RunId) -> bool {
+        let is_new = self.0.insert(run);
+        if self.0.len() > MAX_KNOWN_RUNS {
+            self.0.pop_first();
+        }
+        is_new
+    }
+}
+
+impl RepositoryWorker {
+    /// Updates the commit statuses for the reruns among `runs`. If `runs` is `None`, checks the
+    /// most recent runs.
+    pub(super) async fn report_reruns(&self, runs: Option<Vec<RunId>>) -> Result<()> {
+        let handle = self.handle.clone();
+        let find = move || -> Result<Vec<Run>> {
+            let mut found = Vec::new();
+            match runs {
+                Some(runs) => {
+                    for run in runs {
+                        found.extend(handle.get_run(run)?);
+                    }
+                }
+                None => handle.visit_runs(None, &mut |run| {
+                    found.push(run);
+                    let is_enough = found.len() >= LATEST_RUNS;
+                    if is_enough { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+                })?,
+            }
+            found.retain(|run| run.rerun_of.is_some());
+            // A rerun can repeat another rerun, so the older one has to be reported first.
+            found.sort_by(|one, other| one.id.cmp(&other.id));
+            Ok(found)
+        };
+        for run in blocking(find).await? {
+            self.report_rerun(&run).await?;
+        }
+        Ok(())
+    }
+
+    /// Adds a rerun to the webhook delivery that started the original run, so that the commit
+    /// status shows the rerun's progress. A rerun with other files has no repository, and is ignored.
+    async fn report_rerun(&self, run: &Run) -> Result<()> {
+        let repository = &run.repository;
+        let Some(of) = run.rerun_of.as_ref().filter(|_| !repository.is_empty()) else {
+            return Ok(());
+        };
+        for known in self.deliveries_of(repository).await? {
+            if !known.clone().add_rerun(of, &run.id) {
+                continue;
+            }
+            let key = delivery_key(repository, &known.id);
+            // The delivery may be changed at the same time, for example when a commit status was
+            // sent.
+            while let Some((mut delivery, version)) = self.read::<Delivery>(key.clone()).await? {
+                if !delivery.add_rerun(of, &run.id)
+                    || self.write(key.clone(), &delivery, version).await?
+                {
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+}

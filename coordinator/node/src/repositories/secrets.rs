@@ -1,0 +1,263 @@
+//! Decides which Secrets the runs of a repository get, and finds Secrets that a repository's files
+//! need but that are not stored.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value as Json, json};
+use tenon_engine::RunId;
+use tenon_forge::{Event, Repository};
+use tenon_intake::{RunMaterials, SecretAccess};
+use tenon_replica::fault::{Fault, Result};
+use tenon_tekton::Object;
+use tenon_tekton::flags::FeatureFlags;
+use tenon_tekton::k8s::Secret;
+use tenon_tekton::load::{Node, Source, Value, load};
+
+use super::keys::{REPOSITORY_SECRET, repository_scope};
+use crate::{Handle, stored};
+
+/// The annotation that marks a run's copy of a Secret as the Secret of a repository. The annotation
+/// only restricts the run, so a user gains nothing by forging it.
+const REPOSITORY_ANNOTATION: &str = "tenon.dev/repository-secret";
+
+/// The name of the Secret with Git credentials, to which the template variable `git_auth_secret`
+/// refers.
+pub const GIT_SECRET_NAME: &str = "pac-git-auth";
+/// The key of the forge's token in the Secret with Git credentials.
+const GIT_TOKEN_KEY: &str = "git-provider-token";
+
+/// The stored Secrets that a new run can get. By default, these are all Secrets of its namespace.
+#[derive(Default)]
+pub struct RunSecrets {
+    /// The names and documents of the repository's Secrets. They replace Secrets of the namespace.
+    pub of_repository: Vec<(String, Source)>,
+    pub of_namespace: SecretAccess,
+}
+
+/// A place in a repository's files that requires a Secret.
+#[derive(Debug, PartialEq, Eq)]
+pub struct SecretReference {
+    pub name: String,
+    /// The required key, or `None` if the reference is to the whole Secret.
+    pub key: Option<String>,
+    /// The file and the line of the reference.
+    pub location: String,
+}
+
+impl Handle {
+    /// Returns the Secrets for the runs of an event. The runs of forks never get those of the
+    /// repository, even after an approval.
+    pub(super) async fn secrets_for_event(
+        &self,
+        repository: &Repository,
+        event: &Event,
+    ) -> Result<RunSecrets> {
+        let of_namespace = find_secret_access(repository, event);
+        if !event.is_own_code() {
+            return Ok(RunSecrets { of_repository: Vec::new(), of_namespace });
+        }
+        let scope = Some(repository_scope(&repository.name));
+        let secrets = stored::all::<Json>(self.clone(), REPOSITORY_SECRET, scope).await?;
+        let to_document = |mut secret: Json| {
+            let name = secret["metadata"]["name"].as_str().unwrap_or_default().to_owned();
+            let annotations = json!({REPOSITORY_ANNOTATION: repository.name});
+            secret["metadata"] = json!({"name": name, "annotations": annotations});
+            let source = Source { name: format!("Secret {name}"), text: secret.to_string().into() };
+            (name, source)
+        };
+        Ok(RunSecrets {
+            of_repository: secrets.into_iter().map(to_document).collect(),
+            of_namespace,
+        })
+    }
+
+    /// Returns whether a run has a copy of a repository's Secret or token. Blocks the thread.
+    pub fn has_repository_secrets(&self, run: RunId) -> Result<bool> {
+        Ok(has_protected_secret(&self.submission(run)?.1))
+    }
+
+    /// Returns the references in a repository's files to Secrets or keys that do not exist in the
+    /// files, in the repository's Secrets or in the namespace.
+    pub(super) async fn find_missing_secrets(
+        &self,
+        repository: &Repository,
+        files: &[Source],
+    ) -> Result<Vec<SecretReference>> {
+        let scopes = [
+            ("Secret", repository.namespace.clone()),
+            (REPOSITORY_SECRET, repository_scope(&repository.name)),
+        ];
+        let mut secrets = Vec::new();
+        for (kind, scope) in scopes {
+            secrets.extend(stored::all::<Secret>(self.clone(), kind, Some(scope)).await?);
+        }
+        Ok(find_unresolved_references(files, &secrets))
+    }
+}
+
+/// Returns the Secrets of the namespace that the runs of an event can get.
+pub fn find_secret_access(repository: &Repository, event: &Event) -> SecretAccess {
+    if event.is_own_code() || repository.fork_secrets.contains("*") {
+        return SecretAccess::All;
+    }
+    SecretAccess::Only(repository.fork_secrets.clone())
+}
+
+/// Returns the help for a run that lacks a Secret, or `None` if no Secrets are withheld from it.
+pub fn describe_withheld_secrets(repository: &Repository, event: &Event) -> Option<String> {
+    (!find_secret_access(repository, event).is_all()).then(|| {
+        "Forks get no Secrets of the namespace, except those allowed with tenon repos add URL \
+         --allow-fork-secret NAME"
+            .to_owned()
+    })
+}
+
+/// Returns remarks about the credentials that a fork's files refer to, but do not get.
+pub fn find_withheld_credentials(
+    repository: &Repository,
+    event: &Event,
+    files: &[Source],
+) -> Vec<String> {
+    let mut remarks = Vec::new();
+    if event.is_own_code() {
+        return remarks;
+    }
+    let command = format!("tenon repos add {} --name {}", repository.url, repository.name);
+    let access = find_secret_access(repository, event);
+    let references = find_unresolved_references(files, &[]);
+    if let Some(withheld) = references.iter().find(|reference| !access.allows(&reference.name)) {
+        remarks.push(format!(
+            "{} needs the Secret {}, which forks only get after {command} --allow-fork-secret NAME",
+            withheld.location, withheld.name
+        ));
+    }
+    let needs_token = files.iter().any(|file| file.text.contains("git_auth_secret"));
+    if needs_token && repository.token.is_some() && repository.fork_token.is_none() {
+        remarks.push(format!(
+            "git_auth_secret is empty for forks; if the repository is private, add a read-only \
+             token with {command} --fork-token-file FILE"
+        ));
+    }
+    remarks
+}
+
+/// Fails if a rerun would pass the Secrets of a repository to files that the user has selected.
+pub fn check_rebinding(run: RunId, materials: &RunMaterials) -> Result<()> {
+    if !has_protected_secret(materials) {
+        return Ok(());
+    }
+    let message = format!(
+        "run {run} uses Secrets or the token of its repository, so a rerun cannot replace its workspaces"
+    );
+    Err(Fault::new("conflict/repository-secrets", message)
+        .hint("rerun it without -w, or push the changed files to the repository")
+        .field("workspaces"))
+}
+
+/// Returns whether a run has a Secret of its repository, or a token for the repository's forge.
+fn has_protected_secret(materials: &RunMaterials) -> bool {
+    let has_token = |secret: &Secret| {
+        let values = tenon_tekton::secrets::values(secret).unwrap_or_default();
+        values.get(GIT_TOKEN_KEY).is_some_and(|token| !token.is_empty())
+    };
+    let is_marked =
+        |secret: &Secret| secret.metadata.annotations.contains_key(REPOSITORY_ANNOTATION);
+    materials.secrets.values().any(is_marked)
+        || materials.secrets.get(GIT_SECRET_NAME).is_some_and(has_token)
+}
+
+/// Returns the first reference to each missing Secret or key. If several `stored` Secrets have the
+/// same name, the last one counts. A Secret in the files takes precedence over them.
+fn find_unresolved_references(files: &[Source], stored: &[Secret]) -> Vec<SecretReference> {
+    let bundle = load(files, &FeatureFlags::default()).bundle;
+    let mut secrets: BTreeMap<&str, &Secret> =
+        stored.iter().map(|secret| (&*secret.metadata.name, secret)).collect();
+    let mut references = Vec::new();
+    for document in &bundle.documents {
+        match &document.object {
+            Object::Secret(secret) => drop(secrets.insert(&secret.metadata.name, secret)),
+            _ => collect_references(&document.root, &document.source.name, &mut references),
+        }
+    }
+    references.retain(|reference| match (secrets.get(&*reference.name), &reference.key) {
+        (None, _) => true,
+        (Some(_), None) => false,
+        (Some(it), Some(key)) => !it.data.contains_key(key) && !it.string_data.contains_key(key),
+    });
+    references.sort_by(|one, other| (&one.name, &one.key).cmp(&(&other.name, &other.key)));
+    references.dedup_by(|one, other| (&one.name, &one.key) == (&other.name, &other.key));
+    references
+}
+
+/// Collects the references to Secrets in a part of a document. Omits optional references, and names
+/// that contain variables.
+fn collect_references(node: &Node, file: &str, references: &mut Vec<SecretReference>) {
+    for item in node.as_seq().unwrap_or_default() {
+        collect_references(item, file, references);
+    }
+    for entry in node.as_map().unwrap_or_default() {
+        let value = &entry.value;
+        match &*entry.key {
+            // These fields can contain arbitrary data of the user.
+            "params" | "metadata" => {}
+            "secretKeyRef" | "secretRef" | "secret" => {
+                references.extend(parse_reference(value, file));
+            }
+            _ => collect_references(value, file, references),
+        }
+    }
+}
+
+fn parse_reference(node: &Node, file: &str) -> Option<SecretReference> {
+    let literal = |node: &Node| {
+        let is_literal = |it: &&str| !it.is_empty() && !it.contains("$(") && !it.contains("{{");
+        node.as_str().filter(is_literal).map(str::to_owned)
+    };
+    if matches!(node.get("optional"), Some(Node { value: Value::Bool(true), .. })) {
+        return None;
+    }
+    let name = node.get("secretName").or_else(|| node.get("name"))?;
+    let location = format!("{file}:{}", name.span.line);
+    Some(SecretReference { name: literal(name)?, key: node.get("key").and_then(literal), location })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const RUN: &str = "apiVersion: tekton.dev/v1
+kind: TaskRun
+metadata: {name: release}
+spec:
+  workspaces:
+  - {name: auth, secret: {secretName: '{{ git_auth_secret }}'}}
+  - {name: keys, secret: {secretName: signing}}
+  taskSpec:
+    workspaces: [{name: auth}, {name: keys}]
+    steps:
+    - name: publish
+      image: busybox
+      env:
+      - {name: A, valueFrom: {secretKeyRef: {name: deploy, key: token}}}
+      - {name: B, valueFrom: {secretKeyRef: {name: deploy, key: user}}}
+      - {name: C, valueFrom: {secretKeyRef: {name: deploy, key: user}}}
+      - {name: D, valueFrom: {secretKeyRef: {name: extra, key: x, optional: true}}}
+      - {name: E, valueFrom: {secretKeyRef: {name: $(params.secret), key: x}}}
+";
+
+    fn secret(key: &str) -> Secret {
+        serde_json::from_value(json!({"metadata": {"name": "deploy"}, "data": {key: ""}})).unwrap()
+    }
+
+    #[test]
+    fn a_secret_of_the_repository_hides_all_keys_of_the_namespace_secret() {
+        let files = [Source { name: "run.yaml".to_owned(), text: RUN.into() }];
+        let missing = find_unresolved_references(&files, &[secret("user"), secret("token")]);
+        let missing: Vec<_> =
+            missing.iter().map(|it| (&*it.name, it.key.as_deref(), &*it.location)).collect();
+        assert_eq!(
+            missing,
+            [("deploy", Some("user"), "run.yaml:15"), ("signing", None, "run.yaml:7")]
+        );
+    }
+}

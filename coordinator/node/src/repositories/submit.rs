@@ -1,0 +1,382 @@
+//! Submits a selected PipelineRun from a repository's files.
+
+use std::collections::BTreeMap;
+
+use tenon_engine::{RunObject, VerifiedOrigin};
+use tenon_forge::{
+    CommentCommand, Delivery, Event, Forge, Repository, TriggerResult, split_owner_and_name,
+    to_web_url,
+};
+use tenon_history::CommitDetails;
+use tenon_intake::as_code::{
+    self, AnnotationResolver, PlaceholderFiller, PlaceholderValues, access_to_git, is_run,
+};
+use tenon_intake::{PreparedRun, RequestDraft, RequestOrigin, RunRequest};
+use tenon_replica::command::IdempotencyKey;
+use tenon_replica::fault::Fault;
+use tenon_replica::replica::ObjectKey;
+use tenon_replica::threads::apply_thread::now;
+use tenon_tekton::flags::FeatureFlags;
+use tenon_tekton::k8s::ObjectMeta;
+use tenon_tekton::load::{Bundle, Diagnostic, PIPELINES_AS_CODE_PREFIX, Source, load};
+use tenon_tekton::names::{child_name, generated_name};
+use tenon_tekton::object::Object;
+use tenon_tekton::references;
+
+use super::StepError;
+use super::annotation_files::AnnotationFiles;
+use super::checkout::Checkout;
+use super::run_metadata::{commit_details, label_main_branch, scope_concurrency_key};
+use super::secrets::{GIT_SECRET_NAME, RunSecrets};
+use super::selection::{SelectedRun, create_failed_result};
+use super::verified_origin::verified_origin;
+use crate::{Handle, StartedRun};
+
+/// The fixed string used instead of a request hash in the idempotency keys of runs started by a
+/// repository. It must never change, because reusing a key with a different request is an error.
+const IDEMPOTENCY_REQUEST: &str = "started by a repository";
+
+/// The label with the ID of the delivery that started the run.
+pub const DELIVERY_LABEL: &str = "tenon.dev/delivery";
+
+/// The event that starts a run, with its repository, delivery and commit.
+pub struct RunTrigger<'a> {
+    /// The settings of the repository. For a fork, they contain only the token for forks.
+    pub repository: &'a Repository,
+    pub delivery: &'a Delivery,
+    pub event: &'a Event,
+    /// The event in the form that is matched against the annotations of a PipelineRun.
+    pub annotation_event: &'a as_code::TriggerEvent,
+    pub checkout: &'a Checkout,
+    /// The main branch of the repository. `None` if it is unknown, or if the event is not a push.
+    pub main_branch: Option<&'a str>,
+}
+
+impl Handle {
+    /// Submits a run. If a run with the same idempotency key exists, returns that run. The inner
+    /// error lists the errors in the repository's files.
+    pub(super) async fn start_selected_run(
+        &self,
+        trigger: &RunTrigger<'_>,
+        selected_run: &SelectedRun,
+    ) -> Result<Result<StartedRun, Vec<TriggerResult>>, StepError> {
+        let written = tokio::task::block_in_place(|| self.expand_files(trigger, selected_run))?;
+        let sources = match written {
+            Ok(sources) => sources,
+            Err(findings) => return Ok(Err(findings)),
+        };
+        let submit = |details| self.submit_files(trigger, selected_run, &sources, details);
+        let started = match submit(commit_details(trigger)).await {
+            // During an upgrade, the run starts without the details that older coordinators cannot
+            // store.
+            Err(fault) if fault.code() == "conflict/old-member" => {
+                submit(CommitDetails::default()).await
+            }
+            started => started,
+        };
+        started.map(Ok).or_else(|fault| match fault.code().split('/').next() {
+            Some("invalid" | "too-large" | "unsupported" | "gone" | "conflict" | "denied") => {
+                Ok(Err(explain_rejection(&selected_run.name, &fault)))
+            }
+            _ => Err(StepError::Temporary(fault.to_string())),
+        })
+    }
+
+    /// Submits the run in `sources`, whose template variables must already be replaced.
+    async fn submit_files(
+        &self,
+        trigger: &RunTrigger<'_>,
+        selected_run: &SelectedRun,
+        sources: &[Source],
+        details: CommitDetails,
+    ) -> Result<StartedRun, Fault> {
+        let RunTrigger { repository, delivery, event, .. } = *trigger;
+        // The files only contain this run. Errors in objects that it does not use are ignored.
+        let request =
+            RunRequest { sources: sources.to_vec(), run: Some(0), ..RunRequest::default() };
+        let secrets = self.secrets_for_event(repository, trigger.event).await?;
+        let mut prepared = self.prepare_single_run(request, &repository.namespace, secrets).await?;
+        let origin = verified_origin(trigger, &selected_run.name);
+        self.set_metadata(&mut prepared, trigger, selected_run, &origin)?;
+        details.write_annotations(&mut prepared.submission.run.metadata_mut().annotations);
+        let key = delivery.idempotency_key(repository, event, &selected_run.name);
+        let key = IdempotencyKey { key, request: IDEMPOTENCY_REQUEST.to_owned() };
+        self.submit_run(Box::new(prepared), origin, Some(key), false, super::change_deadline())
+            .await
+    }
+
+    /// Replaces the template variables in the files, and adds the Tasks and Pipelines that
+    /// annotations refer to. The inner error lists the errors in the repository's files.
+    fn expand_files(
+        &self,
+        trigger: &RunTrigger<'_>,
+        selected_run: &SelectedRun,
+    ) -> Result<Result<Vec<Source>, Vec<TriggerResult>>, StepError> {
+        let flags = FeatureFlags::default();
+        let RunTrigger { repository, .. } = *trigger;
+        let filler = PlaceholderFiller::new(
+            template_values(trigger),
+            trigger.annotation_event.clone(),
+            Vec::new(),
+        );
+        let fill = |source: &Source| filler.fill(source);
+        let sources: Vec<Source> = selected_run.sources().iter().map(fill).collect();
+        let bundle = load(&sources, &flags).bundle;
+        let library = AnnotationFiles::new(self, trigger);
+        let finder = AnnotationResolver { flags: &flags, library: &library, fill: &fill };
+        let found = finder.find(&bundle).map_err(StepError::Temporary)?;
+        let mut wrong: Vec<TriggerResult> = found
+            .missing
+            .iter()
+            .map(|missing| create_failed_result(&selected_run.name, missing))
+            .collect();
+        let sources = found.over(&sources, &bundle);
+        wrong.extend(
+            filler
+                .faults
+                .take()
+                .iter()
+                .map(|misfit| create_failed_result(&selected_run.name, misfit)),
+        );
+        let mut sources = match sources {
+            Ok(sources) if wrong.is_empty() => sources,
+            Ok(_) => return Ok(Err(wrong)),
+            Err(different) => {
+                return Ok(Err(vec![failed_result(&selected_run.name, different.message)]));
+            }
+        };
+        let lacking =
+            self.find_missing_references(&load(&sources, &flags).bundle, &repository.namespace);
+        if !lacking.is_empty() {
+            return Ok(Err(lacking
+                .iter()
+                .map(|found| create_failed_result(&selected_run.name, found))
+                .collect()));
+        }
+        if filler.used.borrow().contains("git_auth_secret") {
+            let login = repository.git_credentials();
+            let login = login.as_ref().map(|(user, password)| (&**user, &**password));
+            sources.push(access_to_git(GIT_SECRET_NAME, &to_web_url(&repository.url), login));
+        }
+        Ok(Ok(sources))
+    }
+
+    /// Returns an error for each object that the run refers to, but that exists neither in the
+    /// files nor in the namespace.
+    fn find_missing_references(&self, bundle: &Bundle, namespace: &str) -> Vec<Diagnostic> {
+        let runs = bundle.documents.iter().filter(|it| is_run(it));
+        let runs: Vec<Object> = runs.map(|it| it.object.clone()).collect();
+        let text = |run: &Object| match run {
+            Object::PipelineRun(run) => serde_json::to_string(run).ok(),
+            Object::TaskRun(run) => serde_json::to_string(run).ok(),
+            _ => None,
+        };
+        let texts: Vec<String> = runs.iter().filter_map(text).collect();
+        let all =
+            references::select_relevant(bundle, references::check(bundle), &runs, &texts).warnings;
+        let is_stored = |found: &Diagnostic| {
+            let kind = found.message.split(' ').next().unwrap_or_default();
+            let name = found.message.split('"').nth(1).unwrap_or_default();
+            self.stored_object(&ObjectKey::new(kind, namespace, name)).is_ok_and(|it| it.is_some())
+        };
+        let is_lacking = |it: &Diagnostic| it.code == references::MISSING && !is_stored(it);
+        all.into_iter().filter(is_lacking).collect()
+    }
+
+    /// Prepares the only run of a request. Its remote references are resolved later, after the run
+    /// was accepted.
+    pub(crate) async fn prepare_single_run(
+        &self,
+        request: RunRequest,
+        namespace: &str,
+        secrets: RunSecrets,
+    ) -> Result<PreparedRun, Fault> {
+        let request =
+            RunRequest { namespace: namespace.to_owned(), front: RequestOrigin::Api, ..request };
+        let mut draft = RequestDraft::new(request, now());
+        draft.secret_access = secrets.of_namespace;
+        for (name, secret) in secrets.of_repository {
+            draft.add(namespace, "Secret", &name, secret);
+        }
+        let (draft, mut runs) = self.prepare(draft, namespace.to_owned()).await?;
+        match (runs.pop(), runs.is_empty()) {
+            (Some(mut run), true) => {
+                draft.leave_to_cluster(&mut run);
+                Ok(run)
+            }
+            _ => Err(Fault::new("invalid/several-runs", "the files contain more than one run")),
+        }
+    }
+
+    /// Sets the name, labels and annotations of a run.
+    fn set_metadata(
+        &self,
+        prepared: &mut PreparedRun,
+        trigger: &RunTrigger<'_>,
+        selected_run: &SelectedRun,
+        origin: &VerifiedOrigin,
+    ) -> Result<(), Fault> {
+        let submission = &mut prepared.submission;
+        let id = submission.run_id;
+        let kind = match submission.run {
+            RunObject::PipelineRun(_) => "PipelineRun",
+            RunObject::TaskRun(_) => "TaskRun",
+        };
+        let metadata = submission.run.metadata_mut();
+        add_annotations(
+            metadata,
+            trigger,
+            selected_run,
+            &format!("{}/runs/{id}", self.public_url()),
+        );
+        label_main_branch(metadata, origin);
+        scope_concurrency_key(metadata, origin)?;
+        super::activity::annotate_event(&mut metadata.annotations, trigger.event);
+        if metadata.generate_name.is_empty() {
+            // Each event starts a new run from the PipelineRun in the repository, so the run's name
+            // gets a random suffix.
+            metadata.generate_name = format!("{}-", selected_run.name);
+            metadata.name = generated_name(&metadata.generate_name, self.shared.disk.entropy());
+            metadata.uid = id.object_uid(kind, &metadata.name);
+        }
+        Ok(())
+    }
+}
+
+fn failed_result(name: &str, why: impl Into<String>) -> TriggerResult {
+    TriggerResult { name: name.to_owned(), why: why.into(), failed: true, run: None }
+}
+
+/// Converts a run's rejection error into trigger results that point to the file and line.
+fn explain_rejection(name: &str, fault: &Fault) -> Vec<TriggerResult> {
+    let details = fault.0.details.iter().filter(|it| it.severity == "error" && !it.file.is_empty());
+    let help = |hint: &str| if hint.is_empty() { String::new() } else { format!("; {hint}") };
+    let found: Vec<TriggerResult> = details
+        .map(|it| {
+            failed_result(
+                name,
+                format!("{}:{}: {}{}", it.file, it.line, it.message, help(&it.hint)),
+            )
+        })
+        .collect();
+    match found.is_empty() {
+        true => vec![failed_result(name, format!("{}{}", fault.0.message, help(&fault.0.hint)))],
+        false => found,
+    }
+}
+
+/// Returns the values of the template variables in a repository's files.
+fn template_values(trigger: &RunTrigger<'_>) -> PlaceholderValues {
+    let RunTrigger { repository, event, annotation_event, checkout, .. } = *trigger;
+    let mut values = annotation_event.values();
+    let (target, source) = repository_urls(repository, trigger.delivery.forge, event);
+    let (repo_owner, repo_name) = split_owner_and_name(&target).unwrap_or_default();
+    for (name, value) in [
+        ("revision", checkout.commit.clone()),
+        ("repo_url", target),
+        ("source_url", source),
+        ("repo_owner", repo_owner),
+        ("repo_name", repo_name),
+        ("sender", event.sender.to_lowercase()),
+        ("target_namespace", repository.namespace.clone()),
+        ("git_auth_secret", GIT_SECRET_NAME.to_owned()),
+        ("pull_request_number", event.number.map(|it| it.to_string()).unwrap_or_default()),
+        ("trigger_comment", event.comment.trim().lines().collect::<Vec<_>>().join("\\n")),
+    ] {
+        values.insert(name.to_owned(), value);
+    }
+    values.extend(event_params(repository, event));
+    values
+}
+
+/// Returns the values of the repository's template variables. If a comment triggered the event, the
+/// comment can override them.
+pub fn event_params(repository: &Repository, event: &Event) -> BTreeMap<String, String> {
+    let given = CommentCommand::parse_params(&event.comment).into_iter();
+    let given = given.filter(|(name, _)| repository.params.contains_key(name));
+    repository.params.clone().into_iter().chain(given).collect()
+}
+
+/// Returns the URLs of an event's target repository and source repository, in that order.
+pub fn repository_urls(
+    repository: &Repository,
+    forge: Option<Forge>,
+    event: &Event,
+) -> (String, String) {
+    let own = match repository.forge.or(forge) {
+        // The web pages of Bitbucket Data Center have other URLs than its Git repositories.
+        Some(Forge::BitbucketServer) if repository.url.starts_with("http") => {
+            repository.url.clone()
+        }
+        _ => to_web_url(&repository.url),
+    };
+    // Some events only contain `PROJECT/NAME`. This repository is on the same server.
+    let beside = |name: &str| {
+        let start = own.rmatch_indices('/').nth(1).map_or("", |(at, _)| &own[..at]);
+        format!("{start}/{}.git", name.to_lowercase())
+    };
+    let address = |stated_url: &str, own: &str| match stated_url.contains("://") {
+        true => stated_url.to_owned(),
+        false if stated_url.is_empty() || stated_url == event.target_url => own.to_owned(),
+        false => beside(stated_url),
+    };
+    let target = address(&event.target_url, &own);
+    let source = address(&event.source_url, &target);
+    (target, source)
+}
+
+/// Sets the same labels and annotations on a run as Pipelines-as-Code. Other tools read them.
+fn add_annotations(
+    metadata: &mut ObjectMeta,
+    trigger: &RunTrigger<'_>,
+    selected_run: &SelectedRun,
+    log: &str,
+) {
+    let RunTrigger { repository, event, checkout, .. } = *trigger;
+    let (url, _) = repository_urls(repository, trigger.delivery.forge, event);
+    let (organisation, name) = split_owner_and_name(&url).unwrap_or_default();
+    metadata.labels.insert(DELIVERY_LABEL.to_owned(), to_label_value(&trigger.delivery.id));
+    let title = if event.title.is_empty() { &checkout.title } else { &event.title };
+    let sender = if event.sender.is_empty() { &checkout.author } else { &event.sender };
+    let number = event.number.map(|it| it.to_string()).unwrap_or_default();
+    let name_label = run_name_label(&selected_run.name);
+    metadata.labels.insert(format!("{PIPELINES_AS_CODE_PREFIX}original-prname"), name_label);
+    for (key, value, is_label) in [
+        ("original-prname", &*selected_run.name, false),
+        ("repository", &repository.name, true),
+        ("sha", &checkout.commit, true),
+        ("event-type", &event.event_type, true),
+        ("branch", &event.target_branch, true),
+        ("source-branch", &event.source_branch, true),
+        ("pull-request", &number, true),
+        ("sender", sender, true),
+        ("url-org", &organisation, true),
+        ("url-repository", &name, true),
+        ("sha-title", title, false),
+        ("sha-url", &event.page, false),
+        ("repo-url", &url, false),
+        ("log-url", log, false),
+    ] {
+        if value.is_empty() {
+            continue;
+        }
+        let key = format!("{PIPELINES_AS_CODE_PREFIX}{key}");
+        if is_label {
+            metadata.labels.insert(key.clone(), to_label_value(value));
+        }
+        metadata.annotations.insert(key, value.to_owned());
+    }
+}
+
+/// Converts a PipelineRun's name to a label value. Names that are too long are shortened with a
+/// hash, so that different names stay distinct.
+pub fn run_name_label(name: &str) -> String {
+    to_label_value(&child_name(name, ""))
+}
+
+/// Converts a text to a valid value of a Kubernetes label.
+pub fn to_label_value(text: &str) -> String {
+    let plain = |c: char| if c.is_ascii_alphanumeric() || "-_.".contains(c) { c } else { '-' };
+    let text: String = text.chars().take(63).map(plain).collect();
+    text.trim_matches(|c: char| !c.is_ascii_alphanumeric()).to_owned()
+}

@@ -1,0 +1,54 @@
+//! Requests that need a majority of the coordinators: commands, read barriers and probes.
+
+use bytes::Bytes;
+use tenon_proto::control::v1::ProbeResponse;
+use tenon_replica::command::Command;
+use tenon_replica::coordinator::{Coordinator, Request};
+use tenon_replica::fault::{Fault, Result};
+use tenon_replica::replica::Reply;
+use tenon_replica::threads::apply_thread::now;
+use tokio::time::Instant;
+
+use super::Handle;
+use super::membership::{stopping_error, to_wall_clock};
+
+impl Handle {
+    /// Executes a command, such as the cancellation of a run. Returns when a majority of the
+    /// coordinators has stored the command.
+    pub async fn perform(&self, mut command: Command, deadline: Instant) -> Result<()> {
+        self.require_member()?;
+        if command.is_checked() {
+            self.read_barrier(deadline).await?;
+            let check = move |it: &Coordinator| {
+                command.check(it)?;
+                Ok::<_, Fault>(command)
+            };
+            command = self.query(check).await.ok_or_else(stopping_error)??;
+        }
+        self.request(command.into(), to_wall_clock(deadline)).await?.into_result().map(drop)
+    }
+
+    /// Waits until this coordinator has applied all log entries that were committed before the
+    /// call. After that, reads on this coordinator include every write that was acknowledged before
+    /// the call.
+    pub async fn read_barrier(&self, deadline: Instant) -> Result<()> {
+        self.require_member()?;
+        self.request(Request::Read, to_wall_clock(deadline)).await?;
+        Ok(())
+    }
+
+    /// Writes a log entry without effect, to check that the cluster has a quorum.
+    pub async fn probe(&self, payload: Bytes, deadline: Instant) -> Result<ProbeResponse> {
+        let member = self.require_member()?;
+        let began = std::time::Instant::now();
+        let probe = Command::Probe { time: now(), payload: payload.to_vec() };
+        match self.request(probe.into(), to_wall_clock(deadline)).await? {
+            Reply::Done { index } => Ok(ProbeResponse {
+                index,
+                term: member.standing.term(),
+                micros: u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX),
+            }),
+            other => Err(Fault::internal(format!("unexpected response to a probe: {other:?}"))),
+        }
+    }
+}

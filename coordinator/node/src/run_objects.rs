@@ -1,0 +1,180 @@
+//! Access to the objects of runs, and search for the run that contains an object with a certain
+//! name.
+
+use serde_json::Value;
+use tenon_engine::command::CancelMode;
+use tenon_engine::{RunId, Time};
+use tenon_replica::command::Cancel;
+use tenon_replica::coordinator::Coordinator;
+use tenon_replica::event_log::DocumentKind;
+use tenon_replica::fault::Result;
+use tenon_replica::history;
+use tenon_replica::replica::{ObjectKey, RunRecord};
+use tenon_replica::threads::apply_thread::now;
+use tenon_tekton::Object;
+use tenon_tekton::names::{pod_name, possible_parents};
+use tokio::time::Instant;
+
+use super::Handle;
+use super::documents::document;
+use super::membership::stopping_error;
+
+/// The objects of a run, either from the current state or from the event log.
+enum RunObjectsSource {
+    /// The current objects of a run in progress.
+    Live(Vec<Object>),
+    /// The final objects of an ended run, as stored in the event log.
+    Stored(Vec<u8>),
+}
+
+/// The Kubernetes objects of a run. Secret values are replaced by `***`.
+#[derive(Clone, Debug, PartialEq)]
+pub struct RunObjects<T = Object> {
+    /// The index of the Raft log entry that last changed the run.
+    pub version: u64,
+    /// The time when somebody asked to delete the run ([`Handle::discard_run`]). The run is
+    /// deleted when it has ended.
+    pub deletion_requested_at: Option<Time>,
+    /// The run's own PipelineRun or TaskRun, followed by its child TaskRuns and CustomRuns, oldest
+    /// first.
+    pub objects: Vec<T>,
+}
+
+impl Handle {
+    /// Returns a run with its current objects. `None` if the run does not exist.
+    fn read_objects(&self, run: RunId) -> Result<Option<(RunRecord, RunObjectsSource)>> {
+        let member = self.require_member()?;
+        let Some(mut record) = member.index.get(run)? else { return Ok(None) };
+        if record.objects.is_none() {
+            let look = move |it: &Coordinator| {
+                let replica = it.replica();
+                (replica.engine().objects(run), replica.index().get(run))
+            };
+            let (objects, now) = self.query_blocking(look).ok_or_else(stopping_error)?;
+            // The run may have ended meanwhile, and may already be deleted.
+            let Some(now) = now? else { return Ok(None) };
+            if now.objects.is_none() {
+                return Ok(Some((now, RunObjectsSource::Live(objects))));
+            }
+            record = now;
+        }
+        let at = Handle::objects_of(&record)?;
+        if at > member.events.visible() {
+            // The run is just ending. When the apply thread responds, the objects can be read.
+            self.query_blocking(|_| ()).ok_or_else(stopping_error)?;
+        }
+        let content = document(&member.events, at, DocumentKind::Objects)?;
+        Ok(Some((record, RunObjectsSource::Stored(content))))
+    }
+
+    /// Returns the Kubernetes objects of a run, or `None` if the run does not exist. Blocks the
+    /// thread.
+    pub fn run_objects(&self, run: RunId) -> Result<Option<RunObjects>> {
+        let Some((record, objects)) = self.read_objects(run)? else { return Ok(None) };
+        let mut objects = match objects {
+            RunObjectsSource::Live(objects) => objects,
+            RunObjectsSource::Stored(stored) => history::objects_from_json(&stored)?,
+        };
+        history::change_metadata(
+            &mut objects,
+            &self.require_member()?.objects.metadata_changes(run)?,
+        );
+        Ok(Some(to_run_objects(&record, history::shown(objects))))
+    }
+
+    /// Returns the Kubernetes objects of a run as JSON, or `None` if the run does not exist. If
+    /// `only` is set, returns only objects of this kind, which is faster. Blocks the thread.
+    pub fn run_objects_as_json(
+        &self,
+        run: RunId,
+        only: Option<&str>,
+    ) -> Result<Option<RunObjects<Value>>> {
+        let Some((record, objects)) = self.read_objects(run)? else { return Ok(None) };
+        let mut objects: Vec<Value> = match objects {
+            RunObjectsSource::Live(mut objects) => {
+                objects.retain(|object| only.is_none_or(|only| only == object.kind()));
+                history::shown(objects).iter().filter_map(history::object_to_json).collect()
+            }
+            RunObjectsSource::Stored(stored) => history::shown_from_json(&stored, only)?,
+        };
+        let changes = self.require_member()?.objects.metadata_changes(run)?;
+        history::change_json_metadata(&mut objects, &changes);
+        Ok(Some(to_run_objects(&record, objects)))
+    }
+
+    /// Finds the run to which a PipelineRun, TaskRun, CustomRun or Pod belongs. If several runs
+    /// have an object with this name, returns the newest one. Blocks the thread.
+    pub fn find_run_of_object(&self, key: &ObjectKey) -> Result<Option<RunId>> {
+        let member = self.require_member()?;
+        for run in member.names.of(key)? {
+            if member.index.get(run)?.is_some() {
+                return Ok(Some(run));
+            }
+        }
+        let kinds: &[&str] = match &*key.kind {
+            "TaskRun" | "CustomRun" => &["PipelineRun"],
+            "Pod" => &["PipelineRun", "TaskRun"],
+            _ => return Ok(None),
+        };
+        let (whole, beginning) = possible_parents(&key.name);
+        let mut runs = Vec::new();
+        for kind in kinds {
+            for name in &whole {
+                runs.extend(member.names.of(&ObjectKey::new(kind, &key.namespace, name))?);
+            }
+            if let Some(name) = beginning {
+                let first = ObjectKey::new(kind, &key.namespace, name);
+                runs.extend(member.names.beginning_with(&first)?);
+            }
+        }
+        runs.sort_unstable_by(|one, other| other.cmp(one));
+        runs.dedup();
+        for run in runs {
+            let found = self.run_objects(run)?;
+            if found
+                .is_some_and(|found| found.objects.iter().any(|object| matches_key(object, key)))
+            {
+                return Ok(Some(run));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Deletes a run, even if its workspaces could still be used to resume it. An active run is
+    /// cancelled first and deleted once it has ended.
+    ///
+    /// Fails with `not-found/run` if the run does not exist, or with `conflict/run-in-use` if
+    /// another active run uses its workspaces.
+    pub async fn discard_run(&self, run: RunId, deadline: Instant) -> Result<()> {
+        let removed = self.remove_run(run, true, deadline).await;
+        if !removed.as_ref().is_err_and(|fault| fault.code() == "conflict/run-active") {
+            return removed;
+        }
+        let message = "the run was deleted".to_owned();
+        let (time, mode) = (now(), CancelMode::Cancelled);
+        let cancel = Cancel { time, run, mode, message, now: false, forget: true };
+        match self.perform(cancel.into(), deadline).await {
+            // The run has ended meanwhile.
+            Err(fault) if fault.code() == "conflict/run-ended" => {
+                self.remove_run(run, true, deadline).await
+            }
+            cancelled => cancelled,
+        }
+    }
+}
+
+fn to_run_objects<T>(record: &RunRecord, objects: Vec<T>) -> RunObjects<T> {
+    RunObjects { version: record.changed, deletion_requested_at: record.unwanted, objects }
+}
+
+/// Returns whether `key` refers to `object`. A Pod's key matches the TaskRun that owns the Pod.
+fn matches_key(object: &Object, key: &ObjectKey) -> bool {
+    let name = object.metadata().map(|metadata| metadata.name.as_str()).unwrap_or_default();
+    match object {
+        Object::TaskRun(task_run) if key.kind == "Pod" => {
+            let retries = task_run.status.as_ref().map_or(0, |status| status.retries_status.len());
+            (0..=retries).any(|retry| pod_name(name, retry) == key.name)
+        }
+        _ => object.kind() == key.kind && name == key.name,
+    }
+}

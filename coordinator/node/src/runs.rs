@@ -1,0 +1,253 @@
+//! Requests of clients about runs: starting, repeating, deleting and explaining them.
+
+use tenon_engine::rerun::Rerun;
+use tenon_engine::{RunId, VerifiedOrigin};
+use tenon_intake::{PreparedRun, RequestOrigin, RunSeed};
+use tenon_proto::control::v1::{ExplainRunResponse, Run};
+use tenon_replica::command::{Command, Forget, IdempotencyKey, Submit};
+use tenon_replica::coordinator::KEEP_CLAIMS_MS;
+use tenon_replica::event_log::DocumentKind;
+use tenon_replica::fault::{Fault, Result};
+use tenon_replica::history;
+use tenon_replica::replica::Reply;
+use tenon_replica::threads::apply_thread::now;
+use tokio::time::Instant;
+
+use super::Handle;
+use super::agents::explain_agents;
+use super::documents::document;
+use super::membership::{stopping_error, to_wall_clock};
+use super::origins::{check_namespace, copy_claims, trusted_origin};
+use super::repositories::{activity, secrets};
+use crate::{api_types, blocking};
+
+/// Maximum number of lines and entries in all Secrets of a run. Each of them is masked in many
+/// encodings, which takes time on the thread that applies all commands.
+const MAX_SECRET_PARTS: usize = 20_000;
+
+/// The options for rerunning a run.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RerunOptions {
+    /// Reuse the results of the tasks that succeeded in the earlier run, instead of running them
+    /// again.
+    pub from_failed: bool,
+    /// The workspaces to bind to a new source instead of reusing the earlier run's files, as
+    /// `(name, source)` pairs.
+    pub workspaces: Vec<(String, String)>,
+    /// The name of the person who starts the rerun.
+    pub by: String,
+}
+
+impl RerunOptions {
+    /// Returns whether the new run uses a new source for a workspace, instead of the files of the
+    /// earlier run.
+    pub fn rebinds(&self, workspace: &str) -> bool {
+        self.workspaces.iter().any(|(name, _)| name == workspace)
+    }
+}
+
+/// The response to a request that starts a run. If a client repeats a request with the same
+/// idempotency key, it gets the run that the first request has started.
+#[derive(Clone, Debug, PartialEq)]
+pub struct StartedRun {
+    pub run: Run,
+    /// Whether the run was started by an earlier request with the same idempotency key.
+    pub replayed: bool,
+}
+
+impl Handle {
+    /// Starts a run. Returns when a majority of the coordinators has stored it. If `only` is set,
+    /// fails with `conflict/run-exists` if there already is a run with the same kind, namespace and
+    /// name.
+    pub async fn submit_run(
+        &self,
+        prepared: Box<PreparedRun>,
+        origin: VerifiedOrigin,
+        key: Option<IdempotencyKey>,
+        only: bool,
+        deadline: Instant,
+    ) -> Result<StartedRun> {
+        self.check_snapshots(&prepared.submission, deadline).await?;
+        self.start(*prepared, origin, key, only, deadline).await
+    }
+
+    /// Submits a run, and returns its current state on this node. All runs of a cluster start here.
+    async fn start(
+        &self,
+        mut prepared: PreparedRun,
+        origin: VerifiedOrigin,
+        key: Option<IdempotencyKey>,
+        only: bool,
+        deadline: Instant,
+    ) -> Result<StartedRun> {
+        check_namespace(history::namespace_of(&prepared.submission).as_str(), &origin.namespace)?;
+        check_secret_size(&prepared)?;
+        let member = self.require_member()?;
+        self.attach_origin(&member, &mut prepared, origin).await?;
+        self.check_storage_quota(history::namespace_of(&prepared.submission), key.as_ref()).await?;
+        self.add_policies(&mut prepared.submission, deadline).await?;
+        let mut submit = Submit::new(now(), prepared, key, self.options().key.as_ref())?;
+        submit.only = only;
+        let reply = self.request(Command::from(submit).into(), to_wall_clock(deadline)).await?;
+        let Reply::Submitted { run, existing } = reply.into_result()? else {
+            return Err(Fault::internal("unexpected response to the submission"));
+        };
+        let record = member.index.get(run)?.ok_or_else(|| {
+            Fault::new(
+                "gone/run",
+                format!("this request has already started run {run}, which was deleted since"),
+            )
+            .hint("use a new idempotency key for each new run")
+        })?;
+        Ok(StartedRun { run: api_types::to_api_run(&record), replayed: existing })
+    }
+
+    /// Starts a new run with the specification of an earlier one. Fails with `conflict/run-active`
+    /// if the earlier run has not ended.
+    pub async fn rerun_run(
+        &self,
+        run: RunId,
+        again: RerunOptions,
+        key: Option<IdempotencyKey>,
+        deadline: Instant,
+    ) -> Result<StartedRun> {
+        let handle = self.clone();
+        let is_new = !again.workspaces.is_empty();
+        let prepare = move || -> Result<(PreparedRun, VerifiedOrigin)> {
+            let (mut submission, materials, record) = handle.submission(run)?;
+            let earlier = trusted_origin(&submission, &materials, &record);
+            let origin = if is_new {
+                earlier.for_changed_rerun(&again.by)
+            } else {
+                earlier.for_rerun(&again.by)
+            };
+            if submission.to_resolve {
+                let message = format!(
+                    "the references of run {run} were not fetched yet, or could not be fetched"
+                );
+                return Err(Fault::new("conflict/unresolved", message)
+                    .hint("submit the original files again"));
+            }
+            if is_new {
+                secrets::check_rebinding(run, &materials)?;
+            }
+            activity::annotate_rerun(&mut submission, &again.by);
+            let claims = submission.claims().filter(|(name, _)| again.rebinds(name));
+            let begun_anew: Vec<String> = claims.map(|(_, claim)| claim).collect();
+            tenon_intake::rebind(RequestOrigin::Api, &again.workspaces, &mut submission.run)?;
+            let is_old = |snapshot: &str| record.snapshots.iter().any(|old| old == snapshot);
+            let ended = record.summary.ended.filter(|_| submission.snapshots().any(is_old));
+            if ended.is_some_and(|ended| ended.plus_millis(KEEP_CLAIMS_MS) < now()) {
+                let message = format!(
+                    "the initial directory of run {run} was deleted a day after the end of the run"
+                );
+                return Err(Fault::new("gone/directory", message)
+                    .hint("start a new run with the directory: tenon run -w NAME=DIR"));
+            }
+            let mut rerun = Rerun::whole(run);
+            if again.from_failed {
+                let member = handle.require_member()?;
+                let at = Handle::objects_of(&record)?;
+                let content = document(&member.events, at, DocumentKind::Objects)?;
+                let objects = history::objects_from_json(&content)?;
+                rerun = Rerun::from_failed(&submission, &objects).map_err(|why| {
+                    Fault::new(format!("conflict/{}", why.code()), why.to_string())
+                })?;
+                if let Some(claims) = &mut rerun.claims {
+                    claims.homes.extend(record.homes);
+                    claims.homes.retain(|claim, _| !begun_anew.contains(claim));
+                    if is_new && earlier.has_repository() {
+                        copy_claims(run, &mut claims.homes)?;
+                    }
+                }
+            }
+            let disk = handle.shared.disk.clone();
+            let mut random = || disk.entropy();
+            let id = RunSeed { now: now(), random: &mut random }.run_id();
+            Ok((PreparedRun { submission: submission.again(id, rerun), materials }, origin))
+        };
+        let (prepared, origin) = blocking(prepare).await?;
+        if is_new {
+            self.check_snapshots(&prepared.submission, deadline).await?;
+        }
+        self.start(prepared, origin, key, false, deadline).await
+    }
+
+    /// Deletes a run from the history.
+    ///
+    /// Fails with `not-found/run` if the run does not exist, with `conflict/run-active` if it has
+    /// not ended, or with `conflict/run-in-use` if an active run uses its workspaces.
+    ///
+    /// Unless `force` is set, also fails with `conflict/run-resumable` if its workspaces could
+    /// still be used to resume it.
+    pub async fn remove_run(&self, run: RunId, force: bool, deadline: Instant) -> Result<()> {
+        let record =
+            self.require_member()?.index.get(run)?.ok_or_else(|| Fault::no_such_run(run))?;
+        if !force && record.keeps_claims(KEEP_CLAIMS_MS, now()) {
+            return Err(resumable(run));
+        }
+        let forget = Forget { time: now(), runs: vec![run], keep_from: 0 };
+        self.perform(forget.into(), deadline).await
+    }
+
+    /// Filters `runs` down to the runs that [`Handle::remove_run`] would refuse to delete without
+    /// `force`. Each run is paired with its error code, such as `conflict/run-active`.
+    pub async fn undeletable_runs(&self, runs: Vec<RunId>) -> Result<Vec<(RunId, String)>> {
+        let index = self.require_member()?.index.clone();
+        let look = move |it: &tenon_replica::Coordinator| {
+            let used = it.replica().owners_of_used_claims();
+            let why = |run| (run, it.replica().why_it_stays(run, &used));
+            runs.into_iter().map(why).collect::<Vec<_>>()
+        };
+        let looked = self.query(look).await.ok_or_else(stopping_error)?;
+        blocking(move || {
+            let mut stay = Vec::new();
+            for (run, why) in looked {
+                let record = index.get(run)?;
+                let is_resumable = record.is_some_and(|it| it.keeps_claims(KEEP_CLAIMS_MS, now()));
+                let fault = match is_resumable {
+                    true => Some(resumable(run)),
+                    false => why.and_then(|reply| reply.into_result().err()),
+                };
+                stay.extend(fault.map(|fault| (run, fault.code().to_owned())));
+            }
+            Ok(stay)
+        })
+        .await
+    }
+
+    /// Explains for each task of a run what it is doing or waiting for. Returns `None` if the run
+    /// does not exist. Blocks.
+    pub fn explain_run(&self, run: RunId) -> Result<Option<ExplainRunResponse>> {
+        let Some(record) = self.require_member()?.index.get(run)? else { return Ok(None) };
+        let look = self.query_blocking(move |it| {
+            let mut explanation = it.replica().engine().explain(run)?;
+            explain_agents(&mut explanation, &it.replica().meta().agents);
+            Some((explanation, it.explain_waiting(run)))
+        });
+        let (explanation, waiting) = match look.ok_or_else(stopping_error)? {
+            Some((explanation, waiting)) => (Some(explanation), waiting),
+            None => (None, Vec::new()),
+        };
+        Ok(Some(api_types::to_api_explanation(&record, explanation, &waiting)))
+    }
+}
+
+/// Fails if masking the Secrets of a run would need too much time and memory.
+pub(crate) fn check_secret_size(prepared: &PreparedRun) -> Result<()> {
+    let count = prepared.materials.count_parts_to_mask(MAX_SECRET_PARTS);
+    if count <= MAX_SECRET_PARTS {
+        return Ok(());
+    }
+    let message = format!(
+        "the Secrets of the run have {count} lines and entries; the limit is {MAX_SECRET_PARTS}"
+    );
+    Err(Fault::new("too-large/secrets", message)
+        .hint("move data that is not confidential to a ConfigMap"))
+}
+
+fn resumable(run: RunId) -> Fault {
+    let message = format!("run {run} did not succeed, and can still be resumed");
+    Fault::new("conflict/run-resumable", message)
+        .hint("wait until a day after the run has ended, or force the deletion")
+}

@@ -1,0 +1,158 @@
+//! Sessions of agents and executors, which connect the streams of the API server with the node's
+//! apply thread.
+
+use std::collections::BTreeSet;
+
+use futures_util::stream;
+use tenon_consensus::Role;
+use tenon_proto::agent::v1::{AgentMessage, CoordinatorMessage, Hello};
+use tenon_proto::executor::v1 as executor;
+use tenon_replica::SessionId;
+use tenon_replica::command::EXECUTORS;
+use tenon_replica::coordinator::CloseReason;
+use tenon_replica::fault::{Fault, Result};
+use tenon_replica::threads::apply_thread::{ApplyInput, SessionMessage};
+use tokio::sync::{mpsc, oneshot};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::membership::stopping_error;
+use super::{Handle, ResultStream};
+
+/// The two directions of a connection between this coordinator and an agent or executor.
+pub struct SessionChannels<Incoming = AgentMessage, Outgoing = CoordinatorMessage> {
+    /// The sender for messages from the agent or executor, after the initial `Hello`. The server
+    /// drops it when the connection is lost.
+    pub to_node: SendingEnd<Incoming>,
+    /// The messages to the agent or executor. An error ends the session.
+    pub from_node: ResultStream<Outgoing>,
+}
+
+impl Handle {
+    /// Starts a session with an agent. Fails with `unavailable/not-leader` and the URL of the
+    /// leader if this coordinator is not the leader.
+    pub async fn begin_session(&self, hello: Hello) -> Result<SessionChannels> {
+        self.require_member()?;
+        let (id, messages) = self.attach(hello).await.ok_or_else(stopping_error)?;
+        self.create_session_ends(id, messages, ApplyInput::Said).await
+    }
+
+    /// Starts a session with an executor of custom tasks. The executor only gets tasks from the
+    /// given namespaces, or from all namespaces if the set is empty. Fails with
+    /// `unavailable/not-leader` and the URL of the leader if this coordinator is not the leader.
+    pub async fn begin_executor_session(
+        &self,
+        hello: executor::Hello,
+        namespaces: BTreeSet<String>,
+    ) -> Result<SessionChannels<executor::Answer, executor::CoordinatorMessage>> {
+        let member = self.require_member()?;
+        if member.standing.raft().role != Role::Leader {
+            return Err(self.not_leader());
+        }
+        // The reports of executors lead to commands that older members do not support.
+        self.check_generation(&member, EXECUTORS).await?;
+        let (to_executor, messages) = mpsc::unbounded_channel();
+        let (session, id) = oneshot::channel();
+        let attach = ApplyInput::AttachExecutor { hello, namespaces, to_executor, session };
+        member.users.send(attach).await.map_err(|_| stopping_error())?;
+        let id = id.await.map_err(|_| stopping_error())?;
+        self.create_session_ends(id, messages, ApplyInput::Answered).await
+    }
+
+    /// Splits a session's channel into a receiving end and a sending end. Waits for the first
+    /// message, which may be a rejection of the session.
+    async fn create_session_ends<FromPeer: Send + 'static, ToPeer: Send + 'static>(
+        &self,
+        id: SessionId,
+        mut messages: mpsc::UnboundedReceiver<SessionMessage<ToPeer>>,
+        wrap: fn(SessionId, FromPeer) -> ApplyInput,
+    ) -> Result<SessionChannels<FromPeer, ToPeer>> {
+        let over = CancellationToken::new();
+        let sending_end = SendingEnd { handle: self.clone(), id, over: over.clone(), wrap };
+        let first = match messages.recv().await.ok_or_else(stopping_error)? {
+            SessionMessage::Close(reason) => return Err(self.close_error(reason)),
+            message @ SessionMessage::Message(_) => message,
+        };
+        let ended = ReceivingEnd {
+            first: Some(first),
+            messages,
+            handle: self.clone(),
+            _over: over.drop_guard(),
+        };
+        let from_node = stream::unfold(Some(ended), |ends| async {
+            let mut ends = ends?;
+            let message = match ends.first.take() {
+                Some(first) => Some(first),
+                None => ends.messages.recv().await,
+            };
+            Some(match message {
+                Some(SessionMessage::Message(message)) => (Ok(*message), Some(ends)),
+                Some(SessionMessage::Close(reason)) => (Err(ends.handle.close_error(reason)), None),
+                // The apply thread has stopped.
+                None => (Err(stopping_error()), None),
+            })
+        });
+        Ok(SessionChannels { to_node: sending_end, from_node: Box::pin(from_node) })
+    }
+
+    fn close_error(&self, reason: CloseReason) -> Fault {
+        match reason {
+            CloseReason::NotLeader => self.not_leader(),
+            CloseReason::Superseded => Fault::new(
+                "conflict/agent-superseded",
+                "another process with the same name has started a session",
+            )
+            .hint("use a different --name for each agent and each executor"),
+            CloseReason::Late => Fault::new(
+                "unavailable/again",
+                "there is a newer session with this name; connect again",
+            ),
+            CloseReason::LifeOver => Fault::new(
+                "conflict/agent-life-over",
+                "another process has used the name of this agent meanwhile",
+            )
+            .hint("its old reports can no longer be accepted. Move `spool` in the agent's directory away, and restart the agent"),
+            CloseReason::Again => Fault::new(
+                "unavailable/again",
+                "some reports could not be stored; connect again and repeat them",
+            ),
+        }
+    }
+}
+
+/// The receiving end of a session, with the messages for the agent or executor.
+struct ReceivingEnd<ToPeer> {
+    first: Option<SessionMessage<ToPeer>>,
+    messages: mpsc::UnboundedReceiver<SessionMessage<ToPeer>>,
+    handle: Handle,
+    _over: DropGuard,
+}
+
+/// The sending end of a session, with the messages from the agent or executor. Dropping it ends the
+/// session.
+pub struct SendingEnd<FromPeer> {
+    handle: Handle,
+    id: SessionId,
+    over: CancellationToken,
+    wrap: fn(SessionId, FromPeer) -> ApplyInput,
+}
+
+impl<FromPeer> SendingEnd<FromPeer> {
+    /// Passes a message from the agent or executor to the coordinator. Waits while the coordinator
+    /// is overloaded. Returns `false` if the coordinator has stopped.
+    pub async fn send(&self, message: FromPeer) -> bool {
+        self.handle.forward((self.wrap)(self.id, message)).await
+    }
+
+    /// Returns a token that is cancelled when the coordinator ends the session.
+    pub fn session_ended(&self) -> &CancellationToken {
+        &self.over
+    }
+}
+
+impl<FromPeer> Drop for SendingEnd<FromPeer> {
+    fn drop(&mut self) {
+        let (handle, id) = (self.handle.clone(), self.id);
+        let runtime = self.handle.shared.runtime.clone();
+        runtime.spawn(async move { handle.detach(id).await });
+    }
+}

@@ -1,0 +1,254 @@
+//! Delivery of events to the cluster's sinks. Each sink has its own task, so that a sink that is
+//! not available does not delay the others.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use serde_json::Value;
+use tenon_consensus::Role;
+use tenon_engine::RunId;
+use tenon_excerpt::FailureCause;
+use tenon_replica::command::{Command, Deliver, SINK};
+use tenon_replica::event_log::events_of;
+use tenon_replica::fault::{Fault, Result};
+use tenon_replica::replica::{RunIndex, StoredObject};
+use tenon_replica::threads::apply_thread::now;
+use tenon_sinks::{Delivery, Health, Request, RunLookup, Sink, SinkResponse, SinkState, Step};
+use tenon_webclient::{AllowedHosts, Client, Options, Request as WebRequest};
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::Instant;
+
+use super::event_delivery::{EventReceiver, LEADER_CHECK_INTERVAL, send_events};
+use super::membership::stopping_error;
+use super::{Handle, MemberNode};
+use crate::blocking;
+use crate::run_records::find_failure_cause;
+
+/// The timeout for a sink's response.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
+/// The timeout for saving an event sink's delivery progress, in milliseconds.
+const SAVE_TIMEOUT_MS: i64 = 5_000;
+
+/// Sends the events of the event log to one sink.
+struct SinkReceiver {
+    handle: Handle,
+    client: Client,
+    uid: String,
+    version: u64,
+    delivery: Arc<Mutex<Delivery>>,
+}
+
+fn lock(delivery: &Mutex<Delivery>) -> MutexGuard<'_, Delivery> {
+    delivery.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Handle {
+    /// Forwards events to all sinks while this node is the leader. Runs until the node stops.
+    /// `inside` lists the private hosts that sinks are allowed to use.
+    pub async fn send_to_sinks(self, inside: AllowedHosts) {
+        let client = match Client::new(&Options { inside, ..Options::default() }) {
+            Ok(client) => self.shared.web_client.get_or_init(|| client).clone(),
+            Err(error) => {
+                return tracing::error!(%error, "cannot create an HTTP client, so no events are sent to sinks");
+            }
+        };
+        let mut became_member = self.became_member();
+        // The sender exists as long as this handle.
+        let _ = became_member.wait_for(|became| *became).await;
+        let Some(member) = self.member() else { return };
+        let mut tasks = JoinSet::new();
+        let mut running: BTreeMap<(String, u64), AbortHandle> = BTreeMap::new();
+        while !*member.ended.borrow() {
+            let leads = member.standing.raft().role == Role::Leader;
+            let sinks = if leads { self.active_sinks().await } else { Ok(Vec::new()) };
+            match sinks {
+                Ok(sinks) => {
+                    let is_wanted = |key: &(String, u64)| {
+                        sinks.iter().any(|(sink, _)| (&sink.uid, sink.version) == (&key.0, key.1))
+                    };
+                    running.retain(|key, task| {
+                        let stays = is_wanted(key) && !task.is_finished();
+                        if !stays {
+                            task.abort();
+                        }
+                        stays
+                    });
+                    for (sink, state) in sinks {
+                        running.entry((sink.uid.clone(), sink.version)).or_insert_with(|| {
+                            let (handle, member) = (self.clone(), member.clone());
+                            tasks.spawn(handle.send_to_sink(member, client.clone(), sink, state))
+                        });
+                    }
+                }
+                Err(error) => tracing::warn!(%error, "cannot read the list of sinks"),
+            }
+            while tasks.try_join_next().is_some() {}
+            tokio::time::sleep(LEADER_CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Returns all sinks that still accept events, with the progress of their delivery.
+    async fn active_sinks(&self) -> Result<Vec<(StoredObject, SinkState)>> {
+        let states = self.query(|it| it.replica().meta().sinks.clone()).await;
+        let states = states.ok_or_else(stopping_error)?;
+        if states.is_empty() {
+            return Ok(Vec::new());
+        }
+        let handle = self.clone();
+        blocking(move || {
+            let mut sinks = Vec::new();
+            handle.visit_stored_objects(SINK, None, &mut |sink| {
+                let state = states.get(&sink.uid).filter(|state| state.version == sink.version);
+                let state = state.filter(|it| !matches!(it.progress.health, Health::Off { .. }));
+                sinks.extend(state.map(|state| (sink, state.clone())));
+                ControlFlow::Continue(())
+            })?;
+            Ok(sinks)
+        })
+        .await
+    }
+
+    async fn send_to_sink(
+        self,
+        member: Arc<MemberNode>,
+        client: Client,
+        stored: StoredObject,
+        state: SinkState,
+    ) {
+        let Ok(sink) = serde_json::from_value::<Sink>(Value::clone(&stored.content)) else {
+            return;
+        };
+        let delivery = Delivery::new(&stored.uid, sink, state.progress, &self.public_url());
+        let delivery = Arc::new(Mutex::new(delivery));
+        let StoredObject { uid, version, .. } = stored;
+        send_events(&member, &mut SinkReceiver { handle: self, client, uid, version, delivery })
+            .await;
+    }
+
+    /// Sends a test message to a sink, and returns the response.
+    pub async fn test_sink(&self, sink: &Sink, deadline: Instant) -> Result<SinkResponse> {
+        let client = self.shared.web_client.get().ok_or_else(|| {
+            Fault::new("unsupported/sinks", "this node does not send events to sinks")
+        })?;
+        let message = sink.test(&self.shared.disk.entropy().to_string(), now());
+        let request = sink.request(&message, now());
+        let request = request.ok_or_else(|| Fault::internal("the URL of the sink is invalid"))?;
+        let within = RESPONSE_TIMEOUT.min(deadline.duration_since(Instant::now()));
+        Ok(send_request(client, request, within).await)
+    }
+
+    /// Returns how far event delivery has progressed for each sink, keyed by the sink's UID. Blocks
+    /// the thread briefly.
+    pub fn sink_states(&self) -> Result<BTreeMap<String, SinkState>> {
+        self.require_member()?;
+        self.query_blocking(|it| it.replica().meta().sinks.clone()).ok_or_else(stopping_error)
+    }
+}
+
+async fn send_request(client: &Client, request: Request, within: Duration) -> SinkResponse {
+    let Request { method, url, headers, body } = request;
+    let headers = headers.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
+    let request = WebRequest {
+        headers,
+        body: body.into(),
+        within,
+        // Only the status code and headers of the response are needed, so the body is not read.
+        largest: 0,
+        cut: true,
+        ..WebRequest::new(method, url)
+    };
+    match client.send(request).await {
+        Ok(answer) => SinkResponse::Status {
+            status: answer.status,
+            retry_after: answer.header("retry-after").map(str::to_owned),
+        },
+        Err(error) => SinkResponse::None(error.to_string()),
+    }
+}
+
+impl EventReceiver for SinkReceiver {
+    fn step(&mut self, visible: u64) -> Option<Step> {
+        lock(&self.delivery).step(now(), visible)
+    }
+
+    fn skip_deleted_records(&mut self, first: u64) {
+        lock(&self.delivery).set_first_record(first, now());
+    }
+
+    async fn add_records(
+        &mut self,
+        records: Vec<(u64, Arc<[u8]>)>,
+        next: u64,
+    ) -> Result<(), String> {
+        let (delivery, handle) = (self.delivery.clone(), self.handle.clone());
+        let fill = move || {
+            let index = handle.member().ok_or("the node is stopping")?.index.clone();
+            let mut runs = NodeRunLookup { handle, index, last: None };
+            lock(&delivery).fill(next, events_of(&records), &mut runs);
+            Ok(())
+        };
+        tokio::task::spawn_blocking(fill).await.map_err(|error| error.to_string())?
+    }
+
+    fn failed(&mut self, why: String) {
+        lock(&self.delivery).start_backoff(now(), 0, why);
+    }
+
+    async fn send(&mut self) {
+        let request = lock(&self.delivery).request(now());
+        let answer = match request {
+            Some(request) => send_request(&self.client, request, RESPONSE_TIMEOUT).await,
+            None => SinkResponse::None("the URL of the sink is invalid".to_owned()),
+        };
+        let outcome = match answer {
+            SinkResponse::Status { status: 200..=299, .. } => "taken",
+            _ => "failed",
+        };
+        self.handle.metrics().sink_message(outcome);
+        lock(&self.delivery).handle_response(now(), &answer);
+    }
+
+    async fn save_position(&mut self) {
+        let Some(progress) = lock(&self.delivery).progress_to_save(now()) else { return };
+        let (sink, version) = (self.uid.clone(), self.version);
+        let deliver = Deliver { time: now(), sink, version, progress: progress.clone() };
+        let deadline = now().plus_millis(SAVE_TIMEOUT_MS);
+        if self.handle.request(Command::from(deliver).into(), deadline).await.is_ok() {
+            lock(&self.delivery).mark_saved(progress);
+        }
+    }
+}
+
+/// Looks up a run's labels and objects for inclusion in messages to event sinks. Caches the objects
+/// of the last run, because consecutive events usually belong to the same run.
+struct NodeRunLookup {
+    handle: Handle,
+    index: RunIndex,
+    last: Option<(RunId, Vec<Value>)>,
+}
+
+impl RunLookup for NodeRunLookup {
+    fn labels(&mut self, run: RunId) -> BTreeMap<String, String> {
+        self.index.get(run).ok().flatten().map(|record| record.labels).unwrap_or_default()
+    }
+
+    fn origin(&mut self, run: RunId) -> Option<tenon_engine::VerifiedOrigin> {
+        Some(self.index.get(run).ok()??.origin().into_owned())
+    }
+
+    fn object(&mut self, run: RunId, name: &str) -> Option<Value> {
+        if self.last.as_ref().is_none_or(|(known, _)| *known != run) {
+            let found = self.handle.run_objects_as_json(run, None).ok().flatten();
+            self.last = Some((run, found.map(|found| found.objects).unwrap_or_default()));
+        }
+        let (_, objects) = self.last.as_ref()?;
+        objects.iter().find(|object| object["metadata"]["name"] == name).cloned()
+    }
+
+    fn failure_cause(&mut self, run: RunId) -> Option<FailureCause> {
+        // The message does not need the cause, so it is sent even if the log is unreadable.
+        find_failure_cause(self.handle.events(), run).ok().flatten()
+    }
+}

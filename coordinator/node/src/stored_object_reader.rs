@@ -1,0 +1,82 @@
+//! Gives the preparation of a run access to the stored objects to which the run refers by name.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use serde_json::Value;
+use tenon_intake as intake;
+use tenon_replica::fault::{Fault, Result};
+use tenon_replica::replica::{ObjectKey, StoredObject};
+use tenon_tekton::load::Source;
+
+use crate::Handle;
+
+/// Reads the stored objects, such as Tasks, to which a new run refers by name. Blocks the thread if
+/// the objects are not in memory.
+pub struct StoredObjectReader<'a> {
+    node: &'a Handle,
+    /// The namespaces whose objects the run may use. An empty set allows all namespaces.
+    namespaces: BTreeSet<String>,
+    fault: Option<Fault>,
+    /// Whether the new run depends on stored objects. The ServiceAccount `default` does not count,
+    /// because every run needs it.
+    pub was_used: bool,
+}
+
+impl<'a> StoredObjectReader<'a> {
+    /// Creates a reader that only finds objects in `namespaces`, or in all namespaces if the set is
+    /// empty.
+    pub fn new(node: &'a Handle, namespaces: BTreeSet<String>) -> StoredObjectReader<'a> {
+        StoredObjectReader { node, namespaces, fault: None, was_used: false }
+    }
+
+    /// Returns an error if stored objects could not be read.
+    pub fn check(&mut self) -> Result<()> {
+        self.fault.take().map_or(Ok(()), Err)
+    }
+
+    fn can_access(&self, namespace: &str) -> bool {
+        self.namespaces.is_empty() || self.namespaces.contains(namespace)
+    }
+
+    /// Unwraps `result`, or returns the default value on error. The error is saved for
+    /// [`StoredObjectReader::check`].
+    fn found<T: Default>(&mut self, result: Result<T>) -> T {
+        result.unwrap_or_else(|fault| {
+            self.fault = Some(fault);
+            T::default()
+        })
+    }
+}
+
+impl intake::StoredObjects for StoredObjectReader<'_> {
+    fn get(&mut self, namespace: &str, kind: &str, name: &str) -> Option<Source> {
+        if !self.can_access(namespace) {
+            return None;
+        }
+        let found = self.node.stored_object(&ObjectKey::new(kind, namespace, name));
+        let found: Option<StoredObject> = self.found(found);
+        self.was_used |= found.is_some() || (kind, name) != ("ServiceAccount", "default");
+        let StoredObject { uid, content, .. } = found?;
+        let mut content = Value::clone(&content);
+        // `status.provenance` contains the UID that clients see.
+        if let Some(metadata) = content.get_mut("metadata").and_then(Value::as_object_mut) {
+            metadata.insert("uid".to_owned(), uid.into());
+        }
+        Some(Source { name: format!("{kind} {name}"), text: content.to_string().into() })
+    }
+
+    fn names(&mut self, namespace: &str, kind: &str) -> Vec<String> {
+        if !self.can_access(namespace) {
+            return Vec::new();
+        }
+        self.was_used = true;
+        let mut names = Vec::new();
+        let visited = self.node.visit_stored_objects(kind, Some(namespace), &mut |object| {
+            names.push(object.key.name);
+            ControlFlow::Continue(())
+        });
+        self.found(visited);
+        names
+    }
+}

@@ -1,0 +1,122 @@
+//! Tests of the lifetime of artifacts in a cluster: their limits, their expiry, and the deletion of
+//! their chunks.
+
+use serde_json::{Value, json};
+use tenon_engine::Time;
+use tenon_proto::agent::v1::report::What;
+use tenon_proto::agent::v1::{ArtifactsSaved, SavedArtifact};
+use tenon_replica::artifacts::LimitChanges;
+use tenon_replica::command::{ArtifactChange, ChangeArtifacts};
+use tokio::time::Instant;
+
+use super::{
+    assert_restorable, at_once, chunks_on, delete_unneeded_chunks, next_start, save_snapshot,
+    workspace,
+};
+use crate::support::agent::{TestAgent, hello};
+use crate::support::{TASK_RUN, TEST_TIMEOUT, TestNode, cluster_with, stop, wait_until};
+
+/// Creates the report about an artifact with one file.
+fn artifact(name: &str, snapshot: &impl ToString, bytes: u64) -> SavedArtifact {
+    let (name, snapshot) = (name.to_owned(), snapshot.to_string());
+    SavedArtifact { name, snapshot, bytes, files: 1, ..SavedArtifact::default() }
+}
+
+/// Executes a run whose only task reports these artifacts, and returns the ID of the run.
+async fn run_with(node: &TestNode, agent: &mut TestAgent, artifacts: Vec<SavedArtifact>) -> String {
+    assert_eq!(node.post("/v1/runs", json!({"manifest": TASK_RUN})).await.status, 201);
+    let attempt = next_start(agent).await.attempt.unwrap();
+    agent.report(&attempt, What::ArtifactsSaved(ArtifactsSaved { artifacts })).await;
+    agent.succeed(&attempt).await;
+    node.wait_for_run_status(&attempt.run_id, "succeeded").await;
+    attempt.run_id
+}
+
+async fn list(node: &TestNode, query: &str) -> Vec<Value> {
+    node.get(&format!("/v1/artifacts{query}")).await.json()["artifacts"].as_array().unwrap().clone()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn chunks_survive_a_restart_and_are_deleted_with_their_run() {
+    let (mut nodes, dir) = (cluster_with(1, at_once).await, workspace());
+    let mut agent = TestAgent::dial(&nodes[0].url, hello("a1", "LIFE1")).await.unwrap();
+    let snapshot = save_snapshot(&nodes[0], dir.path()).await;
+    let run = run_with(&nodes[0], &mut agent, vec![artifact("app", &snapshot, 100)]).await;
+    drop(agent);
+    stop(&mut nodes).await;
+    nodes[0].restart().await;
+    nodes[0].wait_for_run_status(&run, "succeeded").await;
+    delete_unneeded_chunks(&nodes).await;
+    assert_restorable(&nodes[0], snapshot, dir.path()).await;
+    assert_eq!(nodes[0].handle().artifacts().unwrap().namespace_bytes("default"), 100);
+
+    assert_eq!(nodes[0].ask("DELETE", &format!("/v1/runs/{run}"), &Value::Null).await.status, 200);
+    assert_eq!(nodes[0].get("/v1/artifacts/1").await.fault(), (404, "not-found/artifact".into()));
+    delete_unneeded_chunks(&nodes).await;
+    assert_eq!((chunks_on(&nodes[0]), nodes[0].handle().gauges().artifact_bytes), (0, 0));
+    stop(&mut nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn expired_artifacts_are_deleted_unless_their_run_is_pinned() {
+    let (mut nodes, dir) = (cluster_with(1, at_once).await, workspace());
+    let node = &nodes[0];
+    // The API does not allow a retention of 0 days, but the command does.
+    let change =
+        ArtifactChange::Limits(LimitChanges { max_retention_days: Some(0), ..Default::default() });
+    let command = ChangeArtifacts { time: Time(tenon_server::access::now()), change };
+    node.handle().perform(command.into(), Instant::now() + TEST_TIMEOUT).await.unwrap();
+    let mut agent = TestAgent::dial(&node.url, hello("a1", "LIFE1")).await.unwrap();
+    let snapshot = save_snapshot(node, dir.path()).await;
+    run_with(node, &mut agent, vec![artifact("nightly", &snapshot, 100)]).await;
+    let release = run_with(node, &mut agent, vec![artifact("release", &snapshot, 100)]).await;
+    let wait_for_count = async |count: usize| {
+        let has_count = async || {
+            delete_unneeded_chunks(&nodes).await;
+            (list(node, "").await.len() == count).then_some(())
+        };
+        wait_until("the removal of expired artifacts", has_count).await;
+    };
+
+    assert_eq!(node.post(&format!("/v1/runs/{release}/pin"), json!({})).await.status, 200);
+    wait_for_count(1).await;
+    assert_eq!(list(node, "").await[0]["name"], "release");
+    assert_restorable(node, snapshot, dir.path()).await;
+    assert_eq!(node.post(&format!("/v1/runs/{release}/unpin"), json!({})).await.status, 200);
+    wait_for_count(0).await;
+    assert_eq!(chunks_on(node), 0);
+    stop(&mut nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_coordinator_enforces_the_limits_and_lists_artifacts_in_pages() {
+    let mut nodes = cluster_with(1, at_once).await;
+    let node = &nodes[0];
+    assert_eq!(
+        node.post("/v1/artifact-storage", json!({"maxNamespaceBytes": 250})).await.status,
+        200
+    );
+    let mut agent = TestAgent::dial(&node.url, hello("a1", "LIFE1")).await.unwrap();
+    let artifacts = ["a", "b", "c"].map(|name| artifact(name, &"snapshot", 100));
+    let run = run_with(node, &mut agent, artifacts.into()).await;
+
+    let first = node.get(&format!("/v1/artifacts?run={run}&pageSize=2")).await.json();
+    assert!(first["artifacts"][0]["problem"].as_str().unwrap().contains("only 50 B of its 250 B"));
+    assert_eq!(first["artifacts"][1]["name"], "b");
+    let token = first["nextPageToken"].as_str().unwrap();
+    let second = list(node, &format!("?namespace=default&pageToken={token}")).await;
+    assert_eq!((second.len(), &second[0]["name"]), (1, &json!("a")));
+    assert_eq!(list(node, "?namespace=other").await.len(), 0);
+    let usage = &node.get("/v1/artifact-storage").await.json()["namespaces"];
+    assert_eq!(*usage, json!([{"namespace": "default", "artifacts": 3, "bytes": 200}]));
+
+    for (path, code) in [
+        ("/v1/artifacts?pageToken=x", "invalid/page-token"),
+        ("/v1/artifacts/x", "invalid/artifact"),
+        ("/v1/artifacts/3/download", "not-found/file"),
+        ("/v1/artifact-viewer/00/index.html", "not-found/ticket"),
+    ] {
+        assert_eq!(node.get(path).await.fault().1, code, "{path}");
+    }
+    stop(&mut nodes).await;
+}

@@ -1,0 +1,286 @@
+//! Approvals and credentials of pull requests from forks.
+
+use serde_json::{Value, json};
+use tenon_node::ObjectChange;
+use tenon_node::object_keys::{delivery_key, repository_key};
+use tenon_proto::agent::v1::coordinator_message::Message;
+use tenon_replica::replica::ObjectKey;
+use tokio::task::{JoinSet, block_in_place};
+use tokio::time::Instant;
+
+use crate::repositories::{
+    ON_PUSH, ON_REQUEST, add, outcome, process_repositories, run, started, with_key,
+};
+use crate::support::agent::{TestAgent, hello};
+use crate::support::forge::{Repository, TestForge, comment, push, request, tell};
+use crate::support::{TEST_TIMEOUT, TestNode, cluster_with, text, wait_until};
+
+/// A run that refers to Secrets in several ways.
+const WITH_SECRETS: &str = "apiVersion: tekton.dev/v1
+kind: PipelineRun
+metadata:
+  name: check
+  annotations:
+    pipelinesascode.tekton.dev/on-event: '[push, pull_request]'
+    pipelinesascode.tekton.dev/on-target-branch: '[main]'
+spec:
+  taskRunTemplate: {podTemplate: {imagePullSecrets: [{name: registry}]}}
+  pipelineSpec:
+    tasks:
+    - name: t
+      taskSpec:
+        volumes: [{name: git, secret: {secretName: '{{ git_auth_secret }}'}}]
+        steps:
+        - name: say
+          image: a
+          script: x
+          volumeMounts: [{name: git, mountPath: /git}]
+          env: [{name: A, valueFrom: {secretKeyRef: {name: deploy, key: key}}}]
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata: {name: default}
+secrets: [{name: account}]
+";
+
+/// A coordinator with the repository `app`.
+struct Project {
+    node: TestNode,
+    forge: TestForge,
+    repository: Repository,
+    workers: JoinSet<()>,
+}
+
+impl Project {
+    /// Adds the repository. Its deliveries wait until [`Project::process`] is called.
+    async fn add(files: &[(&str, &str)]) -> Project {
+        let (forge, repository) = (TestForge::start().await, Repository::new(files));
+        let node = cluster_with(1, with_key).await.remove(0);
+        add(&node, "app", &repository, &forge).await;
+        Project { node, forge, repository, workers: JoinSet::new() }
+    }
+
+    fn process(mut self) -> Project {
+        self.workers = process_repositories(std::slice::from_ref(&self.node));
+        self
+    }
+
+    async fn deliver(&self, id: &str, event: (&'static str, Value)) -> Value {
+        assert_eq!(tell(&self.node.url, "app", id, &event).await.status, 202);
+        outcome(&self.node, "app", id).await
+    }
+
+    async fn configure(&self, mut settings: Value) -> Value {
+        settings["url"] = self.repository.url().into();
+        self.node.post("/v1/repositories", settings).await.json()
+    }
+
+    /// Changes one field of an object directly in the store. Tests use this for states that they
+    /// cannot reach through the API.
+    async fn set_field(&self, key: ObjectKey, field: &str, value: Value) {
+        let handle = self.node.handle();
+        let stored = block_in_place(|| handle.stored_object(&key)).unwrap().unwrap();
+        let mut content = (*stored.content).clone();
+        content[field] = value;
+        let change = ObjectChange { key, content: Some(content), expected: None };
+        handle.change_object(change, Instant::now() + TEST_TIMEOUT).await.unwrap();
+    }
+
+    async fn wait_for_description(&self, part: &str) {
+        wait_until(&format!("a commit status with {part:?}"), async || {
+            let heard = self.forge.heard.lock().unwrap().clone();
+            let mut texts = heard.iter().filter_map(|(_, _, body)| body["description"].as_str());
+            texts.any(|text| text.contains(part)).then_some(())
+        })
+        .await;
+    }
+}
+
+/// Returns the event for a comment of a maintainer on the merge request 7 from a fork.
+fn maintainer_comment(commit: &str, words: &str) -> (&'static str, Value) {
+    let (kind, mut body) = comment(commit, 7, words, 5);
+    body["merge_request"] = request(commit, 7, "", true).1["object_attributes"].take();
+    (kind, body)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_an_approval_of_the_commit_starts_the_code_of_a_fork() {
+    let check = run("check", &[ON_REQUEST[0], ON_REQUEST[1], ("on-comment", ".")]);
+    let files = [(".tekton/check.yaml", &*check), (".tekton/broken.yaml", "a: [\n")];
+    let mut project = Project::add(&files).await.process();
+    let first = project.repository.commit(&[]);
+    let held = project.deliver("open", request(&first, 7, "open", true)).await;
+    assert!(!held.to_string().contains("broken.yaml"), "no file is read yet: {held:#}");
+
+    // The author closes the request, so that it begins to wait anew with another commit.
+    project.deliver("close", request(&first, 7, "close", true)).await;
+    let second = project.repository.commit(&[]);
+    project.deliver("reopen", request(&second, 7, "reopen", true)).await;
+    project.wait_for_description(&format!("/ok-to-test {second}")).await;
+    let approves_first = format!("/ok-to-test {first}");
+    let comments = ["No.", "/test", "/retest", "/test check", "/ok-to-test", &approves_first];
+    for (number, words) in comments.into_iter().enumerate() {
+        let id = format!("comment-{number}");
+        let refused = project.deliver(&id, maintainer_comment(&second, words)).await;
+        assert!(text(&refused["message"]).ends_with(&format!("/ok-to-test {second}")), "{refused}");
+    }
+    for id in ["reopen", "comment-4"] {
+        let path = format!("/v1/deliveries/{id}/repeat");
+        assert_eq!(project.node.post(&path, Value::Null).await.status, 200);
+        assert!(started(&outcome(&project.node, "app", id).await).is_empty());
+    }
+    let runs = project.node.get("/v1/runs").await.json();
+    assert_eq!(runs["runs"].as_array().map_or(0, Vec::len), 0, "{runs}");
+
+    let approval = maintainer_comment(&second, &format!("/ok-to-test {second:.12}"));
+    assert_eq!(started(&project.deliver("approve", approval).await).len(), 1);
+    let repeated = project.deliver("test", maintainer_comment(&second, "/test")).await;
+    assert_eq!(started(&repeated).len(), 1);
+    project.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fork_gets_only_the_credentials_that_an_operator_allows() {
+    let mut project = Project::add(&[(".tekton/check.yaml", WITH_SECRETS)]).await.process();
+    for name in ["deploy", "registry", "account"] {
+        let secret = json!({"name": name, "key": "key", "value": "a-value"});
+        assert_eq!(project.node.post("/v1/secrets", secret).await.status, 200);
+    }
+    let mut agent = TestAgent::dial(&project.node.url, hello("a", "x")).await.unwrap();
+    // Returns the names of the next task's Secrets, and the token among them.
+    let mut next_credentials = async || loop {
+        let Message::Start(start) = agent.hear().await.unwrap() else { continue };
+        agent.succeed(&start.attempt.unwrap()).await;
+        let secrets = start.secrets_json.iter().map(|json| serde_json::from_str(json).unwrap());
+        let secrets: Vec<Value> = secrets.collect();
+        let names: Vec<String> =
+            secrets.iter().map(|secret| text(&secret["metadata"]["name"])).collect();
+        let token =
+            secrets.iter().find_map(|secret| secret["stringData"].get("git-provider-token"));
+        return (names.join(" "), text(token.unwrap()));
+    };
+
+    let commit = project.repository.commit(&[]);
+    let pushed = project.deliver("push", push("refs/heads/main", "", &commit)).await;
+    let (names, token) = next_credentials().await;
+    assert_eq!([names, token], ["account deploy pac-git-auth registry", "token-of-the-forge"]);
+    let run = &started(&pushed)["check"];
+    project.node.wait_for_run_status(run, "succeeded").await;
+    let rebind = json!({"workspaces": [{"name": "w", "source": "emptyDir"}]});
+    let refused = project.node.post(&format!("/v1/runs/{run}/rerun"), rebind).await;
+    assert_eq!(refused.fault().1, "conflict/repository-secrets");
+
+    project.deliver("open", request(&commit, 7, "open", true)).await;
+    let approved = project.deliver("approve", maintainer_comment(&commit, "/ok-to-test")).await;
+    assert_eq!(next_credentials().await, ("pac-git-auth".to_owned(), String::new()));
+    let message = text(&approved["message"]);
+    assert!(message.contains("--allow-fork-secret") && message.contains("--fork-token-file"));
+
+    let same = project.configure(json!({"forkToken": "token-of-the-forge"})).await;
+    assert_eq!(same["code"], "invalid/fork-token");
+    let allowed = json!({"forkToken": "reading-token", "allowForkSecrets": ["deploy"]});
+    let shown = project.configure(allowed).await;
+    assert!(shown["repository"]["hasForkToken"] == true && !shown.to_string().contains("reading"));
+    project.deliver("test", maintainer_comment(&commit, "/test")).await;
+    let (names, token) = next_credentials().await;
+    assert_eq!([names, token], ["deploy pac-git-auth", "reading-token"]);
+    project.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_repository_does_not_inherit_the_id_tokens_for_forks() {
+    let mut project = Project::add(&[]).await;
+    let allowed = project.node.post("/v1/id-tokens", json!({"allowForks": ["app"]})).await;
+    assert_eq!(allowed.json()["allowForks"], json!(["app"]), "{allowed:?}");
+    project.node.ask("DELETE", "/v1/repositories/app", &Value::Null).await;
+    assert_eq!(project.node.get("/v1/id-tokens").await.json()["allowForks"], json!([]));
+    project.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restricted_repository_cannot_connect_to_a_private_address() {
+    let mut project = Project::add(&[]).await;
+    let commit = project.repository.commit(&[]);
+    // This is the state after the host name of a repository has got a private address.
+    let url = format!("{}/team/app", project.forge.url);
+    project.set_field(repository_key("app"), "hasRestrictedAddresses", true.into()).await;
+    project.set_field(repository_key("app"), "url", url.into()).await;
+    project = project.process();
+    let pushed = project.deliver("push", push("refs/heads/main", "", &commit)).await;
+    assert!(text(&pushed["message"]).contains("has a private address"), "{pushed:#}");
+    let tested = project.node.post("/v1/repositories/app/test", Value::Null).await.json();
+    for check in tested["checks"].as_array().unwrap() {
+        assert!(text(&check["message"]).contains("has a private address"), "{tested:#}");
+    }
+    assert_eq!(*project.forge.heard.lock().unwrap(), []);
+    project.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_delivery_is_given_up_after_three_coordinators_have_died_during_it() {
+    let mut project = Project::add(&[(".tekton/push.yaml", &run("build", &ON_PUSH))]).await;
+    for (id, dead) in [("thrice", json!([1, 2, 3])), ("twice", json!([1, 2]))] {
+        let pushed = push("refs/heads/main", "", &project.repository.commit(&[]));
+        assert_eq!(tell(&project.node.url, "app", id, &pushed).await.status, 202);
+        project.set_field(delivery_key("app", id), "begunBy", dead).await;
+    }
+    project = project.process();
+    let given_up = outcome(&project.node, "app", "thrice").await;
+    assert!(started(&given_up).is_empty() && given_up["runs"][0]["failed"] == true);
+    project.wait_for_description("a coordinator stopped 3 times").await;
+    assert_eq!(started(&outcome(&project.node, "app", "twice").await).len(), 1);
+
+    project.node.post("/v1/deliveries/thrice/repeat", Value::Null).await;
+    assert_eq!(started(&outcome(&project.node, "app", "thrice").await).len(), 1);
+    project.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_delivery_is_marked_only_while_an_attempt_is_in_progress() {
+    let mut project = Project::add(&[]).await;
+    let commit = project.repository.commit(&[]);
+    // The server accepts the connection of Git, and closes it when the test tells it to.
+    let server = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}/team/app", server.local_addr().unwrap());
+    project.configure(json!({"poll": "0"})).await;
+    project.set_field(repository_key("app"), "url", url.into()).await;
+    project = project.process();
+    tell(&project.node.url, "app", "push", &push("refs/heads/main", "", &commit)).await;
+    let handle = project.node.handle();
+    let stored = || block_in_place(|| handle.stored_object(&delivery_key("app", "push")));
+    let connection = tokio::time::timeout(TEST_TIMEOUT, server.accept()).await.unwrap();
+    assert_eq!(stored().unwrap().unwrap().content["begunBy"].as_array().unwrap().len(), 1);
+
+    drop((connection, server));
+    wait_until("the temporary error to be stored", async || {
+        let delivery = stored().unwrap()?.content;
+        let is_retried = delivery["tries"] != 0 && delivery["stage"] == "waiting";
+        (is_retried && delivery["begunBy"].is_null()).then_some(())
+    })
+    .await;
+    project.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_commit_that_exceeds_a_limit_gets_a_status_with_this_limit() {
+    let mut project = Project::add(&[]).await.process();
+    let runs = |count: usize| {
+        let all = (0..count).map(|number| run(&format!("run-{number}"), &ON_PUSH));
+        vec![(".tekton/runs.yaml".to_owned(), all.collect::<Vec<_>>().join("---\n"))]
+    };
+    let many = (0..1_001).map(|number| (format!(".tekton/{number}.yaml"), String::new()));
+    for (files, limit) in [
+        (runs(501), "the limit is 500 runs for one delivery"),
+        (runs(1_001), "define 1001 runs, but the limit is 1000"),
+        (vec![(".tekton/runs.yaml".to_owned(), "#".repeat(9 << 20))], "limit of 8 MiB"),
+        (many.collect(), "1002 YAML files, but the limit is 1000"),
+    ] {
+        let files: Vec<(&str, &str)> =
+            files.iter().map(|(name, text)| (&**name, &**text)).collect();
+        let commit = project.repository.commit(&files);
+        let pushed = project.deliver(&commit, push("refs/heads/main", "", &commit)).await;
+        assert!(started(&pushed).is_empty(), "{limit}");
+        project.wait_for_description(limit).await;
+    }
+    project.node.stop().await;
+}

@@ -1,0 +1,76 @@
+//! Tests of schedules that several users change.
+
+use std::time::UNIX_EPOCH;
+
+use serde_json::json;
+use tenon_node::ObjectChange;
+use tenon_node::object_keys::schedule_key;
+use tenon_schedule::{Overlap, Schedule};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::repositories::with_key;
+use crate::support::{TASK_RUN, TEST_TIMEOUT, cluster_with, stop, wait_until};
+
+const HOUR_MS: i64 = 3_600_000;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn schedules_that_were_changed_together_start_independently() {
+    let mut nodes = cluster_with(1, with_key).await;
+    let handle = nodes[0].handle();
+    let an_hour_ago = UNIX_EPOCH.elapsed().unwrap().as_millis() as i64 - HOUR_MS;
+    let write = async |name: &str, paused: bool| {
+        let schedule = Schedule {
+            name: name.to_owned(),
+            namespace: "default".to_owned(),
+            cron: "* * * * *".to_owned(),
+            files: vec![("run.yaml".to_owned(), TASK_RUN.to_owned())],
+            overlap: Overlap::Skip,
+            catches_up: true,
+            created_ms: an_hour_ago,
+            paused,
+            ..Schedule::default()
+        };
+        let key = schedule_key("default", name);
+        let content = Some(serde_json::to_value(schedule).unwrap());
+        let change = ObjectChange { key, content, expected: None };
+        handle.change_object(change, Instant::now() + TEST_TIMEOUT).await.unwrap().version
+    };
+    // Changes that are proposed together usually become one log entry, and then have the same
+    // version.
+    wait_until("changes in one entry", async || {
+        let versions =
+            tokio::join!(write("a-paused", true), write("due", false), write("z-paused", true));
+        (versions.0 == versions.1 && versions.1 == versions.2).then_some(())
+    })
+    .await;
+    let _duty: JoinSet<()> = [handle.clone().start_scheduled_runs()].into_iter().collect();
+    wait_until("a run", async || {
+        let runs = nodes[0].get("/v1/runs").await.json();
+        (!runs["runs"].as_array()?.is_empty()).then_some(())
+    })
+    .await;
+    stop(&mut nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_schedule_of_another_project_is_not_replaced_by_accident() {
+    let mut nodes = cluster_with(1, with_key).await;
+    let files = json!([{"name": "nightly.yaml", "text": TASK_RUN}]);
+    let add = async |name: &str, origin: &str, cron: &str| {
+        let schedule = json!({"name": name, "origin": origin, "cron": cron, "files": files});
+        nodes[0].post("/v1/schedules", schedule).await
+    };
+    let (first, second) = ("github.com/org/a/nightly.yaml", "github.com/org/b/nightly.yaml");
+    assert_eq!(add("", first, "0 1 * * *").await.status, 200);
+    assert_eq!(add("", first, "0 2 * * *").await.status, 200, "the same file can change");
+
+    let refused = add("", second, "0 3 * * *").await;
+    assert_eq!(refused.fault(), (409, "conflict/schedule-exists".to_owned()));
+    assert!(refused.text().contains(first), "{refused:?}");
+    let listed = nodes[0].get("/v1/schedules").await.json();
+    assert_eq!(listed["schedules"][0]["cron"], "0 2 * * *", "{listed}");
+
+    assert_eq!(add("nightly", second, "0 3 * * *").await.status, 200, "with an explicit name");
+    stop(&mut nodes).await;
+}

@@ -1,0 +1,206 @@
+//! Tests that the ID of a snapshot gives other teams and other agents no access to its files.
+
+use std::sync::Mutex;
+
+use tenon_blobs::{ChunkId, ChunkStore, EncodedChunk, SnapshotId, save};
+use tenon_client::{Access, Client, Options};
+use tenon_node::chunks::to_wire;
+use tenon_proto::agent::v1::agents_client::AgentsClient;
+use tenon_proto::agent::v1::blobs_client::BlobsClient;
+use tenon_proto::agent::v1::{AgentMessage, ChunkIds, Hello, agent_message, coordinator_message};
+use tenon_proto::status::from_status;
+use tenon_trust::SharedIdentity;
+use tokio_stream::StreamExt;
+
+use super::permissions::Secured;
+use super::*;
+
+/// A directory that was saved in memory.
+#[derive(Default)]
+struct Directory(Mutex<Vec<EncodedChunk>>);
+
+impl ChunkStore for Directory {
+    fn missing(&self, ids: &[ChunkId]) -> tenon_blobs::Result<Vec<ChunkId>> {
+        Ok(ids.to_vec())
+    }
+
+    fn put(&self, chunks: &[EncodedChunk]) -> tenon_blobs::Result<()> {
+        self.0.lock().unwrap().extend_from_slice(chunks);
+        Ok(())
+    }
+
+    fn get(&self, ids: &[ChunkId]) -> tenon_blobs::Result<Vec<EncodedChunk>> {
+        Err(tenon_blobs::Error::Missing { id: ids[0] })
+    }
+}
+
+impl Directory {
+    /// Saves a directory whose only file has this content.
+    fn with_file(content: &[u8]) -> Directory {
+        let (dir, saved) = (TempDir::new().unwrap(), Directory::default());
+        std::fs::write(dir.path().join("file"), content).unwrap();
+        save(dir.path(), &saved, None, &tenon_blobs::Options::default()).unwrap();
+        saved
+    }
+
+    /// Returns the chunk with the content of the file, and the root.
+    fn chunks(&self) -> [EncodedChunk; 2] {
+        self.0.lock().unwrap().clone().try_into().unwrap()
+    }
+
+    fn id(&self) -> SnapshotId {
+        SnapshotId(self.chunks()[1].id)
+    }
+}
+
+fn ids(chunk: &EncodedChunk) -> ChunkIds {
+    ChunkIds { ids: vec![chunk.id.0.to_vec()] }
+}
+
+/// A user with a token.
+struct User<'a> {
+    secured: &'a Secured,
+    access: Access,
+    client: Client,
+}
+
+impl User<'_> {
+    async fn new<'a>(secured: &'a Secured, grants: &str) -> User<'a> {
+        let access = secured.add_user(grants).await;
+        let options = Options { access: access.clone(), ..Options::default() };
+        User { secured, access, client: Client::new(&[&secured.server.node.url], options).unwrap() }
+    }
+
+    /// Uploads the chunks that the cluster asks for, as `tenon run` does.
+    async fn upload(&self, directory: &Directory) {
+        for chunk in directory.chunks() {
+            if !self.client.missing_chunks(ids(&chunk)).await.unwrap().ids.is_empty() {
+                self.client.put_chunks(to_wire(vec![chunk])).await.unwrap();
+            }
+        }
+    }
+
+    /// Downloads a chunk, and returns `ok` or the error code.
+    async fn download(&self, chunk: &EncodedChunk) -> String {
+        let result = self.client.get_chunks(ids(chunk)).await;
+        result.map_or_else(|error| error.code().to_owned(), |_| "ok".to_owned())
+    }
+
+    async fn post(&self, path: &str, body: Value) -> Value {
+        self.secured.send(&self.access, "POST", path, &body).await.1
+    }
+
+    /// Starts a run with a snapshot as its workspace. Returns the ID of the run or the error.
+    async fn start_run(&self, namespace: &str, snapshot: SnapshotId) -> Result<String, String> {
+        let manifest = "{apiVersion: tekton.dev/v1, kind: Task, metadata: {name: t}, \
+            spec: {workspaces: [{name: w}], steps: [{name: say, image: x, script: echo}]}}";
+        let request =
+            json!({"manifest": manifest, "namespace": namespace, "workspaces": bind(snapshot)});
+        let response = self.post("/v1/runs", request).await;
+        let id = response["run"]["id"].as_str().map(str::to_owned);
+        id.ok_or_else(|| crate::support::text(&response["code"]))
+    }
+}
+
+fn bind(snapshot: SnapshotId) -> Value {
+    json!([{"name": "w", "source": format!("snapshot:{snapshot}")}])
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn another_team_can_neither_download_a_snapshot_nor_start_a_run_with_it() {
+    let secured = Secured::start(Limits::default()).await;
+    let (private, own) = (Directory::with_file(b"private"), Directory::with_file(b"own"));
+    let [content, root] = private.chunks();
+    let owner = User::new(&secured, "submitter:b").await;
+    let stranger = User::new(&secured, "submitter:a viewer").await;
+    let denied = Err("denied/snapshot".to_owned());
+    owner.upload(&private).await;
+    assert_eq!(stranger.start_run("a", private.id()).await, denied, "before its first use");
+    owner.start_run("b", private.id()).await.unwrap();
+
+    assert_eq!(stranger.start_run("a", private.id()).await, denied);
+    for chunk in [&root, &content] {
+        assert_eq!(stranger.download(chunk).await, "denied/chunk");
+    }
+    stranger.upload(&own).await;
+    let run = stranger.start_run("a", own.id()).await.unwrap();
+    stranger.post(&format!("/v1/runs/{run}/cancel"), json!({})).await;
+    secured.server.wait_for_end(run.parse().unwrap()).await;
+    let rerun = format!("/v1/runs/{run}/rerun");
+    let refused = stranger.post(&rerun, json!({"workspaces": bind(private.id())})).await;
+    assert_eq!(refused["code"], "denied/snapshot", "{refused}");
+
+    // A colleague needs no upload, and can continue a download that began on another coordinator.
+    let colleague = User::new(&secured, "submitter:b,c").await;
+    for chunk in [&content, &root] {
+        assert_eq!(colleague.download(chunk).await, "ok");
+    }
+    colleague.start_run("c", private.id()).await.unwrap();
+
+    // Somebody who has the same files can use them, although the cluster already stores them.
+    stranger.upload(&private).await;
+    let accepted = stranger.post(&rerun, json!({"workspaces": bind(private.id())})).await;
+    assert!(accepted["run"]["id"].is_string(), "{accepted}");
+    secured.server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_manifest_cannot_present_a_foreign_snapshot_as_one_of_its_files() {
+    let secured = Secured::start(Limits::default()).await;
+    let private = Directory::with_file(b"private");
+    let [_, foreign_root] = private.chunks();
+    User::new(&secured, "submitter:b").await.upload(&private).await;
+
+    // A client can write this manifest without knowing the content of the foreign root.
+    let crafted = Directory::with_file(foreign_root.unpack(&mut Vec::new()).unwrap());
+    let [file, root] = crafted.chunks();
+    assert_eq!(file.id, foreign_root.id);
+    let stranger = User::new(&secured, "submitter:a").await;
+    stranger.client.put_chunks(to_wire(vec![root.clone()])).await.unwrap();
+    let run = stranger.start_run("a", crafted.id()).await.unwrap();
+    assert_eq!(stranger.download(&root).await, "ok");
+    assert_eq!(stranger.download(&foreign_root).await, "denied/chunk");
+    let path = format!("/v1/runs/{run}/files/w/content?path=file");
+    let (_, refused) = secured.send(&stranger.access, "GET", &path, &Value::Null).await;
+    assert_eq!(refused["code"], "not-found/chunk", "{refused}");
+    secured.server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_agent_can_only_fetch_the_snapshots_of_its_own_tasks() {
+    let secured = Secured::start(Limits::default()).await;
+    let (used, other) = (Directory::with_file(b"used"), Directory::with_file(b"other"));
+    let user = User::new(&secured, "submitter").await;
+    user.upload(&used).await;
+    user.upload(&other).await;
+    user.start_run("a", used.id()).await.unwrap();
+
+    let busy = secured.dial(&secured.callers[&'a']).await.unwrap();
+    let hello = agent_message::Message::Hello(Hello { protocol: 2, ..hello("a1", "first") });
+    let messages = tokio_stream::once(AgentMessage { message: Some(hello) });
+    let mut agents = AgentsClient::new(busy.clone());
+    let mut session =
+        agents.session(messages.chain(tokio_stream::pending())).await.unwrap().into_inner();
+    let started = async {
+        while !matches!(
+            session.message().await.unwrap().unwrap().message,
+            Some(coordinator_message::Message::Start(_))
+        ) {}
+    };
+    tokio::time::timeout(TEST_TIMEOUT, started).await.unwrap();
+
+    let idle = Access::of_machine(SharedIdentity::new(secured.join("a3").await));
+    let idle = secured.dial(&idle).await.unwrap();
+    for (agent, directory, expected) in
+        [(&busy, &used, "ok"), (&busy, &other, "denied/chunk"), (&idle, &used, "denied/chunk")]
+    {
+        for chunk in directory.chunks() {
+            let result = BlobsClient::new(agent.clone()).get(ids(&chunk)).await;
+            let outcome =
+                result.map_or_else(|status| from_status(&status).code, |_| "ok".to_owned());
+            assert_eq!(outcome, expected);
+        }
+    }
+    drop(session);
+    secured.server.stop().await;
+}

@@ -1,0 +1,97 @@
+//! Tests of a cluster during an upgrade, when one of its nodes still has an older release.
+
+use serde_json::{Value, json};
+use tenon_proto::control::v1::cluster_server::{Cluster, ClusterServer};
+use tenon_proto::control::v1::{
+    AddMemberRequest, AuditRequest, AuditResponse, BackupChunk, BackupRequest, ClusterStatus,
+    InitRequest, ProbeRequest, ProbeResponse, RemoveMemberRequest, StatusRequest, TransferRequest,
+};
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+use tokio_stream::wrappers::TcpListenerStream;
+use tonic::{Request, Response, Status};
+
+use crate::support::{TestNode, cluster, find_leader, stop, wait_until};
+
+/// A simulated node of an old release, which reports no generation of commands.
+struct OldNode;
+
+type Reply<T> = Result<Response<T>, Status>;
+
+fn unimplemented<T>() -> Reply<T> {
+    Err(Status::unimplemented("this node is only there to be asked how it is"))
+}
+
+#[tonic::async_trait]
+impl Cluster for OldNode {
+    type BackupStream = tokio_stream::Empty<Result<BackupChunk, Status>>;
+
+    async fn status(&self, _: Request<StatusRequest>) -> Reply<ClusterStatus> {
+        Ok(Response::new(ClusterStatus::default()))
+    }
+
+    async fn init(&self, _: Request<InitRequest>) -> Reply<ClusterStatus> {
+        unimplemented()
+    }
+
+    async fn add(&self, _: Request<AddMemberRequest>) -> Reply<ClusterStatus> {
+        unimplemented()
+    }
+
+    async fn remove(&self, _: Request<RemoveMemberRequest>) -> Reply<ClusterStatus> {
+        unimplemented()
+    }
+
+    async fn transfer(&self, _: Request<TransferRequest>) -> Reply<ClusterStatus> {
+        unimplemented()
+    }
+
+    async fn backup(&self, _: Request<BackupRequest>) -> Reply<Self::BackupStream> {
+        unimplemented()
+    }
+
+    async fn audit(&self, _: Request<AuditRequest>) -> Reply<AuditResponse> {
+        unimplemented()
+    }
+
+    async fn probe(&self, _: Request<ProbeRequest>) -> Reply<ProbeResponse> {
+        unimplemented()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn new_commands_are_rejected_until_all_members_are_upgraded() {
+    let mut nodes = cluster(3).await;
+    let leads = find_leader(&nodes).await;
+    let (other, behind) = ((leads + 1) % 3, (leads + 2) % 3);
+    nodes[behind].stop().await;
+    let address = nodes[behind].url.strip_prefix("http://").unwrap().to_owned();
+    let listener = wait_until("the port", async || TcpListener::bind(&address).await.ok()).await;
+    let old = tonic::transport::Server::builder()
+        .add_service(ClusterServer::new(OldNode))
+        .serve_with_incoming(TcpListenerStream::new(listener));
+    let mut serving = JoinSet::new();
+    serving.spawn(old);
+
+    let make = async |node: &TestNode| node.post("/v1/claims/default/cache", json!({})).await;
+    for node in [&nodes[leads], &nodes[other]] {
+        let refused = make(node).await;
+        assert_eq!(refused.fault(), (409, "conflict/old-member".to_owned()));
+        assert!(refused.text().contains(&nodes[behind].name), "{}", refused.text());
+        let run = node.submit().await;
+        node.post(&format!("/v1/runs/{run}/cancel"), json!({})).await;
+        node.wait_for_run_status(&run, "cancelled").await;
+        let kept = node.ask("DELETE", &format!("/v1/runs/{run}?force=true"), &Value::Null).await;
+        assert_eq!(kept.fault(), (409, "conflict/old-member".to_owned()));
+    }
+
+    serving.shutdown().await;
+    nodes[behind].restart().await;
+    for node in &nodes {
+        wait_until("the upgraded node to be there", async || {
+            (make(node).await.status < 300).then_some(())
+        })
+        .await;
+    }
+    stop(&mut nodes).await;
+}

@@ -1,0 +1,452 @@
+//! The work of the leader: it places attempts on agents, and tells the agents what to start and
+//! stop.
+//!
+//! All work is derived from the pending work of the engine. After a change, only the affected runs
+//! are checked; a new leader checks all runs. The leader remembers the messages of each session
+//! only to avoid duplicates. If this information is lost, messages are repeated, but no work is
+//! lost.
+
+mod draining;
+pub(crate) mod executors;
+mod placing;
+mod queued;
+mod quotas;
+mod references;
+mod sessions;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+use executors::{CustomTaskWork, Executors};
+use queued::QueuedEvents;
+use references::UnresolvedRuns;
+use sessions::Session;
+use sha2::{Digest, Sha256};
+use tenon_engine::claims::{ClaimUse, Files};
+use tenon_engine::command::CancelMode;
+use tenon_engine::custom::ExecutorResponse;
+use tenon_engine::plan::{Packing, Scheduler, WaitingAttempt};
+use tenon_engine::work::Work;
+use tenon_engine::{AttemptId, Engine, Report, RunId};
+use tenon_intake::RunMaterials;
+use tenon_journal::bugs;
+use tenon_proto::agent::v1::claim_use::From;
+use tenon_proto::agent::v1::coordinator_message::Message;
+use tenon_proto::agent::v1::{
+    CoordinatorMessage, DelegatedTask, Delegation, EndRun, Remembering, RunSpec, RunWish, Stop,
+    TaskInvocation,
+};
+use tenon_tekton::pod::Pod;
+
+use crate::coordinator::Options;
+use crate::masking::SecretValues;
+use crate::replica::AgentRecord;
+use crate::wire;
+
+/// The ID of a session with an agent or a custom task executor. It is assigned by the connection
+/// layer.
+pub type SessionId = u64;
+/// The replicated records of all agents, by agent name.
+type Agents = BTreeMap<String, AgentRecord>;
+/// Messages for agents, each with the ID of the session through which it is sent.
+type Messages = Vec<(SessionId, Box<CoordinatorMessage>)>;
+
+/// The in-memory state that only the leader maintains. It is not replicated, so each new leader
+/// starts from scratch.
+#[derive(Default)]
+pub(crate) struct LeaderDuties {
+    grace_ms: u64,
+    /// True if each attempt can be placed on any agent, regardless of labels and resources. This is
+    /// for `tenon run`, which has only one agent.
+    any_agent: bool,
+    packing: Packing,
+    /// Whether agents snapshot an attempt's storage claims when it ends. A run can override this
+    /// setting.
+    saves_claims: bool,
+    /// Maps each shared storage claim's `namespace/name` to its directory. Only `tenon run` uses
+    /// this field.
+    directories: Arc<BTreeMap<String, String>>,
+    /// The sessions of the connected agents, by agent name.
+    sessions: BTreeMap<String, Session>,
+    /// The name of the agent in each session, by session ID.
+    names: BTreeMap<SessionId, String>,
+    /// For each run, the agents that have received messages about it. They must be notified when
+    /// the run ends.
+    informed_agents: BTreeMap<RunId, BTreeSet<String>>,
+    loaded: BTreeMap<RunId, LoadedMaterials>,
+    without_grace_period: BTreeSet<RunId>,
+    /// Runs that have changed, so that the leader must check their pending work.
+    changed: BTreeSet<RunId>,
+    /// Chooses agents for waiting attempts. It knows the capacity of all agents.
+    board: Scheduler,
+    /// The attempts of each run that are waiting for an agent.
+    waiting: BTreeMap<RunId, BTreeSet<AttemptId>>,
+    /// Whether the scheduler must run again, because the free capacity or the set of waiting
+    /// attempts has changed.
+    plan_due: bool,
+    queued: QueuedEvents,
+    /// Whether the scheduler has the quotas that are currently stored.
+    has_current_quotas: bool,
+    /// The attempts that must fail because they can never fit into their quota, with the messages.
+    rejections: BTreeMap<AttemptId, String>,
+    /// Agents that are being drained and have a deadline, which the leader must check.
+    draining: BTreeSet<String>,
+    /// The connected custom task executors and their scheduled calls.
+    pub(crate) executors: Executors,
+    /// Runs whose remote references must be fetched.
+    pub(crate) references: UnresolvedRuns,
+}
+
+struct LoadedMaterials {
+    materials: RunMaterials,
+    secrets: Arc<SecretValues>,
+    /// The digest of the values that `secrets` was created from.
+    digest: [u8; 32],
+}
+
+impl LeaderDuties {
+    pub(crate) fn new(options: &Options) -> LeaderDuties {
+        let &Options { grace_ms, any_agent, packing, saves_claims, .. } = options;
+        let references = UnresolvedRuns::new(options.follow_again_ms);
+        let (board, directories) = (Scheduler::new(packing), Arc::new(options.claims.clone()));
+        let base = LeaderDuties { directories, board, references, ..LeaderDuties::default() };
+        LeaderDuties { grace_ms, any_agent, packing, saves_claims, ..base }
+    }
+
+    /// Starts the leader duties after an election, beginning with a check of all runs and agents.
+    pub(crate) fn start(&mut self, engine: &Engine, agents: &Agents) {
+        self.changed.extend(engine.runs());
+        engine
+            .claim_locations()
+            .for_each(|(claim, seat)| self.board.set_claim_location(claim, seat));
+        for name in agents.keys() {
+            self.update_agent(name, engine, agents);
+        }
+        self.plan_due = true;
+    }
+
+    /// Stops the leader duties. Returns the agent and executor sessions that the caller must close.
+    pub(crate) fn stop(&mut self) -> Vec<SessionId> {
+        let sessions = std::mem::take(&mut self.sessions);
+        let executors = std::mem::take(&mut self.executors);
+        let LeaderDuties { grace_ms, any_agent, packing, saves_claims, .. } = *self;
+        let (board, directories) = (Scheduler::new(packing), self.directories.clone());
+        let references = self.references.cleared();
+        let base = LeaderDuties { directories, board, references, ..LeaderDuties::default() };
+        *self = LeaderDuties { grace_ms, any_agent, packing, saves_claims, ..base };
+        sessions.into_values().map(|session| session.id).chain(executors.sessions()).collect()
+    }
+
+    /// Disables the grace period for stopping a run's attempts. Agents that are already stopping an
+    /// attempt receive a new stop request.
+    pub(crate) fn skip_grace_period(&mut self, run: RunId) {
+        self.without_grace_period.insert(run);
+        self.changed.insert(run);
+        for agent in self.informed_agents.get(&run).into_iter().flatten() {
+            let sent = self.sessions.get_mut(agent).and_then(|session| session.sent.get_mut(&run));
+            sent.into_iter().for_each(|sent| sent.stopped.clear());
+        }
+    }
+
+    /// Marks runs as changed, so that the leader checks them for pending work.
+    pub(crate) fn mark_changed(&mut self, runs: impl IntoIterator<Item = RunId>) {
+        self.changed.extend(runs);
+    }
+
+    /// Removes the leader's data about a run that has ended, and tells the agents to delete the
+    /// files of this run. If `keep_claims` is true, the agents keep its storage claims.
+    pub(crate) fn remove_run(
+        &mut self,
+        run: RunId,
+        agents: &BTreeSet<String>,
+        keep_claims: bool,
+        out: &mut Messages,
+    ) {
+        self.loaded.remove(&run);
+        self.references.set(run, false);
+        self.without_grace_period.remove(&run);
+        self.set_waiting(run, Vec::new());
+        self.board.release_quota(run);
+        self.executors.set_work(run, "", Vec::new(), 0);
+        self.plan_due = true;
+        for agent in self.informed_agents.remove(&run).into_iter().flatten() {
+            if let Some(session) = self.sessions.get_mut(&agent) {
+                session.sent.remove(&run);
+            }
+        }
+        for session in agents.iter().filter_map(|agent| self.sessions.get(agent)) {
+            let end = EndRun { run_id: run.to_string(), keep_claims };
+            out.push((session.id, message(Message::EndRun(end))));
+        }
+    }
+
+    /// Keeps the decrypted Secrets and ConfigMaps of a run in memory.
+    pub(crate) fn store_materials(&mut self, run: RunId, materials: RunMaterials) {
+        let values = materials.values_to_mask();
+        let add = |all: Sha256, value: &String| all.chain_update(Sha256::digest(value));
+        let digest: [u8; 32] = values.iter().fold(Sha256::new(), add).finalize().into();
+        // The search index of large Secrets is expensive, so runs with equal Secrets share it.
+        let secrets = match self.loaded.values().find(|other| other.digest == digest) {
+            Some(other) => Arc::clone(&other.secrets),
+            None => Arc::new(SecretValues::new(values)),
+        };
+        self.loaded.insert(run, LoadedMaterials { materials, secrets, digest });
+    }
+
+    /// Evicts a run's decrypted Secrets and ConfigMaps from memory after the stored versions have
+    /// changed. They must then be decrypted again.
+    pub(crate) fn remove_materials(&mut self, run: RunId) {
+        self.loaded.remove(&run);
+    }
+
+    /// Returns true if the decrypted Secrets and ConfigMaps of the run are in memory.
+    pub(crate) fn has_materials(&self, run: RunId) -> bool {
+        self.loaded.contains_key(&run)
+    }
+
+    /// Replaces the run's Secrets in an agent's report with placeholders, before the report is
+    /// stored.
+    pub(crate) fn hide_secrets(&self, run: RunId, report: &mut Report, engine: &Engine) {
+        if let Some(loaded) = self.loaded.get(&run) {
+            loaded.secrets.hide(report, |value| engine.compares_with(run, value));
+        }
+    }
+
+    /// Replaces the run's Secrets in an executor's answer with placeholders, before the answer is
+    /// stored.
+    pub(crate) fn hide_secrets_in_answer(
+        &self,
+        run: RunId,
+        answer: &mut ExecutorResponse,
+        engine: &Engine,
+    ) {
+        if let Some(loaded) = self.loaded.get(&run) {
+            loaded.secrets.hide_secrets_in_answer(answer, |value| engine.compares_with(run, value));
+        }
+    }
+
+    /// Replaces the run's Secrets in log lines of a custom task with `***`.
+    pub(crate) fn mask_lines(&self, run: RunId, lines: &mut [String]) {
+        if let Some(loaded) = self.loaded.get(&run) {
+            lines.iter_mut().for_each(|line| loaded.secrets.mask(line));
+        }
+    }
+
+    /// Restores the run's secret values in JSON that is sent to an agent, by replacing their
+    /// placeholders.
+    pub(crate) fn reveal_secrets(&self, run: RunId, json: String) -> String {
+        match self.loaded.get(&run) {
+            Some(loaded) => loaded.secrets.reveal_in_json(json),
+            None => json,
+        }
+    }
+
+    /// Returns the runs whose pending work the leader must check, and clears the list.
+    pub(crate) fn take_changed(&mut self) -> BTreeSet<RunId> {
+        std::mem::take(&mut self.changed)
+    }
+
+    /// Processes a run's pending work. Sends agents any messages they have not been sent yet, and
+    /// collects the attempts that are waiting for an agent.
+    pub(crate) fn process_pending_work(
+        &mut self,
+        engine: &Engine,
+        run: RunId,
+        steady: u64,
+        out: &mut Messages,
+    ) {
+        self.references.set(run, engine.is_resolving(run));
+        let (mut waiting, mut custom) = (Vec::new(), Vec::new());
+        for work in engine.pending_work_of(run) {
+            match work {
+                Work::Place { attempt, since, not_before, mut requirements } => {
+                    if self.any_agent {
+                        // There is only one agent. An attempt with requirements that this agent
+                        // does not meet would wait forever.
+                        let requirements = Arc::make_mut(&mut requirements);
+                        requirements.node_selector.clear();
+                        requirements.demands.clear();
+                        requirements.affinity.clear();
+                        requirements.preferences.clear();
+                        (requirements.home, requirements.apart, requirements.near) =
+                            (None, None, None);
+                        requirements.cpu_millis = 0;
+                        requirements.memory_bytes = 0;
+                    }
+                    waiting.push(WaitingAttempt { attempt, since, not_before, requirements });
+                }
+                Work::Start { attempt, agent } => self.start_attempt(engine, attempt, &agent, out),
+                Work::Stop { attempt, agent, reason } => {
+                    self.stop_attempt(&attempt, &agent, reason.as_str(), out);
+                }
+                Work::Custom { attempt, kind, next } => {
+                    let decisions = engine.custom(&attempt).map_or(0, |it| it.decisions.len());
+                    custom.push(CustomTaskWork { attempt, kind, next, decisions });
+                }
+                Work::CancelOnCluster { run, agent, mode } => {
+                    self.end_cluster_run(run, &agent, mode, out);
+                }
+                Work::EndRun { .. } | Work::Resolve { .. } => {}
+            }
+        }
+        self.plan_due = true;
+        self.apply_quota(engine, run, &mut waiting);
+        self.set_waiting(run, waiting);
+        let (namespace, _) = engine.name_of(run).unwrap_or_default();
+        self.executors.set_work(run, namespace, custom, steady);
+    }
+
+    /// Tells an agent to stop an attempt, unless the agent is not connected or was already told.
+    fn stop_attempt(&mut self, attempt: &AttemptId, agent: &str, reason: &str, out: &mut Messages) {
+        let hurry = self.without_grace_period.contains(&attempt.run);
+        let session = self.sessions.get_mut(agent);
+        let Some(session) = session.filter(|session| session.is_welcomed) else { return };
+        self.informed_agents.entry(attempt.run).or_default().insert(agent.to_owned());
+        if session.sent.entry(attempt.run).or_default().stopped.insert(attempt.clone()) {
+            let stop = Stop {
+                attempt: Some(wire::attempt_to_wire(attempt)),
+                reason: reason.to_owned(),
+                grace_ms: if hurry { 0 } else { self.grace_ms },
+            };
+            out.push((session.id, message(Message::Stop(stop))));
+        }
+    }
+
+    fn start_attempt(
+        &mut self,
+        engine: &Engine,
+        attempt: AttemptId,
+        agent: &str,
+        out: &mut Messages,
+    ) {
+        let Some(session) = self.sessions.get(agent) else { return };
+        let sent = session.sent.get(&attempt.run);
+        if !session.is_welcomed || sent.is_some_and(|sent| sent.started.contains(&attempt)) {
+            return;
+        }
+        let is_prepared = sent.is_some_and(|sent| sent.prepared);
+        let spec = (!is_prepared).then(|| self.run_spec(engine, attempt.run));
+        let Some(invocation) = self.task_invocation(engine, &attempt) else { return };
+        let Some(session) = self.sessions.get_mut(agent) else { return };
+        self.informed_agents.entry(attempt.run).or_default().insert(agent.to_owned());
+        let sent = session.sent.entry(attempt.run).or_default();
+        sent.prepared = true;
+        out.extend(spec.map(|spec| (session.id, message(Message::Prepare(spec)))));
+        out.push((session.id, message(Message::Start(invocation))));
+        sent.started.insert(attempt);
+    }
+
+    fn task_invocation(&self, engine: &Engine, attempt: &AttemptId) -> Option<TaskInvocation> {
+        let pod = engine.pod(attempt)?;
+        let loaded = self.loaded.get(&attempt.run)?;
+        let selected = loaded.materials.select(pod);
+        let delegated = engine.delegated_task(attempt);
+        let uses = engine.claim_uses(attempt);
+        let of_others = uses.iter().filter(|used| used.owner != attempt.run);
+        let pod_json = serde_json::to_string(pod)
+            .expect("a Pod has only string keys, so it is always valid JSON");
+        Some(TaskInvocation {
+            attempt: Some(wire::attempt_to_wire(attempt)),
+            pod_json: loaded.secrets.reveal_in_json(pod_json),
+            config_maps_json: selected.config_maps_json,
+            secrets_json: selected.secrets_json,
+            mask: loaded.materials.values_to_mask(),
+            claims: self.claim_directories(pod),
+            claims_of: of_others.map(|used| (used.name.clone(), used.owner.to_string())).collect(),
+            claim_uses: self.claim_uses(&uses),
+            traceparents: engine.traceparents(attempt).into_iter().collect(),
+            // The coordinator adds the artifacts, because their limits are not part of the engine.
+            artifacts: Vec::new(),
+            remembering: engine
+                .cached_images(attempt)
+                .map(|images| Remembering { images: images.into_iter().collect() }),
+            delegated: delegated.map(|task| DelegatedTask {
+                pipeline_task: task.pipeline_task,
+                matrix_index: task.row,
+            }),
+        })
+    }
+}
+
+impl LeaderDuties {
+    /// Returns the information about a run that an agent needs before it starts the first attempt
+    /// of the run.
+    fn run_spec(&self, engine: &Engine, run: RunId) -> RunSpec {
+        let (namespace, name) = engine.name_of(run).unwrap_or_default();
+        let whole = self
+            .loaded
+            .get(&run)
+            .and_then(|loaded| Some((loaded, loaded.materials.whole.clone()?)));
+        let delegation = whole.map(|(loaded, run_json)| {
+            let all = loaded.materials.all();
+            Delegation {
+                run_json,
+                config_maps_json: all.config_maps_json,
+                secrets_json: all.secrets_json,
+                mask: loaded.materials.values_to_mask(),
+            }
+        });
+        RunSpec {
+            run_id: run.to_string(),
+            namespace: namespace.to_owned(),
+            name: name.to_owned(),
+            delegation,
+            ..RunSpec::default()
+        }
+    }
+
+    /// Tells an agent to cancel a run on its Kubernetes cluster, unless the agent is not connected
+    /// or was already told.
+    fn end_cluster_run(&mut self, run: RunId, agent: &str, mode: CancelMode, out: &mut Messages) {
+        let session = self.sessions.get_mut(agent).filter(|session| session.is_welcomed);
+        let Some(session) = session else { return };
+        self.informed_agents.entry(run).or_default().insert(agent.to_owned());
+        if session.sent.entry(run).or_default().wished.replace(mode) != Some(mode) {
+            let wish = RunWish { run_id: run.to_string(), status: mode.as_str().to_owned() };
+            out.push((session.id, message(Message::RunWish(wish))));
+        }
+    }
+
+    /// Returns the directories of the shared storage claims that the Pod uses. The result is empty
+    /// except in `tenon run`.
+    fn claim_directories(&self, pod: &Pod) -> HashMap<String, String> {
+        if self.directories.is_empty() {
+            return HashMap::new();
+        }
+        let claims = pod.claims().into_keys();
+        let known = claims.filter_map(|name| {
+            let path = self.directories.get(&format!("{}/{name}", pod.namespace))?;
+            Some((name.to_owned(), path.clone()))
+        });
+        known.collect()
+    }
+
+    /// Describes how an agent must handle each of an attempt's storage claims: where to get the
+    /// files, and whether to save them afterwards.
+    ///
+    /// The result is empty in `tenon run`, where all files stay on one agent.
+    fn claim_uses(&self, uses: &[ClaimUse]) -> Vec<tenon_proto::agent::v1::ClaimUse> {
+        let counted = uses.iter().filter(|used| !self.any_agent && used.moves > 0);
+        let moves = |used: &ClaimUse| match bugs::is_on(bugs::Bug::StaleWorkspace) {
+            true => 1,
+            false => used.moves,
+        };
+        counted
+            .map(|used| tenon_proto::agent::v1::ClaimUse {
+                name: used.name.clone(),
+                owner: used.owner.to_string(),
+                moves: moves(used),
+                from: Some(match &used.files {
+                    Files::None => From::Empty(true),
+                    Files::Saved(snapshot) => From::Snapshot(snapshot.clone()),
+                    Files::AtHome => From::OnlyHere(true),
+                }),
+                save: used.writes && used.saves.unwrap_or(self.saves_claims),
+            })
+            .collect()
+    }
+}
+
+fn message(message: Message) -> Box<CoordinatorMessage> {
+    Box::new(CoordinatorMessage { message: Some(message) })
+}
