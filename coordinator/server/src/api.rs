@@ -30,12 +30,12 @@ use super::Limits;
 use super::access::{Caller, now};
 use super::active_requests::ActiveRequest;
 use super::logs::LogIndexCache;
-use super::recent_runs::RecentRuns;
 use super::results::SearchIndex;
-use super::shells::Shells;
 use super::snapshot_access::parse_snapshots;
-use super::submission::{create_idempotency_key, prepare_run};
-use super::subscription::newest_seq;
+use crate::agents::shells::Shells;
+use crate::events::subscription::newest_seq;
+use crate::runs::submission::{create_idempotency_key, prepare_run};
+use crate::statistics::recent_runs::RecentRuns;
 
 /// Maximum size, in bytes, of manifests that are processed on the current thread. Larger ones are
 /// processed on a separate thread, so that they do not delay other requests.

@@ -19,7 +19,7 @@ use tenon_replica::replica::{ObjectKey, StoredObject};
 use tenon_tekton::names::is_subdomain;
 
 use crate::api::{Api, RequestContext};
-use crate::repositories::as_operator;
+use crate::triggers::repositories::as_operator;
 
 /// The kind under which the cluster stores the Secrets of namespaces.
 const SECRET: &str = "Secret";

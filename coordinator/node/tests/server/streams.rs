@@ -5,8 +5,8 @@ use tenon_history::StoredEvent;
 use tenon_proto::control::v1::control_client::ControlClient;
 use tenon_proto::control::v1::events_client::EventsClient;
 use tenon_proto::control::v1::{EventBatch, GetRunRequest, SubscribeRequest};
-use tenon_server::event_filter::EventFilter;
-use tenon_server::record_selector::{RecordSelector, read_records};
+use tenon_server::events::event_filter::EventFilter;
+use tenon_server::events::record_selector::{RecordSelector, read_records};
 use tonic::transport::Channel;
 
 use super::*;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tenon_replica::fault::{Fault, Result};
 use tenon_trust::{Certificate, Grant, Grants, Millis, Role, Scope, Subject, Trust};
 
-use crate::session::BROWSER_SUFFIX;
+use crate::identity::session::BROWSER_SUFFIX;
 
 /// The authenticated identity of a client.
 #[derive(Clone, Debug)]

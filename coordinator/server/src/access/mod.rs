@@ -43,7 +43,7 @@ use super::fault::to_status;
 use super::http::{fault_response, open_route};
 use super::kubernetes;
 use super::pools::wait_for_pool_certificate;
-use super::session;
+use crate::identity::session;
 use failed_logins::is_failed_login;
 pub use origin::is_web_socket;
 use revocable_body::{RevocableBody, Termination};

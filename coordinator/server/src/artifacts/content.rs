@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::api::Api;
-use crate::files::ClusterChunks;
+use crate::storage::files::ClusterChunks;
 
 /// The number of artifacts whose lists of files are cached.
 const CACHE_CAPACITY: usize = 8;

@@ -6,10 +6,10 @@ use tenon_proto::control::v1::{EventBatch, SubscribeRequest};
 use tonic::{Request, Response, Status};
 
 use super::{ResponseStream, Service, request_context};
-use crate::batch::LineBatch;
-use crate::event_buffer::JsonLines;
+use crate::events::batch::LineBatch;
+use crate::events::event_buffer::JsonLines;
+use crate::events::subscription::StreamItem;
 use crate::fault::to_status;
-use crate::subscription::StreamItem;
 
 #[tonic::async_trait]
 impl Events for Service {

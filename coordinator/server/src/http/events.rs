@@ -11,8 +11,8 @@ use tenon_replica::fault::{Fault, Result};
 
 use super::{ApiCall, content};
 use crate::access::StreamErrorFormat;
-use crate::batch::parse_seq;
-use crate::subscription::{StreamItem, Subscription};
+use crate::events::batch::parse_seq;
+use crate::events::subscription::{StreamItem, Subscription};
 
 /// The format in which a client gets an event stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use tenon_replica::fault::{Fault, Result};
 
 use super::{ApiCall, json};
 use crate::api::Api;
-use crate::id_tokens::now_seconds;
+use crate::identity::id_tokens::now_seconds;
 
 pub async fn get(call: ApiCall) -> Result<Response> {
     Ok(json(&call.api.get_issuer(GetIssuerRequest {}, call.context).await?))

@@ -8,8 +8,8 @@ use tenon_proto::control::v1::WhoAmIResponse;
 use tenon_replica::fault::{Fault, Result};
 
 use super::{ApiCall, content, json};
-use crate::pipelines::PipelineFilter;
-use crate::session;
+use crate::identity::session;
+use crate::statistics::pipelines::PipelineFilter;
 
 /// Handles `GET /v1/runs/{id}/tasks`.
 pub async fn tasks(mut call: ApiCall) -> Result<Response> {

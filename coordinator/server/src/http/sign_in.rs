@@ -9,7 +9,7 @@ use tenon_replica::fault::{Fault, Result};
 use super::{ApiCall, content, json};
 use crate::access::AuditOutcome;
 use crate::fault::http_status;
-use crate::session::{find_cookie, session_cookie};
+use crate::identity::session::{find_cookie, session_cookie};
 use crate::sign_in::{ATTEMPT_SECONDS, ProviderRedirect};
 
 /// The operation ID of the route to which providers redirect. Unlike other routes, it ignores

@@ -22,8 +22,8 @@ use super::cache::load_run;
 use super::errors::Result;
 use super::responses::content;
 use crate::access::now;
-use crate::event_buffer::{DecodedEvent, DecodedEvents};
-use crate::subscription::{StreamItem, Subscription};
+use crate::events::event_buffer::{DecodedEvent, DecodedEvents};
+use crate::events::subscription::{StreamItem, Subscription};
 
 /// The step or sidecar whose output a client has requested with `kubectl logs`.
 struct StepContainer {

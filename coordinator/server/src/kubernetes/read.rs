@@ -19,7 +19,7 @@ use super::cache::{CachedObject, ObjectSource, WatchCache, load_run};
 use super::errors::Result;
 use super::{namespaces, quotas, settings};
 use crate::access::{Caller, now};
-use crate::old_page_tokens;
+use crate::runs::old_page_tokens;
 
 /// Number of runs that are read from the history at once.
 const RUNS_PER_BATCH: usize = 256;

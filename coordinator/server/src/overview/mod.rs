@@ -17,8 +17,8 @@ use tenon_tekton::graph::dependencies;
 use tenon_tekton::v1::{PipelineRun, PipelineTask};
 
 use crate::api::{Api, RequestContext};
-use crate::event_buffer::DecodedEvents;
-use crate::subscription::StreamItem;
+use crate::events::event_buffer::DecodedEvents;
+use crate::events::subscription::StreamItem;
 
 /// Maximum length, in bytes, of the annotations in the response. Longer ones are omitted, because
 /// `kubectl apply` stores complete documents in an annotation.

@@ -29,7 +29,7 @@ use super::stored_run::StoredRun;
 use super::token;
 use crate::access::Caller;
 use crate::api::{Api, RequestContext};
-use crate::subscription::newest_seq;
+use crate::events::subscription::newest_seq;
 
 /// Number of items on a page if the request does not specify a page size.
 const DEFAULT_PAGE_SIZE: i32 = 50;

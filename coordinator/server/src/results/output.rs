@@ -15,8 +15,8 @@ use tenon_reporter::logs::Records as _;
 use tokio::time::Instant;
 
 use crate::api::{Api, RequestContext};
-use crate::event_buffer::{DecodedEvent, DecodedEvents};
-use crate::subscription::{StreamItem, Subscription};
+use crate::events::event_buffer::{DecodedEvent, DecodedEvents};
+use crate::events::subscription::{StreamItem, Subscription};
 
 /// Approximate maximum size, in bytes, of the pieces in which the output of a run is sent.
 const MAX_PIECE_BYTES: usize = 32 << 10;

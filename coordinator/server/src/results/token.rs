@@ -4,7 +4,7 @@ use tenon_query::ListPosition;
 use tenon_query::page_token::PageToken;
 use tenon_replica::fault::{Fault, Result};
 
-use crate::old_page_tokens;
+use crate::runs::old_page_tokens;
 
 /// The parameters of a list request, which must stay the same across all pages.
 #[derive(Clone, Copy, Debug)]

@@ -14,7 +14,7 @@ use tenon_trust::{
 
 use crate::access::now;
 use crate::api::{Api, RequestContext};
-use crate::tokens::{describe_grants, describe_token, new_token_record};
+use crate::identity::tokens::{describe_grants, describe_token, new_token_record};
 
 /// Maximum number of personal tokens per person, including recently expired ones.
 const MAX_PERSONAL_TOKENS: usize = 100;

@@ -25,7 +25,7 @@ use tokio::time::Instant;
 
 use crate::access::{Caller, CallerIdentity};
 use crate::api::{Api, RequestContext};
-use crate::files::ClusterChunks;
+use crate::storage::files::ClusterChunks;
 pub use downloads::Downloads;
 use downloads::WantedChunk;
 

@@ -11,15 +11,15 @@ use tenon_proto::control::v1::{
 use tenon_query::test_reports::TestsView;
 
 use super::{GET, POST, ResponseContent, Route, STREAM, handler, schema};
-use crate::files::FilesView;
 use crate::http::query_parameters::{
     EVENTS, EVENTS_OF_RUN, LIST_RUNS, LOG_MARKS, LOGS, PIPELINES, REMOVE_RUN, SEARCH_LOGS, SUBMIT,
     TESTS, WORKSPACE_FILE,
 };
 use crate::http::{events, logs, pages, retention, runs};
 use crate::overview::RunTasks;
-use crate::pipelines::PipelinesView;
-use crate::queue::QueueView;
+use crate::runs::queue::QueueView;
+use crate::statistics::pipelines::PipelinesView;
+use crate::storage::files::FilesView;
 
 pub fn routes() -> &'static [Route] {
     &[

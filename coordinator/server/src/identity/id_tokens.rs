@@ -11,7 +11,7 @@ use tenon_proto::control::v1::{
 use tenon_replica::fault::{Fault, Result};
 use tenon_replica::threads::apply_thread::now;
 
-use super::api::{Api, RequestContext};
+use crate::api::{Api, RequestContext};
 
 /// Returns the current time in seconds since 1970.
 pub fn now_seconds() -> i64 {
@@ -79,7 +79,7 @@ impl Api {
     }
 
     /// Changes the stored settings or keys for ID tokens before the deadline of the request.
-    pub(super) async fn change_issuer(
+    pub(crate) async fn change_issuer(
         &self,
         change: &(dyn Fn(&mut Issuer) -> Result<()> + Sync),
         context: &RequestContext,

@@ -19,11 +19,11 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::Streaming;
 
-use super::access::Caller;
-use super::api::{Api, RequestContext};
-use super::snapshot_access::parse_snapshots;
-use super::subscription::StreamItem;
-use crate::event_buffer::DecodedEvents;
+use crate::access::Caller;
+use crate::api::{Api, RequestContext};
+use crate::events::event_buffer::DecodedEvents;
+use crate::events::subscription::StreamItem;
+use crate::snapshot_access::parse_snapshots;
 
 /// The timeout for an agent to connect after a user has requested a shell.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);

@@ -20,10 +20,10 @@ use tenon_proto::control::v1::{
 use tenon_query::fields;
 use tenon_replica::fault::{Fault, Result};
 
+use super::repositories::as_operator;
 use crate::access::now;
 use crate::api::{Api, RequestContext};
-use crate::queue::WaitingView;
-use crate::repositories::as_operator;
+use crate::runs::queue::WaitingView;
 
 /// The maximum length of a comment on a decision, in bytes.
 const MAX_MESSAGE_BYTES: usize = 4096;

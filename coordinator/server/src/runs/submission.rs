@@ -13,8 +13,8 @@ use tenon_replica::command::IdempotencyKey;
 use tenon_replica::fault::{self, Fault, Result};
 use tenon_tekton::load::Source;
 
-use super::access::now;
 use super::resolved;
+use crate::access::now;
 
 /// The prefixes of the idempotency keys with which coordinators start runs themselves.
 const COORDINATOR_KEY_PREFIXES: [&str; 3] = ["repository-", "schedule-", "task-"];

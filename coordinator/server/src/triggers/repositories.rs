@@ -18,8 +18,8 @@ use tenon_replica::replica::ObjectKey;
 use tenon_tekton::duration::GoDuration;
 use tenon_tekton::names::is_subdomain;
 
-use super::access::{Caller, now};
-use super::api::{Api, RequestContext};
+use crate::access::{Caller, now};
+use crate::api::{Api, RequestContext};
 
 /// Minimum interval, in milliseconds, at which the cluster can check a Git repository for new
 /// commits.
@@ -192,7 +192,7 @@ impl Api {
 
     /// Returns the settings of a Git repository and their stored version. Fails if the repository
     /// does not exist or the caller has no access to it.
-    pub(super) async fn find_repository(
+    pub(crate) async fn find_repository(
         &self,
         name: &str,
         context: &RequestContext,
@@ -207,7 +207,7 @@ impl Api {
             .ok_or_else(|| no_such_repository(name))
     }
 
-    pub(super) async fn visible_repositories(
+    pub(crate) async fn visible_repositories(
         &self,
         context: &RequestContext,
     ) -> Result<Vec<StoredRepository>> {
@@ -219,7 +219,7 @@ impl Api {
 
     /// Returns all stored objects of a kind. Objects written by a newer release are skipped if this
     /// release cannot parse them.
-    pub(super) async fn read_all<T: DeserializeOwned + Send + 'static>(
+    pub(crate) async fn read_all<T: DeserializeOwned + Send + 'static>(
         &self,
         kind: &'static str,
         namespace: Option<String>,
@@ -228,7 +228,7 @@ impl Api {
     }
 
     /// Returns a stored object and its version, or `None` if it does not exist.
-    pub(super) async fn read_stored<T: DeserializeOwned>(
+    pub(crate) async fn read_stored<T: DeserializeOwned>(
         &self,
         key: ObjectKey,
     ) -> Result<Option<(T, u64)>> {
@@ -242,7 +242,7 @@ impl Api {
     }
 
     /// Stores an object. Fails if another request has changed the object since `version`.
-    pub(super) async fn write_stored(
+    pub(crate) async fn write_stored(
         &self,
         key: ObjectKey,
         content: &(impl Serialize + Sync),

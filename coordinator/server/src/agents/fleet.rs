@@ -11,8 +11,8 @@ use tenon_replica::command::{AgentChange, ChangeAgent};
 use tenon_replica::fault::{Fault, Result};
 use tenon_tekton::duration::GoDuration;
 
-use super::access::now;
-use super::api::{Api, RequestContext};
+use crate::access::now;
+use crate::api::{Api, RequestContext};
 
 impl Api {
     pub async fn list_agents(

@@ -12,8 +12,8 @@ use tenon_query::fields;
 use tenon_replica::command::ClearCache;
 use tenon_replica::fault::Result;
 
-use super::access::now;
-use super::api::{Api, RequestContext};
+use crate::access::now;
+use crate::api::{Api, RequestContext};
 
 impl Api {
     /// Lists the task results in the cache that the caller may see. The most recently used ones

@@ -7,11 +7,11 @@ use tenon_query::fields;
 use tenon_replica::fault::{Fault, Result};
 use tenon_replica::metrics::OpenStreamGuard;
 
+use super::event_buffer::EventBuffer;
+use super::event_filter::EventFilter;
+use super::subscription::{StreamTimeouts, Subscription, newest_seq};
 use crate::Limits;
 use crate::api::{Api, RequestContext, stopping_error};
-use crate::event_buffer::EventBuffer;
-use crate::event_filter::EventFilter;
-use crate::subscription::{StreamTimeouts, Subscription, newest_seq};
 
 impl Api {
     /// Opens an event stream. Without `follow`, the stream ends after all events that were

@@ -13,8 +13,8 @@ use tenon_replica::fault::{Fault, Result};
 use tenon_schedule::{Overlap, Schedule as StoredSchedule, ScheduleAction};
 use tenon_tekton::names::is_subdomain;
 
-use super::access::now;
-use super::api::{Api, RequestContext};
+use crate::access::now;
+use crate::api::{Api, RequestContext};
 
 impl Api {
     /// Adds a schedule, replacing any schedule with the same name.

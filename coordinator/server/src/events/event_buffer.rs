@@ -7,7 +7,7 @@ use tenon_journal::output::{self, Chunk, Line};
 use tenon_replica::fault::{Fault, Result};
 use tenon_reporter::json::JsonLineWriter;
 
-use crate::batch::LineBatch;
+use super::batch::LineBatch;
 
 /// Buffers a subscription's events until the consumer takes them.
 pub trait EventBuffer: Default + Send + Sync {

@@ -22,10 +22,10 @@ use tenon_trust::{
 };
 use tokio::time::Instant;
 
-use super::access::{Caller, CallerIdentity, now};
-use super::api::{Api, RequestContext};
-use super::http::denied_operations;
 use super::tokens::{describe_grants, describe_token, new_token_record};
+use crate::access::{Caller, CallerIdentity, now};
+use crate::api::{Api, RequestContext};
+use crate::http::denied_operations;
 
 /// Time for which a join token is valid, if the request does not specify it.
 const DEFAULT_JOIN_TOKEN_VALIDITY: Duration = Duration::from_secs(3600);
@@ -294,7 +294,7 @@ impl Api {
         Ok(RevokeCertificateResponse {})
     }
 
-    pub(super) async fn change_trust(
+    pub(crate) async fn change_trust(
         &self,
         change: Change,
         context: &RequestContext,

@@ -14,8 +14,8 @@ use tokio::time::Instant;
 
 use crate::access::now;
 use crate::api::{Api, RequestContext};
-use crate::event_buffer::DecodedEvents;
-use crate::subscription::StreamItem;
+use crate::events::event_buffer::DecodedEvents;
+use crate::events::subscription::StreamItem;
 
 impl Api {
     /// Returns the weekly statistics of a pipeline, and the trends of its tasks.

@@ -14,8 +14,8 @@ use tenon_proto::control::v1::{
 };
 use tenon_replica::fault::{Fault, Result};
 
-use super::access::now;
-use super::api::{Api, RequestContext};
+use crate::access::now;
+use crate::api::{Api, RequestContext};
 
 impl Api {
     /// Lists the recent webhook deliveries of one Git repository, or of all repositories that the

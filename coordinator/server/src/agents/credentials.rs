@@ -9,8 +9,8 @@ use tenon_proto::agent::v1::{
 use tenon_replica::attempt_from_wire;
 use tenon_replica::fault::{Fault, Result};
 
-use super::api::{Api, RequestContext};
-use super::id_tokens::{now_seconds, to_fault};
+use crate::api::{Api, RequestContext};
+use crate::identity::id_tokens::{now_seconds, to_fault};
 
 /// The audience of the token with which the agent's command reads external secrets.
 const SECRETS_AUDIENCE: &str = "tenon-external-secrets";

@@ -7,10 +7,10 @@ use tenon_proto::control::v1::{GetRunActivityRequest, RunActivity, RunDecision, 
 use tenon_query::fields;
 use tenon_replica::fault::Result;
 
+use super::queue::find_approvals;
 use crate::api::{Api, RequestContext};
-use crate::event_buffer::{DecodedEvent, DecodedEvents};
-use crate::queue::find_approvals;
-use crate::subscription::StreamItem;
+use crate::events::event_buffer::{DecodedEvent, DecodedEvents};
+use crate::events::subscription::StreamItem;
 
 impl Api {
     /// Returns the approvals and rejections of a run, and the person who started it again.

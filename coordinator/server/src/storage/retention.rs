@@ -15,8 +15,8 @@ use tenon_replica::fault::{Fault, Result};
 use tenon_replica::retention::rules::{Pin, Rule, check};
 use tenon_replica::retention::skipped::{SKIPPED_TIME, SkippedTime};
 
-use super::access::now;
-use super::api::{Api, RequestContext};
+use crate::access::now;
+use crate::api::{Api, RequestContext};
 
 /// Maximum number of runs that a response about retention contains.
 const MAX_LISTED_RUNS: usize = 1000;

@@ -10,8 +10,8 @@ use tenon_query::fields;
 use tenon_replica::command::{ChangeClaim, ClaimChange};
 use tenon_replica::fault::{Fault, Result};
 
-use super::access::now;
-use super::api::{Api, RequestContext};
+use crate::access::now;
+use crate::api::{Api, RequestContext};
 
 impl Api {
     /// Lists the persistent workspace volumes (claims) that the caller may see.

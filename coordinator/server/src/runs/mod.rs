@@ -1,0 +1,8 @@
+//! Submits runs, and lists those that wait.
+
+pub(crate) mod manual_runs;
+pub(crate) mod old_page_tokens;
+pub(crate) mod queue;
+pub(crate) mod resolved;
+pub(crate) mod run_activity;
+pub(crate) mod submission;

@@ -1,0 +1,6 @@
+//! Statistics about past runs.
+
+pub(crate) mod badges;
+pub(crate) mod pipelines;
+pub(crate) mod recent_runs;
+pub(crate) mod trends;

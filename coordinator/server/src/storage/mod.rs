@@ -1,0 +1,6 @@
+//! The API for the data that runs leave behind, and for its retention.
+
+pub(crate) mod cached_tasks;
+pub(crate) mod claims;
+pub(crate) mod files;
+pub(crate) mod retention;

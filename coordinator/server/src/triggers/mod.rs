@@ -1,0 +1,6 @@
+//! The API for the repositories and schedules that start runs.
+
+pub(crate) mod deliveries;
+pub(crate) mod repositories;
+pub(crate) mod reviews;
+pub(crate) mod schedules;
