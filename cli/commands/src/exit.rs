@@ -125,8 +125,8 @@ impl From<tenon_replica::Error> for Failure {
     }
 }
 
-impl From<tenon_replica::fault::Fault> for Failure {
-    fn from(error: tenon_replica::fault::Fault) -> Failure {
+impl From<tenon_fault::Fault> for Failure {
+    fn from(error: tenon_fault::Fault) -> Failure {
         let failure = Failure::new(Exit::Environment, &error);
         match error.0.hint.is_empty() {
             true => failure,

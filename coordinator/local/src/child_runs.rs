@@ -11,7 +11,7 @@ use tenon_engine::resolved::Reference;
 use tenon_engine::{RunId, Submission};
 use tenon_executor::Trouble;
 use tenon_intake::{PreparedRun, RequestDraft, RequestOrigin, RunMaterials};
-use tenon_replica::threads::apply_thread::now;
+use tenon_replica::wall_clock::now;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 

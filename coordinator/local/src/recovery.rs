@@ -17,8 +17,8 @@ use tenon_replica::coordinator::CommittedEntry;
 use tenon_replica::entry::{self, RequestId};
 use tenon_replica::recorder::{Recorder, RunDirectories};
 use tenon_replica::replica::{ApplyEffects, Member, Replica};
-use tenon_replica::threads::apply_thread::now;
 use tenon_replica::threads::raft_thread::to_apply;
+use tenon_replica::wall_clock::now;
 use tenon_replica::{Error, Result};
 use tenon_store::MemoryStore;
 

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use tenon_engine::Time;
 use tenon_engine::explain::{Explanation, TaskState};
 use tenon_engine::work::Usage;
+use tenon_fault::Result;
 use tenon_proto::control::v1::{Agent, AgentAttempt};
 use tenon_replica::coordinator::Coordinator;
-use tenon_replica::fault::Result;
 use tenon_replica::replica::AgentRecord;
 
 use super::Handle;

@@ -11,10 +11,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Bytes;
 use tenon_blobs::ObjectStore;
 use tenon_consensus::Role;
+use tenon_fault::{Fault, Result};
 use tenon_replica::archive::{Archive, ArchiveFolder, ArchivePart, RECORDS, name};
 use tenon_replica::command::{Command, Retain, RetentionChange};
-use tenon_replica::fault::{Fault, Result};
-use tenon_replica::threads::apply_thread::now;
+use tenon_replica::wall_clock::now;
 
 use super::membership::stopping_error;
 use super::{EventSource, Handle, MemberNode};

@@ -23,7 +23,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
-use tenon_replica::threads::apply_thread::now;
+use tenon_replica::wall_clock::now;
 use tenon_replica::{Error, Result};
 use tokio::sync::oneshot;
 

@@ -11,15 +11,15 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
+use tenon_fault::Fault;
 use tenon_journal::disk;
 use tenon_proto::raft::v1::fetch_request::What;
 use tenon_proto::raft::v1::{Chunk, FetchRequest, History, StateDump};
 use tenon_replica::event_log::EventLog;
-use tenon_replica::fault::Fault;
 use tenon_replica::recorder::Recorder;
 use tenon_replica::replica::snapshot::{SnapshotDescriptor, SnapshotFetch};
 use tenon_replica::replica::{Member, Replica};
-use tenon_replica::threads::apply_thread::{self, ApplyInput};
+use tenon_replica::threads::apply_thread::ApplyInput;
 use tenon_replica::{Error, Result};
 use tenon_store::SledStore;
 use tokio::sync::mpsc;
@@ -50,14 +50,14 @@ impl Handle {
     pub async fn backup(
         &self,
         deadline: tokio::time::Instant,
-    ) -> tenon_replica::fault::Result<ResultStream<Bytes>> {
+    ) -> tenon_fault::Result<ResultStream<Bytes>> {
         self.read_barrier(deadline).await?;
         stream(self).await
     }
 }
 
 /// Streams a backup of this node's applied state.
-async fn stream(handle: &Handle) -> tenon_replica::fault::Result<ResultStream<Bytes>> {
+async fn stream(handle: &Handle) -> tenon_fault::Result<ResultStream<Bytes>> {
     let member = handle.member().ok_or_else(stopping_error)?;
     let copying = member.copying.clone().read_owned().await;
     let (reply, made) = tokio::sync::oneshot::channel();
@@ -244,7 +244,7 @@ fn create_single_member(replica: &mut Replica, cluster: &str, member: Member) ->
 
 /// Returns a new random ID for a cluster.
 pub(crate) fn new_cluster_id(disk: &dyn disk::Disk) -> String {
-    let millis = u64::try_from(apply_thread::now().0).unwrap_or_default();
+    let millis = u64::try_from(tenon_replica::wall_clock::now().0).unwrap_or_default();
     let random = u128::from(disk.entropy()) << 64 | u128::from(disk.entropy());
     ulid::Ulid::from_parts(millis, random).to_string()
 }

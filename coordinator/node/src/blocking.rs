@@ -2,7 +2,7 @@
 
 use std::any::Any;
 
-use tenon_replica::fault::{Fault, Result};
+use tenon_fault::{Fault, Result};
 
 /// Runs a function that can block, such as disk access, on a separate thread. Returns the result of
 /// the function.

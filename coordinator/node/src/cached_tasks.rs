@@ -1,9 +1,9 @@
 //! The results of cached tasks, as returned by the API.
 
+use tenon_fault::Result;
 use tenon_local::shown::cached_task;
 use tenon_proto::control::v1::CachedTask;
 use tenon_replica::coordinator::Coordinator;
-use tenon_replica::fault::Result;
 
 use super::Handle;
 use super::membership::stopping_error;

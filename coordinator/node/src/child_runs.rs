@@ -9,13 +9,13 @@ use tenon_builtin::drivers::{
 use tenon_engine::command::CancelMode;
 use tenon_engine::{RunId, VerifiedOrigin};
 use tenon_executor::Trouble;
+use tenon_fault::Fault;
 use tenon_intake::{PreparedRun, RequestOrigin};
 use tenon_local::children;
 use tenon_local::executor_link::{ExecutorLink, converse};
 use tenon_replica::command::{Cancel, IdempotencyKey};
-use tenon_replica::fault::Fault;
 use tenon_replica::replica::ObjectKey;
-use tenon_replica::threads::apply_thread::now;
+use tenon_replica::wall_clock::now;
 use tenon_webclient::AllowedHosts;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};

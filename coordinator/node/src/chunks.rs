@@ -1,8 +1,8 @@
 //! Converts chunks of workspace snapshots from and to protobuf messages, and checks them.
 
 use tenon_blobs::{ChunkId, ChunkStore, EncodedChunk, Error, SnapshotId};
+use tenon_fault::{Fault, Result};
 use tenon_proto::agent::v1::{ChunkIds, Chunks, PackedChunk};
-use tenon_replica::fault::{Fault, Result};
 
 /// Verifies that each chunk's ID matches the hash of its content, and returns the chunks.
 pub fn verify_chunks(chunks: Vec<EncodedChunk>) -> Result<Vec<EncodedChunk>> {

@@ -1,9 +1,9 @@
 //! The persistent claims of a namespace, as returned by the API.
 
 use tenon_engine::{SharedClaim, Time};
+use tenon_fault::Result;
 use tenon_proto::control::v1::Claim;
 use tenon_replica::coordinator::Coordinator;
-use tenon_replica::fault::Result;
 use tenon_replica::replica::AgentRecord;
 
 use super::Handle;

@@ -1,6 +1,6 @@
 //! The requests that create a cluster, or change its members or its leader.
 
-use tenon_replica::fault::Result;
+use tenon_fault::Result;
 use tokio::time::Instant;
 
 use super::Handle;

@@ -1,10 +1,10 @@
 //! Documents of runs in the event log: submissions and final objects.
 
 use tenon_engine::{RunId, Submission};
+use tenon_fault::{Fault, Result};
 use tenon_intake::RunMaterials;
 use tenon_replica::coordinator::RequestError;
 use tenon_replica::event_log::{DocumentKind, EventLogReader, Record};
-use tenon_replica::fault::{Fault, Result};
 use tenon_replica::replica::RunRecord;
 
 use super::Handle;

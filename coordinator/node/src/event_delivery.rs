@@ -14,7 +14,7 @@ use tenon_consensus::Role;
 use tenon_engine::Time;
 use tenon_replica::command::Command;
 use tenon_replica::replica::Meta;
-use tenon_replica::threads::apply_thread::now;
+use tenon_replica::wall_clock::now;
 use tenon_sinks::Step;
 use tokio::time::Instant;
 

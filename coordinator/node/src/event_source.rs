@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use tenon_engine::RunId;
+use tenon_fault::Result;
 use tenon_replica::event_log::{EventLogReader, hide_removed_output};
-use tenon_replica::fault::Result;
 use tenon_replica::replica::RunIndex;
 use tokio::sync::watch;
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use tenon_consensus::Role;
+use tenon_fault::{Fault, Result};
 use tenon_local::executor_link::{ExecutorLink, ExtractAnswer, first_hello};
 use tenon_proto::control::v1::{Executor, StatusRequest};
-use tenon_replica::fault::{Fault, Result};
 use tokio::time::timeout;
 
 use super::{Handle, SessionChannels, transport};

@@ -10,14 +10,15 @@ use std::time::Duration;
 
 use tenon_consensus::{Role, Status};
 use tenon_engine::Time;
+use tenon_fault::{Fault, Result};
 use tenon_replica::command::{Command, ReportDisk};
 use tenon_replica::coordinator::{Request, RequestError};
-use tenon_replica::fault::{Fault, Result};
 use tenon_replica::replica::Configuration;
-use tenon_replica::threads::apply_thread::{ApplyInput, now};
+use tenon_replica::threads::apply_thread::ApplyInput;
 use tenon_replica::threads::raft_thread::RaftInput;
 use tenon_replica::threads::status::StateView;
 use tenon_replica::threads::storage::DiskFigures;
+use tenon_replica::wall_clock::now;
 use tokio::time::Instant;
 
 use super::membership::stopping_error;

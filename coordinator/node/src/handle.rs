@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use tenon_consensus::Status;
 use tenon_engine::Time;
+use tenon_fault::{Fault, Result};
 use tenon_proto::agent::v1::{AgentMessage, Hello};
 use tenon_proto::raft::v1::Header;
 use tenon_replica::SessionId;
 use tenon_replica::coordinator::{Coordinator, Request, RequestError, RequestResult};
-use tenon_replica::fault::{Fault, Result};
 use tenon_replica::metrics::Metrics;
 use tenon_replica::replica::{Changes, Reply};
-use tenon_replica::threads::apply_thread::{self, ApplyInput, SessionMessage};
+use tenon_replica::threads::apply_thread::{ApplyInput, SessionMessage};
 use tenon_replica::threads::raft_thread::RaftInput;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -93,7 +93,7 @@ impl Handle {
     ) -> RequestResult {
         let (answer, answered) = oneshot::channel();
         let send = member.users.send(ApplyInput::Request { request, deadline, answer });
-        let left = u64::try_from(deadline.0 - apply_thread::now().0).unwrap_or(0);
+        let left = u64::try_from(deadline.0 - tenon_replica::wall_clock::now().0).unwrap_or(0);
         // Usually, the apply thread responds at the deadline. The additional time is for a thread
         // that is delayed.
         let limit = Duration::from_millis(left + 500);

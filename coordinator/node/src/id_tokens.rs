@@ -1,10 +1,10 @@
 //! Stores the settings and keys for ID tokens, and determines the identity of running attempts.
 
 use tenon_engine::AttemptId;
+use tenon_fault::{Fault, Result};
 use tenon_id_tokens::{AttemptIdentity, Issuer};
 use tenon_replica::Coordinator;
 use tenon_replica::command::ID_TOKEN_ISSUER;
-use tenon_replica::fault::{Fault, Result};
 use tenon_replica::replica::ObjectKey;
 use tokio::time::Instant;
 

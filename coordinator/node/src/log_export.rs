@@ -10,7 +10,7 @@ use std::sync::Arc;
 use tenon_history::StoredEvent;
 use tenon_replica::command::Command;
 use tenon_replica::event_log::is_event;
-use tenon_replica::threads::apply_thread::now;
+use tenon_replica::wall_clock::now;
 use tenon_reporter::otlp::{ExportProgress, LineExporter};
 use tenon_sinks::{Outbox, Step};
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tenon_consensus::Role;
+use tenon_fault::Result;
 use tenon_replica::archive::RECORDS;
-use tenon_replica::fault::Result;
 use tenon_replica::metrics::MachineMeasurement;
 use tenon_replica::replica::ObjectKey;
 use tenon_reporter::otlp::{MetricsExporter, interval};

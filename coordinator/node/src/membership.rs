@@ -15,14 +15,14 @@ use std::time::Duration;
 use tenon_consensus::{
     ChangeKind, MembershipChange, PeerState, PeerStatus, ProposalError, Role, Status,
 };
+use tenon_fault::{Fault, Result};
 use tenon_proto::control::v1::StatusRequest;
 use tenon_proto::raft::v1::{AdoptReply, AdoptRequest, Header, Peer};
 use tenon_replica::command::Command;
 use tenon_replica::entry;
-use tenon_replica::fault::{Fault, Result};
 use tenon_replica::replica::{Member, Reply};
-use tenon_replica::threads::apply_thread::now;
 use tenon_replica::threads::raft_thread::RaftInput;
+use tenon_replica::wall_clock::now;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 

@@ -20,11 +20,11 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, Once, OnceLock, PoisonError, RwLock};
 
 use tenon_consensus::{ConfState, Core, LogOptions, LogWriter};
+use tenon_fault::Fault;
 use tenon_journal::disk::Disk;
 use tenon_proto::raft::v1::Header;
 use tenon_replica::coordinator::{Coordinator, Input, KEEP_CLAIMS_MS, Options};
 use tenon_replica::event_log::{EventLog, EventLogReader};
-use tenon_replica::fault::Fault;
 use tenon_replica::metrics::Metrics;
 use tenon_replica::recorder::Recorder;
 use tenon_replica::replica::snapshot::SnapshotSource;
@@ -420,7 +420,7 @@ impl Shared {
 fn create_unique_number() -> u64 {
     // Two starts of the node only use the same numbers if there are more than 2^20 requests per
     // millisecond.
-    u64::try_from(tenon_replica::threads::apply_thread::now().0).unwrap_or_default() << 20
+    u64::try_from(tenon_replica::wall_clock::now().0).unwrap_or_default() << 20
 }
 
 /// Returns the default options of a Raft log on this disk.

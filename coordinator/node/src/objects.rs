@@ -4,14 +4,14 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use serde_json::Value;
+use tenon_fault::{Fault, Result};
 use tenon_intake::RunSeed;
 use tenon_replica::command::{
     ChangeObject, Command, ID_TOKEN_ISSUER, LARGEST_OBJECT, ObjectChange as Change, SINK,
 };
 use tenon_replica::coordinator::RequestError;
-use tenon_replica::fault::{Fault, Result};
 use tenon_replica::replica::{ObjectKey, ObjectRecord, Reply, StoredObject, seal_content};
-use tenon_replica::threads::apply_thread::now;
+use tenon_replica::wall_clock::now;
 use tokio::time::Instant;
 
 use super::Handle;
@@ -189,12 +189,12 @@ impl Handle {
 /// Returns the error for an object that does not have the expected version.
 fn version_conflict(key: ObjectKey, expected: Option<u64>, version: u64) -> Fault {
     match (expected, version) {
-        (_, 0) => Fault::no_such_object(&key),
+        (_, 0) => key.not_found(),
         (Some(0), _) => {
             let ObjectKey { kind, namespace, name } = key;
             let message = format!("{kind} {name} already exists in namespace {namespace:?}");
             Fault::new("conflict/object-exists", message)
         }
-        _ => Fault::object_changed(&key, version),
+        _ => key.changed(version),
     }
 }

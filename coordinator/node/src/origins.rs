@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use tenon_engine::origin::{Starter, StarterKind};
 use tenon_engine::{Claim, RunId, Submission, VerifiedOrigin};
+use tenon_fault::{Fault, Result};
 use tenon_intake::{PreparedRun, RunMaterials};
 use tenon_replica::command::ORIGINS;
 use tenon_replica::coordinator::RequestError;
-use tenon_replica::fault::{Fault, Result};
 use tenon_replica::replica::RunRecord;
 
 use super::{Handle, MemberNode};

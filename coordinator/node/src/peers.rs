@@ -4,13 +4,13 @@ pub(crate) mod clocks;
 
 use bytes::Bytes;
 use tenon_consensus::Role;
+use tenon_fault::{Fault, Result};
 use tenon_proto::raft::v1::{Chunk, FetchRequest, Header};
 use tenon_replica::command::Command;
 use tenon_replica::entry;
-use tenon_replica::fault::{Fault, Result};
 use tenon_replica::replica::Member;
-use tenon_replica::threads::apply_thread::now;
 use tenon_replica::threads::raft_thread::RaftInput;
+use tenon_replica::wall_clock::now;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 

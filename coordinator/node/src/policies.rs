@@ -4,8 +4,8 @@
 use std::ops::ControlFlow;
 
 use serde_json::{Value, json};
+use tenon_fault::Result;
 use tenon_intake::{RequestOrigin, flags};
-use tenon_replica::fault::Result;
 use tenon_replica::replica::ObjectKey;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::Source;

@@ -5,10 +5,10 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use tenon_consensus::Role;
+use tenon_fault::Result;
 use tenon_replica::coordinator::Coordinator;
 use tenon_replica::demand::{AgentGroup, AgentSize, Workload};
-use tenon_replica::fault::Result;
-use tenon_replica::threads::apply_thread::now;
+use tenon_replica::wall_clock::now;
 use tenon_trust::{Change, PoolChange};
 use tokio::time::Instant;
 

@@ -10,10 +10,10 @@ use tenon_engine::plan::QUOTA_REASON_PREFIX;
 use tenon_engine::plan::quota::{
     QuotaLimits, QuotaResource, RunCharge, WARNING_PERCENT, describe_holders, percent_used,
 };
+use tenon_fault::{Fault, Result};
 use tenon_proto::control::v1::{ExplainRunResponse, TaskExplanation};
 use tenon_replica::Coordinator;
 use tenon_replica::command::IdempotencyKey;
-use tenon_replica::fault::{Fault, Result};
 use tenon_replica::metrics::QuotaSample;
 use tenon_replica::replica::StoredObject;
 

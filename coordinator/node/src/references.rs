@@ -13,15 +13,15 @@ use std::time::Duration;
 use tenon_backoff::Backoff;
 use tenon_engine::resolved::Reference;
 use tenon_engine::{RunId, Submission};
+use tenon_fault::{Fault, Result};
 use tenon_intake::{
     FetchedReference, FetchedReferencesByKey, PreparedRun, RequestDraft, SecretAccess,
 };
 use tenon_local::references::{question, secrets};
 use tenon_replica::command::{Command, Resolve};
-use tenon_replica::fault::{Fault, Result};
 use tenon_replica::history::namespace_of;
 use tenon_replica::replica::ObjectKey;
-use tenon_replica::threads::apply_thread::now;
+use tenon_replica::wall_clock::now;
 use tenon_resolve::{self as resolve, FindCredentials, ReferenceCache, Resolver, ResolverSettings};
 use tenon_tekton::k8s::Secret;
 use tenon_tekton::secrets;

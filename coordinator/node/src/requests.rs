@@ -1,12 +1,12 @@
 //! Requests that need a majority of the coordinators: commands, read barriers and probes.
 
 use bytes::Bytes;
+use tenon_fault::{Fault, Result};
 use tenon_proto::control::v1::ProbeResponse;
 use tenon_replica::command::Command;
 use tenon_replica::coordinator::{Coordinator, Request};
-use tenon_replica::fault::{Fault, Result};
 use tenon_replica::replica::Reply;
-use tenon_replica::threads::apply_thread::now;
+use tenon_replica::wall_clock::now;
 use tokio::time::Instant;
 
 use super::Handle;

@@ -10,14 +10,14 @@ use std::sync::{Arc, Weak};
 
 use tenon_consensus::Role;
 use tenon_engine::RunId;
+use tenon_fault::{Fault, Result};
 use tenon_proto::control::v1::Run;
 use tenon_replica::command::{Command, Forget};
 use tenon_replica::coordinator::KEEP_CLAIMS_MS;
-use tenon_replica::fault::{Fault, Result};
 use tenon_replica::retention::rules::{RetentionSettings, Rule};
 use tenon_replica::retention::skipped::AgeClock;
 use tenon_replica::retention::{Policy, RemovableRuns, find_removable_runs_by_rules};
-use tenon_replica::threads::apply_thread::now;
+use tenon_replica::wall_clock::now;
 
 use super::membership::stopping_error;
 use super::{Handle, MemberNode};

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use tenon_engine::RunId;
+use tenon_fault::Result;
 use tenon_proto::control::v1::Run;
-use tenon_replica::fault::Result;
 use tenon_replica::replica::Children;
 
 use super::Handle;

@@ -4,13 +4,13 @@
 use serde_json::Value;
 use tenon_engine::command::CancelMode;
 use tenon_engine::{RunId, Time};
+use tenon_fault::Result;
 use tenon_replica::command::Cancel;
 use tenon_replica::coordinator::Coordinator;
 use tenon_replica::event_log::DocumentKind;
-use tenon_replica::fault::Result;
 use tenon_replica::history;
 use tenon_replica::replica::{ObjectKey, RunRecord};
-use tenon_replica::threads::apply_thread::now;
+use tenon_replica::wall_clock::now;
 use tenon_tekton::Object;
 use tenon_tekton::names::{pod_name, possible_parents};
 use tokio::time::Instant;

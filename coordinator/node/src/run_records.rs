@@ -4,8 +4,8 @@ use std::ops::ControlFlow;
 
 use tenon_engine::RunId;
 use tenon_excerpt::FailureCause;
+use tenon_fault::{Fault, Result};
 use tenon_replica::event_log::is_event;
-use tenon_replica::fault::{Fault, Result};
 use tenon_reporter::logs::{Index, Records};
 
 use crate::EventSource;

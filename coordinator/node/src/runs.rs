@@ -2,15 +2,15 @@
 
 use tenon_engine::rerun::Rerun;
 use tenon_engine::{RunId, VerifiedOrigin};
+use tenon_fault::{Fault, Result};
 use tenon_intake::{PreparedRun, RequestOrigin, RunSeed};
 use tenon_proto::control::v1::{ExplainRunResponse, Run};
 use tenon_replica::command::{Command, Forget, IdempotencyKey, Submit};
 use tenon_replica::coordinator::KEEP_CLAIMS_MS;
 use tenon_replica::event_log::DocumentKind;
-use tenon_replica::fault::{Fault, Result};
 use tenon_replica::history;
 use tenon_replica::replica::Reply;
-use tenon_replica::threads::apply_thread::now;
+use tenon_replica::wall_clock::now;
 use tokio::time::Instant;
 
 use super::Handle;

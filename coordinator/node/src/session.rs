@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 
 use futures_util::stream;
 use tenon_consensus::Role;
+use tenon_fault::{Fault, Result};
 use tenon_proto::agent::v1::{AgentMessage, CoordinatorMessage, Hello};
 use tenon_proto::executor::v1 as executor;
 use tenon_replica::SessionId;
 use tenon_replica::command::EXECUTORS;
 use tenon_replica::coordinator::CloseReason;
-use tenon_replica::fault::{Fault, Result};
 use tenon_replica::threads::apply_thread::{ApplyInput, SessionMessage};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-use tenon_replica::fault::Result;
+use tenon_fault::Result;
 use tenon_replica::replica::ObjectKey;
 
 use crate::Handle;

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tenon_replica::fault::{Fault, Result};
+use tenon_fault::{Fault, Result};
 use tenon_replica::replica::ObjectKey;
 
 use crate::{Handle, ObjectChange, blocking};

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use serde_json::Value;
+use tenon_fault::{Fault, Result};
 use tenon_intake as intake;
-use tenon_replica::fault::{Fault, Result};
 use tenon_replica::replica::{ObjectKey, StoredObject};
 use tenon_tekton::load::Source;
 

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use tenon_history::StoredEvent;
 use tenon_replica::command::Command;
 use tenon_replica::event_log::is_event;
-use tenon_replica::threads::apply_thread::now;
+use tenon_replica::wall_clock::now;
 use tenon_reporter::otlp::SpanExporter;
 use tenon_reporter::spans::{self, Span};
 use tenon_sinks::{Outbox, Step};

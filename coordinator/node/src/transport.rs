@@ -10,13 +10,13 @@ use std::time::Duration;
 use tenon_backoff::Backoff;
 use tenon_client::Access;
 use tenon_consensus::{NodeId, Outgoing};
+use tenon_fault::Fault;
 use tenon_proto::control::v1::StatusRequest;
 use tenon_proto::control::v1::cluster_client::ClusterClient;
 use tenon_proto::raft::v1::peers_client::PeersClient;
 use tenon_proto::raft::v1::{
     Batch, Chunk, FetchRequest, Header, PeerMessage, PeerReply, peer_message, peer_reply,
 };
-use tenon_replica::fault::Fault;
 use tenon_replica::replica::Member;
 use tenon_replica::threads::raft_thread::RaftInput;
 use tenon_trust::SharedIdentity;

@@ -11,10 +11,10 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use tenon_engine::AttemptId;
+use tenon_fault::{Fault, Result};
 use tenon_replica::command::Command;
-use tenon_replica::fault::{Fault, Result};
 use tenon_replica::replica::Reply;
-use tenon_replica::threads::apply_thread::now;
+use tenon_replica::wall_clock::now;
 use tenon_trust::{
     ApiToken, Authority, AuthorityRecord, CertificateExpiries, Change, ChangeResult, Grant,
     Identity, Millis, Role, SecretHash, SharedIdentity, Subject, Token, TokenKind, Trust, files,

@@ -2,7 +2,7 @@
 //! apply to every run, regardless of who fetched the references.
 
 use tenon_engine::Submission;
-use tenon_replica::fault::Result;
+use tenon_fault::Result;
 use tokio::time::Instant;
 
 use super::Handle;

@@ -1,10 +1,10 @@
 //! The workspaces of a run: their location, and how long their files are kept.
 
 use tenon_engine::{Claim, RunId, Time};
+use tenon_fault::Result;
 use tenon_history::RunStatus;
 use tenon_proto::control::v1::RunWorkspace;
 use tenon_replica::coordinator::{KEEP_CLAIMS_MS, KEEP_FILES_MS};
-use tenon_replica::fault::Result;
 use tenon_replica::replica::RunRecord;
 
 use super::Handle;

@@ -11,10 +11,10 @@ use std::time::{Duration, SystemTime};
 use serde_json::json;
 use tempfile::TempDir;
 use tenon_blobs::{ChunkId, ChunkStore, EncodedChunk, Error, Options, SnapshotId, restore, save};
+use tenon_fault::Fault;
 use tenon_node::{Handle, NodeOptions};
 use tenon_proto::agent::v1::coordinator_message::Message;
 use tenon_proto::agent::v1::{ClaimUse, Hello, TaskInvocation, Transfer, WorkspaceUse, claim_use};
-use tenon_replica::fault::Fault;
 
 use crate::support::agent::{TestAgent, hello};
 use crate::support::{TestNode, cluster, cluster_with, find_leader, stop, text, wait_until};

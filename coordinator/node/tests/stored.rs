@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 use tenon_engine::RunId;
+use tenon_fault::Result;
 use tenon_node::{NodeOptions, ObjectChange};
 use tenon_proto::agent::v1::coordinator_message::Message;
-use tenon_replica::fault::Result;
 use tenon_replica::replica::{ChangedSubject, ObjectKey, StoredObject};
 use tenon_replica::seal::SealKey;
 use tokio::task::block_in_place;

@@ -7,8 +7,8 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;
 use tenon_engine::PipelineKey;
+use tenon_fault::{Fault, Result};
 use tenon_proto::control::v1::Run;
-use tenon_replica::fault::{Fault, Result};
 use tenon_reporter::pretty::value_text;
 
 use crate::pipeline_key;

@@ -4,7 +4,7 @@ use serde::Deserialize;
 use serde::de::IntoDeserializer;
 use serde::de::value::{Error as ValueError, StrDeserializer};
 use tenon_engine::{Kind, RunId, Time};
-use tenon_replica::fault::{Fault, Result};
+use tenon_fault::{Fault, Result};
 
 /// Maximum length of an idempotency key in bytes.
 const MAX_KEY_LENGTH: usize = 128;

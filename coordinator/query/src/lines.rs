@@ -12,12 +12,12 @@ use tenon_engine::Time;
 use tenon_excerpt::{
     Excerpt, ExcerptFinder, FailureCause, LineKind, MAX_LINE_CHARS, SEARCHED_LINES,
 };
+use tenon_fault::{Fault, Result};
 use tenon_journal::output::Stream;
 use tenon_proto::control::v1::{
     LogError, LogGroup, LogHit, LogLine, LogMarks, LogMarksRequest, LogPage, LogPlace,
     ReadLogRequest, SearchEnd, SearchLogsRequest, SearchLogsResponse,
 };
-use tenon_replica::fault::{Fault, Result};
 use tenon_reporter::logs::{
     Hit, Index, Line, LineRange, Pattern, Progress, Records, Search, Step, StepOutputId,
     StepSelectionError, StepSelector, read,

@@ -1,7 +1,7 @@
 //! Selects runs by their repository, branch, commit and author, and by search words.
 
+use tenon_fault::{Fault, Result};
 use tenon_proto::control::v1::{ListRunsRequest, Run};
-use tenon_replica::fault::{Fault, Result};
 
 /// The maximum length of a search text, in characters.
 const MAX_SEARCH_CHARS: usize = 300;

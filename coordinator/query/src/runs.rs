@@ -2,9 +2,9 @@
 
 use prost::Message;
 use tenon_engine::{RunId, Time};
+use tenon_fault::{Fault, Result};
 use tenon_labels::LabelSelector;
 use tenon_proto::control::v1::{ListRunsRequest, Run};
-use tenon_replica::fault::{Fault, Result};
 
 use crate::page_token::PageToken;
 use crate::run_search::RunSearch;

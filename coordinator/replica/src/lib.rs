@@ -14,7 +14,7 @@ pub mod entry;
 mod error;
 pub mod event_log;
 mod executor_wire;
-pub mod fault;
+mod faults;
 pub mod history;
 pub mod masking;
 pub mod metrics;
@@ -26,6 +26,7 @@ pub mod run_metrics;
 pub mod seal;
 pub mod threads;
 mod waiting;
+pub mod wall_clock;
 mod wire;
 
 pub use coordinator::{Coordinator, PersistPoints};

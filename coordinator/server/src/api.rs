@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use prost::Message;
 use tenon_engine::{RunId, Time};
+use tenon_fault::{Fault, Result};
 use tenon_intake::PreparedRun;
 use tenon_node::audit::Audit;
 use tenon_node::{Handle, RerunOptions, StoredObjectReader, blocking};
@@ -20,7 +21,6 @@ use tenon_proto::control::v1::{
 use tenon_query::fields;
 use tenon_query::runs::RunQuery;
 use tenon_replica::command::{Cancel, Command, Decide, Release};
-use tenon_replica::fault::{Fault, Result};
 use tenon_replica::metrics::Metrics;
 use tokio::sync::watch;
 use tokio::time::Instant;

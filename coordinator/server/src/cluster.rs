@@ -1,12 +1,12 @@
 //! API operations for the members of the cluster, and for the status of this coordinator.
 
 use bytes::Bytes;
+use tenon_fault::{Fault, Result};
 use tenon_node::{ClusterChange, Readiness, ResultStream};
 use tenon_proto::control::v1::{
     AddMemberRequest, ClusterStatus, InitRequest, ProbeResponse, RemoveMemberRequest,
     TransferRequest,
 };
-use tenon_replica::fault::{Fault, Result};
 
 use super::api::{Api, RequestContext};
 

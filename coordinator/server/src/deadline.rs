@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::http::HeaderMap;
-use tenon_replica::fault::{Fault, Result};
+use tenon_fault::{Fault, Result};
 use tokio::time::Instant;
 
 /// The timeout of requests for which the client has not set one.

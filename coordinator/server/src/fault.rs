@@ -1,7 +1,7 @@
 //! Converts API errors to gRPC and HTTP status codes.
 
 use axum::http::StatusCode;
-use tenon_replica::fault::Fault;
+use tenon_fault::Fault;
 
 /// Converts an API error to a gRPC status.
 #[expect(clippy::needless_pass_by_value, reason = "map_err passes the error by value")]

@@ -39,9 +39,9 @@ use std::time::Duration;
 
 use axum::Router;
 use futures_util::{FutureExt, TryFutureExt};
+use tenon_fault::{Fault, Result};
 use tenon_node::Handle;
 use tenon_node::audit::Audit;
-use tenon_replica::fault::{Fault, Result};
 use tenon_signin::SignIn;
 use tenon_trust::{PublicCertificate, SharedIdentity};
 use tokio::net::TcpListener;

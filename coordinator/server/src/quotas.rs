@@ -3,6 +3,7 @@
 use serde_json::{Map, Value, json};
 use tenon_engine::Usage;
 use tenon_engine::plan::quota::{QuotaResource, describe_holders, object, percent_used};
+use tenon_fault::{Fault, Result};
 use tenon_node::quotas::{QuotaUsage, quota_warning};
 use tenon_node::{ObjectChange, blocking};
 use tenon_proto::control::v1::{
@@ -10,7 +11,6 @@ use tenon_proto::control::v1::{
     RemoveQuotaResponse, SetQuotaRequest,
 };
 use tenon_query::fields;
-use tenon_replica::fault::{Fault, Result};
 use tenon_replica::metrics::QuotaSample;
 use tenon_replica::replica::{ObjectKey, StoredObject};
 

@@ -7,6 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use tenon_engine::RunId;
+use tenon_fault::{Fault, Result};
 use tenon_node::repositories::keys::{REPOSITORY_SECRET, repository_scope};
 use tenon_node::{ObjectChange, blocking};
 use tenon_proto::control::v1::{
@@ -14,7 +15,6 @@ use tenon_proto::control::v1::{
     SecretSummary, SetSecretRequest,
 };
 use tenon_query::fields;
-use tenon_replica::fault::{Fault, Result};
 use tenon_replica::replica::{ObjectKey, StoredObject};
 use tenon_tekton::names::is_subdomain;
 

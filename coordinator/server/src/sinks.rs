@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tenon_engine::Time;
 use tenon_engine::event::Status;
+use tenon_fault::{Fault, Result};
 use tenon_node::{ObjectChange, blocking};
 use tenon_proto::control::v1::{
     AddSinkRequest, AddSinkResponse, GetSinkRequest, ListSinksRequest, ListSinksResponse,
@@ -17,7 +18,6 @@ use tenon_proto::control::v1::{
 };
 use tenon_query::fields;
 use tenon_replica::command::SINK;
-use tenon_replica::fault::{Fault, Result};
 use tenon_replica::replica::{ObjectKey, StoredObject};
 use tenon_sinks::{Format, Health, Progress, Sink, SinkResponse, SinkState, new_signing_key};
 

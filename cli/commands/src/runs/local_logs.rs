@@ -5,12 +5,12 @@ use std::cell::RefCell;
 use std::ops::ControlFlow;
 
 use tenon_engine::RunId;
+use tenon_fault::Fault;
 use tenon_history::{Error, Store};
 use tenon_proto::control::v1::{
     LogMarks, LogMarksRequest, LogPage, ReadLogRequest, SearchLogsRequest, SearchLogsResponse,
 };
 use tenon_query::lines::{LinePage, StepMarkers, search};
-use tenon_replica::fault::Fault;
 use tenon_reporter::logs::{Index, Records};
 
 use crate::exit::{Exit, Failure};

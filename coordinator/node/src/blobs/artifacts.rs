@@ -3,11 +3,11 @@
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use tenon_fault::{Fault, Result};
 use tenon_replica::artifacts::{ArtifactFilter, ArtifactIndex, ArtifactLimits, ArtifactRecord};
 use tenon_replica::command::{ArtifactChange, ChangeArtifacts};
-use tenon_replica::fault::{Fault, Result};
 use tenon_replica::seal::SealKey;
-use tenon_replica::threads::apply_thread::now;
+use tenon_replica::wall_clock::now;
 use tokio::time::Instant;
 
 use crate::Handle;

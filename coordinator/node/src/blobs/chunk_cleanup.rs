@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use tenon_blobs::{ChunkId, ChunkStore, EncodedChunk, Error, SnapshotId, chunks_of};
 use tenon_consensus::Role;
+use tenon_fault::Result;
 use tenon_replica::coordinator::Request;
-use tenon_replica::fault::Result;
-use tenon_replica::threads::apply_thread::now;
+use tenon_replica::wall_clock::now;
 
 use super::cluster::ClusterChunks;
 use super::{Blobs, Handle};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use tenon_blobs::{ChunkId, ChunkStore, EncodedChunk, Error, Result, SnapshotId, chunks_of};
 use tenon_engine::Submission;
-use tenon_replica::fault::Fault;
+use tenon_fault::Fault;
 use tenon_replica::history::namespace_of;
 use tokio::time::Instant;
 
@@ -26,7 +26,7 @@ impl ClusterChunks {
         &self,
         action: &str,
         id: Option<ChunkId>,
-        work: impl Future<Output = tenon_replica::fault::Result<T>>,
+        work: impl Future<Output = tenon_fault::Result<T>>,
     ) -> Result<T> {
         self.0.shared.runtime.block_on(work).map_err(|fault: Fault| match (fault.code(), id) {
             ("not-found/chunk", Some(id)) => Error::Missing { id },
@@ -46,7 +46,7 @@ impl Handle {
         &self,
         submission: &Submission,
         deadline: Instant,
-    ) -> tenon_replica::fault::Result<()> {
+    ) -> tenon_fault::Result<()> {
         let snapshots: BTreeSet<String> = submission.snapshots().map(str::to_owned).collect();
         if snapshots.is_empty() {
             return Ok(());

@@ -19,11 +19,11 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tenon_blobs::{ChunkId, ChunkStore, EncodedChunk, Error, LocalStore, ObjectStore};
+use tenon_fault::{Fault, Result};
 use tenon_proto::agent::v1::{ChunkIds, Chunks};
 use tenon_proto::raft::v1::chunks_request::Ask;
 use tenon_proto::raft::v1::peers_client::PeersClient;
 use tenon_proto::raft::v1::{ChunksReply, ChunksRequest};
-use tenon_replica::fault::{Fault, Result};
 use tokio::sync::{Mutex, Semaphore};
 use tonic::transport::Channel;
 

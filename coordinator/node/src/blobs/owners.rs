@@ -10,12 +10,12 @@ use std::ops::ControlFlow;
 use tenon_blobs::SnapshotId;
 use tenon_engine::Time;
 use tenon_engine::claims::Files;
+use tenon_fault::{Fault, Result};
 use tenon_replica::Coordinator;
 use tenon_replica::artifacts::ArtifactFilter;
 use tenon_replica::coordinator::KEEP_CLAIMS_MS;
-use tenon_replica::fault::{Fault, Result};
 use tenon_replica::replica::RunRecord;
-use tenon_replica::threads::apply_thread::now;
+use tenon_replica::wall_clock::now;
 use tokio::time::Instant;
 
 use super::Holder;

@@ -6,8 +6,8 @@
 //! deleted by the garbage collection.
 
 use tenon_blobs::{ChunkId, EncodedChunk, SnapshotId};
-use tenon_replica::fault::Result;
-use tenon_replica::threads::apply_thread::now;
+use tenon_fault::Result;
+use tenon_replica::wall_clock::now;
 
 use crate::Handle;
 use crate::chunks::to_fault;

@@ -5,12 +5,12 @@ use std::fs;
 use std::io::ErrorKind;
 use std::time::Duration;
 
+use tenon_fault::{Fault, Result};
 use tenon_journal::disk;
 use tenon_proto::control::v1::StatusRequest;
 use tenon_proto::raft::v1::Header;
 use tenon_replica::command::Command;
-use tenon_replica::fault::{Fault, Result};
-use tenon_replica::threads::apply_thread::now;
+use tenon_replica::wall_clock::now;
 use tenon_trust::{SharedIdentity, files};
 
 use crate::identity::Identity;

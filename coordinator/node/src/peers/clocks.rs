@@ -14,7 +14,7 @@ use tenon_proto::agent::v1::ChunkIds;
 use tenon_proto::raft::v1::peers_client::PeersClient;
 use tenon_proto::raft::v1::{ChunksRequest, chunks_request};
 use tenon_replica::coordinator::{CLOCK_TOLERANCE_MS, ClockComparison};
-use tenon_replica::threads::apply_thread::now;
+use tenon_replica::wall_clock::now;
 use tokio::time::timeout;
 use tonic::transport::Channel;
 

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 
 use tenon_engine::{RunId, Submission, Time};
+use tenon_fault::Result;
 use tenon_forge::{CommentCommand, Event, Review};
 use tenon_proto::control::v1::{RunActivity, RunDecision};
-use tenon_replica::fault::Result;
 use tenon_tekton::load::PIPELINES_AS_CODE_PREFIX;
 
 use crate::Handle;

@@ -5,10 +5,10 @@
 //! afterwards, also after an error or an election. Only the IDs of dead processes accumulate.
 
 use tenon_consensus::Role;
+use tenon_fault::Result;
 use tenon_forge::{CommitState, Delivery, Repository, Stage, StatusReport};
-use tenon_replica::fault::Result;
 use tenon_replica::replica::ObjectKey;
-use tenon_replica::threads::apply_thread::now;
+use tenon_replica::wall_clock::now;
 
 use super::failures::{StepError, record_failure};
 use super::outcome::MAX_ERROR_STATUSES;

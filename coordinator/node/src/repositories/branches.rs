@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use tenon_backoff::Backoff;
+use tenon_fault::{Fault, Result};
 use tenon_forge::{BranchSnapshot, Repository, has_webhook_delivery, parse_ref_name};
-use tenon_replica::fault::{Fault, Result};
 use tokio::time::{Duration, Instant};
 
 use super::checkout::{git_error, run_with_credentials};

@@ -1,12 +1,12 @@
 //! Checks for `tenon repos test`: whether the cluster can read a repository and report commit
 //! statuses.
 
+use tenon_fault::Result;
 use tenon_forge::{
     CallOutcome, Repository, RepositoryApi, build_token_rights_call, find_missing_token_rights,
 };
 use tenon_intake::as_code;
 use tenon_proto::control::v1::RepositoryCheck;
-use tenon_replica::fault::Result;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::Source;
 

@@ -7,11 +7,11 @@ use tenon_backoff::Backoff;
 use tenon_builtin::approval::OpenApproval;
 use tenon_engine::RunId;
 use tenon_excerpt::FailureCause;
+use tenon_fault::Result;
 use tenon_forge::{
     CallOutcome, CommitState, CommitStatus, Delivery, Repository, RepositoryApi, Stage,
     StatusReport, build_status_calls, parse_check_run_id,
 };
-use tenon_replica::fault::Result;
 use tokio::time::{Duration, Instant};
 
 use super::forge_requests::{read_outcome, send};

@@ -6,8 +6,8 @@
 
 use std::path::PathBuf;
 
+use tenon_fault::{Fault, Result};
 use tenon_forge::Repository;
-use tenon_replica::fault::{Fault, Result};
 use tenon_resolve::ErrorKind;
 use tenon_resolve::git::GitConfig;
 use tenon_webclient::{AllowedHosts, Client, Error, Options, Url, look_up};

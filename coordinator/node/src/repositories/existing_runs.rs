@@ -5,11 +5,11 @@ use std::ops::ControlFlow;
 
 use tenon_engine::RunId;
 use tenon_engine::command::CancelMode;
+use tenon_fault::Result;
 use tenon_forge::{Event, EventKind, Repository};
 use tenon_proto::control::v1::Run;
 use tenon_replica::command::Cancel;
-use tenon_replica::fault::Result;
-use tenon_replica::threads::apply_thread::now;
+use tenon_replica::wall_clock::now;
 use tenon_tekton::load::PIPELINES_AS_CODE_PREFIX;
 
 use super::submit::run_name_label;

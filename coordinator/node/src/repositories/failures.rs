@@ -3,8 +3,8 @@
 use std::fmt;
 
 use tenon_backoff::Backoff;
+use tenon_fault::Fault;
 use tenon_forge::{CommitState, Delivery, Stage, StatusReport, TriggerResult};
-use tenon_replica::fault::Fault;
 
 /// The backoff for retrying a webhook delivery or resending a commit status.
 pub const FORGE_BACKOFF: Backoff = Backoff::from_millis(2_000, 600_000);

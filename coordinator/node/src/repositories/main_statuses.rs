@@ -2,8 +2,8 @@
 //!
 //! Statuses belong to commits, and anybody can open a pull request for a commit of the main branch.
 
+use tenon_fault::Result;
 use tenon_forge::{Repository, StatusReport};
-use tenon_replica::fault::Result;
 
 use super::RepositoryWorker;
 

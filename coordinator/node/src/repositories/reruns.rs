@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use tenon_engine::RunId;
+use tenon_fault::Result;
 use tenon_forge::Delivery;
 use tenon_proto::control::v1::Run;
-use tenon_replica::fault::Result;
 
 use super::RepositoryWorker;
 use crate::blocking;

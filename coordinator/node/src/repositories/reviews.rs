@@ -3,12 +3,12 @@
 
 use std::collections::BTreeSet;
 
+use tenon_fault::Result;
 use tenon_forge::{
     Admission, CommentCommand, CommitState, Contributor, Delivery, Event, EventKind, HeldRequest,
     PULL_REQUEST_APPROVERS, PullRequestHistory, Repository, Review, StatusReport, UserTrust,
     decide_admission, to_full_ref,
 };
-use tenon_replica::fault::Result;
 
 use super::branches::parse_ls_remote;
 use super::checkout::Checkout;

@@ -3,9 +3,9 @@
 
 use tenon_engine::origin::MAIN_BRANCH_LABEL;
 use tenon_engine::{PipelineKey, VerifiedOrigin};
+use tenon_fault::{Fault, Result};
 use tenon_forge::{Event, EventKind};
 use tenon_history::CommitDetails;
-use tenon_replica::fault::{Fault, Result};
 use tenon_tekton::k8s::ObjectMeta;
 
 use super::StepError;

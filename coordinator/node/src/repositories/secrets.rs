@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value as Json, json};
 use tenon_engine::RunId;
+use tenon_fault::{Fault, Result};
 use tenon_forge::{Event, Repository};
 use tenon_intake::{RunMaterials, SecretAccess};
-use tenon_replica::fault::{Fault, Result};
 use tenon_tekton::Object;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::k8s::Secret;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use tenon_engine::{RunObject, VerifiedOrigin};
+use tenon_fault::Fault;
 use tenon_forge::{
     CommentCommand, Delivery, Event, Forge, Repository, TriggerResult, split_owner_and_name,
     to_web_url,
@@ -13,9 +14,8 @@ use tenon_intake::as_code::{
 };
 use tenon_intake::{PreparedRun, RequestDraft, RequestOrigin, RunRequest};
 use tenon_replica::command::IdempotencyKey;
-use tenon_replica::fault::Fault;
 use tenon_replica::replica::ObjectKey;
-use tenon_replica::threads::apply_thread::now;
+use tenon_replica::wall_clock::now;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::k8s::ObjectMeta;
 use tenon_tekton::load::{Bundle, Diagnostic, PIPELINES_AS_CODE_PREFIX, Source, load};

@@ -2,8 +2,8 @@
 
 use serde_json::Value;
 use tenon_engine::origin::{Starter, StarterKind, VerifiedOrigin};
+use tenon_fault::{Fault, Result};
 use tenon_forge::{CallOutcome, EventKind, Repository, remove_credentials, to_web_url};
-use tenon_replica::fault::{Fault, Result};
 
 use super::forge_requests::{read_outcome, send, with_token};
 use super::submit::RunTrigger;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use tenon_replica::fault::Result;
+use tenon_fault::Result;
 use tenon_trust::{AdminReset, ApiToken, Change, Grant, Role};
 use tokio::time::Instant;
 

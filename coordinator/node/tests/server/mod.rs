@@ -31,7 +31,7 @@ use tenon_proto::agent::v1::AttemptId;
 use tenon_proto::control::v1::CancelRunRequest;
 use tenon_replica::command::Cancel;
 use tenon_replica::seal::SealKey;
-use tenon_replica::threads::apply_thread::now;
+use tenon_replica::wall_clock::now;
 use tenon_server::{Limits, ServerOptions};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};

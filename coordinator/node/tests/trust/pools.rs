@@ -7,7 +7,7 @@ use tenon_proto::control::v1::{
 };
 use tenon_replica::command::Command;
 use tenon_replica::coordinator::Coordinator;
-use tenon_replica::threads::apply_thread::now;
+use tenon_replica::wall_clock::now;
 
 use super::*;
 

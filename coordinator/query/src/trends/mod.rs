@@ -7,8 +7,8 @@ mod selection;
 mod tasks;
 
 use tenon_engine::{RunId, Time};
+use tenon_fault::{Fault, Result};
 use tenon_proto::control::v1::{TaskTrend, WeekStatistics};
-use tenon_replica::fault::{Fault, Result};
 
 use crate::index::{EndedRun, RunResult};
 use crate::run_facts::created;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use tenon_engine::PipelineKey;
+use tenon_fault::{Fault, Result};
 use tenon_proto::control::v1::PipelineSelector;
-use tenon_replica::fault::{Fault, Result};
 
 use crate::index::IndexedPipeline;
 

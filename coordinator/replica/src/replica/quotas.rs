@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use tenon_engine::plan::quota::{QuotaLimits, QuotaResource, object};
+use tenon_fault::Fault;
 
 use super::record::keys;
 use super::{Objects, Replica, StoredObject};
 use crate::error::Result;
-use crate::fault::Fault;
 
 impl Objects {
     /// Returns the ResourceQuotas of one namespace, or of all namespaces if `namespace` is `None`.

@@ -2,8 +2,8 @@
 
 use tenon_engine::RunId;
 use tenon_engine::custom::DecisionStatus;
+use tenon_fault::{Fault, Result};
 
-use crate::fault::{Fault, Result};
 use crate::replica::ObjectKey;
 use crate::retention::rules::PINNED;
 
@@ -117,8 +117,8 @@ impl Reply {
                 Fault::new("conflict/run-exists", message)
                     .hint("remove that run first, or choose a different name")
             }
-            Reply::ObjectChanged { key, version: 0 } => Fault::no_such_object(&key),
-            Reply::ObjectChanged { key, version } => Fault::object_changed(&key, version),
+            Reply::ObjectChanged { key, version: 0 } => key.not_found(),
+            Reply::ObjectChanged { key, version } => key.changed(version),
             Reply::NoSuchRun(run) => Fault::no_such_run(run),
             Reply::Over(run) => {
                 Fault::new("conflict/run-ended", format!("run {run} has already ended"))

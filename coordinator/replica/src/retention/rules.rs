@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, HashMap};
 
 use serde::{Deserialize, Serialize};
 use tenon_engine::{PipelineKey, RunId, Time};
+use tenon_fault::{Fault, Result};
 use tenon_labels::LabelSelector;
 
 use crate::archive::ArchiveFolder;
-use crate::fault::{Fault, Result};
 use crate::replica::RunRecord;
 use crate::retention::skipped::AgeClock;
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::Sender;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use tenon_consensus::SnapshotMeta;
 use tenon_engine::{RunId, Time};
@@ -29,6 +29,7 @@ use crate::metrics::Metrics;
 use crate::replica::snapshot::SnapshotDescriptor;
 use crate::replica::{Member, PersistPoint, RetiredRun};
 use crate::waiting::Token;
+use crate::wall_clock::now;
 use crate::wire::remove_unsupported_reports;
 
 /// Maximum number of inputs that the coordinator processes in one batch.
@@ -461,10 +462,4 @@ impl ApplyThread {
             }
         }
     }
-}
-
-/// Returns the current wall-clock time.
-pub fn now() -> Time {
-    let elapsed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Time(i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX))
 }

@@ -15,7 +15,7 @@ use axum::middleware::Next;
 use axum::response::Response;
 use futures_util::StreamExt;
 use http_body_util::{BodyStream, StreamBody};
-use tenon_replica::fault::{Fault, Result};
+use tenon_fault::{Fault, Result};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 

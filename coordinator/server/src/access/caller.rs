@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use tenon_replica::fault::{Fault, Result};
+use tenon_fault::{Fault, Result};
 use tenon_trust::{Certificate, Grant, Grants, Millis, Role, Scope, Subject, Trust};
 
 use crate::identity::session::BROWSER_SUFFIX;

@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use tenon_replica::fault::{Fault, Result};
+use tenon_fault::{Fault, Result};
 use tokio::time::Instant;
 
 /// The number of failed logins in a row that are answered without a delay.

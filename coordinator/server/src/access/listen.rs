@@ -12,8 +12,8 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+use tenon_fault::{Fault, Result};
 use tenon_node::audit::Audit;
-use tenon_replica::fault::{Fault, Result};
 use tenon_trust::{Certificate, PublicCertificate, SharedIdentity, tls};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;

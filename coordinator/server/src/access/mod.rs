@@ -28,9 +28,9 @@ use axum::middleware::Next;
 use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use tenon_fault::Fault;
 use tenon_node::Handle;
 use tenon_node::audit::Audit;
-use tenon_replica::fault::Fault;
 use tenon_trust::{MethodAccess, Millis, Token, TokenKind, Trust, method};
 
 pub use anonymous::AnonymousRequests;

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use axum::extract::Request;
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, Method, Version, header};
-use tenon_replica::fault::{Fault, Result};
+use tenon_fault::{Fault, Result};
 
 /// Returns whether a request opens a WebSocket. Such requests need protection, because browsers let
 /// any web page open a WebSocket to any server, and read the data.

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use tenon_replica::fault::{Fault, Result};
+use tenon_fault::{Fault, Result};
 use tenon_trust::{Grants, MethodAccess, NamespaceAccess, Role, Scope, Subject, method};
 
 use super::caller::{Caller, CallerIdentity};

@@ -10,7 +10,7 @@ use axum::body::{Body, HttpBody};
 use axum::http::HeaderMap;
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
-use tenon_replica::fault::Fault;
+use tenon_fault::Fault;
 use tenon_trust::Trust;
 use tokio::sync::watch;
 

@@ -2,12 +2,12 @@
 //! attempts. The audit log records each of these calls.
 
 use serde_json::Value;
+use tenon_fault::{Fault, Result};
 use tenon_id_tokens::{AttemptIdentity, Error, Issuer, SignedToken};
 use tenon_proto::agent::v1::{
     AttemptId, IssueTokenRequest, IssuedToken, SecretAuthorization, SecretRead, SecretReadRecorded,
 };
 use tenon_replica::attempt_from_wire;
-use tenon_replica::fault::{Fault, Result};
 
 use crate::api::{Api, RequestContext};
 use crate::identity::id_tokens::{now_seconds, to_fault};

@@ -3,10 +3,10 @@
 use tenon_blobs::SnapshotId;
 use tenon_engine::Time;
 use tenon_engine::shared::ClaimDirectory;
+use tenon_fault::{Fault, Result};
 use tenon_proto::agent::v1::{ClaimUse, PrepareExitRequest, PrepareExitResponse, claim_use};
 use tenon_replica::command::SaveClaims;
 use tenon_replica::coordinator::Coordinator;
-use tenon_replica::fault::{Fault, Result};
 use tenon_trust::Subject;
 
 use crate::access::now;

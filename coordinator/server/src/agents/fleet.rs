@@ -1,6 +1,7 @@
 //! API operations for agents and executors.
 
 use tenon_engine::Time;
+use tenon_fault::{Fault, Result};
 use tenon_node::blocking;
 use tenon_proto::control::v1::{
     Agent, CordonAgentRequest, DrainAgentRequest, GetAgentRequest, ListAgentsRequest,
@@ -8,7 +9,6 @@ use tenon_proto::control::v1::{
     RemoveAgentResponse, UncordonAgentRequest,
 };
 use tenon_replica::command::{AgentChange, ChangeAgent};
-use tenon_replica::fault::{Fault, Result};
 use tenon_tekton::duration::GoDuration;
 
 use crate::access::now;

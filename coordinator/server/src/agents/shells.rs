@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tenon_engine::RunId;
+use tenon_fault::{Fault, Result};
 use tenon_node::blocking;
 use tenon_proto::agent::v1::shell_input::What;
 use tenon_proto::agent::v1::{
@@ -14,7 +15,6 @@ use tenon_proto::agent::v1::{
 };
 use tenon_proto::control::v1::SubscribeRequest;
 use tenon_query::fields;
-use tenon_replica::fault::{Fault, Result};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::Streaming;

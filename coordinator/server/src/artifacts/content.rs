@@ -10,9 +10,9 @@ use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use tenon_blobs::{ContentReader, SnapshotFile, SnapshotFiles, SnapshotId};
+use tenon_fault::{Fault, Result};
 use tenon_node::{blocking, chunks};
 use tenon_replica::artifacts::ArtifactRecord;
-use tenon_replica::fault::{Fault, Result};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 

@@ -4,7 +4,7 @@
 //! no session cookie. The address of the report therefore contains a ticket, which relative
 //! addresses inherit. A ticket is the encrypted ID of the artifact with an expiry time.
 
-use tenon_replica::fault::{Fault, Result};
+use tenon_fault::{Fault, Result};
 use tenon_replica::seal::SealKey;
 
 use crate::access::now;

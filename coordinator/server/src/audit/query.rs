@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use tenon_engine::Time;
+use tenon_fault::{Fault, Result};
 use tenon_node::audit::AuditLogEntry;
 use tenon_node::blocking;
 use tenon_proto::control::v1::{AuditEntry, AuditRequest, AuditResponse};
-use tenon_replica::fault::{Fault, Result};
 
 use super::super::access::sensitive_data;
 use super::super::api::{Api, RequestContext};

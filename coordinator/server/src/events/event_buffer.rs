@@ -2,9 +2,9 @@
 //! for readers in this process.
 
 use tenon_engine::Event;
+use tenon_fault::{Fault, Result};
 use tenon_history::StoredEvent;
 use tenon_journal::output::{self, Chunk, Line};
-use tenon_replica::fault::{Fault, Result};
 use tenon_reporter::json::JsonLineWriter;
 
 use super::batch::LineBatch;

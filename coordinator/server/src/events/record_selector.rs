@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tenon_engine::RunId;
+use tenon_fault::{Fault, Result};
 use tenon_node::EventSource;
-use tenon_replica::fault::{Fault, Result};
 
 use super::event_filter::{EventFilter, EventHeader};
 use super::subscription::event_header;

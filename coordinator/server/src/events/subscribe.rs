@@ -1,10 +1,10 @@
 //! The API operation that opens an event stream, with its checks and limits.
 
 use tenon_engine::RunId;
+use tenon_fault::{Fault, Result};
 use tenon_node::blocking;
 use tenon_proto::control::v1::SubscribeRequest;
 use tenon_query::fields;
-use tenon_replica::fault::{Fault, Result};
 use tenon_replica::metrics::OpenStreamGuard;
 
 use super::event_buffer::EventBuffer;

@@ -8,9 +8,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenon_fault::{Fault, Result};
 use tenon_history::{self as history, StoredEvent};
 use tenon_node::{EventSource, Handle, Readiness, blocking};
-use tenon_replica::fault::{Fault, Result};
 use tenon_replica::metrics::OpenStreamGuard;
 use tokio::sync::watch;
 use tokio::time::Instant;

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use prost::Message as _;
+use tenon_fault::{Fault, Result};
 use tenon_node::{SendingEnd, SessionChannels};
 use tenon_proto::agent::v1::agents_server::Agents;
 use tenon_proto::agent::v1::{
     AgentMessage, CoordinatorMessage, Hello, agent_message, coordinator_message,
 };
-use tenon_replica::fault::{Fault, Result};
 use tenon_trust::Subject;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};

@@ -1,12 +1,12 @@
 //! The gRPC services `tenon.agent.v1.Blobs` and `tenon.control.v1.Files`: upload and download of
 //! chunks for agents and for users.
 
+use tenon_fault::{Fault, Result};
 use tenon_node::blocking;
 use tenon_node::chunks::{from_wire, ids_from_wire, to_wire, verify_chunks};
 use tenon_proto::agent::v1::blobs_server::Blobs;
 use tenon_proto::agent::v1::{ChunkIds, Chunks, Kept};
 use tenon_proto::control::v1::files_server::Files;
-use tenon_replica::fault::{Fault, Result};
 use tonic::{Request, Response, Status};
 
 use super::{Service, request_context};

@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
+use tenon_fault::{Fault, Result};
 use tenon_node::SessionChannels;
 use tenon_proto::executor::v1::executor_message::Message;
 use tenon_proto::executor::v1::executors_server::Executors;
 use tenon_proto::executor::v1::{CoordinatorMessage, ExecutorMessage, Hello, Kind};
-use tenon_replica::fault::{Fault, Result};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::agents::{forward_messages, session_ended_error};

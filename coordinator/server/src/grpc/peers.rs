@@ -2,12 +2,12 @@
 //! coordinators.
 
 use futures_util::{StreamExt, stream};
+use tenon_fault::{Fault, Result};
 use tenon_proto::raft::v1::peers_server::Peers;
 use tenon_proto::raft::v1::{
     AdoptReply, AdoptRequest, Chunk, ChunksReply, ChunksRequest, FetchRequest, Header, PeerMessage,
     PeerReply, peer_message, peer_reply,
 };
-use tenon_replica::fault::{Fault, Result};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{ResponseStream, Service, caller};

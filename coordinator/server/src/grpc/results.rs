@@ -1,6 +1,7 @@
 //! The gRPC services of Tekton Results, in the package `tekton.results.v1alpha2`.
 
 use futures_util::stream;
+use tenon_fault::Result;
 use tenon_proto::google::api::HttpBody;
 use tenon_proto::tekton::results::v1alpha2::logs_server::Logs;
 use tenon_proto::tekton::results::v1alpha2::results_server::Results;
@@ -11,7 +12,6 @@ use tenon_proto::tekton::results::v1alpha2::{
     RecordListSummary, RecordListSummaryRequest, Result as RunResult, UpdateRecordRequest,
     UpdateResultRequest,
 };
-use tenon_replica::fault::Result;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{ResponseStream, Service, request_context};

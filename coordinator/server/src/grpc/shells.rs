@@ -2,11 +2,11 @@
 //! call from the user and one from the agent. The server forwards the messages between them.
 
 use futures_util::{StreamExt, stream};
+use tenon_fault::Fault;
 use tenon_proto::agent::v1::shell_output::What as OutputKind;
 use tenon_proto::agent::v1::shells_server::Shells as AgentShells;
 use tenon_proto::agent::v1::{ShellInput, ShellOutput, shell_input};
 use tenon_proto::control::v1::shells_server::Shells as UserShells;
-use tenon_replica::fault::Fault;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{ResponseStream, Service, caller, request_context};

@@ -1,11 +1,11 @@
 //! The HTTP routes below `/v1/agents`, and `/v1/executors`.
 
 use axum::response::Response;
+use tenon_fault::Result;
 use tenon_proto::control::v1::{
     CordonAgentRequest, DrainAgentRequest, GetAgentRequest, ListAgentsRequest,
     ListExecutorsRequest, RemoveAgentRequest, UncordonAgentRequest,
 };
-use tenon_replica::fault::Result;
 
 use super::{ApiCall, json};
 

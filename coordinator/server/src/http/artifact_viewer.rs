@@ -13,7 +13,7 @@ use axum::extract::{Path, State};
 use axum::http::{HeaderName, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use tenon_replica::fault::Result;
+use tenon_fault::Result;
 use tokio::time::{Duration, Instant};
 
 use super::fault_response;

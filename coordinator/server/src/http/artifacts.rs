@@ -3,11 +3,11 @@
 use axum::body::Body;
 use axum::http::header;
 use axum::response::{IntoResponse, Redirect, Response};
+use tenon_fault::{Fault, Result};
 use tenon_proto::control::v1::{
     GetArtifactRequest, GetArtifactStorageRequest, ListArtifactsRequest, RemoveArtifactRequest,
     SetArtifactLimitsRequest,
 };
-use tenon_replica::fault::{Fault, Result};
 
 use super::pages::attachment;
 use super::{ApiCall, artifact_viewer, json};

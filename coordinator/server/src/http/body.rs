@@ -6,8 +6,8 @@ use axum::http::{HeaderMap, header};
 use bytes::Bytes;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use serde::de::DeserializeOwned;
+use tenon_fault::{Fault, Result};
 use tenon_proto::control::v1::Detail;
-use tenon_replica::fault::{Fault, Result};
 use tokio::time::Instant;
 
 use super::ApiCall;

@@ -1,8 +1,8 @@
 //! The HTTP routes of `/v1/cached-tasks`.
 
 use axum::response::Response;
+use tenon_fault::Result;
 use tenon_proto::control::v1::{ClearCachedTasksRequest, ListCachedTasksRequest};
-use tenon_replica::fault::Result;
 
 use super::{ApiCall, json};
 

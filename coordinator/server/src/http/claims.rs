@@ -1,10 +1,10 @@
 //! The HTTP routes below `/v1/claims`.
 
 use axum::response::Response;
+use tenon_fault::Result;
 use tenon_proto::control::v1::{
     CreateClaimRequest, GetClaimRequest, ListClaimsRequest, RemoveClaimRequest,
 };
-use tenon_replica::fault::Result;
 
 use super::{ApiCall, json};
 

@@ -3,10 +3,10 @@
 use axum::body::Body;
 use axum::response::Response;
 use futures_util::StreamExt;
+use tenon_fault::Result;
 use tenon_proto::control::v1::{
     AddMemberRequest, AuditRequest, InitRequest, RemoveMemberRequest, TransferRequest,
 };
-use tenon_replica::fault::Result;
 
 use super::{ApiCall, content, json};
 

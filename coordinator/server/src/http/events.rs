@@ -6,8 +6,8 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::stream;
+use tenon_fault::{Fault, Result};
 use tenon_proto::control::v1::SubscribeRequest;
-use tenon_replica::fault::{Fault, Result};
 
 use super::{ApiCall, content};
 use crate::access::StreamErrorFormat;

@@ -1,9 +1,9 @@
 //! The HTTP routes below `/v1/id-tokens`, and the public documents for verifying ID tokens.
 
 use axum::response::Response;
+use tenon_fault::{Fault, Result};
 use tenon_id_tokens::{Error, Issuer};
 use tenon_proto::control::v1::{GetIssuerRequest, RotateIssuerKeyRequest, SetIssuerRequest};
-use tenon_replica::fault::{Fault, Result};
 
 use super::{ApiCall, json};
 use crate::api::Api;

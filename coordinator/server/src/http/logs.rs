@@ -6,8 +6,8 @@ use axum::http::{HeaderValue, header};
 use axum::response::Response;
 use bytes::Bytes;
 use futures_util::stream;
+use tenon_fault::{Fault, Result};
 use tenon_proto::control::v1::{LogMarksRequest, ReadLogRequest, SearchLogsRequest};
-use tenon_replica::fault::{Fault, Result};
 use tenon_reporter::logs::{StepOutputId, StepSelector};
 
 use super::events::error_line;

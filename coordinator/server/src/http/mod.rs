@@ -41,7 +41,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, on};
 use axum::{Json, Router};
 use futures_util::future::BoxFuture;
-use tenon_replica::fault::{Fault, Result};
+use tenon_fault::{Fault, Result};
 
 use super::access::{AuditOutcome, Caller, is_open_method, sensitive_data};
 use super::api::{Api, RequestContext};

@@ -4,8 +4,8 @@
 use axum::body::Body;
 use axum::http::header::{self, HeaderValue};
 use axum::response::Response;
+use tenon_fault::{Fault, Result};
 use tenon_proto::control::v1::WhoAmIResponse;
-use tenon_replica::fault::{Fault, Result};
 
 use super::{ApiCall, content, json};
 use crate::identity::session;

@@ -3,8 +3,8 @@
 
 use axum::extract::Query;
 use axum::http::Uri;
+use tenon_fault::{Fault, Result};
 use tenon_intake::did_you_mean;
-use tenon_replica::fault::{Fault, Result};
 
 use super::query_parameters::Parameter;
 

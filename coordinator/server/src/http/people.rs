@@ -2,11 +2,11 @@
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use tenon_fault::Result;
 use tenon_proto::control::v1::{
     CreateTokenRequest, ListPeopleRequest, ListTokensRequest, RevokePersonRequest,
     RevokeTokenRequest,
 };
-use tenon_replica::fault::Result;
 
 use super::{ApiCall, json};
 

@@ -1,8 +1,8 @@
 //! HTTP routes for monitoring (`/healthz`, `/readyz` and `/metrics`), and the OpenAPI document.
 
 use axum::response::Response;
+use tenon_fault::{Fault, Result};
 use tenon_node::Readiness;
-use tenon_replica::fault::{Fault, Result};
 
 use super::{ApiCall, content};
 

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use tenon_fault::Result;
 use tenon_proto::control::v1::{
     AddRepositoryRequest, GetRepositoryRequest, ListDeliveriesRequest, ListRepositoriesRequest,
     RemoveRepositoryRequest, RepeatDeliveryRequest, TestRepositoryRequest,
 };
-use tenon_replica::fault::Result;
 
 use super::{ApiCall, body, json};
 

@@ -3,10 +3,10 @@
 use axum::body::Body;
 use axum::response::Response;
 use futures_util::stream;
+use tenon_fault::Result;
 use tenon_proto::tekton::results::v1alpha2::{
     ListRecordsRequest, ListResultsRequest, RecordListSummaryRequest,
 };
-use tenon_replica::fault::Result;
 
 use super::{ApiCall, content, json};
 use crate::results::{Mask, PartialResponse, read_only};

@@ -1,10 +1,10 @@
 //! The HTTP routes below `/v1/retention`, and the routes to pin and unpin a run.
 
 use axum::response::Response;
+use tenon_fault::Result;
 use tenon_proto::control::v1::{
     GetRetentionRequest, PinRunRequest, SetRetentionRequest, TestRetentionRequest, UnpinRunRequest,
 };
-use tenon_replica::fault::Result;
 
 use super::{ApiCall, json};
 

@@ -2,11 +2,11 @@
 //! contributors, and for the activity of a run.
 
 use axum::response::Response;
+use tenon_fault::Result;
 use tenon_proto::control::v1::{
     DecidePullRequestRequest, GetRunActivityRequest, ListContributorsRequest, ListWaitingRequest,
     WithdrawContributorRequest,
 };
-use tenon_replica::fault::Result;
 
 use super::{ApiCall, json};
 

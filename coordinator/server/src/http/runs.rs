@@ -2,12 +2,12 @@
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use tenon_fault::{Fault, Result};
 use tenon_proto::control::v1::{
     CancelRunRequest, DecideRunRequest, ExplainRunRequest, GetRunObjectsRequest, GetRunRequest,
     ListRunWorkspacesRequest, ListRunsRequest, ParamValue, ReleaseRunRequest, RemoveRunRequest,
     RerunRunRequest, SubmitRequest, WorkspaceSource,
 };
-use tenon_replica::fault::{Fault, Result};
 
 use super::body::{self, ContentType};
 use super::{ApiCall, content, json};

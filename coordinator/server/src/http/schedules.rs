@@ -1,11 +1,11 @@
 //! The HTTP routes below `/v1/schedules`.
 
 use axum::response::Response;
+use tenon_fault::Result;
 use tenon_proto::control::v1::{
     AddScheduleRequest, GetScheduleRequest, ListSchedulesRequest, PauseScheduleRequest,
     RemoveScheduleRequest,
 };
-use tenon_replica::fault::Result;
 
 use super::{ApiCall, body, json};
 

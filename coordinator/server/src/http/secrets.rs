@@ -1,8 +1,8 @@
 //! The HTTP routes below `/v1/secrets`.
 
 use axum::response::Response;
+use tenon_fault::Result;
 use tenon_proto::control::v1::{ListSecretsRequest, RemoveSecretRequest, SetSecretRequest};
-use tenon_replica::fault::Result;
 
 use super::{ApiCall, json};
 

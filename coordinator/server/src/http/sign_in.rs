@@ -3,8 +3,8 @@
 use axum::http::StatusCode;
 use axum::http::header::{CONTENT_SECURITY_POLICY, LOCATION, REFERRER_POLICY, SET_COOKIE};
 use axum::response::{AppendHeaders, IntoResponse, Response};
+use tenon_fault::{Fault, Result};
 use tenon_proto::control::v1::{BeginLoginRequest, DecideLoginRequest};
-use tenon_replica::fault::{Fault, Result};
 
 use super::{ApiCall, content, json};
 use crate::access::AuditOutcome;

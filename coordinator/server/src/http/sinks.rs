@@ -1,10 +1,10 @@
 //! The HTTP routes below `/v1/sinks`.
 
 use axum::response::Response;
+use tenon_fault::Result;
 use tenon_proto::control::v1::{
     AddSinkRequest, GetSinkRequest, ListSinksRequest, RemoveSinkRequest, TestSinkRequest,
 };
-use tenon_replica::fault::Result;
 
 use super::{ApiCall, json};
 

@@ -1,10 +1,10 @@
 //! The HTTP routes for the trends of pipelines, the comparison of runs, and status badges.
 
 use axum::response::Response;
+use tenon_fault::Result;
 use tenon_proto::control::v1::{
     AddBadgeRequest, GetTrendsRequest, ListBadgesRequest, PipelineSelector, RemoveBadgeRequest,
 };
-use tenon_replica::fault::Result;
 
 use super::{ApiCall, content, json};
 

@@ -2,10 +2,10 @@
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use tenon_fault::Result;
 use tenon_proto::control::v1::{
     CreateJoinTokenRequest, CreateTokenRequest, RevokeCertificateRequest, RevokeTokenRequest,
 };
-use tenon_replica::fault::Result;
 
 use super::{ApiCall, json};
 

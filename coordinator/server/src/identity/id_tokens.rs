@@ -1,6 +1,7 @@
 //! API operations for the settings and signing keys of ID tokens.
 
 use tenon_engine::Time;
+use tenon_fault::{Fault, Result};
 use tenon_forge::Repository;
 use tenon_id_tokens::{Error, Issuer, KeyState, SigningKey};
 use tenon_node::object_keys::repository_key;
@@ -8,8 +9,7 @@ use tenon_node::stored;
 use tenon_proto::control::v1::{
     GetIssuerRequest, IdTokenIssuer, IdTokenKey, RotateIssuerKeyRequest, SetIssuerRequest,
 };
-use tenon_replica::fault::{Fault, Result};
-use tenon_replica::threads::apply_thread::now;
+use tenon_replica::wall_clock::now;
 
 use crate::api::{Api, RequestContext};
 

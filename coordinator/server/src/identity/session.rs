@@ -3,8 +3,8 @@
 //! later than the original one.
 
 use axum::http::{HeaderMap, header};
+use tenon_fault::{Fault, Result};
 use tenon_node::add_seconds;
-use tenon_replica::fault::{Fault, Result};
 use tenon_trust::{ApiToken, Change, ChangeError, SecretHash, Token, TokenKind};
 
 use crate::access::{CallerIdentity, now};

@@ -1,9 +1,9 @@
 //! Validates requests for API tokens, and describes tokens and their grants in responses.
 
 use tenon_engine::Time;
+use tenon_fault::{Fault, Result};
 use tenon_proto::control::v1::{CreateTokenRequest, RoleGrant, TokenInfo};
 use tenon_query::fields;
-use tenon_replica::fault::{Fault, Result};
 use tenon_trust::{ApiToken, Grant, Grants, Role, SecretHash, Token, Trust};
 
 use crate::access::{Caller, now};

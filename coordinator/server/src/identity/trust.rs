@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use sha2::{Digest, Sha256};
 use tenon_engine::Time;
+use tenon_fault::{Fault, Result};
 use tenon_node::{NODE_CERTIFICATE, add_seconds, certificate_hosts};
 use tenon_proto::control::v1::{
     AgentCertificates, AuditRequest, CreateJoinTokenRequest, CreateJoinTokenResponse,
@@ -15,7 +16,6 @@ use tenon_proto::control::v1::{
     RevokeCertificateResponse, RevokeTokenRequest, RevokeTokenResponse, RoleGrant, TokenInfo,
     TokenUse, WhoAmIResponse,
 };
-use tenon_replica::fault::{Fault, Result};
 use tenon_trust::{
     Authority, Certificate, Change, ChangeResult, JoinToken, Millis, Role, SecretHash, Subject,
     Token, TokenKind,

@@ -8,9 +8,9 @@ use std::ops::ControlFlow;
 
 use serde_json::{Value, json};
 use tenon_engine::RunId;
+use tenon_fault::Result;
 use tenon_node::Handle;
 use tenon_proto::control::v1::Claim;
-use tenon_replica::fault::Result;
 use tenon_replica::replica::ObjectKey;
 
 /// The Kubernetes kind under which workspace volumes (claims) are exposed.

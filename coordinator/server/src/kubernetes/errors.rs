@@ -3,9 +3,9 @@
 use axum::body::Body;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use tenon_fault::Fault;
 use tenon_kubernetes::Status;
 use tenon_kubernetes::path::ObjectPath;
-use tenon_replica::fault::Fault;
 
 use crate::access::{AuditOutcome, Caller, CallerIdentity};
 use crate::fault::http_status;

@@ -32,12 +32,12 @@ use errors::{KubernetesError, Result};
 use read::ObjectSelection;
 use responses::{content, json};
 use serde_json::Value;
+use tenon_fault::Fault;
 use tenon_kubernetes::options::ListOptions;
 use tenon_kubernetes::path::{self, ApiResource, ObjectPath};
 use tenon_kubernetes::table::IncludedObject;
 use tenon_kubernetes::{Status, accept, body, discovery, openapi};
 use tenon_node::blocking;
-use tenon_replica::fault::Fault;
 use tokio::time::{Duration, Instant};
 
 use super::access::{Caller, is_web_socket};

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use tenon_engine::plan::quota::object::{self, InvalidQuota};
+use tenon_fault::Result;
 use tenon_kubernetes::Status;
 use tenon_kubernetes::path::ObjectPath;
 use tenon_kubernetes::status::StatusCause;
 use tenon_node::Handle;
-use tenon_replica::fault::Result;
 
 use super::cache::CachedObject;
 use super::cache::object::key_of;

@@ -7,6 +7,7 @@ use axum::http::{StatusCode, header};
 use axum::response::Response;
 use serde_json::Value;
 use tenon_engine::RunId;
+use tenon_fault::Fault;
 use tenon_kubernetes::accept::{self, ResponseFormat};
 use tenon_kubernetes::kinds::ObjectOrigin;
 use tenon_kubernetes::options::{DeleteOptions, WriteOptions};
@@ -17,7 +18,6 @@ use tenon_kubernetes::write::{self, NewObjectValues, ValidatedObject};
 use tenon_kubernetes::{ResourceVersion, Status, secrets};
 use tenon_node::{ObjectChange, blocking};
 use tenon_proto::control::v1::{Claim, CreateClaimRequest, RemoveClaimRequest};
-use tenon_replica::fault::Fault;
 use tenon_replica::replica::{ObjectKey, StoredObject};
 
 use super::cache::{CachedObject, SourceObjects, convert_stored, to_complete_object};

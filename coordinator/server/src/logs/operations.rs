@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenon_engine::RunId;
+use tenon_fault::{Fault, Result};
 use tenon_node::run_records::RunRecords;
 use tenon_node::{Handle, blocking};
 use tenon_proto::control::v1::{
@@ -11,7 +12,6 @@ use tenon_proto::control::v1::{
 };
 use tenon_query::fields;
 use tenon_query::lines::{LinePage, StepMarkers, missing, search};
-use tenon_replica::fault::{Fault, Result};
 use tenon_reporter::logs::{Index, StepSelector};
 use tokio::time::{Instant, sleep, timeout_at};
 

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenon_engine::RunId;
+use tenon_fault::{Fault, Result};
 use tenon_node::blocking;
 use tenon_node::run_records::RunRecords;
 use tenon_proto::control::v1::SearchLogsResponse;
 use tenon_query::lines::{LineSearch, missing};
-use tenon_replica::fault::{Fault, Result};
 use tenon_replica::metrics::OpenStreamGuard;
 use tenon_reporter::logs::{Index, RawOutput, StepOutputId, StepSelector};
 use tokio::sync::Semaphore;

@@ -10,9 +10,9 @@ use serde::Serialize;
 use serde_json::Value;
 use task_states::TaskStates;
 use tenon_engine::RunId;
+use tenon_fault::{Fault, Result};
 use tenon_node::blocking;
 use tenon_proto::control::v1::{ExplainRunRequest, Run, SubscribeRequest};
-use tenon_replica::fault::{Fault, Result};
 use tenon_tekton::graph::dependencies;
 use tenon_tekton::v1::{PipelineRun, PipelineTask};
 

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use sha2::{Digest, Sha256};
+use tenon_fault::{Fault, Result};
 use tenon_node::{Handle, add_seconds};
 use tenon_proto::agent::v1::Hello;
 use tenon_proto::control::v1::{JoinRequest, JoinResponse};
-use tenon_replica::fault::{Fault, Result};
 use tenon_trust::{
     Authority, Certificate, Change, ChangeError, POOL_LABEL, PoolChange, PoolJoin, PoolLimits,
     PoolToken, Subject, Token, is_pool_serial,

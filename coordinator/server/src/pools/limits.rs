@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use tenon_engine::plan::Taint;
+use tenon_fault::{Fault, Result};
 use tenon_proto::control::v1::CreatePoolTokenRequest;
-use tenon_replica::fault::{Fault, Result};
 use tenon_tekton::validate::label_faults;
 use tenon_trust::{POOL_LABEL, PoolLimits, Subject, parse_network};
 

@@ -4,6 +4,7 @@ mod admission;
 mod limits;
 
 use tenon_engine::Time;
+use tenon_fault::{Fault, Result};
 use tenon_labels::LabelSelector;
 use tenon_node::{add_seconds, blocking};
 use tenon_proto::control::v1::{
@@ -12,7 +13,6 @@ use tenon_proto::control::v1::{
     RevokePoolTokensResponse,
 };
 use tenon_replica::demand::{AgentGroup, AgentSize};
-use tenon_replica::fault::{Fault, Result};
 use tenon_trust::{Change, PoolChange, PoolToken, Pools, SecretHash, Token, TokenKind};
 
 use crate::access::now;

@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
-use tenon_replica::fault::Fault;
+use tenon_fault::Fault;
 
 use crate::fault::http_status;
 

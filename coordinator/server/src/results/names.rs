@@ -1,7 +1,7 @@
 //! Parses the names of results, records and logs.
 
+use tenon_fault::{Fault, Result};
 use tenon_query::is_name;
-use tenon_replica::fault::{Fault, Result};
 
 /// The wildcard in a resource name that matches all namespaces or all results.
 const WILDCARD: &str = "-";

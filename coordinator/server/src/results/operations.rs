@@ -7,6 +7,7 @@ use prost_types::value::Kind;
 use prost_types::{ListValue, Struct, Timestamp, Value as WireValue};
 use serde_json::Value as Json;
 use tenon_engine::RunId;
+use tenon_fault::{Fault, Result};
 use tenon_node::{Handle, blocking};
 use tenon_proto::control::v1::{ListRunsResponse, RemoveRunRequest, Run};
 use tenon_proto::tekton::results::v1alpha2::{
@@ -18,7 +19,6 @@ use tenon_query::{
     CandidateRun, Filter, FilterResult, ListPosition, RecordRole, RecordStatistics, ResultsRecord,
     SearchScope, SortField, SortOrder, StatisticsSample, created,
 };
-use tenon_replica::fault::{Fault, Result};
 use tokio::time::Instant;
 
 use super::names::{parse_name, specific};

@@ -5,12 +5,12 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use tenon_engine::{Event, Kind, RunId};
+use tenon_fault::Result;
 use tenon_history::StoredEvent;
 use tenon_journal::output::Line;
 use tenon_node::Handle;
 use tenon_node::run_records::RunRecords;
 use tenon_proto::control::v1::SubscribeRequest;
-use tenon_replica::fault::Result;
 use tenon_reporter::logs::Records as _;
 use tokio::time::Instant;
 

@@ -2,11 +2,11 @@
 //! index cannot decide, the stored documents of the run are read.
 
 use prost::Message;
+use tenon_fault::{Fault, Result};
 use tenon_query::{
     CandidateRun, Filter, FilterResult, ListPosition, RecordRole, SearchScope, SearchTimeout,
     SortOrder,
 };
-use tenon_replica::fault::{Fault, Result};
 use tokio::time::Instant;
 
 use super::search_index::SearchIndex;

@@ -5,10 +5,10 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
 use tenon_engine::RunId;
+use tenon_fault::Result;
 use tenon_node::{Handle, blocking};
 use tenon_proto::control::v1::Run;
 use tenon_query::{Index, RunFacts};
-use tenon_replica::fault::Result;
 use tenon_replica::replica::{ChangedSubject, Children};
 use tokio_util::sync::CancellationToken;
 

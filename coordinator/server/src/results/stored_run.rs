@@ -2,10 +2,10 @@
 
 use serde_json::Value as Json;
 use tenon_engine::RunId;
+use tenon_fault::Result;
 use tenon_node::Handle;
 use tenon_proto::tekton::results::v1alpha2::{Any, Record, RecordSummary, Result as RunResult};
 use tenon_query::{ResultsRecord, RunDocuments, RunFacts, created, type_of};
-use tenon_replica::fault::Result;
 use tokio::time::Instant;
 
 use super::operations::timestamp;

@@ -1,8 +1,8 @@
 //! Converts positions in the lists of Tekton Results from and to page tokens.
 
+use tenon_fault::{Fault, Result};
 use tenon_query::ListPosition;
 use tenon_query::page_token::PageToken;
-use tenon_replica::fault::{Fault, Result};
 
 use crate::runs::old_page_tokens;
 

@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tenon_engine::plan::{Claimant, QUOTA_REASON_PREFIX, in_turns, turn};
 use tenon_engine::{RunId, Time};
+use tenon_fault::Result;
 use tenon_node::{Handle, blocking};
 use tenon_proto::control::v1::{ExplainRunResponse, Run, TaskExplanation};
-use tenon_replica::fault::Result;
 use tokio::time::Instant;
 
 use crate::access::Caller;

@@ -2,10 +2,10 @@
 //! again.
 
 use tenon_engine::RunId;
+use tenon_fault::Result;
 use tenon_node::repositories::parse_decision;
 use tenon_proto::control::v1::{GetRunActivityRequest, RunActivity, RunDecision, SubscribeRequest};
 use tenon_query::fields;
-use tenon_replica::fault::Result;
 
 use super::queue::find_approvals;
 use crate::api::{Api, RequestContext};

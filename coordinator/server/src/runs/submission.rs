@@ -3,6 +3,7 @@
 use sha2::{Digest, Sha256};
 use tenon_engine::task_cache::recipe::{OFF, REFRESH};
 use tenon_engine::{Time, cluster_run};
+use tenon_fault::{Fault, Result};
 use tenon_intake::{
     self as intake, PreparedRun, RequestDraft, RequestNotice, RequestOrigin, flags,
 };
@@ -10,7 +11,6 @@ use tenon_node::StoredObjectReader;
 use tenon_proto::control::v1::{Detail, SubmitRequest};
 use tenon_query::fields;
 use tenon_replica::command::IdempotencyKey;
-use tenon_replica::fault::{self, Fault, Result};
 use tenon_tekton::load::Source;
 
 use super::resolved;
@@ -110,7 +110,7 @@ pub fn prepare_run(
     let mut warnings = Vec::new();
     let mut remark = |remark: RequestNotice| {
         if let RequestNotice::Warning(warning) = remark {
-            warnings.push(fault::detail(&warning));
+            warnings.push(tenon_fault::detail(&warning));
         }
     };
     let mut draft = RequestDraft::new(request, Time(now()));

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use tenon_fault::{Fault, Result};
 use tenon_proto::control::v1::{ListSignInProvidersResponse, SignInProvider};
-use tenon_replica::fault::{Fault, Result};
 use tenon_signin::{Attempt, Lifetimes, Provider, ProviderResponse, person_id};
 use tenon_trust::{Millis, NewSession, PeopleChange, Person, SecretHash, Token, TokenKind};
 use tokio::time::Instant;

@@ -4,8 +4,8 @@
 //! valid when a signed-in person confirms the request in a browser. Pending requests are replicated,
 //! because the command line and the browser can reach different coordinators.
 
+use tenon_fault::{Fault, Result};
 use tenon_proto::control::v1::{self as wire, BeginLoginRequest, BeginLoginResponse, LoginStatus};
-use tenon_replica::fault::{Fault, Result};
 use tenon_trust::{
     ChangeError, LOGIN_TIMEOUT_MS, NewSession, PendingLogin, PeopleChange, SecretHash, Token,
     TokenKind,

@@ -6,7 +6,7 @@ mod command_line;
 mod people;
 mod refresh;
 
-use tenon_replica::fault::{Fault, Result};
+use tenon_fault::{Fault, Result};
 use tenon_signin::SignIn;
 use tenon_trust::{ApiToken, Change, PeopleChange};
 

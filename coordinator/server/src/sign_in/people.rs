@@ -1,12 +1,12 @@
 //! API operations for people and their personal tokens.
 
 use tenon_engine::Time;
+use tenon_fault::{Fault, Result};
 use tenon_proto::control::v1::{
     self as wire, CreateTokenRequest, CreateTokenResponse, ListPeopleRequest, ListPeopleResponse,
     ListTokensRequest, ListTokensResponse, RevokePersonRequest, RevokePersonResponse,
     RevokeTokenRequest, RevokeTokenResponse,
 };
-use tenon_replica::fault::{Fault, Result};
 use tenon_signin::Lifetimes;
 use tenon_trust::{
     ApiToken, Change, Millis, PeopleChange, Person, Token, TokenKind, TokenOwner, Trust,

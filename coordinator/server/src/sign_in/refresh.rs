@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
+use tenon_fault::{Fault, Result};
 use tenon_node::Handle;
-use tenon_replica::fault::{Fault, Result};
 use tenon_signin::{Error, Profile, Provider, SignIn};
 use tenon_trust::{Change, PeopleChange, Person};
 use tokio::time::Instant;

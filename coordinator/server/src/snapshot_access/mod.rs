@@ -16,10 +16,10 @@ use std::ops::ControlFlow;
 
 use tenon_blobs::{ChunkId, EncodedChunk, SnapshotId, chunks_of};
 use tenon_engine::RunId;
+use tenon_fault::{Fault, Result};
 use tenon_node::chunks::{SingleSnapshot, to_fault};
 use tenon_node::{Holder, blocking};
 use tenon_proto::control::v1::WorkspaceSource;
-use tenon_replica::fault::{Fault, Result};
 use tenon_trust::Subject;
 use tokio::time::Instant;
 

@@ -8,6 +8,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use tenon_engine::Time;
+use tenon_fault::{Fault, Result};
 use tenon_node::ObjectChange;
 use tenon_proto::control::v1::{
     AddBadgeRequest, Badge, ListBadgesRequest, ListBadgesResponse, PipelineSelector,
@@ -16,7 +17,6 @@ use tenon_proto::control::v1::{
 use tenon_query::fields;
 use tenon_query::index::RunResult;
 use tenon_query::trends::{to_key, to_selector};
-use tenon_replica::fault::{Fault, Result};
 use tenon_replica::replica::ObjectKey;
 
 use crate::access::now;

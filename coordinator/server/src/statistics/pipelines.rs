@@ -6,11 +6,11 @@ use std::ops::ControlFlow;
 use schemars::JsonSchema;
 use serde::Serialize;
 use tenon_engine::PipelineKey;
+use tenon_fault::Result;
 use tenon_node::Handle;
 use tenon_proto::control::v1::Run;
 use tenon_query::comparison::differ_only_in_branch;
 use tenon_query::{fields, pipeline_key};
-use tenon_replica::fault::Result;
 
 use crate::api::{Api, RequestContext};
 

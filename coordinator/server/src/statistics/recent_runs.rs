@@ -7,10 +7,10 @@ use std::ops::ControlFlow;
 use std::sync::{Mutex, PoisonError};
 
 use tenon_engine::RunId;
+use tenon_fault::Result;
 use tenon_node::{Handle, blocking};
 use tenon_proto::control::v1::Run;
 use tenon_query::test_reports::{TestHistory, TestsView};
-use tenon_replica::fault::Result;
 use tenon_replica::replica::ChangedSubject;
 use tokio::time::Instant;
 

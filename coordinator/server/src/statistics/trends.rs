@@ -2,6 +2,7 @@
 //! two runs.
 
 use tenon_engine::{Event, PipelineKey, RunId, Time};
+use tenon_fault::Result;
 use tenon_proto::control::v1::{
     GetRunRequest, GetTrendsRequest, PipelineSelector, PipelineTrends, Run, SubscribeRequest,
 };
@@ -9,7 +10,6 @@ use tenon_query::comparison::{BaselineSearch, RunComparison, RunDetails, compare
 use tenon_query::task_outcomes::{TASK_EVENT_KINDS, TaskOutcome, task_outcomes};
 use tenon_query::trends::{WeeklyRuns, choose_pipeline, to_selector};
 use tenon_query::{fields, pipeline_key};
-use tenon_replica::fault::Result;
 use tokio::time::Instant;
 
 use crate::access::now;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use tenon_engine::Time;
+use tenon_fault::Result;
 use tenon_node::blocking;
 use tenon_proto::control::v1::{
     CachedTask, ClearCachedTasksRequest, ClearCachedTasksResponse, ListCachedTasksRequest,
@@ -10,7 +11,6 @@ use tenon_proto::control::v1::{
 };
 use tenon_query::fields;
 use tenon_replica::command::ClearCache;
-use tenon_replica::fault::Result;
 
 use crate::access::now;
 use crate::api::{Api, RequestContext};

@@ -1,6 +1,7 @@
 //! API operations for claims: PersistentVolumeClaims that outlive a run.
 
 use tenon_engine::{RunId, Time};
+use tenon_fault::{Fault, Result};
 use tenon_node::blocking;
 use tenon_proto::control::v1::{
     Claim, CreateClaimRequest, GetClaimRequest, ListClaimsRequest, ListClaimsResponse,
@@ -8,7 +9,6 @@ use tenon_proto::control::v1::{
 };
 use tenon_query::fields;
 use tenon_replica::command::{ChangeClaim, ClaimChange};
-use tenon_replica::fault::{Fault, Result};
 
 use crate::access::now;
 use crate::api::{Api, RequestContext};

@@ -12,10 +12,10 @@ use tenon_blobs::{
     ChunkId, ChunkStore, EncodedChunk, Entry, Error, Options, SnapshotId, list, restore,
 };
 use tenon_engine::{RunId, Time};
+use tenon_fault::{Fault, Result};
 use tenon_node::chunks::SingleSnapshot;
 use tenon_node::{Handle, blocking, chunks};
 use tenon_query::fields;
-use tenon_replica::fault::{Fault, Result};
 
 use crate::api::{Api, RequestContext};
 

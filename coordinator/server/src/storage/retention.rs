@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 
 use tenon_engine::{RunId, Time};
+use tenon_fault::{Fault, Result};
 use tenon_node::{ObjectChange, blocking, stored};
 use tenon_proto::control::v1::{
     GetRetentionRequest, PastRun, PinRunRequest, PinnedRun, RetentionPolicy, RetentionRule,
@@ -11,7 +12,6 @@ use tenon_proto::control::v1::{
 };
 use tenon_query::fields;
 use tenon_replica::command::{Retain, RetentionChange};
-use tenon_replica::fault::{Fault, Result};
 use tenon_replica::retention::rules::{Pin, Rule, check};
 use tenon_replica::retention::skipped::{SKIPPED_TIME, SkippedTime};
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use tenon_engine::Time;
+use tenon_fault::{Fault, Result};
 use tenon_forge::{
     CommitState, Delivery as StoredDelivery, Repository as StoredRepository, Stage, WebhookContent,
     WebhookRequest, is_same_server, to_web_url,
@@ -12,7 +13,6 @@ use tenon_proto::control::v1::{
     Delivery, DeliveryRun, DeliveryStatus, ListDeliveriesRequest, ListDeliveriesResponse,
     RepeatDeliveryRequest,
 };
-use tenon_replica::fault::{Fault, Result};
 
 use crate::access::now;
 use crate::api::{Api, RequestContext};

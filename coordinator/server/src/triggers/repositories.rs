@@ -3,6 +3,7 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tenon_engine::Time;
+use tenon_fault::{Fault, Result};
 use tenon_forge::{Forge, Repository as StoredRepository};
 use tenon_id_tokens::Issuer;
 use tenon_node::object_keys::{REPOSITORY, branches_key, delivery_key, repository_key};
@@ -13,7 +14,6 @@ use tenon_proto::control::v1::{
     TestRepositoryRequest, TestRepositoryResponse,
 };
 use tenon_query::fields;
-use tenon_replica::fault::{Fault, Result};
 use tenon_replica::replica::ObjectKey;
 use tenon_tekton::duration::GoDuration;
 use tenon_tekton::names::is_subdomain;

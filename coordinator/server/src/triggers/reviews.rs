@@ -2,6 +2,7 @@
 //! contributors.
 
 use tenon_engine::Time;
+use tenon_fault::{Fault, Result};
 use tenon_forge::{
     Contributor as StoredContributor, Delivery, HeldRequest, PULL_REQUEST_APPROVERS,
     PullRequestHistory, Repository, Review,
@@ -18,7 +19,6 @@ use tenon_proto::control::v1::{
     WaitingPullRequest, WithdrawContributorRequest,
 };
 use tenon_query::fields;
-use tenon_replica::fault::{Fault, Result};
 
 use super::repositories::as_operator;
 use crate::access::now;

@@ -1,6 +1,7 @@
 //! API operations for schedules, which start runs at certain times.
 
 use tenon_engine::Time;
+use tenon_fault::{Fault, Result};
 use tenon_node::ObjectChange;
 use tenon_node::object_keys::{SCHEDULE, schedule_key};
 use tenon_node::origins::check_namespace;
@@ -9,7 +10,6 @@ use tenon_proto::control::v1::{
     PauseScheduleRequest, RemoveScheduleRequest, RemoveScheduleResponse, Schedule, SubmitRequest,
 };
 use tenon_query::fields;
-use tenon_replica::fault::{Fault, Result};
 use tenon_schedule::{Overlap, Schedule as StoredSchedule, ScheduleAction};
 use tenon_tekton::names::is_subdomain;
 

@@ -3,10 +3,10 @@
 use serde::{Deserialize, Serialize};
 use tenon_engine::command::CancelMode;
 use tenon_engine::{RunId, Time};
+use tenon_fault::Fault;
 use tenon_proto::control::v1::CancelRunRequest;
 
 use crate::error::Result;
-use crate::fault::{self, Fault};
 use crate::replica::{ApplyEffects, Replica, Reply};
 
 /// Maximum length in bytes of the reason that a user gives for cancelling a run.
@@ -37,7 +37,7 @@ impl Cancel {
         time: Time,
         run: RunId,
         request: CancelRunRequest,
-    ) -> fault::Result<Cancel> {
+    ) -> tenon_fault::Result<Cancel> {
         let CancelRunRequest { mode, now, message, .. } = request;
         let mode = match &*mode {
             "" | "Cancelled" => CancelMode::Cancelled,
@@ -89,7 +89,7 @@ impl Replica {
 mod tests {
     use super::*;
 
-    fn cancel_request(mode: &str, now: bool, message: &str) -> fault::Result<Cancel> {
+    fn cancel_request(mode: &str, now: bool, message: &str) -> tenon_fault::Result<Cancel> {
         let (mode, message) = (mode.to_owned(), message.to_owned());
         let request = CancelRunRequest { mode, now, message, ..CancelRunRequest::default() };
         Cancel::from_request(Time(1), RunId::default(), request)

@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 use tenon_engine::Time;
+use tenon_fault::{Fault, Result};
 
 use crate::Coordinator;
-use crate::fault::{Fault, Result};
 use crate::replica::{ApplyEffects, Replica, Reply};
 
 /// Cordons, drains or removes an agent.

@@ -3,10 +3,10 @@
 use serde::{Deserialize, Serialize};
 use tenon_engine::shared::RemoveClaimError;
 use tenon_engine::{RunId, Time};
+use tenon_fault::Fault;
 
 use crate::Coordinator;
 use crate::error::{Error, Result};
-use crate::fault::{self, Fault};
 use crate::replica::record::keys;
 use crate::replica::{ApplyEffects, Replica, Reply};
 
@@ -43,7 +43,7 @@ pub enum ClaimChange {
 impl ChangeClaim {
     /// Looks up the ID of the claim to remove and stores it in the command. This prevents a
     /// duplicate of the command from removing a newer claim with the same name.
-    pub(super) fn check(&mut self, coordinator: &Coordinator) -> fault::Result<()> {
+    pub(super) fn check(&mut self, coordinator: &Coordinator) -> tenon_fault::Result<()> {
         let ClaimChange::Remove { id } = &mut self.change else { return Ok(()) };
         let key = format!("{}/{}", self.namespace, self.name);
         let mut claims = coordinator.replica().engine().shared_claims();

@@ -3,10 +3,10 @@
 use serde::{Deserialize, Serialize};
 use tenon_engine::custom::{Decision, DecisionStatus};
 use tenon_engine::{RunId, Time};
+use tenon_fault::Fault;
 use tenon_proto::control::v1::DecideRunRequest;
 
 use crate::error::Result;
-use crate::fault::{self, Fault};
 use crate::replica::{ApplyEffects, Replica, Reply};
 
 /// Maximum length in bytes of the message that a user adds to an approval or rejection.
@@ -34,7 +34,7 @@ impl Decide {
         request: DecideRunRequest,
         by: String,
         roles: Vec<String>,
-    ) -> fault::Result<Decide> {
+    ) -> tenon_fault::Result<Decide> {
         let DecideRunRequest { task, approved, message, .. } = request;
         if message.len() > MAX_MESSAGE_BYTES {
             let text = format!("the message is longer than {MAX_MESSAGE_BYTES} bytes");

@@ -51,8 +51,8 @@ pub use save_claims::SaveClaims;
 pub use submit::{IdempotencyKey, Submit};
 
 use crate::Coordinator;
-use crate::fault::Result;
 use crate::replica::Offer;
+use tenon_fault::Result;
 
 /// The kind of the stored object that contains the settings and keys for ID tokens.
 pub const ID_TOKEN_ISSUER: &str = "IdTokenIssuer";

@@ -72,10 +72,8 @@ macro_rules! handler {
     ($function:path) => {{
         fn handle(
             call: $crate::http::ApiCall,
-        ) -> futures_util::future::BoxFuture<
-            'static,
-            tenon_replica::fault::Result<axum::response::Response>,
-        > {
+        ) -> futures_util::future::BoxFuture<'static, tenon_fault::Result<axum::response::Response>>
+        {
             Box::pin($function(call))
         }
         handle

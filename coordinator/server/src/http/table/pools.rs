@@ -2,12 +2,12 @@
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use tenon_fault::Result;
 use tenon_proto::control::v1::{
     CreatePoolTokenRequest, CreatePoolTokenResponse, Demand, GetDemandRequest,
     ListPoolTokensRequest, ListPoolTokensResponse, RevokePoolTokensRequest,
     RevokePoolTokensResponse,
 };
-use tenon_replica::fault::Result;
 
 use super::{GET, POST, ResponseContent, Route, handler, schema};
 use crate::http::query_parameters::{DEMAND, REVOKE_POOL_TOKENS};

@@ -1,11 +1,11 @@
 //! The HTTP routes below `/v1/quotas`, with their handlers.
 
 use axum::response::Response;
+use tenon_fault::Result;
 use tenon_proto::control::v1::{
     ListQuotasRequest, ListQuotasResponse, Quota, RemoveQuotaRequest, RemoveQuotaResponse,
     SetQuotaRequest,
 };
-use tenon_replica::fault::Result;
 
 use super::{GET, POST, ResponseContent, Route, handler, schema};
 use crate::http::query_parameters::NAMESPACE;

@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use tenon_engine::RunId;
+use tenon_fault::Result;
 use tenon_kubernetes::kinds::{self, ObjectOrigin};
 use tenon_kubernetes::{events, pods};
 use tenon_node::Handle;
-use tenon_replica::fault::Result;
 use tenon_replica::replica::{ChangedSubject, ObjectKey, StoredObject};
 
 use super::object::{key_of, set_kind};

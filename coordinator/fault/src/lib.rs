@@ -7,10 +7,6 @@ use tenon_proto::control::v1::{Detail, Error as Wire};
 use tenon_tekton::load::{Diagnostic, Severity};
 use tenon_trust::ChangeError;
 
-use crate::coordinator::RequestError;
-use crate::error::Error;
-use crate::replica::ObjectKey;
-
 /// The result of a client's request: a response or an error.
 pub type Result<T, E = Fault> = std::result::Result<T, E>;
 
@@ -80,22 +76,6 @@ impl Fault {
             .field("name")
     }
 
-    /// Creates the error for a request about a stored object that does not exist.
-    pub fn no_such_object(ObjectKey { kind, namespace, name }: &ObjectKey) -> Fault {
-        let message = format!("there is no {kind} {name:?} in namespace {namespace:?}");
-        Fault::new("not-found/object", message)
-    }
-
-    /// Creates the error for a stored object that has changed since the client read it.
-    pub fn object_changed(ObjectKey { kind, namespace, name }: &ObjectKey, version: u64) -> Fault {
-        let message = format!(
-            "{kind} {name:?} in namespace {namespace:?} has changed in the meantime; its version \
-             is now {version}"
-        );
-        Fault::new("conflict/object-changed", message)
-            .hint("read the current version and change that one")
-    }
-
     /// Creates the error for a request that was not answered before its deadline.
     pub fn deadline() -> Fault {
         Fault::new(
@@ -109,30 +89,6 @@ impl Fault {
     /// the coordinator's log.
     pub fn internal(error: impl std::fmt::Display) -> Fault {
         Fault::new("internal/fault", error.to_string())
-    }
-}
-
-impl From<Error> for Fault {
-    fn from(error: Error) -> Fault {
-        match error {
-            Error::Request(error) => error.into(),
-            Error::Archive(_) => Fault::new(error.code(), error.to_string())
-                .hint("check the connection to the object store; newer events are still available"),
-            error => Fault::new("internal/fault", error.to_string()),
-        }
-    }
-}
-
-impl From<RequestError> for Fault {
-    fn from(error: RequestError) -> Fault {
-        let fault = Fault::new(error.code(), error.to_string());
-        match error {
-            RequestError::NoKey => fault.hint("start every coordinator with --secrets-key FILE"),
-            RequestError::OldMember(_) => {
-                fault.hint("upgrade all coordinators, then repeat the request")
-            }
-            _ => fault,
-        }
     }
 }
 

@@ -1,0 +1,51 @@
+//! Converts the errors of this crate to errors of the API.
+
+use tenon_fault::Fault;
+
+use crate::coordinator::RequestError;
+use crate::error::Error;
+use crate::replica::ObjectKey;
+
+impl ObjectKey {
+    /// Creates the error for a request about a stored object that does not exist.
+    pub fn not_found(&self) -> Fault {
+        let ObjectKey { kind, namespace, name } = self;
+        let message = format!("there is no {kind} {name:?} in namespace {namespace:?}");
+        Fault::new("not-found/object", message)
+    }
+
+    /// Creates the error for a stored object that has changed since the client read it.
+    pub fn changed(&self, version: u64) -> Fault {
+        let ObjectKey { kind, namespace, name } = self;
+        let message = format!(
+            "{kind} {name:?} in namespace {namespace:?} has changed in the meantime; its version \
+             is now {version}"
+        );
+        Fault::new("conflict/object-changed", message)
+            .hint("read the current version and change that one")
+    }
+}
+
+impl From<Error> for Fault {
+    fn from(error: Error) -> Fault {
+        match error {
+            Error::Request(error) => error.into(),
+            Error::Archive(_) => Fault::new(error.code(), error.to_string())
+                .hint("check the connection to the object store; newer events are still available"),
+            error => Fault::new("internal/fault", error.to_string()),
+        }
+    }
+}
+
+impl From<RequestError> for Fault {
+    fn from(error: RequestError) -> Fault {
+        let fault = Fault::new(error.code(), error.to_string());
+        match error {
+            RequestError::NoKey => fault.hint("start every coordinator with --secrets-key FILE"),
+            RequestError::OldMember(_) => {
+                fault.hint("upgrade all coordinators, then repeat the request")
+            }
+            _ => fault,
+        }
+    }
+}
