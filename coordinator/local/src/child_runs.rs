@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tenon_builtin::drivers::{ChildRun, ChildRunControl, ChildRunOutcome};
+use tenon_common::children;
 use tenon_engine::command::CancelMode;
 use tenon_engine::resolved::Reference;
 use tenon_engine::{RunId, Submission};
@@ -15,7 +16,6 @@ use tenon_replica::wall_clock::now;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
-use crate::children;
 use crate::local::{FinishedRun, RunHandle, RunSubmitter};
 
 /// Tracks parent runs and the child runs that their tasks have started.

@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tenon_builtin::drivers::{ExecutorPermissions, executors};
+use tenon_common::executor_link::{self, ExecutorLink, answer_of};
 use tenon_consensus::{ConfState, Core, LogOptions, LogWriter};
 use tenon_engine::command::CancelMode;
 use tenon_engine::custom::Decision;
@@ -45,7 +46,6 @@ use tokio::task::JoinSet;
 
 use crate::child_runs::{ChildRuns, LocalRuns};
 use crate::dir::LocalDir;
-use crate::executor_link::{self, ExecutorLink};
 use crate::recovery;
 
 /// Capacity of the channel for progress messages. A slow receiver misses older messages.
@@ -393,19 +393,6 @@ fn send_outcome(outcome_senders: &OutcomeSenders, ends: &watch::Sender<u64>, ret
         let _ = done.send(FinishedRun { outcome: retired.outcome, objects });
     }
     ends.send_modify(|ends| *ends += 1);
-}
-
-/// Waits for the coordinator's response to a request. Returns `None` if the coordinator has
-/// stopped, even if the request is still queued.
-pub async fn answer_of<T>(
-    node: &mpsc::Sender<ApplyInput>,
-    answer: oneshot::Receiver<T>,
-) -> Option<T> {
-    tokio::select! {
-        biased;
-        answer = answer => answer.ok(),
-        () = node.closed() => None,
-    }
 }
 
 /// Runs the agent's session until either side closes it. Opening the session is retried until the

@@ -1,9 +1,9 @@
 //! Conversion of a node's data to the types that the API returns.
 
+use tenon_common::shown::summary_with_origin;
 use tenon_consensus::{PeerState, Role, Status};
 use tenon_engine::explain::Explanation;
 use tenon_engine::plan;
-use tenon_local::shown::summary_with_origin;
 use tenon_proto::control::v1::{ExplainRunResponse, Member as WireMember, Run, TaskExplanation};
 use tenon_replica::replica::{Member, RunRecord};
 

@@ -1,7 +1,7 @@
 //! The results of cached tasks, as returned by the API.
 
+use tenon_common::shown::cached_task;
 use tenon_fault::Result;
-use tenon_local::shown::cached_task;
 use tenon_proto::control::v1::CachedTask;
 use tenon_replica::coordinator::Coordinator;
 

@@ -6,13 +6,13 @@ use serde_json::Value;
 use tenon_builtin::drivers::{
     ChildRun, ChildRunControl, ChildRunOutcome, ExecutorPermissions, executors,
 };
+use tenon_common::children;
+use tenon_common::executor_link::{ExecutorLink, converse};
 use tenon_engine::command::CancelMode;
 use tenon_engine::{RunId, VerifiedOrigin};
 use tenon_executor::Trouble;
 use tenon_fault::Fault;
 use tenon_intake::{PreparedRun, RequestOrigin};
-use tenon_local::children;
-use tenon_local::executor_link::{ExecutorLink, converse};
 use tenon_replica::command::{Cancel, IdempotencyKey};
 use tenon_replica::replica::ObjectKey;
 use tenon_replica::wall_clock::now;

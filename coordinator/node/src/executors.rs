@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use tenon_common::executor_link::{ExecutorLink, ExtractAnswer, first_hello};
 use tenon_consensus::Role;
 use tenon_fault::{Fault, Result};
-use tenon_local::executor_link::{ExecutorLink, ExtractAnswer, first_hello};
 use tenon_proto::control::v1::{Executor, StatusRequest};
 use tokio::time::timeout;
 

@@ -11,13 +11,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenon_backoff::Backoff;
+use tenon_common::references::{question, secrets};
 use tenon_engine::resolved::Reference;
 use tenon_engine::{RunId, Submission};
 use tenon_fault::{Fault, Result};
 use tenon_intake::{
     FetchedReference, FetchedReferencesByKey, PreparedRun, RequestDraft, SecretAccess,
 };
-use tenon_local::references::{question, secrets};
 use tenon_replica::command::{Command, Resolve};
 use tenon_replica::history::namespace_of;
 use tenon_replica::replica::ObjectKey;

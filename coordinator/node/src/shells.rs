@@ -1,12 +1,12 @@
 //! The configuration of a shell for a step (`tenon shell`), which is created from the stored data
 //! of its run.
 
+use tenon_common::ended_run::{EndedRun, task_runs};
+use tenon_common::rerun::StoredRunInput;
 use tenon_consensus::Role;
 use tenon_engine::RunId;
 use tenon_fault::{Fault, Result};
 use tenon_intake::PreparedRun;
-use tenon_local::ended_run::{EndedRun, task_runs};
-use tenon_local::rerun::StoredRunInput;
 use tenon_proto::agent::v1::{AttemptId, ShellFile, ShellOrder, TaskInvocation};
 use tenon_replica::event_log::DocumentKind;
 use tenon_tekton::pod::Pod;

@@ -3,7 +3,7 @@
 //! executor.
 
 use serde_json::json;
-use tenon_local::{ExecutorEnd, ExecutorLink};
+use tenon_common::executor_link::{ExecutorEnd, ExecutorLink};
 use tenon_proto::executor::v1::executors_client::ExecutorsClient;
 use tenon_proto::executor::v1::{
     Answer, Call, CoordinatorMessage, ExecutorMessage, Hello, Kind, Phase, Verb,

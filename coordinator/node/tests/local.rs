@@ -8,13 +8,14 @@ use std::path::Path;
 use std::time::Duration;
 
 use tempfile::TempDir;
+use tenon_common::executor_link::answer_of;
 use tenon_engine::command::RunObject;
 use tenon_engine::event::Status;
 use tenon_engine::{RunId, Submission};
 use tenon_history::{ReadResult, Store};
 use tenon_intake::RunMaterials;
 use tenon_journal::output::{ChunkBuilder, Stream};
-use tenon_local::{AgentLink, LocalCoordinator, LocalOptions, RunHandle, answer_of};
+use tenon_local::{AgentLink, LocalCoordinator, LocalOptions, RunHandle};
 use tenon_proto::agent::v1::coordinator_message::Message;
 use tenon_proto::agent::v1::report::What;
 use tenon_proto::agent::v1::{

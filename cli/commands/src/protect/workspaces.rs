@@ -40,7 +40,7 @@ pub struct BoundDirectory {
 pub fn bound_directories(submission: &Submission) -> Vec<BoundDirectory> {
     // A task can also mount a bound directory as a volume, whatever its workspaces declare. A
     // nested run can bind it again.
-    let mounts_paths = tenon_local::children::starts_runs(submission)
+    let mounts_paths = tenon_common::children::starts_runs(submission)
         || serde_json::to_value(submission).is_ok_and(|json| has_path_volume(&json));
     let directory = |binding: &WorkspaceBinding| {
         let csi = binding.csi.as_ref().filter(|csi| csi.driver == DIRECTORY_DRIVER)?;

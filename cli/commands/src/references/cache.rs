@@ -5,10 +5,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde_json::json;
+use tenon_common::shown::cached_task;
 use tenon_engine::Time;
 use tenon_engine::task_cache::CachedResult;
 use tenon_history::Store;
-use tenon_local::shown::cached_task;
 use tenon_proto::control::v1::{CachedTask, ClearCachedTasksRequest, ListCachedTasksRequest};
 use tenon_reporter::pretty::format_size;
 use tenon_resolve::ReferenceCache;

@@ -11,13 +11,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde_json::Value;
+use tenon_common::references::{question, secrets};
 use tenon_engine::Submission;
 use tenon_engine::resolved::Reference;
 use tenon_intake::{
     self as intake, FetchedReference, FetchedReferencesByKey, LoadedDocuments, PreparedRun,
     RequestDraft, RequestNotice, RunRequest, StoredObjects,
 };
-use tenon_local::references::{question, secrets};
 use tenon_resolve::{self as resolve, ErrorKind};
 use tenon_tekton::load::{Bundle, Diagnostic};
 use tenon_tekton::references;

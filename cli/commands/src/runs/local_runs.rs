@@ -3,12 +3,12 @@
 
 use std::path::{Path, PathBuf};
 
+use tenon_common::ended_run::objects_from_yaml;
+use tenon_common::shown::summary as shown;
 use tenon_engine::command::RunObject;
 use tenon_engine::{RunId, Time};
 use tenon_history::{PrunePolicy, PrunedRun, RunFile, RunStatus, Store};
 use tenon_intake::COPIED;
-use tenon_local::ended_run::objects_from_yaml;
-use tenon_local::shown::summary as shown;
 use tenon_proto::control::v1::{
     ListRunsRequest, LogMarks, LogMarksRequest, LogPage, ReadLogRequest, Run, RunWorkspace,
     SearchLogsRequest, SearchLogsResponse,

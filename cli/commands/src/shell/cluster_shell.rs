@@ -6,7 +6,7 @@ use tenon_agent::backend::Sink as _;
 use tenon_agent::error::BackendError;
 use tenon_agent::shell::{Streams, TerminalOutput};
 use tenon_client::{Client, Error, Shell};
-use tenon_local::ended_run::objects_from_yaml;
+use tenon_common::ended_run::objects_from_yaml;
 use tenon_proto::agent::v1::shell_output::What;
 use tenon_proto::agent::v1::{
     AttemptId, ShellInput, ShellRequest, ShellTerminal, shell_input::What as Typed,

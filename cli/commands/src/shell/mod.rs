@@ -18,8 +18,8 @@ use tenon_agent::backend::Sink;
 use tenon_agent::error::BackendError;
 use tenon_agent::record::PendingMark;
 use tenon_agent::shell::ShellRequest;
+use tenon_common::ended_run::EndedRun;
 use tenon_history::{RunFile, RunStatus, Store, Summary};
-use tenon_local::ended_run::EndedRun;
 use tenon_proto::agent::v1::{TaskInvocation, report};
 pub use terminal::RawMode;
 
@@ -107,7 +107,7 @@ fn open_for_ended_run(
     let stored_backend = request.backend(state_dir, run.id)?;
     let past = EndedRun::new(request.original, stored.as_deref(), &shown);
     let past = past.map_err(|error| Failure::new(Exit::Internal, error))?;
-    let selected = select_step(past.objects(), &tenon_local::shown::summary(run), args)?;
+    let selected = select_step(past.objects(), &tenon_common::shown::summary(run), args)?;
     let secrets = rerun::load_secrets(past.secrets(), &args.file)?;
     let (claims, _held) = claim_directories(state_dir)?;
     let name = &selected.task_run.metadata.name;

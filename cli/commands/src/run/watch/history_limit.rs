@@ -71,6 +71,6 @@ fn remove_runs(state_dir: &Path, ids: &[RunId]) -> Result<(), Failure> {
     // A run does not exist if it was cancelled before its start, or if the user has removed it.
     let existing = ids.iter().filter_map(|id| store.summary(*id).ok());
     let existing =
-        existing.map(|run| RemovableRun { run: tenon_local::shown::summary(&run), bytes: None });
+        existing.map(|run| RemovableRun { run: tenon_common::shown::summary(&run), bytes: None });
     runs::open(None, state_dir)?.remove(existing.collect(), false).map(drop)
 }

@@ -2,7 +2,7 @@
 //! executors that connect through the network.
 //!
 //! [`ExecutorLink::pair`] creates both sides of a connection. One is passed to the coordinator, for
-//! example with [`crate::LocalCoordinator::executor`]. The other belongs to the executor, which
+//! example with `LocalCoordinator::executor`. The other belongs to the executor, which
 //! sends its hello message only once, even if the coordinator becomes the leader later or again.
 
 use std::collections::BTreeSet;
@@ -16,8 +16,6 @@ use tenon_proto::executor::v1::{
 use tenon_replica::threads::apply_thread::{ApplyInput, SessionMessage};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
-
-use crate::local::answer_of;
 
 /// Capacity of the channels between the coordinator and an executor, in messages.
 const CHANNEL_CAPACITY: usize = 64;
@@ -122,4 +120,17 @@ pub async fn converse(executors: Executors, end: ExecutorEnd) {
     let ExecutorEnd { to_coordinator, from_coordinator } = end;
     let never = CancellationToken::new();
     Arc::new(executors).converse(from_coordinator, to_coordinator, &never).await;
+}
+
+/// Waits for the coordinator's response to a request. Returns `None` if the coordinator has
+/// stopped, even if the request is still queued.
+pub async fn answer_of<T>(
+    node: &mpsc::Sender<ApplyInput>,
+    answer: oneshot::Receiver<T>,
+) -> Option<T> {
+    tokio::select! {
+        biased;
+        answer = answer => answer.ok(),
+        () = node.closed() => None,
+    }
 }

@@ -9,10 +9,9 @@ use tenon_builtin::drivers::ChildRunOutcome;
 use tenon_engine::command::RunObject;
 use tenon_engine::resolved::ResolvedReference;
 use tenon_engine::{CLAIM_SCOPE, Submission, Time};
-use tenon_intake::RunMaterials;
 use tenon_intake::{
     self as intake, FetchedReference, FetchedReferencesByKey, PreparedRun, RequestDraft,
-    RequestOrigin, RunRequest, StoredObjects,
+    RequestOrigin, RunMaterials, RunRequest, StoredObjects,
 };
 use tenon_tekton::Object;
 use tenon_tekton::load::{Severity, Source};

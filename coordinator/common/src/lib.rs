@@ -1,0 +1,9 @@
+//! Code that the coordinator inside `tenon run` shares with the coordinators of a cluster:
+//! executors in the same process, runs that are started by tasks, and the data of finished runs.
+
+pub mod children;
+pub mod ended_run;
+pub mod executor_link;
+pub mod references;
+pub mod rerun;
+pub mod shown;
