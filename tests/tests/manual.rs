@@ -32,6 +32,7 @@ fn read_pages() -> Vec<(String, Vec<Block>)> {
             names.push(format!("docs/{folder}/{}", entry.unwrap().file_name().display()));
         }
     }
+    names.retain(|name| name.ends_with(".md"));
     names.extend(["README.md".to_owned(), "deploy/README.md".to_owned()]);
     names.sort();
     let fence =

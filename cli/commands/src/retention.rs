@@ -190,7 +190,7 @@ fn read_rules(path: &Path) -> Result<Vec<RetentionRule>, Failure> {
     })?;
     parse_rules(&text).map_err(|why| {
         Failure::new(Exit::Usage, format!("{}: {why}", path.display()))
-            .hint("docs/operate/operations.md describes the format of rules")
+            .hint("docs/operate/retention.md describes the format of rules")
     })
 }
 

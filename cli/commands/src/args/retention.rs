@@ -9,7 +9,7 @@ use super::Output;
 /// Show or change how long a Tenon cluster keeps completed runs
 ///
 /// The rules are in a YAML file. The first rule that matches a run determines how long the cluster
-/// keeps it. docs/operate/operations.md describes the fields of a rule.
+/// keeps it. docs/operate/retention.md describes the fields of a rule.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     tenon retention show -o yaml > rules.yaml\n  \

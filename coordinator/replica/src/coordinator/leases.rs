@@ -20,7 +20,7 @@ use super::options::LeaseTimes;
 /// Maximum total rate of agent heartbeats at the leader, per second.
 ///
 /// A lower limit would require longer leases in large clusters, which delays restarting the tasks
-/// of a lost agent. See `docs/operate/performance.md` for the cost of heartbeats.
+/// of a lost agent.
 const MAX_HEARTBEATS_PER_SECOND: u64 = 1000;
 /// The agent count assumed when computing heartbeat intervals, as a percentage of the actual count.
 /// The headroom keeps the interval valid as more agents join.
