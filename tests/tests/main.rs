@@ -49,6 +49,7 @@ mod proxies;
 mod pull;
 mod pushes;
 mod quotas;
+mod reference;
 mod releases;
 mod remote;
 mod repositories;
