@@ -66,6 +66,7 @@ fn round(yaml: &str) -> f64 {
         can_be_released: false,
         resolved: Default::default(),
         to_resolve: false,
+        materials_size: None,
         delegated: false,
         origin: None,
     };

@@ -254,6 +254,10 @@ pub struct Submission {
     /// cluster with older coordinators has accepted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<Box<crate::VerifiedOrigin>>,
+    /// The memory in bytes that the leader needs for the Secrets and ConfigMaps of the run. It counts
+    /// towards the limit that nested runs and the runs of repositories share.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub materials_size: Option<usize>,
 }
 
 /// The PipelineRun or TaskRun that a user has submitted. The stored JSON names the kind, because

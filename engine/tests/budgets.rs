@@ -258,3 +258,25 @@ fn large_runs_of_a_repository_share_a_limit_that_leaves_room_for_the_main_branch
     assert_eq!(submit(40, super::origins::fork(7), 0), None);
     assert_eq!(submit(41, super::origins::main_branch(), 100), None);
 }
+
+#[test]
+fn secrets_and_config_maps_count_towards_the_shared_limit_even_while_a_run_waits() {
+    for status in ["", "TaskRunPending"] {
+        let mut engine = tenon_engine::Engine::new();
+        let refused = (1..100).find_map(|number| {
+            let run = task_run(json!({"status": status, "taskSpec": script("true")}));
+            let run_id = RunId(ulid::Ulid(number));
+            let submission = Box::new(Submission {
+                run_id,
+                can_be_released: true,
+                materials_size: Some(8 << 20),
+                ..super::origins::with(super::origins::fork(7), run)
+            });
+            engine.apply(tenon_engine::Command::Submit { time: tenon_engine::Time(1), submission });
+            engine.outcome(run_id).map(|outcome| (number, outcome.message))
+        });
+        let (number, message) = refused.unwrap();
+        assert!(message.contains("common size limit of 256 MiB"), "{status}: {message}");
+        assert_eq!(number, 35);
+    }
+}

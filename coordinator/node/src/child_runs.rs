@@ -26,14 +26,15 @@ use crate::blocking;
 
 /// The timeout for finding or cancelling a run that a task has started.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of child runs that are prepared at the same time.
+/// Maximum number of child runs that are prepared and submitted at the same time.
 const MAX_PREPARATIONS: usize = 2;
 /// The constant that is used instead of a request hash in the idempotency keys of runs started by
 /// tasks. It must never change, because a key cannot be reused with a different request.
 const IDEMPOTENCY_REQUEST: &str = "started by a task";
 
 /// Starts child runs on behalf of tasks, and reports their status. The semaphore limits how many of
-/// them are prepared at the same time, because each can need the memory of a whole budget.
+/// them start at the same time, because each can need the memory of a whole budget, and delays other
+/// requests while it is applied.
 struct NodeRuns(Handle, Semaphore);
 
 #[expect(clippy::needless_pass_by_value, reason = "map_err passes the error by value")]
@@ -135,9 +136,8 @@ impl ChildRunControl for NodeRuns {
         let within = if within.is_zero() { REQUEST_TIMEOUT } else { within.mul_f64(0.8) };
         let deadline = Instant::now() + within;
         let permit = timeout_at(deadline, self.1.acquire()).await;
-        let permit = permit.map_err(|_| Trouble::new("other runs are being prepared"))?;
+        let _permit = permit.map_err(|_| Trouble::new("other runs are being prepared"))?;
         let prepared = blocking(prepare).await.map_err(to_trouble)?;
-        drop(permit);
         let (prepared, origin) = match prepared {
             Ok(prepared) => prepared,
             Err(why) => return Ok(Err(why)),

@@ -151,6 +151,7 @@ fn submission() -> Submission {
         can_be_released: false,
         resolved: Default::default(),
         to_resolve: false,
+        materials_size: None,
         delegated: false,
         origin: None,
     }

@@ -95,6 +95,7 @@ pub(super) fn create_submission(
         can_be_released: request.front == RequestOrigin::Api,
         resolved: BTreeMap::new(),
         to_resolve: false,
+        materials_size: None,
         delegated: false,
         origin: None,
     }

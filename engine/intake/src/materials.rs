@@ -12,6 +12,9 @@ use tenon_tekton::pod::Pod;
 
 use super::{RequestDraft, SecretAccess};
 
+/// The memory in bytes that each line or entry of a Secret is charged for its search patterns.
+const MASKER_BYTES_PER_PART: usize = 512;
+
 /// The Secrets, ConfigMaps and other data of a run that are stored separately from its submission.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct RunMaterials {
@@ -91,6 +94,11 @@ impl RunMaterials {
             return written;
         }
         values.iter().map(|value| count_texts(value.as_bytes())).sum::<usize>().max(written)
+    }
+
+    /// Estimates the memory in bytes of the search index that masks the Secrets.
+    pub fn masker_size(&self) -> usize {
+        self.count_parts_to_mask(usize::MAX) * MASKER_BYTES_PER_PART
     }
 
     /// Returns the values of all Secrets, so that they can be masked in step output.

@@ -13,7 +13,7 @@ use tenon_tekton::v1::{Pipeline, PipelineRun, Task, TaskRef, TaskRun, WorkspaceB
 
 use super::child_pipelines::ReferencedObjects;
 use super::resolve::{resolve, resolve_pipeline, resolve_task};
-use super::waiting::{GROUP_FULL, is_pending};
+use super::waiting::{GROUP_FULL, budget_while_waiting, clear_status, is_pending};
 use super::{Run, RunInputs};
 use crate::admission::Admission;
 use crate::claims::RunClaims;
@@ -37,24 +37,31 @@ impl Run {
     pub(crate) fn submit(
         now: Time,
         log: &mut EventBuffer,
-        submission: Submission,
+        mut submission: Submission,
         admission: Admission,
         ceiling: Option<usize>,
     ) -> Run {
         let trace = TraceContext::of(submission.run_id, &submission.run);
         let header = EventHeader::new(submission.run_id, trace);
-        if submission.can_be_released && is_pending(&submission.run) {
-            return Run::new_waiting(now, log, submission, None);
-        }
-        if submission.to_resolve && submission.run.requested_status().is_empty() {
-            return Run::new_waiting(now, log, submission, None);
-        }
-        match admission {
-            Admission::Begins => Run::begin(now, log, header, submission, None, ceiling),
-            Admission::Waits(message) => Run::new_waiting(now, log, submission, Some(message)),
+        let is_held = submission.can_be_released && is_pending(&submission.run)
+            || submission.to_resolve && submission.run.requested_status().is_empty();
+        let group_full = match admission {
+            _ if is_held => None,
+            Admission::Waits(message) => Some(message),
+            Admission::Begins => return Run::begin(now, log, header, submission, None, ceiling),
             Admission::Refused(message) => {
                 let refusal = Rejection::new(GROUP_FULL, message);
-                Run::begin(now, log, header, submission, Some(refusal), ceiling)
+                return Run::begin(now, log, header, submission, Some(refusal), ceiling);
+            }
+        };
+        match budget_while_waiting(&submission, ceiling) {
+            Ok(budget) => Run::new_waiting(now, log, submission, group_full, budget),
+            Err(exceeded) => {
+                // Otherwise, the error would be about the status.
+                if is_pending(&submission.run) {
+                    clear_status(&mut submission.run);
+                }
+                Run::begin(now, log, header, submission, Some(exceeded.into()), ceiling)
             }
         }
     }
@@ -84,7 +91,11 @@ impl Run {
             to_resolve: _,
             delegated,
             origin,
+            materials_size,
         } = submission;
+        let budget = Budget::with_ceiling(ceiling);
+        let charged = budget.charge_size(ceiling.and(materials_size).unwrap_or(0));
+        let refusal = refusal.or(charged.err().map(Rejection::from));
         let (policy, refusal) = match policy {
             Ok(policy) => (policy, refusal),
             Err(wrong) => (RunPolicy::default(), Some(wrong)),
@@ -103,7 +114,7 @@ impl Run {
             library: None,
             verdicts: BTreeMap::new(),
             origin,
-            budget: Budget::with_ceiling(ceiling),
+            budget,
         };
         match run {
             RunObject::PipelineRun(object) => {

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use tenon_tekton::Object;
-use tenon_tekton::budget::Budget;
+use tenon_tekton::budget::{Budget, Exceeded};
 use tenon_tekton::k8s::ObjectMeta;
 use tenon_tekton::rejection::Rejection;
 use tenon_tekton::v1::{PipelineRunStatus, TaskRunStatus};
@@ -39,7 +39,7 @@ pub(super) fn is_pending(run: &RunObject) -> bool {
 }
 
 /// Removes the `spec.status` of a run.
-fn clear_status(run: &mut RunObject) {
+pub(super) fn clear_status(run: &mut RunObject) {
     match run {
         RunObject::PipelineRun(run) => run.spec.status.clear(),
         RunObject::TaskRun(run) => run.spec.status.clear(),
@@ -77,6 +77,20 @@ impl CancelMode {
     }
 }
 
+/// Charges a waiting run for its submission, Secrets and ConfigMaps, if it shares a size limit with
+/// other runs. `ceiling` is the size that they leave for it.
+pub(super) fn budget_while_waiting(
+    submission: &Submission,
+    ceiling: Option<usize>,
+) -> Result<Budget, Exceeded> {
+    let budget = Budget::with_ceiling(ceiling);
+    if ceiling.is_some() {
+        budget.charge(submission)?;
+        budget.charge_size(submission.materials_size.unwrap_or(0))?;
+    }
+    Ok(budget)
+}
+
 impl Run {
     /// Creates a run that cannot start yet. If its concurrency group is full, `group_full` is the
     /// message about this for users.
@@ -85,6 +99,7 @@ impl Run {
         log: &mut EventBuffer,
         mut submission: Submission,
         group_full: Option<String>,
+        budget: Budget,
     ) -> Run {
         let id = submission.run_id;
         let mut header = EventHeader::new(id, TraceContext::of(id, &submission.run));
@@ -108,7 +123,7 @@ impl Run {
             library: None,
             verdicts: BTreeMap::new(),
             origin: submission.origin.clone(),
-            budget: Budget::new(),
+            budget,
         };
         let object = &submission.run;
         let mut run = Run::new(now, header, object.metadata(), object.workspaces(), materials);
@@ -207,6 +222,13 @@ impl Run {
             Admission::Begins if !held.to_resolve => None,
             Admission::Refused(message) => Some(Rejection::new(GROUP_FULL, message)),
             Admission::Begins | Admission::Waits(_) => {
+                self.materials.budget =
+                    match budget_while_waiting(&held, self.materials.budget.ceiling()) {
+                        Ok(budget) => budget,
+                        Err(exceeded) => {
+                            return self.begin_held(now, log, *held, Some(exceeded.into()));
+                        }
+                    };
                 self.held = Some(held);
                 self.held_by_group = match admission {
                     Admission::Waits(message) => Some(message),

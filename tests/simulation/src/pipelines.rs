@@ -112,6 +112,7 @@ fn submission(run: RunObject) -> Submission {
         can_be_released: false,
         resolved: Default::default(),
         to_resolve: false,
+        materials_size: None,
         delegated: false,
         origin: None,
     }

@@ -56,7 +56,7 @@ impl Submit {
         key: Option<IdempotencyKey>,
         seal: Option<&SealKey>,
     ) -> Result<Submit, RequestError> {
-        let PreparedRun { submission, mut materials } = prepared;
+        let PreparedRun { mut submission, mut materials } = prepared;
         materials.whole = match submission.delegated.then(|| submission.as_one_object()) {
             Some(Ok(object)) => Some(object),
             Some(Err(ConversionError::Impossible(why))) => {
@@ -70,6 +70,9 @@ impl Submit {
             None if materials.is_empty() => Vec::new(),
             None => return Err(RequestError::NoKey),
         };
+        // The leader keeps the materials twice: encrypted and decrypted.
+        let size = 2 * sealed.len() + materials.masker_size();
+        submission.materials_size = (submission.origin.is_some() && size > 0).then_some(size);
         Ok(Submit { time, submission: Box::new(submission), sealed, key, only: false })
     }
 }
