@@ -30,6 +30,9 @@ pub const MAX_OPERATIONS: usize = 500_000_000;
 pub const ELEMENT_SIZE: usize = 32;
 /// The size in bytes that each object adds to its fields, because unset fields need memory too.
 pub const OBJECT_SIZE: usize = 384;
+/// An object with more fields than this is a map, such as labels. Each further field counts as
+/// [`OBJECT_SIZE`], because the entries of a map need more memory than the fields of a struct.
+const MAX_STRUCT_FIELDS: usize = 100;
 
 /// The reason in the status of a run that has exceeded a limit.
 pub const LIMIT_EXCEEDED: &str = "LimitExceeded";
@@ -243,6 +246,7 @@ impl Weight {
             size: &size,
             comparisons: &comparisons,
             open_lists: Vec::new(),
+            open_objects: Vec::new(),
             is_list_item: false,
         };
         let mut serializer = serde_json::Serializer::with_formatter(ByteCounter(&size), counter);
@@ -276,6 +280,8 @@ struct ElementCounter<'a> {
     comparisons: &'a Cell<usize>,
     /// The number of objects in each list that has not ended yet.
     open_lists: Vec<usize>,
+    /// The number of fields in each object that has not ended yet.
+    open_objects: Vec<usize>,
     /// True if the next value is an item of a list.
     is_list_item: bool,
 }
@@ -300,11 +306,20 @@ impl Formatter for ElementCounter<'_> {
         if let Some(objects) = self.open_lists.last_mut().filter(|_| self.is_list_item) {
             *objects += 1;
         }
+        self.open_objects.push(0);
         increase(self.size, OBJECT_SIZE)
+    }
+
+    fn end_object<W: ?Sized + io::Write>(&mut self, _: &mut W) -> io::Result<()> {
+        let fields = self.open_objects.pop().unwrap_or(0);
+        increase(self.size, fields.saturating_sub(MAX_STRUCT_FIELDS) * OBJECT_SIZE)
     }
 
     fn begin_object_key<W: ?Sized + io::Write>(&mut self, _: &mut W, _: bool) -> io::Result<()> {
         self.is_list_item = false;
+        if let Some(fields) = self.open_objects.last_mut() {
+            *fields += 1;
+        }
         increase(self.size, ELEMENT_SIZE)
     }
 }
@@ -322,6 +337,9 @@ mod tests {
         let objects = Weight::of(&json!({"steps": vec![json!({"ref": {}}); 1000]}));
         assert!(objects.size >= 2000 * OBJECT_SIZE);
         assert_eq!(objects.comparisons, 1000 * 1000);
+        let labels: std::collections::BTreeMap<u32, &str> =
+            (0..1100).map(|key| (key, "")).collect();
+        assert!(Weight::of(&labels).size >= 1000 * OBJECT_SIZE);
     }
 
     #[test]
