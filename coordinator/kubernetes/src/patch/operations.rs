@@ -9,6 +9,8 @@ use crate::status::Status;
 
 /// Maximum number of operations in a patch. Kubernetes has the same limit.
 const MAX_OPERATIONS: usize = 10_000;
+/// Maximum length of a list that an operation adds to or removes from, which moves its items.
+const MAX_LIST_ITEMS: usize = 10_000;
 /// Maximum number of bytes that the operations of one patch may copy or move. Without this limit,
 /// each copy could double the size of the object.
 const MAX_COPIED_BYTES: usize = 3 << 20;
@@ -83,7 +85,11 @@ const PATH_NOT_FOUND: &str = "the path does not exist";
 fn parent<'a>(object: &'a mut Value, path: &str) -> OperationResult<(&'a mut Value, String)> {
     let (parent, key) = path.rsplit_once('/').ok_or("the path must start with \"/\"")?;
     let key = key.replace("~1", "/").replace("~0", "~");
-    Ok((object.pointer_mut(parent).ok_or(PATH_NOT_FOUND)?, key))
+    let parent = object.pointer_mut(parent).ok_or(PATH_NOT_FOUND)?;
+    if parent.as_array().is_some_and(|items| items.len() > MAX_LIST_ITEMS) {
+        return Err("the list exceeds the limit of 10000 items");
+    }
+    Ok((parent, key))
 }
 
 /// Fails if the object would be nested too deeply with `value` at `path`.
@@ -258,6 +264,10 @@ mod tests {
             (json!([1]), 400),
             (json!([{"op": "add"}]), 400),
             (json!([{"op": "add", "path": "/a"}]), 422),
+            (
+                json!([{"op": "add", "path": "/a", "value": vec![0; MAX_LIST_ITEMS + 1]}, {"op": "remove", "path": "/a/0"}]),
+                422,
+            ),
             (json!([{"op": "remove", "path": "/spec/status"}]), 422),
             (json!([{"op": "remove", "path": ""}]), 422),
             (json!([{"op": "replace", "path": "/spec/list/1", "value": 1}]), 422),

@@ -1,6 +1,8 @@
 //! Strategic merge patches: merge patches in which some lists are merged by the key of their items,
 //! and in which fields that begin with `$` are directives.
 
+use std::collections::{HashMap, HashSet};
+
 use serde_json::{Map, Value};
 
 use crate::status::Status;
@@ -41,12 +43,12 @@ pub fn merge(target: &mut Value, patch: Value) -> Result<(), Status> {
     }
     let Some(fields) = target.as_object_mut() else { return Ok(()) };
     if let Some(keys) = patch.remove("$retainKeys") {
-        let retained_keys = keys.as_array().cloned().unwrap_or_default();
-        fields.retain(|key, _| retained_keys.iter().any(|it| it == key));
+        let retained_keys = item_set(&keys);
+        fields.retain(|key, _| retained_keys.contains(&Value::from(key.as_str())));
     }
     for (key, value) in patch {
         if let Some(list) = key.strip_prefix("$deleteFromPrimitiveList/") {
-            let removed_items = value.as_array().cloned().unwrap_or_default();
+            let removed_items = item_set(&value);
             if let Some(items) = fields.get_mut(list).and_then(Value::as_array_mut) {
                 items.retain(|item| !removed_items.contains(item));
             }
@@ -54,39 +56,49 @@ pub fn merge(target: &mut Value, patch: Value) -> Result<(), Status> {
             // The order of the items in these lists has no meaning.
         } else if value.is_null() {
             fields.remove(&key);
-        } else if let (Some((_, id)), Value::Array(items)) =
-            (MERGED_LISTS.iter().find(|(name, _)| *name == key), &value)
-        {
-            merge_list(fields.entry(key).or_insert(Value::Null), items, id)?;
         } else {
-            merge(fields.entry(key).or_insert(Value::Null), value)?;
+            let merge_key = MERGED_LISTS.iter().find(|(name, _)| *name == key);
+            let field = fields.entry(key).or_insert(Value::Null);
+            match (merge_key, value) {
+                (Some((_, merge_key)), Value::Array(items)) => merge_list(field, items, merge_key)?,
+                (_, value) => merge(field, value)?,
+            }
         }
     }
     Ok(())
 }
 
-fn merge_list(target: &mut Value, patch: &[Value], id: &str) -> Result<(), Status> {
-    if !target.is_array() {
-        *target = Value::Array(Vec::new());
+fn item_set(list: &Value) -> HashSet<&Value> {
+    list.as_array().into_iter().flatten().collect()
+}
+
+/// Merges the items of a patch into a list, in linear time. If the patch names an item twice, the
+/// second one replaces the first, because each merge can read the whole item.
+fn merge_list(target: &mut Value, patch: Vec<Value>, merge_key: &str) -> Result<(), Status> {
+    let key_of = |item: &Value| if merge_key.is_empty() { item } else { &item[merge_key] }.clone();
+    let is_replaced = patch.iter().any(|item| item["$patch"] == "replace");
+    // Deleted items are `None`, so that the positions stay valid.
+    let mut items: Vec<Option<Value>> = match target.take() {
+        Value::Array(items) if !is_replaced => items.into_iter().map(Some).collect(),
+        _ => Vec::new(),
+    };
+    let mut positions = HashMap::new();
+    for (position, item) in items.iter().flatten().enumerate() {
+        positions.entry(key_of(item)).or_insert(position);
     }
-    let Some(items) = target.as_array_mut() else { return Ok(()) };
-    let directive = |item: &Value| item["$patch"].as_str().map(str::to_owned);
-    if patch.iter().any(|item| directive(item).as_deref() == Some("replace")) {
-        items.clear();
-    }
-    for item in patch {
-        let is_same = |known: &Value| match id {
-            "" => known == item,
-            id => known[id] == item[id],
-        };
-        let at = items.iter().position(is_same);
-        match (directive(item).as_deref(), at) {
-            (Some("replace"), _) | (Some("delete"), None) => {}
-            (Some("delete"), Some(at)) => drop(items.remove(at)),
-            (_, Some(at)) => merge(&mut items[at], item.clone())?,
-            (_, None) => items.push(item.clone()),
+    let mut patched = HashSet::new();
+    for item in patch.into_iter().filter(|item| item["$patch"] != "replace") {
+        let position = *positions.entry(key_of(&item)).or_insert_with(|| {
+            items.push(None);
+            items.len() - 1
+        });
+        match &mut items[position] {
+            known if item["$patch"] == "delete" => *known = None,
+            Some(known) if patched.insert(position) => merge(known, item)?,
+            known => *known = Some(item),
         }
     }
+    *target = items.into_iter().flatten().collect();
     Ok(())
 }
 
@@ -124,5 +136,15 @@ mod tests {
         merge(&mut new, json!({"metadata": {"$deleteFromPrimitiveList/finalizers": ["a"], "finalizers": ["c"], "labels": {"$patch": "delete"}}})).unwrap();
         assert_eq!(new["metadata"], json!({"finalizers": ["b", "c"], "labels": {}}));
         assert_eq!(merge(&mut new, json!({"$patch": "explode"})).unwrap_err().code, 400);
+    }
+
+    #[test]
+    fn long_lists_are_merged_without_comparing_all_pairs() {
+        let names: Vec<String> = (0..100_000).map(|number| number.to_string()).collect();
+        let mut object = json!({"finalizers": names[..50_000]});
+        merge(&mut object, json!({"finalizers": names, "$retainKeys": ["finalizers"]})).unwrap();
+        assert_eq!(object, json!({"finalizers": names}));
+        merge(&mut object, json!({"$deleteFromPrimitiveList/finalizers": names[1..]})).unwrap();
+        assert_eq!(object, json!({"finalizers": ["0"]}));
     }
 }

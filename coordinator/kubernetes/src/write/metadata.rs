@@ -10,6 +10,8 @@ use crate::status::{Status, StatusCause};
 
 /// Maximum total size of all annotations of an object in bytes.
 const MAX_ANNOTATIONS_SIZE: usize = 256 << 10;
+/// Maximum number of labels of an object, and also of its finalizers.
+const MAX_ITEMS: usize = 1000;
 const SUBDOMAIN_RULE: &str = "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', and must start and end with an alphanumeric character (e.g. 'example.com')";
 const LABEL_RULE: &str = "a lowercase RFC 1123 label must consist of at most 63 lower case alphanumeric characters or '-', and must start and end with an alphanumeric character (e.g. 'my-name')";
 
@@ -17,6 +19,16 @@ const LABEL_RULE: &str = "a lowercase RFC 1123 label must consist of at most 63 
 pub fn check(kind: &ResourceKind, object: &Value) -> Result<(), Status> {
     let name = text(object, "/metadata/name");
     let mut causes = Vec::new();
+    let labels = object["metadata"]["labels"].as_object().map_or(0, |labels| labels.len());
+    let finalizers = object["metadata"]["finalizers"].as_array().map_or(0, Vec::len);
+    for (field, count) in [("metadata.labels", labels), ("metadata.finalizers", finalizers)] {
+        if count > MAX_ITEMS {
+            let message = format!("Too many: {count}: must have at most {MAX_ITEMS} items");
+            let field = field.to_owned();
+            let cause = StatusCause { reason: "FieldValueTooMany", message, field };
+            return Err(Status::invalid(kind, name, vec![cause]));
+        }
+    }
     let is_label = name.len() <= 63 && !name.contains('.');
     if !is_subdomain(name) {
         causes.push(StatusCause::invalid("metadata.name", &name.into(), SUBDOMAIN_RULE));

@@ -86,8 +86,9 @@ async fn create(
     loop {
         tries += 1;
         let fresh = NewObjectValues { now: current_time(), random: random() };
+        let (path, body, flags) = (at.clone(), body.clone(), flags.clone());
         let ValidatedObject { object: mut new, mut warnings } =
-            write::create(&at, body.clone(), options, &flags, &fresh)?;
+            compute(move || write::create(&path, body, options, &flags, &fresh)).await?;
         at.name =
             new.pointer("/metadata/name").and_then(Value::as_str).unwrap_or_default().to_owned();
         settings::check(&at, &new)?;
@@ -108,6 +109,14 @@ async fn create(
             &warnings,
         ));
     }
+}
+
+/// Runs work whose duration depends on the client's input on another thread, so that it cannot
+/// delay other requests.
+async fn compute<T: Send + 'static>(
+    work: impl FnOnce() -> std::result::Result<T, Status> + Send + 'static,
+) -> Result<T> {
+    Ok(blocking(move || Ok(work())).await??)
 }
 
 fn random() -> [u8; 16] {
@@ -256,7 +265,10 @@ async fn change(
     before["metadata"]["resourceVersion"] = known.value["metadata"]["resourceVersion"].clone();
     let shown = to_api_version(at.kind, &before);
     let new = match patch {
-        Some(patch) => patch.apply(at.kind, &at.name, Some(&shown), body)?,
+        Some(patch) => {
+            let (kind, name, body) = (at.kind, at.name.clone(), body.to_vec());
+            compute(move || patch.apply(kind, &name, Some(&shown), &body)).await?
+        }
         None => {
             let mut new =
                 call.object(body)?.ok_or_else(|| Status::bad_request("the body is empty"))?;
@@ -267,8 +279,10 @@ async fn change(
         }
     };
     let flags = settings::feature_flags(call).await?;
-    let ValidatedObject { object: mut new, mut warnings } =
-        write::update(at, &before, new, options, &flags)?;
+    let ValidatedObject { object: mut new, mut warnings } = {
+        let (at, before, flags) = (at.clone(), before.clone(), flags.clone());
+        compute(move || write::update(&at, &before, new, options, &flags)).await?
+    };
     settings::check(at, &new)?;
     quotas::activate(at, &mut new, &mut warnings)?;
     let answer = |value: &Value| {
