@@ -418,3 +418,24 @@ async fn a_patch_cannot_reveal_the_value_of_a_secret() {
     assert_eq!((right.status, right.text()), (200, wrong.text()));
     server.stop().await;
 }
+
+#[tokio::test]
+async fn patches_cannot_grow_the_labels_of_a_run_without_a_limit() {
+    let server = Server::start(Limits::default()).await;
+    assert_eq!(server.post(RUNS, &run("a")).await.status, 201);
+    let replace_labels = async |round: usize, count: usize| {
+        let prefix = vec!["x".repeat(60); 4].join(".");
+        let label = |number| (format!("{prefix}/{round}-{number}"), json!(""));
+        let labels: Value = (0..count).map(label).collect();
+        let patch = json!([{"op": "replace", "path": "/metadata/labels", "value": labels}]);
+        let content_type = "content-type: application/json-patch+json\r\n";
+        server.ask("PATCH", &format!("{RUNS}/a"), content_type, &patch.to_string()).await
+    };
+    assert!(status(&replace_labels(0, 1001).await).2.contains("at most 1000 items"));
+    for round in 0..4 {
+        assert_eq!(replace_labels(round, 1000).await.status, 200);
+    }
+    let (code, _, message) = status(&replace_labels(4, 1000).await);
+    assert!(code == 413 && message.contains("limit of 1 MiB"), "{code} {message}");
+    server.stop().await;
+}

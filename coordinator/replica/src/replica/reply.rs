@@ -70,8 +70,8 @@ pub enum Reply {
     },
     /// The command was refused, because the disks of too many coordinators are nearly full.
     DisksFull,
-    /// The run was refused, because its namespace has reached its quota of unfinished runs.
-    QuotaExceeded(Fault),
+    /// The command was refused, because it exceeds a quota or a limit.
+    Refused(Fault),
     /// A Raft ID was reserved for a new coordinator. Contains the ID.
     NewNode(u64),
     /// The result of changing the tokens or certificates of the cluster.
@@ -147,7 +147,7 @@ impl Reply {
                      remove`; runs can still be cancelled and removed",
                 )
             }
-            Reply::QuotaExceeded(fault) => fault,
+            Reply::Refused(fault) => fault,
             Reply::NotHeard { task, why } => refused_decision(&task, why),
             Reply::NoSuchAgent(name) => Fault::no_such_agent(&name),
             Reply::AgentInUse(attempts) => {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tenon_engine::{RunId, Time};
+use tenon_fault::Fault;
 use tenon_tekton::k8s::ObjectMeta;
 
 use crate::error::{Error, Result};
@@ -18,6 +19,10 @@ use crate::replica::{ChangedSubject, ObjectKey, ObjectRecord, Objects, Replica, 
 /// The object kind under which metadata edits are stored. Each such object uses the run ID as its
 /// namespace, and the edited object's kind and name as its name.
 const STORED_KIND: &str = "RunMetadata";
+/// Maximum size in bytes of the stored changes of one object.
+const MAX_OBJECT_BYTES: usize = 1 << 20;
+/// Maximum size in bytes of the stored changes of all objects of a run.
+const MAX_RUN_BYTES: usize = 32 << 20;
 
 /// Changes the metadata of a run or of an object that the run has created.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -102,6 +107,23 @@ impl Objects {
         })?;
         failure.map_or(Ok(changes), Err)
     }
+
+    fn metadata_change(&self, key: &ObjectKey) -> Result<Option<MetadataChange>> {
+        let change = self.get(key)?.map(|record| serde_json::from_slice(&record.content));
+        change.transpose().map_err(|error| Error::Record(error.to_string()))
+    }
+
+    /// Returns whether the limits allow changes of `bytes` bytes for the object with this key.
+    fn has_room_for_change(&self, key: &ObjectKey, bytes: usize) -> Result<bool> {
+        let mut total = bytes;
+        self.visit(STORED_KIND, Some(&key.namespace), &mut |other, record| {
+            if other.name != key.name {
+                total += record.content.len();
+            }
+            ControlFlow::Continue(())
+        })?;
+        Ok(bytes <= MAX_OBJECT_BYTES && total <= MAX_RUN_BYTES)
+    }
 }
 
 fn stored_key(run: RunId, kind: &str, name: &str) -> ObjectKey {
@@ -117,10 +139,19 @@ impl Replica {
         if !self.load_recent_run(run)? {
             return Ok(Reply::NoSuchRun(run));
         }
-        let mut changes = self.objects.metadata_changes(run)?;
-        let mut all = changes.remove(&(kind.clone(), name.clone())).unwrap_or_default();
+        let key = stored_key(run, &kind, &name);
+        let mut all = self.objects.metadata_change(&key)?.unwrap_or_default();
         all.add(change);
         let content = serde_json::to_vec(&all).map_err(|error| Error::Record(error.to_string()))?;
+        if !self.objects.has_room_for_change(&key, content.len())? {
+            let message = format!(
+                "the changed labels and annotations of {kind} {name:?} exceed the limit of {} MiB for \
+                 an object or {} MiB for a run; removed keys count too",
+                MAX_OBJECT_BYTES >> 20,
+                MAX_RUN_BYTES >> 20
+            );
+            return Ok(Reply::Refused(Fault::new("too-large/object", message)));
+        }
         let content = Arc::from(content);
         let record = ObjectRecord {
             uid: String::new(),
@@ -129,7 +160,7 @@ impl Replica {
             sealed: false,
             content,
         };
-        self.objects.put(&stored_key(run, &kind, &name), &record);
+        self.objects.put(&key, &record);
         self.update_labels(run)?;
         if let Some(recent) = self.index.recent().get_mut(&run) {
             recent.record.changed = index;
@@ -141,11 +172,10 @@ impl Replica {
 
     /// Updates the labels in the summary of a run after its metadata has changed.
     pub(in crate::replica) fn update_labels(&mut self, run: RunId) -> Result<()> {
-        let changes = self.objects.metadata_changes(run)?;
         if let Some(recent) = self.index.recent().get_mut(&run) {
             let record = &mut recent.record;
-            let own = (record.summary.kind.clone(), record.summary.name.clone());
-            if let Some(change) = changes.get(&own) {
+            let own = stored_key(run, &record.summary.kind, &record.summary.name);
+            if let Some(change) = self.objects.metadata_change(&own)? {
                 // New labels must not change an origin that is estimated from labels.
                 record.stored_origin = Some(Box::new(record.origin().into_owned()));
                 set_values(&mut record.labels, &change.labels);

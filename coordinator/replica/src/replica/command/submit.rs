@@ -113,7 +113,7 @@ impl Replica {
             return Ok(Reply::RunExists { key, run: *other });
         }
         if let Some(fault) = self.check_run_quota(&summary.namespace)? {
-            return Ok(Reply::QuotaExceeded(fault));
+            return Ok(Reply::Refused(fault));
         }
         if let Some((id, key)) = &name {
             let record = KeyRecord { run, request: key.request.clone() };
