@@ -12,7 +12,7 @@ use tenon_tekton::pod::Pod;
 use super::container::{PlanContext, sidecar_plan, step_plan};
 use super::{
     Claims, Materials, MemoryBudget, PodDir, PodPlan, PodRefusal, TEST_REPORTS_ANNOTATION,
-    credentials, volumes,
+    credentials, generated_files, volumes,
 };
 use crate::policy::{Policy, REJECTION_REASON};
 
@@ -113,7 +113,7 @@ pub fn build(
     let file_budget = Budget::new();
     let credentials_size = credentials::estimate_size(&pod.credential_secrets, &materials);
     // Each step gets its own copy of the credentials.
-    volumes::charge_files(&file_budget, credentials_size.saturating_mul(pod.steps.len()))?;
+    generated_files::charge_files(&file_budget, credentials_size.saturating_mul(pod.steps.len()))?;
     let volumes = volumes::make(dir, machine, pod, &materials, &file_budget)?;
     let token_files = super::token_files::find(dir, pod)?;
     let fs_group = super::fs_group::apply(pod, &machine.claims, &volumes)?;
@@ -132,7 +132,7 @@ pub fn build(
     let mut credential_dirs = Vec::new();
     for name in credentials::secrets_with_credentials(&pod.credential_secrets, &materials) {
         let source = dir.private().join("creds-secrets").join(name);
-        volumes::write_values(&source, &materials.secrets[name].values, &file_budget)?;
+        generated_files::write_values(&source, &materials.secrets[name].values, &file_budget)?;
         credential_dirs.push((name.to_owned(), source));
     }
 

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use tenon_proto::agent::v1::TaskInvocation;
 
 use super::build::BuildError;
-use super::volumes::safe_name;
+use super::volume_errors::safe_name;
 
 /// The persistent workspaces (claims) that a task attempt can use, and their directories on this
 /// machine.

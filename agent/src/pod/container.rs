@@ -22,8 +22,8 @@ use super::plan::{
     PullPolicy, Resources,
 };
 use super::{
-    Materials, PodDir, READY_FILE, RECORD_DIR, SPEC_DIR, VisibleFiles, breakpoints, quantity,
-    scripts, volumes,
+    Materials, PodDir, READY_FILE, RECORD_DIR, SPEC_DIR, VisibleFiles, breakpoints, path_error,
+    quantity, scripts,
 };
 use crate::directories::user;
 use crate::native::plan as native;
@@ -339,7 +339,7 @@ impl Mounts {
             binds.retain(|bind| bind.target != target);
             let bind = volume.bind(&target, Path::new(&sub_path), mount.read_only);
             let shown = if sub_path.is_empty() { &mount.mount_path } else { &sub_path };
-            binds.push(bind.map_err(|error| volumes::path_error(shown, error))?);
+            binds.push(bind.map_err(|error| path_error(shown, error))?);
         }
         let mut mounts = Mounts { binds };
         mounts.sort();
@@ -423,7 +423,7 @@ fn working_dir(mounts: &mut Mounts, path: &str) -> Result<Option<String>, BuildE
         match source.find_or_create_shared(rest) {
             // The path contains a link that only the container can follow.
             Err(error) if error.kind() == std::io::ErrorKind::InvalidInput => {}
-            created => _ = created.map_err(|error| volumes::path_error(&path, error))?,
+            created => _ = created.map_err(|error| path_error(&path, error))?,
         }
     }
     Ok(Some(path))

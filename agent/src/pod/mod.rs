@@ -14,6 +14,7 @@ mod dir;
 mod env;
 mod expand;
 mod fs_group;
+mod generated_files;
 mod limits;
 mod materials;
 mod paths;
@@ -21,6 +22,7 @@ mod plan;
 mod quantity;
 mod scripts;
 mod token_files;
+mod volume_errors;
 mod volumes;
 
 pub use build::{BuildError, DefaultEnv, MachineContext, VisibleFiles, build};
@@ -35,7 +37,7 @@ pub use plan::{
     PodRefusal, Probes, PullPolicy, Resources, SPEC_FILE, Tmpfs,
 };
 pub use token_files::TokenFile;
-pub(crate) use volumes::path_error;
+pub(crate) use volume_errors::path_error;
 pub use volumes::user_directories;
 
 /// The directory in a container that contains the instructions for the entrypoint.

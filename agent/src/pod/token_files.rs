@@ -7,7 +7,7 @@ use tenon_tekton::pod::Pod;
 
 use super::PodDir;
 use super::build::BuildError;
-use super::volumes::file_in_volume;
+use super::generated_files::file_in_volume;
 
 /// A file of a projected volume that contains an ID token.
 #[derive(Clone, Debug, Serialize, Deserialize)]
