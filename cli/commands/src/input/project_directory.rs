@@ -1,16 +1,13 @@
 //! Access to the files of a project that never follows a link out of it.
 //!
-//! The author of a cloned repository controls its file names and links. Files are therefore opened
-//! one name at a time, starting at the open root directory, without letting the kernel follow links.
+//! The author of a cloned repository controls its file names and links. This module finds the root
+//! of a project and explains refusals to the user, while [`ConfinedDir`] confines all access.
 
-use std::ffi::OsStr;
 use std::fs::File;
-use std::io::{self, Read as _};
-use std::os::fd::OwnedFd;
+use std::io::{self, ErrorKind, Read as _};
 use std::path::{Component, Path, PathBuf};
 
-use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, mkdirat, openat, renameat, statat};
-use rustix::io::Errno;
+use tenon_confined::{ConfinedDir, descriptor_path};
 
 use crate::runs::Project;
 
@@ -18,22 +15,19 @@ use crate::runs::Project;
 const REPOSITORY_ENTRIES: [&str; 3] = [".git", ".hg", ".jj"];
 /// Maximum size in bytes of a file that [`ProjectDirectory::read`] returns.
 const MAX_FILE_BYTES: u64 = 16 << 20;
-const DIRECTORY_FLAGS: OFlags = OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
-/// The flags for opening files. Without `NONBLOCK`, opening a named pipe might never end.
-const FILE_FLAGS: OFlags = OFlags::NOFOLLOW.union(OFlags::NONBLOCK).union(OFlags::CLOEXEC);
 
 /// The open root directory of a project.
 pub struct ProjectDirectory {
     /// The absolute path of the directory, without links.
     root: PathBuf,
-    handle: OwnedFd,
+    handle: ConfinedDir,
 }
 
 impl ProjectDirectory {
     /// Opens a directory as the root. The empty path means the working directory.
     pub fn open(root: &Path) -> io::Result<ProjectDirectory> {
         let root = Path::new(".").join(root).canonicalize()?;
-        let handle = openat(CWD, &root, DIRECTORY_FLAGS, Mode::empty())?;
+        let handle = ConfinedDir::open(&root)?;
         Ok(ProjectDirectory { root, handle })
     }
 
@@ -104,81 +98,69 @@ impl ProjectDirectory {
 
     /// Opens a regular file for reading, by its path relative to the root. Follows no links.
     pub fn open_without_links(&self, relative: &Path) -> io::Result<File> {
-        let (parent, name) = self.open_parent(relative, false)?;
-        open_regular_file(&parent, name, OFlags::RDONLY)
+        match self.handle.find(relative) {
+            Ok(entry) if entry.path == relative => entry.open_file(),
+            _ => self.reject_links(relative).and_then(|()| self.handle.open_file(relative)),
+        }
     }
 
     /// Fails if a path relative to the root is a link, or leads through one.
     pub fn reject_links(&self, relative: &Path) -> io::Result<()> {
-        match self.open_parent(relative, false) {
-            Ok((parent, name)) => reject_link(&parent, name),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            Err(error) => Err(error),
+        if relative.file_name().is_none() || !stays_below(relative) {
+            return Err(io::Error::other("it is not a file of the project"));
         }
+        let mut path = PathBuf::new();
+        for name in relative.iter().filter(|name| *name != ".") {
+            path.push(name);
+            match self.handle.metadata(&path) {
+                Ok(found) if found.is_symlink() => {
+                    let message = format!("{} is a symbolic link [project/link]", name.display());
+                    return Err(io::Error::other(message));
+                }
+                Err(error) if error.kind() == ErrorKind::NotFound => break,
+                found => _ = found?,
+            }
+        }
+        Ok(())
     }
 
     /// Creates a file and its parent directories, by its path relative to the root. Follows no
     /// links. An existing file is an error unless `replace` is true.
     pub fn create_file(&self, relative: &Path, replace: bool) -> io::Result<File> {
-        let (parent, name) = self.open_parent(relative, true)?;
-        let existing = if replace { OFlags::TRUNC } else { OFlags::EXCL };
-        open_regular_file(&parent, name, OFlags::WRONLY | OFlags::CREATE | existing)
+        self.reject_links(relative)?;
+        let parent = self.create_parent(relative)?;
+        // Unlike `ConfinedDir::create_new`, this respects the user's umask. It follows no link either.
+        let name = relative.file_name().unwrap_or_default();
+        match File::create_new(descriptor_path(&parent).join(name)) {
+            Err(error) if replace && error.kind() == ErrorKind::AlreadyExists => {
+                let file = parent.open_writable(name)?;
+                file.set_len(0)?;
+                Ok(file)
+            }
+            created => created,
+        }
     }
 
     /// Moves a file or directory, and creates the parents of its new path. Both paths are relative
-    /// to the root. Follows no links.
+    /// to the root. The new path must not lead through a link.
     pub fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let (old_parent, old_name) = self.open_parent(from, false)?;
-        let (new_parent, new_name) = self.open_parent(to, true)?;
-        Ok(renameat(old_parent, old_name, new_parent, new_name)?)
+        self.create_parent(to)?;
+        self.handle.rename(from, to)
     }
 
-    /// Opens the parent directory of a path, and returns it with the last name of the path.
-    fn open_parent<'a>(
-        &self,
-        relative: &'a Path,
-        create: bool,
-    ) -> io::Result<(OwnedFd, &'a OsStr)> {
-        let name = relative.file_name().filter(|_| stays_below(relative));
-        let name = name.ok_or_else(|| io::Error::other("it is not a file of the project"))?;
-        let mut directory = self.handle.try_clone()?;
-        for parent in relative.parent().into_iter().flatten() {
-            reject_link(&directory, parent)?;
-            if create {
-                match mkdirat(&directory, parent, Mode::from_raw_mode(0o777)) {
-                    Ok(()) | Err(Errno::EXIST) => {}
-                    Err(error) => return Err(error.into()),
-                }
-            }
-            let flags = DIRECTORY_FLAGS | OFlags::NOFOLLOW;
-            directory = openat(&directory, parent, flags, Mode::empty())?;
+    /// Creates and opens the parent directory of a path. Follows no links.
+    fn create_parent(&self, relative: &Path) -> io::Result<ConfinedDir> {
+        let parent = relative.parent().unwrap_or(relative);
+        if parent.file_name().is_some() {
+            self.reject_links(parent)?;
         }
-        Ok((directory, name))
+        self.handle.find_or_create(parent)?.into_directory()
     }
 }
 
 /// Returns whether a path is relative and contains no `..`.
 pub fn stays_below(path: &Path) -> bool {
     path.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir))
-}
-
-/// Fails with a clear message if an entry is a link. The flag `NOFOLLOW` also covers later changes.
-fn reject_link(directory: &OwnedFd, name: &OsStr) -> io::Result<()> {
-    let status = statat(directory, name, AtFlags::SYMLINK_NOFOLLOW);
-    if status.is_ok_and(|status| FileType::from_raw_mode(status.st_mode) == FileType::Symlink) {
-        let message = format!("{} is a symbolic link [project/link]", name.display());
-        return Err(io::Error::other(message));
-    }
-    Ok(())
-}
-
-fn open_regular_file(directory: &OwnedFd, name: &OsStr, flags: OFlags) -> io::Result<File> {
-    reject_link(directory, name)?;
-    let file = File::from(openat(directory, name, flags | FILE_FLAGS, Mode::from_raw_mode(0o666))?);
-    if !file.metadata()?.is_file() {
-        return Err(io::Error::other("it is not a regular file"));
-    }
-    Ok(file)
 }
 
 #[cfg(test)]
