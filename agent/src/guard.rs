@@ -319,7 +319,10 @@ async fn enforce_lease(args: &GuardArgs) -> Result<usize, String> {
     }
     let kill = args.on_expiry == OnExpiry::Kill;
     let count = match args.backend.as_str() {
-        "docker" => docker::freeze_all(&args.owner, kill).await.map_err(|error| error.message)?,
+        "docker" => {
+            let daemon = docker::connect().await.map_err(|error| error.message)?;
+            docker::freeze_all(&daemon, &args.owner, kill).await.map_err(|error| error.message)?
+        }
         _ => linux::freeze_all(&args.data_dir, kill),
     };
     if count > 0 {

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use serde_json::json;
 use tenon_agent::backend::Backend;
+use tenon_agent::backends::docker::endpoint::Endpoint;
 use tenon_agent::cancel::Cancel;
+use tenon_agent::policy::Policy;
 use tenon_proto::agent::v1::RunSpec;
 use tenon_proto::agent::v1::ended::Outcome;
 use tokio::net::{UnixListener, UnixStream};
@@ -48,9 +50,7 @@ async fn processes_are_killed_before_the_attempt_fails() {
     let dir = tempfile::tempdir().unwrap();
     let socket = dir.path().join("docker.sock");
     let open = forward_to_daemon(&socket);
-    // SAFETY: this is the only test in its process, and no other thread is running yet.
-    unsafe { std::env::set_var("DOCKER_HOST", format!("unix://{}", socket.display())) };
-    let machine = Machine::new().await;
+    let machine = Machine::connect_to(&Endpoint::Unix(socket.clone()), Policy::default()).await;
     let length = format!("{}.25", 100_000 + std::process::id());
     let script = format!("echo on; sleep {length} & exec sleep {length}");
     let task = invocation(json!({"steps": [{"script": script}]}), Vec::new(), Vec::new());

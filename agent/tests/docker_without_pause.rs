@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use crate::support::{self, IMAGE, docker};
-use tenon_agent::clock::since_boot;
-use tenon_agent::guard::{Guard, GuardOptions, OnExpiry};
+use tenon_agent::backends::docker::endpoint::{self, Endpoint};
+use tenon_agent::backends::docker::freeze_all;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::task::JoinSet;
@@ -43,18 +43,9 @@ async fn containers_that_cannot_be_paused_are_killed() {
             open.spawn(pass_on(here));
         }
     });
-    // SAFETY: this is the only test in its process, and no other thread reads the environment yet.
-    unsafe { std::env::set_var("DOCKER_HOST", format!("unix://{}", socket.display())) };
-    let guard = Guard::start(GuardOptions {
-        data_dir: data.path().to_owned(),
-        program: "/bin/true".into(),
-        on_expiry: OnExpiry::Freeze,
-        backend: "docker",
-        owner,
-    });
-    let guard = guard.unwrap();
-    guard.renew(Some(since_boot())).unwrap();
-    tokio::time::timeout(Duration::from_secs(30), guard.freeze()).await.unwrap().unwrap();
+    let proxy = endpoint::connect(&Endpoint::Unix(socket)).await.unwrap();
+    let frozen = tokio::time::timeout(Duration::from_secs(30), freeze_all(&proxy, &owner, false));
+    assert_eq!(frozen.await.unwrap().unwrap(), 1);
     let daemon = format!("unix://{DAEMON}");
     let state = docker(&["-H", &daemon, "inspect", "-f", "{{.State.Status}}", &id]);
     docker(&["-H", &daemon, "rm", "-f", &id]);

@@ -11,6 +11,7 @@ use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 use tenon_agent::backend::{Backend, BackendOptions, Sink};
 use tenon_agent::backends::docker::DockerBackend;
+use tenon_agent::backends::docker::endpoint::{Endpoint, endpoint};
 use tenon_agent::cancel::Cancel;
 use tenon_agent::policy::Policy;
 use tenon_agent::record::PendingMark;
@@ -136,6 +137,10 @@ impl Machine {
     }
 
     pub async fn with(policy: Policy) -> Machine {
+        Machine::connect_to(&endpoint().unwrap(), policy).await
+    }
+
+    pub async fn connect_to(daemon: &Endpoint, policy: Policy) -> Machine {
         images();
         let data = tempfile::tempdir().unwrap();
         let options = BackendOptions {
@@ -143,7 +148,7 @@ impl Machine {
             policy,
             ..BackendOptions::default()
         };
-        let backend = Arc::new(DockerBackend::connect(options).await.unwrap());
+        let backend = Arc::new(DockerBackend::connect_to(daemon, options).await.unwrap());
         let printed = Arc::default();
         Machine { backend, data, printed }
     }

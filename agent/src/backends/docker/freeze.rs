@@ -10,7 +10,7 @@ use bollard::models::{SystemInfo, SystemInfoCgroupDriverEnum, SystemInfoCgroupVe
 use bollard::query_parameters::{KillContainerOptionsBuilder, ListContainersOptionsBuilder};
 use futures_util::future::join_all;
 
-use super::{connect, error, labels};
+use super::{error, labels};
 use crate::error::BackendError;
 
 /// Returns whether the Docker daemon can pause containers. A rootless daemon needs cgroup version 2
@@ -25,8 +25,7 @@ pub fn can_freeze(machine: &SystemInfo) -> bool {
 
 /// Pauses or kills all running steps and sidecars that belong to the given owner. Returns the
 /// number of affected containers.
-pub async fn freeze_all(owner: &str, kill: bool) -> Result<usize, BackendError> {
-    let docker = &connect().await?;
+pub async fn freeze_all(docker: &Docker, owner: &str, kill: bool) -> Result<usize, BackendError> {
     let labels = vec![format!("{}={owner}", labels::OWNER), labels::KEY.to_owned()];
     let ids = list(docker, "running", labels).await?;
     let frozen = ids.iter().map(|id| async move {

@@ -59,7 +59,7 @@ use crate::runner::{self, open_shell, shell_options};
 use crate::shell::{ShellRequest, Streams};
 use attempt::DockerContainers;
 use file_access::{FileAccess, UserDirectories};
-pub(crate) use freeze::freeze_all;
+pub use freeze::freeze_all;
 use helper::HelperTask;
 use images::Images;
 use monitor::DaemonMonitor;
@@ -94,12 +94,18 @@ pub struct DockerBackend {
 }
 
 impl DockerBackend {
-    /// Connects to the Docker daemon that the user has selected, and determines how the daemon can
-    /// access the agent's files.
+    /// Connects to the Docker daemon that the user has selected.
+    pub async fn connect(options: BackendOptions) -> Result<DockerBackend, BackendError> {
+        DockerBackend::connect_to(&endpoint::endpoint()?, options).await
+    }
+
+    /// Connects to a Docker daemon, and determines how the daemon can access the agent's files.
     #[expect(clippy::disallowed_methods, reason = "a directory of the agent")]
-    pub async fn connect(mut options: BackendOptions) -> Result<DockerBackend, BackendError> {
-        let endpoint = endpoint::endpoint()?;
-        let docker = endpoint::connect(&endpoint).await?;
+    pub async fn connect_to(
+        endpoint: &endpoint::Endpoint,
+        mut options: BackendOptions,
+    ) -> Result<DockerBackend, BackendError> {
+        let docker = endpoint::connect(endpoint).await?;
         let placed = place_entrypoint(&options.data_dir)
             .and_then(|dir| Ok((dir, fs::canonicalize(&options.data_dir)?)));
         let (entrypoint_dir, data_dir) = placed.map_err(|error| BackendError {
