@@ -16,7 +16,7 @@ ci:
 verify *options:
     cargo xtask verify {{options}}
 
-# Format the code and apply lint fixes
+# Format the code, apply lint fixes, and update the generated files in docs/
 fix:
     cargo xtask fix
 

@@ -118,6 +118,15 @@ pub fn read_lines(mut command: Command, mut handle_line: impl FnMut(&str)) -> Re
     Ok(status.success())
 }
 
+/// Returns all files of the repository that Git does not ignore, relative to its root.
+pub fn list_files() -> Result<Vec<PathBuf>> {
+    let list = ["ls-files", "--cached", "--others", "--exclude-standard", "-z"];
+    let names = read_output(command("git", list))?;
+    // Git also lists files that were deleted without a commit.
+    let files = names.split_terminator('\0').map(PathBuf::from);
+    Ok(files.filter(|file| repository().join(file).is_file()).collect())
+}
+
 /// Returns true if a program is installed on this machine.
 pub fn is_installed(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();

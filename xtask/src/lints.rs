@@ -168,6 +168,7 @@ mod tests {
             id: format!("path+file:///{name}"),
             folder: name.into(),
             dependencies: Vec::new(),
+            is_pure: false,
             targets: vec![
                 target(name, "lib", true),
                 target("whole", "test", true),

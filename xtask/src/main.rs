@@ -11,6 +11,7 @@ mod changes;
 mod chaos;
 mod command;
 mod debian_packages;
+mod dependencies;
 mod docker_daemon;
 mod images;
 mod lints;
@@ -19,6 +20,7 @@ mod registry;
 mod release_package;
 mod rules;
 mod scope;
+mod scripts;
 mod simulation;
 mod test;
 mod test_environment;
@@ -53,8 +55,8 @@ fn main() -> ExitCode {
     };
     let result = match task {
         "test" => test::test(args, ask),
-        "ci" => verify::verify(&[]).and_then(|()| test::test(args, ask)),
-        "verify" => verify::verify(args),
+        "ci" => verify::verify(&[], ask).and_then(|()| test::test(args, ask)),
+        "verify" => verify::verify(args, ask),
         "fix" => check_options(args, &[]).and_then(|()| verify::fix()),
         "images" => check_options(args, &["--force"])
             .and_then(|()| docker_daemon::ensure_running(ask))

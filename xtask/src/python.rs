@@ -51,7 +51,7 @@ pub fn prepare_interpreter(ask: bool) -> Result<PathBuf> {
 
 /// Creates a command that runs a Python module, such as a linter, in the folder of the Python
 /// package.
-fn create_module_command(args: &[&str]) -> Result<Command> {
+pub fn create_module_command(args: &[&str]) -> Result<Command> {
     let python = environment_dir().join("bin/python");
     let mut module = command(&python.display().to_string(), ["-m"]);
     module.args(args).current_dir(package_folder()?);

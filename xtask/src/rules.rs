@@ -2,29 +2,33 @@
 
 use std::path::Path;
 
-use crate::command::{Result, command, read_output, repository};
+use crate::command::{Result, list_files, repository};
 use crate::workspace::{Crate, Workspace};
 
-/// The names of the crates that must not use I/O, clocks or threads (see docs/develop/architecture.md).
-const PURE_CRATES: [&str; 3] = ["tenon-tekton", "tenon-engine", "tenon-init"];
-
-/// Code patterns that indicate I/O, clock or thread use. The crates in `PURE_CRATES` may contain
-/// them only in tests.
-const IMPURE_CODE: [&str; 6] =
-    ["std::fs", "std::net", "std::time::Instant", "SystemTime", "tokio::", "std::thread"];
+/// Code patterns that indicate I/O, clock or thread use. Pure crates may contain them only in tests.
+const IMPURE_CODE: [&str; 9] = [
+    "std::fs",
+    "std::net",
+    "std::process",
+    "env::var",
+    "Instant::now",
+    "std::time::Instant",
+    "SystemTime",
+    "tokio::",
+    "std::thread",
+];
 
 /// Checks the Rust files of these crates for rules that no other tool checks.
 pub fn check(workspace: &Workspace, crates: &[&Crate]) -> Result {
-    let list = ["ls-files", "--cached", "--others", "--exclude-standard", "*.rs"];
-    let files = read_output(command("git", list))?;
+    let files = list_files()?;
     let mut violations = Vec::new();
-    for file in files.lines() {
+    for file in files.iter().filter_map(|file| file.to_str()).filter(|file| file.ends_with(".rs")) {
         let Some(owner) = workspace.find_owner(Path::new(file)) else { continue };
         if !crates.iter().any(|selected| selected.name == owner.name) {
             continue;
         }
-        // Git also lists files that were deleted without a commit.
-        let Ok(text) = std::fs::read_to_string(repository().join(file)) else { continue };
+        let text = std::fs::read_to_string(repository().join(file))
+            .map_err(|error| format!("cannot read {file}: {error}"))?;
         let found = find_violations(file, &text, owner);
         violations.extend(found.into_iter().map(|violation| format!("{file}: {violation}")));
     }
@@ -42,11 +46,10 @@ fn find_violations(file: &str, text: &str, owner: &Crate) -> Vec<String> {
             "the tests in this file never run; add `mod {module};` to main.rs in the same folder"
         ));
     }
-    let is_pure = PURE_CRATES.contains(&owner.name.as_str())
-        && Path::new(file).starts_with(owner.folder.join("src"));
+    let is_pure = owner.is_pure && Path::new(file).starts_with(owner.folder.join("src"));
     let is_test = file.ends_with("/tests.rs") || file.contains("/tests/");
     if is_pure && !is_test {
-        let code = text.split("#[cfg(test)]").next().unwrap_or_default();
+        let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
         let impure = IMPURE_CODE.iter().filter(|word| code.contains(**word));
         violations.extend(impure.map(|word| {
             format!("`{word}` is not allowed in {}, because the crate is pure", owner.name)
@@ -64,4 +67,23 @@ fn find_missing_module(file: &str) -> Option<&str> {
     let main = std::fs::read_to_string(repository().join(folder).join("main.rs")).ok()?;
     let declaration = format!("mod {module};");
     (!main.lines().any(|line| line == declaration)).then_some(module)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::find_violations;
+    use crate::workspace::Workspace;
+
+    #[test]
+    fn a_pure_crate_may_only_read_files_in_its_tests() {
+        let workspace = Workspace::load().unwrap();
+        let count = |file: &str, code: &str| {
+            let owner = workspace.find_owner(file.as_ref()).unwrap();
+            find_violations(file, &format!("//! A file.\n{code}"), owner).len()
+        };
+        assert_eq!(count("libs/labels/src/new.rs", "use std::fs;"), 1);
+        assert_eq!(count("libs/labels/src/new.rs", "#[cfg(test)]\nmod tests;\nuse std::fs;"), 1);
+        assert_eq!(count("libs/labels/src/new.rs", "#[cfg(test)]\nmod tests {\nuse std::fs;"), 0);
+        assert_eq!(count("libs/journal/src/new.rs", "use std::fs;"), 0);
+    }
 }

@@ -89,6 +89,7 @@ mod tests {
             folder: folder.into(),
             dependencies: dependencies.iter().map(|name| (*name).to_owned()).collect(),
             targets: Vec::new(),
+            is_pure: false,
         });
         Workspace { crates: crates.into() }
     }

@@ -11,7 +11,7 @@ use crate::test_environment::TestEnvironment;
 use crate::test_results::{TestResults, TestRunner};
 use crate::timings::{self, Step};
 use crate::workspace::{Workspace, crate_folder};
-use crate::{lints, rules, verify, web};
+use crate::{dependencies, lints, rules, verify, web};
 
 /// The number of schedules that the simulation tries when all tests run.
 const SIMULATED_SCHEDULES: &str = "1000";
@@ -27,6 +27,7 @@ pub fn test(words: &[String], ask: bool) -> Result {
         // These checks take seconds. Their errors should not appear after a long build.
         results.run_check("formatting", || verify::check_formatting(&crates));
         results.run_check("repository rules", || rules::check(&workspace, &crates));
+        results.run_check("dependencies", dependencies::check);
     }
     let environment = if ask {
         // The output of a parallel build would hide the questions.
@@ -69,6 +70,8 @@ pub fn test(words: &[String], ask: bool) -> Result {
         step.finish();
         if is_installed("cargo-fuzz") {
             results.run_check("fuzzing", fuzz);
+        } else {
+            println!("NOT RUN: fuzzing, because cargo-fuzz is not installed");
         }
     }
     drop(environment);

@@ -8,7 +8,7 @@ use crate::docker_daemon::{self, DockerDaemon};
 use crate::registry::Registries;
 use crate::test_results::TestResults;
 use crate::timings::Step;
-use crate::{chaos, debian_packages, images, python, web};
+use crate::{chaos, debian_packages, images, python, scripts, web};
 
 /// The services and programs that the tests use. Services that were started for the tests stop when
 /// this value is dropped.
@@ -79,6 +79,7 @@ impl TestEnvironment {
         if runs_all {
             results.run_check("Python package", python::check);
             web::install_test_tools(ask)?;
+            results.run_check("scripts", || scripts::check(|_| true, ask));
         }
         step.finish();
         Ok(TestEnvironment { registries, prometheus, kubectl, python, _daemon: daemon })

@@ -1,19 +1,21 @@
 //! `cargo xtask verify` and `cargo xtask fix`: formatting, lints and other checks of the source
 //! code.
 
+use std::path::Path;
+
 use crate::changes::Changes;
-use crate::command::{Result, cargo, is_installed, repository, run};
+use crate::command::{Result, cargo, repository, run};
 use crate::scope::Scope;
 use crate::test_results::TestResults;
 use crate::workspace::{Crate, Workspace};
-use crate::{lints, rules};
+use crate::{dependencies, lints, rules, scripts};
 
 /// Checks the formatting, lints and other rules of the source code, without changing it.
-pub fn verify(args: &[String]) -> Result {
+pub fn verify(args: &[String], ask: bool) -> Result {
     let selection = parse_arguments(args)?;
     let workspace = Workspace::load()?;
-    let scope = match selection {
-        Selection::Everything => Scope::everything(&workspace),
+    let (scope, changed_files) = match selection {
+        Selection::Everything => (Scope::everything(&workspace), None),
         Selection::Changed { base } => {
             let changes = Changes::find(repository(), base.as_deref())?;
             let scope = Scope::of_files(&workspace, &changes.files);
@@ -25,7 +27,7 @@ pub fn verify(args: &[String]) -> Result {
             };
             println!("crates that differ from {}: {changed}", changes.base);
             println!("crates that use them: {}", list_names(&scope.dependents));
-            scope
+            (scope, Some(changes.files))
         }
     };
     let mut results = TestResults::default();
@@ -34,8 +36,16 @@ pub fn verify(args: &[String]) -> Result {
         results.run_check("repository rules", || rules::check(&workspace, &scope.changed));
     }
     if scope.has_new_dependencies {
-        results.run_check("dependencies", check_dependencies);
+        results.run_check("dependencies", dependencies::check);
     }
+    if changed_files.is_none() {
+        results
+            .run_check("known vulnerabilities (needs github.com)", dependencies::check_advisories);
+    }
+    let is_selected = |file: &Path| {
+        changed_files.as_ref().is_none_or(|files| files.iter().any(|changed| changed == file))
+    };
+    results.run_check("scripts", || scripts::check(is_selected, ask));
     if !scope.changed.is_empty() {
         let failed_before = results.failed;
         results.run_check("lints", || lints::check(&scope.changed));
@@ -81,15 +91,20 @@ fn list_names(crates: &[&Crate]) -> String {
     if names.is_empty() { "none".to_owned() } else { names.join(", ") }
 }
 
-/// Formats the code, applies the suggestions of clippy, and updates docs/openapi.json.
+/// Formats the code, applies the suggestions of clippy, and updates the generated files in `docs/`.
 pub fn fix() -> Result {
     run(cargo(&["fmt", "--all"]))?;
     let clippy = ["clippy", "--workspace", "--all-targets", "--fix"];
     run(cargo(&[&clippy[..], &["--allow-dirty", "--allow-staged"]].concat()))?;
-    // This test compares docs/openapi.json with the routes of the server.
-    let mut openapi = cargo(&["test", "--package", "tenon-node", "--test", "whole", "openapi"]);
-    openapi.env("TENON_REWRITE", "1");
-    run(openapi)
+    let rewrite = |package, program, filter| {
+        let mut tests = cargo(&["test", "--package", package, "--test", program, filter]);
+        tests.env("TENON_REWRITE", "1");
+        run(tests)
+    };
+    rewrite("tenon-node", "whole", "openapi")?;
+    // The tests that generate docs/reference run the program, which contains docs/openapi.json.
+    run(cargo(&["build", "--package", "tenon"]))?;
+    rewrite("tenon-tests", "stories", "reference::")
 }
 
 /// Returns an error if a file of these crates is not formatted correctly.
@@ -97,13 +112,4 @@ pub fn check_formatting(crates: &[&Crate]) -> Result {
     let mut fmt = cargo(&["fmt", "--check"]);
     fmt.args(crates.iter().flat_map(|checked| ["--package", &checked.name]));
     run(fmt).map_err(|_| "some files are not formatted; run `cargo fmt --all`".to_owned())
-}
-
-/// Checks the licences and sources of all dependencies, and searches for known vulnerabilities.
-fn check_dependencies() -> Result {
-    if !is_installed("cargo-deny") {
-        println!("    skipped, because cargo-deny is not installed");
-        return Ok(());
-    }
-    run(cargo(&["deny", "--locked", "check"]))
 }

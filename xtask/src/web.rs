@@ -16,7 +16,7 @@ pub fn test_folder() -> Result<PathBuf> {
 }
 
 /// Creates a command that runs in the folder with the tests of the web page.
-fn create_test_command<const N: usize>(program: &str, args: [&str; N]) -> Result<Command> {
+pub fn create_test_command<const N: usize>(program: &str, args: [&str; N]) -> Result<Command> {
     let mut test = command(program, args);
     test.current_dir(test_folder()?);
     Ok(test)
@@ -25,10 +25,13 @@ fn create_test_command<const N: usize>(program: &str, args: [&str; N]) -> Result
 /// Installs the tools for testing the web page: Chromium, Node.js and npm packages. Installed tools
 /// are kept.
 pub fn install_test_tools(ask: bool) -> Result {
-    debian_packages::install_missing(
-        ask,
-        &[("chromium", "chromium"), ("node", "nodejs"), ("npm", "npm")],
-    )?;
+    debian_packages::install_missing(ask, &[("chromium", "chromium")])?;
+    install_npm_packages(ask)
+}
+
+/// Installs Node.js and the npm packages for tests and lints, unless they are up to date.
+pub fn install_npm_packages(ask: bool) -> Result {
+    debian_packages::install_missing(ask, &[("node", "nodejs"), ("npm", "npm")])?;
     let folder = test_folder()?;
     let lock_file = folder.join("package-lock.json");
     let lock = std::fs::read(&lock_file)
@@ -38,7 +41,7 @@ pub fn install_test_tools(ask: bool) -> Result {
     if std::fs::read(&installed_file).is_ok_and(|installed| installed == lock) {
         return Ok(());
     }
-    let step = Step::start("npm packages for the tests of the web page");
+    let step = Step::start("npm packages");
     read_output(create_test_command("npm", ["ci"])?)?;
     std::fs::write(&installed_file, lock)
         .map_err(|error| format!("cannot write {}: {error}", installed_file.display()))?;

@@ -22,6 +22,9 @@ pub struct Crate {
     /// tests.
     pub dependencies: Vec<String>,
     pub targets: Vec<Target>,
+    /// True if the crate must not use I/O, clocks or threads. Its `Cargo.toml` then has
+    /// `metadata.pure = true`.
+    pub is_pure: bool,
 }
 
 /// A library, program, test program or example that belongs to a crate.
@@ -77,6 +80,7 @@ impl Crate {
             folder: manifest.parent()?.strip_prefix(root).ok()?.to_owned(),
             dependencies: dependencies.map(str::to_owned).collect(),
             targets: targets.collect::<Option<_>>()?,
+            is_pure: package["metadata"]["pure"] == true,
         })
     }
 }
