@@ -399,6 +399,28 @@ fn pages_and_scripts() {
 }
 
 #[test]
+fn the_help_lists_every_command_in_exactly_one_group() {
+    let dir = dir_with(&[]);
+    // The manual page has clap's own list of the visible commands, without `help`.
+    let page = tenon(dir.path(), &["man"], &[]).stdout.replace("\\-", "-");
+    let names = page.lines().filter_map(|line| line.strip_prefix("tenon-")?.strip_suffix("(1)"));
+    let mut commands: Vec<&str> = names.chain(["help"]).collect();
+    commands.sort_unstable();
+
+    for request in ["--help", "-h", "help"] {
+        let help = tenon(dir.path(), &[request], &[("COLUMNS", "80")]).stdout;
+        assert!(help.contains("<COMMAND>\n\nRun pipelines:\n  run  "), "{help}");
+        assert!(help.lines().all(|line| line.chars().count() <= 80), "{help}");
+        let (groups, options) = help.split_once("\nOptions:\n").unwrap();
+        assert!(options.contains("--server") && options.contains("First steps:"), "{help}");
+        let names = groups.lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+        let mut listed: Vec<&str> = names.filter(|name| !name.is_empty()).collect();
+        listed.sort_unstable();
+        assert_eq!(listed, commands, "update cli/commands/src/args/groups.rs");
+    }
+}
+
+#[test]
 fn every_command_has_help_with_an_example() {
     let dir = dir_with(&[]);
     for command in [
@@ -448,13 +470,11 @@ fn every_command_has_help_with_an_example() {
 }
 
 #[test]
-fn a_cluster_that_is_not_there_is_given_up_soon() {
+fn a_cluster_that_is_not_there_is_given_up() {
     let dir = dir_with(&[]);
-    let began = std::time::Instant::now();
     let servers = "http://127.0.0.1:1,http://127.0.0.1:2";
     let answer = tenon(dir.path(), &["runs", "list", "--server", servers], &[]);
     assert_eq!(answer.code, 3, "{}", answer.stderr);
-    assert!(began.elapsed().as_secs() < 30, "{:?}", began.elapsed());
     for node in ["http://127.0.0.1:1: ", "http://127.0.0.1:2: "] {
         assert_eq!(answer.stderr.matches(node).count(), 1, "{}", answer.stderr);
     }

@@ -109,7 +109,7 @@ fn execute(coordinators: Option<&CoordinatorCommands>) -> Result<Exit, Failure> 
         return steps::run_native_step(&name.to_string_lossy());
     }
     let files = config::read_config_files()?;
-    let command = Cli::command();
+    let command = args::group_commands(Cli::command());
     config::require_trust(&command, &files)?;
     let command = config::apply_config(command, &files)?;
     let matches = match command.clone().try_get_matches() {

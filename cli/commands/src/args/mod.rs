@@ -16,6 +16,7 @@ mod coordinator;
 mod dev;
 mod executors;
 mod git_event;
+mod groups;
 mod housekeeping;
 mod id_tokens;
 mod images;
@@ -63,6 +64,7 @@ pub use coordinator::{CoordinatorArgs, PlacementChoice, SnapshotsChoice};
 pub use dev::{DevArgs, DevCommand, DevDownArgs, DevStatusArgs, DevUpArgs};
 pub use executors::{ExecutorsArgs, ExecutorsCommand};
 pub use git_event::{EventArgs, EventChoice};
+pub use groups::group_commands;
 pub use housekeeping::HousekeepingArgs;
 pub use id_tokens::{IdTokensArgs, IdTokensCommand};
 pub use images::{
@@ -118,7 +120,7 @@ const GLOBAL: &str = "Global options";
     version,
     disable_help_flag = true,
     after_help = "First steps:\n  \
-        tenon init                      Create a pipeline for the project in this directory\n  \
+        tenon init                      Create a pipeline for the current project\n  \
         tenon run                       Run the pipeline in .tekton/ or pipeline.yaml\n  \
         tenon run ci/ -p revision=main  Run the pipeline in ci/ with a param\n  \
         tenon validate ci/              Check the files in ci/ without running them\n  \
@@ -166,7 +168,7 @@ pub struct Cli {
     pub command: Command,
 }
 
-/// The commands of `tenon`.
+/// The commands of `tenon`. `groups.rs` assigns each one to a heading of `tenon --help`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     Run(Box<RunArgs>),

@@ -1,0 +1,57 @@
+//! Lists the commands under headings in `tenon --help`. clap itself can only print a single list.
+
+use clap::Command;
+
+/// The headings and their commands, with the everyday commands first. Each command must be in
+/// exactly one group.
+const GROUPS: [(&str, &str); 8] = [
+    ("Run pipelines", "run init validate runs logs shell doctor"),
+    ("Write pipelines", "list graph steps schema trust"),
+    ("Inspect results", "artifacts tests trends events badges"),
+    ("Manage stored data", "cache claims images secrets retention"),
+    ("Automate runs", "repos schedules waiting sinks executors"),
+    ("Operate a cluster", "dev cluster coordinator agent agents pools quotas k3d"),
+    ("Control access", "login logout people tokens certificates id-tokens audit"),
+    ("Get help", "help help-config man completions version"),
+];
+
+/// The maximum length of the lines in the list of commands.
+const MAX_WIDTH: usize = 80;
+
+/// The width of the column with the names of the commands, including its indentation.
+const NAME_WIDTH: usize = 15;
+
+/// Replaces the list of commands in the help of `tenon` with one list for each group.
+pub fn group_commands(tenon: Command) -> Command {
+    let (header, literal) = (tenon.get_styles().get_header(), tenon.get_styles().get_literal());
+    let mut template = "{about}\n\n{usage-heading} {usage}\n".to_owned();
+    for (heading, names) in GROUPS {
+        template += &format!("\n{header}{heading}:{header:#}\n");
+        for name in names.split(' ') {
+            let about = match tenon.find_subcommand(name).and_then(Command::get_about) {
+                Some(about) => about.to_string(),
+                // clap adds the command `help` later.
+                None => "Print this help, or the help of a command".to_owned(),
+            };
+            let padding = " ".repeat(NAME_WIDTH.saturating_sub(name.len() + 2));
+            template += &format!("  {literal}{name}{literal:#}{padding}{}\n", wrap(&about));
+        }
+    }
+    template += &format!("\n{header}Options:{header:#}\n{{options}}{{after-help}}");
+    tenon.help_template(template)
+}
+
+/// Wraps a description that follows the column with the names. Each word gets a leading space.
+fn wrap(text: &str) -> String {
+    let mut wrapped = String::new();
+    let mut column = NAME_WIDTH;
+    for word in text.split(' ') {
+        if column + 1 + word.len() > MAX_WIDTH {
+            wrapped += &format!("\n{:NAME_WIDTH$}", "");
+            column = NAME_WIDTH;
+        }
+        wrapped += &format!(" {word}");
+        column += 1 + word.len();
+    }
+    wrapped
+}
