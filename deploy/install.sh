@@ -13,8 +13,7 @@ print_usage() {
     cat <<EOF
 Download a release of Tenon, verify its checksum and install it.
 
-Usage: curl -fsSL $RELEASES_URL/latest/download/install.sh \\
-         | sh -s -- [OPTIONS]
+Usage: sh install.sh [OPTIONS]
 
 Options:
   --version VERSION  Install this version, such as 0.1.0 [default: latest]

@@ -58,7 +58,7 @@ impl Machine {
         self.github.lock().unwrap().add_release(&format!("v{version}"), false, files);
     }
 
-    /// Runs the install script as `curl … | sh` does.
+    /// Runs the install script in a shell that reads it from stdin.
     fn install(&self, args: &[&str]) -> CommandOutput {
         self.run_script(&fs::read(repository().join("deploy/install.sh")).unwrap(), args)
     }

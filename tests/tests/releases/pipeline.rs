@@ -144,7 +144,8 @@ fn a_version_tag_publishes_a_release_that_users_can_install() {
     let image_tag = if is_stable { "latest" } else { VERSION };
     assert_eq!(project.run_image(image_tag).trim(), format!("tenon {VERSION}"));
 
-    let script = "curl -fsSL $0/download/$1/install.sh | sh -s -- --url $0 --version $1 --prefix . && \
+    let script = "curl -fsSLO $0/download/$1/install.sh && \
+                  sh install.sh --url $0 --version $1 --prefix . && \
                   bin/tenon run --backend host -f share/doc/tenon/examples/hello.yaml";
     let home = TempDir::new().unwrap();
     let mut user = Command::new("sh");
