@@ -51,7 +51,7 @@ fn dashboard_and_alerts_ask_for_figures_that_nodes_have() {
     let alerts = fs::read_to_string(deploy("prometheus/alerts.yml")).unwrap();
     let name = Regex::new("(tenon|tekton)_[a-z_]+").unwrap();
     // Some metrics only appear in secured clusters, or some seconds after the start.
-    let manual = fs::read_to_string(deploy("../docs/operate/alerts.md")).unwrap();
+    let documented = crate::reference::metrics::read_documented();
     let mut asked = 0;
     for (file, text) in [("dashboard", &dashboard), ("alerts", &alerts)] {
         for found in name.find_iter(text) {
@@ -60,7 +60,7 @@ fn dashboard_and_alerts_ask_for_figures_that_nodes_have() {
                 .iter()
                 .find_map(|suffix| full.strip_suffix(suffix))
                 .unwrap_or(full);
-            let is_known = families.contains(family) || manual.contains(&format!("`{family}`"));
+            let is_known = families.contains(family) || documented.contains_key(family);
             assert!(is_known, "{file}: no node has {full}");
             asked += 1;
         }

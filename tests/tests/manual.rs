@@ -4,6 +4,8 @@
 //! executed, and must print the lines that it shows. If a block needs something that a test does
 //! not have, write `<!-- not tested: REASON -->` above it.
 
+mod pages;
+
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};

@@ -9,6 +9,8 @@ use serde_json::Value;
 use tenon_tests::fleet::Fleet;
 use tenon_tests::{http_get, wait_until};
 
+use crate::reference::metrics::{Metric, read_documented};
+
 const RUN: &str = "apiVersion: tekton.dev/v1\nkind: TaskRun\nmetadata: {name: t}\nspec:\n  \
     taskSpec: {steps: [{name: s, image: x, script: 'echo one'}]}\n";
 
@@ -88,23 +90,6 @@ fn in_prometheus_own_format(metrics: &str) -> String {
     lines.collect()
 }
 
-/// Returns the name and type of each documented metric, and whether it has labels.
-fn documented() -> Vec<(String, bool, String)> {
-    let text = include_str!("../../docs/operate/operations.md");
-    let mut found = Vec::new();
-    for row in text.lines().filter(|line| line.starts_with("| `tenon_")) {
-        let mut cells = row.split('|').skip(1).map(str::trim);
-        let (names, kinds) = (cells.next().unwrap(), cells.next().unwrap());
-        let kinds: Vec<&str> = kinds.split(", ").collect();
-        for (index, name) in names.split('`').skip(1).step_by(2).enumerate() {
-            let (base, labels) = name.split_once('{').unwrap_or((name, ""));
-            let kind = kinds.get(index).or(kinds.last()).unwrap();
-            found.push((base.to_owned(), !labels.is_empty(), (*kind).to_owned()));
-        }
-    }
-    found
-}
-
 #[test]
 fn everything_that_is_documented_is_in_a_real_prometheus() {
     let fleet = Fleet::start(1);
@@ -126,9 +111,12 @@ fn everything_that_is_documented_is_in_a_real_prometheus() {
 
     let prometheus = Prometheus::start(&fleet, &node);
     wait_until("a scrape after the run", || !prometheus.query("tenon_events_total>0").is_empty());
-    let documented = documented();
+    let documented = read_documented();
     assert!(documented.len() > 30, "{documented:?}");
-    for (name, has_labels, kind) in documented {
+    // The coordinator measures its disk in the background.
+    wait_until("the size of the disk", || !prometheus.query("tenon_disk_size_bytes").is_empty());
+    for (name, Metric { kind, labels, .. }) in documented {
+        let has_labels = !labels.is_empty();
         let base = name.strip_suffix("_total").unwrap_or(&name);
         let known = [prometheus.metadata(&name), prometheus.metadata(base)];
         let known = known.into_iter().find(|known| !known.is_null());

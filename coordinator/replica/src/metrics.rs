@@ -1,5 +1,5 @@
 //! The metrics of a coordinator, for Prometheus and for OpenTelemetry backends. Their names must
-//! not change, and `docs/operate/operations.md` lists them.
+//! not change, and `docs/reference/metrics.md` lists them.
 //!
 //! Counters and histograms are updated through [`Metrics`] when something happens. Gauges are read
 //! from the coordinator only when metrics are requested.
@@ -381,10 +381,7 @@ impl Default for Metrics {
 
 #[cfg(test)]
 mod tests {
-    use tenon_engine::{Event, Kind, RunId, Time};
-
     use super::*;
-    use crate::run_metrics::FinishedRunResult;
 
     #[test]
     fn recorded_values_are_in_the_output() {
@@ -413,56 +410,5 @@ mod tests {
         gauges.tasks.clear();
         let text = metrics.text(&gauges);
         assert!(text.contains("tenon_tasks{state=\"running\"} 0"), "{text}");
-    }
-
-    #[test]
-    fn the_manual_lists_exactly_the_existing_metrics() {
-        let manual = concat!(
-            include_str!("../../../docs/operate/operations.md"),
-            include_str!("../../../docs/operate/alerts.md"),
-            include_str!("../../../docs/pipelines/repositories.md"),
-        );
-        let metrics = Metrics::new();
-        // Metrics with labels appear only after their first measurement.
-        metrics.request("", "", Cow::Borrowed(""), Duration::ZERO);
-        for kind in [Kind::RunEnd, Kind::TaskEnd] {
-            let mut event = Event::new(kind, Time(0));
-            (event.run_id, event.pipeline_run) = (Some(RunId::default()), Some("run".to_owned()));
-            (event.task, event.task_duration_ms) = (Some("task".to_owned()), Some(0));
-            (event.attempt, event.placement) = (Some(1), Some(1));
-            metrics.runs.count(FinishedRunResult::of(&event).unwrap());
-        }
-        let (disk_free, disk_size) = (Some(1), Some(2));
-        let certificates = [("node", 3)].into();
-        let measured = MachineMeasurement {
-            disk_free,
-            disk_size,
-            certificates,
-            ..MachineMeasurement::default()
-        };
-        metrics.machine.show(measured);
-        let resource = tenon_engine::plan::quota::QuotaResource::Tasks;
-        let quota = QuotaSample { namespace: "web".to_owned(), resource, hard: 1, used: 0 };
-        metrics.quotas.replace(vec![quota]);
-        let tasks = [("waiting".to_owned(), 0)].into();
-        let text = metrics.text(&Gauges { tasks, ..Gauges::default() });
-        let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
-        let mut names: Vec<String> = types
-            .map(|line| match line.split_once(' ').unwrap() {
-                (name, "counter") => format!("{name}_total"),
-                (name, _) => name.to_owned(),
-            })
-            .collect();
-        for name in &names {
-            assert!(
-                manual.contains(&format!("`{name}`")) || manual.contains(&format!("`{name}{{")),
-                "docs/operate/operations.md does not name {name}"
-            );
-        }
-        names.sort();
-        let words = manual.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');
-        for word in words.filter(|word| word.starts_with("tenon_") && word.len() > 6) {
-            assert!(names.binary_search(&word.to_owned()).is_ok(), "there is no metric {word}");
-        }
     }
 }

@@ -1,6 +1,10 @@
 //! Generates pages of `docs/reference` from the code, and checks that the committed pages are
 //! current. `cargo xtask fix` updates them.
 
+mod commands;
+mod crates;
+pub mod metrics;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 
