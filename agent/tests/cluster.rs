@@ -416,6 +416,7 @@ async fn directories_are_copied_without_privileges_to_a_restricted_namespace() {
         () = is_created => {}
         () = tokio::time::sleep(TIMEOUT) => panic!("{:?}", played.changes()),
     }
+    backend.forget(task.attempt.as_ref().unwrap()).await;
     let changes = played.changes();
     let task_runs = changes.iter().filter(|it| it.starts_with("POST restricted/taskruns"));
     let is_unprivileged = task_runs.map(|it| it.contains("runAsNonRoot")).collect::<Vec<_>>();

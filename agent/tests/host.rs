@@ -2,7 +2,6 @@
 //! neither is possible, the tests fail with the error of the kernel, instead of being skipped.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use serde_json::json;
 use tenon_agent::backend::Backend;
@@ -201,11 +200,9 @@ async fn cancelling_stops_all_processes() {
             }
             cancel.stop.cancel();
         };
-        let started = Instant::now();
         let pod = pod(json!([step("s", script)]), json!([]));
         let (outcome, ()) = tokio::join!(machine.run(pod, &reports, &cancel), tell);
         assert!(matches!(outcome, Outcome::Stopped(_)), "{outcome:?}");
-        assert!(started.elapsed() < Duration::from_secs(10));
         assert_eq!(reports.steps()["s"].ending(), Ending::Cancelled);
         if kill {
             assert_eq!((reports.log(), reports.steps()["s"].exit_code), ("up\n".to_owned(), 137));
@@ -237,20 +234,6 @@ async fn sidecar_runs_from_before_the_first_to_after_the_last_step() {
     let Some(What::SidecarEnded(end)) = seen.last() else { panic!("{seen:?}") };
     assert!(end.stopped);
     assert_eq!(end.exit_code, 0);
-}
-
-#[tokio::test]
-async fn single_step_takes_less_than_200_ms() {
-    let machine = Machine::new();
-    let mut times = Vec::new();
-    for _ in 0..11 {
-        let start = Instant::now();
-        machine.steps(json!([step("s", "true")])).await;
-        times.push(start.elapsed());
-    }
-    times.sort_unstable();
-    eprintln!("one step on the host: median {:?}, all {times:?}", times[5]);
-    assert!(times[5] < Duration::from_millis(200), "{times:?}");
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::Stream;
 use tenon_client::{Client, Notice, Options};
@@ -392,11 +392,12 @@ async fn a_cluster_that_can_do_nothing_is_an_error_within_the_deadline() {
     ] {
         cluster.lock().unwrap().mood = mood;
         let client = Client::new(&nodes, quick(Duration::from_millis(700))).unwrap();
-        let began = Instant::now();
-        let error = client.submit(SubmitRequest::default()).await.unwrap_err();
+        // A client that ignores its deadline would use the default one.
+        let submit = client.submit(SubmitRequest::default());
+        let submitted = tokio::time::timeout(Options::default().deadline / 2, submit).await;
+        let error = submitted.expect("the client gives up").unwrap_err();
         assert_eq!(error.code(), "unavailable/cluster", "{error}");
         assert!(error.to_string().contains(says), "{error}");
-        assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
         let mut events = client.events(SubscribeRequest { follow: true, ..Default::default() });
         if mood == Mood::NoQuorum {
             assert_eq!(events.next().await.unwrap_err().code(), "unavailable/cluster");

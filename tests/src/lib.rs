@@ -45,6 +45,23 @@ pub struct Tenon {
     binary: Option<PathBuf>,
 }
 
+impl Drop for Tenon {
+    /// Removes the files that killed agents of this test have left in memory. An agent keeps them
+    /// for its next start.
+    fn drop(&mut self) {
+        let user = self.user.or_else(|| Some(self.dir().metadata().ok()?.uid()));
+        let base = user.and_then(|user| std::fs::read_dir(format!("/dev/shm/tenon-{user}")).ok());
+        // The name of the owner contains the data directory of the agent.
+        let own_agent = format!(":{}/", self.dir().display());
+        for attempt in base.into_iter().flatten().flatten().map(|entry| entry.path()) {
+            let owner = std::fs::read_to_string(attempt.join("owner"));
+            if owner.is_ok_and(|owner| owner.contains(&own_agent)) {
+                let _ = std::fs::remove_dir_all(attempt);
+            }
+        }
+    }
+}
+
 /// The exit code and output of a finished command.
 #[derive(Debug)]
 pub struct CommandOutput {

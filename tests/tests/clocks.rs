@@ -45,6 +45,13 @@ struct Cluster {
     admin: String,
 }
 
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        // The library only removes its files in /dev/shm if the process exits normally.
+        self.node.end(libc::SIGTERM);
+    }
+}
+
 impl Cluster {
     fn start() -> Cluster {
         let tenon = Tenon::host();

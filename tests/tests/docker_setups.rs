@@ -151,6 +151,7 @@ fn userns_remap_is_only_disabled_for_privileged_steps_and_the_host_network() {
     let containers = daemon.says(&["ps", "-aq"]);
     let mode = |id| daemon.says(&["inspect", "--format={{.HostConfig.UsernsMode}}", id]);
     assert_eq!(containers.lines().map(mode).collect::<Vec<_>>(), ["host", "host"]);
+    tenon.tenon(&["runs", "prune", "--keep", "0"]).expect(0);
 }
 
 #[test]

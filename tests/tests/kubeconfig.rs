@@ -56,8 +56,8 @@ fn kubectl_finds_a_secured_cluster_and_keeps_the_others() {
         command.env("KUBECONFIG", &config).env("HOME", tenon.dir());
         command.output()
     };
-    // Without kubectl, the test can only check the content of the file.
-    let Ok(all) = kubectl("all", &["get", "pipelineruns"]) else { return };
+    let all =
+        kubectl("all", &["get", "pipelineruns"]).expect("`cargo xtask test` installs kubectl");
     assert!(all.status.success(), "{all:?}");
     let may = kubectl("web", &["auth", "can-i", "create", "pipelineruns"]).unwrap();
     assert!(may.stdout.starts_with(b"no"), "{may:?}");

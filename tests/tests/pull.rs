@@ -1,7 +1,6 @@
 //! Pulling images from a registry, with credentials and without.
 //!
-//! `cargo xtask test` starts two registries on loopback ports and names them in the environment; without them (a plain
-//! `cargo test`) these tests say that they were skipped.
+//! `cargo xtask test` starts two registries on loopback ports and names them in the environment.
 
 use std::fs;
 use std::process::Command;
@@ -13,12 +12,8 @@ const BASIC: &str = "dGVub246c3RhbmRpbi1wYXNzd29yZA==";
 /// The user name and a wrong password in base64.
 const WRONG: &str = "dGVub246d3Jvbmc=";
 
-fn registry(name: &str) -> Option<String> {
-    let address = std::env::var(name).ok();
-    if address.is_none() {
-        println!("skipped: {name} is not set; use `cargo xtask test`");
-    }
-    address
+fn registry(name: &str) -> String {
+    std::env::var(name).unwrap_or_else(|_| panic!("{name} is not set; use `cargo xtask test`"))
 }
 
 /// Runs a task that always pulls `tenon/busybox:1`, with a tag that no other test uses.
@@ -62,7 +57,7 @@ fn remove(image: &str) {
 
 #[test]
 fn an_image_is_pulled_from_an_open_registry() {
-    let Some(address) = registry("TENON_TEST_REGISTRY") else { return };
+    let address = registry("TENON_TEST_REGISTRY");
     let image = format!("{address}/tenon/busybox:1");
     let said = run_with_image(&Tenon::docker(), &image, None).expect(0);
     remove(&image);
@@ -75,7 +70,7 @@ fn an_image_is_pulled_from_an_open_registry() {
 /// All cases are in one test, because they pull and remove the same image.
 #[test]
 fn credentials_are_used_wherever_they_are() {
-    let Some(address) = registry("TENON_TEST_REGISTRY_GUARDED") else { return };
+    let address = registry("TENON_TEST_REGISTRY_GUARDED");
     let image = format!("{address}/tenon/busybox:1");
     let config = |key: &str, auth| format!(r#"{{"auths":{{"{key}":{{"auth":"{auth}"}}}}}}"#);
     let (right, wrong) = (config(&address, BASIC), config(&address, WRONG));
@@ -104,7 +99,7 @@ fn credentials_are_used_wherever_they_are() {
 
 #[test]
 fn an_image_that_does_not_exist_is_named_in_the_failure() {
-    let Some(address) = registry("TENON_TEST_REGISTRY") else { return };
+    let address = registry("TENON_TEST_REGISTRY");
     let image = format!("{address}/tenon/no-such-image:1");
     let said = run_with_image(&Tenon::docker(), &image, None).expect(5);
     let text = said.stdout + &said.stderr;

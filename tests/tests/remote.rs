@@ -378,10 +378,19 @@ fn over_ssh_as_the_docker_command_does_it() {
         path("authorized")
     );
     fs::write(path("sshd_config"), config).unwrap();
-    fs::create_dir_all("/run/sshd").unwrap();
     let mut sshd = Command::new("nsenter");
     sshd.arg(format!("--net=/proc/{}/ns/net", daemon.pid()));
-    sshd.args(["--", "/usr/sbin/sshd", "-D", "-e", "-f", &path("sshd_config")]);
+    sshd.args([
+        "--",
+        "sh",
+        "-c",
+        crate::support::START_SSHD,
+        "sshd",
+        "-D",
+        "-e",
+        "-f",
+        &path("sshd_config"),
+    ]);
     let log = fs::File::create(path("sshd.log")).unwrap();
     let _sshd = Sshd(
         sshd.stderr(log).spawn().expect("sshd is there, because `cargo xtask test` installs it"),
@@ -440,11 +449,14 @@ fn podman_is_as_good_a_daemon() {
     let path = |name: &str| dir.path().join(name).display().to_string();
     // Podman's default limits are too high if this test itself runs in a container.
     let config = "[containers]\ndefault_ulimits = [\"nofile=1024:1024\", \"nproc=4096:4096\"]\n\
-                  [engine]\ncgroup_manager = \"cgroupfs\"\nevents_logger = \"file\"\n";
+                  [engine]\ncgroup_manager = \"cgroupfs\"\nevents_logger = \"file\"\n\
+                  lock_type = \"file\"\n";
     fs::write(path("containers.conf"), config).unwrap();
     fs::create_dir(path("podman")).unwrap();
     let url = format!("unix://{}", path("podman/podman.sock"));
-    let script = "ip link set lo up; exec podman \"$@\"";
+    // Podman also writes to /run and /var/lib if its storage is elsewhere.
+    let script = "ip link set lo up; mount -t tmpfs run /run; mount -t tmpfs lib /var/lib; \
+                  exec podman \"$@\"";
     let mut service = Command::new("unshare");
     service.args(["--net", "--mount", "sh", "-ec", script, "sh"]);
     service.args(["--root", &path("root"), "--runroot", &path("run")]);

@@ -209,10 +209,8 @@ fn a_cluster_that_is_named() {
         let of = json!({"name": name, "namespace": "ci"});
         tenon.run(&task_run("cluster", &of), &[&["-o", "yaml"], &context[..]].concat())
     };
-    if std::process::Command::new("kubectl").arg("version").arg("--client").output().is_err() {
-        println!("skipped: there is no kubectl");
-        return;
-    }
+    let kubectl = std::process::Command::new("kubectl").args(["version", "--client"]).output();
+    kubectl.expect("`cargo xtask test` installs kubectl");
     let said = run("hello").expect(0);
     assert!(
         said.stdout.contains("/apis/tekton.dev/v1/namespaces/ci/task/hello@u-1"),

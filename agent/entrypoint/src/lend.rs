@@ -303,9 +303,7 @@ mod tests {
         }
         fs::set_permissions(path("README"), fs::Permissions::from_mode(0o600)).unwrap();
         fs::hard_link(path("shared"), &outside).unwrap();
-        if fs::metadata(&dir).unwrap().uid() != 0 {
-            return; // Only root can change the owner of files.
-        }
+        assert_eq!(fs::metadata(&dir).unwrap().uid(), 0, "this test must run as root");
         for name in ["", "src", "README"] {
             chown(path(name), Some(1000), Some(100)).unwrap();
         }

@@ -202,10 +202,7 @@ mod tests {
         fs::create_dir_all(dir.join("src/data")).unwrap();
         fs::write(dir.join("src/data/table"), "").unwrap();
         symlink("/etc", dir.join("link")).unwrap();
-        let me = fs::metadata(&dir).unwrap().uid();
-        if me != 0 {
-            return; // Only root can change the owner of files.
-        }
+        assert_eq!(fs::metadata(&dir).unwrap().uid(), 0, "this test must run as root");
         // All files belong to the user 1000, except those in one directory.
         for path in ["", "src", "link"] {
             std::os::unix::fs::lchown(dir.join(path), Some(1000), Some(1000)).unwrap();

@@ -119,9 +119,7 @@ mod tests {
         symlink(&other, root.join("link")).unwrap();
         let before = is(&other);
         group("Always").apply_to_claim(&root, false).unwrap();
-        if fs::metadata(&root).unwrap().uid() != 0 {
-            return; // Only root gives files to any group.
-        }
+        assert_eq!(fs::metadata(&root).unwrap().uid(), 0, "this test must run as root");
         assert_eq!(is(&root.join("d")), (2000, 0o2775));
         assert_eq!(is(&root.join("d/f")), (2000, 0o660));
         assert_eq!(is(&other), before);

@@ -196,8 +196,9 @@ fn damaged_chunk_is_reported_and_repaired() {
 /// The process that `snapshots_survive_kill_9` starts and kills. The environment contains its
 /// arguments.
 #[test]
+#[ignore = "`snapshots_survive_kill_9` runs it in another process"]
 fn child() {
-    let Some(home) = std::env::var_os("BLOBS_CHILD").map(PathBuf::from) else { return };
+    let home = PathBuf::from(std::env::var_os("BLOBS_CHILD").expect("the parent test sets it"));
     let store = LocalStore::open(&home.join("store"), 0).unwrap();
     let live = Duration::ZERO;
     for round in 0.. {
@@ -233,7 +234,7 @@ fn snapshots_survive_kill_9() {
     let before = list_tree(&home.join("a"));
     for kill in 0..12_u64 {
         let mut child = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "interrupted::child", "--nocapture"])
+            .args(["--exact", "interrupted::child", "--ignored", "--nocapture"])
             .env("BLOBS_CHILD", home)
             .stdout(Stdio::null())
             .spawn()

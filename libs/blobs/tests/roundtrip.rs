@@ -310,7 +310,8 @@ fn directory_saved_for_others_has_no_owner() {
     {
         let found = std::fs::metadata(away.path().join(name)).unwrap();
         assert_eq!(found.mode() & 0o7777, mode, "{name}");
-        assert!(!is_root() || (found.uid(), found.gid()) == (0, 0), "{name}");
+        let user = std::fs::metadata("/proc/self").unwrap();
+        assert_eq!((found.uid(), found.gid()), (user.uid(), user.gid()), "{name}");
     }
     assert_eq!(std::fs::read_link(away.path().join("link")).unwrap(), Path::new("/etc/passwd"));
 }

@@ -53,10 +53,8 @@ fn noise(length: usize, mut state: u64) -> Vec<u8> {
 
 #[test]
 fn large_files_share_their_blocks_with_the_store() {
-    let Some(disk) = ReflinkDisk::mounted() else {
-        eprintln!("skipped: this test requires root, loop devices, and XFS or Btrfs");
-        return;
-    };
+    let disk =
+        ReflinkDisk::mounted().expect("this test needs root, loop devices, and XFS or Btrfs");
     let (dir, packs) = (disk.dir.join("project"), disk.dir.join("store"));
     fs::create_dir(&dir).unwrap();
     let large = noise(30_000_000, 1);

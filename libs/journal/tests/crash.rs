@@ -22,18 +22,19 @@ fn record(index: u64) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "other tests run it in their child processes"]
 fn play_role() {
-    let Some((name, dir)) = support::current_role() else { return };
+    let (name, dir) = support::current_role();
     match name.as_str() {
         "writer" => write_forever(&dir),
-        "full tmpfs" => match support::mount_tmpfs(&dir.join("disk"), 400) {
-            true => check_full_disk(&dir.join("disk")),
-            false => support::skip("this system allows no tmpfs here"),
-        },
-        "full ext4" => match support::mount_ext4(&dir.join("image"), &dir.join("disk"), 8) {
-            true => check_full_disk(&dir.join("disk")),
-            false => support::skip("this system allows no loop mounts"),
-        },
+        "full tmpfs" => {
+            support::mount_tmpfs(&dir.join("disk"), 400);
+            check_full_disk(&dir.join("disk"));
+        }
+        "full ext4" => {
+            support::mount_ext4(&dir.join("image"), &dir.join("disk"), 8);
+            check_full_disk(&dir.join("disk"));
+        }
         "power" => support::simulate_power_failures("writer", &dir, 8, check),
         other => panic!("no role {other}"),
     }

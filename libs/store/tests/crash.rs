@@ -15,15 +15,16 @@ mod support;
 const WINDOW: u64 = 60;
 
 #[test]
+#[ignore = "other tests run it in their child processes"]
 fn play_role() {
-    let Some((name, dir)) = support::current_role() else { return };
+    let (name, dir) = support::current_role();
     match name.as_str() {
         "writer" => write_forever(&dir),
         "power" => support::simulate_power_failures("writer", &dir, 12, check),
-        "full" => match support::mount_ext4(&dir.join("image"), &dir.join("disk"), 16) {
-            true => check_full_disk(&dir.join("disk")),
-            false => support::skip("this system allows no loop mounts"),
-        },
+        "full" => {
+            support::mount_ext4(&dir.join("image"), &dir.join("disk"), 16);
+            check_full_disk(&dir.join("disk"));
+        }
         "fill" => write_until_it_fails(&dir, "store/no-space"),
         "limited" => {
             limit_file_sizes(3 << 20);

@@ -50,6 +50,7 @@ default_ulimits = []
 [engine]
 cgroup_manager = "cgroupfs"
 events_logger = "file"
+lock_type = "file"
 END
 as_user env CONTAINERS_CONF="$PWD/containers.conf" TMPDIR="$PWD" \
     podman system service --time 0 "unix://$PWD/docker.sock"

@@ -72,10 +72,7 @@ fn push(address: &str, repository: &str, blobs: &[&[u8]], manifest: &[u8]) {
 
 #[test]
 fn a_bundle_of_a_real_registry() {
-    let Ok(address) = std::env::var("TENON_TEST_REGISTRY") else {
-        println!("skipped: TENON_TEST_REGISTRY is not set; use `cargo xtask test`");
-        return;
-    };
+    let address = std::env::var("TENON_TEST_REGISTRY").expect("`cargo xtask test` sets it");
     let tenon = tenon();
     let layer = layer(&tenon, TASK);
     let manifest = manifest(&[entry("hello", &layer)]);

@@ -122,8 +122,7 @@ fn a_repository_over_ssh() {
             .status();
         assert!(made.unwrap().success());
     }
-    // sshd needs this directory, which only its system service creates.
-    fs::create_dir_all("/run/sshd").unwrap();
+    tenon.file("sshd.sh", crate::support::START_SSHD);
     let shown = dir.display();
     let config = format!(
         "HostKey {shown}/host\nAuthorizedKeysFile {shown}/user.pub\nStrictModes no\nPermitRootLogin yes\nPasswordAuthentication no\nPidFile none\n"
@@ -131,7 +130,7 @@ fn a_repository_over_ssh() {
     tenon.file("sshd_config", &config);
     // The SSH server handles one connection through a pipe, so it needs no port.
     let ssh = format!(
-        "ssh -F none -i {shown}/user -o BatchMode=yes -o StrictHostKeyChecking=no -o UserKnownHostsFile={shown}/known -o 'ProxyCommand=/usr/sbin/sshd -i -f {shown}/sshd_config'"
+        "ssh -F none -i {shown}/user -o BatchMode=yes -o StrictHostKeyChecking=no -o UserKnownHostsFile={shown}/known -o 'ProxyCommand=sh {shown}/sshd.sh -i -f {shown}/sshd_config'"
     );
     let tenon = tenon.with_env("GIT_SSH_COMMAND", &ssh);
     let user = String::from_utf8(Command::new("id").arg("-un").output().unwrap().stdout).unwrap();

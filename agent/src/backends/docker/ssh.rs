@@ -250,7 +250,7 @@ mod tests {
     /// This test runs in its own process, because it exhausts the per-process limit on open files.
     #[test]
     fn connections_are_accepted_after_running_out_of_files() {
-        let name = "docker::ssh::tests::connections_are_accepted_after_running_out_of_files";
+        let name = "ssh::tests::connections_are_accepted_after_running_out_of_files";
         if std::env::var_os("TENON_TEST_TUNNEL").is_some() {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             return runtime.unwrap().block_on(test_file_limit());
@@ -261,13 +261,15 @@ mod tests {
         std::fs::write(&ssh, "#!/bin/sh\nexec /bin/cat\n").unwrap();
         std::fs::set_permissions(&ssh, std::fs::Permissions::from_mode(0o755)).unwrap();
         let test = std::process::Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", name])
+            .arg(name)
             .env("TENON_TEST_TUNNEL", "1")
             .env("PATH", dir.path())
             .env("XDG_RUNTIME_DIR", dir.path())
             .output()
             .unwrap();
-        assert!(test.status.success(), "{}", String::from_utf8_lossy(&test.stdout));
+        let output = String::from_utf8_lossy(&test.stdout);
+        // The process also succeeds if no test has this name.
+        assert!(test.status.success() && output.contains(" 1 passed;"), "{output}");
     }
 
     async fn test_file_limit() {

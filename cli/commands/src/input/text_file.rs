@@ -61,7 +61,7 @@ mod tests {
 
     #[test]
     fn a_tilde_is_replaced_with_the_home_directory() {
-        let Ok(home_dir) = std::env::var("HOME") else { return };
+        let home_dir = std::env::var("HOME").expect("this test needs HOME");
         assert_eq!(expand_home("~/ci"), format!("{home_dir}/ci"));
         assert_eq!(expand_home("~"), home_dir);
         for plain in [".", "~other/ci", "a~/b", "/x"] {

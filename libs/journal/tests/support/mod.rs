@@ -2,9 +2,8 @@
 //! disks.
 //!
 //! A test starts its own test program again with a role in an environment variable. The test
-//! `play_role` then executes this role; otherwise, it does nothing. Mounts are created in a private
-//! mount namespace, so that nothing remains afterwards. If the system does not allow this, the test
-//! prints a notice to standard error and passes.
+//! `play_role`, which is otherwise ignored, then executes this role. Mounts are created in a private
+//! mount namespace, so that nothing remains afterwards.
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 #![allow(dead_code, reason = "not every crash test needs all of it")]
 
@@ -19,32 +18,30 @@ use std::time::Duration;
 const ROLE: &str = "TENON_TEST_ROLE";
 const DIR: &str = "TENON_TEST_DIR";
 
-/// Returns the role of this process and its directory, or `None` if the process is the test itself.
-pub fn current_role() -> Option<(String, PathBuf)> {
-    Some((std::env::var(ROLE).ok()?, PathBuf::from(std::env::var(DIR).ok()?)))
+/// Returns the role of this process and its directory.
+pub fn current_role() -> (String, PathBuf) {
+    let read = |name| std::env::var(name).expect("the parent test sets the role");
+    (read(ROLE), PathBuf::from(read(DIR)))
 }
 
 /// Returns the command that starts this program with a role.
 pub fn role_command(name: &str, dir: &Path) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["play_role", "--nocapture", "--test-threads=1"]).env(ROLE, name).env(DIR, dir);
+    command
+        .args(["play_role", "--ignored", "--nocapture", "--test-threads=1"])
+        .env(ROLE, name)
+        .env(DIR, dir);
     command.stdout(Stdio::piped());
     command
 }
 
-/// Executes a role in a process that can mount file systems. Prints a notice if this is not
-/// allowed.
+/// Executes a role in a process that can mount file systems.
 pub fn run_role_with_mounts(name: &str) {
     let dir = tempfile::tempdir().unwrap();
     let unshare = ["--mount", "--map-root-user"];
     // Loop devices need the real root user; a tmpfs does not.
     let is_root = fs::metadata("/proc/self").unwrap().uid() == 0;
     let unshare = if is_root { &unshare[..1] } else { &unshare[..] };
-    let may = Command::new("unshare").args(unshare).arg("true").stderr(Stdio::null()).status();
-    if !may.is_ok_and(|status| status.success()) {
-        print_skipped(name, "this system allows no private mounts");
-        return;
-    }
     let inner = role_command(name, dir.path());
     let mut command = Command::new("unshare");
     command.args(unshare).arg(inner.get_program()).args(inner.get_args());
@@ -52,46 +49,32 @@ pub fn run_role_with_mounts(name: &str) {
     let output = command.stdout(Stdio::piped()).stderr(Stdio::piped()).output().unwrap();
     let (out, err) =
         (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success(), "{out}\n{err}");
+    // The process also succeeds if it finds no test `play_role`.
+    assert!(output.status.success() && out.contains(" 1 passed;"), "{out}\n{err}");
     println!("{out}");
-    if let Some(at) = out.find("SKIPPED") {
-        print_skipped(name, out[at..].lines().next().unwrap_or_default());
-    }
 }
 
-/// Prints a notice about a skipped test to standard error. The test runner would hide it on
-/// standard output.
-fn print_skipped(what: &str, why: &str) {
-    let _ = writeln!(std::io::stderr(), "\n*** SKIPPED: {what}: {why} ***");
-}
-
-/// Reports from within a role that this test was skipped.
-pub fn skip(why: &str) {
-    println!("SKIPPED {why}");
-}
-
-/// Mounts a tmpfs on a new directory. Returns whether this was possible.
-pub fn mount_tmpfs(at: &Path, kibibytes: u32) -> bool {
+/// Mounts a tmpfs on a new directory.
+pub fn mount_tmpfs(at: &Path, kibibytes: u32) {
     let size = format!("size={kibibytes}k");
-    mount(&["-t", "tmpfs", "-o", &size], Path::new("tmpfs"), at)
+    mount(&["-t", "tmpfs", "-o", &size], Path::new("tmpfs"), at);
 }
 
-/// Creates an ext4 file system in the file `image` and mounts it on a new directory. Returns
-/// whether this was possible.
-pub fn mount_ext4(image: &Path, at: &Path, mebibytes: u64) -> bool {
+/// Creates an ext4 file system in the file `image` and mounts it on a new directory.
+pub fn mount_ext4(image: &Path, at: &Path, mebibytes: u64) {
     fs::File::create(image).unwrap().set_len(mebibytes << 20).unwrap();
-    let made = Command::new("mkfs.ext4").args(["-q", "-F", "-m", "0"]).arg(image).status();
-    made.is_ok_and(|status| status.success()) && mount_image(image, at)
+    run(Command::new("mkfs.ext4").args(["-q", "-F", "-m", "0"]).arg(image));
+    mount_image(image, at);
 }
 
-fn mount_image(image: &Path, at: &Path) -> bool {
-    mount(&["-o", "loop"], image, at)
+fn mount_image(image: &Path, at: &Path) {
+    mount(&["-o", "loop"], image, at);
 }
 
-fn mount(arguments: &[&str], what: &Path, at: &Path) -> bool {
+fn mount(arguments: &[&str], what: &Path, at: &Path) {
     fs::create_dir_all(at).unwrap();
-    let status = Command::new("mount").args(arguments).arg(what).arg(at).status();
-    status.is_ok_and(|status| status.success())
+    let status = Command::new("mount").args(arguments).arg(what).arg(at).status().unwrap();
+    assert!(status.success(), "cannot mount {what:?}: this test needs root and loop devices");
 }
 
 fn run(command: &mut Command) {
@@ -174,10 +157,7 @@ pub fn simulate_power_failures(
 ) {
     let name = |name: &str| dir.join(name);
     let (image, live, after) = (name("image"), name("live"), name("after"));
-    if !mount_ext4(&image, &live, 96) {
-        skip("this system allows no loop mounts");
-        return;
-    }
+    mount_ext4(&image, &live, 96);
     for round in 0..rounds {
         let mut writer = WriterState::start(role_name, &live.join("data"));
         writer.wait_for(1 + random() % 60);
@@ -189,7 +169,7 @@ pub fn simulate_power_failures(
         let copy = name(&format!("copy-{round}"));
         copy_consistently(&image, &copy, &live);
         let last = writer.kill();
-        assert!(mount_image(&copy, &after));
+        mount_image(&copy, &after);
         let found = check(&after.join("data"));
         assert!(found >= last, "round {round}: {last} was acknowledged, {found} is there");
         run(Command::new("umount").arg(&after));
