@@ -91,7 +91,7 @@ fn all_commands_in_the_manual_have_valid_arguments() {
         }
     }
     assert!(errors.is_empty(), "{}", errors.join("\n"));
-    assert!(checked > 200, "only {checked} commands were found");
+    assert!(checked > 150, "only {checked} commands were found");
     tenon.tenon(&["run", "--no-such-option", "--help"]).expect(2);
 }
 

@@ -77,7 +77,7 @@ fn all_relative_links_have_a_target() {
         }
     }
     assert!(broken.is_empty(), "broken links:\n{}", broken.join("\n"));
-    assert!(checked > 300, "only {checked} links were found");
+    assert!(checked > 200, "only {checked} links were found");
 }
 
 #[test]

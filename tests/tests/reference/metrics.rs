@@ -58,7 +58,9 @@ fn find_declared_names() -> BTreeSet<String> {
     grep.args(["grep", "--untracked", "-ohE", r#""(tenon|tekton_pipelines)_[a-z0-9_]+""#]);
     let output = grep.arg("coordinator/replica/src").current_dir(repository()).output().unwrap();
     assert!(output.status.success(), "{output:?}");
-    String::from_utf8(output.stdout).unwrap().lines().map(|name| name.replace('"', "")).collect()
+    let literals = String::from_utf8(output.stdout).unwrap().replace('"', "");
+    // Unit tests also name the sample `_count` of a histogram.
+    literals.lines().map(|name| name.replace("_seconds_count", "_seconds")).collect()
 }
 
 /// Parses the OpenMetrics text format. Omits metrics without samples, whose labels are unknown.
