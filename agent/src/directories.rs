@@ -1,12 +1,11 @@
 //! Creates, lists and removes the agent's own directories.
 
-use std::ffi::CString;
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::{fs, io};
 
+use rustix::fs::{StatVfsMountFlags, statvfs};
 use tenon_confined::ConfinedDir;
 
 use crate::error::BackendError;
@@ -41,8 +40,7 @@ pub(crate) fn private_base(data_dir: &Path) -> (PathBuf, bool) {
 
 /// Returns the effective user ID of the current process.
 pub(crate) fn user() -> u32 {
-    // SAFETY: `geteuid` has no preconditions.
-    unsafe { libc::geteuid() }
+    rustix::process::geteuid().as_raw()
 }
 
 /// Returns a number that this process has not used before, for unique names.
@@ -65,17 +63,7 @@ fn owned_by(dir: &Path, uid: u32) -> bool {
 #[expect(clippy::disallowed_methods, reason = "no container mounts these files")]
 pub(crate) fn is_executable(dir: &Path) -> io::Result<bool> {
     fs::create_dir_all(dir)?;
-    let path = CString::new(dir.as_os_str().as_bytes())?;
-    // SAFETY: an all-zero `statvfs` is valid, the path ends with NUL, and both exist during the
-    // call.
-    let flags = unsafe {
-        let mut found: libc::statvfs = std::mem::zeroed();
-        if libc::statvfs(path.as_ptr(), &raw mut found) < 0 {
-            return Err(io::Error::last_os_error());
-        }
-        found.f_flag
-    };
-    Ok(flags & libc::ST_NOEXEC == 0)
+    Ok(!statvfs(dir)?.f_flag.contains(StatVfsMountFlags::NOEXEC))
 }
 
 /// Creates a directory and its parents, and sets its mode regardless of the umask. Steps must not

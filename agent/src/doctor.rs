@@ -5,6 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use bollard::Docker;
+use tenon_journal::disk::Space;
 
 use crate::backends::docker::endpoint::{self, Endpoint};
 use crate::backends::docker::file_access::{self, FileAccess};
@@ -91,8 +92,8 @@ async fn check_daemon(data_dir: &Path) -> Vec<Check> {
     let driver = info.driver_status.unwrap_or_default();
     let root = text(info.docker_root_dir);
     let root = images_below(Path::new(&root), &driver, containerd.as_deref());
-    if is_here && let Some(free) = free_bytes(&root) {
-        let gib = free >> 30;
+    if is_here && let Ok(space) = Space::for_path(&root) {
+        let gib = space.free >> 30;
         checks.push(Check {
             name: "docker disk",
             ok: gib >= 2,
@@ -183,15 +184,4 @@ fn check_file_events() -> Check {
 
 fn hint(ok: bool, text: &str) -> String {
     if ok { String::new() } else { text.to_owned() }
-}
-
-fn free_bytes(path: &Path) -> Option<u64> {
-    use std::os::unix::ffi::OsStrExt;
-    let path = std::ffi::CString::new(path.as_os_str().as_bytes()).ok()?;
-    // SAFETY: an all-zero `statvfs` is valid, the path ends with NUL, and both exist during the
-    // call.
-    unsafe {
-        let mut stat: libc::statvfs = std::mem::zeroed();
-        (libc::statvfs(path.as_ptr(), &mut stat) == 0).then(|| stat.f_bavail * stat.f_frsize)
-    }
 }

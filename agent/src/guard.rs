@@ -262,9 +262,8 @@ fn spawn(options: &GuardOptions, id: &str) -> io::Result<Child> {
 /// Runs the guard process, which freezes or kills the running steps when the agent's lease expires.
 /// Returns when the agent no longer needs a guard.
 pub async fn run(args: GuardArgs) {
-    // SAFETY: no memory is accessed. In its own session, the guard does not receive the signals
-    // that end the agent's session.
-    unsafe { libc::setsid() };
+    // In its own session, the guard does not receive the signals that end the agent's session.
+    let _ = rustix::process::setsid();
     loop {
         let Ok(text) = std::fs::read_to_string(args.data_dir.join(LEASE_FILE)) else {
             return;

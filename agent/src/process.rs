@@ -3,8 +3,11 @@
 
 use std::future::Future;
 use std::io;
-use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd};
+use std::os::fd::OwnedFd;
 
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::Errno;
+use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open, pidfd_send_signal};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
@@ -62,23 +65,12 @@ impl Process {
     }
 
     /// Sends a signal to the process. Does nothing if the process has already ended.
-    pub fn signal(&self, signal: i32) {
-        match (&self.descriptor, i32::try_from(self.pid)) {
-            (Some(descriptor), _) => {
-                let (nothing, flags) = (std::ptr::null::<libc::siginfo_t>(), 0);
-                // SAFETY: no memory is accessed, because the signal has no additional information.
-                unsafe {
-                    let process = descriptor.as_raw_fd();
-                    libc::syscall(libc::SYS_pidfd_send_signal, process, signal, nothing, flags);
-                }
-            }
-            (None, Ok(pid @ 2..)) if !self.has_ended() => {
-                // SAFETY: no memory is accessed. The PID is at least 2, because 0 and 1 would
-                // address other processes.
-                unsafe { libc::kill(pid, signal) };
-            }
-            _ => {}
-        }
+    pub fn signal(&self, signal: Signal) {
+        let _ = match (&self.descriptor, to_pid(self.pid)) {
+            (Some(descriptor), _) => pidfd_send_signal(descriptor, signal),
+            (None, Some(pid)) if !pid.is_init() && !self.has_ended() => kill_process(pid, signal),
+            _ => Ok(()),
+        };
     }
 
     /// Returns whether the process has ended.
@@ -86,10 +78,7 @@ impl Process {
         let Some(descriptor) = &self.descriptor else {
             return !self.name.is_empty() && !is_running(&self.name);
         };
-        let mut poll =
-            libc::pollfd { fd: descriptor.as_raw_fd(), events: libc::POLLIN, revents: 0 };
-        // SAFETY: the pointer refers to one valid `pollfd`, and the call does not block.
-        unsafe { libc::poll(&raw mut poll, 1, 0) == 1 }
+        poll(&mut [PollFd::new(descriptor, PollFlags::IN)], Some(&Timespec::default())) == Ok(1)
     }
 
     /// Waits until the process has ended.
@@ -108,15 +97,14 @@ impl Process {
 /// Opens a descriptor that identifies the process with this PID. Returns `None` if the process does
 /// not exist, and `Some(None)` if the kernel does not support such descriptors.
 fn open_pidfd(pid: u32) -> Option<Option<OwnedFd>> {
-    // SAFETY: no memory is accessed, and the new descriptor has no other owner.
-    unsafe {
-        let held = libc::syscall(libc::SYS_pidfd_open, pid, 0);
-        match i32::try_from(held) {
-            Ok(descriptor @ 0..) => Some(Some(OwnedFd::from_raw_fd(descriptor))),
-            _ if io::Error::last_os_error().raw_os_error() == Some(libc::ESRCH) => None,
-            _ => Some(None),
-        }
+    match pidfd_open(to_pid(pid)?, PidfdFlags::empty()) {
+        Err(Errno::SRCH) => None,
+        opened => Some(opened.ok()),
     }
+}
+
+fn to_pid(pid: u32) -> Option<Pid> {
+    Pid::from_raw(i32::try_from(pid).ok()?)
 }
 
 #[cfg(test)]
@@ -132,13 +120,13 @@ mod tests {
         let found = Process::find_by_id(&name).unwrap();
         assert!(!found.has_ended());
         assert!(Process::open_if(child.id(), || false).is_none());
-        found.signal(libc::SIGKILL);
+        found.signal(Signal::KILL);
         found.wait_for_end().await.unwrap();
         assert!(found.has_ended());
         // The PID is still reserved for the dead process, because its parent has not waited for it.
         assert!(Process::find_by_id(&name).is_none());
         child.wait().unwrap();
-        found.signal(libc::SIGKILL);
+        found.signal(Signal::KILL);
         // The PID of another process.
         let (boot_and_space, _) = name.rsplit_once('/').unwrap();
         assert!(Process::find_by_id(&format!("{boot_and_space}/1")).is_none());

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use rustix::thread::{UnshareFlags, unshare_unsafe};
 use serde_json::json;
 use tenon_agent::backend::{Backend, BackendOptions};
 use tenon_agent::backends::docker::DockerBackend;
@@ -38,8 +39,8 @@ fn is_there(id: &str) -> bool {
 /// Hides directories of this thread from the Docker daemon, by mounting new file systems there.
 /// Also applies to threads that this thread starts later.
 fn hide_from_daemon(directories: &[&Path]) {
-    // SAFETY: no memory is accessed.
-    assert_eq!(unsafe { libc::unshare(libc::CLONE_NEWNS) }, 0, "only root may");
+    // SAFETY: the threads still share their file descriptors.
+    unsafe { unshare_unsafe(UnshareFlags::NEWNS) }.expect("only root may");
     let mount = |args: &[&str], directory: &Path| {
         let status = Command::new("mount").args(args).arg(directory).status();
         assert!(status.unwrap().success(), "mount {args:?} {}", directory.display());

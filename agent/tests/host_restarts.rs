@@ -6,6 +6,7 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tenon_agent::backend::Backend;
 use tenon_agent::backends::linux::HostBackend;
@@ -170,8 +171,7 @@ async fn attempt_with_dead_processes_is_not_continued() {
     let task = machine.task(&pod(steps, json!([]))).await;
     crash_after_output(machine.backend.run_task(&task, &reports, &cancel), &reports).await;
     for launcher in machine.launchers() {
-        // SAFETY: no memory is accessed, and the launcher belongs to this test.
-        unsafe { libc::kill(launcher, libc::SIGKILL) };
+        let _ = kill_process(Pid::from_raw(launcher).unwrap(), Signal::KILL);
     }
     eventually_no_launcher(&machine).await;
     let next = next_agent(&machine);

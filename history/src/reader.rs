@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenon_engine::{Event, RunId};
-use tenon_journal::output;
+use tenon_journal::{DirectoryWatch, output};
 
 use crate::log::JournalReader;
-use crate::signal::{RunWatch, WriterSignal, WriterState};
+use crate::signal::{WriterSignal, WriterState};
 use crate::{Error, Result, record, store};
 
 /// A stored event.
@@ -77,7 +77,7 @@ enum Source {
     /// This process is writing the run's events.
     Here { signal: Arc<WriterSignal>, seen: WriterState },
     /// Another process is writing the run's events, or no process is.
-    Elsewhere { watch: Option<RunWatch>, live: bool },
+    Elsewhere { watch: Option<DirectoryWatch>, live: bool },
 }
 
 impl RunReader {
@@ -89,7 +89,10 @@ impl RunReader {
             Some(signal) => Source::Here { seen: signal.state(), signal },
             None => {
                 let live = store::is_being_written(&dir);
-                let watch = if live { RunWatch::new(&dir) } else { None };
+                // The kernel closes the lock file when the writer ends for any reason. If the kernel
+                // allows no more watches, the reader polls.
+                let watch = || DirectoryWatch::new(&dir.join("events"))?.and_closed_files(&dir);
+                let watch = if live { watch().ok() } else { None };
                 Source::Elsewhere { watch, live }
             }
         };
@@ -119,7 +122,7 @@ impl RunReader {
             Source::Here { signal, seen } => *seen = signal.wait(*seen, timeout),
             Source::Elsewhere { watch, live } => {
                 match watch {
-                    Some(watch) => watch.wait(timeout),
+                    Some(watch) => _ = watch.wait(timeout),
                     None => std::thread::park_timeout(timeout),
                 }
                 *live = store::is_being_written(&self.dir);

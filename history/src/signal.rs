@@ -5,9 +5,6 @@
 //! checks the journal itself.
 
 use std::collections::BTreeMap;
-use std::ffi::CString;
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
@@ -79,49 +76,5 @@ impl WriterSignal {
             .wait_timeout_while(guard, timeout, |state| *state == seen)
             .unwrap_or_else(PoisonError::into_inner);
         *guard
-    }
-}
-
-/// Detects changes that another process makes in the directory of a run.
-#[derive(Debug)]
-pub struct RunWatch {
-    fd: OwnedFd,
-}
-
-impl RunWatch {
-    /// Watches the run in a directory. Returns `None` if the kernel allows no more watches. The
-    /// caller then has to poll.
-    pub fn new(dir: &Path) -> Option<RunWatch> {
-        // SAFETY: the call has no pointers, and its result is checked before it is used.
-        let raw = unsafe { libc::inotify_init1(libc::IN_CLOEXEC | libc::IN_NONBLOCK) };
-        if raw < 0 {
-            return None;
-        }
-        // SAFETY: `raw` was just opened, and has no other owner.
-        let fd = unsafe { OwnedFd::from_raw_fd(raw) };
-        let watch = RunWatch { fd };
-        // The kernel closes the lock file when the writer ends for any reason.
-        watch.add(dir, libc::IN_CLOSE_WRITE | libc::IN_MOVED_TO)?;
-        watch.add(&dir.join("events"), libc::IN_MODIFY | libc::IN_CREATE)?;
-        Some(watch)
-    }
-
-    fn add(&self, path: &Path, mask: u32) -> Option<()> {
-        let path = CString::new(path.as_os_str().as_bytes()).ok()?;
-        // SAFETY: the path ends with NUL and is valid until the call has returned.
-        let wd = unsafe { libc::inotify_add_watch(self.fd.as_raw_fd(), path.as_ptr(), mask) };
-        (wd >= 0).then_some(())
-    }
-
-    /// Waits until another process changes the directory, or until the timeout.
-    pub fn wait(&self, timeout: Duration) {
-        let mut poll = libc::pollfd { fd: self.fd.as_raw_fd(), events: libc::POLLIN, revents: 0 };
-        let millis = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
-        let mut sink = [0u8; 4096];
-        // SAFETY: `poll` is one valid `pollfd`, and `sink` is a valid buffer of the given size.
-        unsafe {
-            libc::poll(&raw mut poll, 1, millis);
-            while libc::read(self.fd.as_raw_fd(), sink.as_mut_ptr().cast(), sink.len()) > 0 {}
-        }
     }
 }

@@ -6,6 +6,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::{children_of, processes_with, signal, wait_until};
@@ -97,7 +98,7 @@ impl Daemon {
     /// Kills the daemon, in order to simulate a crash. Its containers keep running until this value
     /// is dropped.
     pub fn kill(&self) {
-        signal(self.child.id(), libc::SIGKILL);
+        signal(self.child.id(), Signal::KILL);
     }
 }
 
@@ -112,7 +113,7 @@ impl Drop for Daemon {
         let started = processes_with(&directory);
         let containers: Vec<u32> = started.iter().flat_map(|shim| children_of(*shim)).collect();
         for process in started.into_iter().chain(containers) {
-            signal(process, libc::SIGKILL);
+            signal(process, Signal::KILL);
         }
         // Unmount the file systems of the containers lazily, because killed processes need a moment
         // to exit.

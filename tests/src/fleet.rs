@@ -5,6 +5,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::{Child, Stdio};
 
+use rustix::process::Signal;
 use serde_json::Value;
 
 pub use crate::process::Process;
@@ -95,7 +96,7 @@ impl Fleet {
             let line = fs::read(process.path().join("cmdline")).unwrap_or_default();
             if is_guard(&line) {
                 let pid = process.file_name().to_str().unwrap().parse().unwrap();
-                crate::signal(pid, libc::SIGKILL);
+                crate::signal(pid, Signal::KILL);
                 killed += 1;
             }
         }
@@ -174,7 +175,7 @@ impl Fleet {
     /// Removes all containers of this cluster's agents, even if their tasks are still in progress.
     pub fn remove_containers(&self) {
         for launcher in self.launchers() {
-            crate::signal(launcher, libc::SIGKILL);
+            crate::signal(launcher, Signal::KILL);
         }
         if self.tenon.is_docker() {
             for id in self.containers(None) {
@@ -286,5 +287,5 @@ fn is_about_to_stop(pid: &str) -> bool {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
     let pending = status.lines().find_map(|line| line.strip_prefix("ShdPnd:"));
     let pending = pending.and_then(|bits| u64::from_str_radix(bits.trim(), 16).ok());
-    pending.is_some_and(|pending| pending >> (libc::SIGSTOP - 1) & 1 == 1)
+    pending.is_some_and(|pending| pending >> (Signal::STOP.as_raw() - 1) & 1 == 1)
 }

@@ -13,14 +13,13 @@ pub mod process;
 pub mod terminal;
 
 use std::ffi::OsStr;
-use std::fs::File;
 use std::io::{Read as _, Write};
-use std::os::fd::FromRawFd;
 use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -235,15 +234,7 @@ impl Tenon {
     /// Returns the output of a command on a terminal with 80 columns. The output must fit on one
     /// page.
     pub fn on_a_terminal(&self, args: &[&str]) -> String {
-        let size = libc::winsize { ws_row: 24, ws_col: 80, ws_xpixel: 0, ws_ypixel: 0 };
-        let (mut ours, mut theirs) = (0, 0);
-        let none = std::ptr::null_mut();
-        // SAFETY: `openpty` initialises both descriptors, and no other code owns them.
-        let (ours, theirs) = unsafe {
-            let size = (&raw const size).cast_mut();
-            assert_eq!(libc::openpty(&raw mut ours, &raw mut theirs, none, none.cast(), size), 0);
-            (File::from_raw_fd(ours), File::from_raw_fd(theirs))
-        };
+        let (ours, theirs) = terminal::open();
         let child = self.command(args).stdout(theirs).spawn().unwrap();
         finish(child).expect(0);
         let mut text = Vec::new();
@@ -285,13 +276,12 @@ pub struct KillOnPanic(pub u32);
 
 impl Drop for KillOnPanic {
     fn drop(&mut self) {
-        let pid = i32::try_from(self.0).unwrap_or_default();
-        // SAFETY: `waitpid` gets no status pointer. It only returns 0 for a running child of this
-        // process, so a reused process ID is never killed.
+        // `waitpid` only returns `None` for a running child of this process, so a reused process ID
+        // is never killed.
         if std::thread::panicking()
-            && unsafe { libc::waitpid(pid, std::ptr::null_mut(), libc::WNOHANG) } == 0
+            && matches!(waitpid(Some(to_pid(self.0)), WaitOptions::NOHANG), Ok(None))
         {
-            signal(self.0, libc::SIGKILL);
+            signal(self.0, Signal::KILL);
         }
     }
 }
@@ -302,7 +292,7 @@ pub fn finish(child: Child) -> CommandOutput {
     let (done, over) = std::sync::mpsc::channel();
     let watch = std::thread::spawn(move || {
         if over.recv_timeout(LIMIT).is_err() {
-            signal(pid, libc::SIGKILL);
+            signal(pid, Signal::KILL);
         }
     });
     let output: Output = child.wait_with_output().unwrap();
@@ -321,10 +311,13 @@ pub fn finish(child: Child) -> CommandOutput {
 }
 
 /// Sends a signal to a process that the test started.
-pub fn signal(pid: u32, signal: i32) {
-    let pid = i32::try_from(pid).unwrap();
-    // SAFETY: kill has no memory effects; the pid is a child of this test that was not yet waited for.
-    unsafe { libc::kill(pid, signal) };
+pub fn signal(pid: u32, signal: Signal) {
+    // The process may have ended already.
+    let _ = kill_process(to_pid(pid), signal);
+}
+
+fn to_pid(pid: u32) -> Pid {
+    Pid::from_raw(pid.try_into().unwrap()).unwrap()
 }
 
 /// Returns the IDs of all processes on this machine whose command line contains `text`, including

@@ -6,6 +6,8 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
+use rustix::process::Signal;
+
 /// A program that is killed when this value is dropped.
 pub struct Process {
     /// The child process.
@@ -77,20 +79,20 @@ impl Process {
     }
 
     /// Sends a signal to the program, which must not have been waited for.
-    pub fn signal(&self, signal: i32) {
+    pub fn signal(&self, signal: Signal) {
         crate::signal(self.child.id(), signal);
     }
 
     /// Suspends the program, in order to simulate that it hangs.
     pub fn stop(&mut self) {
-        self.signal(libc::SIGSTOP);
+        self.signal(Signal::STOP);
         self.is_stopped = true;
     }
 
     /// Resumes the program if it is suspended.
     pub fn go_on(&mut self) {
         if std::mem::take(&mut self.is_stopped) {
-            self.signal(libc::SIGCONT);
+            self.signal(Signal::CONT);
         }
     }
 
@@ -101,7 +103,7 @@ impl Process {
 
     /// Sends a signal that ends the program, and waits until it has ended. Returns whether the
     /// program was running.
-    pub fn end(&mut self, signal: i32) -> bool {
+    pub fn end(&mut self, signal: Signal) -> bool {
         if self.ended().is_some() {
             return false;
         }
@@ -113,7 +115,7 @@ impl Process {
 
     /// Kills the program if it is still running.
     pub fn kill(&mut self) {
-        self.end(libc::SIGKILL);
+        self.end(Signal::KILL);
     }
 }
 

@@ -2,12 +2,26 @@
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};
-use std::os::fd::FromRawFd;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command};
 use std::sync::{Arc, Mutex};
 
+use rustix::process::{ioctl_tiocsctty, setsid};
+use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
+use rustix::termios::{Winsize, tcsetwinsize};
+
 use crate::{CommandOutput, KillOnPanic, finish, wait_until};
+
+/// Creates a terminal with 80 columns. Returns the end for the test, and the end for the program.
+pub(crate) fn open() -> (File, File) {
+    // If a child inherited the end of the test, its terminal would never be closed.
+    let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
+    let ours = openpt(flags).unwrap();
+    unlockpt(&ours).unwrap();
+    let theirs = ioctl_tiocgptpeer(&ours, flags).unwrap();
+    tcsetwinsize(&theirs, Winsize { ws_row: 24, ws_col: 80, ws_xpixel: 0, ws_ypixel: 0 }).unwrap();
+    (ours.into(), theirs.into())
+}
 
 /// A program that runs on a simulated terminal with 80 columns.
 pub struct Terminal {
@@ -23,26 +37,12 @@ impl Terminal {
     /// Starts a program on a new terminal. Only this program uses the terminal, so that Ctrl-C is
     /// sent to it.
     pub fn start(mut command: Command) -> Terminal {
-        let size = libc::winsize { ws_row: 24, ws_col: 80, ws_xpixel: 0, ws_ypixel: 0 };
-        let (mut ours, mut theirs) = (0, 0);
-        let none = std::ptr::null_mut();
-        // SAFETY: `openpty` initialises both descriptors, and no other code owns them.
-        let (ours, theirs) = unsafe {
-            let size = (&raw const size).cast_mut();
-            assert_eq!(libc::openpty(&raw mut ours, &raw mut theirs, none, none.cast(), size), 0);
-            // If the child inherited this end, its terminal would never be closed.
-            libc::fcntl(ours, libc::F_SETFD, libc::FD_CLOEXEC);
-            libc::fcntl(theirs, libc::F_SETFD, libc::FD_CLOEXEC);
-            (File::from_raw_fd(ours), File::from_raw_fd(theirs))
-        };
+        let (ours, theirs) = open();
         command.stdin(theirs.try_clone().unwrap()).stdout(theirs.try_clone().unwrap());
         command.stderr(theirs).env("TERM", "xterm");
         let control = || {
-            // SAFETY: these calls do not access memory.
-            match unsafe { libc::setsid() >= 0 && libc::ioctl(0, libc::TIOCSCTTY, 0) == 0 } {
-                true => Ok(()),
-                false => Err(std::io::Error::last_os_error()),
-            }
+            setsid()?;
+            Ok(ioctl_tiocsctty(rustix::stdio::stdin())?)
         };
         // SAFETY: the child only makes two system calls.
         unsafe { command.pre_exec(control) };

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use rustix::process::Signal;
 use tenon_tests::fleet::Fleet;
 use tenon_tests::{KillOnPanic, Tenon, finish, signal, wait_until};
 
@@ -104,7 +105,7 @@ fn the_third_ctrl_c_leaves_a_cluster_that_is_gone() {
     let mut stderr = child.stderr.take().unwrap();
     let mut said = String::new();
     for answer in ["cancelling", "stopping all steps now", "exiting"] {
-        signal(child.id(), libc::SIGINT);
+        signal(child.id(), Signal::INT);
         while !said.contains(answer) {
             let mut some = [0; 1000];
             let length = std::io::Read::read(&mut stderr, &mut some).unwrap();

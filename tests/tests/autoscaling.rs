@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use tenon_tests::process::Process;
 use tenon_tests::{CommandOutput, Tenon, process, wait_until};
@@ -164,8 +165,8 @@ fn a_leaving_agent_saves_a_workspace_of_which_it_has_the_only_copy() {
 #[test]
 fn a_signal_lets_the_running_task_finish_and_stops_new_ones() {
     let cluster = PoolCluster::start(&[]);
-    for (signal, options) in [(libc::SIGUSR1, &[][..]), (libc::SIGTERM, &["--finish-on-sigterm"])] {
-        let (run, gate) = cluster.submit_gated(&format!("gate-{signal}"));
+    for (signal, options) in [(Signal::USR1, &[][..]), (Signal::TERM, &["--finish-on-sigterm"])] {
+        let (run, gate) = cluster.submit_gated(&format!("gate-{}", signal.as_raw()));
         let mut agent = cluster.agent("a1", options);
         cluster.wait_for_output(&run, "began");
         agent.signal(signal);

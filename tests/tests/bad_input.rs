@@ -9,6 +9,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use rustix::process::Signal;
 use tenon_tests::{CommandOutput, KillOnPanic, Tenon, finish, processes_with, signal, wait_until};
 
 use crate::resolvers::git::run as git;
@@ -407,7 +408,7 @@ fn a_killed_run_leaves_a_history_that_says_so() {
         let child = command.stdout(fs::File::create(&out).unwrap()).spawn().unwrap();
         let _guard = KillOnPanic(child.id());
         wait_until("the step's line", || fs::read_to_string(&out).unwrap().contains("started\""));
-        signal(child.id(), libc::SIGKILL);
+        signal(child.id(), Signal::KILL);
         tenon_tests::finish(child);
 
         let said = tenon.tenon(&["runs", "list", "-o", "json"]).expect(0);

@@ -7,6 +7,7 @@ use std::fs;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
+use rustix::process::Signal;
 use tenon_tests::{KillOnPanic, Tenon, finish, signal, wait_until};
 
 const TASK: &str = r#"
@@ -90,7 +91,7 @@ fn interrupting_once_cancels_and_runs_finally() {
     let child = command.stdout(fs::File::create(&out).unwrap()).spawn().unwrap();
     let _guard = KillOnPanic(child.id());
     wait_until("the slow step", || fs::read_to_string(&out).unwrap().contains(r#""started""#));
-    signal(child.id(), libc::SIGINT);
+    signal(child.id(), Signal::INT);
     finish(child).expect(130);
     let events = fs::read_to_string(&out).unwrap();
     assert!(events.contains(r#""line":"cleaned""#), "{events}");
@@ -127,10 +128,10 @@ fn interrupting_twice_stops_now() {
     let child = command.spawn().unwrap();
     let _guard = KillOnPanic(child.id());
     wait_until("the slow step", || fs::read_to_string(&out).unwrap().contains(r#""started""#));
-    signal(child.id(), libc::SIGINT);
+    signal(child.id(), Signal::INT);
     let notice = || fs::read_to_string(&notes).unwrap();
     wait_until("what a second one does", || notice().contains("again to stop everything now"));
-    signal(child.id(), libc::SIGINT);
+    signal(child.id(), Signal::INT);
     finish(child).expect(130);
     let events = fs::read_to_string(&out).unwrap();
     assert!(!events.contains("cleaned"), "{events}");

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use rustix::process::Signal;
 use serde_json::Value;
 use tenon_tests::process::Process;
 use tenon_tests::{CommandOutput, Tenon, finish, wait_until};
@@ -48,7 +49,7 @@ struct Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         // The library only removes its files in /dev/shm if the process exits normally.
-        self.node.end(libc::SIGTERM);
+        self.node.end(Signal::TERM);
     }
 }
 
@@ -64,7 +65,7 @@ impl Cluster {
     }
 
     fn restart(&mut self) {
-        self.node.end(libc::SIGTERM);
+        self.node.end(Signal::TERM);
         self.node = coordinator(&self.tenon, &self.clock);
         wait_until("the cluster", || self.ask(&["cluster", "ready"]).code == 0);
     }

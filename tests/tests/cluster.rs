@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use rustix::process::Signal;
 use serde_json::Value;
 use tenon_tests::fleet::Fleet;
 use tenon_tests::{CommandOutput, Tenon, finish, signal, wait_until};
@@ -133,7 +134,7 @@ fn a_run_can_be_cancelled_from_here_and_from_there() {
         + &task("f", "echo cleaned");
     let (child, out) = fleet.start_run(&slow, &[]);
     wait_until("the step to print", || fs::read_to_string(&out).unwrap().contains("started"));
-    signal(child.id(), libc::SIGINT);
+    signal(child.id(), Signal::INT);
     let said = finish(child);
     assert_eq!(said.code, 130, "{}", said.stderr);
     let printed = fs::read_to_string(&out).unwrap();
@@ -165,7 +166,7 @@ fn a_run_survives_the_death_of_the_leader() {
         fs::read_to_string(&out).unwrap().matches("step-log").count() > 10
     });
     let leader = fleet.leader();
-    signal(fleet.coordinators[leader].child.id(), libc::SIGKILL);
+    signal(fleet.coordinators[leader].child.id(), Signal::KILL);
     let said = finish(child);
     assert_eq!(said.code, 0, "{}", said.stderr);
     let printed = fs::read_to_string(&out).unwrap();
@@ -201,7 +202,7 @@ fn nodes_are_restarted_one_after_the_other_and_no_request_fails() {
     for position in 0..3 {
         // The agent and the clients use the other coordinators during the restart.
         let node = &fleet.coordinators[position];
-        signal(node.child.id(), libc::SIGTERM);
+        signal(node.child.id(), Signal::TERM);
         let yaml = pipeline(&task("t", "echo ok"));
         let said = fleet.run(&yaml, &["-o", "json"]).expect(0);
         assert_eq!(said.log(), ["ok"]);
@@ -232,7 +233,7 @@ fn an_agent_that_is_stopped_leaves_nothing_and_another_one_goes_on() {
     wait_until("the step to print", || fs::read_to_string(&out).unwrap().contains("started"));
     let mut agent = fleet.agent.take().unwrap();
     fleet.agent = Some(fleet.agent("a2"));
-    signal(agent.child.id(), libc::SIGTERM);
+    signal(agent.child.id(), Signal::TERM);
     assert!(agent.child.wait().unwrap().success());
     let said = finish(child);
     assert_eq!(said.code, 0, "{}", said.stderr);

@@ -8,6 +8,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use tenon_tests::containers::{Mode, USER};
 use tenon_tests::{KillOnPanic, Tenon, finish, processes_with, signal, wait_until};
@@ -76,7 +77,7 @@ fn a_killed_run_leaves_no_processes_and_the_next_run_removes_its_files() {
         let _guard = KillOnPanic(child.id());
         wait_until("the step", || fs::read_to_string(&out).unwrap().contains("\"running\""));
         assert!(!launchers(&tenon).is_empty());
-        signal(child.id(), libc::SIGKILL);
+        signal(child.id(), Signal::KILL);
         finish(child).expect(137);
         wait_until("the end of all launchers", || launchers(&tenon).is_empty());
         tenon.run(&task_run(json!({"steps": [{"script": "true"}]})), &[]).expect(0);

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{BufRead as _, BufReader};
 use std::process::Child;
 
+use rustix::process::Signal;
 use serde_json::Value;
 use tenon_tests::{KillOnPanic, Tenon, finish, processes_with, signal, wait_until};
 
@@ -64,7 +65,7 @@ fn a_fleet_comes_up_works_and_ends_and_nothing_of_it_is_left() {
     assert_eq!(fleet["server"], server);
     let runs = tenon.tenon(&["runs", "list", "--server", server]).expect(0).stdout;
     assert!(runs.contains("echo"), "{runs}");
-    signal(child.id(), libc::SIGKILL);
+    signal(child.id(), Signal::KILL);
     finish(child);
     wait_until("all parts to be gone with the one that kept them", || parts(&tenon).is_empty());
 
@@ -86,13 +87,13 @@ fn what_a_killed_agent_left_ends_with_the_fleet() {
     let _run_guard = KillOnPanic(run.id());
     wait_until("the step to run", || !processes_with(&sleep).is_empty());
     for agent in parts(&tenon).iter().filter(|pid| processes_with("tenon agent").contains(pid)) {
-        signal(*agent, libc::SIGKILL);
+        signal(*agent, Signal::KILL);
     }
     tenon.tenon(&["dev", "down"]).expect(0);
     finish(child).expect(0);
     let left = processes_with(&sleep);
-    left.iter().for_each(|pid| signal(*pid, libc::SIGKILL));
+    left.iter().for_each(|pid| signal(*pid, Signal::KILL));
     assert!(left.is_empty(), "{left:?}");
-    signal(run.id(), libc::SIGKILL);
+    signal(run.id(), Signal::KILL);
     finish(run);
 }

@@ -5,6 +5,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::process::Command;
 
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use tenon_tests::docker::Daemon;
 use tenon_tests::docker::user_namespaces::{FIRST_MAPPED_USER, USER};
@@ -235,7 +236,7 @@ fn a_cancelled_step_gets_the_stop_signal_of_its_image() {
     let child = command.stdout(fs::File::create(&path).unwrap()).spawn().unwrap();
     let _guard = KillOnPanic(child.id());
     wait_until("the step", || fs::read_to_string(&path).unwrap().contains("] ready"));
-    signal(child.id(), libc::SIGINT);
+    signal(child.id(), Signal::INT);
     finish(child).expect(130);
     let output = fs::read_to_string(&path).unwrap();
     assert!(output.contains("] stopping"), "{output}");

@@ -6,6 +6,7 @@ use std::net::TcpListener;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command};
 
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use tenon_tests::mount::Tmpfs;
 use tenon_tests::{KillOnPanic, Tenon, finish, signal, wait_until};
@@ -55,8 +56,8 @@ fn a_run_that_was_started_with_nohup_ignores_sighup() {
     let status = fs::read_to_string(format!("/proc/{}/status", child.id())).unwrap();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:")).unwrap();
     let ignored = u64::from_str_radix(ignored.trim(), 16).unwrap();
-    assert_ne!(ignored & (1 << (libc::SIGHUP - 1)), 0, "SIGHUP is no longer ignored");
-    signal(child.id(), libc::SIGINT);
+    assert_ne!(ignored & (1 << (Signal::HUP.as_raw() - 1)), 0, "SIGHUP is no longer ignored");
+    signal(child.id(), Signal::INT);
     finish(child).expect(130);
 }
 
@@ -70,9 +71,9 @@ fn finally_tasks_run_after_several_sighups() {
     tenon.file("run.yaml", &pipeline_run("slow", &pipeline));
     let child = start_until_ready(&tenon, &mut tenon.command(&["run", "-f", "run.yaml"]));
     let _guard = KillOnPanic(child.id());
-    signal(child.id(), libc::SIGHUP);
+    signal(child.id(), Signal::HUP);
     wait_until("the finally task", || read_output(&tenon).contains("] cleaning"));
-    signal(child.id(), libc::SIGHUP);
+    signal(child.id(), Signal::HUP);
     finish(child);
     assert!(read_output(&tenon).contains("] cleaned"), "{}", read_output(&tenon));
 }

@@ -7,6 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use rustix::process::Signal;
 use serde_json::Value;
 use tenon_tests::fleet::{Fleet, Process};
 use tenon_tests::{CommandOutput, Tenon, binary, finish, wait_until};
@@ -79,7 +80,7 @@ fn the_examples_of_the_manual_run_tasks() {
         let end = said.events().pop().unwrap();
         assert_eq!(end["results"]["said"], format!("Hello, {who}!"));
         // The executor shuts down cleanly after SIGTERM.
-        assert!(executor.end(libc::SIGTERM));
+        assert!(executor.end(Signal::TERM));
         assert!(executor.ended().unwrap().success(), "{}", fleet.said_by(who));
         until_in_contact(&fleet, "Greeting", 0);
     }

@@ -6,6 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Child;
 
+use rustix::process::Signal;
 use serde_json::Value;
 use tenon_tests::fleet::Fleet;
 use tenon_tests::{CommandOutput, KillOnPanic, Tenon, finish, signal, wait_until};
@@ -289,7 +290,7 @@ fn an_agent_that_is_told_to_stop_is_down_at_once() {
         let mut first = fleet.agent.take().unwrap();
         fleet.agent = Some(fleet.agent("a2"));
         fleet.until_up("a2");
-        signal(first.child.id(), libc::SIGTERM);
+        signal(first.child.id(), Signal::TERM);
         let events = end(child, &out, 0);
         assert_eq!(kinds(&events, "task-end")[0]["agent"], "a2");
         assert_eq!(first.child.wait().unwrap().code(), Some(0), "{}", fleet.said_by("a1"));
@@ -298,7 +299,7 @@ fn an_agent_that_is_told_to_stop_is_down_at_once() {
 
         // The same applies to an idle agent.
         let mut idle = fleet.agent.take().unwrap();
-        signal(idle.child.id(), libc::SIGTERM);
+        signal(idle.child.id(), Signal::TERM);
         assert_eq!(idle.child.wait().unwrap().code(), Some(0), "{}", fleet.said_by("a2"));
         fleet.ask(&["agents", "remove", "a2"]).expect(0);
     });

@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::process::{Command, Stdio};
 
+use rustix::process::Signal;
 use serde_json::Value;
 use tenon_tests::fleet::Fleet;
 use tenon_tests::{CommandOutput, finish, signal, wait_until};
@@ -216,7 +217,7 @@ fn kubectl_follows_and_ends_runs() {
         assert_eq!(finish(logs).expect(0).stdout, "begun\n");
         assert_eq!(finish(waiting).expect(0).stdout, "");
         wait_until("the end", || fs::read_to_string(&out).unwrap().contains("TaskRunCancelled"));
-        signal(watch.id(), libc::SIGTERM);
+        signal(watch.id(), Signal::TERM);
         watch.wait().unwrap();
         let watched = fs::read_to_string(&out).unwrap();
         assert_eq!(watched.matches("SUCCEEDED").count(), 1, "{watched}");

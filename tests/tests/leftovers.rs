@@ -7,6 +7,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
+use rustix::process::Signal;
 use tenon_tests::{CommandOutput, KillOnPanic, Tenon, finish, processes_with, signal, wait_until};
 
 /// A pipeline with everything that could be left behind: a claim, a sidecar, an emptyDir and
@@ -65,10 +66,10 @@ impl Case {
         let child = command.spawn().unwrap();
         let _guard = KillOnPanic(child.id());
         wait_until("the last step", || fs::read_to_string(&out).unwrap().contains("\"running\""));
-        signal(child.id(), libc::SIGINT);
+        signal(child.id(), Signal::INT);
         for notice in notices {
             wait_until(notice, || fs::read_to_string(&notes).unwrap().contains(notice));
-            signal(child.id(), libc::SIGINT);
+            signal(child.id(), Signal::INT);
         }
         let said = finish(child).expect(130);
         self.leaves_nothing(&CommandOutput { stdout: fs::read_to_string(&out).unwrap(), ..said });
@@ -139,7 +140,7 @@ fn what_runs_on_the_host_dies_with_a_run_that_is_killed() {
     let _guard = KillOnPanic(child.id());
     wait_until("the last step", || fs::read_to_string(&out).unwrap().contains("\"running\""));
     wait_until("its processes", || !processes_with(&case.number).is_empty());
-    signal(child.id(), libc::SIGKILL);
+    signal(child.id(), Signal::KILL);
     finish(child).expect(137);
     wait_until("no process to be left", || processes_with(&case.number).is_empty());
 }

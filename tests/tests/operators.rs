@@ -4,6 +4,7 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 
+use rustix::process::Signal;
 use serde_json::Value;
 use tenon_tests::process::{self, Process};
 use tenon_tests::{CommandOutput, Tenon, finish, wait_until};
@@ -173,7 +174,7 @@ fn a_coordinator_with_a_wrong_secrets_key_does_not_start() {
     let mut cluster = Secured::start(1);
     let known = cluster.dir("c1").join("secrets.key.known-by");
     wait_until("the fingerprint of the key", || known.exists());
-    cluster.nodes[0].end(libc::SIGTERM);
+    cluster.nodes[0].end(Signal::TERM);
     let key = cluster.dir("c1").join("secrets.key");
     let right = fs::read_to_string(&key).unwrap();
     let other = "1f".repeat(32);
@@ -307,7 +308,7 @@ fn a_node_joins_no_second_cluster() {
     // The configuration of a coordinator still contains the token with which it has joined.
     let mut second = node(&cluster.tenon, "c2", &joins);
     wait_until("the node to become a voter", || cluster.voters() == 2);
-    second.end(libc::SIGTERM);
+    second.end(Signal::TERM);
     let _second = node(&cluster.tenon, "c2", &joins);
     wait_until("the node to take part again", || {
         cluster.json(&["cluster", "status"])["leader"].as_u64().is_some_and(|id| id > 0)
@@ -326,7 +327,7 @@ fn a_copy_of_a_data_directory_does_not_run_beside_the_original() {
     assert!(said.stderr.contains(&format!("is running at {url}")), "{said:?}");
     assert_eq!(cluster.voters(), 2);
     // The coordinator can change its address.
-    cluster.nodes[1].end(libc::SIGTERM);
+    cluster.nodes[1].end(Signal::TERM);
     fs::remove_dir_all(&copy).unwrap();
     fs::rename(cluster.dir("c2"), &copy).unwrap();
     cluster.nodes[1] = node(&cluster.tenon, "copy", &[]);
@@ -471,7 +472,7 @@ fn an_agent_with_an_expired_certificate_says_how_to_join_again() {
     let mut service = Process::start(service, "a1", &log).unwrap();
     wait_until("the service to wait", || said("exiting in 60 s"));
     assert!(service.ended().is_none());
-    service.signal(libc::SIGTERM);
+    service.signal(Signal::TERM);
     assert_eq!(service.child.wait().unwrap().code(), Some(3));
 
     let _again = Process::start(agent(Some(&new_token())), "a1", &log).unwrap();

@@ -12,6 +12,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
+use rustix::process::Signal;
 use serde_json::Value;
 use tenon_tests::mount::Tmpfs;
 use tenon_tests::{CommandOutput, KillOnPanic, Tenon, finish, signal, wait_until};
@@ -181,7 +182,7 @@ fn what_a_killed_run_has_removed_comes_back_too() {
         let refused = tenon.tenon(&["runs", "restore", "latest"]).expect(2);
         assert!(refused.stderr.contains("is still using"), "{}", refused.stderr);
         wait_for_heartbeat(&tenon, &dir.join("README"));
-        signal(child.id(), libc::SIGKILL);
+        signal(child.id(), Signal::KILL);
         finish(child).expect(137);
     };
     wipe();
@@ -208,7 +209,7 @@ fn a_run_that_fails_or_is_cancelled_says_what_it_has_removed() {
     let child = tenon.command(&args).spawn().unwrap();
     let _guard = KillOnPanic(child.id());
     wait_until("the step to begin", || !dir.join("secret.env").exists());
-    signal(child.id(), libc::SIGINT);
+    signal(child.id(), Signal::INT);
     let said = finish(child).expect(130);
     assert!(said.stderr.contains("the run has removed 1 file in"), "{}", said.stderr);
     tenon.tenon(&["runs", "restore"]).expect(0);
@@ -299,7 +300,7 @@ fn ctrl_c_while_a_directory_is_saved_starts_nothing() {
         assert!(length > 0, "{said}");
         said.push_str(&String::from_utf8_lossy(&some[..length]));
     }
-    signal(child.id(), libc::SIGINT);
+    signal(child.id(), Signal::INT);
     finish(child).expect(130);
     std::io::Read::read_to_string(&mut stderr, &mut said).unwrap();
     assert!(said.contains("the run was not started"), "{said}");

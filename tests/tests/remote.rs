@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 use tenon_tests::docker::Daemon;
@@ -142,7 +143,7 @@ fn neither_a_killed_agent_nor_a_broken_connection_loses_or_doubles_a_line() {
     let relays = processes_with("/tekton/bin/entrypoint relay");
     assert!(!relays.is_empty(), "no relay runs");
     for relay in relays.into_iter().filter(|relay| is_below(*relay, &daemon)) {
-        signal(relay, libc::SIGKILL);
+        signal(relay, Signal::KILL);
     }
     wait_until("more lines", || saw(&out, "line 1000\""));
     fleet.restart_agent();

@@ -3,6 +3,7 @@
 use std::fs;
 use std::process::Command;
 
+use rustix::process::Signal;
 use serde_json::Value;
 use tenon_tests::fleet::Fleet;
 use tenon_tests::terminal::Terminal;
@@ -156,7 +157,7 @@ fn cached_tasks_do_not_run_again_and_stdout_only_contains_events() {
     wait_until("the first run", || statuses(&tenon) == ["succeeded"]);
     tenon.file("app/input", "second");
     wait_until("the second run", || statuses(&tenon) == ["succeeded", "succeeded"]);
-    signal(child.id(), libc::SIGINT);
+    signal(child.id(), Signal::INT);
     let mut log = finish(child).expect(130).log();
     log.sort();
     assert_eq!(log, ["installing", "saw first", "saw second"]);

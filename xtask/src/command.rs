@@ -51,9 +51,7 @@ pub fn cargo_path() -> String {
 
 /// Creates a command that runs as root, through sudo if necessary.
 pub fn root_command(program: &str, args: &[&str]) -> Command {
-    // SAFETY: geteuid has no arguments and cannot fail.
-    let is_root = unsafe { libc::geteuid() } == 0;
-    if is_root {
+    if rustix::process::geteuid().is_root() {
         command(program, args)
     } else {
         command("sudo", std::iter::once(&program).chain(args))

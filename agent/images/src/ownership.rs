@@ -3,13 +3,14 @@
 use std::ffi::CStr;
 use std::fs::File;
 use std::io::{self, Read as _};
-use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
 
-use rustix::process::{getegid, geteuid};
+use rustix::process::{self, Pid, Signal, WaitOptions, getegid, geteuid};
+use rustix::thread::{self, LinkNameSpaceType, Timespec, UnshareFlags};
 use serde::{Deserialize, Serialize};
 
 use crate::{Error, ErrorKind, Result};
@@ -99,8 +100,7 @@ impl SubordinateIds {
         };
         let (uids, gids) = (read_range("/etc/subuid")?, read_range("/etc/subgid")?);
         let (newuidmap, newgidmap) = (find_program("newuidmap")?, find_program("newgidmap")?);
-        // SAFETY: this call only reads a flag of the current thread.
-        if unsafe { libc::prctl(libc::PR_GET_NO_NEW_PRIVS, 0, 0, 0, 0) } == 1 {
+        if thread::no_new_privs() == Ok(true) {
             return Err(namespace_error("newuidmap cannot run, because this process may not gain privileges")
                 .with_help("remove NoNewPrivileges from the systemd unit, or allow privilege escalation for the container"));
         }
@@ -127,7 +127,7 @@ impl SubordinateIds {
     pub fn create_namespace(&self) -> Result<UserNamespace> {
         let failed = |error| namespace_error(format!("cannot create a user namespace: {error}"));
         let owner = NamespaceOwner::start().map_err(failed)?;
-        self.map_process(owner.0.cast_unsigned())?;
+        self.map_process(owner.0.as_raw_pid().cast_unsigned())?;
         let file = File::open(format!("/proc/{}/ns/user", owner.0)).map_err(failed)?;
         Ok(UserNamespace(Arc::new(file)))
     }
@@ -142,13 +142,10 @@ impl UserNamespace {
     /// Makes a command start as root in this namespace.
     pub fn enter_on_spawn(&self, command: &mut Command) {
         let file = self.0.clone();
+        let kind = Some(LinkNameSpaceType::User);
+        let enter = move || Ok(thread::move_into_link_name_space(file.as_fd(), kind)?);
         // SAFETY: the closure makes one system call and does not allocate memory.
-        unsafe {
-            command.pre_exec(move || match libc::setns(file.as_raw_fd(), libc::CLONE_NEWUSER) {
-                0 => Ok(()),
-                _ => Err(io::Error::last_os_error()),
-            });
-        }
+        unsafe { command.pre_exec(enter) };
     }
 }
 
@@ -160,33 +157,28 @@ impl AsFd for UserNamespace {
 
 /// A child process that creates a user namespace and keeps it alive until this value is dropped.
 /// The child is needed because a multithreaded process cannot create a user namespace.
-struct NamespaceOwner(libc::pid_t);
+struct NamespaceOwner(Pid);
 
 impl NamespaceOwner {
     fn start() -> io::Result<NamespaceOwner> {
         let (mut reader, writer) = io::pipe()?;
-        let parent = std::process::id().cast_signed();
+        let parent = process::getpid();
         // SAFETY: the child only makes async-signal-safe system calls, and never returns.
         let pid = unsafe {
             let pid = libc::fork();
             if pid == 0 {
-                libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL);
-                let errno = match libc::unshare(libc::CLONE_NEWUSER) {
-                    0 => 0,
-                    _ => *libc::__errno_location(),
-                };
-                libc::write(writer.as_raw_fd(), (&raw const errno).cast(), size_of::<i32>());
-                while libc::getppid() == parent {
-                    libc::sleep(1);
+                let _ = process::set_parent_process_death_signal(Some(Signal::KILL));
+                let error = thread::unshare_unsafe(UnshareFlags::NEWUSER).err();
+                let errno = error.map_or(0, |error| error.raw_os_error());
+                let _ = rustix::io::write(&writer, &errno.to_ne_bytes());
+                while process::getppid() == Some(parent) {
+                    let _ = thread::nanosleep(&Timespec { tv_sec: 1, tv_nsec: 0 });
                 }
                 libc::_exit(0);
             }
             pid
         };
-        if pid < 0 {
-            return Err(io::Error::last_os_error());
-        }
-        let owner = NamespaceOwner(pid);
+        let owner = NamespaceOwner(Pid::from_raw(pid.max(0)).ok_or_else(io::Error::last_os_error)?);
         drop(writer);
         let mut errno = [0; size_of::<i32>()];
         reader.read_exact(&mut errno)?;
@@ -199,11 +191,9 @@ impl NamespaceOwner {
 
 impl Drop for NamespaceOwner {
     fn drop(&mut self) {
-        // SAFETY: the ID belongs to a child of this process that nobody else waits for.
-        unsafe {
-            libc::kill(self.0, libc::SIGKILL);
-            libc::waitpid(self.0, std::ptr::null_mut(), 0);
-        }
+        // The ID belongs to a child of this process that nobody else waits for.
+        let _ = process::kill_process(self.0, Signal::KILL);
+        let _ = process::waitpid(Some(self.0), WaitOptions::empty());
     }
 }
 

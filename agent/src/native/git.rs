@@ -313,9 +313,8 @@ async fn find(
 /// Sets the process umask so that new files are world-writable if `directory` is world-writable.
 fn set_umask(directory: &OwnedFd) {
     let mask = if tenon_steps::is_world_writable(directory) { 0o000 } else { 0o022 };
-    // SAFETY: `umask` only changes a number of this process, which has no other threads that create
-    // files.
-    unsafe { libc::umask(mask) };
+    // This process has no other threads that create files.
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(mask));
 }
 
 fn author(author: &Texts) -> Vec<(String, String)> {

@@ -5,14 +5,17 @@
 //! notifies the watchers. If no instance is available, the files are polled.
 
 use std::collections::HashMap;
-use std::ffi::CString;
 use std::fs::File;
 use std::io::{self, Read, Write};
-use std::os::fd::{AsRawFd, FromRawFd};
-use std::os::unix::ffi::OsStrExt;
+use std::mem::MaybeUninit;
+use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
+use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
+use rustix::io::Errno;
 
 /// The interval at which files are checked for changes if the kernel cannot report them (inotify).
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -21,7 +24,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 static SHARED_INSTANCE: Mutex<Option<Arc<InotifyInstance>>> = Mutex::new(None);
 
 struct InotifyInstance {
-    events: File,
+    events: OwnedFd,
     /// The watchers to notify when a file changes, by the watch descriptor of the file.
     watchers: Mutex<HashMap<i32, Vec<Arc<Notifier>>>>,
 }
@@ -50,8 +53,7 @@ pub struct Waker {
 impl Inotify {
     /// Creates a watcher that does not watch any files yet.
     pub fn new() -> io::Result<Inotify> {
-        // SAFETY: the call takes no pointers. Its result is checked, and has no other owner.
-        let wake = unsafe { owned(libc::eventfd(0, libc::EFD_NONBLOCK | libc::EFD_CLOEXEC))? };
+        let wake = File::from(eventfd(0, EventfdFlags::NONBLOCK | EventfdFlags::CLOEXEC)?);
         let notifier = Arc::new(Notifier { wake, touched: Mutex::default() });
         let instance = InotifyInstance::get().inspect_err(|error| {
             tracing::debug!(
@@ -81,11 +83,11 @@ impl Inotify {
                 Ok(watch)
             }
             // The user has reached the maximum number of watched files.
-            Err(error) if error.raw_os_error() == Some(libc::ENOSPC) => {
+            Err(Errno::NOSPC) => {
                 self.needs_polling = true;
                 Ok(-1)
             }
-            Err(error) => Err(error),
+            Err(error) => Err(error.into()),
         }
     }
 
@@ -96,17 +98,11 @@ impl Inotify {
             true => Some(timeout.unwrap_or(POLL_INTERVAL).min(POLL_INTERVAL)),
             false => timeout,
         };
-        let mut waited =
-            libc::pollfd { fd: self.notifier.wake.as_raw_fd(), events: libc::POLLIN, revents: 0 };
-        let milliseconds = timeout
-            .map_or(-1, |timeout| i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX).max(1));
-        // SAFETY: the pointer refers to one valid struct, which exists during the call.
-        let ready = unsafe { libc::poll(&raw mut waited, 1, milliseconds) };
-        if ready < 0 {
-            let error = io::Error::last_os_error();
-            if error.kind() != io::ErrorKind::Interrupted {
-                return Err(error);
-            }
+        let timeout = timeout.map(|timeout| timeout.max(Duration::from_millis(1)));
+        let timeout = timeout.and_then(|timeout| Timespec::try_from(timeout).ok());
+        match poll(&mut [PollFd::new(&self.notifier.wake, PollFlags::IN)], timeout.as_ref()) {
+            Ok(_) | Err(Errno::INTR) => {}
+            Err(error) => return Err(error.into()),
         }
         // It does not matter which file was written, because checking each file is cheap.
         let _ = (&self.notifier.wake).read(&mut [0; 8]);
@@ -142,8 +138,7 @@ impl InotifyInstance {
         if let Some(instance) = &*only {
             return Ok(instance.clone());
         }
-        // SAFETY: the call takes no pointers. Its result is checked, and has no other owner.
-        let events = unsafe { owned(libc::inotify_init1(libc::IN_CLOEXEC))? };
+        let events = inotify::init(CreateFlags::CLOEXEC)?;
         let instance = Arc::new(InotifyInstance { events, watchers: Mutex::default() });
         let reader = instance.clone();
         std::thread::Builder::new().name("file-events".to_owned()).spawn(move || reader.read())?;
@@ -153,14 +148,20 @@ impl InotifyInstance {
 
     /// Reads the events of the kernel and notifies the watchers, until the process ends.
     fn read(&self) {
-        let mut buffer = [0; 16 << 10];
+        let mut buffer = [MaybeUninit::uninit(); 16 << 10];
+        let mut reader = inotify::Reader::new(&self.events, &mut buffer);
         loop {
-            let length = match (&self.events).read(&mut buffer) {
-                Ok(length) => length,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-                Err(error) => return tracing::error!(%error, "cannot read file events"),
-            };
-            let mut events: Vec<(i32, bool)> = events(&buffer[..length]).collect();
+            // The watch descriptor of each file, and whether its metadata has changed.
+            let mut events = Vec::new();
+            while events.is_empty() || !reader.is_buffer_empty() {
+                match reader.next() {
+                    Ok(event) => {
+                        events.push((event.wd(), event.events().contains(ReadFlags::ATTRIB)));
+                    }
+                    Err(Errno::INTR) => {}
+                    Err(error) => return tracing::error!(%error, "cannot read file events"),
+                }
+            }
             events.sort_unstable();
             events.dedup();
             let watchers = lock(&self.watchers);
@@ -179,20 +180,10 @@ impl InotifyInstance {
         }
     }
 
-    fn watch(&self, path: &Path, notifier: &Arc<Notifier>) -> io::Result<i32> {
-        let path = CString::new(path.as_os_str().as_bytes())?;
+    fn watch(&self, path: &Path, notifier: &Arc<Notifier>) -> Result<i32, Errno> {
         let mut watchers = lock(&self.watchers);
-        // SAFETY: the descriptor is open, and the path ends with NUL.
-        let watch = unsafe {
-            libc::inotify_add_watch(
-                self.events.as_raw_fd(),
-                path.as_ptr(),
-                libc::IN_MODIFY | libc::IN_ATTRIB,
-            )
-        };
-        if watch < 0 {
-            return Err(io::Error::last_os_error());
-        }
+        let watch =
+            inotify::add_watch(&self.events, path, WatchFlags::MODIFY | WatchFlags::ATTRIB)?;
         watchers.entry(watch).or_default().push(notifier.clone());
         Ok(watch)
     }
@@ -203,40 +194,14 @@ impl InotifyInstance {
         others.retain(|other| !Arc::ptr_eq(other, notifier));
         if others.is_empty() {
             watchers.remove(&watch);
-            // SAFETY: the descriptor is open. An error is harmless, for example if the file was
-            // deleted.
-            unsafe { libc::inotify_rm_watch(self.events.as_raw_fd(), watch) };
+            // An error is harmless, for example if the file was deleted.
+            let _ = inotify::remove_watch(&self.events, watch);
         }
     }
 }
 
-/// Parses the events of the kernel. Returns for each event the watch descriptor of the file, and
-/// whether the file's metadata has changed. All events have the same length, because the name field
-/// is only used for watched directories.
-fn events(events: &[u8]) -> impl Iterator<Item = (i32, bool)> {
-    let (events, _) = events.as_chunks::<{ size_of::<libc::inotify_event>() }>();
-    events.iter().filter_map(|event| {
-        let (watch, rest) = event.split_first_chunk::<4>()?;
-        let (mask, _) = rest.split_first_chunk::<4>()?;
-        let is_touched = u32::from_ne_bytes(*mask) & libc::IN_ATTRIB != 0;
-        Some((i32::from_ne_bytes(*watch), is_touched))
-    })
-}
-
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// Takes ownership of a new file descriptor. Returns the last OS error if `fd` is negative.
-///
-/// # Safety
-/// If `fd` is not negative, it must be an open descriptor without another owner.
-unsafe fn owned(fd: i32) -> io::Result<File> {
-    if fd < 0 {
-        return Err(io::Error::last_os_error());
-    }
-    // SAFETY: guaranteed by the caller.
-    Ok(unsafe { File::from_raw_fd(fd) })
 }
 
 #[cfg(test)]

@@ -6,12 +6,12 @@
 
 use std::fs::File;
 use std::io;
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use rustix::fs::{FallocateFlags, fallocate};
 use tenon_confined::{ConfinedDir, descriptor_path};
 use tenon_entrypoint::frame::Stream;
 use tenon_journal::output::ChunkBuilder;
@@ -221,13 +221,8 @@ impl RecordTail {
         if end <= hole {
             return;
         }
-        let (Ok(start), Ok(length)) = (i64::try_from(hole), i64::try_from(end - hole)) else {
-            return;
-        };
-        let mode = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
-        // SAFETY: the descriptor is open, and no memory is accessed.
-        let punched = unsafe { libc::fallocate(self.file.as_raw_fd(), mode, start, length) } == 0;
-        self.hole = punched.then_some(end);
+        let mode = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+        self.hole = fallocate(&self.file, mode, hole, end - hole).is_ok().then_some(end);
     }
 
     /// Records that the container has signalled a full disk.

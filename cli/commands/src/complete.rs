@@ -5,7 +5,6 @@
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
-use std::os::fd::AsRawFd;
 use std::path::PathBuf;
 use std::sync::mpsc;
 use std::time::Duration;
@@ -41,8 +40,7 @@ pub fn complete_if_requested() {
         return;
     }
     if let Ok(nowhere) = File::options().write(true).open("/dev/null") {
-        // SAFETY: both descriptors are open, and there are no other threads yet.
-        unsafe { libc::dup2(nowhere.as_raw_fd(), libc::STDERR_FILENO) };
+        let _ = rustix::stdio::dup2_stderr(nowhere);
     }
     CompleteEnv::with_factory(|| add_candidates(Cli::command()))
         .var(COMPLETION_VARIABLE)

@@ -1,5 +1,7 @@
 //! Properties of this machine, such as its name, CPUs and memory.
 
+use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, setrlimit};
+
 /// Returns the host name of this machine.
 pub fn name() -> String {
     std::fs::read_to_string("/proc/sys/kernel/hostname")
@@ -34,18 +36,17 @@ pub fn umask() -> u16 {
 
 /// Raises this process's open file limit as far as allowed, and returns the new limit.
 pub fn raise_open_file_limit() -> usize {
-    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: getrlimit writes to the struct, and setrlimit reads from it.
-    unsafe {
-        if libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) != 0 {
-            return 1024;
-        }
-        let wanted = libc::rlimit { rlim_cur: limit.rlim_max, ..limit };
-        if libc::setrlimit(libc::RLIMIT_NOFILE, &raw const wanted) == 0 {
-            limit = wanted;
-        }
-    }
-    usize::try_from(limit.rlim_cur).unwrap_or(usize::MAX / 4).min(usize::MAX / 4)
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    // If this fails, the old limit stays.
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+    let limit = getrlimit(Resource::Nofile).current.and_then(|limit| usize::try_from(limit).ok());
+    limit.unwrap_or(usize::MAX).min(usize::MAX / 4)
+}
+
+/// Sends a signal to one process.
+pub fn send_signal(pid: u32, signal: Signal) -> rustix::io::Result<()> {
+    let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
+    kill_process(pid.ok_or(rustix::io::Errno::SRCH)?, signal)
 }
 
 /// Returns the CPU architecture of this machine by the name that Kubernetes uses, such as `amd64`.

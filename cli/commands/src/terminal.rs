@@ -5,6 +5,7 @@
 //! [`print_data`] or [`event_output`], and only changes if stdout is a terminal.
 
 use std::io::{self, IsTerminal, Write};
+use std::os::fd::AsFd;
 
 use tenon_engine::Time;
 use tenon_reporter::pretty::{
@@ -41,27 +42,22 @@ pub fn can_ask() -> bool {
 /// Returns the size of the terminal at stdout. If stdout is a pipe or a file, the width is
 /// unlimited, so that lines are never cut, even if `COLUMNS` is set.
 pub fn size() -> Size {
-    size_of(libc::STDOUT_FILENO).unwrap_or(Size { columns: usize::MAX, rows: 24 })
+    size_of(io::stdout()).unwrap_or(Size { columns: usize::MAX, rows: 24 })
 }
 
 /// Returns the width of the terminal at stderr in columns.
 pub fn stderr_columns() -> usize {
-    size_of(libc::STDERR_FILENO).map_or(DEFAULT_COLUMNS, |size| size.columns)
+    size_of(io::stderr()).map_or(DEFAULT_COLUMNS, |size| size.columns)
 }
 
-fn size_of(file: libc::c_int) -> Option<Size> {
-    // SAFETY: winsize is a plain struct, for which all zeroes is a valid value. The call only
-    // writes to it.
-    let (done, size) = unsafe {
-        let mut size: libc::winsize = std::mem::zeroed();
-        (libc::ioctl(file, libc::TIOCGWINSZ, &raw mut size), size)
-    };
+fn size_of(file: impl AsFd) -> Option<Size> {
+    let size = rustix::termios::tcgetwinsize(file).ok()?;
     // Some terminals report a width of 0.
     let columns = match size.ws_col {
         0 => columns().unwrap_or(DEFAULT_COLUMNS),
         known => usize::from(known),
     };
-    (done == 0).then(|| Size { columns, rows: usize::from(size.ws_row).max(1) })
+    Some(Size { columns, rows: usize::from(size.ws_row).max(1) })
 }
 
 /// Returns the terminal width from the environment variable `COLUMNS`, or `None` if the value is

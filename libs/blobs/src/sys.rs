@@ -2,12 +2,14 @@
 //! never leave the directory.
 
 use std::fs::File;
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{self, AtFlags, Mode, OFlags, ResolveFlags, Stat};
 use rustix::io::{Errno, Result};
+use rustix::ioctl::{Opcode, Updater, ioctl};
+use rustix::time::{ClockId, clock_gettime};
 use tenon_confined::{ConfinedDir, descriptor_path};
 
 use crate::index::FileState;
@@ -232,15 +234,12 @@ pub fn open_own_dir(at: impl AsFd, name: &[u8]) -> Result<OwnedFd> {
 
 /// Returns whether this process runs as root, and can therefore change owners.
 pub fn is_root() -> bool {
-    // SAFETY: the function has no arguments and always succeeds.
-    unsafe { libc::geteuid() == 0 }
+    rustix::process::geteuid().is_root()
 }
 
 /// Returns the current time according to the clock that the kernel uses for file timestamps.
 pub fn file_clock() -> (i64, u32) {
-    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: the pointer refers to a local `timespec`.
-    unsafe { libc::clock_gettime(libc::CLOCK_REALTIME_COARSE, &raw mut time) };
+    let time = clock_gettime(ClockId::RealtimeCoarse);
     (time.tv_sec, time.tv_nsec as u32)
 }
 
@@ -269,7 +268,7 @@ pub fn shared_bytes(file: &File) -> u64 {
         extents: [Extent; EXTENTS],
     }
     const EXTENTS: usize = 64;
-    const FS_IOC_FIEMAP: u32 = 0xc020_660b;
+    const FS_IOC_FIEMAP: Opcode = 0xc020_660b;
     const IS_SHARED: u32 = 0x2000;
     let (mut start, mut shared) = (0, 0);
     loop {
@@ -284,7 +283,7 @@ pub fn shared_bytes(file: &File) -> u64 {
             extents: [Extent::default(); EXTENTS],
         };
         // SAFETY: the kernel writes at most `count` extents, and the map has room for them.
-        let done = unsafe { libc::ioctl(file.as_raw_fd(), FS_IOC_FIEMAP as _, &raw mut map) };
+        let done = unsafe { ioctl(file, Updater::<FS_IOC_FIEMAP, Map>::new(&mut map)) };
         let extents = &map.extents[..(map.mapped as usize).min(EXTENTS)];
         shared += extents
             .iter()
@@ -292,7 +291,7 @@ pub fn shared_bytes(file: &File) -> u64 {
             .map(|extent| extent.length)
             .sum::<u64>();
         match extents.last() {
-            Some(last) if done == 0 && extents.len() == EXTENTS => {
+            Some(last) if done.is_ok() && extents.len() == EXTENTS => {
                 start = last.logical + last.length;
             }
             // The file system does not support the call, and therefore shares no blocks.

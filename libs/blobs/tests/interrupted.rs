@@ -5,6 +5,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant, SystemTime};
 
 use crate::common::{ObservedStore, assert_same, list_tree, noise, write};
+use rustix::time::{ClockId, clock_gettime};
 use tenon_blobs::{
     ChunkId, ChunkStore, Error, LocalStore, ObjectStore, Options, SnapshotId, SnapshotIndex,
     chunks_of, is_unfinished, restore, save,
@@ -118,12 +119,7 @@ fn unchanged_files_are_neither_read_nor_stored() {
 /// clock advances in ticks, but file times can be more precise.
 fn wait_for_a_tick() {
     let changed = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
-    let coarse = || {
-        let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-        // SAFETY: the pointer refers to a local `timespec`.
-        unsafe { libc::clock_gettime(libc::CLOCK_REALTIME_COARSE, &raw mut time) };
-        Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
-    };
+    let coarse = || Duration::try_from(clock_gettime(ClockId::RealtimeCoarse)).unwrap();
     while coarse() <= changed {
         std::thread::yield_now();
     }

@@ -381,10 +381,10 @@ fn single_path_can_be_restored() {
 /// Runs a function as a user other than root.
 fn as_nobody<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     let thread = std::thread::spawn(|| {
-        // SAFETY: the system call only has numbers as arguments. Unlike the wrapper in libc, it
-        // only affects this thread and its child threads.
-        let changed = unsafe { libc::syscall(libc::SYS_setresuid, -1, 65534, -1) };
-        assert!(changed == 0 || !is_root());
+        // The call only affects this thread and its child threads.
+        let changed =
+            rustix::thread::set_thread_res_uid(None, rustix::fs::Uid::from_raw(65534), None);
+        assert!(changed.is_ok() || !is_root());
         work()
     });
     thread.join().unwrap()

@@ -52,3 +52,4 @@ pub use journal::{Iter, Journal, Options, Verify};
 pub use reader::{Reader, Record};
 pub use recover::{RecoveryReport, TornWrite};
 pub use replace::Replacement;
+pub use watch::DirectoryWatch;

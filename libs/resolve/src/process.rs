@@ -4,6 +4,7 @@
 use std::io;
 use std::process::{ExitStatus, Stdio};
 
+use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process_group, setrlimit, setsid};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::Command;
 
@@ -24,14 +25,14 @@ const MAX_ERROR_OUTPUT: usize = 64 << 10;
 
 /// A guard that kills a process and all of its children when dropped, unless the process has
 /// already exited.
-struct ProcessGroup(Option<i32>);
+struct ProcessGroup(Option<Pid>);
 
 impl ProcessGroup {
     fn kill(&mut self) {
         if let Some(leader) = self.0.take() {
-            // SAFETY: kill does not access memory. The group leader has not been waited for, so its
-            // process ID cannot belong to another process.
-            unsafe { libc::kill(-leader, libc::SIGKILL) };
+            // The group leader has not been waited for, so its process ID cannot belong to another
+            // process.
+            let _ = kill_process_group(leader, Signal::KILL);
         }
     }
 }
@@ -52,23 +53,17 @@ pub async fn run(
     file_size: Option<u64>,
 ) -> io::Result<ProgramOutput> {
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
-    let limit = file_size.map(|size| libc::rlimit { rlim_cur: size, rlim_max: size });
+    let limit = file_size.map(|size| Rlimit { current: Some(size), maximum: Some(size) });
+    let confine = move || {
+        // Without a terminal, the program cannot ask for a password and wait forever.
+        let _ = setsid();
+        Ok(limit.map_or(Ok(()), |limit| setrlimit(Resource::Fsize, limit))?)
+    };
     // SAFETY: setsid and setrlimit may be called between fork and exec, and the closure allocates
     // no memory.
-    unsafe {
-        command.pre_exec(move || {
-            // Without a terminal, the program cannot ask for a password and wait forever.
-            libc::setsid();
-            match &limit {
-                Some(limit) if libc::setrlimit(libc::RLIMIT_FSIZE, limit) != 0 => {
-                    Err(io::Error::last_os_error())
-                }
-                _ => Ok(()),
-            }
-        });
-    }
+    unsafe { command.pre_exec(confine) };
     let mut child = command.spawn()?;
-    let mut group = ProcessGroup(child.id().and_then(|id| i32::try_from(id).ok()));
+    let mut group = ProcessGroup(child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)));
     let (stdin, stdout, stderr) = (child.stdin.take(), child.stdout.take(), child.stderr.take());
     let write = async {
         if let Some(mut stdin) = stdin {

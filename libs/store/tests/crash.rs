@@ -6,6 +6,7 @@ use std::fs;
 use std::ops::{Bound, ControlFlow};
 use std::path::{Path, PathBuf};
 
+use rustix::process::{Resource, Rlimit, setrlimit};
 use tenon_store::{Batch, Error, SledStore, Store};
 
 #[path = "../../journal/tests/support/mod.rs"]
@@ -197,12 +198,9 @@ fn io_error_loses_no_synced_batch() {
 }
 
 fn limit_file_sizes(bytes: u64) {
-    let limit = libc::rlimit { rlim_cur: bytes, rlim_max: bytes };
-    // SAFETY: these are plain system calls, which only affect this test process.
-    unsafe {
-        assert_eq!(libc::setrlimit(libc::RLIMIT_FSIZE, &raw const limit), 0);
-        libc::signal(libc::SIGXFSZ, libc::SIG_IGN);
-    }
+    setrlimit(Resource::Fsize, Rlimit { current: Some(bytes), maximum: Some(bytes) }).unwrap();
+    // SAFETY: no handler is installed, and the call only affects this test process.
+    unsafe { libc::signal(libc::SIGXFSZ, libc::SIG_IGN) };
 }
 
 fn copy(from: &Path, to: &Path) {

@@ -3,6 +3,7 @@
 
 use std::time::Instant;
 
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tenon_proto::control::v1::ListAgentsRequest;
 use tenon_proto::control::v1::fleet_client::FleetClient;
 use tokio::time::{Duration, sleep};
@@ -69,17 +70,10 @@ async fn up(cluster: &Cluster, leader: usize) -> Result<usize> {
 
 /// Raises the limit on open files, because each session needs a connection.
 fn allow_many_files() -> Result<()> {
-    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: both calls only access the local variable that they receive.
-    let done = unsafe {
-        libc::getrlimit(libc::RLIMIT_NOFILE, &mut limit);
-        limit.rlim_cur = limit.rlim_max;
-        libc::setrlimit(libc::RLIMIT_NOFILE, &limit)
-    };
-    match done {
-        0 if limit.rlim_cur > 12_000 => Ok(()),
-        _ => {
-            Err(format!("a process may open {} files here; some 12,000 are needed", limit.rlim_cur))
-        }
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    let limit = maximum.unwrap_or(u64::MAX);
+    match setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
+        Ok(()) if limit > 12_000 => Ok(()),
+        _ => Err(format!("a process may open {limit} files here; some 12,000 are needed")),
     }
 }

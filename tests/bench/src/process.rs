@@ -32,8 +32,7 @@ impl ResourceUsage for Process {
         let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields).split_whitespace();
         let ticks: Vec<f64> =
             fields.skip(11).take(2).filter_map(|field| field.parse().ok()).collect();
-        // SAFETY: `sysconf` has no preconditions.
-        let a_second = unsafe { libc::sysconf(libc::_SC_CLK_TCK) } as f64;
+        let a_second = rustix::param::clock_ticks_per_second() as f64;
         match ticks[..] {
             [user, system] => Ok((user + system) / a_second),
             _ => Err(format!("not what /proc/PID/stat is: {stat}")),

@@ -78,8 +78,7 @@ enum Kind {
 
 /// Waits until all cached writes of this machine are on disk.
 fn written() {
-    // SAFETY: sync has no preconditions.
-    unsafe { libc::sync() };
+    rustix::fs::sync();
 }
 
 /// Returns the entries per second for `clients` clients that each wait for their response. All

@@ -1,8 +1,6 @@
 //! The command-line options of the benchmarks.
 
-use std::ffi::CString;
 use std::fs;
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -95,11 +93,5 @@ impl Setting {
 }
 
 fn file_system(path: &Path) -> Option<i64> {
-    let path = CString::new(path.as_os_str().as_bytes()).ok()?;
-    // SAFETY: zero is a valid value for all fields of `statfs`, and the path ends with a zero byte.
-    let (done, stat) = unsafe {
-        let mut stat: libc::statfs = std::mem::zeroed();
-        (libc::statfs(path.as_ptr(), &mut stat), stat)
-    };
-    (done == 0).then_some(stat.f_type)
+    Some(rustix::fs::statfs(path).ok()?.f_type)
 }

@@ -7,6 +7,7 @@ use std::process::Command;
 use std::rc::Rc;
 use std::time::Duration;
 
+use rustix::process::Signal;
 use tenon_tests::process::{Process, agent};
 use tokio::time::{Instant, sleep};
 
@@ -103,7 +104,7 @@ impl Agents {
     pub async fn terminate(&mut self, number: usize) -> Result<(), Failure> {
         let Some(mut process) = self.agents[number - 1].process.take() else { return Ok(()) };
         process.go_on();
-        process.signal(libc::SIGTERM);
+        process.signal(Signal::TERM);
         let began = Instant::now();
         while process.ended().is_none() {
             if began.elapsed() > GRACE {
@@ -224,8 +225,7 @@ impl Drop for Agents {
 
 /// Kills a process that `processes` has returned.
 fn kill_process(pid: i32) {
-    // SAFETY: `kill` does not access memory. The process is a guard or launcher of this test.
-    unsafe { libc::kill(pid, libc::SIGKILL) };
+    tenon_tests::signal(pid.cast_unsigned(), Signal::KILL);
 }
 
 /// Returns the IDs of the guard processes of the agent with this data directory.

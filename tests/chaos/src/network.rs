@@ -8,9 +8,11 @@
 
 use std::fs::File;
 use std::net::TcpListener;
-use std::os::fd::AsRawFd;
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::Failure;
 
@@ -157,12 +159,9 @@ impl Network {
     /// on the same simulated machine can connect.
     pub fn listen(&self, host: Host, address: &'static str) -> Result<TcpListener, Failure> {
         let namespace = netns(&self.namespace(host));
-        let listen = move || {
+        let listen = move || -> std::io::Result<TcpListener> {
             let namespace = File::open(namespace)?;
-            // SAFETY: the file descriptor stays open during the call.
-            if unsafe { libc::setns(namespace.as_raw_fd(), libc::CLONE_NEWNET) } != 0 {
-                return Err(std::io::Error::last_os_error());
-            }
+            move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
             let listener = TcpListener::bind(address)?;
             listener.set_nonblocking(true)?;
             Ok(listener)

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::rc::Rc;
 
+use rustix::process::Signal;
 use tenon_tests::process::{Process, coordinator};
 
 use crate::Failure;
@@ -96,15 +97,15 @@ impl Processes {
 
     /// Kills a node, and waits until it has ended. Returns whether it was running.
     pub fn kill(&mut self, number: usize) -> bool {
-        self.end(number, libc::SIGKILL)
+        self.end(number, Signal::KILL)
     }
 
     /// Sends SIGTERM to a node, and waits until it has ended. Returns whether it was running.
     pub fn terminate(&mut self, number: usize) -> bool {
-        self.end(number, libc::SIGTERM)
+        self.end(number, Signal::TERM)
     }
 
-    fn end(&mut self, number: usize, signal: i32) -> bool {
+    fn end(&mut self, number: usize, signal: Signal) -> bool {
         self.nodes[number - 1].process.take().is_some_and(|mut process| process.end(signal))
     }
 
@@ -186,7 +187,7 @@ pub fn dies_with_us(command: &mut Command) {
     // SAFETY: prctl has no effect on memory, and may be called between fork and exec.
     unsafe {
         command.pre_exec(|| {
-            libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL);
+            let _ = rustix::process::set_parent_process_death_signal(Some(Signal::KILL));
             Ok(())
         });
     }

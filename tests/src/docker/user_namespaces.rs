@@ -5,10 +5,11 @@
 //! the machine does not change.
 
 use std::fs::{self, File};
-use std::os::fd::AsRawFd as _;
+use std::os::fd::AsFd as _;
 use std::os::unix::fs::chown;
 use std::process::{Command, Stdio};
 
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tempfile::TempDir;
 
 use super::Daemon;
@@ -83,8 +84,7 @@ impl Daemon {
     /// that the thread starts afterwards use this network too.
     pub fn enter_network(&self) {
         let network = File::open(format!("/proc/{}/ns/net", self.pid())).unwrap();
-        // SAFETY: the file descriptor is open during the call.
-        assert_eq!(unsafe { libc::setns(network.as_raw_fd(), libc::CLONE_NEWNET) }, 0);
+        move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
     }
 
     fn start_in_namespaces(script: &str) -> Daemon {

@@ -8,6 +8,7 @@ use std::process::Child;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use rustix::process::Signal;
 use tenon_tests::fleet::Fleet;
 use tenon_tests::{CommandOutput, KillOnPanic, Tenon, finish, wait_until};
 
@@ -219,7 +220,7 @@ fn a_task_runs_another_pipeline_and_takes_it_with_it() {
     let _run = KillOnPanic(run.id());
     until(&out, "continues: tenon logs");
     wait_until("the child", || statuses(&tenon).iter().filter(|it| *it == "running").count() == 2);
-    tenon_tests::signal(run.id(), libc::SIGINT);
+    tenon_tests::signal(run.id(), Signal::INT);
     finish(run).expect(130);
     assert_eq!(statuses(&tenon)[..2], ["cancelled"; 2]);
 }

@@ -4,6 +4,7 @@
 use std::fs::{self, File};
 use std::process::{Command, Stdio};
 
+use rustix::process::Signal;
 use tenon_tests::fleet::Fleet;
 use tenon_tests::process::Process;
 use tenon_tests::terminal::Terminal;
@@ -124,7 +125,7 @@ fn a_shell_has_what_the_step_had_on_its_agent() {
         let child = sleeping.stdout(File::create(&out).unwrap()).spawn().unwrap();
         wait_until("the command", || fs::read_to_string(&out).unwrap().contains("here"));
         assert_ne!(things_of(&fleet, run), before);
-        signal(child.id(), libc::SIGKILL);
+        signal(child.id(), Signal::KILL);
         finish(child).expect(137);
         wait_until("it to be removed", || things_of(&fleet, run) == before);
     });

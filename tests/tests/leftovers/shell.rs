@@ -5,6 +5,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
+use rustix::process::Signal;
 use tenon_tests::terminal::Terminal;
 use tenon_tests::{CommandOutput, KillOnPanic, Tenon, finish, signal, wait_until};
 
@@ -119,7 +120,7 @@ fn a_command_runs_where_the_step_failed_without_a_terminal() {
         let child = command.stdout(fs::File::create(&out).unwrap()).spawn().unwrap();
         let _guard = KillOnPanic(child.id());
         wait_until("the command", || fs::read_to_string(&out).unwrap().contains("here"));
-        signal(child.id(), libc::SIGINT);
+        signal(child.id(), Signal::INT);
         finish(child).expect(130);
         assert_nothing_left(&tenon);
     }
@@ -230,7 +231,7 @@ fn where_there_is_no_shell_it_says_why() {
     let _guard = KillOnPanic(child.id());
     wait_until("the step", || fs::read_to_string(&out).unwrap().contains("on\n"));
     refused(&["shell", "slow"], 2, "still in progress");
-    signal(child.id(), libc::SIGINT);
+    signal(child.id(), Signal::INT);
     finish(child).expect(130);
 }
 

@@ -5,6 +5,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use rustix::process::Signal;
 use tenon_tests::{CommandOutput, KillOnPanic, Tenon, finish, signal, wait_until};
 
 use super::{json, task};
@@ -69,7 +70,7 @@ fn edits_after_a_killed_run_stay_too() {
     let _guard = KillOnPanic(child.id());
     wait_until("the step to write", || !dir.join("c").exists());
     wait_for_heartbeat(&tenon, &dir.join("b"));
-    signal(child.id(), libc::SIGKILL);
+    signal(child.id(), Signal::KILL);
     finish(child).expect(137);
     fs::write(dir.join("a"), "mine").unwrap();
 
@@ -88,7 +89,7 @@ fn containers_of_a_killed_run_are_ended_before_its_files_come_back() {
     let child = tenon.command(&args).spawn().unwrap();
     let _guard = KillOnPanic(child.id());
     wait_until("the step to write", || !dir.join("a").exists());
-    signal(child.id(), libc::SIGKILL);
+    signal(child.id(), Signal::KILL);
     finish(child).expect(137);
     tenon.tenon(&["runs", "restore"]).expect(0);
     assert_eq!(read(&dir, "a"), "old");

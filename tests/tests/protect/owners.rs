@@ -5,6 +5,7 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, lchown, symlink};
 use std::path::{Path, PathBuf};
 
+use rustix::process::Signal;
 use tenon_tests::{KillOnPanic, Tenon, finish, signal, wait_until};
 
 use super::task;
@@ -130,7 +131,7 @@ fn what_a_killed_run_has_left_is_the_users_after_the_next_one() {
     let child = tenon.command(&args).spawn().unwrap();
     let _guard = KillOnPanic(child.id());
     wait_until("the step to write", || dir.join("made/half").exists());
-    signal(child.id(), libc::SIGKILL);
+    signal(child.id(), Signal::KILL);
     finish(child).expect(137);
     assert_eq!(owners(&dir)[Path::new("made/half")].0, 65532);
 

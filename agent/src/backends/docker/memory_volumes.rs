@@ -102,7 +102,5 @@ fn size_option(bytes: u64, is_podman: bool) -> String {
         return format!("size={bytes}");
     }
     // Podman interprets the option `size` as a disk quota, which most file systems do not support.
-    // SAFETY: `sysconf` has no preconditions.
-    let page_size = u64::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(4096);
-    format!("nr_blocks={}", bytes.div_ceil(page_size))
+    format!("nr_blocks={}", bytes.div_ceil(rustix::param::page_size() as u64))
 }

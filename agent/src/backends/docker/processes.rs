@@ -4,6 +4,8 @@
 
 use std::fs;
 
+use rustix::process::Signal;
+
 use crate::process::Process;
 
 /// The name of the PID namespace in which all processes of a machine are visible, as shown by
@@ -28,5 +30,5 @@ pub(super) fn kill_in_containers(ids: &[&str]) -> usize {
         };
         is_inside().then(|| Process::open_if(pid, is_inside)).flatten()
     });
-    found.inspect(|process| process.signal(libc::SIGKILL)).count()
+    found.inspect(|process| process.signal(Signal::KILL)).count()
 }

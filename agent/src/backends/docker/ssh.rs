@@ -245,6 +245,8 @@ fn remember_error(error_lines: &LastLines, line: &str) {
 mod tests {
     use std::io::{Read as _, Write as _};
 
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
     use super::*;
 
     /// This test runs in its own process, because it exhausts the per-process limit on open files.
@@ -275,14 +277,11 @@ mod tests {
     async fn test_file_limit() {
         let tunnel = open_tunnel("ssh://nobody").unwrap();
         let mut client = std::os::unix::net::UnixStream::connect(&tunnel.socket).unwrap();
-        let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-        // SAFETY: the struct is valid during both calls.
-        let set = |limit: &libc::rlimit| unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, limit) };
-        assert_eq!(unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) }, 0);
-        assert_eq!(set(&libc::rlimit { rlim_cur: 0, ..limit }), 0);
+        let limit = getrlimit(Resource::Nofile);
+        setrlimit(Resource::Nofile, Rlimit { current: Some(0), ..limit }).unwrap();
         // Wait until the tunnel has tried to accept the connection. There is no event for this.
         tokio::time::sleep(ACCEPT_RETRY_DELAY / 2).await;
-        assert_eq!(set(&limit), 0);
+        setrlimit(Resource::Nofile, limit).unwrap();
         let answer = tokio::task::spawn_blocking(move || {
             client.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
             client.write_all(b"hello").unwrap();

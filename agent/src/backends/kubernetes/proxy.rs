@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 use std::{env, fs, io};
 
+use rustix::process::Signal;
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, BufReader};
 use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
@@ -206,7 +207,7 @@ fn stop_abandoned(base: &Path) -> io::Result<()> {
         }
         let name = fs::read_to_string(dir.join(PROCESS_FILE)).unwrap_or_default();
         if let Some(process) = Process::find_by_id(&name) {
-            process.signal(libc::SIGTERM);
+            process.signal(Signal::TERM);
         }
         remove_tree(&dir)?;
     }

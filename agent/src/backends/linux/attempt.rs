@@ -331,7 +331,7 @@ impl Containers for HostContainers<'_> {
     async fn signal(&self, index: usize, signal: Signal) {
         match &*self.containers[index].running() {
             Some(launcher_handle) if signal == Signal::Kill => launcher_handle.kill(),
-            Some(launcher_handle) => launcher_handle.signal(libc::SIGTERM),
+            Some(launcher_handle) => launcher_handle.terminate(),
             None => {}
         }
     }

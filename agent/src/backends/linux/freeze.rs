@@ -9,9 +9,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use tenon_entrypoint::KILL_SIGNAL;
+use rustix::process::Signal;
 
-use super::launcher_files;
+use super::launcher_files::{self, KILL_SIGNAL};
 use crate::process::Process;
 
 /// Freezes or kills the running steps and sidecars of this agent. Returns the number of affected
@@ -25,14 +25,14 @@ pub fn freeze_all(data_dir: &Path, kill: bool) -> usize {
         return launchers.len();
     }
     let (spaces, unborn) = pid_namespaces(&launchers);
-    unborn + signal_all(&spaces, libc::SIGSTOP, ProcessState::is_active)
+    unborn + signal_all(&spaces, Signal::STOP, ProcessState::is_active)
 }
 
 /// Resumes all steps and sidecars of an attempt that were frozen. `root` is the directory of the
 /// attempt.
 pub fn thaw(root: &Path) {
     let (spaces, _) = pid_namespaces(&launcher_files::running_containers(root));
-    signal_all(&spaces, libc::SIGCONT, ProcessState::is_stopped);
+    signal_all(&spaces, Signal::CONT, ProcessState::is_stopped);
 }
 
 /// Returns the PID namespace of each launcher's container, and the number of launchers that have
@@ -54,7 +54,7 @@ fn pid_namespaces(launchers: &[Process]) -> (Vec<PathBuf>, usize) {
 
 /// Signals every process in the given PID namespaces that matches `which`, repeating until none
 /// match. Returns the number of signals sent.
-fn signal_all(spaces: &[PathBuf], signal: i32, which: impl Fn(&ProcessState) -> bool) -> usize {
+fn signal_all(spaces: &[PathBuf], signal: Signal, which: impl Fn(&ProcessState) -> bool) -> usize {
     let mut count = 0;
     loop {
         let mut more = 0;
@@ -97,7 +97,7 @@ impl ProcessState {
         let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
         let field = |name| status.lines().find_map(|line| line.strip_prefix(name));
         let pending = u64::from_str_radix(field("ShdPnd:")?.trim(), 16).ok()?;
-        let stops = pending >> (libc::SIGSTOP - 1) & 1 == 1;
+        let stops = pending >> (Signal::STOP.as_raw() - 1) & 1 == 1;
         Some(ProcessState { letter: field("State:")?.trim().chars().next()?, stops })
     }
 
@@ -125,6 +125,8 @@ impl ProcessState {
 
 #[cfg(test)]
 mod tests {
+    use rustix::process::{Pid, WaitOptions, set_parent_process_death_signal, waitpid};
+
     use super::*;
 
     #[test]
@@ -134,12 +136,12 @@ mod tests {
         let parent = unsafe {
             match libc::fork() {
                 0 => {
-                    libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL);
+                    let _ = set_parent_process_death_signal(Some(Signal::KILL));
                     // The process waits until its child ends, and shares no memory with it.
                     let flags = libc::CLONE_VFORK | libc::SIGCHLD;
                     if libc::syscall(libc::SYS_clone, flags, 0, 0, 0, 0) == 0 {
-                        libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL);
-                        libc::pause();
+                        let _ = set_parent_process_death_signal(Some(Signal::KILL));
+                        rustix::event::pause();
                     }
                     libc::_exit(0)
                 }
@@ -159,18 +161,17 @@ mod tests {
         let child: u32 = children().unwrap().trim().parse().unwrap();
         let process = |pid| Process::open_if(pid, || true).unwrap();
         for pid in [child, parent] {
-            process(pid).signal(libc::SIGSTOP);
+            process(pid).signal(Signal::STOP);
             until("nothing to move", &|| !ProcessState::of(pid).unwrap().is_active());
             assert!(ProcessState::of(pid).unwrap().is_stopped());
         }
         assert_eq!(ProcessState::of(parent).unwrap().letter, 'D');
         for pid in [child, parent] {
-            process(pid).signal(libc::SIGCONT);
+            process(pid).signal(Signal::CONT);
             until("it to be thawed", &|| !ProcessState::of(pid).unwrap().is_stopped());
         }
-        process(child).signal(libc::SIGKILL);
-        // SAFETY: a null pointer is allowed, because the exit status is not needed.
-        let waited = unsafe { libc::waitpid(parent.cast_signed(), std::ptr::null_mut(), 0) };
-        assert_eq!(waited, parent.cast_signed());
+        process(child).signal(Signal::KILL);
+        let parent = Pid::from_raw(parent.cast_signed());
+        assert_eq!(waitpid(parent, WaitOptions::empty()).unwrap().map(|(pid, _)| pid), parent);
     }
 }

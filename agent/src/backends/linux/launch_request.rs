@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::{fs, io};
 
+use rustix::process::geteuid;
 use tenon_entrypoint::{Launch, Mount, Source};
 use tenon_tekton::pod::{NATIVE_IMAGE, NATIVE_PROGRAM};
 
-use super::is_root;
 use crate::pod::{
     Bind, ContainerCommand, ContainerPlan, ENTRYPOINT, PodPlan, PodRefusal, SPEC_DIR, SPEC_FILE,
 };
@@ -41,7 +41,7 @@ pub fn check_user(plan: &ContainerPlan) -> Result<(), PodRefusal> {
         )));
     }
     let others = identity.user.unwrap_or(0) != 0 || identity.group.unwrap_or(0) != 0;
-    if others && !is_root() {
+    if others && !geteuid().is_root() {
         return Err(refusal(format!(
             "{}: on the host backend, runAsUser and runAsGroup require an agent that runs as root; \
              run the agent as root, or use Docker",
@@ -105,16 +105,17 @@ pub fn create(
         sealed.extend(["/", "/tmp", "/var/tmp"].map(str::to_owned));
         sealed.extend(Some(home.clone()).filter(|home| home != "/"));
     }
-    let has_user = is_root() && (plan.identity.user.is_some() || plan.identity.group.is_some());
+    let has_user =
+        geteuid().is_root() && (plan.identity.user.is_some() || plan.identity.group.is_some());
     Ok(Launch {
-        user_namespace: !is_root(),
+        user_namespace: !geteuid().is_root(),
         root: path_to_text(root)?,
         hostname: pod.hostname.clone(),
         mounts,
         cwd: plan.working_dir.clone().unwrap_or_else(|| "/".to_owned()),
         uid: number(plan.identity.user).filter(|_| has_user),
         gid: if has_user { number(plan.identity.group).or(Some(0)) } else { None },
-        groups: if is_root() {
+        groups: if geteuid().is_root() {
             plan.identity.groups.iter().filter_map(|&group| number(Some(group))).collect()
         } else {
             Vec::new()

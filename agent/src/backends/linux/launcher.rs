@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use futures_util::future::BoxFuture;
-use tenon_entrypoint::KILL_SIGNAL;
+use rustix::process::Signal;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{ChildStdin, Command};
 
-use super::launcher_files::{self, error_file, exit_file};
+use super::launcher_files::{self, KILL_SIGNAL, error_file, exit_file};
 use crate::owner::pid_and_start;
 use crate::process::Process;
 
@@ -126,9 +126,9 @@ impl Launcher {
         format!("{}:{}", self.pid(), start.unwrap_or_default())
     }
 
-    /// Sends a signal to the first process of the container.
-    pub fn signal(&self, signal: i32) {
-        self.process.signal(signal);
+    /// Sends SIGTERM to the first process of the container.
+    pub fn terminate(&self) {
+        self.process.signal(Signal::TERM);
     }
 
     /// Tells the launcher to kill its container. The launcher exits when all processes of the

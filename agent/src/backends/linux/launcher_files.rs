@@ -10,10 +10,14 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use tenon_entrypoint::KILL_SIGNAL;
+use rustix::process::Signal;
 
 use crate::directories::make_dir;
 use crate::process::Process;
+
+/// The signal that tells a launcher to kill its container.
+pub const KILL_SIGNAL: Signal =
+    Signal::from_named_raw(tenon_entrypoint::KILL_SIGNAL).expect("it is a standard signal");
 
 /// The name of the file that lists the launchers of an attempt, the processes that create its
 /// containers. Each line contains the index of the container and the unique process ID of its

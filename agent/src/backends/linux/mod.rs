@@ -37,6 +37,7 @@ use std::time::SystemTime;
 
 use attempt::HostContainers;
 use futures_util::future::BoxFuture;
+use rustix::process::geteuid;
 use tenon_entrypoint::Launch;
 use tenon_proto::agent::v1::{AttemptId, RunSpec, TaskInvocation, ended};
 
@@ -135,12 +136,6 @@ impl HostBackend {
     }
 }
 
-/// Returns whether the agent runs as root.
-fn is_root() -> bool {
-    // SAFETY: `geteuid` has no preconditions.
-    unsafe { libc::geteuid() == 0 }
-}
-
 /// Checks whether the current user can run steps without a container engine, by starting an empty
 /// container. The error contains the reason and a suggestion.
 pub fn probe(data_dir: &Path) -> Result<(), BackendError> {
@@ -179,7 +174,7 @@ fn try_launch(
     make_dir(root, 0o700)?;
     let bin = launch_request::path_to_text(entrypoint_dir)?;
     let mut launch = Launch {
-        user_namespace: !is_root(),
+        user_namespace: !geteuid().is_root(),
         root: launch_request::path_to_text(root)?,
         mounts: vec![launch_request::bind("/tekton/bin", bin, true)],
         argv: vec![crate::pod::ENTRYPOINT.to_owned(), "purge".to_owned(), "/tmp".to_owned()],

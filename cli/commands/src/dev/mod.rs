@@ -137,7 +137,7 @@ impl FleetDirectory {
 fn down(args: &DevDownArgs, directory: &FleetDirectory) -> Result<Exit, Failure> {
     let fleet = directory.find_running();
     if let Some(fleet) = &fleet {
-        process::send_signal(fleet.pid, libc::SIGTERM);
+        process::terminate(fleet.pid);
         let lock = directory.open_lock_file().map_err(|error| directory.unusable(&error))?;
         let ended = runtime()?.block_on(async {
             // `tenon dev up` releases the lock after its last process has ended. If the timeout

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use rustix::process::{Signal, set_parent_process_death_signal};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
 
@@ -49,10 +50,10 @@ impl Process {
         for variable in ["TENON_SERVER", "TENON_TOKEN", "TENON_CA"] {
             command.env_remove(variable);
         }
-        // SAFETY: prctl does not access memory with these arguments.
+        // SAFETY: the closure only makes a system call, which is allowed between fork and exec.
         unsafe {
             command.pre_exec(|| {
-                libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGTERM);
+                let _ = set_parent_process_death_signal(Some(Signal::TERM));
                 Ok(())
             });
         }
@@ -105,10 +106,10 @@ impl Process {
     /// was killed, by this function or by someone else.
     pub async fn stop(&mut self) -> bool {
         if let Some(pid) = self.child.id() {
-            send_signal(pid, libc::SIGTERM);
+            terminate(pid);
         }
         match tokio::time::timeout(SHUTDOWN_TIMEOUT, self.child.wait()).await {
-            Ok(status) => status.is_ok_and(|status| status.signal() == Some(libc::SIGKILL)),
+            Ok(status) => status.is_ok_and(|status| status.signal() == Some(Signal::KILL.as_raw())),
             Err(_) => {
                 // An error means that the process has just ended.
                 let _ = self.child.kill().await;
@@ -118,12 +119,9 @@ impl Process {
     }
 }
 
-/// Sends a signal to a process. Does nothing if the process no longer exists.
-pub fn send_signal(pid: u32, signal: i32) {
-    if let Ok(pid) = i32::try_from(pid)
-        && pid > 1
-    {
-        // SAFETY: kill does not access memory.
-        unsafe { libc::kill(pid, signal) };
+/// Sends SIGTERM to a process. Does nothing if the process no longer exists.
+pub fn terminate(pid: u32) {
+    if pid > 1 {
+        let _ = crate::machine::send_signal(pid, Signal::TERM);
     }
 }

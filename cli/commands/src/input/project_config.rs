@@ -35,8 +35,7 @@ pub fn directories_up_to_root() -> Vec<PathBuf> {
 /// Returns whether a directory belongs to the current user or to root, and is not writable for
 /// everyone.
 fn is_trusted(dir: &Path) -> bool {
-    // SAFETY: the call has no arguments and cannot fail.
-    let user = unsafe { libc::geteuid() };
+    let user = rustix::process::geteuid().as_raw();
     dir.metadata().is_ok_and(|it| [user, 0].contains(&it.uid()) && it.mode() & 0o002 == 0)
 }
 

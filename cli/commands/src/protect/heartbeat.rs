@@ -5,11 +5,12 @@
 //! that the user has edited afterwards.
 
 use std::fs::File;
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::Duration;
+
+use rustix::fs::{Timespec, Timestamps, UTIME_NOW, futimens};
 
 /// The interval at which the modification time of the heartbeat file is updated.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(100);
@@ -56,7 +57,6 @@ impl Heartbeat {
 /// Sets the modification time of a file to the current time. Uses the clock of the file system, so
 /// that the time can be compared with those of other files.
 fn update_time(file: &File) {
-    let now = libc::timespec { tv_sec: 0, tv_nsec: libc::UTIME_NOW };
-    // SAFETY: the file descriptor is open, and the array contains two times.
-    unsafe { libc::futimens(file.as_raw_fd(), [now, now].as_ptr()) };
+    let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
+    let _ = futimens(file, &Timestamps { last_access: now, last_modification: now });
 }

@@ -4,14 +4,13 @@
 //! copied files, and their permissions follow the umask.
 
 use std::collections::HashMap;
-use std::ffi::CString;
 use std::fs::{self, File, FileTimes, Metadata, Permissions};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
-use std::os::fd::AsRawFd;
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, symlink};
 use std::path::{Component, Path, PathBuf};
 
+use rustix::fs::{AtFlags, CWD, Mode, Timespec, Timestamps, UTIME_OMIT, mkfifoat, seek, utimensat};
+use rustix::io::Errno;
 use tenon_blobs::{Entry, MARKER, is_unfinished};
 use tenon_engine::RunId;
 
@@ -265,38 +264,23 @@ fn copy_data(mut from: File, to: &mut File, size: u64) -> io::Result<u64> {
 /// Returns the next range of a sparse file that contains data. The range is empty at the end of the
 /// file. If the file system does not support holes, returns the rest of the file.
 fn next_data(file: &File, offset: u64, size: u64) -> io::Result<(u64, u64)> {
-    let seek = |offset: u64, what| {
-        let offset = i64::try_from(offset).map_err(io::Error::other)?;
-        // SAFETY: lseek does not access memory.
-        u64::try_from(unsafe { libc::lseek(file.as_raw_fd(), offset, what) })
-            .map_err(|_| io::Error::last_os_error())
-    };
-    match seek(offset, libc::SEEK_DATA) {
-        Ok(start) => Ok((start, seek(start, libc::SEEK_HOLE)?.min(size).max(start))),
-        Err(error) if error.raw_os_error() == Some(libc::ENXIO) => Ok((size, size)),
-        Err(error) if error.raw_os_error() == Some(libc::EINVAL) => Ok((offset, size)),
-        Err(error) => Err(error),
+    use rustix::fs::SeekFrom::{Data, Hole};
+    match seek(file, Data(offset)) {
+        Ok(start) => Ok((start, seek(file, Hole(start))?.min(size).max(start))),
+        Err(Errno::NXIO) => Ok((size, size)),
+        Err(Errno::INVAL) => Ok((offset, size)),
+        Err(error) => Err(error.into()),
     }
 }
 
 fn create_fifo(path: &Path) -> io::Result<()> {
-    let path = CString::new(path.as_os_str().as_bytes())?;
-    // SAFETY: the path ends with NUL.
-    match unsafe { libc::mkfifo(path.as_ptr(), 0o666) } {
-        0 => Ok(()),
-        _ => Err(io::Error::last_os_error()),
-    }
+    Ok(mkfifoat(CWD, path, Mode::from_raw_mode(0o666))?)
 }
 
 fn set_time_of_link(path: &Path, meta: &Metadata) -> io::Result<()> {
-    let path = CString::new(path.as_os_str().as_bytes())?;
-    let read = libc::timespec { tv_sec: 0, tv_nsec: libc::UTIME_OMIT };
-    let written = libc::timespec { tv_sec: meta.mtime(), tv_nsec: meta.mtime_nsec() };
-    let flags = libc::AT_SYMLINK_NOFOLLOW;
-    // SAFETY: the path ends with NUL, and the array contains two times.
-    match unsafe { libc::utimensat(libc::AT_FDCWD, path.as_ptr(), [read, written].as_ptr(), flags) }
-    {
-        0 => Ok(()),
-        _ => Err(io::Error::last_os_error()),
-    }
+    let times = Timestamps {
+        last_access: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT },
+        last_modification: Timespec { tv_sec: meta.mtime(), tv_nsec: meta.mtime_nsec() },
+    };
+    Ok(utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW)?)
 }

@@ -144,8 +144,7 @@ fn read_json_lines<T: for<'de> Deserialize<'de>>(
 /// Returns the name of the current user.
 fn current_user() -> String {
     let known = ["USER", "LOGNAME"].into_iter().find_map(|name| std::env::var(name).ok());
-    // SAFETY: getuid has no arguments and cannot fail.
-    known.unwrap_or_else(|| format!("user {}", unsafe { libc::getuid() }))
+    known.unwrap_or_else(|| format!("user {}", rustix::process::getuid().as_raw()))
 }
 
 /// Executes `tenon runs approve` or `tenon runs reject`.

@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
+use rustix::process::Signal;
 use tenon_common::ended_run::objects_from_yaml;
 use tenon_common::shown::summary as shown;
 use tenon_engine::command::RunObject;
@@ -61,17 +62,14 @@ impl LocalRuns {
             let message = format!("run {} has ended [conflict/run-ended]", run.id);
             return Err(Failure::new(Exit::Usage, message));
         }
-        let process = self.store.process(parse_id(run)?).and_then(|it| i32::try_from(it).ok());
-        let process = process.ok_or_else(|| {
+        let process = self.store.process(parse_id(run)?).ok_or_else(|| {
             let message = format!("cannot find the process of run {}", run.id);
             Failure::new(Exit::Environment, message)
                 .hint("it may belong to another user, or run in a container: press Ctrl-C there to cancel the run")
         })?;
         put()?;
-        // SAFETY: kill only sends a signal. The process handles it, because it holds the lock of
-        // the run.
-        if unsafe { libc::kill(process, libc::SIGUSR1) } != 0 {
-            let error = std::io::Error::last_os_error();
+        // The process handles the signal, because it holds the lock of the run.
+        if let Err(error) = crate::machine::send_signal(process, Signal::USR1) {
             let message = format!("cannot notify process {process} of run {}: {error}", run.id);
             return Err(Failure::new(Exit::Environment, message));
         }

@@ -4,6 +4,8 @@ use std::fs::File;
 use std::io::{self, IsTerminal as _, Read};
 use std::os::unix::ffi::OsStringExt as _;
 
+use rustix::termios::{QueueSelector, tcflush};
+
 use crate::args::SecretsSetArgs;
 use crate::exit::{Exit, Failure};
 use crate::shell::RawMode;
@@ -62,9 +64,8 @@ fn prompt(secret: &str) -> io::Result<Vec<u8>> {
     let raw_mode = RawMode::enter()?;
     crate::terminal::prompt(&format!("Value of {secret} (input is hidden): "));
     let value = read_hidden_line(io::stdin().lock());
-    // SAFETY: tcflush has no pointer arguments. It discards the rest of a pasted text, which the
-    // user's shell would otherwise show and execute.
-    unsafe { libc::tcflush(libc::STDIN_FILENO, libc::TCIFLUSH) };
+    // Discard the rest of a pasted text, which the user's shell would otherwise show and execute.
+    let _ = tcflush(io::stdin(), QueueSelector::IFlush);
     drop(raw_mode);
     crate::terminal::remark("");
     value

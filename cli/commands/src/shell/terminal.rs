@@ -2,10 +2,11 @@
 //! shows the output.
 
 use std::io::{self, IsTerminal as _, PipeReader, PipeWriter, Read as _, Write as _};
-use std::os::fd::AsRawFd as _;
 use std::pin::pin;
 use std::thread;
 
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::termios::{OptionalActions, Termios, tcgetattr, tcsetattr};
 use tenon_agent::error::BackendError;
 use tenon_agent::shell::{ShellRequest, Streams, TerminalInput, TerminalOutput, TerminalSize};
 use tokio::signal::unix::SignalKind;
@@ -120,12 +121,11 @@ fn forward_input(typing: &mpsc::Sender<TerminalInput>, unwanted: &PipeReader) {
 /// Waits until the user has typed something. Returns false if the shell has ended and needs no more
 /// input.
 fn wait_for_input(unwanted: &PipeReader) -> bool {
-    let watch = |fd| libc::pollfd { fd, events: libc::POLLIN, revents: 0 };
+    let stdin = io::stdin();
     loop {
-        let mut both = [watch(unwanted.as_raw_fd()), watch(libc::STDIN_FILENO)];
-        // SAFETY: the array has two elements, as specified.
-        unsafe { libc::poll(both.as_mut_ptr(), 2, -1) };
-        match both.map(|it| it.revents != 0) {
+        let mut both = [PollFd::new(unwanted, PollFlags::IN), PollFd::new(&stdin, PollFlags::IN)];
+        let _ = poll(&mut both, None);
+        match both.map(|file| !file.revents().is_empty()) {
             [true, _] => return false,
             [false, true] => return true,
             // A signal has interrupted the call.
@@ -136,31 +136,21 @@ fn wait_for_input(unwanted: &PipeReader) -> bool {
 
 /// A guard that puts the terminal in raw mode, so that keys reach the shell unchanged. Dropping it
 /// restores the previous mode.
-pub struct RawMode(libc::termios);
+pub struct RawMode(Termios);
 
 impl RawMode {
     pub fn enter() -> io::Result<RawMode> {
-        // SAFETY: termios is a plain struct, for which all zeroes is a valid value. The calls only
-        // read or write it.
-        unsafe {
-            let mut before: libc::termios = std::mem::zeroed();
-            if libc::tcgetattr(libc::STDIN_FILENO, &raw mut before) != 0 {
-                return Err(io::Error::last_os_error());
-            }
-            let mut raw = before;
-            libc::cfmakeraw(&raw mut raw);
-            if libc::tcsetattr(libc::STDIN_FILENO, libc::TCSADRAIN, &raw const raw) != 0 {
-                return Err(io::Error::last_os_error());
-            }
-            Ok(RawMode(before))
-        }
+        let before = tcgetattr(io::stdin())?;
+        let mut raw = before.clone();
+        raw.make_raw();
+        tcsetattr(io::stdin(), OptionalActions::Drain, &raw)?;
+        Ok(RawMode(before))
     }
 }
 
 impl Drop for RawMode {
     fn drop(&mut self) {
-        // SAFETY: the call only reads the struct. An error means that the terminal no longer
-        // exists.
-        unsafe { libc::tcsetattr(libc::STDIN_FILENO, libc::TCSADRAIN, &raw const self.0) };
+        // An error means that the terminal no longer exists.
+        let _ = tcsetattr(io::stdin(), OptionalActions::Drain, &self.0);
     }
 }

@@ -111,15 +111,7 @@ pub trait DiskFile: Send + Sync {
 
     /// Extends the file to `length` bytes and reserves the disk space for them.
     fn allocate(&self, length: u64) -> io::Result<()> {
-        let mut end = self.len()?;
-        let zeros = vec![0; ZERO_BLOCK_SIZE];
-        while end < length {
-            let piece =
-                usize::try_from(length - end).unwrap_or(ZERO_BLOCK_SIZE).min(ZERO_BLOCK_SIZE);
-            self.write_all_at(&zeros[..piece], end)?;
-            end += piece as u64;
-        }
-        Ok(())
+        extend_with_zeros(self, length)
     }
 
     /// Reads until the buffer is full or the file ends. Returns the number of bytes read.
@@ -135,6 +127,17 @@ pub trait DiskFile: Send + Sync {
         }
         Ok(have)
     }
+}
+
+fn extend_with_zeros(file: &(impl DiskFile + ?Sized), length: u64) -> io::Result<()> {
+    let mut end = file.len()?;
+    let zeros = vec![0; ZERO_BLOCK_SIZE];
+    while end < length {
+        let piece = usize::try_from(length - end).unwrap_or(ZERO_BLOCK_SIZE).min(ZERO_BLOCK_SIZE);
+        file.write_all_at(&zeros[..piece], end)?;
+        end += piece as u64;
+    }
+    Ok(())
 }
 
 /// Returns the implementation that uses the real file system.

@@ -3,9 +3,11 @@
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io;
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+
+use rustix::fs::{FallocateFlags, fallocate};
+use rustix::io::Errno;
 
 use super::{DirectoryLock, Disk, DiskFile};
 
@@ -103,11 +105,9 @@ impl DiskFile for File {
     }
 
     fn allocate(&self, length: u64) -> io::Result<()> {
-        let length = libc::off_t::try_from(length).map_err(io::Error::other)?;
-        // SAFETY: the file descriptor is open, and the call accesses no memory.
-        match unsafe { libc::posix_fallocate(self.as_raw_fd(), 0, length) } {
-            0 => Ok(()),
-            error => Err(io::Error::from_raw_os_error(error)),
+        match fallocate(self, FallocateFlags::empty(), 0, length) {
+            Err(Errno::OPNOTSUPP) => super::extend_with_zeros(self, length),
+            result => Ok(result?),
         }
     }
 

@@ -1,8 +1,6 @@
 //! The free space of a file system.
 
-use std::ffi::CString;
 use std::io;
-use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 /// The size of a file system, and its used and free space.
@@ -20,17 +18,8 @@ pub struct Space {
 impl Space {
     /// Returns the size and free space of the file system that contains `path`.
     pub fn for_path(path: &Path) -> io::Result<Space> {
-        let path = CString::new(path.as_os_str().as_bytes())?;
-        // SAFETY: `statvfs` is plain data, the path ends with NUL, and the call fills the struct or
-        // returns an error.
-        let found = unsafe {
-            let mut found: libc::statvfs = std::mem::zeroed();
-            if libc::statvfs(path.as_ptr(), &raw mut found) < 0 {
-                return Err(io::Error::last_os_error());
-            }
-            found
-        };
-        let bytes = |blocks: libc::fsblkcnt_t| blocks.saturating_mul(found.f_frsize);
+        let found = rustix::fs::statvfs(path)?;
+        let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
         Ok(Space {
             free: bytes(found.f_bavail),
             used: bytes(found.f_blocks.saturating_sub(found.f_bfree)),

@@ -40,8 +40,7 @@ pub fn run_role_with_mounts(name: &str) {
     let dir = tempfile::tempdir().unwrap();
     let unshare = ["--mount", "--map-root-user"];
     // Loop devices need the real root user; a tmpfs does not.
-    let is_root = fs::metadata("/proc/self").unwrap().uid() == 0;
-    let unshare = if is_root { &unshare[..1] } else { &unshare[..] };
+    let unshare = if rustix::process::geteuid().is_root() { &unshare[..1] } else { &unshare[..] };
     let inner = role_command(name, dir.path());
     let mut command = Command::new("unshare");
     command.args(unshare).arg(inner.get_program()).args(inner.get_args());
@@ -197,7 +196,7 @@ fn copy_consistently(image: &Path, copy: &Path, live: &Path) {
 /// while it is being written to.
 fn count_writes(mounted: &Path) -> Option<(u64, u64)> {
     let device = fs::metadata(mounted).unwrap().dev();
-    let (major, minor) = (libc::major(device), libc::minor(device));
+    let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
     let stat = fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/stat")).unwrap();
     // According to Documentation/block/stat.rst of Linux, the 5th and 7th numbers count writes, and
     // the 9th counts active requests.

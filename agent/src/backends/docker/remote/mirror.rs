@@ -3,11 +3,11 @@
 
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::time::SystemTime;
 
+use rustix::fs::{SeekFrom, seek};
 use tenon_entrypoint::relay::RelayRequest;
 
 /// The threshold for reclaiming disk space in the remote file. Space is reclaimed once this many
@@ -66,11 +66,10 @@ impl RecordMirror {
     }
 
     fn take_freed_offset(&mut self, worth: u64) -> io::Result<Option<u64>> {
-        // SAFETY: the descriptor is open, and no memory is accessed. The file position is not used
-        // elsewhere.
-        let data = unsafe { libc::lseek(self.file.as_raw_fd(), 0, libc::SEEK_DATA) };
+        // The file position is not used elsewhere.
+        let data = seek(&self.file, SeekFrom::Data(0));
         // If the file contains no data, everything was freed.
-        let hole = u64::try_from(data).unwrap_or(self.offset).min(self.offset);
+        let hole = data.unwrap_or(self.offset).min(self.offset);
         if hole < self.freed_to + worth {
             return Ok(None);
         }
@@ -81,6 +80,8 @@ impl RecordMirror {
 
 #[cfg(test)]
 mod tests {
+    use rustix::fs::{FallocateFlags, fallocate};
+
     use super::*;
 
     #[test]
@@ -105,9 +106,8 @@ mod tests {
         let mut mirror = RecordMirror::open("/there".into(), &path, 0).unwrap();
         assert_eq!(mirror.append(0, &vec![1; 3 << 20]).unwrap(), None);
         let file = OpenOptions::new().write(true).open(&path).unwrap();
-        let mode = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
-        // SAFETY: the descriptor is open, and no memory is accessed.
-        assert_eq!(unsafe { libc::fallocate(file.as_raw_fd(), mode, 0, 2 << 20) }, 0);
+        fallocate(&file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, 0, 2 << 20)
+            .unwrap();
         assert_eq!(mirror.append(3 << 20, b"x").unwrap(), Some(2 << 20));
         assert_eq!(mirror.handle_full_disk().unwrap(), None);
     }

@@ -3,7 +3,6 @@
 
 #![expect(clippy::disallowed_methods, reason = "files of the kernel")]
 
-use std::ffi::CString;
 use std::fs;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
@@ -156,9 +155,7 @@ fn find_v2(root: &Path, membership: &str) -> Option<Hierarchy> {
 }
 
 fn is_writable(directory: &Path) -> bool {
-    let Ok(path) = CString::new(directory.as_os_str().as_bytes()) else { return false };
-    // SAFETY: `path` ends with a null byte.
-    unsafe { libc::access(path.as_ptr(), libc::W_OK) == 0 }
+    rustix::fs::access(directory, rustix::fs::Access::WRITE_OK).is_ok()
 }
 
 /// Returns the cgroup files to write for one controller, with their values.

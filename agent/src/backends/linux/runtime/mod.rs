@@ -114,8 +114,7 @@ impl Runtime {
         let group = match self.ownership {
             Ownership::Root => return Ok(()),
             Ownership::Subordinate(_) => grouped.group,
-            // SAFETY: `getegid` has no preconditions.
-            Ownership::SingleId => unsafe { libc::getegid() },
+            Ownership::SingleId => rustix::process::getegid().as_raw(),
         };
         for (directory, read_only) in &grouped.volumes {
             let mut command = tokio::process::Command::from(self.command_as_root());

@@ -1,8 +1,6 @@
 //! Converts the plan of a container and its image to a request for the launcher.
 
-use std::ffi::CString;
 use std::io;
-use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
 use tenon_confined::ConfinedDir;
@@ -32,13 +30,8 @@ pub fn changes_dir(dir: &PodDir, container: &str) -> PathBuf {
 /// Returns whether containers can store their changes to the image on the file system of a
 /// directory. If not, they store them in memory.
 pub fn can_store_changes(directory: &Path) -> bool {
-    let Ok(path) = CString::new(directory.as_os_str().as_bytes()) else { return false };
-    // SAFETY: an all-zero `statfs` is valid, and `path` ends with a null byte.
-    unsafe {
-        let mut found: libc::statfs = std::mem::zeroed();
-        libc::statfs(path.as_ptr(), &raw mut found) == 0
-            && !UNSUITABLE_FILE_SYSTEMS.contains(&i128::from(found.f_type))
-    }
+    rustix::fs::statfs(directory)
+        .is_ok_and(|found| !UNSUITABLE_FILE_SYSTEMS.contains(&i128::from(found.f_type)))
 }
 
 impl Runtime {

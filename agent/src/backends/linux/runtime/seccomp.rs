@@ -100,6 +100,9 @@ fn compile(
 
 #[cfg(test)]
 mod tests {
+    use rustix::io::Errno;
+    use rustix::net::{AddressFamily, SocketType, socket};
+
     use super::*;
     use crate::policy::Capabilities;
 
@@ -119,13 +122,10 @@ mod tests {
                 seccompiler::apply_filter(&program).unwrap();
             }
             // The kernel rejects the invalid type with EINVAL if the filters let the call pass.
-            [libc::AF_ALG, libc::AF_VSOCK, libc::AF_INET].map(|family| {
-                // SAFETY: the call only takes numbers.
-                assert_eq!(unsafe { libc::socket(family, -1, 0) }, -1);
-                io::Error::last_os_error().raw_os_error().unwrap()
-            })
+            [AddressFamily::from_raw(libc::AF_ALG as u16), AddressFamily::VSOCK, AddressFamily::INET]
+                .map(|family| socket(family, SocketType::from_raw(u32::MAX), None).unwrap_err())
         });
-        assert_eq!(filtered.join().unwrap(), [libc::EPERM, libc::EPERM, libc::EINVAL]);
+        assert_eq!(filtered.join().unwrap(), [Errno::PERM, Errno::PERM, Errno::INVAL]);
     }
 
     #[test]

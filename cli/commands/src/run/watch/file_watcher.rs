@@ -5,12 +5,18 @@
 //! no change.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ffi::OsStr;
 use std::fs;
 use std::io;
+use std::mem::MaybeUninit;
+use std::os::fd::OwnedFd;
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
-use inotify::{EventMask, Inotify, WatchDescriptor, WatchMask};
+use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
+use rustix::io::Errno;
 use tokio::io::unix::AsyncFd;
 use tokio::time::{Instant, sleep_until};
 
@@ -27,22 +33,23 @@ const MAX_DELAY: Duration = Duration::from_secs(2);
 /// by their size and modification time.
 const MAX_SCANNED_BYTES: u64 = 32 << 20;
 /// The events that can indicate a change. A write only counts when its file is closed.
-const WATCHED_EVENTS: WatchMask = WatchMask::CLOSE_WRITE
-    .union(WatchMask::CREATE)
-    .union(WatchMask::DELETE)
-    .union(WatchMask::MOVE)
-    .union(WatchMask::ATTRIB)
-    .union(WatchMask::ONLYDIR);
+const WATCHED_EVENTS: WatchFlags = WatchFlags::CLOSE_WRITE
+    .union(WatchFlags::CREATE)
+    .union(WatchFlags::DELETE)
+    .union(WatchFlags::MOVE)
+    .union(WatchFlags::ATTRIB)
+    .union(WatchFlags::ONLYDIR);
 
 /// Watches files and directories, and reports which files have changed.
 pub struct FileWatcher {
-    inotify: AsyncFd<Inotify>,
+    inotify: AsyncFd<Arc<OwnedFd>>,
     paths: WatchedPaths,
     /// The parent directories that are watched to detect when an input of the run is created or
     /// replaced.
     parents: BTreeSet<PathBuf>,
-    watches: BTreeMap<PathBuf, WatchDescriptor>,
-    directories: HashMap<WatchDescriptor, PathBuf>,
+    /// The watch descriptor of each directory.
+    watches: BTreeMap<PathBuf, i32>,
+    directories: HashMap<i32, PathBuf>,
     files: BTreeMap<PathBuf, FileState>,
     /// The paths with events that have not been examined yet.
     marked: BTreeSet<PathBuf>,
@@ -57,9 +64,11 @@ pub struct FileWatcher {
 impl FileWatcher {
     /// Starts to watch the files. Must be called inside an async runtime.
     pub fn start(paths: WatchedPaths) -> Result<FileWatcher, Failure> {
-        // SAFETY: `Inotify` owns its file descriptor, and the watcher never replaces the value.
-        let register = |inotify| Ok(unsafe { AsyncFd::register(inotify) }?);
-        let inotify = Inotify::init().and_then(register).map_err(|it| watch_failure(&it))?;
+        let inotify = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)
+            .map_err(|error| watch_failure(&error.into()))?;
+        // SAFETY: the watcher owns the file descriptor, and never replaces it.
+        let inotify = unsafe { AsyncFd::register(Arc::new(inotify)) }
+            .map_err(|error| watch_failure(&error.into()))?;
         let mut watcher = FileWatcher {
             inotify,
             paths,
@@ -153,26 +162,27 @@ impl FileWatcher {
 
     /// Reads all queued inotify events and marks the affected paths for checking.
     fn read_events(&mut self) -> Result<(), Failure> {
-        let mut buffer = [0; 16 << 10];
+        let mut buffer = [MaybeUninit::uninit(); 16 << 10];
+        let inotify = Arc::clone(self.inotify.get_ref());
+        let mut reader = inotify::Reader::new(inotify, &mut buffer);
         loop {
-            let events = match self.inotify.get_mut().read_events(&mut buffer) {
-                Ok(events) => events,
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
-                Err(error) => return Err(watch_failure(&error)),
+            let event = match reader.next() {
+                Ok(event) => event,
+                Err(Errno::AGAIN) => return Ok(()),
+                Err(error) => return Err(watch_failure(&error.into())),
             };
-            for event in events {
-                let directory = self.directories.get(&event.wd);
-                let path = directory.zip(event.name).map(|(directory, name)| directory.join(name));
-                self.mark(path, event.mask);
-            }
+            let name = event.file_name().map(|name| OsStr::from_bytes(name.to_bytes()));
+            let directory = self.directories.get(&event.wd());
+            let path = directory.zip(name).map(|(directory, name)| directory.join(name));
+            self.mark(path, event.events());
         }
     }
 
-    fn mark(&mut self, path: Option<PathBuf>, mask: EventMask) {
-        let is_directory = mask.contains(EventMask::ISDIR);
+    fn mark(&mut self, path: Option<PathBuf>, mask: ReadFlags) {
+        let is_directory = mask.contains(ReadFlags::ISDIR);
         match path {
-            _ if mask.contains(EventMask::Q_OVERFLOW) => self.needs_rescan = true,
-            _ if is_directory && mask.contains(EventMask::ATTRIB) => return,
+            _ if mask.contains(ReadFlags::QUEUE_OVERFLOW) => self.needs_rescan = true,
+            _ if is_directory && mask.contains(ReadFlags::ATTRIB) => return,
             Some(path) if self.parents.contains(&path) || affects_rules(&path) => {
                 self.needs_rescan = true;
             }
@@ -268,20 +278,17 @@ impl FileWatcher {
 
     /// Adds a watch for a directory. Skips directories that have disappeared or are not readable.
     fn watch_directory(&mut self, path: &Path) -> Result<(), Failure> {
-        use io::ErrorKind::{NotADirectory, NotFound, PermissionDenied};
-        match self.inotify.get_ref().watches().add(path, WATCHED_EVENTS) {
+        match inotify::add_watch(&self.inotify, path, WATCHED_EVENTS) {
             Ok(watch) => {
                 if self.watches.get(path).is_some_and(|known| *known != watch) {
                     self.unwatch_directory(path);
                 }
-                self.watches.insert(path.to_owned(), watch.clone());
+                self.watches.insert(path.to_owned(), watch);
                 self.directories.insert(watch, path.to_owned());
                 Ok(())
             }
-            Err(error) if matches!(error.kind(), NotFound | NotADirectory | PermissionDenied) => {
-                Ok(())
-            }
-            Err(error) => Err(watch_failure(&error)),
+            Err(Errno::NOENT | Errno::NOTDIR | Errno::ACCESS | Errno::PERM) => Ok(()),
+            Err(error) => Err(watch_failure(&error.into())),
         }
     }
 
@@ -291,7 +298,7 @@ impl FileWatcher {
         if self.directories.get(&watch).is_some_and(|directory| directory == path) {
             self.directories.remove(&watch);
             // The kernel has already removed the watch of a deleted directory.
-            let _ = self.inotify.get_ref().watches().remove(watch);
+            let _ = inotify::remove_watch(&self.inotify, watch);
         }
     }
 }
@@ -299,12 +306,12 @@ impl FileWatcher {
 /// Converts an error of inotify to a failure. If a limit of the kernel is reached, the hint explains
 /// how to raise it.
 fn watch_failure(error: &io::Error) -> Failure {
-    let (limited, hint) = match error.raw_os_error() {
-        Some(libc::ENOSPC) => (
+    let (limited, hint) = match Errno::from_io_error(error) {
+        Some(Errno::NOSPC) => (
             "watched directories",
             "list large directories in .gitignore, or raise the limit: sudo sysctl fs.inotify.max_user_watches=1048576",
         ),
-        Some(libc::EMFILE) => (
+        Some(Errno::MFILE) => (
             "programs that watch files",
             "close some of these programs, or raise the limit: sudo sysctl fs.inotify.max_user_instances=8192",
         ),

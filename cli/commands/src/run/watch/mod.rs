@@ -13,9 +13,10 @@ mod run_reports;
 mod watched_paths;
 
 use std::collections::BTreeSet;
-use std::io::{self, IsTerminal};
+use std::io;
 use std::path::{Path, PathBuf};
 
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tenon_reporter::pretty::Paint;
 use tokio::signal::unix::{Signal, SignalKind};
 use tokio::sync::mpsc;
@@ -234,9 +235,9 @@ impl WatchSession {
 /// unless this process runs in the foreground of a terminal.
 fn listen_for_enter() -> mpsc::Receiver<()> {
     let (sender, receiver) = mpsc::channel(1);
-    // SAFETY: both calls only return a number.
-    let is_foreground = unsafe { libc::tcgetpgrp(libc::STDIN_FILENO) == libc::getpgrp() };
-    if io::stdin().is_terminal() && is_foreground {
+    if rustix::termios::tcgetpgrp(io::stdin())
+        .is_ok_and(|group| group == rustix::process::getpgrp())
+    {
         std::thread::spawn(move || {
             for _ in io::stdin().lines().map_while(Result::ok) {
                 // If the channel is full, a new run is already requested.
@@ -249,9 +250,8 @@ fn listen_for_enter() -> mpsc::Receiver<()> {
 
 /// Returns whether stdout is a pipe whose reader has exited.
 fn is_stdout_closed() -> bool {
-    let mut stdout = libc::pollfd { fd: libc::STDOUT_FILENO, events: 0, revents: 0 };
-    // SAFETY: `stdout` is one valid `pollfd`.
-    unsafe { libc::poll(&raw mut stdout, 1, 0) > 0 }
+    let stdout = PollFd::from_borrowed_fd(rustix::stdio::stdout(), PollFlags::empty());
+    poll(&mut [stdout], Some(&Timespec::default())) == Ok(1)
 }
 
 /// Returns the real paths of the directories in the `-w` options.

@@ -8,6 +8,8 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, ExitStatus};
 use std::time::{Duration, Instant};
 
+use rustix::process::{Signal, set_parent_process_death_signal, setsid};
+
 use super::run_reports::{PARENT_VARIABLE, RunReport};
 use crate::exit::{Exit, Failure};
 use crate::signals::ShutdownMode;
@@ -47,11 +49,8 @@ impl RunProcess {
         // In a session of its own, the child only receives the signals that this process forwards.
         // If this process is killed, the kernel sends the signal that cancels the run.
         let detach = || {
-            // SAFETY: both calls only take numbers.
-            let is_done = unsafe {
-                libc::setsid() >= 0 && libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGTERM) == 0
-            };
-            if is_done { Ok(()) } else { Err(io::Error::last_os_error()) }
+            setsid()?;
+            Ok(set_parent_process_death_signal(Some(Signal::TERM))?)
         };
         // SAFETY: `detach` only makes system calls, which is allowed between fork and exec.
         let child = unsafe { command.pre_exec(detach) }.spawn()?;
@@ -71,14 +70,10 @@ impl RunProcess {
             ShutdownMode::Stop => 2,
             ShutdownMode::Leave => 3,
         };
-        if self.signals < needed
-            && matches!(self.child.try_wait(), Ok(None))
-            && let Ok(process) = i32::try_from(self.child.id())
-        {
+        if self.signals < needed && matches!(self.child.try_wait(), Ok(None)) {
             self.signals += 1;
-            // SAFETY: kill only sends a signal. The ID still belongs to the child, because its exit
-            // status has not been collected.
-            unsafe { libc::kill(process, libc::SIGTERM) };
+            // The ID still belongs to the child, because its exit status has not been collected.
+            let _ = crate::machine::send_signal(self.child.id(), Signal::TERM);
         }
     }
 
