@@ -2,6 +2,7 @@
 
 use serde::de::{Deserializer, Error, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
+use tenon_duration::{Units, parse_nanos};
 
 /// A duration in nanoseconds. Its text format is that of Go, such as `1h30m`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -18,64 +19,15 @@ impl GoDuration {
         self.0 / 1_000_000
     }
 
-    /// Parses a Go duration: an optional sign, then numbers with the units `ns`, `us`, `µs`, `ms`,
-    /// `s`, `m` or `h`. `0` needs no unit.
-    ///
-    /// Errors have the same text as in Go, e.g. `time: unknown unit "d" in duration "1d"`.
+    /// Parses a field of Tekton. Errors have the same text as in Go, e.g.
+    /// `time: unknown unit "d" in duration "1d"`.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let quoted = || format!("{text:?}");
-        let invalid = || format!("time: invalid duration {}", quoted());
-        let (negative, mut rest) = match text.as_bytes().first() {
-            Some(b'-') => (true, &text[1..]),
-            Some(b'+') => (false, &text[1..]),
-            _ => (false, text),
-        };
-        if rest == "0" {
-            return Ok(GoDuration(0));
-        }
-        if rest.is_empty() {
-            return Err(invalid());
-        }
-        let mut total: i128 = 0;
-        while !rest.is_empty() {
-            let number_end =
-                rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
-            let (number, after) = rest.split_at(number_end);
-            let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-            if (whole.is_empty() && fraction.is_empty()) || fraction.contains('.') {
-                return Err(invalid());
-            }
-            let unit_end =
-                after.find(|c: char| c == '.' || c.is_ascii_digit()).unwrap_or(after.len());
-            let (unit, next) = after.split_at(unit_end);
-            let scale: i128 = match unit {
-                "" => return Err(format!("time: missing unit in duration {}", quoted())),
-                "ns" => 1,
-                "us" | "µs" | "μs" => 1_000,
-                "ms" => 1_000_000,
-                "s" => 1_000_000_000,
-                "m" => 60_000_000_000,
-                "h" => 3_600_000_000_000,
-                other => {
-                    return Err(format!("time: unknown unit {other:?} in duration {}", quoted()));
-                }
-            };
-            let whole: i128 = if whole.is_empty() {
-                0
-            } else {
-                whole.parse::<i64>().map_err(|_| invalid())?.into()
-            };
-            let mut fraction_nanos: i128 = 0;
-            let mut place = scale;
-            for digit in fraction.bytes() {
-                place /= 10;
-                fraction_nanos += i128::from(digit - b'0') * place;
-            }
-            total += whole * scale + fraction_nanos;
-            rest = next;
-        }
-        let signed = if negative { -total } else { total };
-        i64::try_from(signed).map(GoDuration).map_err(|_| invalid())
+        parse_nanos(text, Units::Go).map(GoDuration).map_err(|error| error.to_string())
+    }
+
+    /// Parses an option or a setting, which may also contain days, such as `30d`.
+    pub fn parse_with_days(text: &str) -> Result<Self, String> {
+        parse_nanos(text, Units::WithDays).map(GoDuration).map_err(|error| error.to_string())
     }
 }
 

@@ -1,18 +1,9 @@
 //! Parses ages on the command line, such as `12h`, `1h30m` or `90d`.
 
-use tenon_tekton::duration::GoDuration;
-
-const DAY_MS: i64 = 24 * 3600 * 1000;
-
 /// Converts an age such as `12h`, `1h30m` or `90d` to milliseconds. Negative ages are an error.
 pub fn parse_age(text: &str) -> Result<i64, String> {
-    let days = text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok());
-    let millis = match days {
-        Some(days) => i64::from(days) * DAY_MS,
-        None => GoDuration::parse(text)
-            .map_err(|_| "invalid duration: use for example 12h or 30d".to_owned())?
-            .as_millis(),
-    };
+    let millis = tenon_duration::parse_millis(text)
+        .map_err(|_| "invalid duration: use for example 12h or 30d".to_owned())?;
     if millis < 0 { Err("it cannot be negative".to_owned()) } else { Ok(millis) }
 }
 

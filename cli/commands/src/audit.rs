@@ -38,7 +38,7 @@ pub fn audit(args: &AuditArgs, server: Option<&str>) -> Result<Exit, Failure> {
 /// string if the flag is not set.
 pub fn parse_time(flag: &str, text: Option<&str>) -> Result<String, Failure> {
     let Some(text) = text else { return Ok(String::new()) };
-    if let Ok(ago) = GoDuration::parse(text) {
+    if let Ok(ago) = GoDuration::parse_with_days(text) {
         return Ok(terminal::now().plus_millis(-ago.as_millis()).to_string());
     }
     match serde_json::from_value::<tenon_engine::Time>(text.into()) {

@@ -1,6 +1,7 @@
 //! Parses and validates the configuration file of single sign-on.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
@@ -9,6 +10,9 @@ use url::{Host, Url};
 
 use crate::error::{Error, Result};
 use crate::rules::Rule;
+
+/// The range of lifetimes and intervals: from one second to 65,535 days.
+const DURATION_RANGE: RangeInclusive<Millis> = 1000..=65_535 * 86_400_000;
 
 /// The query parameters of an authorization request that a configuration cannot replace.
 const RESERVED_PARAMETERS: [&str; 9] = [
@@ -190,13 +194,9 @@ pub(crate) fn read_file(path: &Path) -> Result<String> {
         .map_err(|error| Error::Config(format!("cannot read {}: {error}", path.display())))
 }
 
-/// Parses a positive number followed by `s`, `m`, `h` or `d`, and returns milliseconds.
+/// Parses a lifetime or an interval, and returns milliseconds.
 fn parse_duration(text: &str) -> Option<Millis> {
-    let units = [('s', 1000), ('m', 60_000), ('h', 3_600_000), ('d', 86_400_000)];
-    let (number, unit) =
-        units.into_iter().find_map(|(suffix, unit)| Some((text.strip_suffix(suffix)?, unit)))?;
-    let number: u16 = number.parse().ok().filter(|number| *number > 0)?;
-    Some(Millis::from(number) * unit)
+    tenon_duration::parse_millis(text).ok().filter(|millis| DURATION_RANGE.contains(millis))
 }
 
 #[cfg(test)]
@@ -217,6 +217,12 @@ mod tests {
             Config::parse(&format!("{VALID}maxPersonalTokenLifetime: 30d")).unwrap().lifetimes;
         assert_eq!((lifetimes.session, lifetimes.refresh_interval), (43_200_000, 1_800_000));
         assert_eq!(lifetimes.personal_token, 30 * 86_400_000);
+    }
+
+    #[test]
+    fn lifetimes_can_combine_units() {
+        let config = Config::parse(&format!("{VALID}sessionLifetime: 1h30m")).unwrap();
+        assert_eq!(config.lifetimes.session, 5_400_000);
     }
 
     #[test]

@@ -25,7 +25,7 @@ pub(super) fn create_submissions(
     chance: &mut RunSeed<'_>,
 ) -> Result<Vec<PreparedRun>> {
     let timeout = match &request.timeout {
-        Some(text) => Some(GoDuration::parse(text).map_err(|message| {
+        Some(text) => Some(GoDuration::parse_with_days(text).map_err(|message| {
             let message = format!("{}: {message}", request.front.timeout(text));
             Error::request("timeout", "invalid/timeout", message)
                 .hint(request.front.timeout_example())

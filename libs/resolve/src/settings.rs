@@ -127,24 +127,8 @@ impl ResolverSettings {
 
 /// Parses a duration such as `90s`, `2m`, `1m30s` or `500ms`. The maximum is one day.
 fn parse_duration(text: &str) -> Option<Duration> {
-    let mut total = Duration::ZERO;
-    let mut rest = text;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit())?;
-        let number: u64 = rest[..digits].parse().ok()?;
-        rest = &rest[digits..];
-        let unit = rest.find(|c: char| c.is_ascii_digit()).unwrap_or(rest.len());
-        let part = match &rest[..unit] {
-            "ms" => Duration::from_millis(number),
-            "s" => Duration::from_secs(number),
-            "m" => Duration::from_secs(number.checked_mul(60)?),
-            "h" => Duration::from_secs(number.checked_mul(3600)?),
-            _ => return None,
-        };
-        total = total.checked_add(part)?;
-        rest = &rest[unit..];
-    }
-    (total > Duration::ZERO && total <= Duration::from_secs(86_400)).then_some(total)
+    let millis = tenon_duration::parse_millis(text).ok()?;
+    (1..=86_400_000).contains(&millis).then(|| Duration::from_millis(millis.unsigned_abs()))
 }
 
 #[cfg(test)]
@@ -160,9 +144,10 @@ mod tests {
         assert!(settings.has_git_key("mirror") && !settings.has_git_key("default"));
         assert_eq!(settings.fetch_timeout("http"), Duration::from_secs(90));
         assert_eq!(settings.fetch_timeout("git"), DEFAULT_FETCH_TIMEOUT);
+        settings.set("http.fetch-timeout", "1d").unwrap();
         let error = settings.set("git.defaulturl", "x").unwrap_err();
         assert!(error.help.unwrap().contains("git.default-url"));
-        for bad in ["", "0s", "5", "5x", "-1s", "99999999999999999999s", "25h"] {
+        for bad in ["", "0s", "5", "5x", "-1s", "99999999999999999999s", "25h", "2d"] {
             assert!(settings.set("git.fetch-timeout", bad).is_err(), "{bad}");
         }
     }

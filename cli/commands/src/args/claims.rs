@@ -13,7 +13,7 @@ use super::{Output, SnapshotsChoice};
 #[command(after_help = "Examples:\n  \
     tenon claims create maven-cache\n  \
     tenon claims list --server http://c1:7070\n  \
-    tenon claims remove --unused-for 720h --server http://c1:7070")]
+    tenon claims remove --unused-for 30d --server http://c1:7070")]
 pub struct ClaimsArgs {
     /// The subcommand to execute.
     #[command(subcommand)]
@@ -94,7 +94,7 @@ pub struct ClaimsShowArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     tenon claims remove maven-cache\n  \
-    tenon claims remove --unused-for 720h --server http://c1:7070")]
+    tenon claims remove --unused-for 30d --server http://c1:7070")]
 pub struct ClaimsRemoveArgs {
     /// Name of the claim
     #[arg(required_unless_present = "unused_for", conflicts_with = "unused_for")]
@@ -105,7 +105,7 @@ pub struct ClaimsRemoveArgs {
     pub namespace: Option<String>,
 
     /// Remove all claims that no run uses now and that no task has used for at least this time,
-    /// e.g. 720h for 30 days; requires --server
+    /// e.g. 30d; requires --server
     #[arg(long, value_name = "DURATION")]
     pub unused_for: Option<String>,
 }

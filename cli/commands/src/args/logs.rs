@@ -125,7 +125,7 @@ impl std::str::FromStr for LogStart {
         if let Ok(seq) = text.parse() {
             return Ok(LogStart::Seq(seq));
         }
-        let age = GoDuration::parse(text).ok().filter(|age| age.0 >= 0);
+        let age = GoDuration::parse_with_days(text).ok().filter(|age| age.0 >= 0);
         let age = age.ok_or("specify a duration such as 10m, or a sequence number")?;
         Ok(LogStart::Age(age.as_millis()))
     }

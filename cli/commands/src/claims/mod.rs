@@ -130,9 +130,9 @@ async fn remove_claims(remote: &Remote, args: &ClaimsRemoveArgs) -> Result<(), F
 
 /// Parses a duration such as `12h` and subtracts it from the current time.
 fn time_before(text: &str) -> Result<Time, Failure> {
-    let age = GoDuration::parse(text).map_err(|message| {
+    let age = GoDuration::parse_with_days(text).map_err(|message| {
         Failure::new(Exit::Usage, format!("--unused-for {text}: {message}"))
-            .hint("for example 12h, or 720h for 30 days")
+            .hint("for example 12h or 30d")
     })?;
     Ok(terminal::now().plus_millis(-age.as_millis()))
 }

@@ -49,7 +49,7 @@ pub fn execute_wait(runs: &dyn RunSource, args: &RunsWaitArgs) -> Result<Exit, F
 }
 
 fn parse_deadline(timeout: &str) -> Result<Option<Instant>, Failure> {
-    let time = GoDuration::parse(timeout).map_err(|message| {
+    let time = GoDuration::parse_with_days(timeout).map_err(|message| {
         Failure::new(Exit::Usage, format!("--timeout {timeout}: {message}"))
             .hint("for example 90s or 1h30m")
     })?;

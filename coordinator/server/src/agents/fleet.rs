@@ -123,7 +123,7 @@ fn require_name(name: String) -> Result<String> {
 }
 
 fn parse_deadline(text: &str) -> Result<i64> {
-    let duration = GoDuration::parse(text).ok().filter(|duration| duration.0 >= 0);
+    let duration = GoDuration::parse_with_days(text).ok().filter(|duration| duration.0 >= 0);
     duration.map(GoDuration::as_millis).ok_or_else(|| {
         Fault::new("invalid/deadline", format!("invalid duration {text:?}"))
             .hint("use, for example, 10m, or 0s to move all attempts immediately")

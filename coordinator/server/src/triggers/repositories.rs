@@ -320,7 +320,7 @@ fn apply_settings(repository: &mut StoredRepository, request: &AddRepositoryRequ
         };
         let poll = match &*request.poll {
             "0" => 0,
-            text => GoDuration::parse(text).map_err(wrong)?.as_millis(),
+            text => GoDuration::parse_with_days(text).map_err(wrong)?.as_millis(),
         };
         if poll != 0 && poll < MIN_POLL_INTERVAL_MS {
             return Err(wrong("it must be at least one second".to_owned()));
