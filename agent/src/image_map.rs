@@ -10,6 +10,8 @@
 //! is compared with the image as it is written, and with its full name
 //! (`docker.io/library/busybox:latest`), including the tag or digest.
 
+use tenon_tekton::pod::match_wildcards;
+
 /// The image substitution rules from `--image-map`. The first matching rule wins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ImageMap {
@@ -62,7 +64,8 @@ impl ImageMap {
     pub fn replace(&self, image: &str) -> Option<String> {
         let full = full_name(image);
         self.rules.iter().find_map(|(pattern, replacement)| {
-            let parts = match_glob(pattern, image).or_else(|| match_glob(pattern, &full))?;
+            let parts =
+                match_wildcards(pattern, image).or_else(|| match_wildcards(pattern, &full))?;
             let mut parts = parts.into_iter();
             let mut replaced = String::new();
             for (index, literal) in replacement.split('*').enumerate() {
@@ -112,28 +115,6 @@ pub fn full_name(image: &str) -> String {
 pub fn has_tag(image: &str) -> bool {
     let name = image.split('@').next().unwrap_or_default();
     name.rsplit('/').next().unwrap_or_default().contains(':')
-}
-
-/// Matches `text` against a glob pattern, and returns the substring captured by each `*`. Returns
-/// `None` if there is no match.
-///
-/// The last `*` matches the rest of the text, and the others match as little as possible. The
-/// running time is O(text length × number of `*`).
-fn match_glob<'a>(pattern: &str, text: &'a str) -> Option<Vec<&'a str>> {
-    let mut literals = pattern.split('*');
-    let mut rest = text.strip_prefix(literals.next()?)?;
-    let mut taken = Vec::new();
-    let mut literals = literals.peekable();
-    while let Some(literal) = literals.next() {
-        let at = if literals.peek().is_none() {
-            rest.ends_with(literal).then(|| rest.len() - literal.len())?
-        } else {
-            rest.find(literal)?
-        };
-        taken.push(&rest[..at]);
-        rest = &rest[at + literal.len()..];
-    }
-    rest.is_empty().then_some(taken)
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use tenon_blobs::Ignore;
+use tenon_blobs::{Ignore, TooManyPatterns};
 use tenon_confined::ConfinedDir;
 use tenon_proto::agent::v1::ArtifactRequest;
 
@@ -36,7 +36,7 @@ pub fn select_files(
 ) -> Result<Option<SelectedFiles>, String> {
     let mut is_in_a_mount = false;
     for base in &mounts.bases {
-        let patterns = Patterns::new(request, base);
+        let patterns = Patterns::new(request, base).map_err(|error| error.to_string())?;
         let Some((mount, below)) = mounts.find(&format!("/{}", patterns.root.join("/"))) else {
             continue;
         };
@@ -91,7 +91,7 @@ struct Patterns {
 
 impl Patterns {
     /// Resolves the paths of an artifact against the directory `base`.
-    fn new(request: &ArtifactRequest, base: &str) -> Patterns {
+    fn new(request: &ArtifactRequest, base: &str) -> Result<Patterns, TooManyPatterns> {
         let (mut included, mut excluded) = (Vec::new(), Vec::new());
         for path in &request.paths {
             match path.strip_prefix('!') {
@@ -106,13 +106,13 @@ impl Patterns {
         let prefixes = included.iter().flat_map(|names| (1..names.len()).map(|end| &names[..end]));
         let hidden = included.iter().flatten().filter(|name| name.starts_with('.')).cloned();
         let hidden = hidden.chain(request.include_hidden.then(|| "*".to_owned()));
-        Patterns {
+        Ok(Patterns {
             root: root.map(|(_, name)| name.clone()).collect(),
-            included: to_matcher(included.iter().map(Vec::as_slice)),
-            excluded: to_matcher(excluded.iter().map(Vec::as_slice)),
-            ancestors: to_matcher(prefixes),
-            allowed_hidden: Ignore::parse(hidden.collect::<Vec<_>>().join("\n").as_bytes()),
-        }
+            included: to_matcher(included.iter().map(Vec::as_slice))?,
+            excluded: to_matcher(excluded.iter().map(Vec::as_slice))?,
+            ancestors: to_matcher(prefixes)?,
+            allowed_hidden: Ignore::from_lines(hidden)?,
+        })
     }
 }
 
@@ -131,9 +131,8 @@ fn components(base: &str, path: &str) -> Vec<String> {
     names
 }
 
-fn to_matcher<'a>(patterns: impl Iterator<Item = &'a [String]>) -> Ignore {
-    let lines: Vec<String> = patterns.map(|names| format!("/{}", names.join("/"))).collect();
-    Ignore::parse(lines.join("\n").as_bytes())
+fn to_matcher<'a>(patterns: impl Iterator<Item = &'a [String]>) -> Result<Ignore, TooManyPatterns> {
+    Ignore::from_lines(patterns.map(|names| format!("/{}", names.join("/"))))
 }
 
 fn matches(patterns: &Ignore, path: &Path, is_directory: bool) -> bool {
@@ -237,6 +236,11 @@ mod tests {
         ] {
             assert_eq!(select(paths).unwrap(), expected, "{paths}");
         }
+    }
+
+    #[test]
+    fn too_many_patterns_are_an_error() {
+        assert!(select(&"*/".repeat(50_000)).unwrap_err().contains("too many or too long"));
     }
 
     #[test]

@@ -2,6 +2,8 @@
 
 use std::io::ErrorKind;
 
+use tenon_blobs::Globs;
+
 use super::encoding::decode;
 use crate::pod::Bind;
 use crate::task_files::WritableMounts;
@@ -53,8 +55,11 @@ pub fn find(
         let before = found.len();
         let (none, is_absolute) = ([String::new()], pattern.starts_with('/'));
         let bases: &[String] = if is_absolute { &none } else { &places.bases };
-        for base in bases {
-            search(places, &format!("{base}/{pattern}"), &mut left, &mut found);
+        // Names such as `[id]` are common, so brackets are only wildcards if no such name exists.
+        let wildcards = ["*?"].into_iter().chain(pattern.contains('[').then_some("*?["));
+        for (wildcards, base) in wildcards.flat_map(|set| bases.iter().map(move |base| (set, base)))
+        {
+            search(places, &format!("{base}/{pattern}"), wildcards, &mut left, &mut found);
             if found.len() > before {
                 break;
             }
@@ -76,20 +81,39 @@ pub fn find(
     found
 }
 
-/// Searches for files that match a pattern with an absolute path.
-fn search(places: &WritableMounts, pattern: &str, left: &mut usize, found: &mut Vec<ReportFile>) {
-    let parts: Vec<&str> = pattern.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
-    let fixed = parts.iter().take_while(|part| !part.contains(['*', '?'])).count();
+/// Searches for files that match a pattern with an absolute path. Only the characters in
+/// `wildcards` have a special meaning.
+fn search(
+    places: &WritableMounts,
+    pattern: &str,
+    wildcards: &str,
+    left: &mut usize,
+    found: &mut Vec<ReportFile>,
+) {
+    let mut parts: Vec<&str> =
+        pattern.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
+    parts.dedup_by(|one, other| *one == "**" && *other == "**");
+    if parts.last() == Some(&"**") {
+        parts.push("*");
+    }
+    let fixed = parts.iter().take_while(|part| !part.contains(|c| wildcards.contains(c))).count();
     // The last part is the file name, even if it contains no wildcard.
     let fixed = fixed.min(parts.len().saturating_sub(1));
     let directory = format!("/{}", parts[..fixed].join("/"));
-    if parts.is_empty() || parts.contains(&"..") {
+    if parts.is_empty() || parts.contains(&"..") || *left == 0 {
         return;
     }
-    if let Some((mount, rest)) = places.find(&directory) {
-        let walk = DirectorySearch { mount, directory: &directory, rest: &rest };
-        walk.visit("", &parts[fixed..], MAX_DEPTH, left, found);
-    }
+    let Some((mount, rest)) = places.find(&directory) else { return };
+    let parts = &parts[fixed..];
+    // Compiling the patterns counts as work too.
+    *left = left.saturating_sub(parts.len());
+    let to_glob = |part: &&str| {
+        let glob = part.replace('\\', "\\\\");
+        if wildcards.contains('[') { glob } else { glob.replace('[', "\\[") }
+    };
+    let Ok(globs) = Globs::new(parts.iter().rev().map(to_glob)) else { return };
+    let walk = DirectorySearch { mount, directory: &directory, rest: &rest, globs };
+    walk.visit("", parts, MAX_DEPTH, left, found);
 }
 
 struct DirectorySearch<'a> {
@@ -98,6 +122,8 @@ struct DirectorySearch<'a> {
     directory: &'a str,
     /// The path of the directory in which the search starts, relative to the mount.
     rest: &'a str,
+    /// The patterns for the names below this directory, starting with the file name.
+    globs: Globs,
 }
 
 impl DirectorySearch<'_> {
@@ -129,7 +155,7 @@ impl DirectorySearch<'_> {
             match *part {
                 "**" if is_dir => self.visit(&path, parts, depth - 1, left, found),
                 "**" => {}
-                part if !matches_pattern(part, &name) => {}
+                _ if !self.globs.matching(name.as_bytes()).any(|at| at == next.len()) => {}
                 _ if !next.is_empty() => self.visit(&path, next, depth - 1, left, found),
                 _ if !is_dir => found.push(ReportFile {
                     name: format!("{}/{path}", self.directory.trim_end_matches('/')),
@@ -140,33 +166,6 @@ impl DirectorySearch<'_> {
             }
         }
     }
-}
-
-/// Returns whether a name matches a pattern with the wildcards `*` and `?`.
-fn matches_pattern(pattern: &str, name: &str) -> bool {
-    let (pattern, name): (Vec<char>, Vec<char>) =
-        (pattern.chars().collect(), name.chars().collect());
-    let (mut at, mut of) = (0, 0);
-    // The position after the last `*`, from which the comparison continues if the `*` must match
-    // more characters.
-    let mut star = None;
-    while of < name.len() {
-        match pattern.get(at) {
-            Some('*') => {
-                star = Some((at + 1, of));
-                at += 1;
-            }
-            Some(wanted) if *wanted == '?' || *wanted == name[of] => (at, of) = (at + 1, of + 1),
-            _ => match star {
-                Some((after, taken)) => {
-                    star = Some((after, taken + 1));
-                    (at, of) = (after, taken + 1);
-                }
-                None => return false,
-            },
-        }
-    }
-    pattern[at..].iter().all(|rest| *rest == '*')
 }
 
 #[cfg(test)]
@@ -198,5 +197,28 @@ mod tests {
         assert_eq!(names("**/*.*").0.len(), 3);
         assert_eq!(names("away.xml"), (vec![("/workspace/source/away.xml".to_owned(), false)], 0));
         assert_eq!(names("../outside.xml /etc/* nothing.xml"), (Vec::new(), 3));
+    }
+
+    #[test]
+    fn classes_match_unless_a_name_contains_the_brackets() {
+        let dir = tempfile::tempdir().unwrap();
+        for file in ["[id]/a.xml", "i/a.xml", "i/7.xml", "{x}\\.tap", "éüé.txt", "üüé.txt"] {
+            std::fs::create_dir_all(dir.path().join(file).parent().unwrap()).unwrap();
+            std::fs::write(dir.path().join(file), "").unwrap();
+        }
+        let binds = vec![Bind::new(dir.path().to_owned(), "/w", false)];
+        let places = WritableMounts { binds, bases: vec!["/w".to_owned()] };
+        for (pattern, expected) in [
+            ("[id]/*.xml", "/w/[id]/a.xml"),
+            ("[h-j]/[0-9].xml", "/w/i/7.xml"),
+            ("**/**/[!a].xml", "/w/i/7.xml"),
+            ("i/**", "/w/i/7.xml /w/i/a.xml"),
+            ("{x}\\.*", "/w/{x}\\.tap"),
+            ("é*.txt", "/w/éüé.txt"),
+        ] {
+            let found = find(pattern, &places, &mut Vec::new());
+            let names: Vec<&str> = found.iter().map(|report| report.name.as_str()).collect();
+            assert_eq!(names.join(" "), expected, "{pattern}");
+        }
     }
 }

@@ -1,9 +1,9 @@
 //! Patterns for entries that a save leaves out, with the syntax of `.gitignore`.
 
-use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
+use crate::glob::{Globs, TooManyPatterns};
 use crate::save::join_path;
 
 /// Patterns for entries that a save leaves out. If several patterns match, the last one decides. If
@@ -15,36 +15,45 @@ use crate::save::join_path;
 /// - A pattern that ends with `/` only matches directories.
 /// - A pattern that starts with `!` includes an entry again.
 /// - A line that starts with `#` is a comment, and `\` escapes the next character.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Ignore(Vec<Pattern>);
+#[derive(Clone, Debug, Default)]
+pub struct Ignore {
+    globs: Globs,
+    /// The rule for each of the globs.
+    rules: Vec<Rule>,
+    always_ignored: Vec<Vec<u8>>,
+}
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Pattern {
+#[derive(Clone, Debug)]
+struct Rule {
     includes: bool,
     only_directories: bool,
-    /// The pattern split into path components, one glob each. `**` counts as a component.
-    names: Vec<Vec<u8>>,
 }
 
 impl Ignore {
     /// Parses the content of a `.gitignore` file.
-    pub fn parse(text: &[u8]) -> Ignore {
-        Ignore(text.split(|byte| *byte == b'\n').filter_map(parse_pattern).collect())
+    pub fn parse(text: &[u8]) -> Result<Ignore, TooManyPatterns> {
+        Ignore::from_lines(text.split(|byte| *byte == b'\n'))
+    }
+
+    /// Parses the lines of a `.gitignore` file.
+    pub fn from_lines(
+        lines: impl Iterator<Item = impl AsRef<[u8]>>,
+    ) -> Result<Ignore, TooManyPatterns> {
+        let mut rules = Vec::new();
+        let globs = Globs::new(lines.filter_map(|line| {
+            let (rule, glob) = parse_line(line.as_ref())?;
+            rules.push(rule);
+            Some(glob)
+        }))?;
+        Ok(Ignore { globs, rules, always_ignored: Vec::new() })
     }
 
     /// Adds a path that is always ignored, even if an earlier negated pattern re-includes it. The
     /// path is relative to the saved directory.
     #[must_use]
     pub fn and(mut self, path: &Path) -> Ignore {
-        let plain = |name: &OsStr| {
-            let escaped =
-                |byte: &u8| if b"*?[]\\".contains(byte) { vec![b'\\', *byte] } else { vec![*byte] };
-            name.as_encoded_bytes().iter().flat_map(escaped).collect()
-        };
-        let names: Vec<Vec<u8>> = path.iter().map(plain).collect();
-        if !names.is_empty() {
-            self.0.push(Pattern { includes: false, only_directories: false, names });
-        }
+        let names: Vec<&[u8]> = path.iter().map(OsStrExt::as_bytes).collect();
+        self.always_ignored.extend((!names.is_empty()).then(|| names.join(&b'/')));
         self
     }
 
@@ -52,30 +61,28 @@ impl Ignore {
     /// if no pattern matches. The last matching pattern wins. Patterns that match only a parent
     /// directory are not considered.
     pub fn decide(&self, path: &Path, is_directory: bool) -> Option<bool> {
-        self.last_match(path.as_os_str().as_bytes(), is_directory).map(|pattern| !pattern.includes)
+        self.decide_bytes(path.as_os_str().as_bytes(), is_directory)
     }
 
     /// Returns whether the entry `name` is ignored. `dir` is the path of its parent, relative to
     /// the saved directory.
     pub(crate) fn leaves_out(&self, dir: &[u8], name: &[u8], is_directory: bool) -> bool {
-        let path = || join_path(dir, name);
-        !self.0.is_empty()
-            && self.last_match(&path(), is_directory).is_some_and(|pattern| !pattern.includes)
+        !(self.rules.is_empty() && self.always_ignored.is_empty())
+            && self.decide_bytes(&join_path(dir, name), is_directory) == Some(true)
     }
 
-    fn last_match(&self, path: &[u8], is_directory: bool) -> Option<&Pattern> {
-        if self.0.is_empty() {
-            return None;
+    fn decide_bytes(&self, path: &[u8], is_directory: bool) -> Option<bool> {
+        if self.always_ignored.iter().any(|ignored| ignored == path) {
+            return Some(true);
         }
-        let path: Vec<&[u8]> = path.split(|byte| *byte == b'/').collect();
-        let is_matching = |it: &&Pattern| {
-            (is_directory || !it.only_directories) && matches_path(&it.names, &path)
-        };
-        self.0.iter().rev().find(is_matching)
+        let applies = |position: &usize| is_directory || !self.rules[*position].only_directories;
+        let last = self.globs.matching(path).filter(applies).max()?;
+        Some(!self.rules[last].includes)
     }
 }
 
-fn parse_pattern(line: &[u8]) -> Option<Pattern> {
+/// Returns the rule of a line, and its pattern for whole paths.
+fn parse_line(line: &[u8]) -> Option<(Rule, Vec<u8>)> {
     let mut line = line.strip_suffix(b"\r").unwrap_or(line);
     while let Some(shorter) = line.strip_suffix(b" ").filter(|it| !it.ends_with(b"\\")) {
         line = shorter;
@@ -90,80 +97,8 @@ fn parse_pattern(line: &[u8]) -> Option<Pattern> {
     if line.is_empty() {
         return None;
     }
-    let anywhere = (!from_top).then(|| b"**".to_vec());
-    let names = line.split(|byte| *byte == b'/').map(<[u8]>::to_vec);
-    Some(Pattern { includes, only_directories, names: anywhere.into_iter().chain(names).collect() })
-}
-
-fn matches_path(names: &[Vec<u8>], path: &[&[u8]]) -> bool {
-    match names.split_first() {
-        None => path.is_empty(),
-        // At the end of a pattern, `**` matches the content of a directory, but not the directory
-        // itself.
-        Some((any, [])) if any == b"**" => !path.is_empty(),
-        Some((any, rest)) if any == b"**" => {
-            (0..=path.len()).any(|skipped| matches_path(rest, &path[skipped..]))
-        }
-        Some((name, rest)) => path
-            .split_first()
-            .is_some_and(|(first, left)| matches_name(name, first) && matches_path(rest, left)),
-    }
-}
-
-fn matches_name(mut pattern: &[u8], mut name: &[u8]) -> bool {
-    // The state after the last `*`: the rest of the pattern, and the rest of the name from which
-    // the `*` may match one more byte.
-    let mut star: Option<(&[u8], &[u8])> = None;
-    loop {
-        if let Some(rest) = pattern.strip_prefix(b"*") {
-            pattern = rest;
-            star = Some((rest, name));
-            continue;
-        }
-        let next = match (name.split_first(), pattern.is_empty()) {
-            (None, true) => return true,
-            (Some((byte, left)), false) => match_byte(pattern, *byte).map(|rest| (rest, left)),
-            _ => None,
-        };
-        (pattern, name) = match (next, star) {
-            (Some(next), _) => next,
-            (None, Some((rest, [_, left @ ..]))) => {
-                star = Some((rest, left));
-                (rest, left)
-            }
-            (None, _) => return false,
-        };
-    }
-}
-
-/// Matches a byte with the first element of a pattern. Returns the rest of the pattern, or `None`
-/// if the byte does not match.
-fn match_byte(pattern: &[u8], byte: u8) -> Option<&[u8]> {
-    match pattern {
-        [b'?', rest @ ..] => Some(rest),
-        [b'\\', wanted, rest @ ..] => (*wanted == byte).then_some(rest),
-        [b'[', class @ ..] if class.iter().skip(1).any(|it| *it == b']') => {
-            let (not, class) = match class {
-                [b'!' | b'^', rest @ ..] => (true, rest),
-                _ => (false, class),
-            };
-            // A bracket that comes first in a class is a normal character.
-            let end = class.iter().skip(1).position(|it| *it == b']')? + 1;
-            let (mut set, rest) = (&class[..end], &class[end + 1..]);
-            let mut found = false;
-            while let Some((first, left)) = set.split_first() {
-                let (last, left) = match left {
-                    [b'-', last, left @ ..] => (last, left),
-                    _ => (first, left),
-                };
-                found |= (*first..=*last).contains(&byte);
-                set = left;
-            }
-            (found != not).then_some(rest)
-        }
-        [wanted, rest @ ..] => (*wanted == byte).then_some(rest),
-        [] => None,
-    }
+    let prefix: &[u8] = if from_top { b"" } else { b"**/" };
+    Some((Rule { includes, only_directories }, [prefix, line].concat()))
 }
 
 #[cfg(test)]
@@ -206,12 +141,19 @@ mod tests {
             let (path, is_directory) =
                 path.strip_suffix('/').map_or((path, false), |path| (path, true));
             let (dir, name) = path.rsplit_once('/').unwrap_or(("", path));
-            let found = Ignore::parse(patterns.as_bytes()).leaves_out(
+            let found = Ignore::parse(patterns.as_bytes()).unwrap().leaves_out(
                 dir.as_bytes(),
                 name.as_bytes(),
                 is_directory,
             );
             assert_eq!(found, left_out, "{patterns:?} {path:?}");
         }
+    }
+
+    #[test]
+    fn added_paths_are_literal_and_cannot_be_included_again() {
+        let ignore = Ignore::parse(b"!*").unwrap().and(Path::new("keys//[a]*/"));
+        assert!(ignore.leaves_out(b"keys", b"[a]*", false));
+        assert!(!ignore.leaves_out(b"keys", b"a", false));
     }
 }

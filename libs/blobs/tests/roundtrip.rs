@@ -421,7 +421,7 @@ fn ignored_directories_are_not_read() {
         write(&home.path().join(file), b"x");
     }
     let store = ObjectStore::new("memory:///", []).unwrap();
-    let ignore = Ignore::parse(b"/target/\n*.o\n");
+    let ignore = Ignore::parse(b"/target/\n*.o\n").unwrap();
     let saved = save(home.path(), &store, None, &Options { ignore, ..Options::default() }).unwrap();
     assert_eq!((saved.files, saved.ignored, saved.skipped), (2, 2, 0));
     restore(saved.id, away.path(), &store, None, &Options::default()).unwrap();

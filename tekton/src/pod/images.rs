@@ -13,15 +13,29 @@ pub fn image_is_allowed(patterns: &[String], image: &str) -> bool {
 /// Returns true if the name of an image matches a pattern such as `ghcr.io/*`. The character `*`
 /// matches any text.
 pub fn image_matches(pattern: &str, image: &str) -> bool {
-    let Some((start, rest)) = pattern.split_once('*') else { return pattern == image };
-    let Some(mut text) = image.strip_prefix(start) else { return false };
-    let mut parts: Vec<&str> = rest.split('*').collect();
-    let end = parts.pop().unwrap_or_default();
-    for part in parts {
-        let Some(at) = text.find(part) else { return false };
-        text = &text[at + part.len()..];
+    match_wildcards(pattern, image).is_some()
+}
+
+/// Matches `text` against a pattern, and returns the substring captured by each `*`. Returns
+/// `None` if there is no match.
+///
+/// The last `*` matches the rest of the text, and the others match as little as possible. The
+/// running time is O(text length × number of `*`).
+pub fn match_wildcards<'a>(pattern: &str, text: &'a str) -> Option<Vec<&'a str>> {
+    let mut literals = pattern.split('*');
+    let mut rest = text.strip_prefix(literals.next()?)?;
+    let mut taken = Vec::new();
+    let mut literals = literals.peekable();
+    while let Some(literal) = literals.next() {
+        let at = if literals.peek().is_none() {
+            rest.ends_with(literal).then(|| rest.len() - literal.len())?
+        } else {
+            rest.find(literal)?
+        };
+        taken.push(&rest[..at]);
+        rest = &rest[at + literal.len()..];
     }
-    text.ends_with(end)
+    rest.is_empty().then_some(taken)
 }
 
 #[cfg(test)]

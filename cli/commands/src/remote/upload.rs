@@ -112,10 +112,11 @@ fn read_ignore_file(dir: &Path) -> Result<Ignore, Failure> {
     match input::ProjectDirectory::containing(dir).and_then(|project| project.read(&file)) {
         // File names may have any encoding. If the text cannot be decoded, its bytes are used
         // unchanged.
-        Ok(bytes) => Ok(match input::decode_text(&bytes) {
+        Ok(bytes) => match input::decode_text(&bytes) {
             Some(text) => Ignore::parse(text.as_bytes()),
             None => Ignore::parse(&bytes),
-        }),
+        }
+        .map_err(|error| Failure::new(Exit::Usage, format!("{}: {error}", file.display()))),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Ignore::default()),
         Err(error) => {
             Err(Failure::new(Exit::Usage, format!("cannot read {}: {error}", file.display())))

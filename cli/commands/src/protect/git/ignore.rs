@@ -89,7 +89,9 @@ fn read_patterns(directory: &Path) -> Ignore {
     // Git does not follow a link with this name either.
     let is_file = file.symlink_metadata().is_ok_and(|metadata| metadata.is_file());
     let read = || ProjectDirectory::open(directory)?.read(&file);
+    // A file that is unreadable or too large ignores nothing.
     Ignore::parse(&if is_file { read().unwrap_or_default() } else { Vec::new() })
+        .unwrap_or_default()
 }
 
 impl DirectoryRules {

@@ -41,7 +41,8 @@ impl Repository {
         // Several worktrees share this directory.
         let common = read_text(git.join("commondir"));
         let common = common.map_or_else(|_| git.clone(), |path| git.join(path.trim()));
-        let read = |path: PathBuf| Ignore::parse(&read_file(path).unwrap_or_default());
+        let read =
+            |path: PathBuf| Ignore::parse(&read_file(path).unwrap_or_default()).unwrap_or_default();
         let everywhere = find_excludes_file(&common).map(read).unwrap_or_default();
         Some(Repository {
             root: root.to_owned(),
