@@ -82,6 +82,7 @@ impl Process {
     }
 
     /// Waits until the process has ended.
+    #[expect(unsafe_code, reason = "`AsyncFd` has no safe constructor")]
     pub fn wait_for_end(&self) -> impl Future<Output = io::Result<()>> + Send + use<> {
         let descriptor = self.descriptor.as_ref().map(OwnedFd::try_clone);
         async move {

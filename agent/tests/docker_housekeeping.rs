@@ -38,6 +38,7 @@ fn is_there(id: &str) -> bool {
 
 /// Hides directories of this thread from the Docker daemon, by mounting new file systems there.
 /// Also applies to threads that this thread starts later.
+#[expect(unsafe_code, reason = "`unshare` has no safe equivalent")]
 fn hide_from_daemon(directories: &[&Path]) {
     // SAFETY: the threads still share their file descriptors.
     unsafe { unshare_unsafe(UnshareFlags::NEWNS) }.expect("only root may");

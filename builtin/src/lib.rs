@@ -4,6 +4,8 @@
 //! Parsing, validation ([`check`]) and all decisions are pure functions. Only the module `drivers`
 //! performs I/O.
 
+#![forbid(unsafe_code)]
+
 pub mod approval;
 pub mod approval_log;
 mod check;

@@ -1,5 +1,7 @@
 //! The program `tenon` with all commands, including those that run and repair a coordinator.
 
+#![forbid(unsafe_code)]
+
 mod cluster_init;
 mod coordinator;
 mod options;

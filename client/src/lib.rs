@@ -9,6 +9,8 @@
 //! [`Access`] contains the credentials. With credentials, all connections use TLS, and the client
 //! verifies that the server belongs to the right cluster before it sends a secret.
 
+#![forbid(unsafe_code)]
+
 mod access;
 mod artifacts;
 mod calls;

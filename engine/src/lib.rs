@@ -4,6 +4,8 @@
 //! values that it needs. Coordinators that apply the same commands in the same order therefore have
 //! the same state and the same events (invariant 2).
 
+#![forbid(unsafe_code)]
+
 mod admission;
 pub mod artifacts;
 pub mod claims;

@@ -10,6 +10,8 @@
 //!
 //! If a run has no `run-end` event and no writer, its status is `interrupted`.
 
+#![forbid(unsafe_code)]
+
 mod cached_results;
 mod commit_details;
 pub mod error;

@@ -1,6 +1,8 @@
 //! The network messages of Tenon as Rust types, which are generated from the `.proto` files in this
 //! crate. Also converts errors of the control API to gRPC statuses.
 
+#![forbid(unsafe_code)]
+
 #[cfg(feature = "grpc")]
 pub mod codec;
 mod json;

@@ -5,6 +5,8 @@
 //! an old run read the same journal with the same code, and are therefore always equal. This crate
 //! does not start runs or change them.
 
+#![forbid(unsafe_code)]
+
 pub mod filter;
 #[cfg(test)]
 mod fixture;

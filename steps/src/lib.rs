@@ -6,6 +6,8 @@
 //! executes the steps that only need files. This crate has no network access: the agent executes
 //! the other steps.
 
+#![forbid(unsafe_code)]
+
 mod action;
 mod archive;
 mod check;

@@ -4,6 +4,8 @@
 //! All functions depend only on their arguments: this crate has no I/O, clock, random numbers or
 //! async code.
 
+#![forbid(unsafe_code)]
+
 pub mod budget;
 pub mod concise_syntax;
 pub mod duration;

@@ -36,6 +36,7 @@ pub struct Terminal {
 impl Terminal {
     /// Starts a program on a new terminal. Only this program uses the terminal, so that Ctrl-C is
     /// sent to it.
+    #[expect(unsafe_code, reason = "`pre_exec` has no safe equivalent")]
     pub fn start(mut command: Command) -> Terminal {
         let (ours, theirs) = open();
         command.stdin(theirs.try_clone().unwrap()).stdout(theirs.try_clone().unwrap());

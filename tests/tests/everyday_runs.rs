@@ -40,6 +40,7 @@ fn start_until_ready(tenon: &Tenon, command: &mut Command) -> Child {
 }
 
 #[test]
+#[expect(unsafe_code, reason = "`pre_exec` has no safe equivalent")]
 fn a_run_that_was_started_with_nohup_ignores_sighup() {
     let tenon = Tenon::host();
     tenon.file("run.yaml", &script_run("slow", "echo ready; sleep 600"));

@@ -4,6 +4,8 @@
 //! document are in a folder whose name is derived from their content. Browsers can therefore cache
 //! them, and only request the HTML document again.
 
+#![forbid(unsafe_code)]
+
 mod files;
 mod respond;
 

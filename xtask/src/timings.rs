@@ -69,6 +69,7 @@ pub fn print_summary(used_nextest: bool) {
 }
 
 /// Returns the processor time in seconds that all finished child processes have used.
+#[expect(unsafe_code, reason = "rustix has no `getrusage`")]
 pub fn processor_seconds() -> Option<f64> {
     // SAFETY: rusage only contains integers, for which zero is a valid value.
     let mut usage: libc::rusage = unsafe { std::mem::zeroed() };

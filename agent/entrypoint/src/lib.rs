@@ -8,6 +8,8 @@
 //! The crate also contains the program `tenon-entrypoint`. It is a small static program, which only
 //! uses the standard library, libc, `tenon-confined` and `tenon-expression`.
 
+#![forbid(unsafe_code)]
+
 pub mod breakpoint;
 pub mod frame;
 pub mod fs_group;

@@ -16,6 +16,8 @@
 //! The program usually is process 1 of its container. It is a static program and needs no files of
 //! the image. It waits for events instead of polling where possible, and never discards output.
 
+#![allow(unsafe_code, reason = "the entrypoint forks, handles signals and creates namespaces")]
+
 mod launcher;
 mod lend;
 mod pause;

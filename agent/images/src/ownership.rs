@@ -140,6 +140,7 @@ pub struct UserNamespace(Arc<File>);
 
 impl UserNamespace {
     /// Makes a command start as root in this namespace.
+    #[expect(unsafe_code, reason = "`pre_exec` has no safe equivalent")]
     pub fn enter_on_spawn(&self, command: &mut Command) {
         let file = self.0.clone();
         let kind = Some(LinkNameSpaceType::User);
@@ -160,6 +161,7 @@ impl AsFd for UserNamespace {
 struct NamespaceOwner(Pid);
 
 impl NamespaceOwner {
+    #[expect(unsafe_code, reason = "rustix has no `fork`")]
     fn start() -> io::Result<NamespaceOwner> {
         let (mut reader, writer) = io::pipe()?;
         let parent = process::getpid();
@@ -222,6 +224,7 @@ fn find_program(name: &str) -> Result<PathBuf> {
     })
 }
 
+#[expect(unsafe_code, reason = "rustix cannot look up users")]
 fn find_user_name(uid: u32) -> Option<String> {
     let mut buffer = vec![0; 16 << 10];
     let mut found = std::ptr::null_mut();

@@ -42,6 +42,7 @@ pub fn listen(kind: SignalKind) -> Result<Signal, Failure> {
 }
 
 /// Returns whether this process was started with SIGHUP ignored, as `nohup` does.
+#[expect(unsafe_code, reason = "rustix has no `sigaction`")]
 fn is_hang_up_ignored() -> bool {
     // SAFETY: an all-zero `sigaction` is valid. Without a new action, the call only writes the
     // current one to it.

@@ -4,6 +4,8 @@
 //! or derived from its build files. This crate does no I/O: the caller provides the files as a
 //! [`Project`], and writes the resulting [`Plan`].
 
+#![forbid(unsafe_code)]
+
 mod deployment;
 mod detect;
 mod import;

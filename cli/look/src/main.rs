@@ -1,6 +1,8 @@
 //! The program that `cargo tenon` builds: Tenon without the coordinator, which would take a fifth
 //! of the build time.
 
+#![forbid(unsafe_code)]
+
 use std::process::ExitCode;
 
 fn main() -> ExitCode {

@@ -9,6 +9,8 @@
 //! An executor does not need to store anything between calls, because each call contains all data
 //! about the attempt.
 
+#![forbid(unsafe_code)]
+
 mod answer;
 mod attempt_locks;
 mod cluster;

@@ -1,6 +1,8 @@
 //! Code that the coordinator inside `tenon run` shares with the coordinators of a cluster:
 //! executors in the same process, runs that are started by tasks, and the data of finished runs.
 
+#![forbid(unsafe_code)]
+
 pub mod children;
 pub mod ended_run;
 pub mod executor_link;

@@ -1,5 +1,7 @@
 //! The error type for responses to clients. gRPC and HTTP use the same one.
 
+#![forbid(unsafe_code)]
+
 use std::borrow::Cow;
 
 use tenon_intake as intake;

@@ -9,6 +9,8 @@
 //!
 //! This crate does no I/O, does not read the clock, and does not know what a run is.
 
+#![forbid(unsafe_code)]
+
 mod address;
 mod admission;
 mod api;

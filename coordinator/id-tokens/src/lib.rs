@@ -2,6 +2,8 @@
 //!
 //! This crate has no clock and no network access. All times are in seconds since 1970.
 
+#![forbid(unsafe_code)]
+
 mod claims;
 mod issuer;
 mod key;

@@ -8,6 +8,8 @@
 //! This crate is pure: it has no I/O, clock, random numbers or async code. Callers pass times and
 //! random bytes as arguments.
 
+#![forbid(unsafe_code)]
+
 pub mod accept;
 pub mod body;
 pub mod convert;

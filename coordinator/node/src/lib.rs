@@ -4,6 +4,8 @@
 //! connects it to the other coordinators. The crate `tenon-server` serves the API, and executes the
 //! requests with the methods of [`Handle`].
 
+#![forbid(unsafe_code)]
+
 mod agents;
 mod api_types;
 mod archive;

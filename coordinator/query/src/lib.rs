@@ -11,6 +11,8 @@
 //!
 //! This crate is pure: it has no I/O and no clock.
 
+#![forbid(unsafe_code)]
+
 pub mod comparison;
 pub mod fields;
 pub mod filter;

@@ -5,6 +5,8 @@
 //! `tenon-consensus`. It has no clock, no threads and no network. In production, [`threads`] calls
 //! it; in tests, the simulation does. The rules of pipelines are part of `tenon-engine`.
 
+#![forbid(unsafe_code)]
+
 pub mod archive;
 pub mod artifacts;
 pub mod coordinator;

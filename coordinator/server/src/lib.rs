@@ -4,6 +4,8 @@
 //! The server parses requests, checks permissions and limits, and formats responses. The
 //! coordinator executes the requests through its [`Handle`].
 
+#![forbid(unsafe_code)]
+
 pub mod access;
 mod active_requests;
 mod agents;

@@ -4,6 +4,8 @@
 //! Only [`Provider`] and [`SignIn::load`] do I/O. This crate stores nothing; the coordinator keeps
 //! people and their sessions in [`tenon_trust::Trust`].
 
+#![forbid(unsafe_code)]
+
 mod config;
 mod error;
 mod id_token;

@@ -5,6 +5,8 @@
 //! repeat a message. [`Delivery`] creates the messages for one [`Sink`] and interprets the
 //! responses. The caller reads the log, sends the messages and stores the [`Progress`].
 
+#![forbid(unsafe_code)]
+
 mod chat;
 mod cloud_event;
 mod delivery;

@@ -4,6 +4,8 @@
 //! `tenon run` and the API of a cluster use this code. It reads no files, and has no clock or
 //! random numbers. Callers pass all of these with the request.
 
+#![forbid(unsafe_code)]
+
 pub mod as_code;
 mod choose;
 mod cluster;

@@ -2,6 +2,8 @@
 //!
 //! This crate reads no clock and never sleeps, so state machines and async tasks can both use it.
 
+#![forbid(unsafe_code)]
+
 use std::time::Duration;
 
 /// A retry delay that grows after each failure, up to a maximum. By default, it doubles.

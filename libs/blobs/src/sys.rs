@@ -244,6 +244,7 @@ pub fn file_clock() -> (i64, u32) {
 }
 
 /// Returns the number of bytes in a file whose disk blocks are shared with other files.
+#[expect(unsafe_code, reason = "rustix has no wrapper for FIEMAP")]
 pub fn shared_bytes(file: &File) -> u64 {
     /// The struct `fiemap_extent` of `linux/fiemap.h`.
     #[repr(C)]

@@ -5,6 +5,8 @@
 //! uses the crate `cel` must therefore run inside [`with_limits`]. Its evaluator has no cost limit,
 //! so only [`with_expression`] may call it.
 
+#![forbid(unsafe_code)]
+
 mod charges;
 mod evaluate;
 mod instrument;

@@ -4,6 +4,8 @@
 //! replaces files with symbolic links during the call. They only open regular files, so a named pipe
 //! cannot block them and a device is never read.
 
+#![forbid(unsafe_code)]
+
 mod resolve;
 #[cfg(test)]
 mod tests;

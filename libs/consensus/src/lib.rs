@@ -28,6 +28,8 @@
 //!    start.
 //! 5. After any [`Error`], stop the node.
 
+#![forbid(unsafe_code)]
+
 mod core;
 mod error;
 mod log;

@@ -3,6 +3,8 @@
 //! The syntax is that of Go: an optional sign, then numbers with the units `ns`, `us`, `µs`, `ms`,
 //! `s`, `m` or `h`. `0` needs no unit. Options and settings also accept whole days with the unit `d`.
 
+#![forbid(unsafe_code)]
+
 const MILLISECOND: i128 = 1_000_000;
 const SECOND: i128 = 1_000 * MILLISECOND;
 const DAY: i128 = 86_400 * SECOND;

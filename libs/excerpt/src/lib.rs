@@ -6,6 +6,8 @@
 //! the first error message of a known compiler or test runner, and then for the first line with a
 //! word such as `ERROR`. If no line looks like an error, it shows the last lines.
 
+#![forbid(unsafe_code)]
+
 mod line_kind;
 
 use std::collections::VecDeque;

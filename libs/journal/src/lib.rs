@@ -29,6 +29,8 @@
 //! # Ok::<(), tenon_journal::Error>(())
 //! ```
 
+#![forbid(unsafe_code)]
+
 mod active;
 pub mod bugs;
 mod cursor;

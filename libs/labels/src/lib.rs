@@ -3,6 +3,8 @@
 //! Lists of runs, retention rules and the Kubernetes API use these selectors. The value after `=`
 //! or `!=` can be any text without a comma. The Kubernetes API checks the values separately.
 
+#![forbid(unsafe_code)]
+
 /// A Kubernetes-style label selector. An object matches if its labels meet all of the requirements.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LabelSelector(Vec<(String, LabelRequirement)>);

@@ -46,6 +46,7 @@ impl Drop for ProcessGroup {
 /// Runs a program without a terminal. `input` is its standard input, `largest` is the maximum size
 /// of its output, and `file_size` is the maximum size of each file that it writes. All sizes are in
 /// bytes.
+#[expect(unsafe_code, reason = "`pre_exec` has no safe equivalent")]
 pub async fn run(
     mut command: Command,
     input: &[u8],

@@ -4,6 +4,8 @@
 //! come from the machine. If a planned run is started twice, [`Schedule::key`] identifies the
 //! duplicate.
 
+#![forbid(unsafe_code)]
+
 use serde::{Deserialize, Serialize};
 
 use cronexpr::{Crontab, FallbackTimezoneOption, MakeTimestamp, ParseOptions, parse_crontab_with};

@@ -197,6 +197,7 @@ fn io_error_loses_no_synced_batch() {
     check_and_continue(dir.path(), acknowledged);
 }
 
+#[expect(unsafe_code, reason = "rustix cannot ignore signals")]
 fn limit_file_sizes(bytes: u64) {
     setrlimit(Resource::Fsize, Rlimit { current: Some(bytes), maximum: Some(bytes) }).unwrap();
     // SAFETY: no handler is installed, and the call only affects this test process.

@@ -8,6 +8,8 @@
 //! The replicated record contains no secrets: it has only hashes of tokens, and the authority's
 //! private key is encrypted by the caller.
 
+#![forbid(unsafe_code)]
+
 mod api_token;
 mod authority;
 mod certificate;

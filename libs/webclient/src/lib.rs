@@ -22,6 +22,8 @@
 //! accepts the CA certificates of the machine (or in `SSL_CERT_FILE`) and those in
 //! [`Options::authorities`].
 
+#![forbid(unsafe_code)]
+
 mod client;
 mod error;
 mod hosts;

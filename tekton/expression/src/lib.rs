@@ -11,6 +11,8 @@
 //! expressions about Git events (`engine/intake/src/as_code`), is not suitable here: it does not
 //! report the same type errors as Tekton, and needs many megabytes of stack for some expressions.
 
+#![forbid(unsafe_code)]
+
 mod evaluate;
 mod functions;
 mod pattern;

@@ -5,6 +5,8 @@
 //! Other programs are measured in the same run and on the same disk. Random seeds are fixed. A
 //! missed goal is reported, but is not an error.
 
+#![forbid(unsafe_code)]
+
 mod agent;
 mod artifacts;
 mod cached;

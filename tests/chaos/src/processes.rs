@@ -183,6 +183,7 @@ pub fn spawn_into(
 }
 
 /// Makes the kernel kill the process when the thread that has started it ends.
+#[expect(unsafe_code, reason = "`pre_exec` has no safe equivalent")]
 pub fn dies_with_us(command: &mut Command) {
     // SAFETY: prctl has no effect on memory, and may be called between fork and exec.
     unsafe {

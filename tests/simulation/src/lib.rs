@@ -6,6 +6,8 @@
 //! and later repaired. When all work is done, the invariants are checked based on everything that
 //! nodes, agents and clients have observed.
 
+#![forbid(unsafe_code)]
+
 mod agent;
 mod chaos;
 mod client;

@@ -1,5 +1,7 @@
 //! The command `simulate --seeds N [--from S] [--bug NAME] [--nodes N] [--trace] [--jobs N]`.
 
+#![forbid(unsafe_code)]
+
 use std::process::ExitCode;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};

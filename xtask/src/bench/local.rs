@@ -347,6 +347,7 @@ pub(super) fn millis(command: &mut Command) -> Result<f64> {
 }
 
 /// Waits for a process to exit. Returns its exit status and its peak memory usage in MB.
+#[expect(unsafe_code, reason = "rustix has no `wait4`")]
 fn wait_with_peak(child: &Child) -> Result<(ExitStatus, f64)> {
     let pid = i32::try_from(child.id()).map_err(|error| error.to_string())?;
     let mut status = 0;

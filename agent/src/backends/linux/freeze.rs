@@ -130,6 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[expect(unsafe_code, reason = "rustix has no `fork` or `clone`")]
     fn process_waiting_in_vfork_counts_as_frozen() {
         // SAFETY: after a fork in a process with threads, the children only call async-signal-safe
         // functions.

@@ -92,6 +92,7 @@ impl InteractiveContainers for HostContainers<'_> {
 }
 
 /// Passes an open file to a command, which finds it as the descriptor [`INPUT_DESCRIPTOR`].
+#[expect(unsafe_code, reason = "`pre_exec` and fixed descriptor numbers are unsafe")]
 fn pass_descriptor(command: &mut Command, descriptor: OwnedFd) {
     let take = move || {
         let from = descriptor.as_raw_fd();

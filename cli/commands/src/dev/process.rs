@@ -30,6 +30,7 @@ pub struct Process {
 impl Process {
     /// Starts another `tenon` process with these arguments. Appends its stderr output to the file
     /// `log`.
+    #[expect(unsafe_code, reason = "`pre_exec` has no safe equivalent")]
     pub fn start(name: &str, arguments: &[String], log: &Path) -> Result<Process, Failure> {
         let cannot = |error: std::io::Error| {
             Failure::new(Exit::Environment, format!("cannot start {name}: {error}"))

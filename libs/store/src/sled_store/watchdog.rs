@@ -46,6 +46,7 @@ pub(super) fn run<T: Send + 'static>(
 }
 
 /// Returns the CPU time that a thread has used, or `None` if it has ended.
+#[expect(unsafe_code, reason = "rustix cannot read the CPU clock of another thread")]
 fn cpu_time(thread: &JoinHandle<()>) -> Option<Duration> {
     let mut clock = 0;
     // SAFETY: The thread ID is valid while its handle exists. Zero is a valid value for all fields

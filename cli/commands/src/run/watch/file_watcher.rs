@@ -63,6 +63,7 @@ pub struct FileWatcher {
 
 impl FileWatcher {
     /// Starts to watch the files. Must be called inside an async runtime.
+    #[expect(unsafe_code, reason = "`AsyncFd` has no safe constructor")]
     pub fn start(paths: WatchedPaths) -> Result<FileWatcher, Failure> {
         let inotify = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)
             .map_err(|error| watch_failure(&error.into()))?;

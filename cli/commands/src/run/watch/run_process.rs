@@ -34,6 +34,7 @@ impl RunProcess {
         })
     }
 
+    #[expect(unsafe_code, reason = "`pre_exec` has no safe equivalent")]
     fn spawn() -> io::Result<RunProcess> {
         let (reports, child_socket) = UnixStream::pair()?;
         reports.set_nonblocking(true)?;
