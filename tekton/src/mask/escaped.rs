@@ -25,6 +25,8 @@ const MAX_PREFIX_LENGTH: usize = 12;
 /// Limit on the number of escaped prefix variants per secret. Above it, the prefixes are not
 /// extended, because each added character multiplies the variants.
 const MAX_PREFIXES: usize = 400;
+/// The same limit for all secrets together. With many secrets, each of them gets an equal share.
+const MAX_TOTAL_PREFIXES: usize = 100_000;
 /// Maximum number of candidate end positions tracked during a partial match. There can be several
 /// because a character has multiple escaped forms.
 const MAX_ENDS: usize = 16;
@@ -68,12 +70,13 @@ impl EscapedTexts {
     /// omitted.
     pub fn new(texts: BTreeSet<(Box<str>, MatchScope)>) -> EscapedTexts {
         let mut escaped = EscapedTexts::default();
+        let max_prefixes = MAX_PREFIXES.min(MAX_TOTAL_PREFIXES.div_ceil(texts.len().max(1)));
         let mut texts = texts.into_iter().peekable();
         while let Some((text, scope)) = texts.next() {
             // If a text occurs twice, the scope `Anywhere` is used, because it is sorted first.
             while texts.next_if(|(next, _)| *next == text).is_some() {}
             if text.len() <= MAX_TEXT_LENGTH && !text.chars().all(is_always_plain) {
-                escaped.add(&text, scope);
+                escaped.add(&text, scope, max_prefixes);
             }
         }
         escaped.prefixes.sort_unstable();
@@ -81,7 +84,7 @@ impl EscapedTexts {
         escaped
     }
 
-    fn add(&mut self, text: &str, scope: MatchScope) {
+    fn add(&mut self, text: &str, scope: MatchScope, max_prefixes: usize) {
         let mut parts = Vec::new();
         let mut rest = text;
         while let Some(first) = rest.chars().next() {
@@ -105,7 +108,7 @@ impl EscapedTexts {
         }
         self.longest = self.longest.max(longest + 1);
         let number = self.texts.len();
-        let prefixes = self.prefixes_of(&parts);
+        let prefixes = self.prefixes_of(&parts, max_prefixes);
         self.prefixes.extend(prefixes.into_iter().map(|it| (it.into(), number)));
         self.texts.push(SecretText { parts, scope });
     }
@@ -119,11 +122,11 @@ impl EscapedTexts {
         plain.into_iter().chain(special.into_iter().flatten().map(|it| &**it))
     }
 
-    fn prefixes_of(&self, parts: &[TextPart]) -> BTreeSet<Vec<u8>> {
+    fn prefixes_of(&self, parts: &[TextPart], max_prefixes: usize) -> BTreeSet<Vec<u8>> {
         let mut prefixes = BTreeSet::from([Vec::new()]);
         for part in parts {
             let is_short = |it: &Vec<u8>| it.len() < PREFIX_LENGTH;
-            if prefixes.len() > MAX_PREFIXES || !prefixes.iter().any(is_short) {
+            if prefixes.len() > max_prefixes || !prefixes.iter().any(is_short) {
                 break;
             }
             let longer = prefixes.into_iter().flat_map(|prefix| {

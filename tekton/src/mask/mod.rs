@@ -30,6 +30,10 @@ const STARS: &[u8] = b"***";
 /// Number of leading bytes of each secret used by the fast prefilter. The rest is compared only
 /// where the prefix matches.
 const PREFIX_LENGTH: usize = 12;
+/// With more prefixes than this, the prefilter only uses [`SHORT_PREFIX_LENGTH`] bytes of each.
+/// Building it takes time and memory for every byte.
+const MAX_LONG_PREFIXES: usize = 10_000;
+const SHORT_PREFIX_LENGTH: usize = 4;
 /// Maximum length in bytes of a secret that is matched as a whole. Longer secrets are split into
 /// pieces of this length, because programs do not print them in a single write.
 const MAX_SEARCH_LENGTH: usize = 32 << 10;
@@ -222,8 +226,10 @@ impl Masker {
 
 impl Forms {
     fn new(all: Vec<(Box<[u8]>, MatchScope)>, escaped: EscapedTexts) -> Forms {
-        let whole = all.iter().map(|(form, _)| &form[..form.len().min(PREFIX_LENGTH)]);
-        let prefixes: BTreeSet<&[u8]> = whole.chain(escaped.prefixes()).collect();
+        let count = all.len() + escaped.prefixes().count();
+        let length = if count > MAX_LONG_PREFIXES { SHORT_PREFIX_LENGTH } else { PREFIX_LENGTH };
+        let texts = all.iter().map(|(form, _)| &**form).chain(escaped.prefixes());
+        let prefixes: BTreeSet<&[u8]> = texts.map(|text| &text[..text.len().min(length)]).collect();
         // This can only fail if there are too many patterns. A panic is then better than output
         // with unmasked secrets.
         let built = AhoCorasick::builder().match_kind(MatchKind::LeftmostFirst).build(prefixes);

@@ -184,6 +184,15 @@ fn large_values_are_masked_in_pieces_with_little_memory() {
 }
 
 #[test]
+fn many_values_with_special_characters_need_few_prefixes() {
+    let values: Vec<String> = (0..5000).map(|number| format!("\"'\"'$&token-{number}!")).collect();
+    let masker = Masker::new(values.iter().map(String::as_bytes));
+    assert!(masker.forms.as_ref().unwrap().escaped.prefixes().count() < 1_000_000);
+    let escaped = serde_json::to_string(&values[4711]).unwrap();
+    assert_eq!(masker.mask(&format!("{escaped} {} \"'", values[7])), "\"***\" *** \"'");
+}
+
+#[test]
 fn values_that_are_too_short_are_listed() {
     let values =
         [("pin", "123"), ("port", "5432"), ("ssl", "true"), ("password", "made-up-password")];
