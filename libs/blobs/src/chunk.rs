@@ -176,8 +176,17 @@ impl EncodedChunk {
 
     /// Returns whether this is the first chunk of a manifest, whose ID is the ID of a snapshot.
     pub fn is_snapshot_root(&self) -> bool {
-        self.unpack(&mut Vec::new())
-            .is_ok_and(|content| content.starts_with(&crate::manifest::MAGIC))
+        self.unpack(&mut Vec::new()).is_ok_and(looks_like_root)
+    }
+
+    /// Unpacks a chunk that a manifest refers to. The root of a snapshot counts as missing.
+    ///
+    /// The ID of a snapshot is public, and is also the ID of its root. A crafted manifest could
+    /// otherwise present a foreign root as the content of a file. This would reveal the IDs of the
+    /// other chunks, which are secret.
+    pub(crate) fn unpack_member<'a>(&'a self, buffer: &'a mut Vec<u8>) -> Result<&'a [u8]> {
+        let content = self.unpack(buffer)?;
+        if looks_like_root(content) { Err(Error::Missing { id: self.id }) } else { Ok(content) }
     }
 
     /// Returns the chunk's content, decompressing it into `buffer` if necessary. Returns an error
@@ -217,6 +226,12 @@ impl EncodedChunk {
             false => Err(damaged("its content does not match its ID")),
         }
     }
+}
+
+/// Returns whether a chunk with this content counts as the root of a snapshot. A save never creates
+/// such a chunk from the content of files.
+pub(crate) fn looks_like_root(content: &[u8]) -> bool {
+    content.starts_with(&crate::manifest::MAGIC)
 }
 
 #[cfg(test)]

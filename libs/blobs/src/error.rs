@@ -77,6 +77,12 @@ pub enum Error {
         /// The first directory that exceeds the depth limit.
         path: PathBuf,
     },
+    /// A directory or a stored snapshot exceeds a limit for snapshots.
+    #[error("the snapshot exceeds the limit of {limit}; reduce the files in its directory")]
+    TooLarge {
+        /// The value and the subject of the limit.
+        limit: &'static str,
+    },
     /// The snapshot does not contain the path that should be restored.
     #[error("the snapshot does not contain {}", .path.display())]
     NoSuchPath {
@@ -117,6 +123,7 @@ impl Error {
             Error::Manifest { .. } => "blobs/bad-manifest",
             Error::Unfinished { .. } => "blobs/unfinished-restore",
             Error::TooDeep { .. } => "blobs/too-deep",
+            Error::TooLarge { .. } => "blobs/too-large",
             Error::NoSuchPath { .. } => "blobs/no-such-path",
             Error::Address { .. } => "blobs/address",
             Error::Remote { .. } => "blobs/remote",

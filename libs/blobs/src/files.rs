@@ -1,16 +1,23 @@
 //! Reads single files of a snapshot directly from a store, without a directory on the disk.
 
-use std::collections::HashSet;
+use std::collections::{HashSet, VecDeque};
 use std::ffi::OsString;
 use std::io::{self, Cursor, Read};
-use std::os::unix::ffi::OsStringExt;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
-use crate::manifest::{ManifestReader, Record, Segment};
-use crate::{ChunkId, ChunkStore, Error, Result, SnapshotId};
+use crate::manifest::{ManifestReader, Meta, Record, Segment, check_limit};
+use crate::{ChunkId, ChunkStore, EncodedChunk, Error, Result, SnapshotId};
 
 /// The maximum number of zeros that a reader produces at once for a hole in a sparse file.
 const MAX_HOLE_PIECE: u64 = 1 << 20;
+/// The maximum number of chunks of a file that a reader requests from the store at once.
+const BATCH_SIZE: usize = 8;
+/// The maximum memory for the descriptions of a snapshot's files, in bytes.
+const MAX_MEMORY_BYTES: usize = 128 << 20;
+/// The approximate memory for a file without its path, and for each of its segments, in bytes.
+const FILE_BYTES: usize = 384;
+const SEGMENT_BYTES: usize = 160;
 
 /// The regular files of a snapshot. Symbolic links and other special entries are omitted.
 #[derive(Debug, Default)]
@@ -19,6 +26,7 @@ pub struct SnapshotFiles {
     files: Vec<SnapshotFile>,
     /// All chunks of the snapshot, including those of its manifest.
     chunks: HashSet<ChunkId>,
+    memory: MemoryUse,
 }
 
 /// A regular file in a snapshot.
@@ -35,15 +43,98 @@ pub struct SnapshotFile {
     segments: Vec<Segment>,
 }
 
+/// The approximate memory for descriptions of files, in bytes.
+#[derive(Debug, Default)]
+struct MemoryUse(usize);
+
+impl MemoryUse {
+    fn charge(&mut self, bytes: usize) -> Result<()> {
+        self.0 += bytes;
+        check_limit(self.0, MAX_MEMORY_BYTES, "128 MiB for the list of files in a download")
+    }
+}
+
+impl SnapshotFile {
+    fn new(path: PathBuf, meta: &Meta, size: u64) -> SnapshotFile {
+        let is_executable = meta.mode & 0o100 != 0;
+        SnapshotFile { path, size, is_executable, modified: meta.mtime.0, segments: Vec::new() }
+    }
+
+    /// Searches the manifest of a snapshot for one file, without keeping the others in memory.
+    /// Returns `None` if the entry with this path is not a regular file.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::NoSuchPath`] if there is no such entry, and otherwise the same errors as
+    /// [`SnapshotFiles::open`].
+    pub fn open(
+        id: SnapshotId,
+        store: &dyn ChunkStore,
+        path: &Path,
+    ) -> Result<Option<SnapshotFile>> {
+        let mut manifest = ManifestReader::new(id, store)?;
+        let mut record = find_entry(&mut manifest, path)?;
+        if let Record::Link { to, .. } = record {
+            manifest = ManifestReader::new(id, store)?;
+            record = find_linked_file(&mut manifest, to)?;
+        }
+        let Record::File { meta, size, .. } = record else { return Ok(None) };
+        let mut file = SnapshotFile::new(path.to_owned(), &meta, size);
+        let mut memory = MemoryUse::default();
+        while let Some(Record::Segment(segment)) = manifest.next()? {
+            memory.charge(SEGMENT_BYTES)?;
+            file.segments.push(segment);
+        }
+        Ok(Some(file))
+    }
+}
+
+/// Reads a manifest from its start up to the entry with this path, and returns its record.
+fn find_entry(manifest: &mut ManifestReader<'_>, path: &Path) -> Result<Record> {
+    // The first record is the saved directory, whose name is empty.
+    let mut names = path.iter().map(OsStrExt::as_bytes);
+    let mut wanted: &[u8] = b"";
+    // The depth inside a directory that does not lead to the entry.
+    let mut skipped_depth = 0_usize;
+    while let Some(record) = manifest.next()? {
+        let is_directory = matches!(record, Record::Directory { .. });
+        if skipped_depth == 0 && record.name() == Some(wanted) {
+            match names.next() {
+                None => return Ok(record),
+                Some(name) if is_directory => wanted = name,
+                Some(_) => break,
+            }
+        } else if is_directory {
+            skipped_depth += 1;
+        } else if matches!(record, Record::End) {
+            let Some(depth) = skipped_depth.checked_sub(1) else { break };
+            skipped_depth = depth;
+        }
+    }
+    Err(Error::NoSuchPath { path: path.to_owned() })
+}
+
+/// Reads a manifest from its start up to the file that hard links refer to with `index`.
+fn find_linked_file(manifest: &mut ManifestReader<'_>, mut index: u64) -> Result<Record> {
+    while let Some(record) = manifest.next()? {
+        if matches!(record, Record::File { linked: true, .. }) {
+            let Some(remaining) = index.checked_sub(1) else { return Ok(record) };
+            index = remaining;
+        }
+    }
+    Err(manifest.bad("a hard link refers to an unknown file"))
+}
+
 impl SnapshotFiles {
     /// Reads the manifest of a snapshot.
     ///
     /// # Errors
     ///
-    /// Returns an error if a chunk of the manifest is missing or damaged, or if it is invalid.
+    /// Returns an error if a chunk of the manifest is missing or damaged, if it is invalid, or if
+    /// the list of files needs too much memory.
     pub fn open(id: SnapshotId, store: &dyn ChunkStore) -> Result<SnapshotFiles> {
         let mut manifest = ManifestReader::new(id, store)?;
-        let SnapshotFiles { mut files, mut chunks } = SnapshotFiles::default();
+        let SnapshotFiles { mut files, mut chunks, mut memory } = SnapshotFiles::default();
         let mut directory = PathBuf::new();
         // The positions in `files` of the files that have further hard links.
         let mut linked_files = Vec::new();
@@ -53,15 +144,12 @@ impl SnapshotFiles {
                 Record::End => drop(directory.pop()),
                 Record::File { name, meta, size, linked } => {
                     linked_files.extend(linked.then_some(files.len()));
-                    files.push(SnapshotFile {
-                        path: directory.join(OsString::from_vec(name)),
-                        size,
-                        is_executable: meta.mode & 0o100 != 0,
-                        modified: meta.mtime.0,
-                        segments: Vec::new(),
-                    });
+                    let path = directory.join(OsString::from_vec(name));
+                    memory.charge(FILE_BYTES + path.capacity())?;
+                    files.push(SnapshotFile::new(path, &meta, size));
                 }
                 Record::Segment(segment) => {
+                    memory.charge(SEGMENT_BYTES)?;
                     chunks.extend(segment.chunk());
                     if let Some(file) = files.last_mut() {
                         file.segments.push(segment);
@@ -69,16 +157,23 @@ impl SnapshotFiles {
                 }
                 Record::Link { name, to } => {
                     let first = usize::try_from(to).ok().and_then(|to| linked_files.get(to));
-                    let first = first.and_then(|at| files.get(*at)).cloned();
+                    let Some(first) = first.and_then(|at| files.get(*at)) else { continue };
                     let path = directory.join(OsString::from_vec(name));
-                    files.extend(first.map(|first| SnapshotFile { path, ..first }));
+                    let segment_bytes = first.segments.len() * SEGMENT_BYTES;
+                    memory.charge(FILE_BYTES + path.capacity() + segment_bytes)?;
+                    files.push(SnapshotFile { path, segments: first.segments.clone(), ..*first });
                 }
                 Record::Symlink { .. } | Record::Fifo { .. } | Record::Device { .. } => {}
             }
         }
         chunks.extend(manifest.chunks.drain(..));
-        files.sort_by(|one, other| one.path.cmp(&other.path));
-        Ok(SnapshotFiles { files, chunks })
+        // The order of a manifest is already the order of the paths.
+        Ok(SnapshotFiles { files, chunks, memory })
+    }
+
+    /// Returns the approximate memory that this list occupies, in bytes.
+    pub fn memory_bytes(&self) -> usize {
+        self.memory.0
     }
 
     /// Returns all files, sorted by path.
@@ -104,12 +199,19 @@ pub struct ContentReader<'a> {
     store: &'a dyn ChunkStore,
     cached_id: Option<ChunkId>,
     cached_content: Vec<u8>,
+    /// The chunks that were requested ahead for the next segments.
+    prefetched: VecDeque<EncodedChunk>,
 }
 
 impl<'a> ContentReader<'a> {
     /// Creates a reader for files whose chunks are in `store`.
     pub fn new(store: &'a dyn ChunkStore) -> ContentReader<'a> {
-        ContentReader { store, cached_id: None, cached_content: Vec::new() }
+        ContentReader {
+            store,
+            cached_id: None,
+            cached_content: Vec::new(),
+            prefetched: VecDeque::new(),
+        }
     }
 
     /// Returns the content of a file as a stream. A missing or damaged chunk causes an I/O error.
@@ -117,11 +219,24 @@ impl<'a> ContentReader<'a> {
         FileContent { reader: self, segments: &file.segments, zeros: 0, piece: Cursor::default() }
     }
 
-    /// Returns `length` bytes of a chunk, starting at `offset`.
-    fn read_range(&mut self, id: ChunkId, offset: u32, length: u32) -> Result<Vec<u8>> {
+    /// Returns `length` bytes of a chunk, starting at `offset`. `next` contains the segments that
+    /// will be read afterwards.
+    fn read_range(
+        &mut self,
+        id: ChunkId,
+        offset: u32,
+        length: u32,
+        next: &[Segment],
+    ) -> Result<Vec<u8>> {
         if self.cached_id != Some(id) {
-            let chunk = self.store.get(&[id])?.pop().ok_or(Error::Missing { id })?;
-            self.cached_content = chunk.unpack(&mut Vec::new())?.to_vec();
+            if self.prefetched.front().is_none_or(|chunk| chunk.id != id) {
+                let mut ids = vec![id];
+                ids.extend(next.iter().take(BATCH_SIZE - 1).filter_map(Segment::chunk));
+                ids.dedup();
+                self.prefetched = self.store.get(&ids)?.into();
+            }
+            let chunk = self.prefetched.pop_front().ok_or(Error::Missing { id })?;
+            self.cached_content = chunk.unpack_member(&mut Vec::new())?.to_vec();
             self.cached_id = Some(id);
         }
         let range = offset as usize..offset as usize + length as usize;
@@ -147,10 +262,13 @@ impl FileContent<'_, '_> {
                 None => return Ok(None),
                 Some(Segment::Hole { length }) => self.zeros = *length,
                 Some(Segment::Chunk { id, length }) => {
-                    return self.reader.read_range(*id, 0, *length).map(Some);
+                    return self.reader.read_range(*id, 0, *length, self.segments).map(Some);
                 }
                 Some(Segment::Part(part)) => {
-                    return self.reader.read_range(part.id, part.offset, part.length).map(Some);
+                    return self
+                        .reader
+                        .read_range(part.id, part.offset, part.length, self.segments)
+                        .map(Some);
                 }
             }
         }
@@ -197,6 +315,16 @@ mod tests {
             let mut content = Vec::new();
             reader.read(files.find(Path::new(name)).unwrap()).read_to_end(&mut content).unwrap();
             assert!(content == std::fs::read(dir.join(name)).unwrap(), "{name}");
+
+            let single = SnapshotFile::open(id, &store, Path::new(name)).unwrap().unwrap();
+            let mut again = Vec::new();
+            reader.read(&single).read_to_end(&mut again).unwrap();
+            assert!(again == content, "{name}");
+        }
+        let open = |path: &str| SnapshotFile::open(id, &store, Path::new(path));
+        assert!(open("a").unwrap().is_none() && open("soft").unwrap().is_none());
+        for path in ["large", "a/empty", "a.txt/empty", "z"] {
+            assert_eq!(open(path).unwrap_err().code(), "blobs/no-such-path", "{path}");
         }
         chunks_of(id, &store, &mut |chunk| assert!(files.contains_chunk(&chunk))).unwrap();
     }

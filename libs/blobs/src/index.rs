@@ -23,6 +23,8 @@ const MAGIC: [u8; 8] = *b"TNNINDX\x01";
 /// Maximum number of file segments in an index, which caps its memory use at about 200 MB. Files
 /// that do not fit in the index are reread on every save.
 const MAX_SEGMENTS: usize = 4 << 20;
+/// Maximum size of the extended attributes of a file in an index, in bytes.
+const MAX_XATTR_BYTES: usize = 4 << 10;
 
 /// An index for skipping unchanged files in a directory. For each file, it records the size,
 /// timestamps, inode and content chunks.
@@ -58,7 +60,9 @@ impl SnapshotIndex {
     }
 
     pub(crate) fn insert(&mut self, path: &[u8], known: IndexEntry) {
-        if self.segments + known.content.len() <= MAX_SEGMENTS {
+        let xattr_bytes: usize =
+            known.xattrs.iter().map(|(name, value)| name.len() + value.len()).sum();
+        if self.segments + known.content.len() <= MAX_SEGMENTS && xattr_bytes <= MAX_XATTR_BYTES {
             self.segments += known.content.len();
             self.files.insert(path.into(), known);
         }

@@ -43,7 +43,10 @@ pub use local::{DamagedArea, LocalStore, StoreSize, SweepResult};
 pub use object::ObjectStore;
 pub use options::{Options, Progress};
 pub use remove::remove;
-pub use restore::{Entry, MARKER, RestoreResult, chunks_of, is_unfinished, list, restore};
+pub use restore::{
+    Entry, Listing, MARKER, RestoreResult, chunks_of, is_unfinished, list, list_first, restore,
+    sorted_chunks_of,
+};
 pub use save::{Description, SaveResult, save};
 pub use store::{ChunkStore, SharedChunk, SharedFile};
 

@@ -8,15 +8,17 @@
 //! directory therefore have the same chunks in each snapshot. Lists of chunk IDs refer to these
 //! chunks. The first list is in the root chunk, whose ID is the ID of the snapshot.
 //!
-//! Manifests from other machines are not trusted: the module [`read`] checks all data and limits
-//! all lengths.
+//! Manifests from other machines are not trusted: the module [`read`] checks all data, and
+//! [`budget`] limits its size.
 
+mod budget;
 mod codec;
 mod read;
 #[cfg(test)]
 mod tests;
 mod write;
 
+pub(crate) use budget::{SnapshotBudget, check_limit};
 pub(crate) use codec::{Decoder, Encode};
 pub(crate) use read::ManifestReader;
 pub(crate) use write::ManifestWriter;
@@ -97,6 +99,21 @@ pub(crate) struct Part {
     pub length: u32,
     /// The hash of this part.
     pub hash: ChunkId,
+}
+
+impl Record {
+    /// Returns the name of the entry, or `None` if the record describes no entry.
+    pub fn name(&self) -> Option<&[u8]> {
+        match self {
+            Record::End | Record::Segment(_) => None,
+            Record::Directory { name, .. }
+            | Record::File { name, .. }
+            | Record::Symlink { name, .. }
+            | Record::Link { name, .. }
+            | Record::Fifo { name, .. }
+            | Record::Device { name, .. } => Some(name),
+        }
+    }
 }
 
 impl Segment {

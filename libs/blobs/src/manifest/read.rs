@@ -3,21 +3,12 @@
 use std::collections::VecDeque;
 
 use super::codec::DecodeError;
-use super::{Decoder, MAGIC, MAX_HEIGHT, MAX_LIST, Record};
+use super::{Decoder, MAGIC, MAX_HEIGHT, MAX_LIST, Record, SnapshotBudget};
 use crate::options::MAX_DEPTH;
 use crate::{ChunkId, ChunkStore, Error, Result, SnapshotId};
 
 /// Batch size for requests to the store, in chunks.
 const BATCH_SIZE: usize = 16;
-
-/// Maximum total size of a manifest's chunks in bytes, enough for about fifty million files.
-///
-/// A manifest can list the same chunk repeatedly, so without this limit a tiny manifest could keep
-/// a reader busy forever.
-const MAX_MANIFEST_SIZE: u64 = if cfg!(test) { 64 << 20 } else { 16 << 30 };
-/// Every chunk counts as at least this many bytes towards `MAX_MANIFEST_SIZE`. This limits the
-/// number of tiny chunks in a manifest.
-const MIN_COUNTED_SIZE: usize = 8 << 10;
 
 /// Reads the records of a snapshot's manifest in order.
 pub(crate) struct ManifestReader<'a> {
@@ -32,8 +23,7 @@ pub(crate) struct ManifestReader<'a> {
     /// Prefetched chunks of encoded records.
     got: VecDeque<Vec<u8>>,
     order: RecordOrder,
-    /// The number of bytes that may still be read before the size limit of a manifest is exceeded.
-    left: u64,
+    budget: SnapshotBudget,
     /// The IDs of the manifest chunks read so far. The caller drains this list.
     pub chunks: Vec<ChunkId>,
 }
@@ -48,10 +38,13 @@ impl<'a> ManifestReader<'a> {
             at: 0,
             got: VecDeque::new(),
             order: RecordOrder::default(),
-            left: MAX_MANIFEST_SIZE,
-            chunks: Vec::new(),
+            budget: SnapshotBudget::default(),
+            chunks: vec![id.0],
         };
-        let root = reader.get(&[id.0])?.pop().unwrap_or_default();
+        let root = store.get(&[id.0])?.pop().ok_or(Error::Missing { id: id.0 })?;
+        let mut buffer = Vec::new();
+        let root = root.unpack(&mut buffer)?;
+        reader.budget.charge_chunk(root.len())?;
         let body = root.strip_prefix(MAGIC.as_slice());
         let body = body.ok_or_else(|| reader.bad("it has an unknown format"))?;
         match body.split_first() {
@@ -78,17 +71,28 @@ impl<'a> ManifestReader<'a> {
             rest = Decoder(&self.stream[self.at..]);
             match rest.record() {
                 Ok(record) => {
-                    self.at = self.stream.len() - rest.0.len();
+                    let size = self.stream.len() - self.at - rest.0.len();
+                    self.at += size;
                     self.order.check(&record).map_err(|reason| self.bad(reason))?;
+                    self.budget.charge_record(&record, size)?;
                     return Ok(Some(record));
                 }
-                Err(DecodeError::Incomplete) if self.more()? => {}
-                Err(DecodeError::Incomplete) => {
-                    return Err(self.bad("its last record is incomplete"));
-                }
+                Err(DecodeError::Incomplete) => self.extend_record()?,
                 Err(DecodeError::Invalid(reason)) => return Err(self.bad(reason)),
             }
         }
+    }
+
+    /// Reads more of an incomplete record. Its buffered part at least doubles, so that a record in
+    /// many small chunks is only decoded a few times.
+    fn extend_record(&mut self) -> Result<()> {
+        let buffered = self.stream.len() - self.at;
+        SnapshotBudget::check_record_size(buffered)?;
+        if !self.more()? {
+            return Err(self.bad("its last record is incomplete"));
+        }
+        while self.stream.len() < 2 * buffered && self.more()? {}
+        Ok(())
     }
 
     /// Reads the next chunk with encoded records. Returns `false` if there is none.
@@ -133,9 +137,8 @@ impl<'a> ManifestReader<'a> {
         let packed = self.store.get(ids)?;
         let mut contents = Vec::with_capacity(packed.len());
         for packed in &packed {
-            let content = packed.unpack(&mut buffer)?.to_vec();
-            let left = self.left.checked_sub(content.len().max(MIN_COUNTED_SIZE) as u64);
-            self.left = left.ok_or_else(|| self.bad("it is too long"))?;
+            let content = packed.unpack_member(&mut buffer)?.to_vec();
+            self.budget.charge_chunk(content.len())?;
             contents.push(content);
         }
         Ok(contents)

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Encode, MAGIC, MAX_LIST, Record};
+use super::{Encode, MAGIC, MAX_LIST, Record, SnapshotBudget};
 use crate::save::chunking;
 use crate::{ChunkId, EncodedChunk, Result};
 
@@ -20,15 +20,23 @@ pub(crate) struct ManifestWriter<'a> {
     keep: &'a mut dyn FnMut(Bytes) -> Result<ChunkId>,
     stream: Vec<u8>,
     ids: Vec<ChunkId>,
+    budget: SnapshotBudget,
 }
 
 impl<'a> ManifestWriter<'a> {
     pub fn new(keep: &'a mut dyn FnMut(Bytes) -> Result<ChunkId>) -> ManifestWriter<'a> {
-        ManifestWriter { keep, stream: Vec::new(), ids: Vec::new() }
+        ManifestWriter {
+            keep,
+            stream: Vec::new(),
+            ids: Vec::new(),
+            budget: SnapshotBudget::default(),
+        }
     }
 
     pub fn push(&mut self, record: &Record) -> Result<()> {
+        let start = self.stream.len();
         self.stream.record(record);
+        self.budget.charge_record(record, self.stream.len() - start)?;
         if self.stream.len() >= SPLIT_THRESHOLD { self.cut(false) } else { Ok(()) }
     }
 
@@ -41,8 +49,14 @@ impl<'a> ManifestWriter<'a> {
             self.stream.extend_from_slice(&stream[open]);
         }
         for chunk in chunks {
-            self.ids.push((self.keep)(stream.slice(chunk))?);
+            self.add_chunk(stream.slice(chunk))?;
         }
+        Ok(())
+    }
+
+    fn add_chunk(&mut self, content: Bytes) -> Result<()> {
+        self.budget.charge_chunk(content.len())?;
+        self.ids.push((self.keep)(content)?);
         Ok(())
     }
 
@@ -65,13 +79,14 @@ impl<'a> ManifestWriter<'a> {
                 // changes.
                 let ends = id.0[31] == 0 && id.0[30] < 64 && list.len() >= 64 * 32;
                 if ends || list.len() == MAX_LIST * 32 || at + 1 == ids.len() {
-                    self.ids.push((self.keep)(std::mem::take(&mut list).into())?);
+                    self.add_chunk(std::mem::take(&mut list).into())?;
                 }
             }
             height += 1;
         }
         root.push(height);
         self.ids.iter().for_each(|id| root.extend_from_slice(&id.0));
+        self.budget.charge_chunk(root.len())?;
         EncodedChunk::new(&root)
     }
 }

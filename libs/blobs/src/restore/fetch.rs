@@ -81,7 +81,7 @@ fn write(shared: &RestoreContext<'_>, job: &[FilePart<'_>], buffer: &mut Vec<u8>
         shared.check()?;
         for packed in shared.store.get(ids)? {
             shared.fetched_bytes.fetch_add(packed.bytes.len() as u64, Ordering::Relaxed);
-            let content = packed.unpack(buffer)?;
+            let content = packed.unpack_member(buffer)?;
             for want in wanted.get(&packed.id).into_iter().flatten() {
                 let end = (want.from + want.length) as usize;
                 let part = content.get(want.from as usize..end);

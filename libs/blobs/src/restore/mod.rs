@@ -21,7 +21,6 @@ mod selection;
 mod shared;
 mod target;
 
-use std::collections::HashSet;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 use std::sync::Arc;
@@ -32,7 +31,7 @@ use rustix::fs::AtFlags;
 use crate::manifest::{ManifestReader, Meta, Record, Segment};
 use crate::{ChunkId, ChunkStore, Error, Options, Result, SnapshotId, SnapshotIndex, sys};
 use entry::EntryWriter;
-pub use list::{Entry, list};
+pub use list::{Entry, Listing, list, list_first};
 use selection::Selection;
 use shared::RestoreContext;
 
@@ -169,25 +168,50 @@ fn remove_marker(top: &OwnedFd, meta: &Meta, dir: &Path) -> Result<()> {
 }
 
 /// Calls `tell` once for each chunk that a snapshot needs, including those of its manifest. Garbage
-/// collection must not remove these chunks.
+/// collection must not remove these chunks. After an error, it is called for the chunks found so far.
 pub fn chunks_of(
     id: SnapshotId,
     store: &dyn ChunkStore,
     tell: &mut dyn FnMut(ChunkId),
 ) -> Result<()> {
+    let mut chunks = Vec::new();
+    let result = collect_chunks(id, store, &mut chunks);
+    sort_unique(chunks).into_iter().for_each(tell);
+    result
+}
+
+/// Returns the sorted IDs of the chunks that a snapshot needs, including those of its manifest.
+pub fn sorted_chunks_of(id: SnapshotId, store: &dyn ChunkStore) -> Result<Vec<ChunkId>> {
+    let mut chunks = Vec::new();
+    collect_chunks(id, store, &mut chunks)?;
+    Ok(sort_unique(chunks))
+}
+
+/// Appends the IDs of a snapshot's chunks to a list, which needs less memory than a set.
+fn collect_chunks(id: SnapshotId, store: &dyn ChunkStore, chunks: &mut Vec<ChunkId>) -> Result<()> {
     let mut manifest = ManifestReader::new(id, store)?;
-    let mut told = HashSet::new();
-    loop {
-        let record = manifest.next()?;
-        manifest.chunks.drain(..).filter(|id| told.insert(*id)).for_each(&mut *tell);
-        match record {
-            Some(Record::Segment(segment)) => {
-                segment.chunk().filter(|id| told.insert(*id)).into_iter().for_each(&mut *tell);
+    let result = loop {
+        match manifest.next() {
+            Ok(Some(Record::Segment(segment))) => {
+                if let Some(chunk) = segment.chunk()
+                    && chunks.last() != Some(&chunk)
+                {
+                    chunks.push(chunk);
+                }
             }
-            Some(_) => {}
-            None => return Ok(()),
+            Ok(Some(_)) => {}
+            end => break end.map(drop),
         }
-    }
+    };
+    chunks.append(&mut manifest.chunks);
+    result
+}
+
+fn sort_unique(mut chunks: Vec<ChunkId>) -> Vec<ChunkId> {
+    chunks.sort_unstable();
+    chunks.dedup();
+    chunks.shrink_to_fit();
+    chunks
 }
 
 /// A part of a file that a worker thread must write.

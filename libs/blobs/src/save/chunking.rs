@@ -9,6 +9,8 @@ use std::ops::Range;
 
 use fastcdc::v2020::FastCDC;
 
+use crate::chunk::looks_like_root;
+
 /// Minimum, average and maximum size of a chunk of a file, in bytes.
 const FILE_CHUNK_SIZES: [usize; 3] = [32 << 10, 128 << 10, 512 << 10];
 /// Minimum, average and maximum size of a manifest chunk, in bytes. They are smaller than file
@@ -26,9 +28,18 @@ pub(crate) const MAX_FILES_PER_CHUNK: usize = 256;
 /// it in parallel.
 pub(crate) const SLICE_SIZE: u64 = 8 << 20;
 
-/// Splits a part of a file into chunks.
+/// Splits a part of a file into chunks. A chunk that would look like the root of a snapshot is split
+/// again after its first byte.
 pub(crate) fn split_file(content: &[u8]) -> Vec<Range<usize>> {
-    cut(content, FILE_CHUNK_SIZES)
+    let mut chunks = Vec::new();
+    for mut chunk in cut(content, FILE_CHUNK_SIZES) {
+        if looks_like_root(&content[chunk.clone()]) {
+            chunks.push(chunk.start..chunk.start + 1);
+            chunk.start += 1;
+        }
+        chunks.push(chunk);
+    }
+    chunks
 }
 
 /// Splits a part of a manifest into chunks.

@@ -14,6 +14,7 @@ use super::chunking;
 use super::plan::ReadJob;
 use super::upload::ChunkBatch;
 use super::walk::{self, Item, ItemKind};
+use crate::chunk::looks_like_root;
 use crate::manifest::{Part, Segment, Xattrs};
 use crate::{ChunkId, Error, Options, Result, sys};
 
@@ -125,10 +126,16 @@ impl<'a> Reader<'a> {
             }
         }
         self.bytes += content.len() as u64;
+        // An unused first byte distinguishes the chunk from the root of a snapshot.
+        let padding = usize::from(looks_like_root(&content));
+        if padding > 0 {
+            content.insert(0, 0);
+        }
         let content = Bytes::from(content);
         let of = content.len() as u32;
         let id = if of == 0 { None } else { Some(self.batch.add(content.clone())?) };
         for (item, range, xattrs, steady) in parts {
+            let range = range.start + padding..range.end + padding;
             let length = range.len() as u32;
             let segment = id.filter(|_| length > 0).map(|id| match length == of {
                 true => Segment::Chunk { id, length },

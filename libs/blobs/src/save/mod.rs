@@ -81,8 +81,8 @@ pub struct SaveResult {
 /// # Errors
 ///
 /// Returns an error if a directory cannot be read, if a restore has left the directory incomplete
-/// ([`Error::Unfinished`]), or if the store returns an error. In these cases, there is no snapshot.
-/// Chunks that were already stored are harmless.
+/// ([`Error::Unfinished`]), if it exceeds a limit ([`Error::TooLarge`]), or if the store returns an
+/// error. In these cases, there is no snapshot. Chunks that were already stored are harmless.
 pub fn save(
     dir: &Path,
     store: &dyn ChunkStore,

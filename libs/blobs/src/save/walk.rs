@@ -9,7 +9,7 @@ use rustix::fs::{FileType, Stat, readlinkat};
 use rustix::io::Errno;
 
 use crate::index::FileState;
-use crate::manifest::{Meta, Segment};
+use crate::manifest::{Meta, Segment, SnapshotBudget};
 use crate::options::MAX_DEPTH;
 use crate::{Error, FoundEntry, Options, Result, SharedFile, restore, sys};
 
@@ -78,6 +78,8 @@ pub(crate) struct DirectoryWalk<'a> {
     /// Maps the device and inode of each file with multiple hard links to its index in the item
     /// list.
     linked: HashMap<(u64, u64), usize>,
+    /// Limits the paths in memory, before the manifest is written.
+    budget: SnapshotBudget,
 }
 
 impl<'a> DirectoryWalk<'a> {
@@ -92,6 +94,7 @@ impl<'a> DirectoryWalk<'a> {
             root,
             options,
             linked: HashMap::new(),
+            budget: SnapshotBudget::default(),
         };
         let stat = rustix::fs::fstat(dir).map_err(Error::io("read the metadata", root))?;
         walk.directory(dir, Vec::new(), b"", &stat, 0)?;
@@ -146,6 +149,7 @@ impl<'a> DirectoryWalk<'a> {
                 self.ignored += 1;
                 continue;
             }
+            self.budget.charge_path(path.len() + name.len())?;
             if is_directory {
                 match sys::open_dir(dir, &name) {
                     Ok(dir) => {
