@@ -1,6 +1,6 @@
 //! Converts chunks of workspace snapshots from and to protobuf messages, and checks them.
 
-use tenon_blobs::{ChunkId, ChunkStore, EncodedChunk, Error, SnapshotId};
+use tenon_blobs::{ChunkId, EncodedChunk, Error};
 use tenon_fault::{Fault, Result};
 use tenon_proto::agent::v1::{ChunkIds, Chunks, PackedChunk};
 
@@ -47,38 +47,9 @@ pub fn to_fault(error: &Error) -> Fault {
         Error::Missing { .. } => "not-found/chunk",
         Error::Damaged { .. } => "invalid/chunk",
         Error::NoSpace { .. } => "overloaded/blobs-full",
+        Error::TooLarge { .. } => "too-large/snapshot",
         Error::Remote { .. } => "unavailable/blobs",
         _ => "internal/blobs",
     };
     Fault::new(code, error.to_string())
-}
-
-/// A view of a store for reading one snapshot, in which the roots of all other snapshots are missing.
-///
-/// The ID of a snapshot is public, and is also the ID of its root chunk. Without this view, a
-/// crafted manifest could present the root of a foreign snapshot as the content of a file. This
-/// would reveal the IDs of the other chunks, which are secret.
-pub struct SingleSnapshot<S> {
-    /// The store with the chunks of all snapshots.
-    pub store: S,
-    /// The snapshot that is read.
-    pub id: SnapshotId,
-}
-
-impl<S: ChunkStore> ChunkStore for SingleSnapshot<S> {
-    fn missing(&self, ids: &[ChunkId]) -> tenon_blobs::Result<Vec<ChunkId>> {
-        self.store.missing(ids)
-    }
-
-    fn put(&self, chunks: &[EncodedChunk]) -> tenon_blobs::Result<()> {
-        self.store.put(chunks)
-    }
-
-    fn get(&self, ids: &[ChunkId]) -> tenon_blobs::Result<Vec<EncodedChunk>> {
-        let chunks = self.store.get(ids)?;
-        match chunks.iter().find(|chunk| chunk.id != self.id.0 && chunk.is_snapshot_root()) {
-            Some(foreign) => Err(Error::Missing { id: foreign.id }),
-            None => Ok(chunks),
-        }
-    }
 }

@@ -63,7 +63,7 @@ mod trust;
 mod verification_policies;
 mod workspaces;
 
-pub use blobs::Holder;
+pub use blobs::{ClusterChunks, Holder};
 pub use blocking::blocking;
 pub use cluster_change::ClusterChange;
 pub use cluster_status::Readiness;

@@ -67,7 +67,7 @@ impl Handle {
         only: bool,
         deadline: Instant,
     ) -> Result<StartedRun> {
-        self.check_snapshots(&prepared.submission, deadline).await?;
+        self.check_snapshots(&prepared.submission, &origin, deadline).await?;
         self.start(*prepared, origin, key, only, deadline).await
     }
 
@@ -168,7 +168,7 @@ impl Handle {
         };
         let (prepared, origin) = blocking(prepare).await?;
         if is_new {
-            self.check_snapshots(&prepared.submission, deadline).await?;
+            self.check_snapshots(&prepared.submission, &origin, deadline).await?;
         }
         self.start(prepared, origin, key, false, deadline).await
     }

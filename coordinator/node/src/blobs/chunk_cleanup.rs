@@ -100,7 +100,7 @@ impl Handle {
         blobs: &Blobs,
         needed: &BTreeSet<SnapshotId>,
     ) -> tenon_blobs::Result<()> {
-        let cluster = ClusterChunks(self.clone());
+        let cluster = ClusterChunks::new(self);
         let mut live: HashSet<ChunkId> = HashSet::new();
         for snapshot in needed {
             let result = chunks_of(*snapshot, &cluster, &mut |id| {
@@ -109,10 +109,12 @@ impl Handle {
             match result {
                 Ok(()) => {}
                 Err(
-                    error
-                    @ (Error::Missing { .. } | Error::Damaged { .. } | Error::Manifest { .. }),
+                    error @ (Error::Missing { .. }
+                    | Error::Damaged { .. }
+                    | Error::Manifest { .. }
+                    | Error::TooLarge { .. }),
                 ) => {
-                    tracing::warn!(%snapshot, %error, "a workspace snapshot is damaged or incomplete");
+                    tracing::warn!(%snapshot, %error, "a workspace snapshot is damaged, incomplete or too large");
                 }
                 Err(error) => return Err(error),
             }

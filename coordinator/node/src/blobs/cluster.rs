@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use tenon_blobs::{ChunkId, ChunkStore, EncodedChunk, Error, Result, SnapshotId, chunks_of};
-use tenon_engine::Submission;
+use tenon_blobs::{ChunkId, ChunkStore, EncodedChunk, Error, Result, SnapshotId, sorted_chunks_of};
+use tenon_engine::{Submission, VerifiedOrigin};
 use tenon_fault::Fault;
-use tenon_replica::history::namespace_of;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
+use tokio_util::sync::CancellationToken;
 
 use super::Blobs;
-use crate::chunks::{SingleSnapshot, to_fault};
+use crate::chunks::to_fault;
 use crate::{Handle, blocking};
 
 /// The maximum number of chunks in one request.
@@ -18,17 +18,30 @@ const MAX_CHUNKS_PER_REQUEST: usize = 8;
 /// The maximum number of chunk IDs in one request.
 const MAX_IDS_PER_REQUEST: usize = 4096;
 
-/// A view of the workspace chunks on all nodes of the cluster, accessed through this node.
-pub(super) struct ClusterChunks(pub Handle);
+/// A view of the workspace chunks on all nodes of the cluster, accessed through this node. Its
+/// methods block, and must not be called on an async worker thread.
+pub struct ClusterChunks {
+    node: Handle,
+    /// Cancelled when nobody waits for the result any more. All further requests then fail.
+    abandoned: CancellationToken,
+}
 
 impl ClusterChunks {
+    /// Creates a store that sends its requests through `node`.
+    pub fn new(node: &Handle) -> ClusterChunks {
+        ClusterChunks { node: node.clone(), abandoned: CancellationToken::new() }
+    }
+
     fn wait<T>(
         &self,
         action: &str,
         id: Option<ChunkId>,
         work: impl Future<Output = tenon_fault::Result<T>>,
     ) -> Result<T> {
-        self.0.shared.runtime.block_on(work).map_err(|fault: Fault| match (fault.code(), id) {
+        if self.abandoned.is_cancelled() {
+            return Err(Error::Cancelled);
+        }
+        self.node.shared.runtime.block_on(work).map_err(|fault: Fault| match (fault.code(), id) {
             ("not-found/chunk", Some(id)) => Error::Missing { id },
             _ => Error::Remote { action: action.to_owned(), reason: fault.to_string() },
         })
@@ -36,73 +49,101 @@ impl ClusterChunks {
 }
 
 impl Handle {
-    /// Checks that the snapshots with which a run starts exist, are complete, and may be used in
-    /// its namespace. Also marks their chunks as used, which protects them from deletion until the
-    /// run refers to them.
+    /// Calls `read` with the chunks of the cluster on a separate thread. If the future is dropped,
+    /// for example at the deadline of a request, the next access to a chunk fails.
+    pub async fn read_chunks<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&dyn ChunkStore) -> tenon_fault::Result<T> + Send + 'static,
+    ) -> tenon_fault::Result<T> {
+        let store = ClusterChunks::new(self);
+        let _cancel_on_drop = store.abandoned.clone().drop_guard();
+        blocking(move || read(&store)).await
+    }
+
+    /// Like [`Handle::read_chunks`], but waits while too many other calls are in progress, because
+    /// a manifest can need much time and memory.
+    pub async fn read_manifest<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&dyn ChunkStore) -> tenon_fault::Result<T> + Send + 'static,
+    ) -> tenon_fault::Result<T> {
+        let permits = self.shared.chunk_peers.manifest_reads.clone();
+        let permit = permits.acquire_owned().await.map_err(Fault::internal)?;
+        self.read_chunks(move |store| {
+            let _permit = permit;
+            read(store)
+        })
+        .await
+    }
+
+    /// Checks that a run with this origin may start with its snapshots, and then that they are
+    /// complete. Also marks their chunks as used, which protects them from deletion until the run
+    /// refers to them.
     ///
     /// With an object store, only the directory listing is checked, because a full check would need
     /// one request per chunk. New chunks are kept there for days anyway.
     pub(crate) async fn check_snapshots(
         &self,
         submission: &Submission,
+        origin: &VerifiedOrigin,
         deadline: Instant,
     ) -> tenon_fault::Result<()> {
-        let snapshots: BTreeSet<String> = submission.snapshots().map(str::to_owned).collect();
+        let parse = |text: &str| text.parse().map_err(|_| missing_snapshot(text));
+        let snapshots: BTreeSet<SnapshotId> =
+            submission.snapshots().map(parse).collect::<tenon_fault::Result<_>>()?;
         if snapshots.is_empty() {
             return Ok(());
         }
-        let is_shared = matches!(self.require_member()?.blobs, Blobs::Shared(_));
-        let handle = self.clone();
-        let look = move || {
-            let mut complete = Vec::new();
-            for text in snapshots {
-                let not_there = || {
-                    let message = format!("snapshot {text} is missing or incomplete");
-                    Fault::new("not-found/snapshot", message)
-                        .hint("upload the directory again: tenon run -w NAME=DIR")
-                        .field("workspaces")
-                };
-                let id: SnapshotId = text.parse().map_err(|_| not_there())?;
-                let cluster = SingleSnapshot { store: ClusterChunks(handle.clone()), id };
-                let mut chunks = Vec::new();
-                chunks_of(id, &cluster, &mut |id| chunks.push(id)).map_err(
-                    |error| match error {
-                        Error::Remote { .. } => to_fault(&error),
-                        _ => not_there(),
-                    },
-                )?;
-                for ids in chunks.chunks(MAX_IDS_PER_REQUEST).filter(|_| !is_shared) {
-                    let missing = cluster.missing(ids).map_err(|error| to_fault(&error))?;
-                    if !missing.is_empty() {
-                        return Err(not_there());
-                    }
-                }
-                complete.push(id);
+        let checks_content = matches!(self.require_member()?.blobs, Blobs::Own(_));
+        let check = async {
+            self.check_snapshot_owners(origin, &snapshots, deadline).await?;
+            for id in snapshots {
+                self.read_manifest(move |store| check_complete(id, store, checks_content)).await?;
             }
-            Ok(complete)
+            Ok(())
         };
-        let namespace = namespace_of(submission);
-        for id in blocking(look).await? {
-            self.check_snapshot_owner(&namespace, id, deadline).await?;
-        }
-        Ok(())
+        timeout_at(deadline, check).await.unwrap_or_else(|_| Err(Fault::deadline()))
     }
+}
+
+/// Fails unless the manifest of a snapshot is valid. With `checks_content`, the chunks of all files
+/// must exist too.
+fn check_complete(
+    id: SnapshotId,
+    store: &dyn ChunkStore,
+    checks_content: bool,
+) -> tenon_fault::Result<()> {
+    let chunks = sorted_chunks_of(id, store).map_err(|error| match error {
+        Error::Remote { .. } | Error::TooLarge { .. } => to_fault(&error),
+        _ => missing_snapshot(&id.to_string()),
+    })?;
+    for ids in chunks.chunks(MAX_IDS_PER_REQUEST).filter(|_| checks_content) {
+        if !store.missing(ids).map_err(|error| to_fault(&error))?.is_empty() {
+            return Err(missing_snapshot(&id.to_string()));
+        }
+    }
+    Ok(())
+}
+
+fn missing_snapshot(name: &str) -> Fault {
+    Fault::new("not-found/snapshot", format!("snapshot {name} is missing or incomplete"))
+        .hint("upload the directory again: tenon run -w NAME=DIR")
+        .field("workspaces")
 }
 
 impl ChunkStore for ClusterChunks {
     fn missing(&self, ids: &[ChunkId]) -> Result<Vec<ChunkId>> {
-        self.wait("ask for chunks", None, self.0.missing_chunks(ids.to_vec()))
+        self.wait("ask for chunks", None, self.node.missing_chunks(ids.to_vec()))
     }
 
     fn put(&self, chunks: &[EncodedChunk]) -> Result<()> {
-        self.wait("keep chunks", None, self.0.put_chunks(chunks.to_vec()))
+        self.wait("keep chunks", None, self.node.put_chunks(chunks.to_vec()))
     }
 
     fn get(&self, ids: &[ChunkId]) -> Result<Vec<EncodedChunk>> {
         let mut chunks = Vec::with_capacity(ids.len());
         for ids in ids.chunks(MAX_CHUNKS_PER_REQUEST) {
             let first = ids.first().copied();
-            chunks.extend(self.wait("get chunks", first, self.0.get_chunks(ids.to_vec()))?);
+            chunks.extend(self.wait("get chunks", first, self.node.get_chunks(ids.to_vec()))?);
         }
         Ok(chunks)
     }

@@ -32,6 +32,7 @@ use crate::blocking;
 use crate::chunks::{from_wire, ids_from_wire, to_fault, to_wire, verify_chunks};
 
 pub(crate) use chunk_cleanup::maintain_chunks;
+pub use cluster::ClusterChunks;
 pub use receipts::Holder;
 
 /// The disk space, in bytes, reserved for the Raft log and the event log. Workspace chunks may not
@@ -42,6 +43,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// The maximum number of uploads to slow nodes that continue in the background after a majority has
 /// stored the chunks.
 const MAX_BACKGROUND_UPLOADS: usize = 8;
+/// The maximum number of manifests that a node reads at once for requests.
+const MAX_MANIFEST_READS: usize = 4;
 
 /// A node's storage backend for workspace chunks.
 #[derive(Clone)]
@@ -52,10 +55,11 @@ pub(crate) enum Blobs {
     Shared(Arc<ObjectStore>),
 }
 
-/// The connections to other nodes.
+/// The connections to other nodes, and the limits for concurrent transfers.
 pub(crate) struct PeerConnections {
     clients: Mutex<BTreeMap<u64, (String, PeersClient<Channel>)>>,
     background_uploads: Arc<Semaphore>,
+    manifest_reads: Arc<Semaphore>,
 }
 
 impl Default for PeerConnections {
@@ -63,6 +67,7 @@ impl Default for PeerConnections {
         PeerConnections {
             clients: Mutex::default(),
             background_uploads: Arc::new(Semaphore::new(MAX_BACKGROUND_UPLOADS)),
+            manifest_reads: Arc::new(Semaphore::new(MAX_MANIFEST_READS)),
         }
     }
 }

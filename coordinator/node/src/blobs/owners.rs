@@ -3,13 +3,16 @@
 //! A snapshot belongs to the namespaces of the artifacts, persistent claims, cached tasks and runs
 //! that refer to it. An ended run refers to its snapshots while it can be resumed or repeated, or
 //! while its files can be downloaded.
+//!
+//! The origin of a new run determines which of these snapshots it may start with.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use tenon_blobs::SnapshotId;
-use tenon_engine::Time;
 use tenon_engine::claims::Files;
+use tenon_engine::origin::StarterKind;
+use tenon_engine::{RunId, Time, VerifiedOrigin};
 use tenon_fault::{Fault, Result};
 use tenon_replica::Coordinator;
 use tenon_replica::artifacts::ArtifactFilter;
@@ -97,9 +100,54 @@ impl Handle {
         self.query(look).await.ok_or_else(stopping_error)
     }
 
+    /// Fails unless a new run with this origin may start with these snapshots.
+    pub(super) async fn check_snapshot_owners(
+        &self,
+        origin: &VerifiedOrigin,
+        snapshots: &BTreeSet<SnapshotId>,
+        deadline: Instant,
+    ) -> Result<()> {
+        if may_use_namespace(origin) {
+            for snapshot in snapshots {
+                self.check_snapshot_owner(&origin.namespace, *snapshot, deadline).await?;
+            }
+            return Ok(());
+        }
+        let (handle, parent) = (self.clone(), parent_of(origin));
+        let own = blocking(move || handle.snapshots_of_ancestors(parent)).await?;
+        let Some(foreign) = snapshots.difference(&own).next() else { return Ok(()) };
+        let message = format!(
+            "a run of a pull request cannot start with snapshot {foreign}, because it does not belong to one of its parent runs"
+        );
+        Err(Fault::new("denied/snapshot", message)
+            .hint("remove dataSource from the workspace, or bind a shared claim to get a private copy")
+            .field("workspaces"))
+    }
+
+    /// Returns the initial and the latest snapshots of the run `parent`, and of the runs that have
+    /// started it. Blocks the thread.
+    fn snapshots_of_ancestors(&self, mut parent: Option<RunId>) -> Result<BTreeSet<SnapshotId>> {
+        let index = self.require_member()?.index.clone();
+        let mut snapshots = BTreeSet::new();
+        while let Some(run) = parent {
+            // The engine is read before the record. If the run ends in between, its record contains
+            // its snapshots.
+            let active = self.query_blocking(move |coordinator| {
+                let claims = coordinator.replica().engine().claims(run);
+                let ids = claims.filter_map(|(_, claim)| parse_snapshot_id(claim.snapshot()?));
+                ids.collect::<Vec<_>>()
+            });
+            snapshots.extend(active.ok_or_else(stopping_error)?);
+            let Some(record) = index.get(run)? else { break };
+            snapshots.extend(snapshots_of(&record, now()));
+            parent = record.stored_origin.as_deref().and_then(parent_of);
+        }
+        Ok(snapshots)
+    }
+
     /// Fails unless a new run in `namespace` may start with a snapshot. The snapshot must belong to
     /// the namespace, or a user with access to its files must have passed it to the namespace.
-    pub(super) async fn check_snapshot_owner(
+    async fn check_snapshot_owner(
         &self,
         namespace: &str,
         snapshot: SnapshotId,
@@ -120,6 +168,18 @@ impl Handle {
             .hint("upload the directory with the token that starts the run: tenon run -w NAME=DIR")
             .field("workspaces"))
     }
+}
+
+/// Returns whether a run may start with any snapshot of its namespace. The author of a pull request
+/// has no access to these files. The workspaces of a fork's manual rerun are chosen by a submitter.
+fn may_use_namespace(origin: &VerifiedOrigin) -> bool {
+    origin.pull_request.is_none()
+        && (!origin.from_fork || origin.starter.kind == StarterKind::Rerun)
+}
+
+/// Returns the run whose task has started a run with this origin.
+fn parent_of(origin: &VerifiedOrigin) -> Option<RunId> {
+    origin.starter.name.parse().ok().filter(|_| origin.starter.kind == StarterKind::ParentRun)
 }
 
 /// Returns the snapshots of active runs, persistent claims and cached tasks, with their namespaces.

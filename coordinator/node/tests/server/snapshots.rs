@@ -116,6 +116,7 @@ async fn another_team_can_neither_download_a_snapshot_nor_start_a_run_with_it() 
     let denied = Err("denied/snapshot".to_owned());
     owner.upload(&private).await;
     assert_eq!(stranger.start_run("a", private.id()).await, denied, "before its first use");
+    assert_eq!(stranger.start_run("a", own.id()).await, denied, "before any chunk is read");
     owner.start_run("b", private.id()).await.unwrap();
 
     assert_eq!(stranger.start_run("a", private.id()).await, denied);
@@ -152,12 +153,14 @@ async fn a_manifest_cannot_present_a_foreign_snapshot_as_one_of_its_files() {
     User::new(&secured, "submitter:b").await.upload(&private).await;
 
     // A client can write this manifest without knowing the content of the foreign root.
-    let crafted = Directory::with_file(foreign_root.unpack(&mut Vec::new()).unwrap());
-    let [file, root] = crafted.chunks();
-    assert_eq!(file.id, foreign_root.id);
+    let size = [u8::try_from(foreign_root.unpack(&mut Vec::new()).unwrap().len()).unwrap()];
+    assert!(size[0] < 128, "the size is encoded in one byte");
+    let entries = b"TNNSNAP\x01\0\x01\0\0\0\0\0\0\0\x03\x04file\0\0\0\0\0\0";
+    let records = [&entries[..], &size, b"\x0b", &foreign_root.id.0, &size, b"\x02"];
+    let root = EncodedChunk::new(&records.concat()).unwrap();
     let stranger = User::new(&secured, "submitter:a").await;
     stranger.client.put_chunks(to_wire(vec![root.clone()])).await.unwrap();
-    let run = stranger.start_run("a", crafted.id()).await.unwrap();
+    let run = stranger.start_run("a", SnapshotId(root.id)).await.unwrap();
     assert_eq!(stranger.download(&root).await, "ok");
     assert_eq!(stranger.download(&foreign_root).await, "denied/chunk");
     let path = format!("/v1/runs/{run}/files/w/content?path=file");

@@ -9,18 +9,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use tenon_blobs::{ContentReader, SnapshotFile, SnapshotFiles, SnapshotId};
+use tenon_blobs::{ChunkStore, ContentReader, SnapshotFile, SnapshotFiles, SnapshotId};
 use tenon_fault::{Fault, Result};
-use tenon_node::{blocking, chunks};
+use tenon_node::{ClusterChunks, chunks};
 use tenon_replica::artifacts::ArtifactRecord;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::api::Api;
-use crate::storage::files::ClusterChunks;
 
 /// The number of artifacts whose lists of files are cached.
 const CACHE_CAPACITY: usize = 8;
+/// The maximum memory for all cached lists of files, in bytes. The newest list is always kept.
+const MAX_CACHE_BYTES: usize = 128 << 20;
 /// The size, in bytes, of the pieces in which a download is sent to the client.
 const PIECE_BYTES: usize = 256 << 10;
 /// The number of pieces of a download that are prepared before the client reads them.
@@ -35,17 +36,21 @@ pub type ByteStream = ReceiverStream<io::Result<Bytes>>;
 pub struct ManifestCache(Mutex<VecDeque<(SnapshotId, Arc<SnapshotFiles>)>>);
 
 impl ManifestCache {
-    /// Returns the files of a snapshot. Blocks the thread if they are not cached.
-    fn load(&self, id: SnapshotId, store: &ClusterChunks) -> Result<Arc<SnapshotFiles>> {
-        let entries = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, files)) = entries().iter().find(|(cached, _)| *cached == id) {
-            return Ok(files.clone());
-        }
-        let files = SnapshotFiles::open(id, store).map_err(|error| chunks::to_fault(&error))?;
-        let (files, mut entries) = (Arc::new(files), entries());
-        entries.push_front((id, files.clone()));
-        entries.truncate(CACHE_CAPACITY);
-        Ok(files)
+    fn get(&self, id: SnapshotId) -> Option<Arc<SnapshotFiles>> {
+        let entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        entries.iter().find(|(cached, _)| *cached == id).map(|(_, files)| files.clone())
+    }
+
+    fn insert(&self, id: SnapshotId, files: Arc<SnapshotFiles>) {
+        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        entries.push_front((id, files));
+        let mut bytes = 0;
+        let fitting = entries.iter().take_while(|(_, files)| {
+            bytes += files.memory_bytes();
+            bytes <= MAX_CACHE_BYTES
+        });
+        let count = fitting.count().clamp(1, CACHE_CAPACITY);
+        entries.truncate(count);
     }
 }
 
@@ -64,12 +69,28 @@ impl Api {
             let message = format!("artifact {} was not saved: {problem}", record.saved.name);
             return Err(Fault::new("not-found/file", message));
         };
-        let (store, cache) = (ClusterChunks::new(&self.node), self.artifact_manifests.clone());
-        let stall_timeout = self.limits.stall_timeout;
-        blocking(move || {
-            Ok(ArtifactContent { files: cache.load(snapshot, &store)?, store, stall_timeout })
-        })
-        .await
+        let files = match self.artifact_manifests.get(snapshot) {
+            Some(files) => files,
+            None => self.load_artifact_files(snapshot).await?,
+        };
+        let store = ClusterChunks::new(&self.node);
+        Ok(ArtifactContent { files, store, stall_timeout: self.limits.stall_timeout })
+    }
+
+    /// Reads the list of files in a snapshot, and adds it to the cache.
+    async fn load_artifact_files(&self, id: SnapshotId) -> Result<Arc<SnapshotFiles>> {
+        let cache = self.artifact_manifests.clone();
+        let load = move |store: &dyn ChunkStore| {
+            // Another request may have read the list while this one has waited.
+            if let Some(files) = cache.get(id) {
+                return Ok(files);
+            }
+            let files = SnapshotFiles::open(id, store).map_err(|error| chunks::to_fault(&error))?;
+            let files = Arc::new(files);
+            cache.insert(id, files.clone());
+            Ok(files)
+        };
+        self.node.read_manifest(load).await
     }
 }
 

@@ -21,6 +21,7 @@ use tenon_replica::command::{ArtifactChange, ChangeArtifacts};
 
 use crate::access::now;
 use crate::api::{Api, RequestContext};
+use crate::storage::files::MAX_LISTED_BYTES;
 pub use content::ManifestCache;
 
 /// The number of artifacts in a response if the request specifies no page size.
@@ -74,7 +75,12 @@ impl Api {
             GetArtifactResponse { artifact: Some(record.to_api()), files: Vec::new() };
         if record.saved.snapshot.is_some() {
             let content = self.before_deadline(&context, self.open_artifact(&record)).await?;
-            let files = content.files.all().iter().take(MAX_PAGE_SIZE).map(|file| ArtifactFile {
+            let mut bytes = 0;
+            let files = content.files.all().iter().take(MAX_PAGE_SIZE).take_while(|file| {
+                bytes += file.path.as_os_str().len();
+                bytes <= MAX_LISTED_BYTES
+            });
+            let files = files.map(|file| ArtifactFile {
                 path: file.path.to_string_lossy().into_owned(),
                 bytes: file.size,
             });

@@ -5,6 +5,7 @@
 //!   snapshots that the user has just uploaded.
 //! - An agent can read the snapshots of its current attempts, and of the shells that it must open.
 //! - A run can start with a snapshot of its own namespace, or with one that its submitter can read.
+//!   A pull request is limited to the snapshots of its parent runs.
 //!
 //! A user proves an upload by sending the root chunk of the snapshot. The root contains the IDs of
 //! the other chunks, which only somebody who has the files or can read the snapshot knows.
@@ -14,10 +15,10 @@ mod downloads;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use tenon_blobs::{ChunkId, EncodedChunk, SnapshotId, chunks_of};
+use tenon_blobs::{ChunkId, EncodedChunk, SnapshotId, sorted_chunks_of};
 use tenon_engine::RunId;
 use tenon_fault::{Fault, Result};
-use tenon_node::chunks::{SingleSnapshot, to_fault};
+use tenon_node::chunks::to_fault;
 use tenon_node::{Holder, blocking};
 use tenon_proto::control::v1::WorkspaceSource;
 use tenon_trust::Subject;
@@ -25,7 +26,6 @@ use tokio::time::Instant;
 
 use crate::access::{Caller, CallerIdentity};
 use crate::api::{Api, RequestContext};
-use crate::storage::files::ClusterChunks;
 pub use downloads::Downloads;
 use downloads::WantedChunk;
 
@@ -239,13 +239,8 @@ impl Api {
         context: &RequestContext,
     ) -> Result<bool> {
         for id in snapshots.into_iter().filter(|id| !chunk.is_root || id.0 == chunk.id) {
-            let store = SingleSnapshot { store: ClusterChunks::new(&self.node), id };
-            let read = blocking(move || {
-                let mut chunks = Vec::new();
-                let result = chunks_of(id, &store, &mut |chunk| chunks.push(chunk));
-                chunks.sort_unstable();
-                Ok(result.map(|()| chunks))
-            });
+            // Agents must not wait for the manifests of users, whose searches have their own permits.
+            let read = self.node.read_chunks(move |store| Ok(sorted_chunks_of(id, store)));
             match self.before_deadline(context, read).await? {
                 Ok(chunks) if chunk.belongs_to(id, &chunks) => {
                     self.downloads.add(holder.clone(), id, chunks);

@@ -1,7 +1,7 @@
 //! API operations for the files in the workspaces of a run: listing and downloading.
 
 use std::fs::File;
-use std::io::Read;
+use std::io::{Read, Seek};
 use std::path::{Component, Path, PathBuf};
 
 use bytes::Bytes;
@@ -9,24 +9,23 @@ use futures_util::{Stream, stream};
 use schemars::JsonSchema;
 use serde::Serialize;
 use tenon_blobs::{
-    ChunkId, ChunkStore, EncodedChunk, Entry, Error, Options, SnapshotId, list, restore,
+    ChunkStore, ContentReader, Entry, Error, Options, SnapshotFile, SnapshotId, list_first,
 };
 use tenon_engine::{RunId, Time};
 use tenon_fault::{Fault, Result};
-use tenon_node::chunks::SingleSnapshot;
-use tenon_node::{Handle, blocking, chunks};
+use tenon_node::chunks;
 use tenon_query::fields;
 
 use crate::api::{Api, RequestContext};
 
 /// Maximum number of files that the list of a workspace contains.
 const MAX_LISTED_FILES: usize = 10_000;
+/// Maximum total size, in bytes, of the paths and link targets in a list of files.
+pub(crate) const MAX_LISTED_BYTES: usize = 8 << 20;
 /// Maximum size, in bytes, of a file that can be downloaded through the HTTP API. The coordinator
 /// must restore the complete file before it sends the first byte. `tenon runs files` has no such
 /// limit.
 const MAX_DOWNLOAD_BYTES: u64 = 1 << 30;
-/// Number of chunks that are requested from the cluster at once when a file is restored.
-const CHUNKS_PER_REQUEST: usize = 4;
 /// Size, in bytes, of the pieces in which a file is sent to the client.
 const PIECE_BYTES: usize = 256 << 10;
 
@@ -55,39 +54,6 @@ pub struct FileView {
     pub target: String,
 }
 
-/// Reads the chunks of snapshots from the cluster. The methods block the thread, and must
-/// not be called on an async worker thread.
-pub struct ClusterChunks {
-    node: Handle,
-    runtime: tokio::runtime::Handle,
-}
-
-impl ClusterChunks {
-    /// Creates a store that reads through this coordinator. Must be called in an async runtime.
-    pub fn new(node: &Handle) -> ClusterChunks {
-        ClusterChunks { node: node.clone(), runtime: tokio::runtime::Handle::current() }
-    }
-}
-
-impl ChunkStore for ClusterChunks {
-    fn missing(&self, _: &[ChunkId]) -> tenon_blobs::Result<Vec<ChunkId>> {
-        Ok(Vec::new())
-    }
-
-    fn put(&self, _: &[EncodedChunk]) -> tenon_blobs::Result<()> {
-        Err(Error::Cancelled)
-    }
-
-    fn get(&self, ids: &[ChunkId]) -> tenon_blobs::Result<Vec<EncodedChunk>> {
-        let mut found = Vec::with_capacity(ids.len());
-        for ids in ids.chunks(CHUNKS_PER_REQUEST) {
-            let got = self.runtime.block_on(self.node.get_chunks(ids.to_vec()));
-            found.extend(got.map_err(|_| Error::Missing { id: ids[0] })?);
-        }
-        Ok(found)
-    }
-}
-
 impl Api {
     /// Lists the files in a workspace of a run.
     pub async fn list_files(
@@ -96,15 +62,15 @@ impl Api {
         name: &str,
         context: RequestContext,
     ) -> Result<FilesView> {
-        let (snapshot, store) = self.find_snapshot(run, name, &context).await?;
-        let listing = blocking(move || {
-            list(snapshot, &store, &Options::default()).map_err(|error| chunks::to_fault(&error))
+        let snapshot = self.find_snapshot(run, name, &context).await?;
+        let listing = self.node.read_manifest(move |store| {
+            list_first(snapshot, store, &Options::default(), MAX_LISTED_FILES, MAX_LISTED_BYTES)
+                .map_err(|error| chunks::to_fault(&error))
         });
-        let entries = self.before_deadline(&context, listing).await?;
-        let more = entries.len() > MAX_LISTED_FILES;
+        let listing = self.before_deadline(&context, listing).await?;
         Ok(FilesView {
-            files: entries.iter().take(MAX_LISTED_FILES).map(file_view).collect(),
-            more,
+            files: listing.entries.iter().map(file_view).collect(),
+            more: listing.has_more,
         })
     }
 
@@ -122,9 +88,11 @@ impl Api {
             let message = format!("{path:?} is not a valid path in a workspace");
             return Err(Fault::new("invalid/path", message).field("path"));
         }
-        let (snapshot, store) = self.find_snapshot(run, name, &context).await?;
-        let made = blocking(move || restore_file(snapshot, &store, &wanted));
-        let file = self.before_deadline(&context, made).await?;
+        let snapshot = self.find_snapshot(run, name, &context).await?;
+        let found = self.node.read_manifest(move |store| find_file(snapshot, store, &wanted));
+        let found = self.before_deadline(&context, found).await?;
+        let restored = self.node.read_chunks(move |store| restore_file(&found, store));
+        let file = self.before_deadline(&context, restored).await?;
         let next = |mut file: File| async move {
             let read = tokio::task::spawn_blocking(move || {
                 let mut piece = vec![0; PIECE_BYTES];
@@ -146,7 +114,7 @@ impl Api {
         run: &str,
         name: &str,
         context: &RequestContext,
-    ) -> Result<(SnapshotId, SingleSnapshot<ClusterChunks>)> {
+    ) -> Result<SnapshotId> {
         let run: RunId = fields::run_id(run)?;
         let workspaces = self.read(context, run, move |node| node.workspaces(run)).await?;
         let known = workspaces.into_iter().find(|workspace| workspace.name == name);
@@ -157,33 +125,40 @@ impl Api {
         let Ok(snapshot) = workspace.snapshot.parse::<SnapshotId>() else {
             return none(format!("the files of workspace {name} were not saved yet"));
         };
-        Ok((snapshot, SingleSnapshot { store: ClusterChunks::new(&self.node), id: snapshot }))
+        Ok(snapshot)
     }
 }
 
-/// Restores a file of a workspace snapshot in a temporary directory, and opens it. The directory is
-/// deleted before the function returns. The operating system therefore frees the disk space when
-/// the file is closed.
-fn restore_file(snapshot: SnapshotId, store: &dyn ChunkStore, path: &Path) -> Result<File> {
-    let options = Options { only: path.to_owned(), umask: Some(0o077), ..Options::default() };
-    let failed = |error: Error| match error {
+/// Finds a regular file in a workspace snapshot. Fails if it is too large for a download.
+fn find_file(snapshot: SnapshotId, store: &dyn ChunkStore, path: &Path) -> Result<SnapshotFile> {
+    let found = SnapshotFile::open(snapshot, store, path).map_err(|error| match error {
         Error::NoSuchPath { .. } => Fault::new("not-found/file", error.to_string()),
         error => chunks::to_fault(&error),
-    };
-    let entries = list(snapshot, store, &options).map_err(failed)?;
-    let [Entry { path: found, size, target: None, .. }] = &entries[..] else {
+    })?;
+    let Some(file) = found else {
         let message = format!("{} is not a regular file", path.display());
         return Err(Fault::new("invalid/path", message).field("path"));
     };
-    if found != path || *size > MAX_DOWNLOAD_BYTES {
-        let message =
-            format!("{} has {size} bytes, which is too large for this download", path.display());
+    if file.size > MAX_DOWNLOAD_BYTES {
+        let (path, size) = (path.display(), file.size);
+        let message = format!("{path} has {size} bytes, but the limit for this download is 1 GiB");
         return Err(Fault::new("too-large/file", message)
             .hint("download the file with `tenon runs files --to`"));
     }
-    let dir = tempfile::tempdir().map_err(Fault::internal)?;
-    restore(snapshot, dir.path(), store, None, &options).map_err(failed)?;
-    File::open(dir.path().join(path)).map_err(Fault::internal)
+    Ok(file)
+}
+
+/// Copies a file of a snapshot to a temporary file without a name. The operating system frees its
+/// disk space when it is closed.
+fn restore_file(file: &SnapshotFile, store: &dyn ChunkStore) -> Result<File> {
+    let mut copy = tempfile::tempfile().map_err(Fault::internal)?;
+    let copied = std::io::copy(&mut ContentReader::new(store).read(file), &mut copy);
+    copied.map_err(|error| match error.downcast::<Error>() {
+        Ok(error) => chunks::to_fault(&error),
+        Err(error) => Fault::internal(error),
+    })?;
+    copy.rewind().map_err(Fault::internal)?;
+    Ok(copy)
 }
 
 fn file_view(entry: &Entry) -> FileView {
