@@ -1,45 +1,19 @@
-//! Compiles the `.proto` files with a pure-Rust compiler, so that no protoc is needed, and gives the
-//! messages of the control API their JSON form.
+//! Compiles the `.proto` files with a pure-Rust compiler, so that no protoc is needed. Also gives
+//! the messages of the control API their JSON form, and lists the API operations.
+
+#[path = "generator/macros.rs"]
+mod macros;
+#[path = "generator/operation.rs"]
+mod operation;
 
 use std::error::Error;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use prost_build::Config;
 use prost_types::FileDescriptorSet;
 use prost_types::field_descriptor_proto::{Label, Type};
 
-const FILES: &[&str] = &[
-    "tekton/results/v1alpha2/api.proto",
-    "tenon/agent/v1/artifacts.proto",
-    "tenon/agent/v1/blobs.proto",
-    "tenon/agent/v1/credentials.proto",
-    "tenon/agent/v1/departures.proto",
-    "tenon/agent/v1/session.proto",
-    "tenon/agent/v1/shells.proto",
-    "tenon/executor/v1/executors.proto",
-    "tenon/raft/v1/peers.proto",
-    "tenon/control/v1/repositories.proto",
-    "tenon/control/v1/reviews.proto",
-    "tenon/control/v1/secrets.proto",
-    "tenon/control/v1/schedules.proto",
-    "tenon/control/v1/runs.proto",
-    "tenon/control/v1/retention.proto",
-    "tenon/control/v1/trends.proto",
-    "tenon/control/v1/id_tokens.proto",
-    "tenon/control/v1/events.proto",
-    "tenon/control/v1/logs.proto",
-    "tenon/control/v1/cluster.proto",
-    "tenon/control/v1/agents.proto",
-    "tenon/control/v1/pools.proto",
-    "tenon/control/v1/claims.proto",
-    "tenon/control/v1/quotas.proto",
-    "tenon/control/v1/sinks.proto",
-    "tenon/control/v1/trust.proto",
-    "tenon/control/v1/people.proto",
-    "tenon/control/v1/artifacts.proto",
-    "tenon/control/v1/files.proto",
-    "tenon/control/v1/shells.proto",
-];
+type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 /// The package of the control API. All of its messages have a JSON form, except [`NOT_JSON`].
 const JSON: &str = "tenon.control.v1";
@@ -51,16 +25,20 @@ const RESULTS: &str = "tekton.results.v1alpha2";
 const NOT_JSON: [&str; 5] =
     ["EventBatch", "BackupChunk", "ProbeRequest", "BackupRequest", "GetArtifactChunksRequest"];
 
-fn main() -> Result<(), Box<dyn Error>> {
+fn main() -> Result<()> {
+    let mut sources = Vec::new();
     for directory in ["tenon", "tekton", "google"] {
         println!("cargo::rerun-if-changed={directory}");
+        find_sources(Path::new(directory), &mut sources)?;
     }
-    let mut files = protox::Compiler::new(["."])?;
-    files.include_imports(true).include_source_info(true).open_files(FILES)?;
-    let files = files.file_descriptor_set();
+    sources.sort();
+    let mut compiler = protox::Compiler::new(["."])?;
+    compiler.include_imports(true).include_source_info(true).open_files(sources)?;
+    let files = compiler.file_descriptor_set();
 
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("descriptors.bin"), descriptors_without_comments(&files))?;
+    std::fs::write(out.join("operations.rs"), macros::generate(&compiler.descriptor_pool())?)?;
 
     let mut config = Config::new();
     config
@@ -88,6 +66,19 @@ fn main() -> Result<(), Box<dyn Error>> {
         .client_mod_attribute(".", "#[cfg(feature = \"grpc\")]")
         .server_mod_attribute(".", "#[cfg(feature = \"grpc\")]");
     services.compile_fds_with_config(files, config)?;
+    Ok(())
+}
+
+/// Adds the paths of all `.proto` files below a directory to `sources`.
+fn find_sources(directory: &Path, sources: &mut Vec<PathBuf>) -> Result<()> {
+    for entry in std::fs::read_dir(directory)? {
+        let path = entry?.path();
+        if path.is_dir() {
+            find_sources(&path, sources)?;
+        } else if path.extension().is_some_and(|extension| extension == "proto") {
+            sources.push(path);
+        }
+    }
     Ok(())
 }
 

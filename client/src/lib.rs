@@ -12,25 +12,18 @@
 #![forbid(unsafe_code)]
 
 mod access;
-mod artifacts;
 mod calls;
 mod client;
 pub mod connect;
 mod error;
 mod events;
-mod id_tokens;
 mod last_node_file;
 mod logs;
 mod notice;
-mod people;
-mod pools;
 pub mod proxy;
-mod quotas;
 mod ready;
-mod retention;
 pub mod route;
 mod shell;
-mod trends;
 
 pub use access::{Access, Authority};
 pub use calls::BackupError;

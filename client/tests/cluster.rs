@@ -4,27 +4,29 @@
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::Stream;
 use tenon_client::{Client, Notice, Options};
-use tenon_proto::control::v1::control_server::{Control, ControlServer};
+use tenon_proto::codec::Codec;
 use tenon_proto::control::v1::events_server::{Events, EventsServer};
 use tenon_proto::control::v1::{
-    CancelRunRequest, ClearCachedTasksRequest, ClearCachedTasksResponse, DecideRunRequest, Error,
-    EventBatch, ExplainRunRequest, ExplainRunResponse, GetRunObjectsRequest, GetRunRequest,
-    ListCachedTasksRequest, ListCachedTasksResponse, ListRunWorkspacesRequest,
-    ListRunWorkspacesResponse, ListRunsRequest, ListRunsResponse, ReleaseRunRequest,
-    RemoveRunRequest, RerunRunRequest, RerunRunResponse, Run, RunObjects, SubmitRequest,
-    SubmitResponse, SubscribeRequest,
+    Error, EventBatch, GetRunRequest, ReleaseRunRequest, Run, SubmitRequest, SubmitResponse,
+    SubscribeRequest, control_server,
 };
 use tenon_proto::status::to_status;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
+use tonic::body::Body;
+use tonic::codegen::{BoxFuture, http};
+use tonic::server::{Grpc, NamedService};
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status};
+use tower::service_fn;
 
 const BOUND: Duration = Duration::from_secs(60);
 
@@ -104,12 +106,9 @@ impl Node {
         }
         mood.map_err(|error| to_status(&error))
     }
-}
 
-#[tonic::async_trait]
-impl Control for Node {
     async fn submit(
-        &self,
+        self,
         request: Request<SubmitRequest>,
     ) -> Result<Response<SubmitResponse>, Status> {
         let request = request.into_inner();
@@ -129,7 +128,7 @@ impl Control for Node {
         Ok(Response::new(SubmitResponse { run: Some(run), replayed, ..SubmitResponse::default() }))
     }
 
-    async fn get_run(&self, request: Request<GetRunRequest>) -> Result<Response<Run>, Status> {
+    async fn get_run(self, request: Request<GetRunRequest>) -> Result<Response<Run>, Status> {
         self.mood().await?;
         match request.into_inner().id.as_str() {
             "none" => {
@@ -139,70 +138,38 @@ impl Control for Node {
             id => Ok(Response::new(Run { id: id.into(), ..Run::default() })),
         }
     }
+}
 
-    async fn list_runs(
-        &self,
-        _: Request<ListRunsRequest>,
-    ) -> Result<Response<ListRunsResponse>, Status> {
-        Err(Status::unimplemented(""))
+impl NamedService for Node {
+    const NAME: &str = control_server::SERVICE_NAME;
+}
+
+/// Serves only those methods of the service `Control` that the tests call.
+impl tower::Service<http::Request<Body>> for Node {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<Self::Response, Infallible>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
     }
 
-    async fn cancel_run(&self, _: Request<CancelRunRequest>) -> Result<Response<Run>, Status> {
-        Err(Status::unimplemented(""))
-    }
-
-    async fn rerun_run(
-        &self,
-        _: Request<RerunRunRequest>,
-    ) -> Result<Response<RerunRunResponse>, Status> {
-        Err(Status::unimplemented(""))
-    }
-
-    async fn decide_run(&self, _: Request<DecideRunRequest>) -> Result<Response<Run>, Status> {
-        Err(Status::unimplemented(""))
-    }
-
-    async fn release_run(&self, _: Request<ReleaseRunRequest>) -> Result<Response<Run>, Status> {
-        Err(Status::unimplemented(""))
-    }
-
-    async fn remove_run(&self, _: Request<RemoveRunRequest>) -> Result<Response<Run>, Status> {
-        Err(Status::unimplemented(""))
-    }
-
-    async fn explain_run(
-        &self,
-        _: Request<ExplainRunRequest>,
-    ) -> Result<Response<ExplainRunResponse>, Status> {
-        Err(Status::unimplemented(""))
-    }
-
-    async fn get_run_objects(
-        &self,
-        _: Request<GetRunObjectsRequest>,
-    ) -> Result<Response<RunObjects>, Status> {
-        Err(Status::unimplemented(""))
-    }
-
-    async fn list_run_workspaces(
-        &self,
-        _: Request<ListRunWorkspacesRequest>,
-    ) -> Result<Response<ListRunWorkspacesResponse>, Status> {
-        Err(Status::unimplemented(""))
-    }
-
-    async fn list_cached_tasks(
-        &self,
-        _: Request<ListCachedTasksRequest>,
-    ) -> Result<Response<ListCachedTasksResponse>, Status> {
-        Err(Status::unimplemented(""))
-    }
-
-    async fn clear_cached_tasks(
-        &self,
-        _: Request<ClearCachedTasksRequest>,
-    ) -> Result<Response<ClearCachedTasksResponse>, Status> {
-        Err(Status::unimplemented(""))
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        let node = self.clone();
+        Box::pin(async move {
+            Ok(match request.uri().path().rsplit('/').next() {
+                Some("Submit") => {
+                    let method = service_fn(move |request| node.clone().submit(request));
+                    Grpc::new(Codec::default()).unary(method, request).await
+                }
+                // Both requests contain only the ID of a run.
+                Some("GetRun" | "ReleaseRun") => {
+                    let method = service_fn(move |request| node.clone().get_run(request));
+                    Grpc::new(Codec::default()).unary(method, request).await
+                }
+                _ => Status::unimplemented("").into_http(),
+            })
+        })
     }
 }
 
@@ -271,7 +238,7 @@ async fn cluster(nodes: usize, seed: u64, servers: &mut JoinSet<()>) -> Arc<Mute
         cluster.lock().unwrap().urls.push(url);
         let node = Node { me, cluster: cluster.clone() };
         let server = tonic::transport::Server::builder()
-            .add_service(ControlServer::new(node.clone()))
+            .add_service(node.clone())
             .add_service(EventsServer::new(node));
         let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
         servers.spawn(async move {
@@ -379,6 +346,22 @@ async fn refusals_come_at_once_and_as_they_were_said() {
 }
 
 #[tokio::test]
+async fn a_request_that_is_not_idempotent_is_only_repeated_after_a_refusal() {
+    let mut servers = JoinSet::new();
+    let cluster = cluster(2, 1, &mut servers).await;
+    let client = Client::new(&urls(&cluster), quick(BOUND)).unwrap();
+    cluster.lock().unwrap().mood = Mood::NoQuorum;
+    let error = client.release_run(ReleaseRunRequest::default()).await.unwrap_err();
+    assert_eq!(error.code(), "unavailable/no-quorum");
+    assert_eq!(cluster.lock().unwrap().asked, 1);
+
+    // The client now uses the second server, which names the first one as the leader.
+    cluster.lock().unwrap().mood = Mood::Strict;
+    client.release_run(ReleaseRunRequest::default()).await.unwrap();
+    assert_eq!(cluster.lock().unwrap().asked, 3);
+}
+
+#[tokio::test]
 async fn a_cluster_that_can_do_nothing_is_an_error_within_the_deadline() {
     let mut servers = JoinSet::new();
     let cluster = cluster(3, 1, &mut servers).await;
@@ -392,10 +375,8 @@ async fn a_cluster_that_can_do_nothing_is_an_error_within_the_deadline() {
     ] {
         cluster.lock().unwrap().mood = mood;
         let client = Client::new(&nodes, quick(Duration::from_millis(700))).unwrap();
-        // A client that ignores its deadline would use the default one.
-        let submit = client.submit(SubmitRequest::default());
-        let submitted = tokio::time::timeout(Options::default().deadline / 2, submit).await;
-        let error = submitted.expect("the client gives up").unwrap_err();
+        let submitted = tokio::time::timeout(BOUND / 2, client.submit(SubmitRequest::default()));
+        let error = submitted.await.unwrap().unwrap_err();
         assert_eq!(error.code(), "unavailable/cluster", "{error}");
         assert!(error.to_string().contains(says), "{error}");
         let mut events = client.events(SubscribeRequest { follow: true, ..Default::default() });

@@ -1,5 +1,9 @@
 //! The network messages of Tenon as Rust types, which are generated from the `.proto` files in this
 //! crate. Also converts errors of the control API to gRPC statuses.
+//!
+//! Each `rpc` declares its role, retry rule and HTTP route with the options in
+//! `tenon/options.proto`. The macros of this crate pass these declarations to the client and the
+//! server.
 
 #![forbid(unsafe_code)]
 
@@ -9,6 +13,8 @@ mod json;
 mod results;
 #[cfg(feature = "grpc")]
 pub mod status;
+
+include!(concat!(env!("OUT_DIR"), "/operations.rs"));
 
 /// Messages between an agent and a coordinator.
 pub mod agent {

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use tenon_fault::{Fault, Result};
 use tenon_node::{ClusterChange, Readiness, ResultStream};
 use tenon_proto::control::v1::{
-    AddMemberRequest, ClusterStatus, InitRequest, ProbeResponse, RemoveMemberRequest,
-    TransferRequest,
+    AddMemberRequest, ClusterStatus, InitRequest, ProbeRequest, ProbeResponse, RemoveMemberRequest,
+    StatusRequest, TransferRequest,
 };
 
 use super::api::{Api, RequestContext};
@@ -21,8 +21,8 @@ impl Api {
     }
 
     /// Returns the status of the cluster from the perspective of this coordinator.
-    pub async fn status(&self) -> ClusterStatus {
-        self.node.status().await
+    pub async fn status(&self, _: StatusRequest, _: RequestContext) -> Result<ClusterStatus> {
+        Ok(self.node.status().await)
     }
 
     /// Creates a new cluster with this coordinator as the first member.
@@ -83,7 +83,12 @@ impl Api {
 
     /// Writes a no-op log entry to test whether the cluster has a quorum and to measure write
     /// latency.
-    pub async fn probe(&self, payload: Bytes, context: RequestContext) -> Result<ProbeResponse> {
+    pub async fn probe(
+        &self,
+        request: ProbeRequest,
+        context: RequestContext,
+    ) -> Result<ProbeResponse> {
+        let ProbeRequest { payload } = request;
         if payload.len() > self.limits.probe_bytes {
             let message = format!("the payload is larger than {} bytes", self.limits.probe_bytes);
             return Err(Fault::new("too-large/payload", message).field("payload"));

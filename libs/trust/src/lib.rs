@@ -18,7 +18,6 @@ mod expiry;
 pub mod files;
 mod grants;
 mod identity;
-mod methods;
 mod people;
 mod pools;
 mod public;
@@ -36,7 +35,6 @@ pub use error::{Error, Result};
 pub use expiry::CertificateExpiries;
 pub use grants::{Grants, Scope};
 pub use identity::{Identity, SharedIdentity};
-pub use methods::{METHODS, Method, MethodAccess, NamespaceAccess, method};
 pub use people::{LOGIN_TIMEOUT_MS, NewSession, PendingLogin, PeopleChange, Person};
 pub use pools::{
     POOL_LABEL, PoolAgent, PoolChange, PoolJoin, PoolLimits, PoolToken, Pools, is_pool_serial,

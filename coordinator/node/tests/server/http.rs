@@ -135,6 +135,30 @@ async fn without_a_quorum_requests_fail_before_their_deadline() {
 }
 
 #[tokio::test]
+async fn a_request_is_filled_from_the_path_the_query_and_the_body() {
+    let server = Server::start(Limits::default()).await;
+    let run = server.add_cancelled_run("default", &pending_run("run-1")).await;
+    let other = server.add_cancelled_run("default", &pending_run("run-2")).await;
+    // The variable `id` of this path sets the field `run`.
+    let pin = format!("/v1/runs/{run}/pin");
+    let conflict = server.post(&pin, &json!({"run": other.to_string()}).to_string()).await;
+    assert_eq!(conflict.fault(), (400, "invalid/run-id".to_owned()));
+    let pinned = server.post(&pin, r#"{"message": "release 1"}"#).await;
+    assert!(pinned.status == 200 && pinned.text().contains(&run.to_string()), "{pinned:?}");
+    assert!(pinned.text().contains("release 1"), "{pinned:?}");
+
+    let listed = server.get("/v1/runs?status=failed,cancelled&name=run-2").await.json();
+    assert_eq!(listed["runs"].as_array().unwrap().len(), 1, "{listed}");
+    assert_eq!(listed["runs"][0]["id"], other.to_string());
+    assert_eq!(server.get("/v1/runs?pullRequest=0").await.json()["runs"], json!([]));
+    // The last field exists only in gRPC.
+    for path in ["/v1/runs?pageSize=-1", "/v1/audit?local=maybe", "/v1/audit?tokenUses=true"] {
+        assert_eq!(server.get(path).await.fault(), (400, "invalid/parameter".to_owned()), "{path}");
+    }
+    server.stop().await;
+}
+
+#[tokio::test]
 async fn runs_are_listed_in_pages() {
     let server = Server::start(Limits::default()).await;
     let mut agent = server.connect_agent().await;

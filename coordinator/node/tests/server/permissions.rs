@@ -1,8 +1,8 @@
 //! Tests the permissions of every API method for every kind of client.
 //!
 //! The list of methods comes from the gRPC reflection service and from the HTTP routes. A new
-//! method therefore fails these tests until its permissions are in the table of
-//! [`tenon_trust::METHODS`] and in the table below.
+//! method therefore fails these tests until the table below agrees with the permissions that its
+//! `.proto` file declares.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,12 +13,12 @@ use prost_types::FileDescriptorSet;
 use serde_json::Value;
 use tenon_client::Access;
 use tenon_proto::status::CODE_KEY;
-use tenon_server::access::now;
+use tenon_server::access::{methods, now};
 use tenon_server::routes;
 use tenon_trust::tls::ExpectedCoordinator;
 use tenon_trust::{
-    ApiToken, Authority, Change, Grant, Identity, JoinToken, METHODS, Millis, SecretHash,
-    SharedIdentity, Subject, Token, TokenKind,
+    ApiToken, Authority, Change, Grant, Identity, JoinToken, Millis, SecretHash, SharedIdentity,
+    Subject, Token, TokenKind,
 };
 use tonic::body::Body;
 use tonic::transport::Channel;
@@ -393,7 +393,7 @@ fn permitted_clients(name: &str) -> &'static str {
 fn the_permission_table_contains_exactly_the_existing_methods() {
     let routes = routes().into_iter().map(|(_, _, rights)| rights.to_owned());
     let all: BTreeSet<String> = grpc_methods().into_iter().chain(routes).collect();
-    let table: BTreeSet<String> = METHODS.iter().map(|method| method.name.to_owned()).collect();
+    let table: BTreeSet<String> = methods().map(|method| method.name.to_owned()).collect();
     assert_eq!(all, table);
 }
 

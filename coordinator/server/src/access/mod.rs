@@ -4,7 +4,7 @@
 //! of a request, and [`authorize`] is the middleware that every request passes.
 //!
 //! A server with a TLS certificate only accepts TLS, and checks the permissions of every client
-//! with the table [`tenon_trust::METHODS`]. A server without a certificate lets every client do
+//! with the table of [`methods()`]. A server without a certificate lets every client do
 //! everything. It therefore only listens on loopback addresses, unless the option `--insecure` is
 //! set.
 
@@ -13,6 +13,7 @@ mod caller;
 mod failed_logins;
 pub mod http1;
 pub mod listen;
+mod methods;
 mod origin;
 mod permissions;
 mod revocable_body;
@@ -31,12 +32,13 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use tenon_fault::Fault;
 use tenon_node::Handle;
 use tenon_node::audit::Audit;
-use tenon_trust::{MethodAccess, Millis, Token, TokenKind, Trust, method};
+use tenon_trust::{Millis, Token, TokenKind, Trust};
 
 pub use anonymous::AnonymousRequests;
 pub use caller::{Caller, CallerIdentity};
 pub use failed_logins::FailedLogins;
 pub use listen::ConnectionInfo;
+pub use methods::{Method, MethodAccess, NamespaceAccess, method, methods};
 
 use super::audit::{CalledMethod, describe_call, outcome_of};
 use super::fault::to_status;

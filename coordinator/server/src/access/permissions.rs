@@ -7,13 +7,14 @@
 use std::collections::BTreeSet;
 
 use tenon_fault::{Fault, Result};
-use tenon_trust::{Grants, MethodAccess, NamespaceAccess, Role, Scope, Subject, method};
+use tenon_trust::{Grants, Role, Scope, Subject};
 
 use super::caller::{Caller, CallerIdentity};
+use super::methods::{MethodAccess, NamespaceAccess, method};
 
 impl Caller {
     /// Returns the caller, limited to the namespaces in which it may use an API method. Fails if it
-    /// may not use the method anywhere. [`tenon_trust::METHODS`] lists the required roles.
+    /// may not use the method anywhere. [`super::methods()`] lists the required roles.
     pub fn for_method(&self, name: &str) -> Result<Caller> {
         Ok(self.with_scope(self.method_scope(name)?))
     }

@@ -1,13 +1,10 @@
-//! The HTTP routes below `/v1/artifacts` and `/v1/artifact-storage`.
+//! The HTTP routes below `/v1/artifacts/{artifact}`.
 
 use axum::body::Body;
 use axum::http::header;
 use axum::response::{IntoResponse, Redirect, Response};
 use tenon_fault::{Fault, Result};
-use tenon_proto::control::v1::{
-    GetArtifactRequest, GetArtifactStorageRequest, ListArtifactsRequest, RemoveArtifactRequest,
-    SetArtifactLimitsRequest,
-};
+use tenon_proto::control::v1::{GetArtifactRequest, RemoveArtifactRequest};
 
 use super::pages::attachment;
 use super::{ApiCall, artifact_viewer, json};
@@ -20,17 +17,6 @@ fn artifact_id(call: &mut ApiCall) -> Result<u64> {
     })
 }
 
-pub async fn list(mut call: ApiCall) -> Result<Response> {
-    let request = ListArtifactsRequest {
-        namespace: call.query.text("namespace")?,
-        run: call.query.text("run")?,
-        name: call.query.text("name")?,
-        page_size: call.query.number("pageSize")?.unwrap_or_default(),
-        page_token: call.query.text("pageToken")?,
-    };
-    Ok(json(&call.api.list_artifacts(request, call.context).await?))
-}
-
 pub async fn get(mut call: ApiCall) -> Result<Response> {
     let request = GetArtifactRequest { id: artifact_id(&mut call)? };
     Ok(json(&call.api.get_artifact(request, call.context).await?))
@@ -39,15 +25,6 @@ pub async fn get(mut call: ApiCall) -> Result<Response> {
 pub async fn remove(mut call: ApiCall) -> Result<Response> {
     let request = RemoveArtifactRequest { id: artifact_id(&mut call)? };
     Ok(json(&call.api.remove_artifact(request, call.context).await?))
-}
-
-pub async fn storage(call: ApiCall) -> Result<Response> {
-    Ok(json(&call.api.get_artifact_storage(GetArtifactStorageRequest {}, call.context).await?))
-}
-
-pub async fn set_limits(mut call: ApiCall) -> Result<Response> {
-    let request: SetArtifactLimitsRequest = call.json().await?;
-    Ok(json(&call.api.set_artifact_limits(request, call.context).await?))
 }
 
 /// Responds with the file that the parameter `path` selects, with the only file of the artifact, or

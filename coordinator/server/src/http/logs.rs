@@ -1,5 +1,5 @@
-//! The HTTP routes below `/v1/runs/{id}/logs`: pages of log lines, complete log files, search
-//! results as NDJSON, and marks for groups and errors.
+//! The HTTP routes below `/v1/runs/{id}/logs`: pages of log lines, complete log files, and search
+//! results as NDJSON.
 
 use axum::body::Body;
 use axum::http::{HeaderValue, header};
@@ -7,7 +7,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use futures_util::stream;
 use tenon_fault::{Fault, Result};
-use tenon_proto::control::v1::{LogMarksRequest, ReadLogRequest, SearchLogsRequest};
+use tenon_proto::control::v1::{ReadLogRequest, SearchLogsRequest};
 use tenon_reporter::logs::{StepOutputId, StepSelector};
 
 use super::events::error_line;
@@ -125,15 +125,4 @@ pub async fn search(mut call: ApiCall) -> Result<Response> {
     response.extensions_mut().insert(StreamErrorFormat(error_line));
     response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
     Ok(response)
-}
-
-pub async fn marks(mut call: ApiCall) -> Result<Response> {
-    let request = LogMarksRequest {
-        run: run(&mut call),
-        task: call.query.text("task")?,
-        step: call.query.text("step")?,
-        attempt: call.query.number("attempt")?.unwrap_or_default(),
-        placement: call.query.number("placement")?.unwrap_or_default(),
-    };
-    Ok(json(&call.api.mark_log(request, call.context).await?))
 }

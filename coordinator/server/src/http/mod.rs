@@ -1,12 +1,9 @@
 //! The HTTP API with JSON. The router and the OpenAPI document are both generated from one table of
 //! routes, so that they always agree.
 
-mod agents;
 mod artifact_viewer;
 mod artifacts;
 pub mod body;
-mod cached;
-mod claims;
 mod cluster;
 mod compression;
 mod events;
@@ -15,21 +12,15 @@ mod logs;
 mod openapi;
 mod pages;
 mod parameters;
-mod people;
 mod probes;
 mod query_parameters;
 mod repositories;
 mod results;
-mod retention;
-mod reviews;
 mod runs;
 mod schedules;
-mod secrets;
 mod sign_in;
-mod sinks;
 mod table;
 mod trends;
-mod trust;
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -62,6 +53,26 @@ struct ApiCall {
     query: Parameters,
     parts: Parts,
     body: Body,
+}
+
+impl ApiCall {
+    /// Sets a field of a request to a variable of the path. Fails if the body has set the field to
+    /// another value.
+    fn set_from_path(&mut self, variable: &str, field: &mut String) -> Result<()> {
+        let value = self.path.remove(variable).unwrap_or_default();
+        if field.is_empty() || *field == value {
+            *field = value;
+            return Ok(());
+        }
+        let fault = if variable == "id" && self.parts.uri.path().starts_with("/v1/runs/") {
+            Fault::new("invalid/run-id", "the path and the request body contain different run IDs")
+        } else {
+            let message =
+                format!("the path and the request body contain different values of {variable}");
+            Fault::new("invalid/field", message)
+        };
+        Err(fault.field(variable))
+    }
 }
 
 /// Returns the HTTP method, the path and the required permission of every route of the HTTP API.

@@ -100,6 +100,9 @@ fn operation(route: &Route, generator: &mut SchemaGenerator) -> Value {
         "summary": route.description,
         "responses": responses,
     });
+    if !route.details.is_empty() {
+        operation["description"] = route.details.into();
+    }
     if !parameters.is_empty() {
         operation["parameters"] = parameters.into();
     }

@@ -52,7 +52,7 @@ pub async fn sign_out(call: ApiCall) -> Result<Response> {
 }
 
 fn session_response(call: &ApiCall, token: &str, sign_out_url: Option<String>) -> Result<Response> {
-    let caller = call.api.who_am_i(&call.context.caller);
+    let caller = call.api.describe_caller(&call.context.caller);
     let mut answer = json(&WhoAmIResponse { sign_out_url, ..caller });
     let cookie =
         HeaderValue::from_str(&session::set_cookie_value(token)).map_err(Fault::internal)?;

@@ -118,6 +118,37 @@ impl Parameters {
     }
 }
 
+/// The type of a request field that a query parameter sets.
+pub trait FromQuery: Sized {
+    /// Returns the value of a query parameter, or the default value if it is missing.
+    fn from_query(query: &mut Parameters, name: &str) -> Result<Self>;
+}
+
+/// Implements [`FromQuery`] for a type, and for the same type in an `optional` field.
+macro_rules! from_query {
+    ($($type:ty: $read:ident),*) => {$(
+        impl FromQuery for Option<$type> {
+            fn from_query(query: &mut Parameters, name: &str) -> Result<Self> {
+                query.$read(name)
+            }
+        }
+
+        impl FromQuery for $type {
+            fn from_query(query: &mut Parameters, name: &str) -> Result<Self> {
+                Ok(query.$read(name)?.unwrap_or_default())
+            }
+        }
+    )*};
+}
+
+from_query!(String: optional, bool: flag, u32: number, u64: number);
+
+impl FromQuery for Vec<String> {
+    fn from_query(query: &mut Parameters, name: &str) -> Result<Self> {
+        Ok(query.list(name))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

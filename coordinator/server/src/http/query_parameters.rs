@@ -1,4 +1,5 @@
-//! The query parameters of the HTTP routes, with their descriptions in the OpenAPI document.
+//! The query parameters of the HTTP routes that have handwritten handlers, with their descriptions
+//! in the OpenAPI document.
 
 /// A query parameter of an HTTP route.
 #[derive(Clone, Copy)]
@@ -12,36 +13,21 @@ pub struct Parameter {
     pub many: bool,
 }
 
-const fn text(name: &'static str, description: &'static str) -> Parameter {
+pub const fn text(name: &'static str, description: &'static str) -> Parameter {
     Parameter { name, description, kind: "string", many: false }
 }
 
-const fn texts(name: &'static str, description: &'static str) -> Parameter {
+pub const fn texts(name: &'static str, description: &'static str) -> Parameter {
     Parameter { name, description, kind: "string", many: true }
 }
 
-const fn number(name: &'static str, description: &'static str) -> Parameter {
+pub const fn number(name: &'static str, description: &'static str) -> Parameter {
     Parameter { name, description, kind: "integer", many: false }
 }
 
-const fn flag(name: &'static str, description: &'static str) -> Parameter {
+pub const fn flag(name: &'static str, description: &'static str) -> Parameter {
     Parameter { name, description, kind: "boolean", many: false }
 }
-
-/// Query parameters of `GET /v1/audit`.
-pub const AUDIT_LOG: &[Parameter] = &[
-    text("since", "Only entries at or after this time (RFC 3339)"),
-    text("until", "Only entries before this time (RFC 3339)"),
-    text("who", "Only entries with this text in the name of the caller"),
-    text("what", "Only entries with this text in the method or the details"),
-    flag("refused", "Only rejected and failed requests"),
-    number(
-        "limit",
-        "Maximum number of entries, beginning with the newest; default 1000, at most 10000",
-    ),
-    flag("local", "Only entries of the coordinator that responds"),
-    flag("reads", "Also reads of sensitive data"),
-];
 
 /// Query parameters of `POST /v1/runs`.
 pub const SUBMIT: &[Parameter] = &[
@@ -58,84 +44,8 @@ pub const SUBMIT: &[Parameter] = &[
     text("backend", "cluster, to run on a Kubernetes cluster with Tekton; only with a YAML body"),
 ];
 
-/// Query parameters of `GET /v1/artifacts`.
-pub const LIST_ARTIFACTS: &[Parameter] = &[
-    text("namespace", "Only this namespace"),
-    text("run", "Only the artifacts of the run with this ID"),
-    text("name", "Only artifacts with this text in their name"),
-    number("pageSize", "Maximum number of artifacts in the response; default 100, at most 10000"),
-    text("pageToken", "The nextPageToken of the previous response"),
-];
-
 /// Query parameters of the routes that download or show an artifact.
 pub const ARTIFACT_FILE: &[Parameter] = &[text("path", "Only this file of the artifact")];
-
-/// Query parameters of `GET /v1/demand`.
-pub const DEMAND: &[Parameter] = &[
-    text("selector", "Only agents that have these labels, and tasks that require them"),
-    text("pool", "Only the agents of this pool, and the tasks that they can run"),
-    number("slots", "Number of tasks that a new agent runs at the same time"),
-    number("cpuMillis", "CPU capacity of a new agent in thousandths of a CPU"),
-    number("memoryBytes", "Memory of a new agent in bytes"),
-];
-
-/// Query parameters of `DELETE /v1/pool-tokens/{name}`.
-pub const REVOKE_POOL_TOKENS: &[Parameter] =
-    &[flag("disconnect", "Also revoke the certificates of the agents that joined with the tokens")];
-
-/// Query parameters of `GET /v1/schedules`.
-pub const SCHEDULES: &[Parameter] = &[text("namespace", "Only this namespace")];
-
-/// Query parameters of `GET /v1/repositories`.
-pub const REPOSITORIES: &[Parameter] = &[text("namespace", "Only this namespace")];
-
-/// Query parameters of the routes below `/v1/deliveries`.
-pub const DELIVERIES: &[Parameter] = &[text("repository", "Only this repository")];
-
-/// Query parameters of `GET /v1/waiting`.
-pub const WAITING: &[Parameter] = &[text("namespace", "Only this namespace")];
-
-/// Query parameters of `GET /v1/contributors`.
-pub const CONTRIBUTORS: &[Parameter] = &[text("repository", "Only this repository")];
-
-/// Query parameters of `GET /v1/secrets`.
-pub const SECRETS: &[Parameter] = &[
-    text("namespace", "Only this namespace"),
-    text("repository", "Only the Secrets of this repository and of its namespace"),
-];
-
-/// Query parameters of `DELETE /v1/secrets/{name}`.
-pub const REMOVE_SECRET: &[Parameter] = &[
-    text("namespace", "Namespace of the Secret"),
-    text("repository", "Repository of the Secret, if it belongs to one"),
-    text("key", "Remove only this key of the Secret"),
-];
-
-/// Query parameters of `GET /v1/runs`.
-pub const LIST_RUNS: &[Parameter] = &[
-    text("namespace", "Only this namespace"),
-    texts("status", "Only runs with these statuses; several values can be separated by commas"),
-    text("kind", "PipelineRun or TaskRun"),
-    text("name", "Only runs with this text in their name"),
-    text("pipeline", "Only runs with this text in the name of their Pipeline or Task"),
-    text("labels", "Label selector: key=value, key!=value, key or !key, separated by commas"),
-    text("since", "Only runs that were created at or after this time (RFC 3339) or date (UTC)"),
-    text("until", "Only runs that were created before this time (RFC 3339), or by this date (UTC)"),
-    text("repository", "Only runs that the repository with this name has started"),
-    text("branch", "Only runs of this branch or tag, and of pull requests from this branch"),
-    number("pullRequest", "Only runs of the pull request with this number"),
-    text("commit", "Only runs whose commit ID begins with this text"),
-    text("author", "Only runs with this text in the name or login name of their author"),
-    text("search", "Words to find in the name, repository, branch, commit, author or title"),
-    text("idPrefix", "Only runs whose ID begins with this text"),
-    number("pageSize", "Maximum number of runs; default 100, at most 1000"),
-    text("pageToken", "The nextPageToken of the previous page, with the same filters"),
-    text(
-        "filter",
-        "CEL expression with the fields of Tekton Results, for example data.metadata.name == \
-         'build'",
-    ),
-];
 
 /// Query parameters for listing results, records and logs in the Tekton Results API.
 pub const LIST_RESULTS: &[Parameter] = &[
@@ -236,36 +146,6 @@ pub const SEARCH_LOGS: &[Parameter] = &[
     number("width", "Maximum number of characters of each line; default 2000"),
 ];
 
-/// Query parameters of `GET /v1/runs/{id}/logs/marks`.
-pub const LOG_MARKS: &[Parameter] = &[
-    text(
-        "task",
-        "Name of the task in the Pipeline or of the TaskRun; optional if there is only one task",
-    ),
-    text("step", "Name of the step or sidecar; optional if there is only one"),
-    number("attempt", "Number of the attempt; default: the latest one"),
-    number("placement", "Number of the placement; default: the latest one of the attempt"),
-];
-
-/// Query parameters of `POST /v1/agents/{name}/drain`.
-pub const DRAIN: &[Parameter] = &[text(
-    "deadline",
-    "Time that running attempts have to end, such as 10m; unlimited by default",
-)];
-
-/// Query parameters of `DELETE /v1/runs/{id}`.
-pub const REMOVE_RUN: &[Parameter] =
-    &[flag("force", "Delete the run even if another run could continue with its workspaces")];
-
-/// Query parameters of lists that can be limited to one namespace.
-pub const NAMESPACE: &[Parameter] = &[text("namespace", "Only this namespace")];
-
-/// Query parameters of `DELETE /v1/cached-tasks`.
-pub const CLEAR_CACHED_TASKS: &[Parameter] = &[
-    text("namespace", "Only this namespace"),
-    text("unusedSince", "Only results that were not used since this time (RFC 3339)"),
-];
-
 /// Query parameters for the download of a workspace file.
 pub const WORKSPACE_FILE: &[Parameter] =
     &[text("path", "Path of the file, relative to the workspace")];
@@ -295,20 +175,5 @@ pub const COMPARISON: &[Parameter] = &[text(
     "ID of the run to compare with; default: the previous successful run of the same pipeline",
 )];
 
-/// Query parameters of `GET /v1/badges`.
-pub const BADGES: &[Parameter] = NAMESPACE;
-
 /// Query parameters of `GET /v1/tests`.
-pub const TESTS: &[Parameter] = NAMESPACE;
-
-/// Query parameters of `POST /v1/claims/{namespace}/{name}`.
-pub const CREATE_CLAIM: &[Parameter] = &[text(
-    "snapshots",
-    "When to save the files: task-end (after each task that could change them) or never",
-)];
-
-/// Query parameters of `DELETE /v1/cluster/members/{member}`.
-pub const REMOVE_MEMBER: &[Parameter] = &[flag(
-    "force",
-    "Remove the coordinator even if too few of the others respond to form a majority",
-)];
+pub const TESTS: &[Parameter] = &[text("namespace", "Only this namespace")];

@@ -1,12 +1,10 @@
-//! The HTTP routes below `/v1/runs`.
+//! The HTTP routes that start a run, and the route that returns its objects as YAML.
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use tenon_fault::{Fault, Result};
 use tenon_proto::control::v1::{
-    CancelRunRequest, DecideRunRequest, ExplainRunRequest, GetRunObjectsRequest, GetRunRequest,
-    ListRunWorkspacesRequest, ListRunsRequest, ParamValue, ReleaseRunRequest, RemoveRunRequest,
-    RerunRunRequest, SubmitRequest, WorkspaceSource,
+    GetRunObjectsRequest, ParamValue, RerunRunRequest, SubmitRequest, WorkspaceSource,
 };
 
 use super::body::{self, ContentType};
@@ -17,10 +15,6 @@ use super::{ApiCall, content, json};
 const JSON_ESCAPE_FACTOR: usize = 2;
 
 impl ApiCall {
-    fn id(&mut self) -> String {
-        self.path.remove("id").unwrap_or_default()
-    }
-
     /// Returns the idempotency key of a request, which can be in a header or in the body. Fails if
     /// both contain a key and the keys differ.
     fn idempotency_key(&self, in_body: Option<String>) -> Result<Option<String>> {
@@ -34,23 +28,6 @@ impl ApiCall {
             }
             _ => Ok(Some(header)),
         }
-    }
-
-    /// Reads the JSON body of a request that targets a run. The run ID in the body is optional, but
-    /// must match the ID in the URL path if present.
-    pub(super) async fn json_of_run<T: serde::de::DeserializeOwned + Default>(
-        &mut self,
-        id_of: fn(&mut T) -> &mut String,
-    ) -> Result<T> {
-        let id = self.id();
-        let mut request = self.json::<T>().await?;
-        let in_body = id_of(&mut request);
-        if !in_body.is_empty() && *in_body != id {
-            let message = "the path and the request body contain different run IDs";
-            return Err(Fault::new("invalid/run-id", message).field("id"));
-        }
-        *in_body = id;
-        Ok(request)
     }
 }
 
@@ -113,77 +90,17 @@ fn parse_query(call: &mut ApiCall, manifest: String) -> Result<SubmitRequest> {
     })
 }
 
-pub async fn list(mut call: ApiCall) -> Result<Response> {
-    let query = &mut call.query;
-    let request = ListRunsRequest {
-        namespace: query.text("namespace")?,
-        status: query.list("status"),
-        kind: query.text("kind")?,
-        name: query.text("name")?,
-        pipeline: query.text("pipeline")?,
-        labels: query.text("labels")?,
-        since: query.text("since")?,
-        until: query.text("until")?,
-        repository: query.text("repository")?,
-        branch: query.text("branch")?,
-        pull_request: query.number("pullRequest")?,
-        commit: query.text("commit")?,
-        author: query.text("author")?,
-        search: query.text("search")?,
-        id_prefix: query.text("idPrefix")?,
-        page_size: query.number("pageSize")?.unwrap_or_default(),
-        page_token: query.text("pageToken")?,
-        filter: query.text("filter")?,
-    };
-    Ok(json(&call.api.list_runs(request, call.context).await?))
-}
-
-pub async fn get(mut call: ApiCall) -> Result<Response> {
-    let request = GetRunRequest { id: call.id() };
-    Ok(json(&call.api.get_run(request, call.context).await?))
-}
-
 pub async fn objects(mut call: ApiCall) -> Result<Response> {
-    let request = GetRunObjectsRequest { id: call.id() };
+    let request = GetRunObjectsRequest { id: call.path.remove("id").unwrap_or_default() };
     let objects = call.api.get_run_objects(request, call.context).await?;
     Ok(content("application/yaml", objects.yaml))
 }
 
-pub async fn explain(mut call: ApiCall) -> Result<Response> {
-    let request = ExplainRunRequest { id: call.id() };
-    Ok(json(&call.api.explain_run(request, call.context).await?))
-}
-
-pub async fn workspaces(mut call: ApiCall) -> Result<Response> {
-    let request = ListRunWorkspacesRequest { id: call.id() };
-    Ok(json(&call.api.list_run_workspaces(request, call.context).await?))
-}
-
-pub async fn cancel(mut call: ApiCall) -> Result<Response> {
-    let request = call.json_of_run::<CancelRunRequest>(|it| &mut it.id).await?;
-    Ok(json(&call.api.cancel_run(request, call.context).await?))
-}
-
 pub async fn rerun(mut call: ApiCall) -> Result<Response> {
-    let mut request = call.json_of_run::<RerunRunRequest>(|it| &mut it.id).await?;
+    let mut request = call.json::<RerunRunRequest>().await?;
+    call.set_from_path("id", &mut request.id)?;
     request.idempotency_key = call.idempotency_key(request.idempotency_key)?;
     let answer = call.api.rerun_run(request, call.context).await?;
     let status = if answer.replayed { StatusCode::OK } else { StatusCode::CREATED };
     Ok((status, json(&answer)).into_response())
-}
-
-pub async fn release(mut call: ApiCall) -> Result<Response> {
-    let request = call.json_of_run::<ReleaseRunRequest>(|it| &mut it.id).await?;
-    Ok(json(&call.api.release_run(request, call.context).await?))
-}
-
-pub async fn decide(mut call: ApiCall) -> Result<Response> {
-    let request = call.json_of_run::<DecideRunRequest>(|it| &mut it.id).await?;
-    Ok(json(&call.api.decide_run(request, call.context).await?))
-}
-
-pub async fn remove(mut call: ApiCall) -> Result<Response> {
-    let force = call.query.flag("force")?.unwrap_or(false);
-    let request = RemoveRunRequest { id: call.id(), force };
-    Ok(json(&call.api.remove_run(request, call.context).await?))
 }

@@ -1,11 +1,8 @@
-//! The HTTP routes below `/v1/schedules`.
+//! The HTTP routes that add, pause and resume a schedule.
 
 use axum::response::Response;
 use tenon_fault::Result;
-use tenon_proto::control::v1::{
-    AddScheduleRequest, GetScheduleRequest, ListSchedulesRequest, PauseScheduleRequest,
-    RemoveScheduleRequest,
-};
+use tenon_proto::control::v1::{AddScheduleRequest, PauseScheduleRequest};
 
 use super::{ApiCall, body, json};
 
@@ -13,33 +10,12 @@ use super::{ApiCall, body, json};
 /// newlines are escaped.
 const JSON_ESCAPE_FACTOR: usize = 2;
 
-fn named(call: &mut ApiCall) -> (String, String) {
-    let mut part = |name: &str| call.path.remove(name).unwrap_or_default();
-    (part("namespace"), part("name"))
-}
-
 pub async fn add(mut call: ApiCall) -> Result<Response> {
     body::content_type(&call.parts.headers)?;
     let limit = JSON_ESCAPE_FACTOR * call.api.limits.manifest_bytes;
     let body = body::read(std::mem::take(&mut call.body), limit, call.context.deadline).await?;
     let request = body::json::<AddScheduleRequest>(&body)?;
     Ok(json(&call.api.add_schedule(request, call.context).await?))
-}
-
-pub async fn list(mut call: ApiCall) -> Result<Response> {
-    let request = ListSchedulesRequest { namespace: call.query.text("namespace")? };
-    Ok(json(&call.api.list_schedules(request, call.context).await?))
-}
-
-pub async fn get(mut call: ApiCall) -> Result<Response> {
-    let (namespace, name) = named(&mut call);
-    Ok(json(&call.api.get_schedule(GetScheduleRequest { namespace, name }, call.context).await?))
-}
-
-pub async fn remove(mut call: ApiCall) -> Result<Response> {
-    let (namespace, name) = named(&mut call);
-    let request = RemoveScheduleRequest { namespace, name };
-    Ok(json(&call.api.remove_schedule(request, call.context).await?))
 }
 
 pub async fn pause(call: ApiCall) -> Result<Response> {
@@ -51,7 +27,8 @@ pub async fn resume(call: ApiCall) -> Result<Response> {
 }
 
 async fn change(mut call: ApiCall, resume: bool) -> Result<Response> {
-    let (namespace, name) = named(&mut call);
+    let [namespace, name] =
+        ["namespace", "name"].map(|part| call.path.remove(part).unwrap_or_default());
     let request = PauseScheduleRequest { namespace, name, resume };
     Ok(json(&call.api.pause_schedule(request, call.context).await?))
 }

@@ -11,10 +11,10 @@ use tenon_fault::{Fault, Result};
 use tenon_node::{NODE_CERTIFICATE, add_seconds, certificate_hosts};
 use tenon_proto::control::v1::{
     AgentCertificates, AuditRequest, CreateJoinTokenRequest, CreateJoinTokenResponse,
-    CreateTokenRequest, CreateTokenResponse, JoinRequest, JoinResponse, ListCertificatesResponse,
-    ListTokensResponse, RenewRequest, RenewResponse, RevokeCertificateRequest,
-    RevokeCertificateResponse, RevokeTokenRequest, RevokeTokenResponse, RoleGrant, TokenInfo,
-    TokenUse, WhoAmIResponse,
+    CreateTokenRequest, CreateTokenResponse, JoinRequest, JoinResponse, ListCertificatesRequest,
+    ListCertificatesResponse, ListTokensRequest, ListTokensResponse, RenewRequest, RenewResponse,
+    RevokeCertificateRequest, RevokeCertificateResponse, RevokeTokenRequest, RevokeTokenResponse,
+    RoleGrant, TokenInfo, TokenUse, WhoAmIRequest, WhoAmIResponse,
 };
 use tenon_trust::{
     Authority, Certificate, Change, ChangeResult, JoinToken, Millis, Role, SecretHash, Subject,
@@ -114,8 +114,16 @@ impl Api {
         Ok(RenewResponse { certificate: issued.0 })
     }
 
+    pub async fn who_am_i(
+        &self,
+        _: WhoAmIRequest,
+        context: RequestContext,
+    ) -> Result<WhoAmIResponse> {
+        Ok(self.describe_caller(&context.caller))
+    }
+
     /// Returns the name, the roles and the permissions of the caller.
-    pub fn who_am_i(&self, caller: &Caller) -> WhoAmIResponse {
+    pub fn describe_caller(&self, caller: &Caller) -> WhoAmIResponse {
         let CallerIdentity::User { name, grants, .. } = &caller.identity else {
             return WhoAmIResponse { role: Role::Admin.to_string(), ..WhoAmIResponse::default() };
         };
@@ -205,7 +213,11 @@ impl Api {
 
     /// Lists all API tokens and join tokens, without their secrets. The list contains the last use
     /// of each token on any coordinator.
-    pub async fn list_tokens(&self, context: RequestContext) -> ListTokensResponse {
+    pub async fn list_tokens(
+        &self,
+        _: ListTokensRequest,
+        context: RequestContext,
+    ) -> Result<ListTokensResponse> {
         let (uses, missing) = self.token_uses(context.deadline).await;
         let trust = self.node.trust().borrow().clone();
         let api = trust.tokens.iter().map(|(id, token)| {
@@ -217,7 +229,7 @@ impl Api {
             used_by: trust.joined_with(token),
             ..join_info(id, token)
         });
-        ListTokensResponse { tokens: api.chain(join).collect(), missing }
+        Ok(ListTokensResponse { tokens: api.chain(join).collect(), missing })
     }
 
     /// Collects the last use of each token from all coordinators. Also returns the names of the
@@ -275,12 +287,16 @@ impl Api {
     }
 
     /// Lists the agents that have certificates.
-    pub fn list_certificates(&self) -> ListCertificatesResponse {
+    pub async fn list_certificates(
+        &self,
+        _: ListCertificatesRequest,
+        _: RequestContext,
+    ) -> Result<ListCertificatesResponse> {
         let trust = self.node.trust().borrow().clone();
         let now = now();
         let agents =
             trust.agents.iter().map(|(name, record)| agent_certificates(name, record, now));
-        ListCertificatesResponse { agents: agents.collect() }
+        Ok(ListCertificatesResponse { agents: agents.collect() })
     }
 
     /// Revokes the certificates of an agent, which ends its session.

@@ -96,12 +96,12 @@ impl Api {
     /// Lists the sessions and personal tokens of the caller.
     pub async fn list_personal_tokens(
         &self,
-        _: ListTokensRequest,
+        request: ListTokensRequest,
         context: RequestContext,
     ) -> Result<ListTokensResponse> {
         let person = self.signed_in_person(&context.caller)?;
         self.barrier(&context).await?;
-        let mut list = self.list_tokens(context).await;
+        let mut list = self.list_tokens(request, context).await?;
         let trust = self.node.trust().borrow().clone();
         list.tokens.retain(|info| {
             trust.tokens.get(&info.id).is_some_and(|token| token.belongs_to(&person))

@@ -1,26 +1,13 @@
 //! The HTTP routes for artifacts.
 
-use tenon_proto::control::v1::{
-    ArtifactStorage, GetArtifactResponse, ListArtifactsResponse, RemoveArtifactResponse,
-    SetArtifactLimitsRequest,
-};
+use tenon_proto::control::v1::{GetArtifactResponse, RemoveArtifactResponse};
 
-use super::{GET, POST, ResponseContent, Route, handler, schema};
+use super::{GET, ResponseContent, Route, handler, schema};
 use crate::http::artifacts;
-use crate::http::query_parameters::{ARTIFACT_FILE, LIST_ARTIFACTS};
+use crate::http::query_parameters::ARTIFACT_FILE;
 
 pub fn routes() -> &'static [Route] {
     &[
-        Route {
-            path: "/v1/artifacts",
-            id: "listArtifacts",
-            permission: "tenon.control.v1.Artifacts/ListArtifacts",
-            description: "Lists the artifacts that tasks have saved, newest first",
-            parameters: LIST_ARTIFACTS,
-            response: ResponseContent::Json(schema::<ListArtifactsResponse>),
-            handler: handler!(artifacts::list),
-            ..GET
-        },
         Route {
             path: "/v1/artifacts/{artifact}",
             id: "getArtifact",
@@ -61,25 +48,6 @@ pub fn routes() -> &'static [Route] {
             statuses: &[303],
             handler: handler!(artifacts::view),
             ..GET
-        },
-        Route {
-            path: "/v1/artifact-storage",
-            id: "getArtifactStorage",
-            permission: "tenon.control.v1.Artifacts/GetArtifactStorage",
-            description: "Returns the limits for artifacts, and the storage that each namespace uses",
-            response: ResponseContent::Json(schema::<ArtifactStorage>),
-            handler: handler!(artifacts::storage),
-            ..GET
-        },
-        Route {
-            path: "/v1/artifact-storage",
-            id: "setArtifactLimits",
-            permission: "tenon.control.v1.Artifacts/SetArtifactLimits",
-            description: "Changes the limits for the size and the retention of new artifacts",
-            body: Some(schema::<SetArtifactLimitsRequest>),
-            response: ResponseContent::Json(schema::<ArtifactStorage>),
-            handler: handler!(artifacts::set_limits),
-            ..POST
         },
     ]
 }

@@ -1,16 +1,16 @@
 //! The table of all HTTP routes. The router and the OpenAPI document are generated from it.
+//!
+//! Most routes are declared beside their `rpc` in a `.proto` file, and [`derived`] adds them. The
+//! other modules declare the routes whose handlers are written by hand.
 
 mod artifacts;
 mod cluster;
-mod fleet;
+mod derived;
 mod id_tokens;
 mod integrations;
 mod people;
-mod pools;
 mod probes;
-mod quotas;
 mod results;
-mod reviews;
 mod runs;
 mod trends;
 
@@ -43,8 +43,10 @@ pub struct Route {
     /// The API method with the same permissions, such as `tenon.control.v1.Control/Submit`. Clients
     /// that may call this method may use the route.
     pub permission: &'static str,
-    /// The description in the OpenAPI document, on one line.
+    /// The summary in the OpenAPI document, on one line.
     pub description: &'static str,
+    /// Further sentences for the OpenAPI document, if any.
+    pub details: &'static str,
     /// The supported query parameters.
     pub parameters: &'static [Parameter],
     /// The schema of the JSON body, if the route has one.
@@ -90,6 +92,7 @@ const GET: Route = Route {
     id: "",
     permission: "",
     description: "",
+    details: "",
     parameters: &[],
     body: None,
     takes_yaml: false,
@@ -104,14 +107,11 @@ const POST: Route = Route { method: "POST", ..GET };
 /// because constants would be compiled into the unit tests too.
 pub fn routes() -> impl Iterator<Item = &'static Route> {
     let all = [
+        derived::routes(),
         runs::routes(),
         trends::routes(),
         artifacts::routes(),
-        fleet::routes(),
-        pools::routes(),
-        quotas::routes(),
         integrations::routes(),
-        reviews::routes(),
         cluster::routes(),
         people::routes(),
         id_tokens::routes(),

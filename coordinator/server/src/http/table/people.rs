@@ -1,13 +1,12 @@
-//! The HTTP routes for single sign-on, people and personal tokens.
+//! The HTTP routes for single sign-on.
 
 use tenon_proto::control::v1::{
-    BeginLoginRequest, BeginLoginResponse, CreateTokenRequest, CreateTokenResponse,
-    DecideLoginRequest, ListPeopleResponse, ListSignInProvidersResponse, ListTokensResponse,
-    LoginStatus, PendingLogin, RevokePersonResponse, RevokeTokenResponse,
+    BeginLoginRequest, BeginLoginResponse, DecideLoginRequest, ListSignInProvidersResponse,
+    LoginStatus, PendingLogin,
 };
 
 use super::{GET, POST, Parameter, ResponseContent, Route, handler, schema};
-use crate::http::{people, sign_in};
+use crate::http::sign_in;
 
 /// Query parameters of `GET /v1/sign-in/start`.
 const START: &[Parameter] = &[
@@ -93,55 +92,6 @@ pub fn routes() -> &'static [Route] {
             response: ResponseContent::Json(schema::<LoginStatus>),
             handler: handler!(sign_in::decide_login),
             ..POST
-        },
-        Route {
-            path: "/v1/people",
-            id: "listPeople",
-            permission: "tenon.control.v1.People/ListPeople",
-            description: "Lists the people who have a session or a personal token",
-            response: ResponseContent::Json(schema::<ListPeopleResponse>),
-            handler: handler!(people::list),
-            ..GET
-        },
-        Route {
-            method: "DELETE",
-            path: "/v1/people/{person}",
-            id: "revokePerson",
-            permission: "tenon.control.v1.People/RevokePerson",
-            description: "Revokes all sessions and personal tokens of a person, by name or ID",
-            response: ResponseContent::Json(schema::<RevokePersonResponse>),
-            handler: handler!(people::revoke),
-            ..GET
-        },
-        Route {
-            path: "/v1/personal-tokens",
-            id: "createPersonalToken",
-            permission: "tenon.control.v1.People/CreatePersonalToken",
-            description: "Creates a token that belongs to the signed-in person",
-            statuses: &[201],
-            body: Some(schema::<CreateTokenRequest>),
-            response: ResponseContent::Json(schema::<CreateTokenResponse>),
-            handler: handler!(people::create_token),
-            ..POST
-        },
-        Route {
-            path: "/v1/personal-tokens",
-            id: "listPersonalTokens",
-            permission: "tenon.control.v1.People/ListPersonalTokens",
-            description: "Lists the sessions and personal tokens of the signed-in person",
-            response: ResponseContent::Json(schema::<ListTokensResponse>),
-            handler: handler!(people::list_tokens),
-            ..GET
-        },
-        Route {
-            method: "DELETE",
-            path: "/v1/personal-tokens/{token}",
-            id: "revokePersonalToken",
-            permission: "tenon.control.v1.People/RevokePersonalToken",
-            description: "Revokes a session or a personal token of the signed-in person",
-            response: ResponseContent::Json(schema::<RevokeTokenResponse>),
-            handler: handler!(people::revoke_token),
-            ..GET
         },
     ]
 }

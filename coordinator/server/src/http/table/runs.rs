@@ -1,21 +1,16 @@
-//! The HTTP routes for runs, their events and logs, retention, and statistics about pipelines and
+//! The HTTP routes for runs, their files, events and logs, and statistics about pipelines and
 //! tests.
 
 use tenon_proto::control::v1::{
-    CancelRunRequest, DecideRunRequest, ExplainRunResponse, ListRunWorkspacesResponse,
-    ListRunsResponse, LogMarks, LogPage, PinRunRequest, PinnedRun, ReleaseRunRequest,
-    RerunRunRequest, RerunRunResponse, RetentionPolicy, Run, SearchLogsResponse,
-    SetRetentionRequest, SubmitRequest, SubmitResponse, TestRetentionRequest,
-    TestRetentionResponse, UnpinRunRequest, UnpinRunResponse,
+    LogPage, RerunRunRequest, RerunRunResponse, SearchLogsResponse, SubmitRequest, SubmitResponse,
 };
 use tenon_query::test_reports::TestsView;
 
 use super::{GET, POST, ResponseContent, Route, STREAM, handler, schema};
 use crate::http::query_parameters::{
-    EVENTS, EVENTS_OF_RUN, LIST_RUNS, LOG_MARKS, LOGS, PIPELINES, REMOVE_RUN, SEARCH_LOGS, SUBMIT,
-    TESTS, WORKSPACE_FILE,
+    EVENTS, EVENTS_OF_RUN, LOGS, PIPELINES, SEARCH_LOGS, SUBMIT, TESTS, WORKSPACE_FILE,
 };
-use crate::http::{events, logs, pages, retention, runs};
+use crate::http::{events, logs, pages, runs};
 use crate::overview::RunTasks;
 use crate::runs::queue::QueueView;
 use crate::statistics::pipelines::PipelinesView;
@@ -37,36 +32,6 @@ pub fn routes() -> &'static [Route] {
             ..POST
         },
         Route {
-            path: "/v1/runs",
-            id: "listRuns",
-            permission: "tenon.control.v1.Control/ListRuns",
-            description: "Lists runs, newest first",
-            parameters: LIST_RUNS,
-            response: ResponseContent::Json(schema::<ListRunsResponse>),
-            handler: handler!(runs::list),
-            ..GET
-        },
-        Route {
-            path: "/v1/runs/{id}",
-            id: "getRun",
-            permission: "tenon.control.v1.Control/GetRun",
-            description: "Returns a run",
-            response: ResponseContent::Json(schema::<Run>),
-            handler: handler!(runs::get),
-            ..GET
-        },
-        Route {
-            method: "DELETE",
-            path: "/v1/runs/{id}",
-            id: "removeRun",
-            permission: "tenon.control.v1.Control/RemoveRun",
-            description: "Deletes an ended run from the history, and returns it",
-            parameters: REMOVE_RUN,
-            response: ResponseContent::Json(schema::<Run>),
-            handler: handler!(runs::remove),
-            ..GET
-        },
-        Route {
             path: "/v1/runs/{id}/objects",
             id: "getRunObjects",
             permission: "tenon.control.v1.Control/GetRunObjects",
@@ -77,31 +42,12 @@ pub fn routes() -> &'static [Route] {
             ..GET
         },
         Route {
-            path: "/v1/runs/{id}/explain",
-            id: "explainRun",
-            permission: "tenon.control.v1.Control/ExplainRun",
-            description: "Explains for each task of a run what it is doing or waiting for",
-            response: ResponseContent::Json(schema::<ExplainRunResponse>),
-            handler: handler!(runs::explain),
-            ..GET
-        },
-        Route {
             path: "/v1/runs/{id}/tasks",
             id: "getRunTasks",
             permission: "tenon.control.v1.Control/ExplainRun",
             description: "Returns the task graph of a run with the current state of each task",
             response: ResponseContent::Json(schema::<RunTasks>),
             handler: handler!(pages::tasks),
-            ..GET
-        },
-        Route {
-            path: "/v1/runs/{id}/workspaces",
-            id: "listRunWorkspaces",
-            permission: "tenon.control.v1.Control/ListRunWorkspaces",
-            description: "Lists the workspaces of a run that are stored in claims, with the \
-                          location of their files",
-            response: ResponseContent::Json(schema::<ListRunWorkspacesResponse>),
-            handler: handler!(runs::workspaces),
             ..GET
         },
         Route {
@@ -125,16 +71,6 @@ pub fn routes() -> &'static [Route] {
             ..GET
         },
         Route {
-            path: "/v1/runs/{id}/cancel",
-            id: "cancelRun",
-            permission: "tenon.control.v1.Control/CancelRun",
-            description: "Cancels a run",
-            body: Some(schema::<CancelRunRequest>),
-            response: ResponseContent::Json(schema::<Run>),
-            handler: handler!(runs::cancel),
-            ..POST
-        },
-        Route {
             path: "/v1/runs/{id}/rerun",
             id: "rerunRun",
             permission: "tenon.control.v1.Control/RerunRun",
@@ -143,76 +79,6 @@ pub fn routes() -> &'static [Route] {
             statuses: &[201, 200],
             response: ResponseContent::Json(schema::<RerunRunResponse>),
             handler: handler!(runs::rerun),
-            ..POST
-        },
-        Route {
-            path: "/v1/runs/{id}/release",
-            id: "releaseRun",
-            permission: "tenon.control.v1.Control/ReleaseRun",
-            description: "Starts a run that was submitted as pending",
-            body: Some(schema::<ReleaseRunRequest>),
-            response: ResponseContent::Json(schema::<Run>),
-            handler: handler!(runs::release),
-            ..POST
-        },
-        Route {
-            path: "/v1/runs/{id}/pin",
-            id: "pinRun",
-            permission: "tenon.control.v1.Retention/PinRun",
-            description: "Pins a run, so that neither retention rules nor users can delete it",
-            body: Some(schema::<PinRunRequest>),
-            response: ResponseContent::Json(schema::<PinnedRun>),
-            handler: handler!(retention::pin),
-            ..POST
-        },
-        Route {
-            path: "/v1/runs/{id}/unpin",
-            id: "unpinRun",
-            permission: "tenon.control.v1.Retention/UnpinRun",
-            description: "Unpins a run, so that it can be deleted again",
-            body: Some(schema::<UnpinRunRequest>),
-            response: ResponseContent::Json(schema::<UnpinRunResponse>),
-            handler: handler!(retention::unpin),
-            ..POST
-        },
-        Route {
-            path: "/v1/retention",
-            id: "getRetention",
-            permission: "tenon.control.v1.Retention/GetRetention",
-            description: "Returns the retention rules for ended runs, and the pinned runs",
-            response: ResponseContent::Json(schema::<RetentionPolicy>),
-            handler: handler!(retention::get),
-            ..GET
-        },
-        Route {
-            path: "/v1/retention",
-            id: "setRetention",
-            permission: "tenon.control.v1.Retention/SetRetention",
-            description: "Replaces the retention rules",
-            body: Some(schema::<SetRetentionRequest>),
-            response: ResponseContent::Json(schema::<RetentionPolicy>),
-            handler: handler!(retention::set),
-            ..POST
-        },
-        Route {
-            path: "/v1/retention/test",
-            id: "testRetention",
-            permission: "tenon.control.v1.Retention/TestRetention",
-            description: "Lists the runs that retention rules would delete, with the reasons; \
-                          deletes nothing",
-            body: Some(schema::<TestRetentionRequest>),
-            response: ResponseContent::Json(schema::<TestRetentionResponse>),
-            handler: handler!(retention::test),
-            ..POST
-        },
-        Route {
-            path: "/v1/runs/{id}/decisions",
-            id: "decideRun",
-            permission: "tenon.control.v1.Control/DecideRun",
-            description: "Approves or rejects a custom task that is waiting for a decision",
-            body: Some(schema::<DecideRunRequest>),
-            response: ResponseContent::Json(schema::<Run>),
-            handler: handler!(runs::decide),
             ..POST
         },
         Route {
@@ -246,16 +112,6 @@ pub fn routes() -> &'static [Route] {
             parameters: SEARCH_LOGS,
             response: ResponseContent::Lines(schema::<SearchLogsResponse>),
             handler: handler!(logs::search),
-            ..GET
-        },
-        Route {
-            path: "/v1/runs/{id}/logs/marks",
-            id: "markLog",
-            permission: "tenon.control.v1.Logs/Marks",
-            description: "Returns the groups of lines and the possible errors in the log of a step",
-            parameters: LOG_MARKS,
-            response: ResponseContent::Json(schema::<LogMarks>),
-            handler: handler!(logs::marks),
             ..GET
         },
         Route {

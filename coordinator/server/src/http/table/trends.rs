@@ -1,10 +1,10 @@
 //! The HTTP routes for the trends of pipelines, the comparison of runs, and status badges.
 
-use tenon_proto::control::v1::{AddBadgeRequest, Badge, ListBadgesResponse, PipelineTrends};
+use tenon_proto::control::v1::PipelineTrends;
 use tenon_query::comparison::RunComparison;
 
-use super::{GET, POST, ResponseContent, Route, handler, schema};
-use crate::http::query_parameters::{BADGES, COMPARISON, TRENDS};
+use super::{GET, ResponseContent, Route, handler, schema};
+use crate::http::query_parameters::{COMPARISON, TRENDS};
 use crate::http::trends;
 
 pub fn routes() -> &'static [Route] {
@@ -29,36 +29,6 @@ pub fn routes() -> &'static [Route] {
             parameters: COMPARISON,
             response: ResponseContent::Json(schema::<RunComparison>),
             handler: handler!(trends::compare),
-            ..GET
-        },
-        Route {
-            path: "/v1/badges",
-            id: "addBadge",
-            permission: "tenon.control.v1.Trends/AddBadge",
-            description: "Publishes the status of a pipeline as an image for a README",
-            body: Some(schema::<AddBadgeRequest>),
-            response: ResponseContent::Json(schema::<Badge>),
-            handler: handler!(trends::add_badge),
-            ..POST
-        },
-        Route {
-            path: "/v1/badges",
-            id: "listBadges",
-            permission: "tenon.control.v1.Trends/ListBadges",
-            description: "Lists the status badges with their URLs",
-            parameters: BADGES,
-            response: ResponseContent::Json(schema::<ListBadgesResponse>),
-            handler: handler!(trends::list_badges),
-            ..GET
-        },
-        Route {
-            method: "DELETE",
-            path: "/v1/badges/{badge}",
-            id: "removeBadge",
-            permission: "tenon.control.v1.Trends/RemoveBadge",
-            description: "Removes a status badge, so that its URL stops working",
-            response: ResponseContent::Json(schema::<Badge>),
-            handler: handler!(trends::remove_badge),
             ..GET
         },
         Route {
