@@ -118,7 +118,15 @@ impl Handle {
         state: SinkState,
     ) {
         let Ok(sink) = serde_json::from_value::<Sink>(Value::clone(&stored.content)) else {
-            return;
+            // The parser's message is omitted, because it could quote the sink's URL or secret.
+            tracing::error!(
+                sink = stored.key.name,
+                "cannot decode a stored sink, so it gets no events; upgrade this coordinator, or \
+                 remove the sink and add it again"
+            );
+            // A task that ends would be restarted, and would repeat the message. This one is
+            // aborted when the sink or the leader changes.
+            return std::future::pending().await;
         };
         let delivery = Delivery::new(&stored.uid, sink, state.progress, &self.public_url());
         let delivery = Arc::new(Mutex::new(delivery));

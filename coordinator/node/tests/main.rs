@@ -15,6 +15,7 @@ mod retention;
 mod schedules;
 mod server;
 mod shapes;
+mod sinks;
 mod stored;
 mod strangers;
 mod support;
