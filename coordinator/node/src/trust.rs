@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tenon_engine::AttemptId;
 use tenon_fault::{Fault, Result};
-use tenon_replica::command::Command;
+use tenon_replica::command::{ChangeTrust, Command};
 use tenon_replica::replica::Reply;
 use tenon_replica::wall_clock::now;
 use tenon_trust::{
@@ -186,10 +186,8 @@ impl Handle {
         if change.is_about_narrow_roles() {
             self.check_generation(&member, SPECIAL_ROLES_GENERATION).await?;
         }
-        match self
-            .request(Command::Trust { time: now(), change }.into(), to_wall_clock(deadline))
-            .await?
-        {
+        let command = Command::from(ChangeTrust { time: now(), change });
+        match self.request(command.into(), to_wall_clock(deadline)).await? {
             Reply::Trust(done) => Ok(done?),
             other => Err(Fault::internal(format!(
                 "unexpected response to a change of permissions: {other:?}"

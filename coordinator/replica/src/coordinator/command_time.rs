@@ -2,13 +2,9 @@
 //! wrong.
 
 use tenon_engine::Time;
-use tenon_trust::Change;
 
 use super::clock::CLOCK_TOLERANCE_MS;
-use crate::command::{
-    AgentChange, Cancel, CancelTask, ChangeAgent, ChangeClaim, ChangeMetadata, ChangeObject,
-    ClearCache, Command, Decide, Deliver, Forget, Release, ReportDisk, Resolve, Retain, Submit,
-};
+use crate::command::Command;
 
 /// Resets the timestamp of a client's command to the cluster time `now` if the two differ
 /// significantly.
@@ -16,76 +12,17 @@ use crate::command::{
 /// Deadlines and expiry times in the command are shifted by the same amount. For example, a join
 /// token keeps its requested lifetime.
 pub(super) fn correct_command_time(command: &mut Command, now: Time) {
-    let offset = now.0 - command.time().0;
-    let Some(time) = request_time(command).filter(|_| offset.abs() > CLOCK_TOLERANCE_MS) else {
-        return;
-    };
-    *time = now;
-    match command {
-        Command::Trust { change: Change::AddJoinToken(_, token), .. } => {
-            token.created = token.created.saturating_add(offset);
-            token.expires = token.expires.saturating_add(offset);
-        }
-        Command::Trust {
-            change: Change::Pool(tenon_trust::PoolChange::AddToken(_, token)),
-            ..
-        } => {
-            token.created = token.created.saturating_add(offset);
-            token.expires = token.expires.saturating_add(offset);
-        }
-        // Coordinators compare this expiry time with their wall clocks. It is only moved to an
-        // earlier time, never to a later one.
-        Command::Trust { change: Change::AddToken(_, token), .. } if offset < 0 => {
-            token.created = token.created.saturating_add(offset);
-            token.expires = token.expires.map(|at| at.saturating_add(offset));
-        }
-        Command::ChangeAgent(ChangeAgent {
-            change: AgentChange::Drain { deadline: Some(deadline) },
-            ..
-        }) => *deadline = deadline.plus_millis(offset),
-        _ => {}
-    }
-}
-
-/// Returns a mutable reference to the timestamp of a client's command. Returns `None` for commands
-/// that only the leader proposes, since they already use the cluster time.
-fn request_time(command: &mut Command) -> Option<&mut Time> {
-    match command {
-        Command::Submit(Submit { time, .. })
-        | Command::ChangeAgent(ChangeAgent { time, .. })
-        | Command::ChangeClaim(ChangeClaim { time, .. })
-        | Command::SaveClaims(crate::command::SaveClaims { time, .. })
-        | Command::ChangeObject(ChangeObject { time, .. })
-        | Command::Decide(Decide { time, .. })
-        | Command::Cancel(Cancel { time, .. })
-        | Command::CancelTask(CancelTask { time, .. })
-        | Command::ChangeMetadata(ChangeMetadata { time, .. })
-        | Command::Release(Release { time, .. })
-        | Command::ReportDisk(ReportDisk { time, .. })
-        | Command::Resolve(Resolve { time, .. })
-        | Command::Unresolved { time, .. }
-        | Command::Abandon { time, .. }
-        | Command::Reject { time, .. }
-        | Command::NewNode { time }
-        | Command::Move { time, .. }
-        | Command::Trust { time, .. }
-        | Command::Traced { time, .. }
-        | Command::Logged { time, .. }
-        | Command::Deliver(Deliver { time, .. })
-        | Command::ChangeArtifacts(crate::command::ChangeArtifacts { time, .. })
-        | Command::ClearCache(ClearCache { time, .. })
-        | Command::Forget(Forget { time, .. })
-        | Command::Retain(Retain { time, .. })
-        | Command::Probe { time, .. } => Some(time),
-        _ => None,
+    if (now.0 - command.time().0).abs() > CLOCK_TOLERANCE_MS {
+        command.move_to(now);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use tenon_trust::{JoinToken, SecretHash, Token, TokenKind};
+    use tenon_trust::{Change, JoinToken, SecretHash, Token, TokenKind};
 
     use super::*;
+    use crate::command::{AgentChange, ChangeAgent, ChangeTrust};
 
     const HOUR: i64 = 3_600_000;
 
@@ -102,7 +39,8 @@ mod tests {
             created_by: "somebody".to_owned(),
             used: None,
         };
-        Command::Trust { time: Time(created), change: Change::AddJoinToken("t".to_owned(), token) }
+        let change = Change::AddJoinToken("t".to_owned(), token);
+        ChangeTrust { time: Time(created), change }.into()
     }
 
     #[test]
@@ -111,6 +49,17 @@ mod tests {
         let mut wrong = join_token(0);
         correct_command_time(&mut wrong, now);
         assert_eq!(wrong, join_token(now.0));
+    }
+
+    #[test]
+    fn a_drain_keeps_its_duration() {
+        let drain = |time: Time| {
+            let change = AgentChange::Drain { deadline: Some(time.plus_millis(HOUR)) };
+            Command::from(ChangeAgent { time, agent: "a".to_owned(), change })
+        };
+        let mut command = drain(Time(1000 * HOUR));
+        correct_command_time(&mut command, Time(HOUR));
+        assert_eq!(command, drain(Time(HOUR)));
     }
 
     #[test]

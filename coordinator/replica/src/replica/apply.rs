@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 
 use tenon_engine::event::Status;
 use tenon_engine::work::Work;
-use tenon_engine::{AttemptId, Claim, Event, Kind, Report, RunId, RunOutcome, Time};
+use tenon_engine::{Claim, Event, Kind, Report, RunId, RunOutcome};
 use tenon_journal::bugs;
 use tenon_tekton::Object;
 
-use super::agent_lifecycle::AgentProcess;
 use super::children::Children;
-use super::command::Command;
+use super::command::{ApplyContext, Command};
 use super::index::MAX_GAP_RECORDS;
 use super::record::KeyRecord;
 use super::{ApplyEffects, ChangedSubject, Configuration, Member, Replica, Reply, RetiredRun};
@@ -117,144 +116,7 @@ impl Replica {
             // This value differs between coordinators, so their results differ too.
             time = time.plus_millis(i64::try_from(self.persisted % 2).unwrap_or(0));
         }
-        let run = match command {
-            Command::Submit(it) => return self.submit(index, time, it, effects),
-            Command::Place { attempt, agent, .. } => {
-                let run = attempt.run;
-                // The situation can have changed since the proposal: the agent may have been
-                // declared lost, or another agent may use a claim of this attempt.
-                if self.is_up(&agent) {
-                    let id = attempt.clone();
-                    let place = tenon_engine::Command::Place { time, attempt, agent };
-                    self.apply_to_engine(index, place, effects)?;
-                    if self.engine.agent_of(&id).is_none() {
-                        effects.unplaced.push(id);
-                    }
-                } else {
-                    effects.unplaced.push(attempt);
-                }
-                run
-            }
-            Command::Defer { attempt, reason, message, .. } => {
-                let run = attempt.run;
-                self.apply_to_engine(
-                    index,
-                    tenon_engine::Command::Defer { time, attempt, reason, message },
-                    effects,
-                )?;
-                run
-            }
-            Command::Reject { attempt, message, .. } => {
-                let reject = tenon_engine::Command::Reject { time, attempt, message };
-                return self
-                    .apply_to_engine(index, reject, effects)
-                    .map(|()| Reply::Done { index });
-            }
-            Command::Agent { agent, incarnation, running, offer, lease_ms, term: led, .. } => {
-                if led == term {
-                    let process = AgentProcess { agent, incarnation, offer: *offer, lease_ms };
-                    self.register_agent(index, time, process, &running, effects)?;
-                }
-                return Ok(Reply::Done { index });
-            }
-            Command::ChangeAgent(it) => return Ok(self.change_agent(index, time, it, effects)),
-            Command::ChangeArtifacts(it) => return Ok(self.change_artifacts(index, it)),
-            Command::ChangeClaim(it) => return Ok(self.change_claim(index, time, it, effects)),
-            Command::SaveClaims(it) => return self.save_claims(index, time, it, effects),
-            Command::ChangeObject(it) => return self.change_object(index, time, it, effects),
-            Command::Report { agent, incarnation, number, attempt, report, .. } => {
-                return self.apply_report(
-                    index,
-                    time,
-                    (agent, incarnation, number),
-                    attempt,
-                    report,
-                    effects,
-                );
-            }
-            Command::Custom { attempt, news, .. } => {
-                let custom = tenon_engine::Command::Custom { time, attempt, news };
-                self.apply_to_engine(index, custom, effects)?;
-                return Ok(Reply::Done { index });
-            }
-            Command::Decide(it) => return self.decide(index, time, it, effects),
-            Command::Skip { agent, incarnation, number, .. } => {
-                self.accept_report_number(agent, incarnation, number, effects);
-                return Ok(Reply::Done { index });
-            }
-            Command::Lost { agent, incarnation, silent_ms, stopped, term: led, .. } => {
-                if led == term {
-                    let silent_ms = (!stopped).then_some(silent_ms);
-                    let process = (agent, incarnation.as_str());
-                    self.declare_agent_lost(index, time, process, silent_ms, effects)?;
-                }
-                return Ok(Reply::Done { index });
-            }
-            Command::Cancel(it) => return self.cancel(index, time, it, effects),
-            Command::CancelTask(it) => return self.cancel_task(index, time, it, effects),
-            Command::ChangeMetadata(it) => return self.change_metadata(index, it),
-            Command::Release(it) => return self.release(index, time, it, effects),
-            Command::Resolve(it) => return self.resolve(index, time, it, effects),
-            Command::Unresolved { run, message, .. } => {
-                let unresolved = tenon_engine::Command::Unresolved { time, run, message };
-                self.apply_to_engine(index, unresolved, effects)?;
-                run
-            }
-            Command::Tick { .. } => {
-                self.apply_to_engine(index, tenon_engine::Command::Tick { time }, effects)?;
-                return Ok(Reply::Done { index });
-            }
-            Command::Abandon { run, message, .. } => {
-                self.apply_to_engine(
-                    index,
-                    tenon_engine::Command::Abandon { time, run, message },
-                    effects,
-                )?;
-                run
-            }
-            Command::Lead { node, name, term, .. } => {
-                let event = self.engine.create_cluster_event(Kind::LeaderChange, time, |event| {
-                    event.node = Some(name);
-                    event.term = Some(term);
-                });
-                self.record_events(vec![event], effects)?;
-                effects.leader = Some((node, term));
-                return Ok(Reply::Done { index });
-            }
-            Command::Trust { change: tenon_trust::Change::Pool(change), .. } => {
-                return Ok(Reply::Trust(self.change_pools(change, time, effects)));
-            }
-            Command::Trust { change, .. } => {
-                return Ok(Reply::Trust(self.change_trust(change, time)));
-            }
-            Command::Probe { .. } => return Ok(Reply::Done { index }),
-            Command::Traced { next, .. } => {
-                self.meta.traced = self.meta.traced.max(next);
-                return Ok(Reply::Done { index });
-            }
-            Command::Logged { next, .. } => {
-                self.meta.logged = self.meta.logged.max(next);
-                return Ok(Reply::Done { index });
-            }
-            Command::Deliver(it) => return Ok(self.deliver(index, it)),
-            Command::ClearCache(it) => return Ok(self.clear_cache(index, &it)),
-            Command::Forget(it) => return self.forget(index, time, it),
-            Command::Retain(it) => return self.retain(index, it),
-            Command::ReportDisk(it) => return Ok(self.report_disk(index, &it)),
-            Command::Move { node, url, .. } => {
-                if let Some(member) = self.meta.members.get_mut(&node) {
-                    member.url = url;
-                    effects.members_changed = true;
-                }
-                return Ok(Reply::Done { index });
-            }
-            Command::NewNode { .. } => {
-                let id = self.meta.next_node;
-                self.meta.next_node += 1;
-                return Ok(Reply::NewNode(id));
-            }
-        };
-        self.reply_for_run(run, index, effects)
+        command.apply(ApplyContext { replica: self, index, term, time, effects })
     }
 
     /// Returns the reply to a command about a run. If the run does not exist or has ended, the
@@ -274,46 +136,12 @@ impl Replica {
         })
     }
 
-    fn apply_report(
-        &mut self,
-        index: u64,
-        time: Time,
-        (agent, incarnation, number): (String, String, u64),
-        attempt: AttemptId,
-        mut report: Report,
-        effects: &mut ApplyEffects,
-    ) -> Result<Reply> {
-        // Whatever the report contains, its number counts as used.
-        if bugs::is_on(bugs::Bug::OldSnapshot) {
-            self.keep_old_snapshots(attempt.run, &mut report);
-        }
-        let forged = self.engine.agent_of(&attempt).is_some_and(|placed_on| placed_on != agent);
-        self.convert_drained_outcome(&agent, time, &mut report);
-        let teller = forged.then(|| agent.clone());
-        let next = self.accept_report_number(agent, incarnation, number, effects);
-        if forged {
-            effects.forged.extend(teller.filter(|_| next).map(|teller| (teller, attempt)));
-            return Ok(Reply::Done { index });
-        }
-        if let (true, Report::ArtifactsSaved { artifacts, .. }) = (next, &report) {
-            self.add_artifacts(time, &attempt, artifacts)?;
-        }
-        if next || bugs::is_on(bugs::Bug::ApplyTwice) {
-            self.apply_to_engine(
-                index,
-                tenon_engine::Command::Report { time, attempt, report },
-                effects,
-            )?;
-        }
-        Ok(Reply::Done { index })
-    }
-
     /// Checks the sequence number of an agent's report and schedules an acknowledgement. Returns
     /// true if the report is next in sequence and must be applied.
     ///
     /// Duplicates and reports from an earlier agent process are ignored. So are out-of-order
     /// reports, which the agent will resend.
-    fn accept_report_number(
+    pub(super) fn accept_report_number(
         &mut self,
         agent: String,
         incarnation: String,
@@ -335,7 +163,7 @@ impl Replica {
 
     /// Simulates a bug in tests: the first snapshot of a storage claim is never replaced by a newer
     /// one.
-    fn keep_old_snapshots(&self, run: RunId, report: &mut Report) {
+    pub(super) fn keep_old_snapshots(&self, run: RunId, report: &mut Report) {
         let Report::Ended { workspaces, .. } = report else { return };
         for used in workspaces {
             let is_it = |name: &str| name.rsplit('/').next() == Some(used.claim.as_str());

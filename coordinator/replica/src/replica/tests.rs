@@ -7,7 +7,7 @@ use tenon_store::MemoryStore;
 use tenon_trust::{AuthorityRecord, Change};
 
 use super::{ApplyEffects, Replica};
-use crate::command::Command;
+use crate::command::{ChangeTrust, Command};
 use crate::entry::{RequestId, encode_proposal, join};
 use crate::recorder::{Recorder, RunDirectories};
 
@@ -70,7 +70,7 @@ fn the_trust_record_survives_a_restart() {
     let readers = replica.trust().watch();
     let authority = AuthorityRecord { certificate: "c".to_owned(), sealed_key: "k".to_owned() };
     let change = Change::Found(authority.clone());
-    apply(&mut replica, &Command::Trust { time: Time(1), change });
+    apply(&mut replica, &ChangeTrust { time: Time(1), change }.into());
     assert_eq!(readers.borrow().authority, Some(authority.clone()));
     replica.persist().unwrap();
     // The record is not written again if nothing in it has changed.

@@ -6,8 +6,9 @@ use tenon_engine::{RunId, Time};
 use tenon_fault::Fault;
 use tenon_proto::control::v1::CancelRunRequest;
 
+use super::{ApplyContext, ReplicatedCommand};
 use crate::error::Result;
-use crate::replica::{ApplyEffects, Replica, Reply};
+use crate::replica::Reply;
 
 /// Maximum length in bytes of the reason that a user gives for cancelling a run.
 const MAX_MESSAGE_BYTES: usize = 4096;
@@ -62,26 +63,29 @@ impl Cancel {
     }
 }
 
-impl Replica {
-    pub(in crate::replica) fn cancel(
-        &mut self,
-        index: u64,
-        time: Time,
-        Cancel { run, mode, message, now, forget, .. }: Cancel,
-        effects: &mut ApplyEffects,
-    ) -> Result<Reply> {
+impl ReplicatedCommand for Cancel {
+    fn content_generation(&self) -> u32 {
+        // An older coordinator would ignore this field.
+        if self.forget { 2 } else { 0 }
+    }
+
+    fn shift_times(&mut self, _: i64) {}
+
+    fn apply(self, context: ApplyContext<'_>) -> Result<Reply> {
+        let ApplyContext { replica, index, time, effects, .. } = context;
+        let Cancel { run, mode, message, now, forget, .. } = self;
         if now {
             effects.hurried.push(run);
         }
         // A run that has ended can still be in memory here, but not on another coordinator.
         if forget
-            && let Some(recent) = self.index.recent().get_mut(&run).filter(|recent| !recent.over)
+            && let Some(recent) = replica.index.recent().get_mut(&run).filter(|recent| !recent.over)
         {
             recent.record.unwanted.get_or_insert(time);
         }
         let cancel = tenon_engine::Command::Cancel { time, run, mode, message };
-        self.apply_to_engine(index, cancel, effects)?;
-        self.reply_for_run(run, index, effects)
+        replica.apply_to_engine(index, cancel, effects)?;
+        replica.reply_for_run(run, index, effects)
     }
 }
 

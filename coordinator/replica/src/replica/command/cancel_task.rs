@@ -3,8 +3,9 @@
 use serde::{Deserialize, Serialize};
 use tenon_engine::{RunId, Time};
 
+use super::{ApplyContext, ReplicatedCommand};
 use crate::error::Result;
-use crate::replica::{ApplyEffects, Replica, Reply};
+use crate::replica::Reply;
 
 /// Cancels one TaskRun of a PipelineRun. The effect on the PipelineRun is the same as in Tekton.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,16 +20,14 @@ pub struct CancelTask {
     pub message: String,
 }
 
-impl Replica {
-    pub(in crate::replica) fn cancel_task(
-        &mut self,
-        index: u64,
-        time: Time,
-        CancelTask { run, task_run, message, .. }: CancelTask,
-        effects: &mut ApplyEffects,
-    ) -> Result<Reply> {
+impl ReplicatedCommand for CancelTask {
+    fn shift_times(&mut self, _: i64) {}
+
+    fn apply(self, context: ApplyContext<'_>) -> Result<Reply> {
+        let ApplyContext { replica, index, time, effects, .. } = context;
+        let CancelTask { run, task_run, message, .. } = self;
         let cancel = tenon_engine::Command::CancelTask { time, run, task_run, message };
-        self.apply_to_engine(index, cancel, effects)?;
-        self.reply_for_run(run, index, effects)
+        replica.apply_to_engine(index, cancel, effects)?;
+        replica.reply_for_run(run, index, effects)
     }
 }

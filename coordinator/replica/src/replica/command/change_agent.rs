@@ -2,10 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 use tenon_engine::Time;
-use tenon_fault::{Fault, Result};
+use tenon_fault::Fault;
 
+use super::{ApplyContext, ReplicatedCommand};
 use crate::Coordinator;
-use crate::replica::{ApplyEffects, Replica, Reply};
+use crate::error::Result;
+use crate::replica::Reply;
 
 /// Cordons, drains or removes an agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,7 +40,7 @@ pub enum AgentChange {
 impl ChangeAgent {
     /// Checks that the agent can be removed from the cluster. Fails if it still has attempts, or if
     /// it may still be connected, since it would then rejoin immediately.
-    pub(super) fn check(&self, coordinator: &Coordinator) -> Result<()> {
+    pub(super) fn check(&self, coordinator: &Coordinator) -> tenon_fault::Result<()> {
         let replica = coordinator.replica();
         let known = replica.meta().agents.get(&self.agent).filter(|record| !record.removed);
         let Some(record) = known.filter(|_| self.change == AgentChange::Remove) else {
@@ -61,26 +63,28 @@ impl ChangeAgent {
     }
 }
 
-impl Replica {
-    pub(in crate::replica) fn change_agent(
-        &mut self,
-        index: u64,
-        time: Time,
-        ChangeAgent { agent, change, .. }: ChangeAgent,
-        effects: &mut ApplyEffects,
-    ) -> Reply {
-        let attempts = self.engine.used().get(&agent).map_or(0, |used| used.attempts);
-        let record = self.meta.agents.get_mut(&agent).filter(|record| !record.removed);
-        let Some(record) = record else { return Reply::NoSuchAgent(agent) };
+impl ReplicatedCommand for ChangeAgent {
+    fn shift_times(&mut self, offset_ms: i64) {
+        if let AgentChange::Drain { deadline: Some(deadline) } = &mut self.change {
+            *deadline = deadline.plus_millis(offset_ms);
+        }
+    }
+
+    fn apply(self, context: ApplyContext<'_>) -> Result<Reply> {
+        let ApplyContext { replica, index, time, effects, .. } = context;
+        let ChangeAgent { agent, change, .. } = self;
+        let attempts = replica.engine.used().get(&agent).map_or(0, |used| used.attempts);
+        let record = replica.meta.agents.get_mut(&agent).filter(|record| !record.removed);
+        let Some(record) = record else { return Ok(Reply::NoSuchAgent(agent)) };
         if change == AgentChange::Remove && attempts > 0 {
-            return Reply::AgentInUse(attempts);
+            return Ok(Reply::AgentInUse(attempts));
         }
         if record.decide(time, change) {
             effects.decided.insert(agent.clone());
         }
-        if change == AgentChange::Remove && self.is_pool_agent(&agent) {
-            self.remove_pool_agents(vec![agent], time, effects);
+        if change == AgentChange::Remove && replica.is_pool_agent(&agent) {
+            replica.remove_pool_agents(vec![agent], time, effects);
         }
-        Reply::Done { index }
+        Ok(Reply::Done { index })
     }
 }

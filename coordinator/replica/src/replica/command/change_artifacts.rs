@@ -3,8 +3,10 @@
 use serde::{Deserialize, Serialize};
 use tenon_engine::Time;
 
+use super::{ApplyContext, ReplicatedCommand};
 use crate::artifacts::LimitChanges;
-use crate::replica::{Replica, Reply};
+use crate::error::Result;
+use crate::replica::Reply;
 
 /// Removes artifacts or changes their limits. Applying the command twice has no further effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,18 +25,20 @@ pub enum ArtifactChange {
     Limits(LimitChanges),
 }
 
-impl Replica {
-    pub(in crate::replica) fn change_artifacts(
-        &mut self,
-        index: u64,
-        it: ChangeArtifacts,
-    ) -> Reply {
-        match it.change {
-            ArtifactChange::Remove(ids) => ids.into_iter().for_each(|id| self.remove_artifact(id)),
+impl ReplicatedCommand for ChangeArtifacts {
+    fn shift_times(&mut self, _: i64) {}
+
+    fn apply(self, context: ApplyContext<'_>) -> Result<Reply> {
+        let ApplyContext { replica, index, .. } = context;
+        match self.change {
+            ArtifactChange::Remove(ids) => {
+                ids.into_iter().for_each(|id| replica.remove_artifact(id));
+            }
             ArtifactChange::Limits(changes) => {
-                self.meta.artifacts.limits = self.meta.artifacts.limits.with_changes(&changes);
+                let limits = &mut replica.meta.artifacts.limits;
+                *limits = limits.with_changes(&changes);
             }
         }
-        Reply::Done { index }
+        Ok(Reply::Done { index })
     }
 }

@@ -5,6 +5,7 @@ use tenon_engine::shared::RemoveClaimError;
 use tenon_engine::{RunId, Time};
 use tenon_fault::Fault;
 
+use super::{ApplyContext, ReplicatedCommand};
 use crate::Coordinator;
 use crate::error::{Error, Result};
 use crate::replica::record::keys;
@@ -54,29 +55,29 @@ impl ChangeClaim {
     }
 }
 
-impl Replica {
-    pub(in crate::replica) fn change_claim(
-        &mut self,
-        index: u64,
-        time: Time,
-        ChangeClaim { namespace, name, change, .. }: ChangeClaim,
-        effects: &mut ApplyEffects,
-    ) -> Reply {
+impl ReplicatedCommand for ChangeClaim {
+    fn shift_times(&mut self, _: i64) {}
+
+    fn apply(self, context: ApplyContext<'_>) -> Result<Reply> {
+        let ApplyContext { replica, index, time, effects, .. } = context;
+        let ChangeClaim { namespace, name, change, .. } = self;
         let kept = match change {
             ClaimChange::Make { saves } => {
-                self.engine.make_claim(time, &namespace, &name, saves);
+                replica.engine.make_claim(time, &namespace, &name, saves);
                 Ok(())
             }
-            ClaimChange::Remove { id } => self.engine.remove_claim(&namespace, &name, id),
+            ClaimChange::Remove { id } => replica.engine.remove_claim(&namespace, &name, id),
         };
-        self.collect_claim_changes(effects);
-        match kept {
+        replica.collect_claim_changes(effects);
+        Ok(match kept {
             Ok(()) => Reply::Done { index },
             Err(RemoveClaimError::Unknown) => Reply::NoSuchClaim { namespace, name },
             Err(RemoveClaimError::Held(runs)) => Reply::ClaimInUse { name, runs },
-        }
+        })
     }
+}
 
+impl Replica {
     /// Adds to `effects` the storage claims whose location has changed.
     pub(in crate::replica) fn collect_claim_changes(&mut self, effects: &mut ApplyEffects) {
         effects.seats.extend(self.engine.take_claim_locations());

@@ -13,6 +13,7 @@ use tenon_engine::{RunId, Time};
 use tenon_fault::Fault;
 use tenon_tekton::k8s::ObjectMeta;
 
+use super::{ApplyContext, ReplicatedCommand};
 use crate::error::{Error, Result};
 use crate::replica::{ChangedSubject, ObjectKey, ObjectRecord, Objects, Replica, Reply};
 
@@ -37,6 +38,14 @@ pub struct ChangeMetadata {
     pub name: String,
     /// The changes of the object's metadata.
     pub change: MetadataChange,
+}
+
+impl ReplicatedCommand for ChangeMetadata {
+    fn shift_times(&mut self, _: i64) {}
+
+    fn apply(self, context: ApplyContext<'_>) -> Result<Reply> {
+        context.replica.change_metadata(context.index, self)
+    }
 }
 
 /// Changes of an object's metadata that clients have made after its creation.

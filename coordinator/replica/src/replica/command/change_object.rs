@@ -8,8 +8,9 @@ use tenon_engine::Time;
 use tenon_engine::plan::quota;
 
 use super::forget::REPETITION_PERIOD_MS;
+use super::{ApplyContext, ID_TOKEN_ISSUER, ID_TOKENS, QUOTAS, ReplicatedCommand, SINK, SINKS};
 use crate::error::Result;
-use crate::replica::{ApplyEffects, ChangedSubject, ObjectKey, ObjectRecord, Replica, Reply};
+use crate::replica::{ChangedSubject, ObjectKey, ObjectRecord, Replica, Reply};
 
 /// Maximum size in bytes of the content of a stored object.
 pub const LARGEST_OBJECT: usize = 3 << 20;
@@ -50,50 +51,63 @@ pub enum ObjectChange {
     Clear,
 }
 
-impl Replica {
-    pub(in crate::replica) fn change_object(
-        &mut self,
-        index: u64,
-        time: Time,
-        ChangeObject { time: made, key, expected, change, content }: ChangeObject,
-        effects: &mut ApplyEffects,
-    ) -> Result<Reply> {
+impl ReplicatedCommand for ChangeObject {
+    fn content_generation(&self) -> u32 {
+        match self.key.kind.as_str() {
+            // An older coordinator would not send events to the sink.
+            SINK => SINKS,
+            // An older leader would not record that a run belongs to a pull request from a fork.
+            ID_TOKEN_ISSUER => ID_TOKENS,
+            // An older coordinator would accept runs that exceed the quota.
+            quota::object::KIND => QUOTAS,
+            _ => 0,
+        }
+    }
+
+    fn shift_times(&mut self, _: i64) {}
+
+    fn apply(self, context: ApplyContext<'_>) -> Result<Reply> {
+        let ApplyContext { replica, index, time, effects, .. } = context;
+        let ChangeObject { time: made, key, expected, change, content } = self;
         effects.quotas_changed |= key.kind == quota::object::KIND || change == ObjectChange::Clear;
-        self.meta
+        replica
+            .meta
             .removed_objects
             .retain(|_, created| created.plus_millis(REPETITION_PERIOD_MS) > time);
         if change == ObjectChange::Clear {
-            for key in self.objects.in_namespace(&key.namespace)? {
-                if let Some(record) = self.objects.get(&key)? {
-                    self.remove_object(key, &record, time);
+            for key in replica.objects.in_namespace(&key.namespace)? {
+                if let Some(record) = replica.objects.get(&key)? {
+                    replica.remove_object(key, &record, time);
                 }
             }
             return Ok(Reply::Done { index });
         }
-        let known = self.objects.get(&key)?;
+        let known = replica.objects.get(&key)?;
         let version = known.as_ref().map_or(0, |known| known.version);
         if version != expected {
             return Ok(Reply::ObjectChanged { key, version });
         }
         match (change, known) {
             (ObjectChange::Put { uid, sealed }, known) => {
-                if known.is_none() && self.meta.removed_objects.contains_key(&uid) {
+                if known.is_none() && replica.meta.removed_objects.contains_key(&uid) {
                     // The object was created and removed before this repeated command arrived.
                     return Ok(Reply::Done { index });
                 }
                 let (uid, created) = known.map_or((uid, made), |known| (known.uid, known.created));
                 let content = Arc::from(content);
                 let record = ObjectRecord { uid, created, version: index, sealed, content };
-                self.objects.put(&key, &record);
-                self.reset_sink_progress(&key, &record);
-                self.noted.push(ChangedSubject::Object(key.into()));
+                replica.objects.put(&key, &record);
+                replica.reset_sink_progress(&key, &record);
+                replica.noted.push(ChangedSubject::Object(key.into()));
             }
-            (_, Some(known)) => self.remove_object(key, &known, time),
+            (_, Some(known)) => replica.remove_object(key, &known, time),
             (_, None) => return Ok(Reply::ObjectChanged { key, version }),
         }
         Ok(Reply::Done { index })
     }
+}
 
+impl Replica {
     fn remove_object(&mut self, key: ObjectKey, record: &ObjectRecord, time: Time) {
         self.objects.remove(&key);
         self.meta.sinks.remove(&record.uid);

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use tenon_engine::Time;
 use tenon_engine::task_cache::CachedResult;
 
+use super::{ApplyContext, ReplicatedCommand};
 use crate::error::{Error, Result};
 use crate::replica::record::keys;
 use crate::replica::{Replica, Reply};
@@ -27,12 +28,17 @@ impl ClearCache {
     }
 }
 
-impl Replica {
-    pub(in crate::replica) fn clear_cache(&mut self, index: u64, clear: &ClearCache) -> Reply {
-        self.engine.remove_cached_results(|known| clear.concerns(known));
-        Reply::Done { index }
-    }
+impl ReplicatedCommand for ClearCache {
+    fn shift_times(&mut self, _: i64) {}
 
+    fn apply(self, context: ApplyContext<'_>) -> Result<Reply> {
+        let ApplyContext { replica, index, .. } = context;
+        replica.engine.remove_cached_results(|known| self.concerns(known));
+        Ok(Reply::Done { index })
+    }
+}
+
+impl Replica {
     pub(in crate::replica) fn load_remembered(&mut self) -> Result<()> {
         let Some(bytes) = self.store.get(keys::REMEMBERED)? else { return Ok(()) };
         self.engine.import_remembered(&bytes).map_err(|error| Error::Record(error.to_string()))

@@ -6,8 +6,9 @@ use tenon_engine::{RunId, Time};
 use tenon_fault::Fault;
 use tenon_proto::control::v1::DecideRunRequest;
 
+use super::{ApplyContext, ReplicatedCommand};
 use crate::error::Result;
-use crate::replica::{ApplyEffects, Replica, Reply};
+use crate::replica::Reply;
 
 /// Maximum length in bytes of the message that a user adds to an approval or rejection.
 const MAX_MESSAGE_BYTES: usize = 4096;
@@ -45,24 +46,22 @@ impl Decide {
     }
 }
 
-impl Replica {
-    pub(in crate::replica) fn decide(
-        &mut self,
-        index: u64,
-        time: Time,
-        Decide { run, task, decision, .. }: Decide,
-        effects: &mut ApplyEffects,
-    ) -> Result<Reply> {
-        if !self.engine.contains(run) {
-            let is_over = self.index.get(run)?.is_some();
+impl ReplicatedCommand for Decide {
+    fn shift_times(&mut self, _: i64) {}
+
+    fn apply(self, context: ApplyContext<'_>) -> Result<Reply> {
+        let ApplyContext { replica, index, time, effects, .. } = context;
+        let Decide { run, task, decision, .. } = self;
+        if !replica.engine.contains(run) {
+            let is_over = replica.index.get(run)?.is_some();
             return Ok(if is_over { Reply::Over(run) } else { Reply::NoSuchRun(run) });
         }
-        let why = self.engine.decision_status(run, &task);
+        let why = replica.engine.decision_status(run, &task);
         if why != DecisionStatus::Open {
             return Ok(Reply::NotHeard { task, why });
         }
         let decide = tenon_engine::Command::Decide { time, run, task, decision };
-        self.apply_to_engine(index, decide, effects)?;
+        replica.apply_to_engine(index, decide, effects)?;
         Ok(Reply::Done { index })
     }
 }

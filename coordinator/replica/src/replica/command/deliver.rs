@@ -5,6 +5,8 @@ use serde::{Deserialize, Serialize};
 use tenon_engine::Time;
 use tenon_sinks::{Health, Progress, SinkState};
 
+use super::{ApplyContext, ReplicatedCommand};
+use crate::error::Result;
 use crate::replica::{ObjectKey, ObjectRecord, Replica, Reply};
 
 /// The kind of the stored objects that define sinks, which send events to other systems.
@@ -26,18 +28,23 @@ pub struct Deliver {
     pub progress: Progress,
 }
 
-impl Replica {
-    pub(in crate::replica) fn deliver(&mut self, index: u64, it: Deliver) -> Reply {
-        let known = self.meta.sinks.get_mut(&it.sink);
-        if let Some(known) = known
-            && known.version == it.version
-            && known.progress.next <= it.progress.next
-        {
-            known.progress = it.progress;
-        }
-        Reply::Done { index }
-    }
+impl ReplicatedCommand for Deliver {
+    fn shift_times(&mut self, _: i64) {}
 
+    fn apply(self, context: ApplyContext<'_>) -> Result<Reply> {
+        let ApplyContext { replica, index, .. } = context;
+        let known = replica.meta.sinks.get_mut(&self.sink);
+        if let Some(known) = known
+            && known.version == self.version
+            && known.progress.next <= self.progress.next
+        {
+            known.progress = self.progress;
+        }
+        Ok(Reply::Done { index })
+    }
+}
+
+impl Replica {
     /// Updates the progress of a sink after its definition was stored. A new sink receives all
     /// events from now on. A changed sink continues at its last position, even if it was disabled.
     pub(super) fn reset_sink_progress(&mut self, key: &ObjectKey, record: &ObjectRecord) {

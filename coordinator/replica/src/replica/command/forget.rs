@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use tenon_engine::{RunId, Time};
 
+use super::{ApplyContext, ReplicatedCommand};
 use crate::error::Result;
 use crate::replica::record::keys;
 use crate::replica::{ChangedSubject, RemovedRun, Replica, Reply, RunRecord};
@@ -38,35 +39,36 @@ impl RemovedRun {
     }
 }
 
-impl Replica {
+impl ReplicatedCommand for Forget {
+    fn shift_times(&mut self, _: i64) {}
+
     /// Removes finished runs from the history. If any run is missing or must be kept, returns the
     /// reason for the first such run.
-    pub(in crate::replica) fn forget(
-        &mut self,
-        index: u64,
-        time: Time,
-        Forget { runs, keep_from, .. }: Forget,
-    ) -> Result<Reply> {
-        let used = self.owners_of_used_claims();
+    fn apply(self, context: ApplyContext<'_>) -> Result<Reply> {
+        let ApplyContext { replica, index, time, .. } = context;
+        let Forget { runs, keep_from, .. } = self;
+        let used = replica.owners_of_used_claims();
         let mut reply = None;
         for run in runs {
-            let stays = if let Some(why) = self.why_it_stays(run, &used) {
+            let stays = if let Some(why) = replica.why_it_stays(run, &used) {
                 why
-            } else if let Some(record) = self.index.get(run)? {
-                self.remove_run(&record, time)?;
+            } else if let Some(record) = replica.index.get(run)? {
+                replica.remove_run(&record, time)?;
                 continue;
             } else {
                 Reply::NoSuchRun(run)
             };
             reply.get_or_insert(stays);
         }
-        self.delete_unused_keys(time)?;
-        let keep_from = keep_from.min(self.meta.forgotten_to);
-        self.meta.first_record = self.meta.first_record.max(keep_from);
-        self.update_visible_events();
+        replica.delete_unused_keys(time)?;
+        let keep_from = keep_from.min(replica.meta.forgotten_to);
+        replica.meta.first_record = replica.meta.first_record.max(keep_from);
+        replica.update_visible_events();
         Ok(reply.unwrap_or(Reply::Done { index }))
     }
+}
 
+impl Replica {
     /// Returns the reason why a run must be kept in the history, or `None` if it can be removed.
     /// `used` is the result of [`Replica::owners_of_used_claims`].
     pub fn why_it_stays(&self, run: RunId, used: &BTreeSet<RunId>) -> Option<Reply> {

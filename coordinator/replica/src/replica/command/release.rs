@@ -4,8 +4,9 @@ use serde::{Deserialize, Serialize};
 use tenon_engine::explain::RunState;
 use tenon_engine::{RunId, Time};
 
+use super::{ApplyContext, ReplicatedCommand};
 use crate::error::Result;
-use crate::replica::{ApplyEffects, Replica, Reply};
+use crate::replica::Reply;
 
 /// Starts a run that was submitted as pending.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,18 +17,16 @@ pub struct Release {
     pub run: RunId,
 }
 
-impl Replica {
-    pub(in crate::replica) fn release(
-        &mut self,
-        index: u64,
-        time: Time,
-        Release { run, .. }: Release,
-        effects: &mut ApplyEffects,
-    ) -> Result<Reply> {
-        let told = self.engine.explain(run);
+impl ReplicatedCommand for Release {
+    fn shift_times(&mut self, _: i64) {}
+
+    fn apply(self, context: ApplyContext<'_>) -> Result<Reply> {
+        let ApplyContext { replica, index, time, effects, .. } = context;
+        let Release { run, .. } = self;
+        let told = replica.engine.explain(run);
         let is_pending = told.is_some_and(|told| told.state == RunState::Pending);
-        self.apply_to_engine(index, tenon_engine::Command::Release { time, run }, effects)?;
-        Ok(match self.reply_for_run(run, index, effects)? {
+        replica.apply_to_engine(index, tenon_engine::Command::Release { time, run }, effects)?;
+        Ok(match replica.reply_for_run(run, index, effects)? {
             Reply::Done { .. } | Reply::Over(_) if !is_pending => Reply::NotPending(run),
             reply => reply,
         })

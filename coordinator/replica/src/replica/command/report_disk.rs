@@ -6,7 +6,9 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use tenon_engine::Time;
 
-use crate::replica::{Configuration, Replica, Reply};
+use super::{ApplyContext, ReplicatedCommand};
+use crate::error::Result;
+use crate::replica::{Configuration, Reply};
 
 /// Reports that the disk of a coordinator is nearly full, or has free space again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,15 +21,18 @@ pub struct ReportDisk {
     pub is_nearly_full: bool,
 }
 
-impl Replica {
-    pub(in crate::replica) fn report_disk(&mut self, index: u64, report: &ReportDisk) -> Reply {
-        let full = &mut self.meta.full_disks;
-        if !report.is_nearly_full {
-            full.remove(&report.node);
-        } else if self.meta.members.contains_key(&report.node) {
-            full.insert(report.node);
+impl ReplicatedCommand for ReportDisk {
+    fn shift_times(&mut self, _: i64) {}
+
+    fn apply(self, context: ApplyContext<'_>) -> Result<Reply> {
+        let ApplyContext { replica, index, .. } = context;
+        let full = &mut replica.meta.full_disks;
+        if !self.is_nearly_full {
+            full.remove(&self.node);
+        } else if replica.meta.members.contains_key(&self.node) {
+            full.insert(self.node);
         }
-        Reply::Done { index }
+        Ok(Reply::Done { index })
     }
 }
 

@@ -5,10 +5,10 @@ use serde::{Deserialize, Serialize};
 use tenon_engine::{Submission, Time};
 use tenon_intake::PreparedRun;
 
-use super::Submit;
+use super::{ApplyContext, ReplicatedCommand, Submit};
 use crate::coordinator::RequestError;
 use crate::error::Result;
-use crate::replica::{ApplyEffects, Replica, Reply};
+use crate::replica::Reply;
 use crate::seal::SealKey;
 
 /// Adds the fetched remote references to a run that waits for them, so that it can start. If the
@@ -37,25 +37,23 @@ impl Resolve {
     }
 }
 
-impl Replica {
-    pub(in crate::replica) fn resolve(
-        &mut self,
-        index: u64,
-        time: Time,
-        Resolve { submission, sealed, .. }: Resolve,
-        effects: &mut ApplyEffects,
-    ) -> Result<Reply> {
+impl ReplicatedCommand for Resolve {
+    fn shift_times(&mut self, _: i64) {}
+
+    fn apply(self, context: ApplyContext<'_>) -> Result<Reply> {
+        let ApplyContext { replica, index, time, effects, .. } = context;
+        let Resolve { submission, sealed, .. } = self;
         let run = submission.run_id;
-        if self.engine.is_resolving(run) {
-            let at = self.recorder.resolved(&submission, &sealed)?;
-            if let Some(recent) = self.index.recent().get_mut(&run) {
+        if replica.engine.is_resolving(run) {
+            let at = replica.recorder.resolved(&submission, &sealed)?;
+            if let Some(recent) = replica.index.recent().get_mut(&run) {
                 recent.record.resolved = at;
                 recent.sealed = sealed.into();
             }
             effects.resolved.push(run);
             let resolve = tenon_engine::Command::Resolve { time, submission };
-            self.apply_to_engine(index, resolve, effects)?;
+            replica.apply_to_engine(index, resolve, effects)?;
         }
-        self.reply_for_run(run, index, effects)
+        replica.reply_for_run(run, index, effects)
     }
 }

@@ -3,9 +3,10 @@
 use serde::{Deserialize, Serialize};
 use tenon_engine::{RunId, Time};
 
+use super::{ApplyContext, ReplicatedCommand};
 use crate::archive::{ArchiveFolder, RECORDS};
 use crate::error::Result;
-use crate::replica::{Replica, Reply};
+use crate::replica::Reply;
 use crate::retention::rules::{PINNED, Pin, Rule};
 
 /// Changes how long the history of finished runs is kept.
@@ -41,13 +42,16 @@ pub enum RetentionChange {
     Cleared(u64),
 }
 
-impl Replica {
-    pub(in crate::replica) fn retain(&mut self, index: u64, it: Retain) -> Result<Reply> {
-        let agreed = &mut self.meta.retention;
-        match it.change {
+impl ReplicatedCommand for Retain {
+    fn shift_times(&mut self, _: i64) {}
+
+    fn apply(self, context: ApplyContext<'_>) -> Result<Reply> {
+        let ApplyContext { replica, index, .. } = context;
+        let agreed = &mut replica.meta.retention;
+        match self.change {
             RetentionChange::Rules(rules) => agreed.rules = rules,
             RetentionChange::Pin { run, pin } => {
-                if self.index.get(run)?.is_none() {
+                if replica.index.get(run)?.is_none() {
                     return Ok(Reply::NoSuchRun(run));
                 }
                 if agreed.pinned.len() >= PINNED && !agreed.pinned.contains_key(&run) {
@@ -56,7 +60,7 @@ impl Replica {
                 agreed.pinned.insert(run, pin);
             }
             RetentionChange::Unpin { run } => {
-                if agreed.pinned.remove(&run).is_none() && self.index.get(run)?.is_none() {
+                if agreed.pinned.remove(&run).is_none() && replica.index.get(run)?.is_none() {
                     return Ok(Reply::NoSuchRun(run));
                 }
             }
@@ -71,7 +75,7 @@ impl Replica {
                         agreed.shelves.push(shelf);
                     }
                 }
-                self.update_visible_events();
+                replica.update_visible_events();
             }
             RetentionChange::Cleared(part) => agreed.cleared = agreed.cleared.max(part),
         }

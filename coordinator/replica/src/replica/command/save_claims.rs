@@ -4,8 +4,9 @@ use serde::{Deserialize, Serialize};
 use tenon_engine::Time;
 use tenon_engine::shared::ClaimDirectory;
 
+use super::{ApplyContext, ReplicatedCommand};
 use crate::error::Result;
-use crate::replica::{ApplyEffects, Replica, Reply};
+use crate::replica::Reply;
 
 /// Records snapshots of storage claims whose only copy was on an agent that is leaving.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,29 +21,21 @@ pub struct SaveClaims {
     pub snapshots: Vec<(ClaimDirectory, String)>,
 }
 
-impl Replica {
-    pub(in crate::replica) fn save_claims(
-        &mut self,
-        index: u64,
-        time: Time,
-        SaveClaims { agent, incarnation, snapshots, .. }: SaveClaims,
-        effects: &mut ApplyEffects,
-    ) -> Result<Reply> {
+impl ReplicatedCommand for SaveClaims {
+    fn shift_times(&mut self, _: i64) {}
+
+    fn apply(self, context: ApplyContext<'_>) -> Result<Reply> {
+        let ApplyContext { replica, index, time, effects, .. } = context;
+        let SaveClaims { agent, incarnation, snapshots, .. } = self;
         // If the agent accepts tasks again, its files may be newer than the snapshots.
-        let record = self.meta.agents.get(&agent);
+        let record = replica.meta.agents.get(&agent);
         if record.is_some_and(|it| it.incarnation == incarnation && it.offer.is_leaving()) {
             for (directory, snapshot) in snapshots {
                 let agent = agent.clone();
                 let save = tenon_engine::Command::SaveClaim { time, agent, directory, snapshot };
-                self.apply_to_engine(index, save, effects)?;
+                replica.apply_to_engine(index, save, effects)?;
             }
         }
         Ok(Reply::Done { index })
-    }
-}
-
-impl From<SaveClaims> for super::Command {
-    fn from(command: SaveClaims) -> super::Command {
-        super::Command::SaveClaims(command)
     }
 }

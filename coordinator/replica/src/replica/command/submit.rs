@@ -8,13 +8,14 @@ use tenon_engine::{Submission, Time};
 use tenon_intake::PreparedRun;
 use tenon_journal::bugs;
 
+use super::{ApplyContext, CACHE, COMMIT_DETAILS, ORIGINS, REFERENCES, ReplicatedCommand};
 use crate::coordinator::RequestError;
 use crate::error::Result;
 use crate::history;
 use crate::replica::index::RecentRun;
 use crate::replica::ranges::Ranges;
 use crate::replica::record::{KeyRecord, keys};
-use crate::replica::{ApplyEffects, ObjectKey, Replica, Reply, RunRecord};
+use crate::replica::{ObjectKey, Reply, RunRecord};
 use crate::seal::SealKey;
 
 /// Submits a new run.
@@ -77,25 +78,42 @@ impl Submit {
     }
 }
 
-impl Replica {
-    pub(in crate::replica) fn submit(
-        &mut self,
-        index: u64,
-        time: Time,
-        Submit { mut submission, sealed, key, only, .. }: Submit,
-        effects: &mut ApplyEffects,
-    ) -> Result<Reply> {
+impl ReplicatedCommand for Submit {
+    fn content_generation(&self) -> u32 {
+        match &*self.submission {
+            // An older coordinator would let the run use the cache and the claims of all others.
+            run if run.origin.is_some() => ORIGINS,
+            // An older coordinator would store a different summary of the run.
+            run if !history::commit_details_of(run).is_empty() => COMMIT_DETAILS,
+            // An older coordinator would run the task instead of using its cached result.
+            run if run.is_remembered() => CACHE,
+            // An older coordinator would start the run without its remote references.
+            run if run.to_resolve => REFERENCES,
+            // An older coordinator would ignore `only`, or place the tasks on agents instead of the
+            // Kubernetes cluster.
+            run if self.only || run.delegated => 2,
+            // An older leader would start the run with an empty workspace.
+            run if run.snapshots().next().is_some() => 1,
+            _ => 0,
+        }
+    }
+
+    fn shift_times(&mut self, _: i64) {}
+
+    fn apply(self, context: ApplyContext<'_>) -> Result<Reply> {
+        let ApplyContext { replica, index, time, effects, .. } = context;
+        let Submit { mut submission, sealed, key, only, .. } = self;
         let run = submission.run_id;
-        if self.is_recently_removed(run, time) {
+        if replica.is_recently_removed(run, time) {
             return Ok(Reply::Submitted { run, existing: true });
         }
         let summary = history::summary_of(&submission, time);
         let mut name = None;
         if let Some(key) = key {
             let id = keys::idempotency(&summary.namespace, &key.key);
-            if let Some(known) = self.idempotency_record(&id)?
-                && (self.is_recently_removed(known.run, time)
-                    || self.index.get(known.run)?.is_some())
+            if let Some(known) = replica.idempotency_record(&id)?
+                && (replica.is_recently_removed(known.run, time)
+                    || replica.index.get(known.run)?.is_some())
             {
                 return Ok(if known.request == key.request {
                     Reply::Submitted { run: known.run, existing: true }
@@ -105,25 +123,25 @@ impl Replica {
             }
             name = Some((id, key));
         }
-        if self.index.get(run)?.is_some() {
+        if replica.index.get(run)?.is_some() {
             return Ok(Reply::Submitted { run, existing: true });
         }
         let key = ObjectKey::new(&summary.kind, &summary.namespace, &summary.name);
-        if only && let Some(other) = self.names.of(&key)?.first() {
+        if only && let Some(other) = replica.names.of(&key)?.first() {
             return Ok(Reply::RunExists { key, run: *other });
         }
-        if let Some(fault) = self.check_run_quota(&summary.namespace)? {
+        if let Some(fault) = replica.check_run_quota(&summary.namespace)? {
             return Ok(Reply::Refused(fault));
         }
         if let Some((id, key)) = &name {
             let record = KeyRecord { run, request: key.request.clone() };
-            self.values.put(id.clone(), record.encode());
+            replica.values.put(id.clone(), record.encode());
         }
         if bugs::is_on(bugs::Bug::DropAcknowledged) && index.is_multiple_of(4) {
             return Ok(Reply::Submitted { run, existing: false });
         }
         let record = RunRecord {
-            submission: self.recorder.begin(&submission, time, &sealed)?,
+            submission: replica.recorder.begin(&submission, time, &sealed)?,
             changed: index,
             resolved: 0,
             objects: None,
@@ -140,13 +158,17 @@ impl Replica {
             last_seq: 0,
             summary,
         };
-        self.names.add(&record);
+        replica.names.add(&record);
         let sealed = sealed.into();
         let (ranges, milestones) = <(Ranges, Ranges)>::default();
         let recent = RecentRun { record, ranges, milestones, sealed, over: false };
-        self.index.recent().insert(run, recent);
+        replica.index.recent().insert(run, recent);
         submission.origin.take_if(|_| bugs::is_on(bugs::Bug::IgnoreOrigin));
-        self.apply_to_engine(index, tenon_engine::Command::Submit { time, submission }, effects)?;
+        replica.apply_to_engine(
+            index,
+            tenon_engine::Command::Submit { time, submission },
+            effects,
+        )?;
         Ok(Reply::Submitted { run, existing: false })
     }
 }
