@@ -20,6 +20,8 @@ mod doctor;
 mod events;
 mod executors;
 pub mod exit;
+#[cfg(test)]
+mod format_tests;
 mod graph;
 mod id_tokens;
 mod images;

@@ -7,6 +7,7 @@ mod archive;
 mod blobs;
 mod cluster;
 mod executors;
+mod formats;
 mod guards;
 mod local;
 mod repositories;

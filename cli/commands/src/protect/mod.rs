@@ -31,6 +31,8 @@ pub use build_output::is_build_output;
 pub use change_report::report_changes;
 pub use git::IgnoreRules;
 pub use ownership::{clean_up_and_reclaim, reclaim_ownership};
+#[cfg(test)]
+pub use record::Record;
 pub use restore::{requires_local_run, restore};
 pub use save::{SavedState, save_before};
 pub use store::{ProtectionStore, disk_usage};

@@ -63,7 +63,7 @@ pub use meta::{ClusterId, Configuration, Member, Meta, RemovedRun};
 pub use names::RunNames;
 pub use objects::{ObjectKey, ObjectRecord, Objects, StoredObject, seal_content};
 pub use persist_point::PersistPoint;
-pub use record::RunRecord;
+pub use record::{KeyRecord, RunRecord};
 pub use reply::Reply;
 pub use trust::TrustView;
 

@@ -99,7 +99,7 @@ impl RunRecord {
 /// The stored record of an idempotency key. It prevents a retried submission from starting a second
 /// run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct KeyRecord {
+pub struct KeyRecord {
     /// The run that was started with this key.
     pub run: RunId,
     /// The SHA-256 hash of the submission request in hexadecimal. The same key cannot be used for a

@@ -1,0 +1,12 @@
+//! Tests that the files of local runs from all released formats are read and written without loss.
+
+#[path = "../../../tests/stored-formats/check.rs"]
+mod check;
+
+#[test]
+fn files_of_released_formats_lose_nothing() {
+    check::assert_nothing_is_lost(&[
+        ("local-request", check::rewrite::<crate::runs::rerun::StoredRequest>),
+        ("local-saved-directories", check::rewrite::<crate::protect::Record>),
+    ]);
+}
