@@ -82,7 +82,7 @@ fn client_error(error: tenon_webclient::Error) -> Error {
     use tenon_webclient::Error as Failed;
     match error {
         Failed::Invalid(what) => Error::new("step/config", what),
-        Failed::Unreachable { host, why } => {
+        Failed::Unreachable { host, why, .. } => {
             Error::retryable("step/unreachable", format!("{host} does not respond: {why}"))
         }
         Failed::TooLarge { host, largest } => {

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use tenon_webclient::download;
+
 use crate::fetch::sha256;
 use crate::{Reference, redact};
 
@@ -42,25 +44,14 @@ pub struct Error {
     pub again: Option<Duration>,
 }
 
-/// Substrings that identify a connection error as permanent, so that it is not retried.
-const PERMANENT_ERRORS: [&str; 4] = [
-    "Name or service not known",
-    "No address associated with hostname",
-    "nodename nor servname provided",
-    "certificate",
-];
-
 impl Error {
     pub(crate) fn new(kind: ErrorKind, message: impl AsRef<str>) -> Error {
         Error { kind, message: redact(message.as_ref()), help: None, again: None }
     }
 
-    /// Creates an error for a server that did not respond. The error is retryable unless the
-    /// message indicates a permanent problem.
+    /// Creates an error for a server that did not respond. A retry can help.
     pub fn unreachable(message: impl AsRef<str>) -> Error {
-        let is_temporary = !PERMANENT_ERRORS.iter().any(|text| message.as_ref().contains(text));
-        let again = is_temporary.then_some(Duration::ZERO);
-        Error { again, ..Error::new(ErrorKind::Unreachable, message) }
+        Error { again: Some(Duration::ZERO), ..Error::new(ErrorKind::Unreachable, message) }
     }
 
     pub(crate) fn invalid(message: impl AsRef<str>) -> Error {
@@ -111,22 +102,16 @@ impl Error {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_unknown_host_and_an_invalid_certificate_are_permanent_errors() {
-        for (why, is_temporary) in [
-            ("cannot reach h: Connection refused (os error 111)", true),
-            ("cannot reach h: no answer within 60 s", true),
-            (
-                "cannot reach h: failed to lookup address information: Name or service not known",
-                false,
-            ),
-            ("cannot reach h: invalid peer certificate: UnknownIssuer", false),
-        ] {
-            assert_eq!(Error::unreachable(why).again.is_some(), is_temporary, "{why}");
-        }
+impl From<download::Error> for Error {
+    fn from(error: download::Error) -> Error {
+        let kind = match error.kind {
+            download::ErrorKind::Invalid => ErrorKind::Invalid,
+            download::ErrorKind::Missing => ErrorKind::Missing,
+            download::ErrorKind::Denied => ErrorKind::Denied,
+            download::ErrorKind::Unreachable => ErrorKind::Unreachable,
+            download::ErrorKind::Unusable => ErrorKind::Unusable,
+        };
+        let help = error.help.as_deref().map(redact);
+        Error { help, again: error.retry_after, ..Error::new(kind, error.message) }
     }
 }

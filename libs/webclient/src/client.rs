@@ -8,6 +8,7 @@ use tenon_backoff::Backoff;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use url::Url;
 
+use crate::error::root_cause;
 use crate::network::{PublicResolver, is_not_public};
 use crate::prepared::{PreparedRequest, invalid};
 use crate::{
@@ -186,7 +187,7 @@ fn lazy_client(
         }
         let built = with(builder).build();
         built.map_err(|error| {
-            invalid(&format!("cannot create the HTTP client: {}", innermost_message(&error)))
+            invalid(&format!("cannot create the HTTP client: {}", root_cause(&error)))
         })
     })))
 }
@@ -217,19 +218,9 @@ async fn read_response(
 
 pub(crate) fn timed_out(url: &Url, limit: Duration) -> Error {
     let why = format!("no answer within {} s", limit.as_secs_f32());
-    Error::Unreachable { host: server_of(url), why }
+    Error::Unreachable { host: server_of(url), why, is_permanent: false }
 }
 
 pub(crate) fn unreachable(url: &Url, error: reqwest::Error) -> Error {
-    Error::Unreachable { host: server_of(url), why: innermost_message(&error.without_url()) }
-}
-
-/// Returns the message of the error's root cause. The wrapping errors are skipped because they
-/// repeat the URL.
-fn innermost_message(error: &dyn std::error::Error) -> String {
-    let mut error = error;
-    while let Some(source) = error.source() {
-        error = source;
-    }
-    error.to_string()
+    Error::unreachable(url, &error.without_url())
 }

@@ -1,5 +1,19 @@
 //! Errors of HTTP requests.
 
+use std::io;
+
+use url::Url;
+
+use crate::server_of;
+
+/// The messages of the C library for a host name that does not exist. The standard library does not
+/// keep the error number.
+const UNKNOWN_HOST_MESSAGES: [&str; 3] = [
+    "Name or service not known",
+    "No address associated with hostname",
+    "nodename nor servname provided",
+];
+
 /// The result of an HTTP request.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -19,6 +33,8 @@ pub enum Error {
         host: String,
         /// The innermost error message.
         why: String,
+        /// Whether a retry cannot help, because the host is unknown or its certificate is invalid.
+        is_permanent: bool,
     },
     /// A redirect was not followed, because it is not secure or because there were too many.
     #[error("{host} redirects {why}")]
@@ -35,4 +51,31 @@ pub enum Error {
         /// The limit in bytes; see [`Request::largest`](crate::Request::largest).
         largest: usize,
     },
+}
+
+impl Error {
+    /// Creates the error for a failed connection. Its message is that of the root cause, because
+    /// the other errors repeat the URL.
+    pub(crate) fn unreachable(url: &Url, error: &(dyn std::error::Error + 'static)) -> Error {
+        let cause = root_cause(error);
+        let why = cause.to_string();
+        let is_permanent = match cause.downcast_ref() {
+            Some(rustls::Error::InvalidCertificate(_) | rustls::Error::NoCertificatesPresented) => {
+                true
+            }
+            _ => UNKNOWN_HOST_MESSAGES.iter().any(|text| why.contains(text)),
+        };
+        Error::Unreachable { host: server_of(url), why, is_permanent }
+    }
+}
+
+/// Returns the innermost cause of an error.
+pub(crate) fn root_cause<'a>(
+    error: &'a (dyn std::error::Error + 'static),
+) -> &'a (dyn std::error::Error + 'static) {
+    // The `source` of an I/O error skips the error that it wraps.
+    match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
+        Some(wrapped) => root_cause(wrapped),
+        None => error.source().map_or(error, root_cause),
+    }
 }

@@ -25,6 +25,7 @@
 #![forbid(unsafe_code)]
 
 mod client;
+pub mod download;
 mod error;
 mod hosts;
 mod network;

@@ -4,12 +4,12 @@
 //! only this machine can reach.
 
 use std::collections::BTreeSet;
-use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use url::{Host as UrlHost, Url};
 
+use crate::error::root_cause;
 use crate::{AllowedHosts, Error, Result, server_of};
 
 /// A DNS resolver that only returns public IP addresses.
@@ -79,9 +79,7 @@ pub async fn look_up(url: &Url, inside: &AllowedHosts) -> Result<Vec<IpAddr>> {
     let found: Vec<IpAddr> = match tokio::net::lookup_host((name, 0)).await {
         Ok(found) => found.map(|found| found.ip()).collect(),
         Err(_) if !names.proxies.is_empty() => return Ok(Vec::new()),
-        Err(error) => {
-            return Err(Error::Unreachable { host: server_of(url), why: error.to_string() });
-        }
+        Err(error) => return Err(Error::unreachable(url, &error)),
     };
     let public: Vec<IpAddr> = found.into_iter().filter(|found| !is_private(*found)).collect();
     match public.is_empty() {
@@ -147,19 +145,8 @@ fn embedded_ipv4(it: Ipv6Addr) -> Option<Ipv4Addr> {
 }
 
 /// Whether a request failed because its host has no public address.
-pub(crate) fn is_not_public(error: &(dyn std::error::Error + 'static)) -> bool {
-    let mut next = Some(error);
-    while let Some(error) = next {
-        // The HTTP connector wraps the error of the resolver.
-        let wrapped = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
-        if error.is::<NoPublicAddress>()
-            || wrapped.is_some_and(|error| error.is::<NoPublicAddress>())
-        {
-            return true;
-        }
-        next = error.source();
-    }
-    false
+pub(crate) fn is_not_public(error: &reqwest::Error) -> bool {
+    root_cause(error).is::<NoPublicAddress>()
 }
 
 #[cfg(test)]

@@ -148,13 +148,37 @@ async fn additional_ca_certificates_are_accepted() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = Url::parse(&format!("https://{}/", listener.local_addr().unwrap())).unwrap();
     let served = std::thread::spawn(move || {
-        let connection = ServerConnection::new(Arc::new(config)).unwrap();
-        answer_to(StreamOwned::new(connection, listener.accept().unwrap().0), "200 OK")
+        let config = Arc::new(config);
+        let accept = || {
+            let connection = ServerConnection::new(Arc::clone(&config)).unwrap();
+            StreamOwned::new(connection, listener.accept().unwrap().0)
+        };
+        assert!(accept().read(&mut [0]).is_err());
+        answer_to(accept(), "200 OK")
     });
+    let distrustful = Client::new(&Options::default()).unwrap();
+    let error = distrustful.send(Request::get(url.clone())).await.unwrap_err();
+    assert!(matches!(error, Error::Unreachable { is_permanent: true, .. }), "{error:?}");
     let authorities = vec![own.cert.pem().into_bytes()];
     let client = Client::new(&Options { authorities, ..Options::default() }).unwrap();
     assert_eq!(client.send(Request::get(url)).await.unwrap().status, 200);
     served.join().unwrap();
     let none = Options { authorities: vec![b"none".to_vec()], ..Options::default() };
     assert!(Client::new(&none).is_err());
+}
+
+#[test]
+fn an_unknown_host_is_a_permanent_error_and_a_refused_connection_is_not() {
+    let url = Url::parse("https://certificates.example/").unwrap();
+    for (why, expected) in [
+        ("Connection refused (os error 111)", false),
+        ("failed to lookup address information: Temporary failure in name resolution", false),
+        ("failed to lookup address information: Name or service not known", true),
+    ] {
+        let error = Error::unreachable(&url, &std::io::Error::other(why));
+        assert!(
+            matches!(error, Error::Unreachable { is_permanent, .. } if is_permanent == expected)
+        );
+        assert_eq!(error.to_string(), format!("cannot reach certificates.example: {why}"));
+    }
 }

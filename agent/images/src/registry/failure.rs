@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::Value;
-use tenon_webclient::HttpResponse;
+use tenon_webclient::{HttpResponse, download};
 
 use crate::{Error, ErrorKind};
 
@@ -56,9 +56,9 @@ impl From<Error> for RequestFailure {
     }
 }
 
-impl From<tenon_resolve::Error> for RequestFailure {
-    fn from(cause: tenon_resolve::Error) -> RequestFailure {
-        use tenon_resolve::ErrorKind as Cause;
+impl From<download::Error> for RequestFailure {
+    fn from(cause: download::Error) -> RequestFailure {
+        use download::ErrorKind as Cause;
         let error = match cause.kind {
             Cause::Unreachable => {
                 Error::new(ErrorKind::Unavailable, &cause).with_help(NETWORK_HELP)
@@ -66,16 +66,14 @@ impl From<tenon_resolve::Error> for RequestFailure {
             Cause::Unusable => Error::invalid(&cause),
             _ => Error::new(ErrorKind::Denied, &cause).with_help(CREDENTIALS_HELP),
         };
-        RequestFailure { error, retry_after: cause.again }
+        RequestFailure { error, retry_after: cause.retry_after }
     }
 }
 
 impl From<tenon_webclient::Error> for RequestFailure {
     fn from(cause: tenon_webclient::Error) -> RequestFailure {
         match cause {
-            tenon_webclient::Error::Unreachable { .. } => {
-                tenon_resolve::Error::unreachable(cause.to_string()).into()
-            }
+            tenon_webclient::Error::Unreachable { .. } => download::Error::from(cause).into(),
             _ => Error::invalid(cause).into(),
         }
     }

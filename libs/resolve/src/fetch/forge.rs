@@ -5,10 +5,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 use tenon_webclient::Client;
+use tenon_webclient::download::{create_request, response_error, send_request};
 use tokio::time::Instant;
 use url::Url;
 
-use super::web::{create_request, response_error};
 use super::{MAX_OBJECT_SIZE, text, too_large};
 use crate::error::{Error, ErrorKind, Result};
 use crate::plan::{Forge, ForgeFile};
@@ -26,7 +26,7 @@ pub(crate) async fn fetch(
         let accept = "application/json, */*;q=0.5";
         let request = create_request(url.clone(), accept, 2 * MAX_OBJECT_SIZE, deadline);
         let (name, value) = file.header(token);
-        let response = super::web::send_request(web, request.header(name, value)).await?;
+        let response = send_request(web, request.header(name, value)).await?;
         match response.status {
             200 => Ok(response.body),
             _ => Err(response_error(

@@ -7,7 +7,7 @@
 
 use std::path::{Path, PathBuf};
 
-use tenon_webclient::{AllowedHosts, Url, look_up};
+use tenon_webclient::{AllowedHosts, Url, download, look_up};
 use tokio::time::{Duration, Instant, sleep};
 
 use super::{MAX_OBJECT_SIZE, text, too_large};
@@ -261,12 +261,8 @@ impl Restrictions {
             let message = format!("the URL {url} must use https or http");
             Error::new(ErrorKind::Denied, message)
         })?;
-        let found = look_up(&address, inside).await.map_err(|error| match &error {
-            tenon_webclient::Error::NotAllowed { .. } => {
-                Error::new(ErrorKind::Denied, error.to_string())
-            }
-            _ => Error::unreachable(error.to_string()),
-        })?;
+        let found = look_up(&address, inside).await;
+        let found = found.map_err(|error| download::Error { help: None, ..error.into() })?;
         let mut settings = vec![("http.followRedirects".to_owned(), "false".to_owned())];
         if !found.is_empty() {
             let (host, port) = (address.host_str(), address.port_or_known_default());

@@ -1,12 +1,10 @@
 //! The resolver `http`, which fetches a file from a URL.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use sha2::{Digest as _, Sha512};
 use tenon_webclient::Client;
+use tenon_webclient::download::{basic, create_request, response_error, send_request};
 use tokio::time::Instant;
 
-use super::web::{create_request, response_error, send_request};
 use super::{MAX_OBJECT_SIZE, hex, sha256, text};
 use crate::error::{Error, ErrorKind, Result};
 use crate::plan::{Digest, WebFile};
@@ -26,16 +24,12 @@ pub(crate) async fn fetch(
     let url = redact(file.url.as_str());
     if response.status != 200 {
         let missing = format!("requested URL '{url}' is not found");
-        return Err(response_error(&response, &missing, &file.url));
+        return Err(response_error(&response, &missing, &file.url).into());
     }
     check_digest(file.digest.as_ref(), &response.body)?;
     let digest = sha256(&response.body);
     let source = RefSource::new(&url, "sha256", &digest, "");
     Ok(ResolvedObject { text: text(response.body, &url)?, source, cached: false })
-}
-
-pub(crate) fn basic(user: &str, password: &str) -> String {
-    format!("Basic {}", STANDARD.encode(format!("{user}:{password}")))
 }
 
 fn check_digest(digest: Option<&Digest>, body: &[u8]) -> Result<()> {

@@ -3,10 +3,10 @@
 
 use serde_json::Value;
 use tenon_webclient::Client;
+use tenon_webclient::download::{create_request, response_error, send_request};
 use tokio::time::Instant;
 use url::Url;
 
-use super::web::{create_request, response_error};
 use super::{MAX_OBJECT_SIZE, sha256};
 use crate::error::{Error, ErrorKind, Result};
 use crate::plan::{HubKind, HubPackage};
@@ -85,11 +85,11 @@ async fn fetch_from_hub(
 
 async fn fetch_json(web: &Client, url: &Url, deadline: Instant) -> Result<Value> {
     let request = create_request(url.clone(), "application/json", MAX_RESPONSE_SIZE, deadline);
-    let got = super::web::send_request(web, request).await?;
+    let got = send_request(web, request).await?;
     let shown = redact(url.as_str());
     if got.status != 200 {
         let missing = format!("requested resource '{shown}' not found on hub");
-        return Err(response_error(&got, &missing, url));
+        return Err(response_error(&got, &missing, url).into());
     }
     serde_json::from_slice(&got.body).map_err(|error| {
         Error::new(

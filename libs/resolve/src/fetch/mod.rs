@@ -8,7 +8,6 @@ pub(crate) mod http;
 pub(crate) mod hub;
 mod layer;
 pub(crate) mod registry;
-pub(crate) mod web;
 
 use sha2::{Digest as _, Sha256};
 

@@ -13,11 +13,11 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 use serde_json::Value;
+use tenon_webclient::download::{self, create_request, response_error, send_request};
 use tenon_webclient::{Client, HttpResponse};
 use tokio::time::Instant;
 use url::Url;
 
-use super::web::{create_request, response_error, send_request};
 use super::{MAX_OBJECT_SIZE, layer, sha256, text, too_large};
 use crate::error::{Error, ErrorKind, Result};
 use crate::plan::{BundleObject, Image};
@@ -172,7 +172,8 @@ impl Registry<'_> {
                 &response,
                 &format!("could not fetch the layer of {name}"),
                 &url,
-            ));
+            )
+            .into());
         }
         check_digest(expected, &sha256(&response.body))?;
         Ok(response.body)
@@ -185,14 +186,15 @@ impl Registry<'_> {
         let response = send_request(self.web, self.session.authorize(request.clone())).await?;
         let signed_in = self.session.sign_in(&response, self.deadline).await;
         match signed_in.map_err(suggest_credentials)? {
-            true => send_request(self.web, self.session.authorize(request)).await,
+            true => Ok(send_request(self.web, self.session.authorize(request)).await?),
             false => Ok(response),
         }
     }
 }
 
 /// Adds a hint about credentials to an "access denied" error.
-fn suggest_credentials(error: Error) -> Error {
+fn suggest_credentials(error: download::Error) -> Error {
+    let error = Error::from(error);
     match error.kind {
         ErrorKind::Denied => error
             .help("set the param secret to the name of an image pull secret, or run docker login"),

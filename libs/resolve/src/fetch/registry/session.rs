@@ -5,16 +5,19 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 use serde_json::Value;
+use tenon_webclient::download::{
+    Error, ErrorKind, basic, create_request, response_error, send_request,
+};
 use tenon_webclient::{Client, HttpResponse, Request, is_internal, is_localhost};
 use tokio::time::Instant;
 use url::{Url, form_urlencoded};
 
-use crate::error::{Error, ErrorKind, Result};
-use crate::fetch::MAX_OBJECT_SIZE;
-use crate::fetch::http::basic;
-use crate::fetch::web::{create_request, response_error, send_request};
 use crate::plan::Image;
 
+type Result<T> = std::result::Result<T, Error>;
+
+/// Maximum size of the response to a ping or to a request for a token, in bytes.
+const MAX_RESPONSE_SIZE: usize = 1 << 20;
 /// The value of the header `accept` in requests for a manifest or an image index.
 pub const MANIFEST_MEDIA_TYPES: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.docker.distribution.manifest.v2+json";
 
@@ -73,12 +76,13 @@ impl RegistrySession {
         deadline: Instant,
     ) -> Result<RegistrySession> {
         let address = |scheme: &str| {
-            Url::parse(&format!("{scheme}://{}/v2/", image.registry))
-                .map_err(|error| Error::invalid(format!("invalid registry in {image}: {error}")))
+            Url::parse(&format!("{scheme}://{}/v2/", image.registry)).map_err(|error| {
+                Error::new(ErrorKind::Invalid, format!("invalid registry in {image}: {error}"))
+            })
         };
         let mut base = address("https")?;
         if is_internal(&base) {
-            let ping = create_request(base.clone(), "*/*", MAX_OBJECT_SIZE, deadline);
+            let ping = create_request(base.clone(), "*/*", MAX_RESPONSE_SIZE, deadline);
             if send_request(web, ping).await.is_err() {
                 base = address("http")?;
             }
@@ -89,9 +93,9 @@ impl RegistrySession {
     /// Returns the URL of a manifest or a blob. `kind` is `manifests` or `blobs`, and `reference`
     /// is a tag or a digest.
     pub fn url(&self, kind: &str, reference: &str) -> Result<Url> {
-        self.base
-            .join(&format!("{}/{kind}/{reference}", self.image.repository))
-            .map_err(|error| Error::invalid(format!("invalid image name {}: {error}", self.image)))
+        self.base.join(&format!("{}/{kind}/{reference}", self.image.repository)).map_err(|error| {
+            Error::new(ErrorKind::Invalid, format!("invalid image name {}: {error}", self.image))
+        })
     }
 
     /// Adds the header `authorization` to a request, if the session has authenticated.
@@ -163,7 +167,7 @@ impl RegistrySession {
         let scope = format!("repository:{}:pull", self.image.repository);
         let mut query = vec![("scope", scope.as_str())];
         query.extend(challenge.get("service").map(|service| ("service", service.as_str())));
-        let mut request = create_request(realm.clone(), "*/*", MAX_OBJECT_SIZE, deadline);
+        let mut request = create_request(realm.clone(), "*/*", MAX_RESPONSE_SIZE, deadline);
         if let Some(RegistryCredentials::Identity(token)) = &self.login {
             let mut form = form_urlencoded::Serializer::new(String::new());
             form.extend_pairs(&query).extend_pairs([
