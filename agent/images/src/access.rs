@@ -12,7 +12,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use tenon_resolve::RegistryCredentials;
+use tenon_registry::RegistryCredentials;
 
 use crate::credentials::all_logins_in;
 use crate::digest::Digest;

@@ -9,7 +9,7 @@ use std::process::Stdio;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
-use tenon_resolve::RegistryCredentials;
+use tenon_registry::RegistryCredentials;
 use tenon_tekton::pod::image_matches;
 use tokio::io::AsyncWriteExt as _;
 

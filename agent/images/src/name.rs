@@ -7,7 +7,7 @@ const DOCKER_HUB: &str = "docker.io";
 
 /// A valid image name with a tag or a digest.
 #[derive(Clone, Debug)]
-pub(crate) struct ImageName(pub(crate) tenon_resolve::Image);
+pub(crate) struct ImageName(pub(crate) tenon_registry::Image);
 
 impl ImageName {
     pub(crate) fn parse(text: &str) -> Result<ImageName> {
@@ -19,7 +19,7 @@ impl ImageName {
             return Err(invalid("it is the path of a file")
                 .with_help("`tenon images load PATH` adds the images in an archive"));
         }
-        let mut name = ImageName(tenon_resolve::Image::parse_name(text).map_err(invalid)?);
+        let mut name = ImageName(tenon_registry::Image::parse_name(text).map_err(invalid)?);
         if name.is_on_docker_hub() && !name.0.repository.contains('/') {
             name.0.repository.insert_str(0, "library/");
         }
@@ -27,7 +27,7 @@ impl ImageName {
     }
 
     pub(crate) fn is_on_docker_hub(&self) -> bool {
-        self.0.registry == "index.docker.io"
+        self.0.registry == tenon_registry::DOCKER_HUB
     }
 
     /// Returns the name with its registry, such as `docker.io/library/busybox:latest`. If the name

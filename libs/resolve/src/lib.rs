@@ -18,10 +18,8 @@ mod settings;
 
 pub use cache::{CacheEntry, ReferenceCache};
 pub use error::{Error, ErrorKind, Result};
-pub use fetch::registry::{
-    FindCredentials, MANIFEST_MEDIA_TYPES, RegistryCredentials, RegistrySession,
-};
-pub use plan::{FetchPlan, Image, plan};
+pub use fetch::registry::FindCredentials;
+pub use plan::{FetchPlan, plan};
 pub use process::{ProgramOutput, run as run_program};
 pub use reference::{RefSource, Reference, ResolvedObject, redact};
 pub use resolver::{Options, Resolver};

@@ -6,7 +6,7 @@ mod repository;
 
 use std::time::Duration;
 
-use tenon_resolve::{RegistryCredentials, RegistrySession};
+use tenon_registry::{RegistryCredentials, RegistrySession};
 use tenon_webclient::Url;
 use tokio::time::Instant;
 

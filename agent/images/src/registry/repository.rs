@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tenon_resolve::{MANIFEST_MEDIA_TYPES, RegistrySession};
+use tenon_registry::{MANIFEST_MEDIA_TYPES, RegistrySession};
 use tenon_webclient::{RedirectPolicy, Request, StreamedResponse, server_of};
 use tokio::time::Instant;
 

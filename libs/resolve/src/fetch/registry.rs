@@ -1,10 +1,4 @@
 //! The resolver `bundles`, which fetches one layer of an image from a container registry.
-//!
-//! It only needs to download manifests and blobs, and to authenticate for them. This module
-//! implements these parts of the registry API. The crate `oci-client` supports more features, but
-//! would add 21 dependencies.
-
-mod session;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -13,6 +7,9 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 use serde_json::Value;
+use tenon_registry::{
+    Image, MANIFEST_MEDIA_TYPES, RegistryCredentials, RegistrySession, sha256_of,
+};
 use tenon_webclient::download::{self, create_request, response_error, send_request};
 use tenon_webclient::{Client, HttpResponse};
 use tokio::time::Instant;
@@ -20,10 +17,8 @@ use url::Url;
 
 use super::{MAX_OBJECT_SIZE, layer, sha256, text, too_large};
 use crate::error::{Error, ErrorKind, Result};
-use crate::plan::{BundleObject, Image};
+use crate::plan::BundleObject;
 use crate::{RefSource, ResolvedObject};
-
-pub use session::{MANIFEST_MEDIA_TYPES, RegistryCredentials, RegistrySession};
 
 /// A callback that looks up the registry credentials for an image. It receives the image name, and
 /// Docker configurations that take precedence over the user's own configuration.
@@ -200,12 +195,6 @@ fn suggest_credentials(error: download::Error) -> Error {
             .help("set the param secret to the name of an image pull secret, or run docker login"),
         _ => error,
     }
-}
-
-/// The hexadecimal hash in a digest, or `None` if the version is a tag.
-fn sha256_of(version: &str) -> Option<&str> {
-    let digits = version.strip_prefix("sha256:")?;
-    (digits.len() == 64 && digits.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(digits)
 }
 
 /// Checks the hash of downloaded data.

@@ -1,11 +1,10 @@
 //! Plans for the resolver `bundles`, which reads an object from a layer of an image.
 
-use super::{is_hex, missing, object_kind};
+use tenon_registry::Image;
+
+use super::{missing, object_kind};
 use crate::error::{Error, Result};
 use crate::{Reference, ResolverSettings};
-
-/// The default registry for image names that do not specify one.
-pub(crate) const DOCKER_HUB: &str = "index.docker.io";
 
 /// An object in a Tekton bundle.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,19 +20,6 @@ pub struct BundleObject {
     pub service_account: String,
 }
 
-/// The parts of an image name.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Image {
-    /// The host of the registry, with an optional port.
-    pub registry: String,
-    /// The path of the repository in the registry.
-    pub repository: String,
-    /// The tag. The default is `latest`.
-    pub tag: String,
-    /// The digest: `sha256:` and 64 hexadecimal digits. It takes precedence over the tag.
-    pub digest: Option<String>,
-}
-
 pub(super) fn plan(reference: &Reference, settings: &ResolverSettings) -> Result<BundleObject> {
     if let Some(first) = missing(reference, &["bundle"]).or_else(|| missing(reference, &["name"])) {
         return Err(Error::invalid(format!("parameter \"{first}\" required")));
@@ -41,7 +27,7 @@ pub(super) fn plan(reference: &Reference, settings: &ResolverSettings) -> Result
     let account =
         reference.get("serviceAccount").or_else(|| settings.get("bundles.default-service-account"));
     Ok(BundleObject {
-        image: Image::parse(reference.get("bundle").unwrap_or_default())?,
+        image: parse_image(reference.get("bundle").unwrap_or_default())?,
         name: reference.get("name").unwrap_or_default().to_owned(),
         kind: object_kind(reference, settings.get("bundles.default-kind"))?,
         secret: reference.get("secret").map(str::to_owned),
@@ -49,67 +35,8 @@ pub(super) fn plan(reference: &Reference, settings: &ResolverSettings) -> Result
     })
 }
 
-impl Image {
-    /// Parses the image name of a bundle.
-    pub(crate) fn parse(text: &str) -> Result<Image> {
-        Image::parse_name(text)
-            .map_err(|why| Error::invalid(format!("invalid bundle reference: {text}: {why}")))
-    }
-
-    /// Parses an image name of the form `[HOST[:PORT]/]PATH[:TAG][@DIGEST]`. The error describes
-    /// the invalid part.
-    pub fn parse_name(text: &str) -> Result<Image, &'static str> {
-        let (name, digest) = match text.split_once('@') {
-            None => (text, None),
-            Some((name, digest)) => {
-                let hex =
-                    digest.strip_prefix("sha256:").filter(|hex| hex.len() == 64 && is_hex(hex));
-                let hex = hex.ok_or("the digest must be sha256: and 64 hexadecimal digits")?;
-                (name, Some(format!("sha256:{}", hex.to_ascii_lowercase())))
-            }
-        };
-        let (name, tag) = match name.rsplit_once(':') {
-            Some((name, tag)) if !tag.contains('/') => (name, tag),
-            _ => (name, "latest"),
-        };
-        let is_host = |first: &str| first.contains(['.', ':']) || first == "localhost";
-        let (registry, path) = match name.split_once('/') {
-            Some((first, path)) if is_host(first) => (first, path.to_owned()),
-            Some(_) => (DOCKER_HUB, name.to_owned()),
-            None => (DOCKER_HUB, format!("library/{name}")),
-        };
-        let registry = if registry == "docker.io" { DOCKER_HUB } else { registry };
-        let plain = |text: &str, more: &str| {
-            !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || more.contains(c))
-        };
-        if !path.split('/').all(|part| plain(part, "._-") && part != "." && part != "..")
-            || path.contains(|c: char| c.is_ascii_uppercase())
-        {
-            return Err("the name may only contain lowercase letters, digits and ._-/");
-        }
-        if !plain(tag, "._-") || tag.len() > 128 || tag.starts_with(['.', '-']) {
-            return Err("the tag may only contain letters, digits and ._-");
-        }
-        if !plain(registry, ".-:[]") || registry.starts_with('-') {
-            return Err("the name of the registry is invalid");
-        }
-        Ok(Image { registry: registry.to_owned(), repository: path, tag: tag.to_owned(), digest })
-    }
-
-    /// The digest if there is one, otherwise the tag.
-    pub fn version(&self) -> &str {
-        self.digest.as_deref().unwrap_or(&self.tag)
-    }
-
-    /// The name of the repository with its registry, without the tag and digest.
-    pub(crate) fn name(&self) -> String {
-        format!("{}/{}", self.registry, self.repository)
-    }
-}
-
-impl std::fmt::Display for Image {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let sign = if self.digest.is_some() { '@' } else { ':' };
-        write!(f, "{}{sign}{}", self.name(), self.version())
-    }
+/// Parses the image name of a bundle.
+pub(super) fn parse_image(text: &str) -> Result<Image> {
+    Image::parse_name(text)
+        .map_err(|why| Error::invalid(format!("invalid bundle reference: {text}: {why}")))
 }

@@ -10,7 +10,6 @@ mod hub;
 mod version;
 
 pub(crate) use bundle::BundleObject;
-pub use bundle::Image;
 pub(crate) use cluster::ClusterObject;
 pub(crate) use forge::{Forge, ForgeFile};
 pub(crate) use git::GitFile;

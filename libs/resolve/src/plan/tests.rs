@@ -184,7 +184,7 @@ fn urls_are_planned() {
 #[test]
 fn bundles_are_planned() {
     let digest = format!("sha256:{}", "a".repeat(64));
-    let image = |text: &str| Image::parse(text).map(|image| image.to_string());
+    let image = |text: &str| bundle::parse_image(text).map(|image| image.to_string());
     for (text, shown) in [
         ("registry.example/tasks/init:0.2", "registry.example/tasks/init:0.2"),
         ("localhost:5000/a", "localhost:5000/a:latest"),

@@ -1,5 +1,4 @@
-//! Finds the URL of a container registry and authenticates with it. The resolver `bundles` and the
-//! image store both use this module.
+//! Finds the URL of a container registry and authenticates with it.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -12,7 +11,7 @@ use tenon_webclient::{Client, HttpResponse, Request, is_internal, is_localhost};
 use tokio::time::Instant;
 use url::{Url, form_urlencoded};
 
-use crate::plan::Image;
+use crate::Image;
 
 type Result<T> = std::result::Result<T, Error>;
 

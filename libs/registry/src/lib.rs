@@ -1,0 +1,11 @@
+//! The client for container registries that the image store and the resolver `bundles` share: image
+//! names, credentials, and the session that authenticates requests.
+//!
+//! Tenon only downloads manifests and blobs. The crate `oci-client` supports more features, but
+//! would add 21 dependencies.
+
+mod image;
+mod session;
+
+pub use image::{DOCKER_HUB, Image, sha256_of};
+pub use session::{MANIFEST_MEDIA_TYPES, RegistryCredentials, RegistrySession};
