@@ -7,7 +7,7 @@ use std::path::Path;
 use bollard::Docker;
 use tenon_journal::disk::Space;
 
-use crate::backends::docker::endpoint::{self, Endpoint};
+use crate::backends::docker::endpoint;
 use crate::backends::docker::file_access::{self, FileAccess};
 use crate::housekeeping::disk::images_below;
 
@@ -55,8 +55,7 @@ async fn check_daemon(data_dir: &Path) -> Vec<Check> {
     let docker = match endpoint::connect(&endpoint).await {
         Ok(docker) => docker,
         Err(error) => {
-            let is_here = matches!(endpoint, Endpoint::Unix(_));
-            let hint = if is_here && error.message.contains("ermission denied") {
+            let hint = if error.code == "docker/denied" {
                 "add yourself to the group `docker` and log in again, or run as root"
             } else {
                 named.as_deref().unwrap_or(

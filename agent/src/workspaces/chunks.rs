@@ -154,14 +154,6 @@ impl ChunkStore for CoordinatorChunks {
             let asked = to_wire(ids);
             let answer = self.request("get chunks from the coordinators", &async |client| {
                 Ok(client.get(asked.clone()).await?.into_inner())
-            });
-            let answer = answer.map_err(|error| match (&error, ids) {
-                (Error::Remote { reason, .. }, [id, ..])
-                    if reason.contains("[not-found/chunk]") =>
-                {
-                    Error::Missing { id: *id }
-                }
-                _ => error,
             })?;
             let packed = |chunk: PackedChunk| {
                 let id = ChunkId::from_bytes(&chunk.id)?;

@@ -85,8 +85,7 @@ pub fn agent(args: &AgentArgs, server: Option<&str>, state_dir: &Path) -> Result
         let joined = joining::join_as_agent(&dir, &options.name, &servers, args.join.as_deref()).await;
         let identity = match joined {
             Ok(identity) => identity,
-            // The message of a failure ends with its error code in brackets.
-            Err(failure) if failure.message.contains("[denied/") => {
+            Err(failure) if failure.code.as_ref().is_some_and(|code| code.starts_with("denied/")) => {
                 return Err(delay_restart(failure).await);
             }
             Err(failure) => return Err(failure),

@@ -56,6 +56,8 @@ pub struct Failure {
     pub message: String,
     /// A suggestion for fixing the problem.
     pub hint: Option<String>,
+    /// The error code, if it is known. The message also contains it.
+    pub code: Option<String>,
     /// Whether the message already has the "error" prefix and a source location, so they must not
     /// be added again.
     pub located: bool,
@@ -64,7 +66,7 @@ pub struct Failure {
 impl Failure {
     /// Creates a failure with a message.
     pub fn new(exit: Exit, message: impl fmt::Display) -> Failure {
-        Failure { exit, message: message.to_string(), hint: None, located: false }
+        Failure { exit, message: message.to_string(), hint: None, code: None, located: false }
     }
 
     /// Creates a failure whose message already contains the position of the error in a file.
@@ -75,6 +77,12 @@ impl Failure {
     /// Creates a failure for an error that has already been printed. Only sets the exit code.
     pub fn silent(exit: Exit) -> Failure {
         Failure::new(exit, "")
+    }
+
+    /// Adds an error code, which users see at the end of the message.
+    pub fn code(self, code: &str) -> Failure {
+        let message = format!("{} [{code}]", self.message);
+        Failure { message, code: Some(code.to_owned()), ..self }
     }
 
     /// Adds a suggestion for fixing the problem.

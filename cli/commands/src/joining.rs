@@ -85,8 +85,10 @@ pub async fn join_as_agent(
             }
         };
         if token.is_none() {
-            let message = format!("{why}: the agent must join again [denied/certificate-expired]");
-            return Err(Failure::new(Exit::Environment, message).hint(REJOIN_HINT));
+            let message = format!("{why}: the agent must join again");
+            return Err(Failure::new(Exit::Environment, message)
+                .code("denied/certificate-expired")
+                .hint(REJOIN_HINT));
         }
         terminal::note(&format!("{why}: joining again"));
         unusable = Some(why);

@@ -77,7 +77,7 @@ pub fn wrong_key(args: &CoordinatorArgs, data_dir: &Path, key: Option<&SealKey>)
             data_dir.join(FINGERPRINT_FILE).display()
         ),
     };
-    Failure::new(Exit::Usage, format!("{message} [conflict/secrets-key]")).hint(format!(
+    Failure::new(Exit::Usage, message).code("conflict/secrets-key").hint(format!(
         "copy the key from another coordinator of the cluster (secrets.key in its data directory), or from \
          your own backup; {lost}"
     ))

@@ -63,9 +63,6 @@ pub(crate) fn explain_agents(
             };
             let why = &record.offer.not_ready_because;
             let why = format!("; on {}, {why}", task_run.agent.as_deref().unwrap_or_default());
-            if task.message.ends_with(&task_run.message) {
-                task.message.push_str(&why);
-            }
             task_run.message.push_str(&why);
         }
     }

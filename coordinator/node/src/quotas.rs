@@ -6,12 +6,12 @@ use std::ops::ControlFlow;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use tenon_engine::plan::QUOTA_REASON_PREFIX;
+use tenon_engine::explain::Explanation;
+use tenon_engine::plan::QuotaWait;
 use tenon_engine::plan::quota::{
     QuotaLimits, QuotaResource, RunCharge, WARNING_PERCENT, describe_holders, percent_used,
 };
 use tenon_fault::{Fault, Result};
-use tenon_proto::control::v1::{ExplainRunResponse, TaskExplanation};
 use tenon_replica::Coordinator;
 use tenon_replica::command::IdempotencyKey;
 use tenon_replica::metrics::QuotaSample;
@@ -99,32 +99,26 @@ impl Handle {
         Ok(all)
     }
 
-    /// Adds the runs that use a quota to the explanations of tasks that wait for this quota. Only
-    /// the leader's explanations already name these runs. Blocks the thread.
-    pub fn add_quota_holders(
-        &self,
-        mut response: ExplainRunResponse,
-    ) -> Result<ExplainRunResponse> {
-        const HOLDERS_PREFIX: &str = "; used by ";
-        let lacks_holders = |task: &&mut TaskExplanation| {
-            task.wait_reason().starts_with(QUOTA_REASON_PREFIX)
-                && !task.why.contains(HOLDERS_PREFIX)
-        };
-        let tasks: Vec<_> = response.tasks.iter_mut().filter(lacks_holders).collect();
-        let Some(run) = response.run.as_ref().filter(|_| !tasks.is_empty()) else {
-            return Ok(response);
-        };
-        let usage = self.quota_usage(Some(&run.namespace))?.remove(&run.namespace);
-        let runs = usage.unwrap_or_default().runs;
-        let holders = QuotaResource::ALL.map(|it| (it.label(), describe_holders(it, &runs)));
-        for task in tasks {
-            let found = holders.iter().find(|(label, _)| task.wait_reason().ends_with(*label));
-            if let Some((_, names)) = found.filter(|(_, names)| !names.is_empty()) {
-                let end = task.why.find(';').unwrap_or(task.why.len());
-                task.why.insert_str(end, &format!("{HOLDERS_PREFIX}{names}"));
-            }
+    /// Adds the runs that use a quota to the explanations of tasks that wait for this quota. Blocks
+    /// the thread.
+    pub(crate) fn add_quota_holders(&self, explanation: &mut Explanation) -> Result<()> {
+        let task_runs = explanation.tasks.iter_mut().flat_map(|task| &mut task.task_runs);
+        let waiting = task_runs.filter_map(|task_run| {
+            let resource = QuotaResource::from_wait_reason(task_run.wait_reason.as_deref()?)?;
+            Some((resource, &mut task_run.message))
+        });
+        let waiting: Vec<_> = waiting.collect();
+        if waiting.is_empty() {
+            return Ok(());
         }
-        Ok(response)
+        let namespace = &explanation.namespace;
+        let runs = self.quota_usage(Some(namespace))?.remove(namespace).unwrap_or_default().runs;
+        let mut waits = BTreeMap::new();
+        for (resource, message) in waiting {
+            let describe = || QuotaWait { resource, holders: describe_holders(resource, &runs) };
+            message.push_str(&waits.entry(resource).or_insert_with(describe).holders_clause());
+        }
+        Ok(())
     }
 
     fn run_charges(&self, namespace: String, limits: QuotaLimits) -> Result<Vec<RunCharge>> {

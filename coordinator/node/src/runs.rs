@@ -1,5 +1,6 @@
 //! Requests of clients about runs: starting, repeating, deleting and explaining them.
 
+use tenon_engine::explain::Explanation;
 use tenon_engine::rerun::Rerun;
 use tenon_engine::{RunId, VerifiedOrigin};
 use tenon_fault::{Fault, Result};
@@ -219,16 +220,34 @@ impl Handle {
     /// Explains for each task of a run what it is doing or waiting for. Returns `None` if the run
     /// does not exist. Blocks.
     pub fn explain_run(&self, run: RunId) -> Result<Option<ExplainRunResponse>> {
+        self.explain_run_with(run, |_| Ok(()))
+    }
+
+    /// Like [`Handle::explain_run`], but also names the runs that use a quota if this node is not
+    /// the leader. This measures the usage of the namespace.
+    pub fn explain_run_with_holders(&self, run: RunId) -> Result<Option<ExplainRunResponse>> {
+        self.explain_run_with(run, |explanation| self.add_quota_holders(explanation))
+    }
+
+    /// Explains a run. `complete` adds details if this node has no explanations from a scheduler.
+    fn explain_run_with(
+        &self,
+        run: RunId,
+        complete: impl FnOnce(&mut Explanation) -> Result<()>,
+    ) -> Result<Option<ExplainRunResponse>> {
         let Some(record) = self.require_member()?.index.get(run)? else { return Ok(None) };
         let look = self.query_blocking(move |it| {
             let mut explanation = it.replica().engine().explain(run)?;
             explain_agents(&mut explanation, &it.replica().meta().agents);
             Some((explanation, it.explain_waiting(run)))
         });
-        let (explanation, waiting) = match look.ok_or_else(stopping_error)? {
+        let (mut explanation, waiting) = match look.ok_or_else(stopping_error)? {
             Some((explanation, waiting)) => (Some(explanation), waiting),
             None => (None, Vec::new()),
         };
+        if let Some(explanation) = explanation.as_mut().filter(|_| waiting.is_empty()) {
+            complete(explanation)?;
+        }
         Ok(Some(api_types::to_api_explanation(&record, explanation, &waiting)))
     }
 }

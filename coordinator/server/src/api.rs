@@ -327,9 +327,7 @@ impl Api {
         context: RequestContext,
     ) -> Result<ExplainRunResponse> {
         let run = fields::run_id(&request.id)?;
-        let explain = move |node: &Handle| {
-            node.explain_run(run)?.map(|found| node.add_quota_holders(found)).transpose()
-        };
+        let explain = move |node: &Handle| node.explain_run_with_holders(run);
         self.read(&context, run, explain).await
     }
 

@@ -192,6 +192,13 @@ pub struct QuotaWait {
     pub holders: String,
 }
 
+impl QuotaWait {
+    /// Returns the end of a message that names the holders. Empty if there are none.
+    pub fn holders_clause(&self) -> String {
+        if self.holders.is_empty() { String::new() } else { format!("; used by {}", self.holders) }
+    }
+}
+
 /// The prefix of all reason codes for attempts that wait for a quota.
 pub const QUOTA_REASON_PREFIX: &str = "quota/";
 
@@ -199,7 +206,7 @@ impl WaitExplanation {
     /// Returns the reason as a stable code for programs, such as `infra/no-room` or `quota/cpu`.
     pub fn reason(&self) -> String {
         match (&self.quota, self.could_fit) {
-            (Some(quota), _) => format!("{QUOTA_REASON_PREFIX}{}", quota.resource.label()),
+            (Some(quota), _) => quota.resource.wait_reason().to_owned(),
             (None, true) => "infra/no-room".to_owned(),
             (None, false) => "infra/no-agent".to_owned(),
         }
@@ -210,8 +217,8 @@ impl std::fmt::Display for WaitExplanation {
     /// Writes the message for users, followed by the position in the queue.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&self.message)?;
-        if let Some(quota) = self.quota.as_ref().filter(|quota| !quota.holders.is_empty()) {
-            write!(f, "; used by {}", quota.holders)?;
+        if let Some(quota) = &self.quota {
+            f.write_str(&quota.holders_clause())?;
         }
         let QueuePosition { ahead, waiting } = self.position;
         if waiting > 1 {

@@ -212,8 +212,7 @@ fn format_position(source: &Source, span: Span) -> String {
 /// Removes quoted text from an error message about a Secret, because the text could be a secret
 /// value.
 fn shown_message(code: &str, message: String, source: &Source, span: Span) -> String {
-    let may_repeat = code.starts_with("yaml/") || message.starts_with("cannot decode");
-    if may_repeat && secret::is_secret(&source.text, span.start as usize) {
+    if code.starts_with("yaml/") && secret::is_secret(&source.text, span.start as usize) {
         return secret::without_quotes(&message);
     }
     message

@@ -178,8 +178,8 @@ fn plan_downloads(
             args.to.join(if is_unique { name } else { format!("{name}-{}", artifact.id) });
         // The run has chosen this name, so the user has not selected the target of a link.
         let checked = if directory.is_symlink() {
-            let message = format!("{} is a symbolic link [project/link]", directory.display());
-            Err(Failure::new(Exit::Usage, message))
+            let message = format!("{} is a symbolic link", directory.display());
+            Err(Failure::new(Exit::Usage, message).code("project/link"))
         } else {
             check_empty_directory(&directory)
         };

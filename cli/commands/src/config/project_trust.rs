@@ -239,12 +239,12 @@ pub fn require_trust(command: &Command, files: &[ConfigFile]) -> Result<(), Fail
     }
     let names: Vec<String> = used.iter().map(|key| key.full_name()).collect();
     let message = format!(
-        "{}:{}: this file can only set {} if you trust its current content [config/untrusted]",
+        "{}:{}: this file can only set {} if you trust its current content",
         trust.path.display(),
         first.line,
         names.join(", ")
     );
-    Err(Failure::new(Exit::Usage, message).hint(
+    Err(Failure::new(Exit::Usage, message).code("config/untrusted").hint(
         "read the file, and then run `tenon trust`; --config /dev/null ignores all config files",
     ))
 }
@@ -256,7 +256,7 @@ pub fn execute_trust(
     files: &[ConfigFile],
 ) -> Result<Exit, Failure> {
     let Some(trust) = examine_project(command, files)? else {
-        return Err(Failure::new(Exit::Usage, "there is no tenon.toml to trust [config/missing]")
+        return Err(Failure::new(Exit::Usage, "there is no tenon.toml to trust").code("config/missing")
             .hint("run the command in a project with this file; a file selected with --config needs no trust"));
     };
     let path = trust.path.display();

@@ -59,7 +59,10 @@ impl ProjectDirectory {
     pub fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
         match path.canonicalize()?.strip_prefix(&self.root) {
             Ok(relative) => Ok(relative.to_owned()),
-            Err(_) => Err(io::Error::other("the path leads out of the project [project/outside]")),
+            Err(_) => Err(io::Error::other(format!(
+                "the path leads out of the project [{}]",
+                "project/outside"
+            ))),
         }
     }
 
@@ -114,7 +117,7 @@ impl ProjectDirectory {
             path.push(name);
             match self.handle.metadata(&path) {
                 Ok(found) if found.is_symlink() => {
-                    let message = format!("{} is a symbolic link [project/link]", name.display());
+                    let message = format!("{} is a symbolic link [{}]", name.display(), "project/link");
                     return Err(io::Error::other(message));
                 }
                 Err(error) if error.kind() == ErrorKind::NotFound => break,

@@ -75,10 +75,11 @@ impl PendingLogin {
             match send::<LoginStatus>(&self.client, Request::get(url.clone())).await {
                 Ok(status) if status.state == "confirmed" => return Ok(self.token),
                 Ok(status) if status.state == "ended" => {
-                    let message = "the sign-in was rejected, or was not confirmed within ten minutes [denied/login]";
-                    return Err(
-                        Failure::new(Exit::Environment, message).hint("run `tenon login` again")
-                    );
+                    let message =
+                        "the sign-in was rejected, or was not confirmed within ten minutes";
+                    return Err(Failure::new(Exit::Environment, message)
+                        .code("denied/login")
+                        .hint("run `tenon login` again"));
                 }
                 Err(failure) if Instant::now() >= deadline => return Err(failure),
                 Ok(_) | Err(_) => {}

@@ -83,8 +83,9 @@ pub fn check_bound_directory(path: &Path) -> Result<(), Failure> {
         return Ok(());
     }
     let (path, target) = (path.display(), target.display());
-    let message = format!("the workspace {path} is now a link to {target} [workspace/link]");
+    let message = format!("the workspace {path} is now a link to {target}");
     Err(Failure::new(Exit::Usage, message)
+        .code("workspace/link")
         .hint("restore the directory, or bind it again with -w NAME=DIR"))
 }
 

@@ -143,7 +143,7 @@ impl From<tenon_client::Error> for Failure {
                 text.push_str(&format!("\n  {detail}"));
             }
         }
-        let failure = Failure::new(exit, text);
+        let failure = Failure { code: Some(error.code().to_owned()), ..Failure::new(exit, text) };
         match error.hint() {
             Some(hint) => failure.hint(hint),
             None => failure,

@@ -199,7 +199,8 @@ pub fn check_empty_directory(to: &Path) -> Result<(), Failure> {
     let wrong = |why: &str| Failure::new(Exit::Usage, format!("{}: {why}", to.display()));
     let project = ProjectDirectory::containing(Path::new("."));
     if stays_below(to) && project.is_ok_and(|project| !project.contains(to)) {
-        return Err(wrong("a link leads out of the project [project/outside]")
+        return Err(wrong("a link leads out of the project")
+            .code("project/outside")
             .hint("to write there, pass the absolute path of the directory"));
     }
     match std::fs::read_dir(to).map(|mut entries| entries.next().is_none()) {

@@ -59,8 +59,8 @@ impl LocalRuns {
         put: impl FnOnce() -> Result<(), Failure>,
     ) -> Result<Run, Failure> {
         if !is_in_progress(run) {
-            let message = format!("run {} has ended [conflict/run-ended]", run.id);
-            return Err(Failure::new(Exit::Usage, message));
+            let message = format!("run {} has ended", run.id);
+            return Err(Failure::new(Exit::Usage, message).code("conflict/run-ended"));
         }
         let process = self.store.process(parse_id(run)?).ok_or_else(|| {
             let message = format!("cannot find the process of run {}", run.id);

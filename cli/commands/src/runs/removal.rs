@@ -51,8 +51,9 @@ pub fn execute_remove(runs: &dyn RunSource, args: &RunsRemoveArgs) -> Result<Exi
     let found = args.runs.iter().map(|run| Ok(RemovableRun { run: runs.find(run)?, bytes: None }));
     let found = found.collect::<Result<Vec<_>, Failure>>()?;
     if let Some(RemovableRun { run, .. }) = found.iter().find(|past| is_in_progress(&past.run)) {
-        let message = format!("run {} is still in progress [conflict/run-active]", run.id);
+        let message = format!("run {} is still in progress", run.id);
         return Err(Failure::new(Exit::Usage, message)
+            .code("conflict/run-active")
             .hint("wait for its end, or cancel it with `tenon runs cancel`"));
     }
     let removal = runs.remove(found, args.force)?;

@@ -8,6 +8,7 @@ use tenon_forge::TriggerResult;
 use tenon_intake::as_code::{
     self, TriggerDecision, TriggerEvent, annotations, answer, is_run, only, run_name,
 };
+use tenon_tekton::Object;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{
     Diagnostic, Document, LoadResult, PIPELINES_AS_CODE_PREFIX, Severity, Source, load,
@@ -75,19 +76,23 @@ pub fn select_runs(
     }
     let mut selection = Selection::default();
     let mut twice = Vec::new();
+    let documents = &loaded.bundle.documents;
+    let names_by_position: BTreeMap<_, _> = documents
+        .iter()
+        .filter(|document| matches!(document.object, Object::PipelineRun(_)))
+        .map(|run| ((&run.source.name, run.locate("metadata.name")), run.name()))
+        .collect();
     for found in &loaded.diagnostics {
         // If two PipelineRuns have the same name, neither is started.
-        let is_run_twice =
-            found.code == "decode/duplicate" && found.message.starts_with("PipelineRun ");
-        if is_run_twice {
-            twice.extend(found.message.split('"').nth(1));
-        }
+        let first = found.related.first().filter(|_| found.code == "decode/duplicate");
+        let name = first.and_then(|first| names_by_position.get(&(&first.source.name, first.span)));
+        let is_run_twice = name.is_some();
+        twice.extend(name.copied());
         let is_known = selection.findings.iter().any(|it| it.name == found.source.name);
         if (found.severity == Severity::Error || is_run_twice) && !is_known {
             selection.findings.push(create_failed_result(&found.source.name, found));
         }
     }
-    let documents = &loaded.bundle.documents;
     for (position, run) in documents.iter().enumerate().filter(|(_, run)| is_run(run)) {
         let name = run_name(run);
         if twice.contains(&name) {

@@ -88,6 +88,21 @@ impl QuotaResource {
         }
     }
 
+    /// Returns the reason code of an attempt that waits for this resource.
+    pub fn wait_reason(self) -> &'static str {
+        match self {
+            Self::Cpu => "quota/cpu",
+            Self::Memory => "quota/memory",
+            // The limits for runs and storage refuse new runs, and delay no attempt.
+            Self::Tasks | Self::Runs | Self::Storage => "quota/tasks",
+        }
+    }
+
+    /// Returns the resource for which an attempt with this reason code waits, if any.
+    pub fn from_wait_reason(reason: &str) -> Option<QuotaResource> {
+        Self::ALL.into_iter().find(|resource| resource.wait_reason() == reason)
+    }
+
     /// Parses a Kubernetes quantity, such as `500m` or `2Gi`, into the unit of this resource.
     /// Returns `None` if the quantity is invalid, negative, or a fraction of a task or run.
     pub fn parse(self, quantity: &str) -> Option<u64> {

@@ -317,11 +317,10 @@ fn watch_failure(error: &io::Error) -> Failure {
             "close some of these programs, or raise the limit: sudo sysctl fs.inotify.max_user_instances=8192",
         ),
         _ => {
-            let message = format!("cannot watch files: {error} [watch/failed]");
-            return Failure::new(Exit::Environment, message);
+            let message = format!("cannot watch files: {error}");
+            return Failure::new(Exit::Environment, message).code("watch/failed");
         }
     };
-    let message =
-        format!("cannot watch files: the inotify limit for {limited} is reached [watch/limit]");
-    Failure::new(Exit::Environment, message).hint(hint)
+    let message = format!("cannot watch files: the inotify limit for {limited} is reached");
+    Failure::new(Exit::Environment, message).code("watch/limit").hint(hint)
 }
