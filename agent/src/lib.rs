@@ -15,6 +15,7 @@ pub mod backend;
 pub mod backends;
 pub mod cancel;
 pub mod clock;
+pub mod codes;
 mod credentials;
 mod departure;
 #[allow(clippy::disallowed_methods, reason = "only examines files of the machine")]

@@ -9,6 +9,7 @@
 pub mod approval;
 pub mod approval_log;
 mod check;
+pub mod codes;
 #[cfg(feature = "drivers")]
 pub mod drivers;
 mod fields;

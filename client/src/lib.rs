@@ -14,6 +14,7 @@
 mod access;
 mod calls;
 mod client;
+mod codes;
 pub mod connect;
 mod error;
 mod events;

@@ -10,6 +10,7 @@ mod admission;
 pub mod artifacts;
 pub mod claims;
 pub mod cluster_run;
+pub mod codes;
 pub mod command;
 pub mod custom;
 mod deadline_queue;

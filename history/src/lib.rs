@@ -13,6 +13,7 @@
 #![forbid(unsafe_code)]
 
 mod cached_results;
+pub mod codes;
 mod commit_details;
 pub mod error;
 mod find;

@@ -9,6 +9,7 @@
 
 #[cfg(feature = "grpc")]
 pub mod codec;
+pub mod codes;
 mod json;
 mod results;
 #[cfg(feature = "grpc")]

@@ -11,6 +11,7 @@
 mod action;
 mod archive;
 mod check;
+pub mod codes;
 pub mod config;
 mod definition;
 mod edit;

@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 pub mod budget;
+pub mod codes;
 pub mod concise_syntax;
 pub mod duration;
 pub mod embed;

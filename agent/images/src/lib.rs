@@ -18,6 +18,7 @@
 mod access;
 mod archive;
 mod blocking;
+pub mod codes;
 pub mod credentials;
 mod digest;
 mod engine;

@@ -452,15 +452,15 @@ impl std::convert::From<std::io::Error> for ClaimError {
 impl ClaimError {
     fn into_outcome(self, claim: &str) -> Outcome {
         let infra = |reason: &str, message: String| {
-            Outcome::Infra(Infra { reason: format!("infra/{reason}"), message })
+            Outcome::Infra(Infra { reason: reason.to_owned(), message })
         };
         match self {
             ClaimError::Stopped => Outcome::Stopped(Stopped {}),
             ClaimError::BadName => {
-                infra("workspace-restore", format!("{claim} is not a valid name of a claim"))
+                infra("infra/workspace-restore", format!("{claim} is not a valid name of a claim"))
             }
             ClaimError::Lost => infra(
-                "workspace-lost",
+                "infra/workspace-lost",
                 format!(
                     "the files of workspace {claim} are lost, because only this agent had a copy: \
                      repeat the tasks that created them, or remove the claim and create it again \
@@ -468,10 +468,10 @@ impl ClaimError {
                 ),
             ),
             ClaimError::Files(error) => {
-                infra("agent-files", format!("cannot create workspace {claim}: {error}"))
+                infra("infra/agent-files", format!("cannot create workspace {claim}: {error}"))
             }
             ClaimError::Restore(error) => infra(
-                "workspace-restore",
+                "infra/workspace-restore",
                 format!("cannot restore workspace {claim}: {error} [{}]", error.code()),
             ),
         }

@@ -12,6 +12,7 @@ mod audit;
 mod badges;
 mod claims;
 mod cluster;
+pub mod codes;
 mod complete;
 mod config;
 mod coordinators;

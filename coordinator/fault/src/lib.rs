@@ -1,6 +1,7 @@
 //! The error type for responses to clients. gRPC and HTTP use the same one.
 
 #![forbid(unsafe_code)]
+pub mod codes;
 
 use std::borrow::Cow;
 

@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 mod claims;
+pub mod codes;
 mod issuer;
 mod key;
 

@@ -50,7 +50,11 @@ impl Handle {
             }
             let request = stored::change(issuer_key(), &issuer, version)?;
             match self.change_object(request, deadline).await {
-                Err(fault) if fault.code().starts_with("conflict/object-") => {}
+                Err(fault)
+                    if matches!(
+                        fault.code(),
+                        "conflict/object-changed" | "conflict/object-exists"
+                    ) => {}
                 result => return result.map(|_| issuer),
             }
         }

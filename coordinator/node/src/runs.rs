@@ -1,7 +1,7 @@
 //! Requests of clients about runs: starting, repeating, deleting and explaining them.
 
 use tenon_engine::explain::Explanation;
-use tenon_engine::rerun::Rerun;
+use tenon_engine::rerun::{Rerun, RerunError};
 use tenon_engine::{RunId, VerifiedOrigin};
 use tenon_fault::{Fault, Result};
 use tenon_intake::{PreparedRun, RequestOrigin, RunSeed};
@@ -151,9 +151,7 @@ impl Handle {
                 let at = Handle::objects_of(&record)?;
                 let content = document(&member.events, at, DocumentKind::Objects)?;
                 let objects = history::objects_from_json(&content)?;
-                rerun = Rerun::from_failed(&submission, &objects).map_err(|why| {
-                    Fault::new(format!("conflict/{}", why.code()), why.to_string())
-                })?;
+                rerun = Rerun::from_failed(&submission, &objects).map_err(rerun_conflict)?;
                 if let Some(claims) = &mut rerun.claims {
                     claims.homes.extend(record.homes);
                     claims.homes.retain(|claim, _| !begun_anew.contains(claim));
@@ -263,6 +261,16 @@ pub(crate) fn check_secret_size(prepared: &PreparedRun) -> Result<()> {
     );
     Err(Fault::new("too-large/secrets", message)
         .hint("move data that is not confidential to a ConfigMap"))
+}
+
+fn rerun_conflict(error: RerunError) -> Fault {
+    let code = match error {
+        RerunError::TaskRun => "conflict/rerun/task-run",
+        RerunError::Cluster => "conflict/rerun/on-cluster",
+        RerunError::NotOver => "conflict/rerun/not-over",
+        RerunError::Succeeded => "conflict/rerun/succeeded",
+    };
+    Fault::new(code, error.to_string())
 }
 
 fn resumable(run: RunId) -> Fault {

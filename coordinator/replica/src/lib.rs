@@ -9,6 +9,7 @@
 
 pub mod archive;
 pub mod artifacts;
+pub mod codes;
 pub mod coordinator;
 pub mod demand;
 mod duties;

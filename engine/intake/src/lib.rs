@@ -9,6 +9,7 @@
 pub mod as_code;
 mod choose;
 mod cluster;
+pub mod codes;
 mod complete;
 mod documents;
 mod draft;

@@ -12,6 +12,7 @@
 //! calling thread. The crate knows nothing about runs and agents.
 
 mod chunk;
+pub mod codes;
 mod error;
 mod files;
 mod filter;

@@ -30,6 +30,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod codes;
 mod core;
 mod error;
 mod log;

@@ -33,6 +33,7 @@
 
 mod active;
 pub mod bugs;
+pub mod codes;
 mod cursor;
 mod directory;
 pub mod disk;

@@ -6,6 +6,7 @@
 //! them in a [`ReferenceCache`]. This crate returns texts and does not parse Tekton objects.
 
 mod cache;
+pub mod codes;
 mod error;
 mod fetch;
 pub mod git;

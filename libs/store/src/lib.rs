@@ -7,6 +7,7 @@
 //! [`SledStore`] stores its data on the disk. [`MemoryStore`] is for simulations and tests.
 
 mod batch;
+pub mod codes;
 mod error;
 mod memory;
 #[cfg(feature = "sled")]

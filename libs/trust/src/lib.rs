@@ -13,6 +13,7 @@
 mod api_token;
 mod authority;
 mod certificate;
+pub mod codes;
 mod error;
 mod expiry;
 pub mod files;

@@ -117,7 +117,8 @@ impl ProjectDirectory {
             path.push(name);
             match self.handle.metadata(&path) {
                 Ok(found) if found.is_symlink() => {
-                    let message = format!("{} is a symbolic link [{}]", name.display(), "project/link");
+                    let message =
+                        format!("{} is a symbolic link [{}]", name.display(), "project/link");
                     return Err(io::Error::other(message));
                 }
                 Err(error) if error.kind() == ErrorKind::NotFound => break,

@@ -37,23 +37,23 @@ impl From<Fault> for KubernetesError {
 impl KubernetesError {
     /// Returns the error code for the metrics and the audit log.
     pub fn code(&self) -> String {
-        let family = match self {
-            KubernetesError::Fault(fault) => return fault.code().to_owned(),
+        let code = match self {
+            KubernetesError::Fault(fault) => fault.code(),
             KubernetesError::Status(status) => match status.code {
-                401 => "unauthenticated",
-                403 => "denied",
-                404 => "not-found",
-                409 => "conflict",
-                410 => "gone",
-                413 => "too-large",
-                429 => "overloaded",
-                400..500 => "invalid",
-                503 => "unavailable",
-                504 => "deadline",
-                _ => "internal",
+                401 => "unauthenticated/kubernetes",
+                403 => "denied/kubernetes",
+                404 => "not-found/kubernetes",
+                409 => "conflict/kubernetes",
+                410 => "gone/kubernetes",
+                413 => "too-large/kubernetes",
+                429 => "overloaded/kubernetes",
+                400..500 => "invalid/kubernetes",
+                503 => "unavailable/kubernetes",
+                504 => "deadline/kubernetes",
+                _ => "internal/kubernetes",
             },
         };
-        format!("{family}/kubernetes")
+        code.to_owned()
     }
 
     /// Converts the error to a Kubernetes `Status`. The message mentions the caller, the verb and

@@ -1,0 +1,3 @@
+//! The error codes of this crate. The comments become `docs/reference/errors.md`.
+
+pub const VALIDATE_BUILTIN_TASK: &str = "validate/builtin-task"; // A built-in custom task is invalid.

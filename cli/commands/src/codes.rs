@@ -1,0 +1,17 @@
+//! The error codes of this crate. The comments become `docs/reference/errors.md`.
+
+pub use tenon_agent::codes::*;
+pub use tenon_fault::codes::*;
+
+pub const CONFIG_INVALID: &str = "config/invalid"; // A config file is invalid.
+pub const CONFIG_MISSING: &str = "config/missing"; // There is no `tenon.toml` to trust.
+pub const CONFIG_UNTRUSTED: &str = "config/untrusted"; // The project's `tenon.toml` has settings that need `tenon trust`.
+pub const DENIED_CERTIFICATE_EXPIRED: &str = "denied/certificate-expired"; // The agent's certificate has expired, so it must join again.
+pub const DENIED_LOGIN: &str = "denied/login"; // The sign-in was rejected, or was not confirmed in time.
+pub const PROJECT_LINK: &str = "project/link"; // The path is a symbolic link, which Tenon does not follow.
+pub const PROJECT_OUTSIDE: &str = "project/outside"; // The path leads out of the project.
+pub const SHELL_LOST: &str = "shell/lost"; // The shell ended unexpectedly.
+pub const SHELL_TERMINAL: &str = "shell/terminal"; // The terminal cannot be used.
+pub const WATCH_FAILED: &str = "watch/failed"; // Files cannot be watched for changes.
+pub const WATCH_LIMIT: &str = "watch/limit"; // A limit of inotify is reached.
+pub const WORKSPACE_LINK: &str = "workspace/link"; // The directory of a workspace was replaced by a symbolic link.
