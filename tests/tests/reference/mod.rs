@@ -3,6 +3,7 @@
 
 mod commands;
 mod crates;
+mod errors;
 pub mod metrics;
 
 use std::fs;
