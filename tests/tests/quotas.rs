@@ -59,6 +59,12 @@ fn a_task_waits_for_its_quota_even_after_the_leader_has_changed() {
         serde_json::from_str::<Value>(&queue)
             .is_ok_and(|it| it["waiting"][0]["waitsFor"] == "quota")
     });
+    let id = fleet.json(&["runs", "explain", "second"])["run"]["id"].clone();
+    let path = format!("/v1/runs/{}/explain", id.as_str().unwrap());
+    for node in 0..3 {
+        wait_until("the holders of the quota", || get(&fleet, node, &path).contains(reason));
+        assert_eq!(get(&fleet, node, &path).matches("used by").count(), 1);
+    }
     fleet.run(&pipeline_run("other", "150m", "true"), &["--namespace", "docs"]).expect(0);
 
     let too_large =
