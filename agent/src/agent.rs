@@ -15,6 +15,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::backend::Backend;
+use crate::codes;
 use crate::departure::{DepartureOptions, prepare_exit, watch_for_interruption};
 use crate::guard::{Guard, GuardOptions, OnExpiry};
 use crate::housekeeping::disk::FreeSpaceLimit;
@@ -141,7 +142,7 @@ impl Agent {
         }
         let on_expiry = self.guard.as_ref().map(|guard| guard.on_expiry).unwrap_or_default();
         let guard = self.guard.map(Guard::start).transpose().map_err(|error| SessionError {
-            code: "agent/guard".to_owned(),
+            code: codes::AGENT_GUARD.to_owned(),
             message: format!("cannot start the agent's guard process: {error}"),
             hint: String::new(),
         })?;
@@ -192,7 +193,7 @@ impl Agent {
             ended = &mut work => ended,
             refused = run_sessions(options, sessions, &shells, on_change) => {
                 // The cluster deletes the certificate of a pool agent that has said goodbye.
-                let has_left = shutdown.is_cancelled() && refused.code == "denied/revoked";
+                let has_left = shutdown.is_cancelled() && refused.code == tenon_trust::codes::DENIED_REVOKED;
                 work.await.and(if has_left { Ok(()) } else { Err(refused) })
             }
         };

@@ -12,6 +12,7 @@ use futures_util::future::BoxFuture;
 use tenon_proto::agent::v1::{AttemptId, Infra, RunSpec, TaskInvocation, ended, report};
 
 use crate::cancel::Cancel;
+use crate::codes;
 use crate::error::BackendError;
 use crate::health::Health;
 use crate::housekeeping::{DataInUse, HousekeepingOptions};
@@ -71,7 +72,7 @@ pub trait Backend: Send + Sync {
         _cancel: &'a Cancel,
     ) -> BoxFuture<'a, ended::Outcome> {
         let message = format!("the agent was restarted and cannot continue {}", attempt.task_run);
-        let reason = "infra/agent-restarted".to_owned();
+        let reason = codes::INFRA_AGENT_RESTARTED.to_owned();
         Box::pin(async { ended::Outcome::Infra(Infra { reason, message }) })
     }
 
@@ -115,7 +116,7 @@ pub trait Backend: Send + Sync {
         _sink: &'a dyn Sink,
     ) -> BoxFuture<'a, Result<i32, BackendError>> {
         let message = format!("the backend {} does not support shells", self.name());
-        Box::pin(async { Err(BackendError { code: "shell/unsupported", message }) })
+        Box::pin(async { Err(BackendError { code: codes::SHELL_UNSUPPORTED, message }) })
     }
 
     /// Removes the remaining files of an attempt. The agent calls this when the coordinators have

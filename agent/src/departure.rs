@@ -15,6 +15,7 @@ use tokio::process::Command;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::codes;
 use crate::session::{ServeOptions, SessionError};
 use crate::workspaces::Workspaces;
 
@@ -89,7 +90,9 @@ pub(crate) async fn prepare_exit(
                     save_all(&workspaces, remaining.unsaved, &mut missing, shutdown).await?;
             }
             Ok(_) => request.saved.clear(),
-            Err(error) if matches!(error.code(), "unsupported/method" | "denied/method") => {
+            Err(error)
+                if matches!(error.code(), codes::UNSUPPORTED_METHOD | codes::DENIED_METHOD) =>
+            {
                 tracing::warn!(
                     "the coordinators have an older release, so workspaces without a snapshot \
                      stay on this agent"
@@ -117,7 +120,7 @@ async fn save_all(
         tracing::info!("saving workspace {name}, which exists only on this agent");
         let snapshot =
             workspaces.save_unused(&claim, shutdown).await.map_err(|error| SessionError {
-                code: "agent/workspace-not-saved".to_owned(),
+                code: codes::AGENT_WORKSPACE_NOT_SAVED.to_owned(),
                 message: format!("cannot save workspace {name} before exiting: {error}"),
                 hint:
                     "this agent has the only copy of the files; start it again with the same data \

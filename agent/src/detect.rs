@@ -8,6 +8,7 @@ use crate::backends::docker::DockerBackend;
 use crate::backends::docker::endpoint::{self, DaemonSetting};
 use crate::backends::kubernetes::{ClusterBackend, ClusterOptions};
 use crate::backends::linux::{HostBackend, probe_containers};
+use crate::codes;
 use crate::error::BackendError;
 
 /// The display name of the `containers` backend, used when telling the user which backend was
@@ -64,7 +65,7 @@ pub async fn detect(
                 }
                 Err(docker) if docker.code.starts_with("docker/") => {
                     let reason = match docker.code {
-                        endpoint::ACCESS_DENIED => {
+                        codes::DOCKER_DENIED => {
                             "you have no permission to use Docker: run `tenon doctor` for help"
                         }
                         _ => "no Docker daemon responds",

@@ -8,6 +8,7 @@ use std::{fs, io};
 use rustix::fs::{StatVfsMountFlags, statvfs};
 use tenon_confined::ConfinedDir;
 
+use crate::codes;
 use crate::error::BackendError;
 
 /// The name of the file that records the owner of its parent directory.
@@ -100,7 +101,7 @@ pub(crate) fn remove_tree(path: &Path) -> io::Result<()> {
 pub(crate) fn check_mount_options(directory: &Path) -> Result<(), BackendError> {
     match is_executable(directory) {
         Ok(false) => Err(BackendError {
-            code: "agent/noexec",
+            code: codes::AGENT_NOEXEC,
             message: format!(
                 "the file system of {} is mounted with the option noexec, so the agent cannot start \
                  its programs there",

@@ -9,6 +9,7 @@ use tenon_journal::disk::Space;
 
 use crate::backends::docker::endpoint;
 use crate::backends::docker::file_access::{self, FileAccess};
+use crate::codes;
 use crate::housekeeping::disk::images_below;
 
 /// The result of checking one requirement of the agent on this machine.
@@ -55,7 +56,7 @@ async fn check_daemon(data_dir: &Path) -> Vec<Check> {
     let docker = match endpoint::connect(&endpoint).await {
         Ok(docker) => docker,
         Err(error) => {
-            let hint = if error.code == "docker/denied" {
+            let hint = if error.code == codes::DOCKER_DENIED {
                 "add yourself to the group `docker` and log in again, or run as root"
             } else {
                 named.as_deref().unwrap_or(

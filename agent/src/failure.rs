@@ -5,6 +5,7 @@ use std::path::Path;
 
 use tenon_proto::agent::v1::{Infra, Known, Refused, Stopped, ended::Outcome};
 
+use crate::codes;
 use crate::pod::{BuildError, PodRefusal};
 
 /// The reason why an attempt ended before its steps have run.
@@ -52,7 +53,7 @@ impl Failure {
     /// completes the sentence "the agent was restarted while the attempt was running, and ...".
     pub fn lost_after_restart(why: &str) -> Failure {
         Failure::Infra {
-            reason: "infra/agent-restarted",
+            reason: codes::INFRA_AGENT_RESTARTED,
             message: format!("the agent was restarted while the attempt was running, and {why}"),
         }
     }
@@ -98,14 +99,14 @@ fn file_failure(error: &std::io::Error, data_dir: &Path) -> Failure {
     let data_dir = data_dir.display();
     match error.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Failure::Infra {
-            reason: "infra/disk-full",
+            reason: codes::INFRA_DISK_FULL,
             message: format!(
                 "the disk is full: the task cannot write to {data_dir}; free some space, for example \
                  with `tenon runs prune`, or choose another disk with --state-dir"
             ),
         },
         _ => Failure::Infra {
-            reason: "infra/agent-files",
+            reason: codes::INFRA_AGENT_FILES,
             message: format!("cannot use the directory of an attempt in {data_dir}: {error}"),
         },
     }

@@ -19,6 +19,7 @@ use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
 use crate::backend::{BackendOptions, Sink};
+use crate::codes;
 use crate::directories::{entries, make_dir, unique_number, user};
 use crate::error::BackendError;
 use crate::owner::{Owner, is_dead};
@@ -188,7 +189,7 @@ async fn blocking<T: Send + 'static>(
 ) -> Result<T, BackendError> {
     let done = spawn_blocking(work).await.unwrap_or_else(|error| Err(io::Error::other(error)));
     done.map_err(|error| BackendError {
-        code: "agent/lent-directory",
+        code: codes::AGENT_LENT_DIRECTORY,
         message: format!("cannot check the ownership of files: {error}"),
     })
 }

@@ -22,7 +22,6 @@ use tokio::task::{Id, JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use crate::agent::AgentOptions;
-use crate::attempt;
 use crate::attempt_sink::{AttemptMessage, UnnumberedReport};
 use crate::backend::Backend;
 use crate::cancel::Cancel;
@@ -35,6 +34,7 @@ use crate::outgoing::Outgoing;
 use crate::pod::RecoveredWork;
 use crate::spool::{RecoveredSpool, Spool, SpoolError, SpoolProgress};
 use crate::workspaces::Workspaces;
+use crate::{attempt, codes};
 
 mod lease_manager;
 mod leaving;
@@ -141,7 +141,7 @@ impl MainLoop {
         for attempt in marks.into_keys() {
             self.ended.insert(&attempt);
             let outcome = ended::Outcome::Infra(Infra {
-                reason: "infra/agent-restarted".to_owned(),
+                reason: codes::INFRA_AGENT_RESTARTED.to_owned(),
                 message: "the agent was restarted before the attempt started".to_owned(),
             });
             self.outgoing.report(attempt, now_ms(), attempt::end_report(outcome), None);

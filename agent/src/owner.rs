@@ -10,6 +10,7 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use crate::codes;
 use crate::directories::{OWNER_FILE, entries, make_dir};
 use crate::error::BackendError;
 
@@ -124,7 +125,7 @@ pub fn is_of_this_machine(owner: &str) -> bool {
 pub fn own_directory(dir: &Path, owner: &Owner) -> Result<(), BackendError> {
     let made = make_dir(dir, 0o700).and_then(|()| fs::write(dir.join(OWNER_FILE), owner.name()));
     made.map_err(|error| BackendError {
-        code: "infra/agent-files",
+        code: codes::INFRA_AGENT_FILES,
         message: format!("cannot create {}: {error}", dir.display()),
     })
 }

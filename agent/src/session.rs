@@ -21,6 +21,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 
 use crate::clock::now_ms;
+use crate::codes;
 use crate::health::Health;
 use crate::housekeeping::disk::FreeSpaceLimit;
 use crate::lease::SentHeartbeats;
@@ -278,7 +279,7 @@ async fn run_session(
         () = heard.closed() => SessionEnd::Closed,
         error = listens => {
             // The cluster confirms the goodbye of a pool agent by deleting its certificate.
-            if said_goodbye.load(Ordering::Relaxed) && error.code() == "unavailable/distrusted" {
+            if said_goodbye.load(Ordering::Relaxed) && error.code() == codes::UNAVAILABLE_DISTRUSTED {
                 let message = Some(coordinator_message::Message::Goodbye(Goodbye {}));
                 let _ = heard.send(CoordinatorMessage { message }).await;
                 return SessionEnd::Closed;

@@ -11,6 +11,7 @@ use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 
 use crate::cancel::Cancel;
+use crate::codes;
 use crate::error::BackendError;
 use crate::failure::Failure;
 use futures_util::future::BoxFuture;
@@ -140,8 +141,8 @@ impl Failure {
     pub(crate) fn into_shell_error(self, data_dir: &Path) -> BackendError {
         let code = match &self {
             Failure::Infra { reason, .. } => reason,
-            Failure::Stopped => "shell/stopped",
-            _ => "shell/refused",
+            Failure::Stopped => codes::SHELL_STOPPED,
+            _ => codes::SHELL_REFUSED,
         };
         let message = match self.into_outcome(data_dir) {
             Outcome::Refused(refused) => refused.message,

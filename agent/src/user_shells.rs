@@ -27,6 +27,7 @@ use tonic::Streaming;
 
 use crate::backend::{Backend, Sink};
 use crate::cancel::Cancel;
+use crate::codes;
 use crate::error::BackendError;
 use crate::record::PendingMark;
 use crate::shell::{ShellRequest, Streams, TerminalOutput, TerminalSize};
@@ -111,7 +112,7 @@ impl UserShells {
                     "this agent allows at most {} shells at the same time",
                     self.max_shells
                 );
-                Err(BackendError { code: "shell/too-many", message })
+                Err(BackendError { code: codes::SHELL_TOO_MANY, message })
             }
         };
         // If the agent ended the call first, the last message could be lost.
@@ -176,7 +177,7 @@ impl UserShells {
         cancel.stop.cancel();
         // The container is removed when this future has finished.
         let _ = open.await;
-        Err(BackendError { code: "shell/stopped", message: why.to_owned() })
+        Err(BackendError { code: codes::SHELL_STOPPED, message: why.to_owned() })
     }
 
     async fn prepare_command(

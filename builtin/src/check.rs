@@ -12,11 +12,10 @@ use tenon_tekton::v1::{ParamValue, PipelineSpec, PipelineTask};
 use tenon_tekton::validate;
 
 use crate::approval::ApprovalConditions;
+use crate::codes;
 use crate::fields::{FieldError, TaskFields, has_variables};
 use crate::wait::WaitOptions;
 
-/// The error code for invalid built-in tasks.
-const ERROR_CODE: &str = "validate/builtin-task";
 const KINDS: [&str; 3] = ["Approval", "Run", "Wait"];
 
 /// Returns the errors in all built-in tasks of the documents.
@@ -81,7 +80,11 @@ fn check_task(
         return;
     }
     let mut report_at = |place: &str, error: FieldError| {
-        report(LocatedError { path: format!("{path}.{place}"), error, code: ERROR_CODE });
+        report(LocatedError {
+            path: format!("{path}.{place}"),
+            error,
+            code: codes::VALIDATE_BUILTIN_TASK,
+        });
     };
     if api_version != TENON_API_VERSION {
         let message = format!("unknown version {api_version}");
@@ -149,7 +152,11 @@ fn check_run_task(
         if name.is_empty() {
             let message = "the name of the Pipeline is missing";
             let error = FieldError::new("", message).help("set taskRef.name");
-            report(LocatedError { path: path.to_owned(), error, code: ERROR_CODE });
+            report(LocatedError {
+                path: path.to_owned(),
+                error,
+                code: codes::VALIDATE_BUILTIN_TASK,
+            });
         }
         return;
     };

@@ -11,6 +11,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
 use crate::access::Access;
+use crate::codes;
 use crate::connect::{connect, random, urls};
 use crate::error::{Error, Result};
 use crate::last_node_file::LastNodeFile;
@@ -228,7 +229,7 @@ impl Client {
         }
         // A coordinator that is not the leader has not executed the request. After other errors,
         // the cluster may have executed it, so the caller has to decide.
-        if repeat == Repeat::IfRefused && error.code() != "unavailable/not-leader" {
+        if repeat == Repeat::IfRefused && error.code() != codes::UNAVAILABLE_NOT_LEADER {
             self.switch_node(&node.url, &error, false);
             return ControlFlow::Break(error);
         }

@@ -5,6 +5,7 @@ use std::error::Error as _;
 use tenon_proto::control::v1::{self as control, Detail};
 use tenon_proto::status::from_status;
 
+use crate::codes;
 use crate::proxy::ProxyError;
 
 /// The result type of this crate.
@@ -75,13 +76,13 @@ impl Error {
     /// the code from its response.
     pub fn code(&self) -> &str {
         match self {
-            Error::NoServer | Error::Server { .. } => "invalid/server",
-            Error::Access(_) => "invalid/access",
+            Error::NoServer | Error::Server { .. } => codes::INVALID_SERVER,
+            Error::Access(_) => codes::INVALID_ACCESS,
             Error::Refused(error) => &error.code,
-            Error::Unreachable { .. } => "unavailable/transport",
+            Error::Unreachable { .. } => codes::UNAVAILABLE_TRANSPORT,
             Error::Proxy { error, .. } => error.code(),
-            Error::Deadline { .. } => "unavailable/cluster",
-            Error::Answer { .. } => "internal/answer",
+            Error::Deadline { .. } => codes::UNAVAILABLE_CLUSTER,
+            Error::Answer { .. } => codes::INTERNAL_ANSWER,
         }
     }
 
@@ -126,7 +127,10 @@ impl Error {
             Error::Proxy { error, .. } => error.is_transient(),
             // If the cluster has no disk space, a retry within seconds does not help.
             Error::Refused(error)
-                if matches!(&*error.code, "overloaded/blobs-full" | "overloaded/disk-full") =>
+                if matches!(
+                    &*error.code,
+                    codes::OVERLOADED_BLOBS_FULL | codes::OVERLOADED_DISK_FULL
+                ) =>
             {
                 false
             }

@@ -1,7 +1,7 @@
 //! Reruns, which execute the failed tasks of an earlier run again.
 //!
 //! A task that succeeded in the earlier run is *kept*: it counts as succeeded with its old results,
-//! and does not start again. It has one `task-skip` event with the reason [`KEPT`], and is listed
+//! and does not start again. It has one `task-skip` event with the reason `rerun/kept`, and is listed
 //! in `status.skippedTasks` with the same reason. `finally` tasks always run again.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,13 +12,9 @@ use tenon_tekton::graph::Graph;
 use tenon_tekton::k8s::Condition;
 use tenon_tekton::v1::{PipelineRun, TaskRun, TaskRunResult};
 
-use crate::RunId;
 use crate::claims::Claim;
 use crate::command::{RunObject, Submission};
-
-/// The reason in the `task-skip` event of a task that does not run again, because it succeeded in
-/// the earlier run.
-pub const KEPT: &str = "rerun/kept";
+use crate::{RunId, codes};
 
 /// Tekton's label with the name of the PipelineTask that a TaskRun belongs to.
 const PIPELINE_TASK: &str = "tekton.dev/pipelineTask";
@@ -99,10 +95,10 @@ impl RerunError {
     /// Returns the stable code of this error, which scripts can use.
     pub fn code(self) -> &'static str {
         match self {
-            RerunError::TaskRun => "rerun/task-run",
-            RerunError::Cluster => "rerun/on-cluster",
-            RerunError::NotOver => "rerun/not-over",
-            RerunError::Succeeded => "rerun/succeeded",
+            RerunError::TaskRun => codes::RERUN_TASK_RUN,
+            RerunError::Cluster => codes::RERUN_ON_CLUSTER,
+            RerunError::NotOver => codes::RERUN_NOT_OVER,
+            RerunError::Succeeded => codes::RERUN_SUCCEEDED,
         }
     }
 }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tenon_tekton::pipelinerun::ResolvedTask;
 
+use crate::codes;
 use crate::pipeline::Child;
 use crate::run::Run;
 
@@ -34,8 +35,8 @@ impl StateError {
     /// Returns the stable code of this error, which scripts can use.
     pub fn code(&self) -> &'static str {
         match self {
-            StateError::Empty | StateError::Damaged(_) => "engine/damaged-state",
-            StateError::Version(_) => "engine/state-version",
+            StateError::Empty | StateError::Damaged(_) => codes::ENGINE_DAMAGED_STATE,
+            StateError::Version(_) => codes::ENGINE_STATE_VERSION,
         }
     }
 }

@@ -12,7 +12,7 @@ use super::sim::*;
 use tenon_engine::command::{CancelMode, RunObject};
 use tenon_engine::event::Kind;
 use tenon_engine::report::{Ending, Outcome, Report, StepEnd};
-use tenon_engine::rerun::{KEPT, Rerun};
+use tenon_engine::rerun::Rerun;
 use tenon_engine::{AttemptId, Command, Engine, Event, RunId, Submission, Time, Work};
 
 /// The random number generator SplitMix64, which returns the same numbers on all machines.
@@ -363,7 +363,7 @@ fn random_schedules_keep_the_invariants() {
             assert!(of_run.is_empty() || of_run.last().map(|e| e.kind) == Some(Kind::RunEnd));
             let told = |kind: Kind| of_run.iter().filter(move |event| event.kind == kind);
             assert!(of_run.is_empty() || told(Kind::RunStart).count() == 1);
-            for skip in told(Kind::TaskSkip).filter(|e| e.reason.as_deref() == Some(KEPT)) {
+            for skip in told(Kind::TaskSkip).filter(|e| e.reason.as_deref() == Some("rerun/kept")) {
                 kept += 1;
                 assert!(told(Kind::TaskStart).all(|start| start.task != skip.task), "runs again");
             }

@@ -6,7 +6,7 @@ use tenon_tekton::v1::ParamValue;
 use super::sim::*;
 use tenon_engine::command::{CancelMode, RunObject};
 use tenon_engine::event::{Event, Kind, Status};
-use tenon_engine::rerun::{KEPT, Rerun, RerunError};
+use tenon_engine::rerun::{Rerun, RerunError};
 use tenon_engine::{Claim, Command, RunId, Submission, Time, Work};
 
 pub(super) const AGAIN: RunId = RunId(ulid::Ulid(8));
@@ -107,10 +107,10 @@ fn a_rerun_only_repeats_failed_tasks_and_their_successors() {
     assert_eq!(
         sim.skipped(),
         map(&[
-            ("a", KEPT),
-            ("fan", KEPT),
+            ("a", "rerun/kept"),
+            ("fan", "rerun/kept"),
             ("never", "When Expressions evaluated to false"),
-            ("beside", KEPT)
+            ("beside", "rerun/kept")
         ])
     );
     assert_eq!(sim.condition().2, "Tasks Completed: 6 (Failed: 0, Cancelled 0), Skipped: 1");

@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
+use crate::codes;
+
 /// The result type of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -76,15 +78,15 @@ impl Error {
     /// Returns a stable code for programs.
     pub fn code(&self) -> &'static str {
         match self {
-            Error::Io { .. } => "history/io",
+            Error::Io { .. } => codes::HISTORY_IO,
             Error::Journal { source, .. } => source.code(),
-            Error::Record { .. } => "history/record",
-            Error::Summary { .. } => "history/summary",
-            Error::NotFound(_) => "history/not-found",
-            Error::Empty(_) => "history/empty",
-            Error::Ambiguous { .. } => "history/ambiguous",
-            Error::Busy(_) => "history/busy",
-            Error::Elsewhere(_) => "history/elsewhere",
+            Error::Record { .. } => codes::HISTORY_RECORD,
+            Error::Summary { .. } => codes::HISTORY_SUMMARY,
+            Error::NotFound(_) => codes::HISTORY_NOT_FOUND,
+            Error::Empty(_) => codes::HISTORY_EMPTY,
+            Error::Ambiguous { .. } => codes::HISTORY_AMBIGUOUS,
+            Error::Busy(_) => codes::HISTORY_BUSY,
+            Error::Elsewhere(_) => codes::HISTORY_ELSEWHERE,
         }
     }
 

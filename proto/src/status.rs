@@ -7,6 +7,7 @@ use prost::Message;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
+use crate::codes;
 use crate::control::v1::Error;
 
 /// The metadata key that carries [`Error::code`].
@@ -45,7 +46,7 @@ pub fn grpc_code(code: &str) -> Code {
         "invalid" => Code::InvalidArgument,
         "not-found" => Code::NotFound,
         "conflict" => match code {
-            "conflict/idempotency-key" | "conflict/exists" => Code::AlreadyExists,
+            codes::CONFLICT_IDEMPOTENCY_KEY | codes::CONFLICT_EXISTS => Code::AlreadyExists,
             _ => Code::FailedPrecondition,
         },
         "too-large" => Code::ResourceExhausted,
@@ -90,14 +91,14 @@ pub fn from_status(status: &Status) -> Error {
         .and_then(|any| Error::decode(&any.value[..]).ok());
     carried.unwrap_or_else(|| Error {
         code: match status.code() {
-            Code::Unavailable => "unavailable/transport",
-            Code::DeadlineExceeded => "deadline/exceeded",
-            Code::Cancelled => "unavailable/cancelled",
-            Code::InvalidArgument => "invalid/request",
-            Code::NotFound => "not-found/method",
-            Code::OutOfRange | Code::ResourceExhausted => "too-large/message",
-            Code::Unimplemented => "unsupported/method",
-            _ => "internal/transport",
+            Code::Unavailable => codes::UNAVAILABLE_TRANSPORT,
+            Code::DeadlineExceeded => codes::DEADLINE_EXCEEDED,
+            Code::Cancelled => codes::UNAVAILABLE_CANCELLED,
+            Code::InvalidArgument => codes::INVALID_REQUEST,
+            Code::NotFound => codes::NOT_FOUND_METHOD,
+            Code::OutOfRange | Code::ResourceExhausted => codes::TOO_LARGE_MESSAGE,
+            Code::Unimplemented => codes::UNSUPPORTED_METHOD,
+            _ => codes::INTERNAL_TRANSPORT,
         }
         .to_owned(),
         message: status.message().to_owned(),

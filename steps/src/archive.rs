@@ -14,6 +14,7 @@ use lzma_rust2::XzReader;
 use rustix::fs::{self, FileType, OFlags};
 use tar::{Archive, Builder, EntryType, Header};
 
+use crate::codes;
 use crate::config::{Tar, Untar};
 use crate::error::{Error, Result};
 use crate::files::{copy_file, create_symlink, read_entries, set_executable};
@@ -127,7 +128,7 @@ pub(crate) fn unpack(place: &TaskDirectories, config: &Untar) -> Result<String> 
     let target = place.directory(out_path)?;
     let count = decompress(source)
         .and_then(|source| extract(source, &target, strip_components.0 as usize))
-        .map_err(|error| Error::new("step/archive", format!("{in_path}: {error}")))?;
+        .map_err(|error| Error::new(codes::STEP_ARCHIVE, format!("{in_path}: {error}")))?;
     Ok(format!("unpacked {count} files from {in_path} to {out_path}"))
 }
 

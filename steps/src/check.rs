@@ -8,9 +8,7 @@ use tenon_tekton::load::{Diagnostic, Document, Node, Severity, Span, Value as Wr
 
 use crate::action::{RESOLVER, param_type, resolve_native_step};
 use crate::definition::{Definition, definition};
-use crate::values;
-
-const CODE: &str = "validate/native-step";
+use crate::{codes, values};
 
 /// Validates the built-in (native) steps in `documents`. Returns one diagnostic per error, with its
 /// source location.
@@ -20,7 +18,7 @@ pub fn check(documents: &[Document]) -> Vec<Diagnostic> {
         visit_native_steps(&document.root, &mut |step, reference| {
             for error in check_step(step, reference) {
                 found.push(Diagnostic {
-                    code: CODE,
+                    code: codes::VALIDATE_NATIVE_STEP,
                     severity: Severity::Error,
                     message: error.message,
                     path: String::new(),

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Number, Value as Json};
 use tenon_tekton::load::{Node, Value, parse_values};
 
+use crate::codes;
 use crate::error::{Error, Result};
 use crate::scalar::{is_ambiguous, is_stable_number};
 
@@ -43,14 +44,14 @@ pub fn update(
                     "{key} exists in {} documents of the file; only unique keys can be changed",
                     found.len()
                 );
-                return Err(Error::new("step/key", message));
+                return Err(Error::new(codes::STEP_KEY, message));
             }
         };
         if matches!(node.value, Value::Map(_) | Value::Seq(_)) {
             let message = format!(
                 "{key} is an object or array; use the key of a single value, such as {key}.0"
             );
-            return Err(Error::new("step/key", message));
+            return Err(Error::new(codes::STEP_KEY, message));
         }
         let before = to_result_text(&to_json_with_original_numbers(node, &text));
         let documents: Vec<Json> = documents.iter().map(to_json).collect();
@@ -63,7 +64,7 @@ pub fn update(
         });
         text = changed.ok_or_else(|| {
             let message = format!("cannot replace {key}: it is a multi-line string or an alias");
-            Error::new("step/key", message)
+            Error::new(codes::STEP_KEY, message)
         })?;
         said.push(format!("{key}: {before} → {new}"));
     }
@@ -120,7 +121,7 @@ fn read(text: &str, format: Format) -> Result<Vec<Node>> {
         Format::Yaml => text,
         Format::Json => {
             if let Err(error) = serde_json::from_str::<serde::de::IgnoredAny>(text) {
-                return Err(Error::new("step/syntax", format!("invalid JSON: {error}")));
+                return Err(Error::new(codes::STEP_SYNTAX, format!("invalid JSON: {error}")));
             }
             // YAML does not allow tabs before a value. In JSON, tabs only occur between values, so
             // spaces can replace them.
@@ -130,7 +131,7 @@ fn read(text: &str, format: Format) -> Result<Vec<Node>> {
     };
     parse_values(text).ok_or_else(|| {
         Error::new(
-            "step/syntax",
+            codes::STEP_SYNTAX,
             "invalid YAML; `yamllint` shows the position of the error".to_owned(),
         )
     })
@@ -173,7 +174,10 @@ fn missing_key_error(key: &str, documents: &[Node]) -> Error {
     let top = documents.iter().filter_map(Node::as_map).flatten();
     let top: Vec<&str> = top.map(|entry| &*entry.key).take(10).collect();
     let has = if top.is_empty() { "none".to_owned() } else { top.join(", ") };
-    Error::new("step/key", format!("the key {key} does not exist; the top-level keys are: {has}"))
+    Error::new(
+        codes::STEP_KEY,
+        format!("the key {key} does not exist; the top-level keys are: {has}"),
+    )
 }
 
 fn to_json(node: &Node) -> Json {

@@ -1,5 +1,7 @@
 //! The error type of native steps.
 
+use crate::codes;
+
 /// The result type of functions for native steps.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -29,6 +31,6 @@ impl Error {
     /// Creates an error about the file or directory at `path`.
     pub(crate) fn file(path: &str, error: impl Into<std::io::Error>) -> Error {
         let error = error.into();
-        Error::new("step/file", format!("{path}: {error}"))
+        Error::new(codes::STEP_FILE, format!("{path}: {error}"))
     }
 }

@@ -7,6 +7,7 @@ use std::os::fd::OwnedFd;
 use rustix::fs::{self, AtFlags, Dir, FileType, Gid, Mode, OFlags, Uid};
 use rustix::io::Errno;
 
+use crate::codes;
 use crate::config::{Copy, Delete, FileWrite};
 use crate::error::{Error, Result};
 use crate::task_directories::{TaskDirectories, create_file, create_subdirectory, open_beneath};
@@ -54,7 +55,7 @@ pub(crate) fn copy(place: &TaskDirectories, config: &Copy) -> Result<String> {
         let to = place.directory(out_path)?;
         if is_same_or_inside(&to, &from).map_err(|error| Error::file(out_path, error))? {
             let message = format!("cannot copy {in_path} into itself: {out_path} is inside it");
-            return Err(Error::new("step/path", message));
+            return Err(Error::new(codes::STEP_PATH, message));
         }
         copy_directory(&from, &to, MAX_DIRECTORY_DEPTH, &mut count)
             .map_err(|error| Error::file(in_path, error))?;
@@ -157,13 +158,13 @@ pub(crate) fn delete(place: &TaskDirectories, config: &Delete) -> Result<Vec<Str
         let removed = match place.parent(path, false) {
             Ok((parent, name)) => remove_recursively(&parent, &name, MAX_DIRECTORY_DEPTH)
                 .map_err(|e| Error::file(path, e))?,
-            Err(error) if error.code == "step/file" => false,
+            Err(error) if error.code == codes::STEP_FILE => false,
             Err(error) => return Err(error),
         };
         match removed {
             true => said.push(format!("deleted {path}")),
             false if config.strict.0 => {
-                return Err(Error::new("step/missing", format!("{path} does not exist")));
+                return Err(Error::new(codes::STEP_MISSING, format!("{path} does not exist")));
             }
             false => said.push(format!("{path} does not exist")),
         }
@@ -222,7 +223,7 @@ impl TaskDirectories {
             let message = format!(
                 "{path} is not empty; choose another path, or set deleteExisting to \"true\""
             );
-            return Err(Error::new("step/exists", message));
+            return Err(Error::new(codes::STEP_EXISTS, message));
         }
         Ok(directory)
     }
@@ -255,7 +256,7 @@ pub(crate) fn write(place: &TaskDirectories, config: &FileWrite) -> Result<Strin
         text => Some(u32::from_str_radix(text, 8).ok().filter(|mode| *mode <= 0o777).ok_or_else(
             || {
                 Error::new(
-                    "step/config",
+                    codes::STEP_CONFIG,
                     format!("permissions: \"{text}\" is not an octal mode such as 0644"),
                 )
             },
@@ -264,7 +265,7 @@ pub(crate) fn write(place: &TaskDirectories, config: &FileWrite) -> Result<Strin
     let (parent, name) = place.parent(path, true)?;
     if !overwrite.0 && fs::statat(&parent, &name, AtFlags::SYMLINK_NOFOLLOW).is_ok() {
         let message = format!("{path} already exists; set overwrite to \"true\" to replace it");
-        return Err(Error::new("step/exists", message));
+        return Err(Error::new(codes::STEP_EXISTS, message));
     }
     let written = create_file(&parent, &name).and_then(|mut file| {
         file.write_all(contents.as_bytes())?;

@@ -9,7 +9,7 @@ use crate::config::{Compose, Fail, Parse, Update};
 use crate::edit::{self, Format};
 use crate::error::{Error, Result};
 use crate::task_directories::TaskDirectories;
-use crate::{archive, files};
+use crate::{archive, codes, files};
 
 /// The output and the results of a successful native step.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,7 +30,7 @@ impl Outcome {
 pub fn parse_params<T: DeserializeOwned>(params: Value) -> Result<T> {
     from_value(params).map_err(|error| {
         Error::new(
-            "step/config",
+            codes::STEP_CONFIG,
             format!("invalid params: {error}; `tenon steps show` describes them"),
         )
     })
@@ -56,7 +56,7 @@ pub fn run_local_step(
             } else {
                 message
             };
-            Err(Error::new("step/fail", message))
+            Err(Error::new(codes::STEP_FAIL, message))
         }),
         "file-write" => {
             parse_params(params).and_then(|it| files::write(place, &it)).map(Outcome::output)
@@ -92,7 +92,7 @@ fn parse(place: &TaskDirectories, config: &Parse, format: Format) -> Result<Outc
     let root = edit::parse(&place.text(path)?, format).map_err(|error| add_path(path, error))?;
     let results = outputs.iter().map(|(name, key)| match edit::look_up(&root, key) {
         Some(value) => Ok((name.clone(), edit::to_result_text(value))),
-        None => Err(Error::new("step/key", format!("{path}: the key {key} does not exist"))),
+        None => Err(Error::new(codes::STEP_KEY, format!("{path}: the key {key} does not exist"))),
     });
     Ok(Outcome { output: Vec::new(), results: results.collect::<Result<_>>()? })
 }

@@ -11,6 +11,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use rustix::fs::{self, Gid, Mode, OFlags, ResolveFlags, Uid};
 use rustix::io::Errno;
 
+use crate::codes;
 use crate::error::{Error, Result};
 
 /// Maximum size in bytes of a text file that a native step can read.
@@ -57,7 +58,7 @@ impl TaskDirectories {
                 "\"{path}\" is outside the directories of the task; use a path in {}",
                 roots.join(", ")
             );
-            Error::new("step/path", message)
+            Error::new(codes::STEP_PATH, message)
         })
     }
 
@@ -81,10 +82,11 @@ impl TaskDirectories {
         read.map_err(|error| Error::file(path, error))?;
         if bytes.len() as u64 > MAX_TEXT_BYTES {
             let message = format!("{path} is larger than {} MiB", MAX_TEXT_BYTES >> 20);
-            return Err(Error::new("step/too-large", message));
+            return Err(Error::new(codes::STEP_TOO_LARGE, message));
         }
-        String::from_utf8(bytes)
-            .map_err(|_| Error::new("step/not-text", format!("{path} is not a UTF-8 text file")))
+        String::from_utf8(bytes).map_err(|_| {
+            Error::new(codes::STEP_NOT_TEXT, format!("{path} is not a UTF-8 text file"))
+        })
     }
 
     /// Replaces the content of an existing file. The owner and the permissions of the file do not
@@ -113,7 +115,7 @@ impl TaskDirectories {
         let (parent, name) = rest.rsplit_once('/').unwrap_or((".", &rest));
         if name == "." {
             let message = format!("{path} is a root directory of the task; use a path inside it");
-            return Err(Error::new("step/path", message));
+            return Err(Error::new(codes::STEP_PATH, message));
         }
         let parent = match may_create {
             true => create_directories(root, parent),
@@ -129,7 +131,7 @@ fn path_error(path: &str, error: Errno) -> Error {
         Errno::NOSYS => "native steps need Linux 5.6 or later",
         _ => return Error::file(path, error),
     };
-    Error::new("step/path", format!("{path}: {why}"))
+    Error::new(codes::STEP_PATH, format!("{path}: {why}"))
 }
 
 /// Converts a path to an absolute path without `.`, `..` and duplicate slashes.

@@ -36,8 +36,6 @@ const MAX_STRUCT_FIELDS: usize = 100;
 
 /// The reason in the status of a run that has exceeded a limit.
 pub const LIMIT_EXCEEDED: &str = "LimitExceeded";
-/// The error code for a request or document that exceeds a limit of the budget.
-pub const ERROR_CODE: &str = "too-large/expansion";
 
 /// The limit of a [`Budget`] that was exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]

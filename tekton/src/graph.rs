@@ -8,8 +8,8 @@ use std::collections::{BTreeSet, HashMap};
 
 use serde::{Deserialize, Serialize};
 
-use crate::resultref;
 use crate::v1::PipelineTask;
+use crate::{codes, resultref};
 
 /// The reason why the tasks of a Pipeline do not form a valid dependency graph. The messages are
 /// the same as in Tekton.
@@ -45,9 +45,9 @@ impl GraphError {
     /// Returns a code that identifies the type of error. It does not change between versions.
     pub fn code(&self) -> &'static str {
         match self {
-            GraphError::Duplicate { .. } => "graph/duplicate",
-            GraphError::Cycle { .. } => "graph/cycle",
-            GraphError::MissingTask { .. } => "graph/missing-task",
+            GraphError::Duplicate { .. } => codes::GRAPH_DUPLICATE,
+            GraphError::Cycle { .. } => codes::GRAPH_CYCLE,
+            GraphError::MissingTask { .. } => codes::GRAPH_MISSING_TASK,
         }
     }
 }

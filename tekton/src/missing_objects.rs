@@ -2,13 +2,9 @@
 //! ConfigMaps that are not in the documents, missing keys in them, and volumes that are not
 //! declared.
 
+use crate::codes;
 use crate::load::{Bundle, Diagnostic, Document, Node, Severity, Span, Value, nearest};
 use crate::object::Object;
-use crate::references::MISSING;
-
-/// The diagnostic code for a missing key or volume. Unlike a missing object, these cannot be
-/// supplied by another file.
-const UNDEFINED: &str = "reference/nowhere";
 
 /// Returns a warning for each Secret, ConfigMap, key or volume that the documents refer to, but do
 /// not contain.
@@ -88,7 +84,7 @@ impl MissingObjectCheck<'_> {
                 _ => "add the file that defines it: -f FILE".to_owned(),
             };
             return self.add_warning(
-                MISSING,
+                codes::REFERENCE_MISSING,
                 format!("{kind} {name:?} is not in the files"),
                 named.span,
                 help,
@@ -104,7 +100,12 @@ impl MissingObjectCheck<'_> {
                 Some(near) => format!("did you mean {near:?}?"),
                 None => format!("its keys are: {}", keys.join(", ")),
             };
-            self.add_warning(UNDEFINED, format!("{kind} {name:?} has no key {key:?}"), place, help);
+            self.add_warning(
+                codes::REFERENCE_NOWHERE,
+                format!("{kind} {name:?} has no key {key:?}"),
+                place,
+                help,
+            );
         }
     }
 
@@ -126,7 +127,7 @@ impl MissingObjectCheck<'_> {
                     ),
                 };
                 self.add_warning(
-                    UNDEFINED,
+                    codes::REFERENCE_NOWHERE,
                     format!("the volume {name:?} is not declared"),
                     named.span,
                     help,

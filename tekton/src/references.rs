@@ -7,18 +7,16 @@ mod params;
 
 use std::borrow::Cow;
 
+use crate::codes;
 use crate::load::{
-    Bundle, DUPLICATE, Diagnostic, Document, Node, PIPELINES_AS_CODE_PREFIX, PLACEHOLDER_CODE,
-    Severity, Source, Span, Value, nearest, with_annotations,
+    Bundle, Diagnostic, Document, Node, PIPELINES_AS_CODE_PREFIX, Severity, Source, Span, Value,
+    nearest, with_annotations,
 };
 use crate::object::Object;
 use crate::pipelinerun::TENON_API_VERSION;
 use crate::v1::{
     EmbeddedTask, PipelineRef, PipelineRunSpec, PipelineSpec, PipelineTask, Step, TaskRef,
 };
-
-/// The diagnostic code for a reference to an object that no file defines.
-pub const MISSING: &str = "reference/missing";
 
 /// A reference by name to a Task, Pipeline or StepAction.
 #[derive(Clone, Debug, PartialEq)]
@@ -172,7 +170,7 @@ fn check_reference(
         None => "add the file that defines it: -f FILE".to_owned(),
     };
     let message = format!("{kind} {name:?} is not in the files");
-    let mut found = document.diagnostic(MISSING, message, format!("{path}.name"));
+    let mut found = document.diagnostic(codes::REFERENCE_MISSING, message, format!("{path}.name"));
     found.severity = Severity::Warning;
     found.help = Some(help);
     Some(found)
@@ -206,7 +204,7 @@ pub fn select_relevant(
     };
     let mut relevant = RunDiagnostics::default();
     for mut found in warnings {
-        let defined = found.related.first().filter(|_| found.code == DUPLICATE);
+        let defined = found.related.first().filter(|_| found.code == codes::DECODE_DUPLICATE);
         let home = match defined {
             Some(first) => home(&first.source, first.span),
             None => home(&found.source, found.span),
@@ -215,14 +213,14 @@ pub fn select_relevant(
             continue;
         }
         let is_error = defined.is_some()
-            || found.code == PLACEHOLDER_CODE && {
+            || found.code == codes::DECODE_PLACEHOLDER && {
                 let is_run = home.is_some_and(|at| runs.contains(&bundle.documents[at].object));
                 !is_run || texts.iter().any(|text| text.contains(source_text(&found)))
             };
         if is_error {
             found.severity = Severity::Error;
             relevant.errors.push(found);
-        } else if found.code != PLACEHOLDER_CODE && !relevant.warnings.contains(&found) {
+        } else if found.code != codes::DECODE_PLACEHOLDER && !relevant.warnings.contains(&found) {
             relevant.warnings.push(found);
         }
     }

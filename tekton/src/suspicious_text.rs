@@ -6,10 +6,8 @@ use std::collections::BTreeSet;
 
 use crate::load::{Diagnostic, Document, Node, Severity, Span, Value, with_annotations};
 use crate::object::Object;
-use crate::script;
+use crate::{codes, script};
 
-/// The diagnostic code for strings that are valid but probably a mistake.
-const CODE: &str = "text/literal";
 /// Maximum length in bytes of the text between the brackets of a variable. Longer texts in brackets
 /// are not treated as variables.
 const MAX_VARIABLE_LENGTH: usize = 80;
@@ -261,7 +259,7 @@ fn add_warning(
         severity: Severity::Warning,
         span: place.unwrap_or(node.span),
         help: Some(help),
-        ..document.diagnostic(CODE, message, "")
+        ..document.diagnostic(codes::TEXT_LITERAL, message, "")
     });
 }
 

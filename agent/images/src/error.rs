@@ -6,6 +6,8 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+use crate::codes;
+
 /// The result type of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -98,19 +100,19 @@ impl Error {
     /// Returns the error code, which never changes.
     pub fn code(&self) -> &'static str {
         match self.kind {
-            ErrorKind::InvalidName => "image/invalid-name",
-            ErrorKind::NotFound => "image/not-found",
-            ErrorKind::NotPresent => "image/not-present",
-            ErrorKind::Denied => "image/denied",
-            ErrorKind::Unavailable => "image/unavailable",
-            ErrorKind::Platform => "image/platform",
-            ErrorKind::Invalid => "image/invalid",
-            ErrorKind::TooLarge => "image/too-large",
-            ErrorKind::DiskFull => "image/disk-full",
-            ErrorKind::InUse => "image/in-use",
-            ErrorKind::UserNamespace => "image/user-namespace",
-            ErrorKind::Settings => "image/settings",
-            ErrorKind::Store => "image/store",
+            ErrorKind::InvalidName => codes::IMAGE_INVALID_NAME,
+            ErrorKind::NotFound => codes::IMAGE_NOT_FOUND,
+            ErrorKind::NotPresent => codes::IMAGE_NOT_PRESENT,
+            ErrorKind::Denied => codes::IMAGE_DENIED,
+            ErrorKind::Unavailable => codes::IMAGE_UNAVAILABLE,
+            ErrorKind::Platform => codes::IMAGE_PLATFORM,
+            ErrorKind::Invalid => codes::IMAGE_INVALID,
+            ErrorKind::TooLarge => codes::IMAGE_TOO_LARGE,
+            ErrorKind::DiskFull => codes::IMAGE_DISK_FULL,
+            ErrorKind::InUse => codes::IMAGE_IN_USE,
+            ErrorKind::UserNamespace => codes::IMAGE_USER_NAMESPACE,
+            ErrorKind::Settings => codes::IMAGE_SETTINGS,
+            ErrorKind::Store => codes::IMAGE_STORE,
         }
     }
 

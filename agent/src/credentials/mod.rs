@@ -13,6 +13,7 @@ use command::SecretsCommand;
 use tenon_client::{Client, Options};
 
 use crate::cancel::Cancel;
+use crate::codes;
 use crate::failure::Failure;
 use crate::session::ServeOptions;
 
@@ -57,8 +58,8 @@ async fn unless_stopped<T>(
 /// Any other error is returned as the failure of the attempt.
 fn explain_refusal(error: &tenon_client::Error) -> Result<String, Failure> {
     match error.code() {
-        "conflict/no-issuer" | "denied/fork" => Ok(error.to_string()),
-        "denied/method" | "unsupported/method" => {
+        codes::CONFLICT_NO_ISSUER | codes::DENIED_FORK => Ok(error.to_string()),
+        codes::DENIED_METHOD | codes::UNSUPPORTED_METHOD => {
             Ok("the coordinators run an older release of Tenon; upgrade them".to_owned())
         }
         _ => Err(request_failure(error)),
@@ -69,7 +70,7 @@ fn request_failure(error: &tenon_client::Error) -> Failure {
     let message = format!("cannot get the credentials of the task from the cluster: {error}");
     match error.code().starts_with("invalid/") {
         true => config_error(message),
-        false => Failure::Infra { reason: "infra/credentials", message },
+        false => Failure::Infra { reason: codes::INFRA_CREDENTIALS, message },
     }
 }
 

@@ -14,12 +14,12 @@ use tenon_proto::agent::v1::{AttemptId, Infra, Stop, TaskInvocation, Welcome, en
 use tokio::task::JoinSet;
 
 use super::{MainLoop, SHUTDOWN_GRACE};
-use crate::attempt;
 use crate::attempt_sink::AttemptSink;
 use crate::clock::since_boot;
 use crate::guard::{Guard, OnExpiry};
 use crate::lease::Lease;
 use crate::record::Mark;
+use crate::{attempt, codes};
 
 /// The stop reason that the coordinator sends when an attempt has been moved to another agent. The
 /// agent kills such an attempt without a grace period.
@@ -275,7 +275,7 @@ impl MainLoop {
             && self.lease_manager.killed_on_expiry.remove(attempt)
         {
             *what = attempt::end_report(ended::Outcome::Infra(Infra {
-                reason: "infra/lease-over".to_owned(),
+                reason: codes::INFRA_LEASE_OVER.to_owned(),
                 message:
                     "the agent had no contact with the cluster for longer than its lease, and is \
                      configured to kill its steps in this case"

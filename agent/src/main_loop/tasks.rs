@@ -6,10 +6,10 @@ use tenon_proto::agent::v1::{EndRun, Ended, Infra, RunSpec, Stop, Stopped, TaskI
 use tokio::task::{Id, JoinError};
 
 use super::{MainLoop, SHUTDOWN_GRACE};
-use crate::attempt;
 use crate::attempt_sink::AttemptSink;
 use crate::cancel::Cancel;
 use crate::clock::now_ms;
+use crate::{attempt, codes};
 
 impl MainLoop {
     /// Creates the cancellation tokens for a new attempt.
@@ -107,7 +107,7 @@ impl MainLoop {
             let sink = AttemptSink::new(attempt.clone(), self.reports.clone());
             let backend = self.backend.clone();
             let outcome = ended::Outcome::Infra(Infra {
-                reason: "infra/agent-fault".to_owned(),
+                reason: codes::INFRA_AGENT_FAULT.to_owned(),
                 message: "an internal error has occurred while the agent executed this attempt; \
                     this is a bug in Tenon"
                     .to_owned(),

@@ -17,6 +17,7 @@ use tenon_tekton::pod::NATIVE_SECRET;
 
 use super::PRIVATE_DIR;
 use super::submodules::Submodules;
+use crate::codes;
 
 /// The maximum number of attempts to push commits if other clients push to the same branch at the
 /// same time.
@@ -71,7 +72,7 @@ pub(super) fn remote_git(url: &str, secret: &str) -> Result<GitConfig> {
                 let message = format!(
                     "the Secret {secret} contains neither password nor token nor ssh-privatekey"
                 );
-                return Err(Error::new("step/secret", message));
+                return Err(Error::new(codes::STEP_SECRET, message));
             }
         }
         if let Some(key) = key {
@@ -95,7 +96,7 @@ fn private_file(name: &str, contents: &str) -> Result<()> {
     let mut options = std::fs::OpenOptions::new();
     let written = options.write(true).create(true).truncate(true).mode(0o600).open(&path);
     let written = written.and_then(|mut file| file.write_all(contents.as_bytes()));
-    written.map_err(|error| Error::new("step/file", format!("{}: {error}", path.display())))
+    written.map_err(|error| Error::new(codes::STEP_FILE, format!("{}: {error}", path.display())))
 }
 
 pub(super) async fn run(git: &GitConfig, dir: &Path, args: &[&str]) -> Result<ProgramOutput> {
@@ -110,7 +111,7 @@ async fn run_with(
 ) -> Result<ProgramOutput> {
     git.run(dir, args, input.as_bytes(), MAX_OUTPUT_BYTES).await.map_err(|error| {
         let help = "install git on the agent's machine";
-        Error::new("step/git", format!("{error}; {help}"))
+        Error::new(codes::STEP_GIT, format!("{error}; {help}"))
     })
 }
 
@@ -129,17 +130,17 @@ fn git_error(git: &GitConfig, what: &str, said: &ProgramOutput) -> Error {
     let url = tenon_resolve::redact(&git.url);
     let why = tenon_resolve::redact(&said.why());
     if git.url.is_empty() {
-        return Error::new("step/git", format!("git {what}: {why}"));
+        return Error::new(codes::STEP_GIT, format!("git {what}: {why}"));
     }
     if said.is_denied() {
         let help = "set the param secret to the name of a Secret, or add a Secret for this host to \
             the ServiceAccount";
-        return Error::new("step/denied", format!("{url} denies access: {why}; {help}"));
+        return Error::new(codes::STEP_DENIED, format!("{url} denies access: {why}; {help}"));
     }
     if said.has_no_revision() || said.has_no_repository() {
-        return Error::new("step/missing", format!("{url}: {why}"));
+        return Error::new(codes::STEP_MISSING, format!("{url}: {why}"));
     }
-    Error::retryable("step/unreachable", format!("{url}: {why}"))
+    Error::retryable(codes::STEP_UNREACHABLE, format!("{url}: {why}"))
 }
 
 /// The revision that the step `git-clone` checks out: a branch, a tag or a commit.
@@ -288,7 +289,7 @@ async fn find(
         });
         return own.map(Revision::Branch).ok_or_else(|| {
             Error::new(
-                "step/missing",
+                codes::STEP_MISSING,
                 format!("{url} has no default branch: set the param revision"),
             )
         });
@@ -305,7 +306,10 @@ async fn find(
         () => {
             let help = "use a branch, a tag, a ref or a complete commit ID, or create a branch \
                 with create: \"true\"";
-            Err(Error::new("step/missing", format!("{url} has no revision \"{revision}\"; {help}")))
+            Err(Error::new(
+                codes::STEP_MISSING,
+                format!("{url} has no revision \"{revision}\"; {help}"),
+            ))
         }
     }
 }
@@ -341,7 +345,7 @@ fn open(place: &TaskDirectories, at: &str) -> Result<OwnedFd> {
     let directory = place.existing(at)?;
     if !directory_path(&directory).join(".git").exists() {
         let message = format!("{at} is not a Git repository: create one with git-clone");
-        return Err(Error::new("step/git", message));
+        return Err(Error::new(codes::STEP_GIT, message));
     }
     set_umask(&directory);
     Ok(directory)
@@ -385,7 +389,7 @@ pub(super) async fn push(place: &TaskDirectories, config: &GitPush) -> Result<Ou
         "" if !secret.is_empty() => {
             let message = "the param secret requires the param url, because a Secret is only sent \
                 to a server that the step specifies";
-            return Err(Error::new("step/config", message));
+            return Err(Error::new(codes::STEP_CONFIG, message));
         }
         "" => run_checked(&own, dir, &["config", "--get", "remote.origin.url"]).await?,
         url => url.to_owned(),
@@ -396,7 +400,7 @@ pub(super) async fn push(place: &TaskDirectories, config: &GitPush) -> Result<Ou
             .await
             .map_err(|_| {
                 let message = format!("no branch is checked out in {at}: set the param branch");
-                Error::new("step/config", message)
+                Error::new(codes::STEP_CONFIG, message)
             })?,
         branch => branch.to_owned(),
     };
@@ -429,7 +433,7 @@ pub(super) async fn push(place: &TaskDirectories, config: &GitPush) -> Result<Ou
                 "{branch} has new commits, and a push with a Secret cannot rebase onto them: start \
                  again with a new git-clone"
             );
-            return Err(Error::new("step/conflict", message));
+            return Err(Error::new(codes::STEP_CONFLICT, message));
         }
         println!("{branch} has new commits: rebasing onto them");
         let fetch = format!("+{there}:refs/heads/theirs");
@@ -439,7 +443,7 @@ pub(super) async fn push(place: &TaskDirectories, config: &GitPush) -> Result<Ou
     }
     let message =
         format!("{branch} has received new commits during each of {MAX_PUSHES} attempts to push");
-    Err(Error::retryable("step/busy", message))
+    Err(Error::retryable(codes::STEP_BUSY, message))
 }
 
 /// Rebases the local commits onto the branch that was fetched from the remote repository.
@@ -459,7 +463,7 @@ async fn rebase(own: &GitConfig, dir: &Path, beside: &Path) -> Result<()> {
     }
     run(&git, dir, &["rebase", "--abort"]).await?;
     let message = "the new commits change the same lines: start again with a new git-clone";
-    Err(Error::new("step/conflict", message))
+    Err(Error::new(codes::STEP_CONFLICT, message))
 }
 
 /// A temporary Git repository with its own configuration, which reads the objects of another
@@ -470,8 +474,9 @@ impl TemporaryRepository {
     async fn new(git: &GitConfig, dir: &Path) -> Result<TemporaryRepository> {
         let at = Path::new(PRIVATE_DIR).join("push.git");
         let _ = std::fs::remove_dir_all(&at);
-        let failed =
-            |error: std::io::Error| Error::new("step/file", format!("{}: {error}", at.display()));
+        let failed = |error: std::io::Error| {
+            Error::new(codes::STEP_FILE, format!("{}: {error}", at.display()))
+        };
         std::fs::create_dir(&at).map_err(failed)?;
         let beside = TemporaryRepository(at.clone());
         run_checked(git, &at, &["init", "--quiet", "--bare", "--template=", "."]).await?;

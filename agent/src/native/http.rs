@@ -8,6 +8,8 @@ use tenon_steps::config::{Http, Texts};
 use tenon_steps::{Error, Outcome, Result, look_up, parse_json, to_result_text};
 use tenon_webclient::{Client, HttpResponse, Options, RedirectPolicy, Request, Url, server_of};
 
+use crate::codes;
+
 /// The response timeout for requests of the built-in `http` step.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum size of a web server's response to the step `http`, in bytes.
@@ -38,7 +40,7 @@ pub(super) async fn request_until_expected(config: &Http) -> Result<Outcome> {
 async fn once(client: &Client, config: &Http) -> Result<Value> {
     let url = Url::parse(&config.url).map_err(|_| {
         let message = "the param url is not a web address, such as https://example.com/hook";
-        Error::new("step/config", message.to_owned())
+        Error::new(codes::STEP_CONFIG, message.to_owned())
     })?;
     let host = server_of(&url);
     let method = if config.method.is_empty() { "GET" } else { &config.method };
@@ -73,24 +75,24 @@ async fn once(client: &Client, config: &Http) -> Result<Value> {
     }
     let message = format!("{host} returned status {status}");
     Err(match status {
-        408 | 425 | 429 | 500.. => Error::retryable("step/http-status", message),
-        _ => Error::new("step/http-status", message),
+        408 | 425 | 429 | 500.. => Error::retryable(codes::STEP_HTTP_STATUS, message),
+        _ => Error::new(codes::STEP_HTTP_STATUS, message),
     })
 }
 
 fn client_error(error: tenon_webclient::Error) -> Error {
     use tenon_webclient::Error as Failed;
     match error {
-        Failed::Invalid(what) => Error::new("step/config", what),
+        Failed::Invalid(what) => Error::new(codes::STEP_CONFIG, what),
         Failed::Unreachable { host, why, .. } => {
-            Error::retryable("step/unreachable", format!("{host} does not respond: {why}"))
+            Error::retryable(codes::STEP_UNREACHABLE, format!("{host} does not respond: {why}"))
         }
         Failed::TooLarge { host, largest } => {
             let message = format!("the response of {host} is larger than {} MiB", largest >> 20);
-            Error::new("step/too-large", message)
+            Error::new(codes::STEP_TOO_LARGE, message)
         }
         Failed::Redirected { .. } | Failed::NotAllowed { .. } => {
-            Error::new("step/http", error.to_string())
+            Error::new(codes::STEP_HTTP, error.to_string())
         }
     }
 }
@@ -103,7 +105,7 @@ fn is_expected(config: &Http, answer: &Value) -> Result<bool> {
     };
     if let Some((key, value)) = config.fail_on.iter().find(|wanted| says(*wanted)) {
         return Err(Error::new(
-            "step/http-answer",
+            codes::STEP_HTTP_ANSWER,
             format!("the response contains {key}: {value}"),
         ));
     }
@@ -115,7 +117,7 @@ fn outcome(config: &Http, answer: &Value) -> Result<Outcome> {
         Some(value) => Ok((name.clone(), to_result_text(value))),
         None => {
             let message = format!("the response has no {key}; use status, headers.NAME or body");
-            Err(Error::new("step/key", message))
+            Err(Error::new(codes::STEP_KEY, message))
         }
     });
     let output = vec![format!("received status {}", answer["status"])];

@@ -22,6 +22,8 @@ use tenon_steps::{
 };
 use tenon_tekton::pod::restore_native_params;
 
+use crate::codes;
+
 /// The environment variable with the directories that a native step can access, separated by
 /// colons.
 const ROOTS_VARIABLE: &str = "TENON_STEP_ROOTS";
@@ -54,7 +56,7 @@ fn try_run(name: &str) -> Result<Outcome> {
     let definition = definition(name).ok_or_else(|| {
         let message =
             format!("this agent does not support the native step \"{name}\": update the agent");
-        Error::new("step/unknown", message)
+        Error::new(codes::STEP_UNKNOWN, message)
     })?;
     let variable = |name: &str| std::env::var(name).unwrap_or_default();
     let roots = variable(ROOTS_VARIABLE);
@@ -62,7 +64,7 @@ fn try_run(name: &str) -> Result<Outcome> {
     let mut params = restore_native_params(std::env::vars(), &array_result);
     let limits = Limits::take(definition, &mut params)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| Error::new("step/internal", error.to_string()))?;
+    let runtime = runtime.map_err(|error| Error::new(codes::STEP_INTERNAL, error.to_string()))?;
     let done = runtime.block_on(async {
         let params = params.into();
         let attempts = run_with_retries(definition, &params, &place, limits.error_threshold);
@@ -72,7 +74,7 @@ fn try_run(name: &str) -> Result<Outcome> {
                 "the step has not finished after {after} s; set the param timeout to allow more \
                  time"
             );
-            Err(Error::new("step/timeout", message))
+            Err(Error::new(codes::STEP_TIMEOUT, message))
         })
     });
     // Do not wait for file operations that are still running on other threads.
@@ -106,7 +108,8 @@ impl Limits {
             let value = params.remove(name);
             value.and_then(|it| it.as_str().map(str::to_owned)).filter(|it| !it.is_empty())
         };
-        let wrong = |name: &str, why: String| Error::new("step/config", format!("{name}: {why}"));
+        let wrong =
+            |name: &str, why: String| Error::new(codes::STEP_CONFIG, format!("{name}: {why}"));
         let timeout = match text("timeout") {
             Some(text) => DurationParam::parse(&text).map_err(|why| wrong("timeout", why))?.0,
             None => Duration::from_secs(definition.timeout.into()),
@@ -162,7 +165,7 @@ async fn attempt(
                 tenon_steps::run_local_step(&name, params, &place)
             });
             done.await.ok().flatten().unwrap_or_else(|| {
-                Err(Error::new("step/internal", "the step has ended unexpectedly".to_owned()))
+                Err(Error::new(codes::STEP_INTERNAL, "the step has ended unexpectedly".to_owned()))
             })
         }
     }
@@ -182,7 +185,7 @@ fn write_results(
             let path = Path::new(directory).join(name);
             std::fs::write(&path, text).map_err(|error| {
                 Error::new(
-                    "step/result",
+                    codes::STEP_RESULT,
                     format!("cannot write the result {}: {error}", path.display()),
                 )
             })?;

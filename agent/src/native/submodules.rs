@@ -11,6 +11,7 @@ use std::os::fd::OwnedFd;
 use tenon_steps::{Error, Result, TaskDirectories};
 
 use super::git::{directory_path, fetch_commit, local_git, remote_git, run, run_checked};
+use crate::codes;
 
 /// The maximum nesting depth of Git submodules that are fetched.
 const MAX_DEPTH: usize = 8;
@@ -58,14 +59,14 @@ impl Submodules<'_> {
                 if depth == 0 {
                     let message =
                         format!("the submodule {at} is nested more than {MAX_DEPTH} levels deep");
-                    return Err(Error::new("step/submodule", message));
+                    return Err(Error::new(codes::STEP_SUBMODULE, message));
                 }
                 let url = resolve(&parent, &url).ok_or_else(|| {
                     let message = format!(
                         "the submodule {at} has the address {url}, which is a directory on another \
                          machine; skip submodules with submodules: \"false\""
                     );
-                    Error::new("step/submodule", message)
+                    Error::new(codes::STEP_SUBMODULE, message)
                 })?;
                 let secret = if host(&url) == host(&parent) { self.secret } else { "" };
                 let to = format!("{to}/{at}");

@@ -16,6 +16,7 @@ use serde::de::DeserializeOwned;
 use tenon_confined::ConfinedDir;
 use tenon_proto::agent::v1::AttemptId;
 
+use crate::codes;
 use crate::directories::{OWNER_FILE, entries, is_executable, make_dir, private_base, remove_tree};
 use crate::error::BackendError;
 use crate::owner::{Owner, directories_of, reap_directories};
@@ -135,7 +136,7 @@ impl PodDir {
             })
         };
         left().map_err(|error: io::Error| BackendError {
-            code: "agent/data-dir",
+            code: codes::AGENT_DATA_DIR,
             message: format!("cannot read {}: {error}", data_dir.display()),
         })
     }

@@ -12,9 +12,9 @@ use tokio::time::Instant;
 use super::{ContainerEvent, Containers, Signal};
 use crate::failure::Failure;
 use crate::pod::{ContainerPlan, PodPlan, PodRefusal};
-use crate::probe;
 use crate::record::{self, AttemptMasker, Mark, RecordEvent, RecordFile, RecordFollower};
 use crate::running_attempt::Attempt;
+use crate::{codes, probe};
 
 /// The maximum number of containers of an attempt that are started in parallel.
 const MAX_PARALLEL_STARTS: usize = 4;
@@ -253,7 +253,7 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
             event = self.record_events.recv() => match event {
                 Some(event) => self.report_event(event).await?,
                 None => return Err(Failure::Infra {
-                    reason: "infra/agent-files",
+                    reason: codes::INFRA_AGENT_FILES,
                     message: "cannot read the record files of the containers".to_owned(),
                 }),
             },

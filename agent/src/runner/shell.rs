@@ -14,6 +14,7 @@ use tenon_tekton::pod::Pod;
 
 use super::{Containers, machine_context};
 use crate::backend::{BackendOptions, Sink};
+use crate::codes;
 use crate::error::BackendError;
 use crate::failure::Failure;
 use crate::owner::{Owner, own_directory};
@@ -233,7 +234,7 @@ impl ShellDirs {
     ) -> Result<i32, Failure> {
         if let (Some(held), Some(release)) = (&self.held, HeldStep::release(&order.command)) {
             let said = held.release_with(release)?.map_err(|message| Failure::Refused {
-                reason: "shell/refused".to_owned(),
+                reason: codes::SHELL_REFUSED.to_owned(),
                 message,
             })?;
             // Ignore the error if the user has disconnected.
@@ -323,7 +324,7 @@ fn find_held_step(
     id: &AttemptId,
     step: &str,
 ) -> Result<HeldStep, BackendError> {
-    let refused = |message| BackendError { code: "shell/refused", message };
+    let refused = |message| BackendError { code: codes::SHELL_REFUSED, message };
     let found = HeldStep::find(&options.data_dir, id)
         .map_err(|error| Failure::from(error).into_shell_error(&options.data_dir))?
         .ok_or_else(|| {

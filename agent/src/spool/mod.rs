@@ -14,6 +14,7 @@ mod writer;
 use tenon_proto::agent::v1::{AttemptId, Output, Report, report};
 use tokio::sync::watch;
 
+use crate::codes;
 use crate::record::PendingMark;
 pub use disk::{DiskSpool, RecoveredSpool, SpoolOptions};
 pub(crate) use memory::MemorySpool;
@@ -50,9 +51,9 @@ impl SpoolError {
     /// Returns the stable code that identifies the kind of error.
     pub fn code(&self) -> &'static str {
         match self {
-            SpoolError::Taken { .. } => "agent/taken",
-            SpoolError::Damaged { .. } => "agent/spool-damaged",
-            SpoolError::Failed(_) => "agent/spool-failed",
+            SpoolError::Taken { .. } => codes::AGENT_TAKEN,
+            SpoolError::Damaged { .. } => codes::AGENT_SPOOL_DAMAGED,
+            SpoolError::Failed(_) => codes::AGENT_SPOOL_FAILED,
         }
     }
 }

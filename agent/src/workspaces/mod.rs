@@ -29,6 +29,7 @@ use tokio_util::sync::CancellationToken;
 use crate::attempt_sink::AttemptSink;
 use crate::backend::{Backend, Sink};
 use crate::cancel::Cancel;
+use crate::codes;
 use crate::directories::{make_dir, remove_tree, unique_number, user};
 use crate::error::BackendError;
 use crate::lease::LeaseView;
@@ -456,11 +457,12 @@ impl ClaimError {
         };
         match self {
             ClaimError::Stopped => Outcome::Stopped(Stopped {}),
-            ClaimError::BadName => {
-                infra("infra/workspace-restore", format!("{claim} is not a valid name of a claim"))
-            }
+            ClaimError::BadName => infra(
+                codes::INFRA_WORKSPACE_RESTORE,
+                format!("{claim} is not a valid name of a claim"),
+            ),
             ClaimError::Lost => infra(
-                "infra/workspace-lost",
+                codes::INFRA_WORKSPACE_LOST,
                 format!(
                     "the files of workspace {claim} are lost, because only this agent had a copy: \
                      repeat the tasks that created them, or remove the claim and create it again \
@@ -468,10 +470,10 @@ impl ClaimError {
                 ),
             ),
             ClaimError::Files(error) => {
-                infra("infra/agent-files", format!("cannot create workspace {claim}: {error}"))
+                infra(codes::INFRA_AGENT_FILES, format!("cannot create workspace {claim}: {error}"))
             }
             ClaimError::Restore(error) => infra(
-                "infra/workspace-restore",
+                codes::INFRA_WORKSPACE_RESTORE,
                 format!("cannot restore workspace {claim}: {error} [{}]", error.code()),
             ),
         }

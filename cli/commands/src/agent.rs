@@ -29,11 +29,8 @@ use crate::policy::create_policy;
 use crate::remote::{needs_cluster, runtime};
 use crate::run::backend::{self, BackendConfig};
 use crate::signals::listen;
-use crate::{joining, log, machine, random, terminal};
+use crate::{codes, joining, log, machine, random, terminal};
 
-/// The error code that the cluster returns when another process has taken over this agent's name.
-/// This process can never reconnect afterwards.
-const REPLACED_INCARNATION: &str = "conflict/agent-life-over";
 /// How long an agent waits before it exits after the cluster has rejected it. Otherwise, systemd
 /// would restart it immediately.
 const RESTART_DELAY: Duration = Duration::from_secs(60);
@@ -269,7 +266,9 @@ async fn serve(
     match ended {
         Ok(()) => Ok(Exit::Success),
         Err(mut error) => {
-            if error.code == REPLACED_INCARNATION && DiskSpool::forget(&home, &life).is_ok() {
+            if error.code == codes::CONFLICT_AGENT_LIFE_OVER
+                && DiskSpool::forget(&home, &life).is_ok()
+            {
                 error.hint = "start the agent again; the unsent reports of this process were deleted, because the cluster no longer accepts them".into();
             }
             let failure = Failure::new(Exit::Environment, format!("{error} [{}]", error.code));

@@ -23,6 +23,7 @@ use tenon_intake::did_you_mean;
 use tenon_tekton::load::{Diagnostic, Severity, Source, Span};
 use toml::de::{DeTable, DeValue};
 
+use crate::codes;
 use crate::exit::{Exit, Failure};
 use crate::input::{self, ProjectDirectory, project_config};
 use project_trust::ProjectTrust;
@@ -556,7 +557,7 @@ fn failure_at(
     let column = before.rsplit('\n').next().map_or(0, |text| text.chars().count()) + 1;
     let small = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
     let diagnostic = Diagnostic {
-        code: "config/invalid",
+        code: codes::CONFIG_INVALID,
         severity: Severity::Error,
         message: message.to_owned(),
         path: String::new(),

@@ -13,7 +13,7 @@ use tenon_trust::{
 };
 
 use crate::exit::{Exit, Failure};
-use crate::terminal;
+use crate::{codes, terminal};
 
 /// The delay before retrying a failed request to join the cluster. Certificate renewals wait up
 /// to 30 times as long.
@@ -29,7 +29,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(3600);
 impl From<tenon_trust::Error> for Failure {
     fn from(error: tenon_trust::Error) -> Failure {
         let exit = match error.code() {
-            "state/io" => Exit::Environment,
+            codes::STATE_IO => Exit::Environment,
             _ => Exit::Usage,
         };
         Failure::new(exit, format!("{error} [{}]", error.code()))
@@ -87,7 +87,7 @@ pub async fn join_as_agent(
         if token.is_none() {
             let message = format!("{why}: the agent must join again");
             return Err(Failure::new(Exit::Environment, message)
-                .code("denied/certificate-expired")
+                .code(codes::DENIED_CERTIFICATE_EXPIRED)
                 .hint(REJOIN_HINT));
         }
         terminal::note(&format!("{why}: joining again"));
@@ -148,7 +148,7 @@ async fn is_revoked(servers: &[String], identity: &SharedIdentity) -> bool {
     else {
         return false;
     };
-    ["denied/revoked", "denied/certificate"].contains(&refusal.code.as_str())
+    [codes::DENIED_REVOKED, codes::DENIED_CERTIFICATE].contains(&refusal.code.as_str())
 }
 
 /// Gets a certificate for a new coordinator from the cluster, with a join token. Stores the

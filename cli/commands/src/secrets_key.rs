@@ -13,7 +13,7 @@ use tenon_replica::seal::SealKey;
 
 use crate::args::{CoordinatorArgs, RestoreArgs};
 use crate::exit::{Exit, Failure};
-use crate::terminal;
+use crate::{codes, terminal};
 
 /// The name of the file in the data directory that contains the secrets key, unless the user
 /// selects another file.
@@ -77,7 +77,7 @@ pub fn wrong_key(args: &CoordinatorArgs, data_dir: &Path, key: Option<&SealKey>)
             data_dir.join(FINGERPRINT_FILE).display()
         ),
     };
-    Failure::new(Exit::Usage, message).code("conflict/secrets-key").hint(format!(
+    Failure::new(Exit::Usage, message).code(codes::CONFLICT_SECRETS_KEY).hint(format!(
         "copy the key from another coordinator of the cluster (secrets.key in its data directory), or from \
          your own backup; {lost}"
     ))

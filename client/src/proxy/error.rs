@@ -1,5 +1,7 @@
 //! Errors of connections through an HTTP proxy.
 
+use crate::codes;
+
 /// The reason why a connection through an HTTP proxy failed. Each `proxy` field contains the host
 /// and port of the proxy.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -35,13 +37,13 @@ impl ProxyError {
     /// Returns a stable, machine-readable error code.
     pub fn code(&self) -> &'static str {
         match self {
-            Self::InvalidUrl { .. } => "invalid/proxy",
-            Self::Unreachable { .. } | Self::BadGateway { .. } => "unavailable/proxy",
+            Self::InvalidUrl { .. } => codes::INVALID_PROXY,
+            Self::Unreachable { .. } | Self::BadGateway { .. } => codes::UNAVAILABLE_PROXY,
             Self::MissingCredentials { .. } | Self::WrongCredentials { .. } => {
-                "denied/proxy-authentication"
+                codes::DENIED_PROXY_AUTHENTICATION
             }
-            Self::Refused { .. } => "denied/proxy-tunnel",
-            Self::ForeignCertificate { .. } => "denied/proxy-certificate",
+            Self::Refused { .. } => codes::DENIED_PROXY_TUNNEL,
+            Self::ForeignCertificate { .. } => codes::DENIED_PROXY_CERTIFICATE,
         }
     }
 

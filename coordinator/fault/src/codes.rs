@@ -59,11 +59,9 @@ pub const CONFLICT_SURROUNDINGS: &str = "conflict/surroundings"; // The configur
 pub const CONFLICT_TASK_NOT_WAITING: &str = "conflict/task-not-waiting"; // The task is not waiting for a decision.
 pub const CONFLICT_TOO_MANY_TOKENS: &str = "conflict/too-many-tokens"; // The person has the maximum number of personal tokens.
 pub const CONFLICT_UNRESOLVED: &str = "conflict/unresolved"; // The run cannot be repeated, because its references were not fetched.
-
 pub const DEADLINE_BODY: &str = "deadline/body"; // The request body did not arrive in time.
 pub const DEADLINE_KUBERNETES: &str = "deadline/kubernetes"; // A request to the Kubernetes API failed with the status 504.
 pub const DEADLINE_UNCONFIRMED: &str = "deadline/unconfirmed"; // The change was not confirmed in time, but may still take effect.
-
 pub const DENIED_ADDRESS: &str = "denied/address"; // Only an operator of the whole cluster may use an address that is not public.
 pub const DENIED_ATTEMPT: &str = "denied/attempt"; // The attempt is not running on the agent that asks.
 pub const DENIED_CERTIFICATE: &str = "denied/certificate"; // The client's certificate is missing or not accepted.
@@ -86,7 +84,6 @@ pub const DENIED_REPOSITORY_SECRETS: &str = "denied/repository-secrets"; // Only
 pub const DENIED_ROLE: &str = "denied/role"; // The caller's role does not allow the operation.
 pub const DENIED_SIGN_IN_STATE: &str = "denied/sign-in-state"; // The sign-in took too long, or was started in another browser.
 pub const DENIED_SNAPSHOT: &str = "denied/snapshot"; // The snapshot does not belong to the namespace of the run.
-
 pub const GONE_DELIVERY: &str = "gone/delivery"; // The webhook delivery of the pull request was deleted.
 pub const GONE_DIRECTORY: &str = "gone/directory"; // The initial directory of the run was deleted.
 pub const GONE_EVENTS: &str = "gone/events"; // Some of the requested events were deleted.
@@ -94,12 +91,10 @@ pub const GONE_HISTORY: &str = "gone/history"; // The documents or the output of
 pub const GONE_KUBERNETES: &str = "gone/kubernetes"; // A request to the Kubernetes API failed with the status 410.
 pub const GONE_RUN: &str = "gone/run"; // The idempotency key belongs to a run that was deleted.
 pub const GONE_SHELL: &str = "gone/shell"; // The agent of the shell has stopped or lost its connection.
-
 pub const INTERNAL_BLOBS: &str = "internal/blobs"; // The coordinator's chunk store failed.
 pub const INTERNAL_FAULT: &str = "internal/fault"; // The coordinator had an internal error; its log has the details.
 pub const INTERNAL_KUBERNETES: &str = "internal/kubernetes"; // A request to the Kubernetes API failed with another status.
 pub const INTERNAL_SECRETS_KEY: &str = "internal/secrets-key"; // The secrets key cannot decrypt the key of the certificate authority.
-
 pub const INVALID_AGENT: &str = "invalid/agent"; // The name of an agent is missing, or is not allowed in this request.
 pub const INVALID_ALWAYS: &str = "invalid/always"; // `always` is only valid for an approval.
 pub const INVALID_AMBIGUOUS_PIPELINE: &str = "invalid/ambiguous-pipeline"; // Several pipelines match.
@@ -184,7 +179,6 @@ pub const INVALID_TIME: &str = "invalid/time"; // A time is not in the format of
 pub const INVALID_URL: &str = "invalid/url"; // The URL of the coordinator or repository is invalid.
 pub const INVALID_WEBHOOK: &str = "invalid/webhook"; // The content of the webhook request is invalid.
 pub const INVALID_WEEKS: &str = "invalid/weeks"; // The number of weeks is out of range.
-
 pub const NOT_FOUND_ARTIFACT: &str = "not-found/artifact"; // The artifact does not exist or has expired.
 pub const NOT_FOUND_ATTEMPT: &str = "not-found/attempt"; // The attempt does not exist, or was not executed.
 pub const NOT_FOUND_BADGE: &str = "not-found/badge"; // The badge does not exist.
@@ -219,26 +213,21 @@ pub const NOT_FOUND_TICKET: &str = "not-found/ticket"; // The address of a repor
 pub const NOT_FOUND_TOKEN: &str = "not-found/token"; // The token does not exist.
 pub const NOT_FOUND_WEBHOOK: &str = "not-found/webhook"; // The repository does not exist, or the request lacks its signature.
 pub const NOT_FOUND_WORKSPACE: &str = "not-found/workspace"; // The run has no such workspace, or its files are not available.
-
 pub const ORIGIN_LABELS_IGNORED: &str = "origin/labels-ignored"; // A label does not assign a manual run to a repository.
 pub const ORIGIN_PRIVATE_CLAIM: &str = "origin/private-claim"; // The run gets a private copy of a claim that a main branch uses.
-
 pub const OVERLOADED_ANONYMOUS: &str = "overloaded/anonymous"; // Requests without authentication have used up their memory budget.
 pub const OVERLOADED_FAILED_LOGINS: &str = "overloaded/failed-logins"; // Too many logins from this address have failed.
 pub const OVERLOADED_KUBERNETES: &str = "overloaded/kubernetes"; // A request to the Kubernetes API failed with the status 429.
 pub const OVERLOADED_LOGINS: &str = "overloaded/logins"; // Too many logins are waiting for confirmation.
 pub const OVERLOADED_SLOW_SUBSCRIBER: &str = "overloaded/slow-subscriber"; // The client has not read its waiting events in time.
 pub const OVERLOADED_SUBSCRIBERS: &str = "overloaded/subscribers"; // The coordinator serves the maximum number of event streams.
-
 pub const PEER_CLUSTER: &str = "peer/cluster"; // The other coordinator belongs to another cluster.
 pub const PEER_KEY: &str = "peer/key"; // The two coordinators have different secrets keys.
 pub const PEER_MALFORMED: &str = "peer/malformed"; // A message from another coordinator is malformed.
 pub const PEER_NOT_ME: &str = "peer/not-me"; // The message is for a coordinator with another ID.
 pub const PEER_PROTOCOL: &str = "peer/protocol"; // The two coordinators use incompatible protocol versions.
 pub const PEER_STRANGER: &str = "peer/stranger"; // The sender is not a member, or its certificate has another ID.
-
 pub const QUOTA_NEARLY_FULL: &str = "quota/nearly-full"; // The namespace uses at least 80 % of its quota for runs or storage.
-
 pub const TOO_LARGE_BODY: &str = "too-large/body"; // The request body exceeds the size limit.
 pub const TOO_LARGE_CHUNKS: &str = "too-large/chunks"; // The request has too many chunks or bytes.
 pub const TOO_LARGE_FILE: &str = "too-large/file"; // The file is too large for this download.
@@ -251,12 +240,11 @@ pub const TOO_LARGE_POOL: &str = "too-large/pool"; // The pool has too many labe
 pub const TOO_LARGE_REFERENCES: &str = "too-large/references"; // The run has too many or too large remote references.
 pub const TOO_LARGE_SECRET: &str = "too-large/secret"; // The value of the Secret exceeds the size limit.
 pub const TOO_LARGE_SECRETS: &str = "too-large/secrets"; // The Secrets of the run have too many lines and entries.
+pub const TOO_LARGE_SNAPSHOT: &str = "too-large/snapshot"; // The snapshot has too many files, or their names are too long.
 pub const TOO_LARGE_SUBMISSION: &str = "too-large/submission"; // The prepared run exceeds the size limit.
-
 pub const UNAUTHENTICATED_KUBERNETES: &str = "unauthenticated/kubernetes"; // A request to the Kubernetes API failed with the status 401.
 pub const UNAUTHENTICATED_MISSING: &str = "unauthenticated/missing"; // The cluster requires a token or a certificate.
 pub const UNAUTHENTICATED_TOKEN: &str = "unauthenticated/token"; // The token is invalid, has expired or was revoked.
-
 pub const UNAVAILABLE_AGAIN: &str = "unavailable/again"; // The agent must connect again.
 pub const UNAVAILABLE_ARCHIVE: &str = "unavailable/archive"; // The archive of events cannot be read or written.
 pub const UNAVAILABLE_BLOBS: &str = "unavailable/blobs"; // The object store for chunks failed.
@@ -274,7 +262,6 @@ pub const UNAVAILABLE_REMOVED: &str = "unavailable/removed"; // The coordinator 
 pub const UNAVAILABLE_REPOSITORY: &str = "unavailable/repository"; // The branches of the repository cannot be read.
 pub const UNAVAILABLE_STOPPING: &str = "unavailable/stopping"; // The coordinator is shutting down.
 pub const UNAVAILABLE_UNINITIALISED: &str = "unavailable/uninitialised"; // The node does not belong to a cluster yet.
-
 pub const UNSUPPORTED_MEDIA_TYPE: &str = "unsupported/media-type"; // The content type is missing or unsupported.
 pub const UNSUPPORTED_READ_ONLY: &str = "unsupported/read-only"; // Results and records cannot be created or changed.
 pub const UNSUPPORTED_SINKS: &str = "unsupported/sinks"; // This node does not send events to sinks.

@@ -61,12 +61,12 @@ impl Fault {
 
     /// Creates the error for a request about a run that does not exist.
     pub fn no_such_run(run: impl std::fmt::Display) -> Fault {
-        Fault::new("not-found/run", format!("there is no run {run}"))
+        Fault::new(codes::NOT_FOUND_RUN, format!("there is no run {run}"))
     }
 
     /// Creates the error for a request about an agent that does not exist.
     pub fn no_such_agent(name: &str) -> Fault {
-        Fault::new("not-found/agent", format!("there is no agent {name:?}"))
+        Fault::new(codes::NOT_FOUND_AGENT, format!("there is no agent {name:?}"))
             .hint("`tenon agents list` shows all agents")
             .field("name")
     }
@@ -74,7 +74,7 @@ impl Fault {
     /// Creates the error for a request about a storage claim that does not exist.
     pub fn no_such_claim(namespace: &str, name: &str) -> Fault {
         let message = format!("there is no claim {name:?} in namespace {namespace}");
-        Fault::new("not-found/claim", message)
+        Fault::new(codes::NOT_FOUND_CLAIM, message)
             .hint("`tenon claims list` shows all claims, and `tenon claims create` creates one")
             .field("name")
     }
@@ -82,7 +82,7 @@ impl Fault {
     /// Creates the error for a request that was not answered before its deadline.
     pub fn deadline() -> Fault {
         Fault::new(
-            "deadline/exceeded",
+            codes::DEADLINE_EXCEEDED,
             "the request was not completed before its deadline, but may still take effect. Repeat \
              it; if it submits a run, use the same idempotency key",
         )
@@ -91,7 +91,7 @@ impl Fault {
     /// Creates the error for an internal problem. The client does not see the details, which are in
     /// the coordinator's log.
     pub fn internal(error: impl std::fmt::Display) -> Fault {
-        Fault::new("internal/fault", error.to_string())
+        Fault::new(codes::INTERNAL_FAULT, error.to_string())
     }
 }
 

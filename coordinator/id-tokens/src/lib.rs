@@ -55,11 +55,11 @@ impl Error {
     /// Returns the stable code of the error in the API.
     pub fn code(&self) -> &'static str {
         match self {
-            Error::InvalidUrl => "invalid/issuer",
-            Error::InvalidKey | Error::RsaKeyNeeded => "invalid/key",
-            Error::NoIssuer => "conflict/no-issuer",
-            Error::Fork(_) => "denied/fork",
-            Error::Cryptography => "internal/cryptography",
+            Error::InvalidUrl => codes::INVALID_ISSUER,
+            Error::InvalidKey | Error::RsaKeyNeeded => codes::INVALID_KEY,
+            Error::NoIssuer => codes::CONFLICT_NO_ISSUER,
+            Error::Fork(_) => codes::DENIED_FORK,
+            Error::Cryptography => codes::INTERNAL_CRYPTOGRAPHY,
         }
     }
 }

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Bytes;
 use tenon_blobs::ObjectStore;
 use tenon_consensus::Role;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_replica::archive::{Archive, ArchiveFolder, ArchivePart, RECORDS, name};
 use tenon_replica::command::{Command, Retain, RetentionChange};
 use tenon_replica::wall_clock::now;
@@ -69,7 +69,7 @@ impl EventArchive {
             ),
             Err(error) => error.to_string(),
         };
-        Err(Fault::new("unavailable/archive", why))
+        Err(Fault::new(codes::UNAVAILABLE_ARCHIVE, why))
     }
 
     /// Returns the cache entry for a part. Concurrent readers of the same part wait for each other,
@@ -217,7 +217,7 @@ impl Handle {
         let names: Vec<String> = (kept.cleared..end).map(|part| name(own, part)).collect();
         let removed = blocking(move || {
             let removed = archive.objects.remove_files(&names);
-            removed.map_err(|error| Fault::new("unavailable/archive", error.to_string()))
+            removed.map_err(|error| Fault::new(codes::UNAVAILABLE_ARCHIVE, error.to_string()))
         })
         .await;
         if let Err(fault) = removed {
@@ -239,7 +239,7 @@ fn read_part(events: &EventSource, first: u64, end: u64) -> Result<ArchivePart> 
         let found = events.read(next, READ_BYTES)?;
         if found.first().is_none_or(|(index, _)| *index != next) {
             let message = format!("the event log of this node does not contain record {next}");
-            return Err(Fault::new("unavailable/archive", message));
+            return Err(Fault::new(codes::UNAVAILABLE_ARCHIVE, message));
         }
         for (index, record) in found.into_iter().take_while(|(index, _)| *index < end) {
             next = index + 1;

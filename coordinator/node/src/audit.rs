@@ -29,6 +29,7 @@ use tokio::sync::oneshot;
 
 use recorded_reads::RecordedReads;
 use refusals::RefusalLimit;
+use tenon_fault::codes;
 pub use token_uses::TokenUses;
 
 /// Size, in bytes, after which the audit log begins a new file.
@@ -123,7 +124,7 @@ impl Audit {
             from: from.to_string(),
             what: "connection".to_owned(),
             about: why.to_owned(),
-            outcome: "denied/connection".to_owned(),
+            outcome: codes::DENIED_CONNECTION.to_owned(),
         };
         self.write(line, false, true).await;
     }
@@ -150,7 +151,7 @@ impl Audit {
             from: String::new(),
             what: "report".to_owned(),
             about,
-            outcome: "denied/forged".to_owned(),
+            outcome: codes::DENIED_FORGED.to_owned(),
         };
         let (written, _) = oneshot::channel();
         // Sending fails only while the coordinator is stopping.

@@ -11,7 +11,7 @@ use tenon_common::executor_link::{ExecutorLink, converse};
 use tenon_engine::command::CancelMode;
 use tenon_engine::{RunId, VerifiedOrigin};
 use tenon_executor::Trouble;
-use tenon_fault::Fault;
+use tenon_fault::{Fault, codes};
 use tenon_intake::{PreparedRun, RequestOrigin};
 use tenon_replica::command::{Cancel, IdempotencyKey};
 use tenon_replica::replica::ObjectKey;
@@ -158,7 +158,7 @@ impl ChildRunControl for NodeRuns {
         let (mode, message) = (CancelMode::CancelledRunFinally, message.to_owned());
         let cancel = Cancel { time, run, mode, message, now: false, forget: false };
         match self.0.perform(cancel.into(), Instant::now() + REQUEST_TIMEOUT).await {
-            Err(fault) if fault.code() != "conflict/run-ended" => Err(to_trouble(fault)),
+            Err(fault) if fault.code() != codes::CONFLICT_RUN_ENDED => Err(to_trouble(fault)),
             _ => Ok(()),
         }
     }

@@ -1,7 +1,7 @@
 //! Converts chunks of workspace snapshots from and to protobuf messages, and checks them.
 
 use tenon_blobs::{ChunkId, EncodedChunk, Error};
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_proto::agent::v1::{ChunkIds, Chunks, PackedChunk};
 
 /// Verifies that each chunk's ID matches the hash of its content, and returns the chunks.
@@ -38,18 +38,18 @@ pub fn to_wire(chunks: Vec<EncodedChunk>) -> Chunks {
 }
 
 fn not_an_id() -> Fault {
-    Fault::new("invalid/chunk", "invalid chunk ID: it must have 32 bytes")
+    Fault::new(codes::INVALID_CHUNK, "invalid chunk ID: it must have 32 bytes")
 }
 
 /// Converts an error of the chunk store to an API error.
 pub fn to_fault(error: &Error) -> Fault {
     let code = match error {
-        Error::Missing { .. } => "not-found/chunk",
-        Error::Damaged { .. } => "invalid/chunk",
-        Error::NoSpace { .. } => "overloaded/blobs-full",
-        Error::TooLarge { .. } => "too-large/snapshot",
-        Error::Remote { .. } => "unavailable/blobs",
-        _ => "internal/blobs",
+        Error::Missing { .. } => codes::NOT_FOUND_CHUNK,
+        Error::Damaged { .. } => codes::INVALID_CHUNK,
+        Error::NoSpace { .. } => codes::OVERLOADED_BLOBS_FULL,
+        Error::TooLarge { .. } => codes::TOO_LARGE_SNAPSHOT,
+        Error::Remote { .. } => codes::UNAVAILABLE_BLOBS,
+        _ => codes::INTERNAL_BLOBS,
     };
     Fault::new(code, error.to_string())
 }

@@ -1,7 +1,7 @@
 //! Documents of runs in the event log: submissions and final objects.
 
 use tenon_engine::{RunId, Submission};
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_intake::RunMaterials;
 use tenon_replica::coordinator::RequestError;
 use tenon_replica::event_log::{DocumentKind, EventLogReader, Record};
@@ -34,8 +34,11 @@ impl Handle {
     /// still in progress.
     pub(crate) fn objects_of(record: &RunRecord) -> Result<u64> {
         record.objects.ok_or_else(|| {
-            Fault::new("conflict/run-active", format!("run {} is still active", record.summary.id))
-                .hint("wait until it has ended, or cancel it")
+            Fault::new(
+                codes::CONFLICT_RUN_ACTIVE,
+                format!("run {} is still active", record.summary.id),
+            )
+            .hint("wait until it has ended, or cancel it")
         })
     }
 }
@@ -43,7 +46,7 @@ impl Handle {
 /// Reads a document of a run from the event log.
 pub(crate) fn document(events: &EventLogReader, at: u64, kind: DocumentKind) -> Result<Vec<u8>> {
     let gone =
-        || Fault::new("gone/history", "the documents of the run were deleted from this node");
+        || Fault::new(codes::GONE_HISTORY, "the documents of the run were deleted from this node");
     let records = events.read(at, 1)?;
     let (_, record) = records.first().filter(|(index, _)| *index == at).ok_or_else(gone)?;
     match Record::parse(record).map_err(Fault::internal)? {

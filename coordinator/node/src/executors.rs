@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use tenon_common::executor_link::{ExecutorLink, ExtractAnswer, first_hello};
 use tenon_consensus::Role;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_proto::control::v1::{Executor, StatusRequest};
 use tokio::time::timeout;
 
@@ -37,7 +37,7 @@ impl Handle {
         };
         timeout(LEADER_TIMEOUT, ask).await.ok().flatten().ok_or_else(|| {
             Fault::new(
-                "unavailable/leader",
+                codes::UNAVAILABLE_LEADER,
                 "the leader does not respond to the request for the list of executors",
             )
             .hint("try again, or use another node")

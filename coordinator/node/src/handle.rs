@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tenon_consensus::Status;
 use tenon_engine::Time;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_proto::agent::v1::{AgentMessage, Hello};
 use tenon_proto::raft::v1::Header;
 use tenon_replica::SessionId;
@@ -218,7 +218,7 @@ impl Handle {
 
     /// Returns the error for a request that only the leader can handle.
     pub(crate) fn not_leader(&self) -> Fault {
-        let fault = Fault::new("unavailable/not-leader", "this node is not the leader");
+        let fault = Fault::new(codes::UNAVAILABLE_NOT_LEADER, "this node is not the leader");
         match self.leader_url() {
             Some(url) => fault.leader(url),
             None => fault.hint("there is no leader at the moment; try again"),

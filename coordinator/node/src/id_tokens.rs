@@ -1,7 +1,7 @@
 //! Stores the settings and keys for ID tokens, and determines the identity of running attempts.
 
 use tenon_engine::AttemptId;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_id_tokens::{AttemptIdentity, Issuer};
 use tenon_replica::Coordinator;
 use tenon_replica::command::ID_TOKEN_ISSUER;
@@ -53,7 +53,7 @@ impl Handle {
                 Err(fault)
                     if matches!(
                         fault.code(),
-                        "conflict/object-changed" | "conflict/object-exists"
+                        codes::CONFLICT_OBJECT_CHANGED | codes::CONFLICT_OBJECT_EXISTS
                     ) => {}
                 result => return result.map(|_| issuer),
             }

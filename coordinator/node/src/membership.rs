@@ -15,7 +15,7 @@ use std::time::Duration;
 use tenon_consensus::{
     ChangeKind, MembershipChange, PeerState, PeerStatus, ProposalError, Role, Status,
 };
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_proto::control::v1::StatusRequest;
 use tenon_proto::raft::v1::{AdoptReply, AdoptRequest, Header, Peer};
 use tenon_replica::command::Command;
@@ -73,7 +73,7 @@ impl Handle {
         let _changing = self.shared.changing.lock().await;
         if request.protocol != u32::from(entry::VERSION) {
             return Err(Fault::new(
-                "conflict/protocol",
+                codes::CONFLICT_PROTOCOL,
                 format!(
                     "this node uses protocol {}, but the cluster uses {}",
                     entry::VERSION,
@@ -83,7 +83,7 @@ impl Handle {
         }
         if request.key_fingerprint != self.key_fingerprint() {
             return Err(Fault::new(
-                "conflict/secrets-key",
+                codes::CONFLICT_SECRETS_KEY,
                 "the secrets key of this node differs from the key of the cluster",
             )
             .hint(
@@ -92,7 +92,7 @@ impl Handle {
         }
         if self.certificate_node_id().is_some_and(|id| id != request.id) {
             return Err(Fault::new(
-                "conflict/certificate",
+                codes::CONFLICT_CERTIFICATE,
                 "the certificate of this node was issued for another ID",
             ));
         }
@@ -158,10 +158,10 @@ impl Handle {
         let known = known.into_iter().find(|(_, known)| known.url == url);
         let id = match known {
             Some((id, known)) if only.is_some_and(|only| only != id) => {
-                return Err(address_in_use("denied/not-itself", id, &known));
+                return Err(address_in_use(codes::DENIED_NOT_ITSELF, id, &known));
             }
             Some((id, known)) if self.is_replaced(&member, id, url).await => {
-                return Err(address_in_use("conflict/lost-member", id, &known));
+                return Err(address_in_use(codes::CONFLICT_LOST_MEMBER, id, &known));
             }
             Some((id, _)) => id,
             None => self.add_learner(&member, url, name, only, deadline).await?,
@@ -204,8 +204,11 @@ impl Handle {
         deadline: Instant,
     ) -> Result<u64> {
         let unreachable = |why: String| {
-            Fault::new("unavailable/new-node", format!("cannot reach the new node at {url}: {why}"))
-                .hint("check the URL, and that `tenon coordinator` is running there")
+            Fault::new(
+                codes::UNAVAILABLE_NEW_NODE,
+                format!("cannot reach the new node at {url}: {why}"),
+            )
+            .hint("check the URL, and that `tenon coordinator` is running there")
         };
         let own = self.identity();
         let id = match &own {
@@ -216,7 +219,7 @@ impl Handle {
                 }
                 if !member.trust.newest().joining.contains_key(&id) {
                     let message = format!("the node at {url} has no certificate of this cluster");
-                    return Err(Fault::new("denied/not-joined", message)
+                    return Err(Fault::new(codes::DENIED_NOT_JOINED, message)
                         .hint("start it with --join and a token from `tenon tokens join --node`"));
                 }
                 id
@@ -271,13 +274,13 @@ impl Handle {
         let voters = &status.conf_state.voters;
         if voters == &[id] {
             return Err(Fault::new(
-                "conflict/last-member",
+                codes::CONFLICT_LAST_MEMBER,
                 "the only voter of the cluster cannot be removed",
             ));
         }
         if !force && voters.contains(&id) && !rest_has_majority(&status) {
             return Err(Fault::new(
-                "conflict/quorum",
+                codes::CONFLICT_QUORUM,
                 "too few of the other members respond, so the cluster would have no majority without this one",
             )
             .hint("start the other members first, or use --force"));
@@ -306,7 +309,7 @@ impl Handle {
                 let best =
                     active_voters(&status).max_by_key(|peer| peer.matched).map(|peer| peer.id);
                 best.ok_or_else(|| {
-                    Fault::new("conflict/no-other-voter", "no other voter responds")
+                    Fault::new(codes::CONFLICT_NO_OTHER_VOTER, "no other voter responds")
                 })?
             }
             which => find_member(&member, which)?,
@@ -316,7 +319,7 @@ impl Handle {
         }
         if !status.conf_state.voters.contains(&to) {
             return Err(Fault::new(
-                "conflict/not-a-voter",
+                codes::CONFLICT_NOT_A_VOTER,
                 "this member is not a voter, so it cannot become the leader",
             ));
         }
@@ -408,7 +411,7 @@ impl Handle {
             }
             if Instant::now() >= deadline {
                 return Err(Fault::new(
-                    "deadline/exceeded",
+                    codes::DEADLINE_EXCEEDED,
                     format!("timeout while waiting for {what}; this may still happen later"),
                 ));
             }
@@ -456,13 +459,13 @@ pub(crate) fn lost_data_message(header: &Header) -> String {
 }
 
 fn not_itself_error() -> Fault {
-    Fault::new("denied/not-itself", "a node can only add itself to the cluster")
+    Fault::new(codes::DENIED_NOT_ITSELF, "a node can only add itself to the cluster")
 }
 
 fn already_member_error(handle: &Handle) -> Fault {
     let cluster = handle.member().map(|member| member.identity.cluster.clone());
     Fault::new(
-        "conflict/already-member",
+        codes::CONFLICT_ALREADY_MEMBER,
         format!("this node is already a member of cluster {}", cluster.unwrap_or_default()),
     )
     .hint("only a node with a new data directory can join a cluster")
@@ -476,18 +479,18 @@ fn find_member(member: &MemberNode, which: &str) -> Result<u64> {
     });
     found.map(|(id, _)| *id).ok_or_else(|| {
         let names: Vec<&str> = members.values().map(|member| member.name.as_str()).collect();
-        Fault::new("not-found/member", format!("there is no member {which}"))
+        Fault::new(codes::NOT_FOUND_MEMBER, format!("there is no member {which}"))
             .hint(format!("members: {}", names.join(", ")))
     })
 }
 
 pub(crate) fn not_a_member_error() -> Fault {
-    Fault::new("unavailable/uninitialised", "this node does not belong to a cluster yet")
+    Fault::new(codes::UNAVAILABLE_UNINITIALISED, "this node does not belong to a cluster yet")
         .hint("create a cluster with `tenon cluster init`, or add the node to one with `tenon cluster add`")
 }
 
 pub(crate) fn stopping_error() -> Fault {
-    Fault::new("unavailable/stopping", "the node is stopping")
+    Fault::new(codes::UNAVAILABLE_STOPPING, "the node is stopping")
 }
 
 /// Converts a deadline to wall-clock time.

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use serde_json::Value;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_intake::RunSeed;
 use tenon_replica::command::{
     ChangeObject, Command, ID_TOKEN_ISSUER, LARGEST_OBJECT, ObjectChange as Change, SINK,
@@ -98,7 +98,7 @@ impl Handle {
     ) -> Result<StoredObject> {
         self.require_member()?;
         if !key.is_sound() {
-            return Err(Fault::new("invalid/object", "the object has no valid kind and name"));
+            return Err(Fault::new(codes::INVALID_OBJECT, "the object has no valid kind and name"));
         }
         let content = content.map(|content| self.write_object(&key, content)).transpose()?;
         let mut is_newest = false;
@@ -130,7 +130,7 @@ impl Handle {
                 key.name,
                 bytes.len()
             );
-            return Err(Fault::new("too-large/object", message));
+            return Err(Fault::new(codes::TOO_LARGE_OBJECT, message));
         }
         let sealed = ENCRYPTED_KINDS.contains(&&*key.kind);
         if sealed {
@@ -193,7 +193,7 @@ fn version_conflict(key: ObjectKey, expected: Option<u64>, version: u64) -> Faul
         (Some(0), _) => {
             let ObjectKey { kind, namespace, name } = key;
             let message = format!("{kind} {name} already exists in namespace {namespace:?}");
-            Fault::new("conflict/object-exists", message)
+            Fault::new(codes::CONFLICT_OBJECT_EXISTS, message)
         }
         _ => key.changed(version),
     }

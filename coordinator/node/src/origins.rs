@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use tenon_engine::origin::{Starter, StarterKind};
 use tenon_engine::{Claim, RunId, Submission, VerifiedOrigin};
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_intake::{PreparedRun, RunMaterials};
 use tenon_replica::command::ORIGINS;
 use tenon_replica::coordinator::RequestError;
@@ -21,7 +21,7 @@ pub fn check_namespace(requested: &str, allowed: &str) -> Result<()> {
         "metadata.namespace is {requested}, but the runs of this repository or schedule must be in {allowed}"
     );
     let hint = format!("remove it, or add the repository or schedule with -n {requested}");
-    Err(Fault::new("invalid/namespace", message).hint(hint))
+    Err(Fault::new(codes::INVALID_NAMESPACE, message).hint(hint))
 }
 
 /// Returns the origin of a stored run, for decisions that grant access.
@@ -62,7 +62,7 @@ pub(crate) fn copy_claims(run: RunId, claims: &mut BTreeMap<String, Claim>) -> R
             let message = format!(
                 "the claim {key} of run {run} has no snapshot, so a rerun with other files cannot get a copy of it"
             );
-            Fault::new("conflict/claim-not-saved", message).hint("rerun all tasks, without --from-failed")
+            Fault::new(codes::CONFLICT_CLAIM_NOT_SAVED, message).hint("rerun all tasks, without --from-failed")
         })?;
     }
     Ok(())

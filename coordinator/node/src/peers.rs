@@ -4,7 +4,7 @@ pub(crate) mod clocks;
 
 use bytes::Bytes;
 use tenon_consensus::Role;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_proto::raft::v1::{Chunk, FetchRequest, Header};
 use tenon_replica::command::Command;
 use tenon_replica::entry;
@@ -33,11 +33,14 @@ impl Handle {
         let me = &member.identity;
         let refuse = |code: &'static str, why: String| Err(Fault::new(code, why));
         if header.cluster_id != me.cluster {
-            return refuse("peer/cluster", format!("this node belongs to cluster {}", me.cluster));
+            return refuse(
+                codes::PEER_CLUSTER,
+                format!("this node belongs to cluster {}", me.cluster),
+            );
         }
         if header.to != me.node {
             return refuse(
-                "peer/not-me",
+                codes::PEER_NOT_ME,
                 format!("this node has id {}, not {}", me.node, header.to),
             );
         }
@@ -46,10 +49,10 @@ impl Handle {
         if !known.contains(&header.protocol) {
             let why =
                 format!("this node uses protocol {}, not {}", entry::VERSION, header.protocol);
-            return refuse("peer/protocol", why);
+            return refuse(codes::PEER_PROTOCOL, why);
         }
         if header.key_fingerprint != self.key_fingerprint() {
-            return refuse("peer/key", "the two nodes have different secrets keys".to_owned());
+            return refuse(codes::PEER_KEY, "the two nodes have different secrets keys".to_owned());
         }
         self.check_member(&member, header)?;
         self.header(header.from).ok_or_else(not_a_member_error)
@@ -85,7 +88,7 @@ impl Handle {
         let next = member.standing.state().next_node;
         if header.from < next || header.from > next + MAX_UNKNOWN_MEMBERS {
             let why = format!("node {} is not a member of this cluster", header.from);
-            return Err(Fault::new("peer/stranger", why));
+            return Err(Fault::new(codes::PEER_STRANGER, why));
         }
         let new = Member { name: String::new(), url: header.from_url.clone() };
         self.shared.members.send_modify(|members| {

@@ -11,7 +11,7 @@ use tenon_engine::plan::QuotaWait;
 use tenon_engine::plan::quota::{
     QuotaLimits, QuotaResource, RunCharge, WARNING_PERCENT, describe_holders, percent_used,
 };
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_replica::Coordinator;
 use tenon_replica::command::IdempotencyKey;
 use tenon_replica::metrics::QuotaSample;
@@ -183,7 +183,7 @@ impl Handle {
             let (used, limit) = (resource.describe(used), resource.describe(limit));
             let message =
                 format!("namespace {namespace} has used up its storage quota: {used} of {limit}");
-            Err(Fault::new("denied/quota-storage", message).hint(
+            Err(Fault::new(codes::DENIED_QUOTA_STORAGE, message).hint(
                 "free storage with `tenon runs remove` or `tenon claims remove`, or ask an \
                  operator to raise the quota",
             ))

@@ -14,7 +14,7 @@ use tenon_backoff::Backoff;
 use tenon_common::references::{question, secrets};
 use tenon_engine::resolved::Reference;
 use tenon_engine::{RunId, Submission};
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_intake::{
     FetchedReference, FetchedReferencesByKey, PreparedRun, RequestDraft, SecretAccess,
 };
@@ -92,7 +92,7 @@ impl Handle {
             count += wanted.len();
             if count > MAX_REFERENCES {
                 let message = format!("a run can have at most {MAX_REFERENCES} remote references");
-                return Err(Fault::new("too-large/references", message));
+                return Err(Fault::new(codes::TOO_LARGE_REFERENCES, message));
             }
             let FetchedReferences { answers: found, unavailable_reason } = self
                 .fetch_references(wanted, &runs, namespace, &draft.secret_access, deadline)
@@ -100,14 +100,14 @@ impl Handle {
             let accepted = runs.first().map_or(0, |run| run.submission.run_id.0.timestamp_ms());
             let is_young = now().0 < i64::try_from(accepted).unwrap_or(0) + MAX_RETRY_AGE_MS;
             if let Some(why) = unavailable_reason.filter(|_| is_young) {
-                return Err(Fault::new("unavailable/references", why));
+                return Err(Fault::new(codes::UNAVAILABLE_REFERENCES, why));
             }
             bytes += found.values().flat_map(|it| &it.text).map(String::len).sum::<usize>();
             if bytes > MAX_TOTAL_BYTES {
                 let mib = MAX_TOTAL_BYTES >> 20;
                 let message =
                     format!("the fetched references of the run are larger than {mib} MiB");
-                return Err(Fault::new("too-large/references", message));
+                return Err(Fault::new(codes::TOO_LARGE_REFERENCES, message));
             }
             draft.answers.extend(found);
         }

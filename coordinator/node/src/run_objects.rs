@@ -4,7 +4,7 @@
 use serde_json::Value;
 use tenon_engine::command::CancelMode;
 use tenon_engine::{RunId, Time};
-use tenon_fault::Result;
+use tenon_fault::{Result, codes};
 use tenon_replica::command::Cancel;
 use tenon_replica::coordinator::Coordinator;
 use tenon_replica::event_log::DocumentKind;
@@ -147,7 +147,7 @@ impl Handle {
     /// another active run uses its workspaces.
     pub async fn discard_run(&self, run: RunId, deadline: Instant) -> Result<()> {
         let removed = self.remove_run(run, true, deadline).await;
-        if !removed.as_ref().is_err_and(|fault| fault.code() == "conflict/run-active") {
+        if !removed.as_ref().is_err_and(|fault| fault.code() == codes::CONFLICT_RUN_ACTIVE) {
             return removed;
         }
         let message = "the run was deleted".to_owned();
@@ -155,7 +155,7 @@ impl Handle {
         let cancel = Cancel { time, run, mode, message, now: false, forget: true };
         match self.perform(cancel.into(), deadline).await {
             // The run has ended meanwhile.
-            Err(fault) if fault.code() == "conflict/run-ended" => {
+            Err(fault) if fault.code() == codes::CONFLICT_RUN_ENDED => {
                 self.remove_run(run, true, deadline).await
             }
             cancelled => cancelled,

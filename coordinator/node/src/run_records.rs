@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use tenon_engine::RunId;
 use tenon_excerpt::FailureCause;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_replica::event_log::is_event;
 use tenon_reporter::logs::{Index, Records};
 
@@ -63,7 +63,10 @@ impl Records for RunRecords {
                 let most = if end - next < 4 { 1 } else { BATCH_BYTES };
                 let records = self.source.read(next, most)?;
                 if records.first().is_none_or(|(index, _)| *index != next) {
-                    return Err(Fault::new("gone/history", "the output of the run was deleted"));
+                    return Err(Fault::new(
+                        codes::GONE_HISTORY,
+                        "the output of the run was deleted",
+                    ));
                 }
                 for (index, record) in records {
                     next = index + 1;

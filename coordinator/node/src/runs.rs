@@ -3,7 +3,7 @@
 use tenon_engine::explain::Explanation;
 use tenon_engine::rerun::{Rerun, RerunError};
 use tenon_engine::{RunId, VerifiedOrigin};
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_intake::{PreparedRun, RequestOrigin, RunSeed};
 use tenon_proto::control::v1::{ExplainRunResponse, Run};
 use tenon_replica::command::{Command, Forget, IdempotencyKey, Submit};
@@ -95,7 +95,7 @@ impl Handle {
         };
         let record = member.index.get(run)?.ok_or_else(|| {
             Fault::new(
-                "gone/run",
+                codes::GONE_RUN,
                 format!("this request has already started run {run}, which was deleted since"),
             )
             .hint("use a new idempotency key for each new run")
@@ -126,7 +126,7 @@ impl Handle {
                 let message = format!(
                     "the references of run {run} were not fetched yet, or could not be fetched"
                 );
-                return Err(Fault::new("conflict/unresolved", message)
+                return Err(Fault::new(codes::CONFLICT_UNRESOLVED, message)
                     .hint("submit the original files again"));
             }
             if is_new {
@@ -142,7 +142,7 @@ impl Handle {
                 let message = format!(
                     "the initial directory of run {run} was deleted a day after the end of the run"
                 );
-                return Err(Fault::new("gone/directory", message)
+                return Err(Fault::new(codes::GONE_DIRECTORY, message)
                     .hint("start a new run with the directory: tenon run -w NAME=DIR"));
             }
             let mut rerun = Rerun::whole(run);
@@ -259,22 +259,22 @@ pub(crate) fn check_secret_size(prepared: &PreparedRun) -> Result<()> {
     let message = format!(
         "the Secrets of the run have {count} lines and entries; the limit is {MAX_SECRET_PARTS}"
     );
-    Err(Fault::new("too-large/secrets", message)
+    Err(Fault::new(codes::TOO_LARGE_SECRETS, message)
         .hint("move data that is not confidential to a ConfigMap"))
 }
 
 fn rerun_conflict(error: RerunError) -> Fault {
     let code = match error {
-        RerunError::TaskRun => "conflict/rerun/task-run",
-        RerunError::Cluster => "conflict/rerun/on-cluster",
-        RerunError::NotOver => "conflict/rerun/not-over",
-        RerunError::Succeeded => "conflict/rerun/succeeded",
+        RerunError::TaskRun => codes::CONFLICT_RERUN_TASK_RUN,
+        RerunError::Cluster => codes::CONFLICT_RERUN_ON_CLUSTER,
+        RerunError::NotOver => codes::CONFLICT_RERUN_NOT_OVER,
+        RerunError::Succeeded => codes::CONFLICT_RERUN_SUCCEEDED,
     };
     Fault::new(code, error.to_string())
 }
 
 fn resumable(run: RunId) -> Fault {
     let message = format!("run {run} did not succeed, and can still be resumed");
-    Fault::new("conflict/run-resumable", message)
+    Fault::new(codes::CONFLICT_RUN_RESUMABLE, message)
         .hint("wait until a day after the run has ended, or force the deletion")
 }

@@ -11,7 +11,7 @@ use tenon_consensus::Role;
 use tenon_engine::RunId;
 use tenon_engine::command::CancelMode;
 use tenon_engine::origin::{Starter, StarterKind, VerifiedOrigin};
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_intake::RunRequest;
 use tenon_replica::Coordinator;
 use tenon_replica::command::{Cancel, IdempotencyKey};
@@ -163,7 +163,7 @@ impl Handle {
             (CancelMode::CancelledRunFinally, "the next scheduled run is due".to_owned());
         let cancel = Cancel { time: now(), run, mode, message, now: false, forget: false };
         match self.perform(cancel.into(), Instant::now() + CHANGE_TIMEOUT).await {
-            Err(fault) if fault.code() != "conflict/run-ended" => Err(fault),
+            Err(fault) if fault.code() != codes::CONFLICT_RUN_ENDED => Err(fault),
             _ => Ok(()),
         }
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use futures_util::stream;
 use tenon_consensus::Role;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_proto::agent::v1::{AgentMessage, CoordinatorMessage, Hello};
 use tenon_proto::executor::v1 as executor;
 use tenon_replica::SessionId;
@@ -98,21 +98,21 @@ impl Handle {
         match reason {
             CloseReason::NotLeader => self.not_leader(),
             CloseReason::Superseded => Fault::new(
-                "conflict/agent-superseded",
+                codes::CONFLICT_AGENT_SUPERSEDED,
                 "another process with the same name has started a session",
             )
             .hint("use a different --name for each agent and each executor"),
             CloseReason::Late => Fault::new(
-                "unavailable/again",
+                codes::UNAVAILABLE_AGAIN,
                 "there is a newer session with this name; connect again",
             ),
             CloseReason::LifeOver => Fault::new(
-                "conflict/agent-life-over",
+                codes::CONFLICT_AGENT_LIFE_OVER,
                 "another process has used the name of this agent meanwhile",
             )
             .hint("its old reports can no longer be accepted. Move `spool` in the agent's directory away, and restart the agent"),
             CloseReason::Again => Fault::new(
-                "unavailable/again",
+                codes::UNAVAILABLE_AGAIN,
                 "some reports could not be stored; connect again and repeat them",
             ),
         }

@@ -5,7 +5,7 @@ use tenon_common::ended_run::{EndedRun, task_runs};
 use tenon_common::rerun::StoredRunInput;
 use tenon_consensus::Role;
 use tenon_engine::RunId;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_intake::PreparedRun;
 use tenon_proto::agent::v1::{AttemptId, ShellFile, ShellOrder, TaskInvocation};
 use tenon_replica::event_log::DocumentKind;
@@ -43,13 +43,13 @@ impl Handle {
         let AttemptId { task_run: name, attempt: number, .. } = attempt;
         let task_run =
             task_runs(past.objects()).find(|it| it.metadata.name == *name).ok_or_else(|| {
-                Fault::new("not-found/attempt", format!("run {run} has no TaskRun {name:?}"))
+                Fault::new(codes::NOT_FOUND_ATTEMPT, format!("run {run} has no TaskRun {name:?}"))
             })?;
         let configuration =
             past.attempt(task_run, (*number, 0), secrets, &[].into()).map_err(|why| {
                 let message =
                     format!("cannot create the configuration of TaskRun {name}: {}", why.message);
-                Fault::new("conflict/surroundings", message)
+                Fault::new(codes::CONFLICT_SURROUNDINGS, message)
             })?;
         let pod = Pod::from_json(&configuration.task.pod_json).map_err(Fault::internal)?;
         let claims = pod

@@ -10,7 +10,7 @@ use serde_json::Value;
 use tenon_consensus::Role;
 use tenon_engine::RunId;
 use tenon_excerpt::FailureCause;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_replica::command::{Command, Deliver, SINK};
 use tenon_replica::event_log::events_of;
 use tenon_replica::replica::{RunIndex, StoredObject};
@@ -138,7 +138,7 @@ impl Handle {
     /// Sends a test message to a sink, and returns the response.
     pub async fn test_sink(&self, sink: &Sink, deadline: Instant) -> Result<SinkResponse> {
         let client = self.shared.web_client.get().ok_or_else(|| {
-            Fault::new("unsupported/sinks", "this node does not send events to sinks")
+            Fault::new(codes::UNSUPPORTED_SINKS, "this node does not send events to sinks")
         })?;
         let message = sink.test(&self.shared.disk.entropy().to_string(), now());
         let request = sink.request(&message, now());

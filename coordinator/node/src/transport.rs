@@ -10,7 +10,7 @@ use std::time::Duration;
 use tenon_backoff::Backoff;
 use tenon_client::Access;
 use tenon_consensus::{NodeId, Outgoing};
-use tenon_fault::Fault;
+use tenon_fault::{Fault, codes};
 use tenon_proto::control::v1::StatusRequest;
 use tenon_proto::control::v1::cluster_client::ClusterClient;
 use tenon_proto::raft::v1::peers_client::PeersClient;
@@ -249,12 +249,12 @@ fn describe_status(status: &Status) -> String {
 /// clients may retry, and errors from the node itself stay unchanged.
 pub(crate) fn new_node_error(url: &str, status: &Status) -> Fault {
     let error = tenon_proto::status::from_status(status);
-    if !error.code.ends_with("/transport") && error.code != "unavailable/cancelled" {
+    if !error.code.ends_with("/transport") && error.code != codes::UNAVAILABLE_CANCELLED {
         return Fault(Box::new(error));
     }
     let message =
         format!("the connection to the new node at {url} broke: {}", describe_status(status));
-    Fault::new("unavailable/new-node", message)
+    Fault::new(codes::UNAVAILABLE_NEW_NODE, message)
         .hint("check that `tenon coordinator` is running there, and repeat the command")
 }
 

@@ -11,7 +11,7 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use tenon_engine::AttemptId;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_replica::command::{ChangeTrust, Command};
 use tenon_replica::replica::Reply;
 use tenon_replica::wall_clock::now;
@@ -202,7 +202,7 @@ impl Handle {
         let trust = self.trust().borrow().clone();
         let Some(record) = &trust.authority else {
             return Err(Fault::new(
-                "conflict/no-authority",
+                codes::CONFLICT_NO_AUTHORITY,
                 "this cluster has no certificate authority, and therefore no authentication",
             )
             .hint("`tenon cluster init --data-dir DIR` creates a cluster with an authority"));
@@ -210,7 +210,7 @@ impl Handle {
         let key = self.shared.options.key.as_ref().ok_or_else(missing_key_error)?;
         let private = key.open_text(AUTHORITY_KEY_PURPOSE, &record.sealed_key);
         let private =
-            private.map_err(|error| Fault::new("internal/secrets-key", error.to_string()))?;
+            private.map_err(|error| Fault::new(codes::INTERNAL_SECRETS_KEY, error.to_string()))?;
         Ok(Authority::open(&record.certificate, &private)?)
     }
 
@@ -250,7 +250,7 @@ fn unusable_certificate(error: tenon_trust::Error, dir: &Path) -> Fault {
 
 fn missing_key_error() -> Fault {
     Fault::new(
-        "conflict/no-secrets-key",
+        codes::CONFLICT_NO_SECRETS_KEY,
         "this node has no secrets key, which is required to issue certificates",
     )
     .hint("start every coordinator with --secrets-key FILE")
@@ -262,7 +262,7 @@ pub fn certificate_hosts(url: &str) -> Result<Vec<String>> {
     let uri = url.parse::<tonic::transport::Uri>().ok();
     let host = uri.as_ref().and_then(|uri| uri.host()).filter(|host| !host.is_empty());
     let host = host.ok_or_else(|| {
-        Fault::new("invalid/url", format!("{url:?} is not a valid URL of a coordinator"))
+        Fault::new(codes::INVALID_URL, format!("{url:?} is not a valid URL of a coordinator"))
             .field("url")
     })?;
     let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();

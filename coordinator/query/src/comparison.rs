@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;
 use tenon_engine::PipelineKey;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_proto::control::v1::Run;
 use tenon_reporter::pretty::value_text;
 
@@ -288,7 +288,7 @@ impl BaselineSearch {
         self.baseline.ok_or_else(|| {
             let message =
                 format!("no earlier successful run of pipeline {:?} was found", self.key.name);
-            Fault::new("not-found/baseline", message).hint("choose the run to compare with")
+            Fault::new(codes::NOT_FOUND_BASELINE, message).hint("choose the run to compare with")
         })
     }
 }

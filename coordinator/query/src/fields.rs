@@ -4,7 +4,7 @@ use serde::Deserialize;
 use serde::de::IntoDeserializer;
 use serde::de::value::{Error as ValueError, StrDeserializer};
 use tenon_engine::{Kind, RunId, Time};
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 
 /// Maximum length of an idempotency key in bytes.
 const MAX_KEY_LENGTH: usize = 128;
@@ -12,7 +12,7 @@ const MAX_KEY_LENGTH: usize = 128;
 /// Parses the ID of a run.
 pub fn run_id(text: &str) -> Result<RunId> {
     text.parse().map_err(|_| {
-        Fault::new("invalid/run-id", format!("{text:?} is not a valid run ID"))
+        Fault::new(codes::INVALID_RUN_ID, format!("{text:?} is not a valid run ID"))
             .hint("a run ID has 26 letters and digits, for example 01JD3ZQ2T9F8V6K4M1N7P5R3S0")
             .field("id")
     })
@@ -29,7 +29,9 @@ pub fn key(text: Option<&str>) -> Result<Option<&str>> {
                 let message = format!(
                     "an idempotency key must have 1 to {MAX_KEY_LENGTH} visible ASCII characters"
                 );
-                return Err(Fault::new("invalid/idempotency-key", message).field("idempotencyKey"));
+                return Err(
+                    Fault::new(codes::INVALID_IDEMPOTENCY_KEY, message).field("idempotencyKey")
+                );
             }
             Ok(Some(text))
         }
@@ -45,7 +47,7 @@ pub fn namespace(text: &str) -> Result<&str> {
         true => Ok(text),
         false => {
             let message = format!("{text:?} is not a valid name for a namespace");
-            Err(Fault::new("invalid/namespace", message)
+            Err(Fault::new(codes::INVALID_NAMESPACE, message)
                 .hint("use at most 63 lowercase letters, digits and hyphens; the first and last character must not be a hyphen")
                 .field("namespace"))
         }
@@ -69,7 +71,7 @@ pub fn time(field: &str, text: &str) -> Result<Option<Time>> {
     let deserializer: StrDeserializer<'_, ValueError> = text.into_deserializer();
     match Time::deserialize(deserializer) {
         Ok(time) => Ok(Some(time)),
-        Err(_) => Err(Fault::new("invalid/time", format!("{text:?} is not a valid time"))
+        Err(_) => Err(Fault::new(codes::INVALID_TIME, format!("{text:?} is not a valid time"))
             .hint("use the format of RFC 3339, for example 2026-11-22T05:23:09Z")
             .field(field)),
     }
@@ -79,7 +81,7 @@ pub fn time(field: &str, text: &str) -> Result<Option<Time>> {
 pub fn kinds(names: &[String]) -> Result<Vec<Kind>> {
     let parse = |name: &String| {
         tenon_reporter::filter::parse_kind(name).ok_or_else(|| {
-            Fault::new("invalid/kind", format!("unknown event kind {name:?}"))
+            Fault::new(codes::INVALID_KIND, format!("unknown event kind {name:?}"))
                 .hint("use for example run-end, task-start or step-log")
                 .field("kinds")
         })

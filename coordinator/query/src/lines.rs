@@ -12,7 +12,7 @@ use tenon_engine::Time;
 use tenon_excerpt::{
     Excerpt, ExcerptFinder, FailureCause, LineKind, MAX_LINE_CHARS, SEARCHED_LINES,
 };
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_journal::output::Stream;
 use tenon_proto::control::v1::{
     LogError, LogGroup, LogHit, LogLine, LogMarks, LogMarksRequest, LogPage, LogPlace,
@@ -57,7 +57,7 @@ impl LinePage {
         let ReadLogRequest { from, tail, around, .. } = *request;
         if around > 0 && from.max(tail) > 0 {
             let message = "around cannot be combined with from or tail";
-            return Err(Fault::new("invalid/parameter", message).hint("omit one of them"));
+            return Err(Fault::new(codes::INVALID_PARAMETER, message).hint("omit one of them"));
         }
         let lines = u64::from(check_limit("lines", request.lines, DEFAULT_LINES, MAX_LINES)?);
         let width = check_limit("width", request.width, DEFAULT_WIDTH, MAX_WIDTH)? as usize;
@@ -319,7 +319,7 @@ pub fn search(index: &Index, request: &SearchLogsRequest) -> Result<LineSearch> 
 fn pattern(request: &SearchLogsRequest) -> Result<Pattern> {
     if request.q.is_empty() {
         let message = "the search text is empty";
-        return Err(Fault::new("invalid/search", message)
+        return Err(Fault::new(codes::INVALID_SEARCH, message)
             .hint("set the parameter q to the text to search for")
             .field("q"));
     }
@@ -329,7 +329,7 @@ fn pattern(request: &SearchLogsRequest) -> Result<Pattern> {
         // The error message of the library contains a drawing. Its last line is the description.
         let what = error.lines().last().unwrap_or_default().trim_start_matches("error: ");
         let message = format!("{:?} is not a valid regular expression: {what}", request.q);
-        Fault::new("invalid/search", message)
+        Fault::new(codes::INVALID_SEARCH, message)
             .hint("omit regex to search for the text itself")
             .field("q")
     })
@@ -354,27 +354,27 @@ pub fn missing(missing: StepSelectionError) -> Fault {
     };
     match missing {
         StepSelectionError::Task(names) => Fault::new(
-            "not-found/task",
+            codes::NOT_FOUND_TASK,
             "the run has no such task, or the task has not started yet",
         )
         .hint(among("task", names))
         .field("task"),
         StepSelectionError::Step(names) => Fault::new(
-            "not-found/step",
+            codes::NOT_FOUND_STEP,
             "the task has no such step, or the step has not started yet",
         )
         .hint(among("step", names))
         .field("step"),
         StepSelectionError::Attempt => Fault::new(
-            "not-found/attempt",
+            codes::NOT_FOUND_ATTEMPT,
             "the step has not started in this attempt and placement",
         )
         .hint("omit the number to select the latest")
         .field("attempt"),
-        StepSelectionError::Tasks(names) => Fault::new("invalid/task", "several tasks match")
+        StepSelectionError::Tasks(names) => Fault::new(codes::INVALID_TASK, "several tasks match")
             .hint(format!("select one TaskRun: {}", names.join(", ")))
             .field("task"),
-        StepSelectionError::Steps(names) => Fault::new("invalid/step", "several steps match")
+        StepSelectionError::Steps(names) => Fault::new(codes::INVALID_STEP, "several steps match")
             .hint(format!("select one: {}", names.join(", ")))
             .field("step"),
     }
@@ -386,7 +386,7 @@ fn check_limit(name: &str, value: u32, default: u32, max: u32) -> Result<u32> {
         value if value <= max => Ok(value),
         _ => {
             let message = format!("{name} must be at most {max}, not {value}");
-            Err(Fault::new("invalid/parameter", message).field(name))
+            Err(Fault::new(codes::INVALID_PARAMETER, message).field(name))
         }
     }
 }

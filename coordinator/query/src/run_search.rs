@@ -1,6 +1,6 @@
 //! Selects runs by their repository, branch, commit and author, and by search words.
 
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_proto::control::v1::{ListRunsRequest, Run};
 
 /// The maximum length of a search text, in characters.
@@ -28,13 +28,13 @@ impl RunSearch {
     pub(crate) fn new(request: &ListRunsRequest) -> Result<RunSearch> {
         if !request.commit.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             let message = format!("{:?} is not a commit ID", request.commit);
-            return Err(Fault::new("invalid/commit", message)
+            return Err(Fault::new(codes::INVALID_COMMIT, message)
                 .hint("use the commit ID or its first characters, for example 3f2a1bc")
                 .field("commit"));
         }
         if request.search.chars().count() > MAX_SEARCH_CHARS {
             let message = format!("the search text is longer than {MAX_SEARCH_CHARS} characters");
-            return Err(Fault::new("invalid/search", message)
+            return Err(Fault::new(codes::INVALID_SEARCH, message)
                 .hint("search for fewer words")
                 .field("search"));
         }

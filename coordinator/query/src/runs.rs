@@ -2,7 +2,7 @@
 
 use prost::Message;
 use tenon_engine::{RunId, Time};
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_labels::LabelSelector;
 use tenon_proto::control::v1::{ListRunsRequest, Run};
 
@@ -39,13 +39,13 @@ impl RunQuery {
     /// Validates a request.
     pub fn new(request: ListRunsRequest) -> Result<RunQuery> {
         if let Some(invalid) = request.status.iter().find(|it| !STATUSES.contains(&it.as_str())) {
-            return Err(Fault::new("invalid/status", format!("unknown status {invalid:?}"))
+            return Err(Fault::new(codes::INVALID_STATUS, format!("unknown status {invalid:?}"))
                 .hint(format!("use one of {}", STATUSES.join(", ")))
                 .field("status"));
         }
         if !["", "PipelineRun", "TaskRun"].contains(&request.kind.as_str()) {
             let message = format!("unknown kind {:?}", request.kind);
-            return Err(Fault::new("invalid/kind", message)
+            return Err(Fault::new(codes::INVALID_KIND, message)
                 .hint("use PipelineRun or TaskRun")
                 .field("kind"));
         }
@@ -54,12 +54,12 @@ impl RunQuery {
         }
         if request.page_size > MAX_PAGE_SIZE {
             let message = format!("the page size must be at most {MAX_PAGE_SIZE}");
-            return Err(Fault::new("invalid/page-size", message).field("pageSize"));
+            return Err(Fault::new(codes::INVALID_PAGE_SIZE, message).field("pageSize"));
         }
         let filter = read_filter(&request.filter)?;
         let labels = LabelSelector::parse(&request.labels).map_err(|why| {
             Fault::new(
-                "invalid/labels",
+                codes::INVALID_LABELS,
                 format!("invalid label selector {:?}: {why}", request.labels),
             )
             .hint("use key=value, key!=value, key or !key, separated by commas")
@@ -129,7 +129,7 @@ impl RunQuery {
     fn parse_token(&self) -> Result<RunId> {
         let token = PageToken::<0>::decode(&self.request.page_token, &self.encode_filters());
         token.map(|token| token.run).map_err(|error| {
-            Fault::new("invalid/page-token", error.to_string())
+            Fault::new(codes::INVALID_PAGE_TOKEN, error.to_string())
                 .hint("repeat the request with the page token and the filters of the previous page")
                 .field("pageToken")
         })
@@ -147,7 +147,7 @@ impl RunQuery {
 pub fn read_filter(text: &str) -> Result<Filter> {
     Filter::new(text).map_err(|invalid| {
         let hint = "docs/pipelines/history.md describes the fields for filters, for example data.metadata.name == 'build'";
-        let mut fault = Fault::new("invalid/filter", invalid.to_string()).hint(hint).field("filter");
+        let mut fault = Fault::new(codes::INVALID_FILTER, invalid.to_string()).hint(hint).field("filter");
         if let Some(detail) = fault.0.details.last_mut() {
             (detail.line, detail.column) = (invalid.line, invalid.column);
         }

@@ -3,6 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::codes;
+
 /// A result with the error type of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -85,20 +87,20 @@ impl Error {
     /// Returns the stable error code for programs, such as `state/io`.
     pub fn code(&self) -> &'static str {
         match self {
-            Error::Io { .. } => "state/io",
-            Error::Busy(_) => "state/busy",
+            Error::Io { .. } => codes::STATE_IO,
+            Error::Busy(_) => codes::STATE_BUSY,
             Error::Journal(error) => error.code(),
             Error::Store(error) => error.code(),
             Error::Blobs { code, .. } => code,
             Error::Log(error) => error.code(),
-            Error::Undecodable { .. } => "state/undecodable",
-            Error::Diverged(_) => "state/diverged",
-            Error::Forgotten(_) => "state/forgotten",
-            Error::Record(_) => "state/damaged",
-            Error::Archive(_) => "unavailable/archive",
+            Error::Undecodable { .. } => codes::STATE_UNDECODABLE,
+            Error::Diverged(_) => codes::STATE_DIVERGED,
+            Error::Forgotten(_) => codes::STATE_FORGOTTEN,
+            Error::Record(_) => codes::STATE_DAMAGED,
+            Error::Archive(_) => codes::UNAVAILABLE_ARCHIVE,
             Error::Request(error) => error.code(),
             Error::History(error) => error.code(),
-            Error::Stopped => "coordinator/stopped",
+            Error::Stopped => codes::COORDINATOR_STOPPED,
         }
     }
 

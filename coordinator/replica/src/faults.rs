@@ -2,6 +2,7 @@
 
 use tenon_fault::Fault;
 
+use crate::codes;
 use crate::coordinator::RequestError;
 use crate::error::Error;
 use crate::replica::ObjectKey;
@@ -11,7 +12,7 @@ impl ObjectKey {
     pub fn not_found(&self) -> Fault {
         let ObjectKey { kind, namespace, name } = self;
         let message = format!("there is no {kind} {name:?} in namespace {namespace:?}");
-        Fault::new("not-found/object", message)
+        Fault::new(codes::NOT_FOUND_OBJECT, message)
     }
 
     /// Creates the error for a stored object that has changed since the client read it.
@@ -21,7 +22,7 @@ impl ObjectKey {
             "{kind} {name:?} in namespace {namespace:?} has changed in the meantime; its version \
              is now {version}"
         );
-        Fault::new("conflict/object-changed", message)
+        Fault::new(codes::CONFLICT_OBJECT_CHANGED, message)
             .hint("read the current version and change that one")
     }
 }
@@ -32,7 +33,7 @@ impl From<Error> for Fault {
             Error::Request(error) => error.into(),
             Error::Archive(_) => Fault::new(error.code(), error.to_string())
                 .hint("check the connection to the object store; newer events are still available"),
-            error => Fault::new("internal/fault", error.to_string()),
+            error => Fault::new(codes::INTERNAL_FAULT, error.to_string()),
         }
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use prost::Message;
 use tenon_engine::{RunId, Time};
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_intake::PreparedRun;
 use tenon_node::audit::Audit;
 use tenon_node::{Handle, RerunOptions, StoredObjectReader, blocking};
@@ -234,7 +234,7 @@ impl Api {
         match (cancelled, shown) {
             // If the response to a successful cancellation was lost and the client retries, the
             // retry succeeds too.
-            (Err(fault), Ok(run)) if fault.code() == "conflict/run-ended" => {
+            (Err(fault), Ok(run)) if fault.code() == codes::CONFLICT_RUN_ENDED => {
                 if run.status == "cancelled" { Ok(run) } else { Err(fault) }
             }
             (cancelled, shown) => cancelled.and(shown),
@@ -445,7 +445,7 @@ impl Api {
 
 /// Creates the error for requests that arrive while the server is stopping.
 pub fn stopping_error() -> Fault {
-    Fault::new("unavailable/stopping", "this coordinator is stopping")
+    Fault::new(codes::UNAVAILABLE_STOPPING, "this coordinator is stopping")
         .hint("send the request to another coordinator")
 }
 

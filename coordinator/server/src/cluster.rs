@@ -1,7 +1,7 @@
 //! API operations for the members of the cluster, and for the status of this coordinator.
 
 use bytes::Bytes;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_node::{ClusterChange, Readiness, ResultStream};
 use tenon_proto::control::v1::{
     AddMemberRequest, ClusterStatus, InitRequest, ProbeRequest, ProbeResponse, RemoveMemberRequest,
@@ -58,7 +58,7 @@ impl Api {
         context: RequestContext,
     ) -> Result<ClusterStatus> {
         if request.member.is_empty() {
-            return Err(Fault::new("invalid/member", "the request does not specify a member")
+            return Err(Fault::new(codes::INVALID_MEMBER, "the request does not specify a member")
                 .field("member"));
         }
         let RemoveMemberRequest { member, force } = request;
@@ -91,7 +91,7 @@ impl Api {
         let ProbeRequest { payload } = request;
         if payload.len() > self.limits.probe_bytes {
             let message = format!("the payload is larger than {} bytes", self.limits.probe_bytes);
-            return Err(Fault::new("too-large/payload", message).field("payload"));
+            return Err(Fault::new(codes::TOO_LARGE_PAYLOAD, message).field("payload"));
         }
         self.before_deadline(&context, self.node.probe(payload, context.deadline)).await
     }
@@ -115,10 +115,11 @@ fn check_coordinator_url(field: &str, url: &str) -> Result<()> {
     });
     match good {
         true => Ok(()),
-        false => {
-            Err(Fault::new("invalid/url", format!("{url:?} is not a valid URL of a coordinator"))
-                .hint("use a URL with a port and without a path, for example http://10.0.0.2:7420")
-                .field(field))
-        }
+        false => Err(Fault::new(
+            codes::INVALID_URL,
+            format!("{url:?} is not a valid URL of a coordinator"),
+        )
+        .hint("use a URL with a port and without a path, for example http://10.0.0.2:7420")
+        .field(field)),
     }
 }

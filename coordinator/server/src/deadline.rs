@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::http::HeaderMap;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tokio::time::Instant;
 
 /// The timeout of requests for which the client has not set one.
@@ -32,7 +32,7 @@ pub fn from_headers(headers: &HeaderMap) -> Result<Instant> {
 }
 
 fn invalid_timeout(name: &str, text: &str) -> Fault {
-    Fault::new("invalid/timeout", format!("invalid duration {text:?} in the header {name}"))
+    Fault::new(codes::INVALID_TIMEOUT, format!("invalid duration {text:?} in the header {name}"))
         .hint("use, for example, 2s, 500ms or 1.5")
 }
 

@@ -1,7 +1,7 @@
 //! Converts API errors to gRPC and HTTP status codes.
 
 use axum::http::StatusCode;
-use tenon_fault::Fault;
+use tenon_fault::{Fault, codes};
 
 /// Converts an API error to a gRPC status.
 #[expect(clippy::needless_pass_by_value, reason = "map_err passes the error by value")]
@@ -13,7 +13,7 @@ pub fn to_status(fault: Fault) -> tonic::Status {
 pub fn http_status(fault: &Fault) -> StatusCode {
     let code = fault.code();
     match code.split('/').next().unwrap_or_default() {
-        "invalid" if code == "invalid/method" => StatusCode::METHOD_NOT_ALLOWED,
+        "invalid" if code == codes::INVALID_METHOD => StatusCode::METHOD_NOT_ALLOWED,
         "invalid" => StatusCode::BAD_REQUEST,
         "not-found" => StatusCode::NOT_FOUND,
         "conflict" => StatusCode::CONFLICT,
@@ -24,7 +24,9 @@ pub fn http_status(fault: &Fault) -> StatusCode {
         "deadline" => StatusCode::GATEWAY_TIMEOUT,
         "denied" => StatusCode::FORBIDDEN,
         "unauthenticated" => StatusCode::UNAUTHORIZED,
-        "unsupported" if code == "unsupported/media-type" => StatusCode::UNSUPPORTED_MEDIA_TYPE,
+        "unsupported" if code == codes::UNSUPPORTED_MEDIA_TYPE => {
+            StatusCode::UNSUPPORTED_MEDIA_TYPE
+        }
         "unsupported" => StatusCode::NOT_IMPLEMENTED,
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     }

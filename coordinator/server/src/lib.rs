@@ -41,7 +41,7 @@ use std::time::Duration;
 
 use axum::Router;
 use futures_util::{FutureExt, TryFutureExt};
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_node::Handle;
 use tenon_node::audit::Audit;
 use tenon_signin::SignIn;
@@ -163,7 +163,7 @@ pub fn check_address(address: SocketAddr, insecure: bool) -> Result<()> {
         "other machines can reach {address}, and this coordinator has no authentication: anybody \
          could run any program on the agents"
     );
-    Err(Fault::new("denied/insecure", message).hint(
+    Err(Fault::new(codes::DENIED_INSECURE, message).hint(
         "create a cluster with authentication (`tenon cluster init --data-dir`, or --bootstrap), \
          join one (--join), or listen on a loopback address. In a trusted network, --insecure \
          allows it",

@@ -3,7 +3,7 @@
 use serde_json::{Map, Value, json};
 use tenon_engine::Usage;
 use tenon_engine::plan::quota::{QuotaResource, describe_holders, object, percent_used};
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_node::quotas::{QuotaUsage, quota_warning};
 use tenon_node::{ObjectChange, blocking};
 use tenon_proto::control::v1::{
@@ -75,7 +75,7 @@ impl Api {
                 name => format!("namespace {} has no quota named {name}", key.namespace),
             };
             let hint = "`tenon quotas list` shows all quotas";
-            return Err(Fault::new("not-found/quota", message).hint(hint));
+            return Err(Fault::new(codes::NOT_FOUND_QUOTA, message).hint(hint));
         }
         let change = ObjectChange { key, content: None, expected: None };
         self.before_deadline(&context, self.node.change_object(change, context.deadline)).await?;
@@ -94,7 +94,7 @@ impl Api {
         let usage = blocking(move || node.quota_usage(Some(&namespace))).await.unwrap_or_default();
         let samples = usage.iter().flat_map(|(namespace, usage)| usage.samples(namespace));
         let to_detail = |message| Detail {
-            code: "quota/nearly-full".to_owned(),
+            code: codes::QUOTA_NEARLY_FULL.to_owned(),
             severity: "warning".to_owned(),
             message,
             ..Detail::default()
@@ -136,7 +136,7 @@ fn select_name<'a>(requested: &'a str, quotas: &'a [StoredObject]) -> Result<&'a
             "{name:?} is not a valid name for a quota; use lowercase letters, digits and hyphens"
         ),
     };
-    Err(Fault::new("invalid/quota", message).field("name"))
+    Err(Fault::new(codes::INVALID_QUOTA, message).field("name"))
 }
 
 /// Applies the changes of a request to a ResourceQuota object, and validates the result.
@@ -145,13 +145,13 @@ fn update_object(content: &mut Value, request: &SetQuotaRequest) -> Result<()> {
     for (key, quantity) in &request.hard {
         let Some(resource) = QuotaResource::from_key(key) else {
             let message = format!("unknown resource {key:?}; use {}", object::supported_keys());
-            return Err(Fault::new("invalid/quota", message).field("hard"));
+            return Err(Fault::new(codes::INVALID_QUOTA, message).field("hard"));
         };
         hard.retain(|known, _| QuotaResource::from_key(known) != Some(resource));
         set_or_remove(&mut hard, resource.key(), quantity);
     }
     if hard.is_empty() {
-        return Err(Fault::new("invalid/quota", "a quota needs at least one limit")
+        return Err(Fault::new(codes::INVALID_QUOTA, "a quota needs at least one limit")
             .hint("set a limit, or delete the quota with `tenon quotas remove`"));
     }
     content["spec"] = json!({"hard": hard});
@@ -169,7 +169,7 @@ fn update_object(content: &mut Value, request: &SetQuotaRequest) -> Result<()> {
     object::activate(content).map(drop).map_err(|invalid| {
         let object::InvalidQuota { field, value, expected } = invalid;
         let name = field.split(['[', ']']).nth(1).unwrap_or(&field);
-        Fault::new("invalid/quota", format!("invalid value {value} for {name}: it {expected}"))
+        Fault::new(codes::INVALID_QUOTA, format!("invalid value {value} for {name}: it {expected}"))
     })
 }
 

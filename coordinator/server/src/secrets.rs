@@ -7,7 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use tenon_engine::RunId;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_node::repositories::keys::{REPOSITORY_SECRET, repository_scope};
 use tenon_node::{ObjectChange, blocking};
 use tenon_proto::control::v1::{
@@ -104,7 +104,8 @@ impl Api {
         let owner = self.find_secret_owner(namespace, repository, &context).await?;
         context.caller.add_audit_detail(format!("Secret {name}"));
         let not_found = |message: String| {
-            Fault::new("not-found/secret", message).hint("`tenon secrets list` lists all Secrets")
+            Fault::new(codes::NOT_FOUND_SECRET, message)
+                .hint("`tenon secrets list` lists all Secrets")
         };
         let remove = |stored: Option<Value>| {
             let mut secret = stored
@@ -171,7 +172,7 @@ impl Api {
             let message = format!(
                 "run {run} uses Secrets or the token of its repository, so only an operator can open a shell in it"
             );
-            Fault::new("denied/repository-secrets", message)
+            Fault::new(codes::DENIED_REPOSITORY_SECRETS, message)
         })
     }
 
@@ -197,7 +198,7 @@ impl Api {
                 "the repository {repository} belongs to the namespace {}, not to {namespace:?}",
                 found.namespace
             );
-            return Err(Fault::new("invalid/namespace", message)
+            return Err(Fault::new(codes::INVALID_NAMESPACE, message)
                 .hint("omit the namespace if you specify a repository")
                 .field("namespace"));
         }
@@ -229,8 +230,11 @@ impl Api {
         update: &(dyn Fn(Option<Value>) -> Result<Option<Value>> + Sync),
         context: &RequestContext,
     ) -> Result<StoredObject> {
-        const CONFLICTS: [&str; 3] =
-            ["conflict/object-changed", "conflict/object-exists", "not-found/object"];
+        const CONFLICTS: [&str; 3] = [
+            codes::CONFLICT_OBJECT_CHANGED,
+            codes::CONFLICT_OBJECT_EXISTS,
+            codes::NOT_FOUND_OBJECT,
+        ];
         loop {
             let (stored, version) = self.read_stored::<Value>(key.clone()).await?.unzip();
             let (content, expected) = (update(stored)?, Some(version.unwrap_or_default()));
@@ -253,7 +257,7 @@ fn check_mutable(secret: &Value, name: &str) -> Result<()> {
     if secret["immutable"] != true {
         return Ok(());
     }
-    Err(Fault::new("conflict/immutable", format!("the Secret {name} is immutable"))
+    Err(Fault::new(codes::CONFLICT_IMMUTABLE, format!("the Secret {name} is immutable"))
         .hint("remove the whole Secret, and then set its keys again"))
 }
 
@@ -262,7 +266,7 @@ fn check_name(name: &str) -> Result<()> {
     if is_subdomain(name) {
         return Ok(());
     }
-    Err(Fault::new("invalid/secret-name", "the name of the Secret is invalid")
+    Err(Fault::new(codes::INVALID_SECRET_NAME, "the name of the Secret is invalid")
         .hint(
             "use lower-case letters, digits, dashes and dots; the first and last character must \
              be a letter or digit",
@@ -277,14 +281,14 @@ fn check_key(key: &str) -> Result<()> {
     if is_file_name && key.len() <= MAX_KEY_BYTES && key.bytes().all(is_allowed) {
         return Ok(());
     }
-    Err(Fault::new("invalid/secret-key", "the key of the Secret is invalid")
+    Err(Fault::new(codes::INVALID_SECRET_KEY, "the key of the Secret is invalid")
         .hint(format!("use 1 to {MAX_KEY_BYTES} letters, digits, dashes, underscores and dots"))
         .field("key"))
 }
 
 /// Checks the value in a request, and returns it in Base64.
 fn encode_value(request: &SetSecretRequest) -> Result<String> {
-    let invalid = |message: &str| Fault::new("invalid/secret-value", message).field("value");
+    let invalid = |message: &str| Fault::new(codes::INVALID_SECRET_VALUE, message).field("value");
     let value = match (&*request.value, &*request.value_base64) {
         ("", "") => {
             return Err(invalid("the value of the Secret is empty")
@@ -298,7 +302,7 @@ fn encode_value(request: &SetSecretRequest) -> Result<String> {
     };
     if value.len() > MAX_VALUE_BYTES {
         let message = format!("the value of a Secret can have at most {MAX_VALUE_BYTES} bytes");
-        return Err(Fault::new("too-large/secret", message).field("value"));
+        return Err(Fault::new(codes::TOO_LARGE_SECRET, message).field("value"));
     }
     Ok(STANDARD.encode(value))
 }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tenon_engine::Time;
 use tenon_engine::event::Status;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_node::{ObjectChange, blocking};
 use tenon_proto::control::v1::{
     AddSinkRequest, AddSinkResponse, GetSinkRequest, ListSinksRequest, ListSinksResponse,
@@ -77,7 +77,7 @@ impl Api {
             }
         }
         sink.check()
-            .map_err(|wrong| Fault::new("invalid/sink", wrong.message).field(wrong.field))?;
+            .map_err(|wrong| Fault::new(codes::INVALID_SINK, wrong.message).field(wrong.field))?;
         let change = ObjectChange {
             key: key.clone(),
             content: Some(serde_json::to_value(&sink).map_err(Fault::internal)?),
@@ -121,7 +121,9 @@ impl Api {
         let removed =
             self.before_deadline(&context, self.node.change_object(change, context.deadline)).await;
         match removed {
-            Err(fault) if fault.code() == "not-found/object" => Err(no_such_sink(&request.name)),
+            Err(fault) if fault.code() == codes::NOT_FOUND_OBJECT => {
+                Err(no_such_sink(&request.name))
+            }
             removed => removed.map(|_| RemoveSinkResponse {}),
         }
     }
@@ -146,7 +148,7 @@ impl Api {
 }
 
 fn no_such_sink(name: &str) -> Fault {
-    Fault::new("not-found/sink", format!("sink {name:?} does not exist"))
+    Fault::new(codes::NOT_FOUND_SINK, format!("sink {name:?} does not exist"))
         .hint("`tenon sinks list` lists all sinks, and `tenon sinks add` creates one")
         .field("name")
 }
@@ -154,12 +156,15 @@ fn no_such_sink(name: &str) -> Fault {
 /// Returns the key under which a sink is stored. Fails if the name is invalid.
 fn sink_key(name: &str, context: &RequestContext) -> Result<ObjectKey> {
     if !tenon_tekton::names::is_subdomain(name) {
-        return Err(Fault::new("invalid/sink", format!("{name:?} is not a valid name for a sink"))
-            .hint(
-                "use lower-case letters, digits, dashes and dots; the first and last character \
+        return Err(Fault::new(
+            codes::INVALID_SINK,
+            format!("{name:?} is not a valid name for a sink"),
+        )
+        .hint(
+            "use lower-case letters, digits, dashes and dots; the first and last character \
                  must be a letter or digit",
-            )
-            .field("name"));
+        )
+        .field("name"));
     }
     context.caller.add_audit_detail(format!("sink {name}"));
     Ok(ObjectKey::new(SINK, "", name))
@@ -175,14 +180,14 @@ fn parse_stored_sink(stored: &StoredObject) -> Result<Sink> {
 fn parse_sink(request: AddSinkRequest) -> Result<Sink> {
     let format = Format::parse(&request.format).ok_or_else(|| {
         let known = Format::ALL.map(|(name, _)| name).join(", ");
-        Fault::new("invalid/sink", format!("unknown sink format {:?}", request.format))
+        Fault::new(codes::INVALID_SINK, format!("unknown sink format {:?}", request.format))
             .hint(format!("use one of: {known}"))
             .field("format")
     })?;
     let outcome = |name: &String| {
         let text: StrDeserializer<'_, ValueError> = name.as_str().into_deserializer();
         Status::deserialize(text).map_err(|_| {
-            Fault::new("invalid/sink", format!("unknown outcome {name:?}"))
+            Fault::new(codes::INVALID_SINK, format!("unknown outcome {name:?}"))
                 .hint("use succeeded, failed, infrafailed, timeout, cancelled, skipped or not-run")
                 .field("outcomes")
         })

@@ -1,5 +1,7 @@
 //! Errors of single sign-on. Their messages never contain tokens or secrets.
 
+use crate::codes;
+
 /// The result of an operation of single sign-on.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -37,12 +39,12 @@ impl Error {
     /// Returns the stable error code for programs.
     pub fn code(&self) -> &'static str {
         match self {
-            Error::Config(_) => "invalid/sign-in-config",
-            Error::Provider(_) => "unavailable/identity-provider",
-            Error::InvalidGrant => "denied/sign-in",
-            Error::IdToken(_) => "denied/id-token",
-            Error::TooManyGroups(_) => "denied/too-many-groups",
-            Error::NoRole { .. } => "denied/groups",
+            Error::Config(_) => codes::INVALID_SIGN_IN_CONFIG,
+            Error::Provider(_) => codes::UNAVAILABLE_IDENTITY_PROVIDER,
+            Error::InvalidGrant => codes::DENIED_SIGN_IN,
+            Error::IdToken(_) => codes::DENIED_ID_TOKEN,
+            Error::TooManyGroups(_) => codes::DENIED_TOO_MANY_GROUPS,
+            Error::NoRole { .. } => codes::DENIED_GROUPS,
         }
     }
 

@@ -11,6 +11,7 @@ use super::documents::{LoadedDocuments, check};
 use super::error::{Error, Result};
 use super::single_task::pipeline_tasks;
 use super::{RequestNotice, RequestOrigin, RunRequest, check_diagnostics, did_you_mean};
+use crate::codes;
 
 /// Selects the run objects to start, in order. If the request names a Pipeline or Task instead, a
 /// new run is created and added to `bundle`.
@@ -45,7 +46,7 @@ pub(super) fn select_runs(
                 "there is no run {index}: the documents contain {} run objects, counted from 0",
                 runs.len()
             );
-            return Err(Error::request("run", "invalid/choice", message));
+            return Err(Error::request("run", codes::INVALID_CHOICE, message));
         }
         return Ok(vec![runs.swap_remove(index)]);
     }
@@ -74,7 +75,7 @@ fn ambiguous_choice(front: RequestOrigin, kind: &str, names: &[String]) -> Error
         names.join(", ")
     );
     let field = if kind == "Pipeline" { "pipeline" } else { "task" };
-    Error::request(field, "invalid/ambiguous", message).hint(front.choose(kind, &names[0]))
+    Error::request(field, codes::INVALID_AMBIGUOUS, message).hint(front.choose(kind, &names[0]))
 }
 
 /// Creates a run that executes only a single task of a Pipeline.
@@ -104,7 +105,7 @@ fn create_single_task_run(
         several => {
             let names: Vec<&str> = several.iter().map(|candidate| candidate.name).collect();
             let message = format!("task \"{name}\" is in several Pipelines: {}", names.join(", "));
-            return Err(Error::request("task", "invalid/ambiguous", message)
+            return Err(Error::request("task", codes::INVALID_AMBIGUOUS, message)
                 .hint(request.front.choose("Pipeline", names[0])));
         }
     };
@@ -128,12 +129,12 @@ fn not_found(bundle: &Bundle, kind: &str, name: &str) -> Error {
     let field = if kind == "Pipeline" { "pipeline" } else { "task" };
     if bundle.documents.is_empty() {
         let message = format!("the namespace contains no {kind} \"{name}\"");
-        return Error::request(field, "invalid/no-such-document", message).hint(
+        return Error::request(field, codes::INVALID_NO_SUCH_DOCUMENT, message).hint(
             "store it with `kubectl apply -f FILE`, or run it from a file with `tenon run -f FILE`",
         );
     }
     let message = format!("no {kind} \"{name}\" in the files");
-    let error = Error::request(field, "invalid/no-such-document", message);
+    let error = Error::request(field, codes::INVALID_NO_SUCH_DOCUMENT, message);
     let known: Vec<&str> = names.iter().map(String::as_str).collect();
     match did_you_mean(name, &known) {
         Some(help) => error.hint(help),

@@ -7,6 +7,7 @@ use tenon_engine::cluster_run::ConversionError;
 use super::error::{Error, Result};
 use super::workspaces::copy_directories;
 use super::{RequestNotice, RunRequest};
+use crate::codes;
 
 /// Marks the run for execution on a Kubernetes cluster, if required. Returns an error if the run
 /// cannot be executed there. Tekton's own restrictions are checked by the engine.
@@ -24,7 +25,7 @@ pub(super) fn mark_for_cluster(
     }
     copy_directories(&mut submission.run);
     if let Err(ConversionError::Impossible(why)) = submission.as_one_object() {
-        return Err(Error::request("backend", "invalid/for-cluster", why));
+        return Err(Error::request("backend", codes::INVALID_FOR_CLUSTER, why));
     }
     for name in submission.service_accounts.keys() {
         remark(RequestNotice::Note(format!(

@@ -15,6 +15,7 @@ use tenon_tekton::v1::{ParamSpec, PipelineRun, TaskRun, TimeoutFields};
 
 use super::error::{Error, Result};
 use super::{PreparedRun, RequestOrigin, RunRequest, RunSeed, params, workspaces};
+use crate::codes;
 use crate::materials::RunMaterials;
 
 /// Creates the submissions of the selected run objects, in the same order.
@@ -27,7 +28,7 @@ pub(super) fn create_submissions(
     let timeout = match &request.timeout {
         Some(text) => Some(GoDuration::parse_with_days(text).map_err(|message| {
             let message = format!("{}: {message}", request.front.timeout(text));
-            Error::request("timeout", "invalid/timeout", message)
+            Error::request("timeout", codes::INVALID_TIMEOUT, message)
                 .hint(request.front.timeout_example())
         })?),
         None => None,

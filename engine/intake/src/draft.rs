@@ -28,6 +28,7 @@ use super::{
     FetchedReference, FetchedReferencesByKey, PreparedRun, RequestNotice, RunRequest, RunSeed,
     SecretAccess, StoredObjects, prepare_with,
 };
+use crate::codes;
 
 /// A request to start runs, together with the remote Tasks and Pipelines that were fetched for it
 /// so far.
@@ -116,8 +117,12 @@ impl RequestDraft {
         for run in &mut runs {
             if run.submission.delegated && !secret_access.is_all() {
                 let message = "the run of a fork could read all Secrets of a Kubernetes cluster";
-                return Err(Error::request("backend", "invalid/for-cluster", message.to_owned())
-                    .hint("allow this with tenon repos add URL --allow-fork-secret '*'"));
+                return Err(Error::request(
+                    "backend",
+                    codes::INVALID_FOR_CLUSTER,
+                    message.to_owned(),
+                )
+                .hint("allow this with tenon repos add URL --allow-fork-secret '*'"));
             }
             run.materials.secret_access.clone_from(secret_access);
         }

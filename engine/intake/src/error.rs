@@ -1,7 +1,9 @@
 //! The errors of this crate.
 
-use tenon_tekton::budget::{self, Exceeded};
+use tenon_tekton::budget::Exceeded;
 use tenon_tekton::load::Diagnostic;
+
+use crate::codes;
 
 /// The result type of functions that process a request to start runs.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -35,7 +37,7 @@ pub enum Error {
 
 impl From<Exceeded> for Error {
     fn from(exceeded: Exceeded) -> Error {
-        Error::request("manifest", budget::ERROR_CODE, exceeded.to_string())
+        Error::request("manifest", codes::TOO_LARGE_EXPANSION, exceeded.to_string())
     }
 }
 
@@ -54,10 +56,10 @@ impl Error {
     /// Returns the code of the error. The code of an error never changes, so scripts can use it.
     pub fn code(&self) -> &'static str {
         match self {
-            Error::Documents(_) => "invalid/manifest",
-            Error::NothingToRun => "invalid/nothing-to-run",
+            Error::Documents(_) => codes::INVALID_MANIFEST,
+            Error::NothingToRun => codes::INVALID_NOTHING_TO_RUN,
             Error::Request { code, .. } => code,
-            Error::Internal(_) => "internal/intake",
+            Error::Internal(_) => codes::INTERNAL_INTAKE,
         }
     }
 }

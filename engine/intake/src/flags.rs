@@ -7,6 +7,7 @@ use tenon_tekton::settings::{Defaults, IGNORED_SETTINGS};
 
 use super::RequestOrigin;
 use super::error::{Error, Result};
+use crate::codes;
 
 /// The exclusive upper bound that Tekton enforces for `max-result-size`, in bytes.
 const RESULT_SIZE_LIMIT: u32 = 1_572_864;
@@ -29,7 +30,7 @@ pub fn parse<'a>(
     let mut defaults = to_value(serde_json::to_value(Defaults::default()));
     let flag_error = |problem: String| {
         let message = format!("{}: {problem}", front.feature_flag());
-        Error::request("featureFlags", "invalid/feature-flag", message)
+        Error::request("featureFlags", codes::INVALID_FEATURE_FLAG, message)
     };
     let mut compresses = false;
     for (name, text) in changes {

@@ -189,7 +189,7 @@ fn prepare_documents(
         let namespace = run_namespace.filter(|it| !it.is_empty()).unwrap_or(&request.namespace);
         stored::add_named(request, namespace, &mut input.bundle, shelf)?;
         stored::add_referred(request, answers, namespace, &mut input.bundle, shelf)?;
-        warnings.retain(|warning| warning.code != references::MISSING);
+        warnings.retain(|warning| warning.code != codes::REFERENCE_MISSING);
         warnings.extend(references::check(&input.bundle));
     }
     warnings.extend(missing_objects::check(&input.bundle));

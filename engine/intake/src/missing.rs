@@ -8,6 +8,7 @@ use super::error::{Error, Result};
 use super::unused::{pipeline_of, task_of};
 use super::workspace_hints::suggest_sources;
 use super::{PreparedRun, RunRequest, unasked};
+use crate::codes;
 
 /// Returns an error if required params or workspaces have no value. The error lists all of them.
 pub(super) fn check(request: &RunRequest, prepared: &PreparedRun) -> Result<()> {
@@ -49,5 +50,5 @@ pub(super) fn check(request: &RunRequest, prepared: &PreparedRun) -> Result<()> 
         (None, Some(name)) => suggest_sources(name),
         (None, None) => "`tenon list` with the same files shows their descriptions".to_owned(),
     };
-    Err(Error::request("params", "invalid/missing", message).hint(hint))
+    Err(Error::request("params", codes::INVALID_MISSING, message).hint(hint))
 }

@@ -8,6 +8,7 @@ use tenon_tekton::v1::{Param, ParamSpec, ParamValue};
 
 use super::error::{Error, Result};
 use super::{RequestOrigin, RunRequest};
+use crate::codes;
 
 /// Adds the request's params to a run, replacing any with the same name. `declared` is `None` for
 /// an embedded Pipeline or Task, which also accepts undeclared params.
@@ -79,7 +80,7 @@ pub(super) fn parse_value(
 }
 
 fn param_error(message: String) -> Error {
-    Error::request("params", "invalid/param", message)
+    Error::request("params", codes::INVALID_PARAM, message)
 }
 
 fn json_array(text: &str) -> Option<ParamValue> {

@@ -23,6 +23,7 @@ use tenon_tekton::v1::{
 use super::error::{Error, Result};
 use super::unused::mentions;
 use super::{RequestOrigin, RunRequest, params};
+use crate::codes;
 
 /// The default status assumed for the other tasks of a Pipeline when only one task is run.
 const DEFAULT_STATUS: &str = "Succeeded";
@@ -197,7 +198,7 @@ impl TaskInPipeline<'_> {
             task.name,
             flags.join(" ")
         );
-        Error::request("params", "invalid/missing", message)
+        Error::request("params", codes::INVALID_MISSING, message)
             .hint(format!("omit --task to run all tasks of {} {:?}", self.kind, self.name))
     }
 }
@@ -297,7 +298,7 @@ fn no_combination_error(task: &str, matrix: &Matrix, selected: &SelectedValues) 
     });
     let known = known.collect::<Vec<_>>().join("; ");
     let message = format!("the matrix of task {task:?} has no combination with {wanted}");
-    Error::request("params", "invalid/param", message).hint(known)
+    Error::request("params", codes::INVALID_PARAM, message).hint(known)
 }
 
 /// The results and statuses of other tasks that a task refers to. The other tasks do not run, so

@@ -20,6 +20,7 @@ use tenon_tekton::v1::WorkspaceBinding;
 
 use super::error::{Error, Result};
 use super::{RequestOrigin, RunRequest};
+use crate::codes;
 
 const EMPTY_DIR: &str = "emptyDir";
 pub(super) const CONFIG_MAP: &str = "configmap:";
@@ -87,7 +88,7 @@ pub fn rebind(
             workspaces.iter_mut().find(|existing| existing.name == *name).ok_or_else(|| {
                 let message =
                     format!("{}: the run has no such workspace", front.workspace(name, source));
-                Error::request("workspaces", "invalid/workspace", message)
+                Error::request("workspaces", codes::INVALID_WORKSPACE, message)
                     .hint(format!("available workspaces: {}", names.join(", ")))
             })?;
         *existing = binding;
@@ -133,7 +134,7 @@ fn check_directories_in_files(request: &RunRequest, workspaces: &[WorkspaceBindi
         if !is_inherited && !is_replaced {
             let message =
                 format!("workspace {:?}: a file cannot select a local directory", binding.name);
-            return Err(Error::request("workspaces", "invalid/workspace", message)
+            return Err(Error::request("workspaces", codes::INVALID_WORKSPACE, message)
                 .hint("bind the directory with -w NAME=DIR"));
         }
     }
@@ -208,7 +209,7 @@ fn directory_error(front: RequestOrigin, name: &str, source: &str) -> Error {
         "{}: runs of a cluster cannot use a local directory",
         front.workspace(name, source)
     );
-    Error::request("workspaces", "invalid/workspace", message)
+    Error::request("workspaces", codes::INVALID_WORKSPACE, message)
         .hint(
             "use emptyDir, claim, claim:NAME, configmap:NAME, secret:NAME or a volumeClaimTemplate; to upload a directory, use \
              `tenon run --server URL -w NAME=DIR`",
@@ -223,7 +224,7 @@ fn parse(
 ) -> Result<WorkspaceBinding> {
     let option = front.workspace(name, source);
     let workspace_error = |message: String| {
-        Error::request("workspaces", "invalid/workspace", format!("{option}: {message}"))
+        Error::request("workspaces", codes::INVALID_WORKSPACE, format!("{option}: {message}"))
     };
     if name.is_empty() || source.is_empty() {
         return Err(workspace_error("a workspace needs a name and a source".to_owned()));

@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 use super::{
     Decision, ExecutorCall, ExecutorResponse, ExecutorState, ExecutorStep, MAX_STATE_BYTES, Phase,
 };
-use crate::Time;
 use crate::taskrun::{TaskRunOutcome, TaskRunOutcomeKind};
 use crate::work::StopReason;
+use crate::{Time, codes};
 
 /// The number of consecutive executor failures after which an attempt is given up. With the backoff
 /// between calls, reaching this limit takes several hours.
@@ -236,7 +236,7 @@ impl CustomAttempt {
             let message = format!(
                 "executor {executor} has failed {MAX_CONSECUTIVE_FAILURES} times in a row: {why}"
             );
-            let reason = "infra/executor".to_owned();
+            let reason = codes::INFRA_EXECUTOR.to_owned();
             self.verdict =
                 Some(TaskRunOutcome { kind: TaskRunOutcomeKind::Infra, reason, message });
             self.kill(now);

@@ -20,7 +20,7 @@ use crate::rerun::KeptTaskRun;
 use crate::run::{Run, is_pipeline};
 use crate::taskrun::{TaskRunOutcome, TaskRunOutcomeKind, condition};
 use crate::work::{StopReason, Work};
-use crate::{AttemptId, Time};
+use crate::{AttemptId, Time, codes};
 
 impl Run {
     pub(super) fn start_custom_run(
@@ -367,7 +367,7 @@ impl Run {
     /// Ends all CustomRuns as infrastructure failures, because no coordinator will continue the
     /// run.
     pub(crate) fn abandon_custom_runs(&mut self, now: Time, log: &mut EventBuffer, message: &str) {
-        let (kind, reason) = (TaskRunOutcomeKind::Infra, "infra/abandoned".to_owned());
+        let (kind, reason) = (TaskRunOutcomeKind::Infra, codes::INFRA_ABANDONED.to_owned());
         let verdict = TaskRunOutcome { kind, reason, message: message.to_owned() };
         for index in 0..self.custom_runs.len() {
             let CustomRunState { level, ref end, .. } = self.custom_runs[index];

@@ -10,7 +10,6 @@ use tenon_tekton::v1::{ParamValue, TaskRunResult};
 
 use super::skip::SkipReason;
 use super::state::{Child, PipelineState, PipelineTaskState, TaskFinish};
-use crate::Time;
 use crate::command::CancelMode;
 use crate::custom::CustomRunState;
 use crate::event::Status;
@@ -18,6 +17,7 @@ use crate::event_buffer::EventBuffer;
 use crate::outcome::RunOutcome;
 use crate::run::{ChildPipelineRun, Run};
 use crate::taskrun::{TaskRunOutcomeKind, TaskRunState};
+use crate::{Time, codes};
 
 /// The status of a Kubernetes condition: whether the condition is true, false or not known yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -332,10 +332,10 @@ impl Run {
     /// crashed.
     pub(crate) fn abandon_pipeline(&mut self, now: Time, log: &mut EventBuffer, message: &str) {
         if let Some(pipeline) = &mut self.pipeline {
-            let reason = "infra/abandoned".to_owned();
+            let reason = codes::INFRA_ABANDONED.to_owned();
             pipeline.end = Some((ConditionStatus::False, reason, message.to_owned()));
         }
-        self.push_skip_events(now, log, Some("infra/abandoned"));
+        self.push_skip_events(now, log, Some(codes::INFRA_ABANDONED));
     }
 }
 

@@ -8,10 +8,9 @@ use tenon_tekton::v1::{
 
 use super::skip::SkipReason;
 use super::state::{Child, PipelineState, PipelineTaskState};
-use crate::Time;
-use crate::rerun::KEPT;
 use crate::run::Run;
 use crate::taskrun::condition;
+use crate::{Time, codes};
 
 impl Run {
     /// Returns the PipelineRun with its current status.
@@ -116,14 +115,14 @@ fn restore_statuses(pipeline: &PipelineState, task: &str, when: &mut [WhenExpres
 
 /// Builds `status.skippedTasks`. As in Tekton, a `finally` task's `when` expressions are only
 /// included if they caused the skip. Tasks reused from an earlier run are listed with the reason
-/// [`KEPT`].
+/// `rerun/kept`.
 fn skipped_tasks(pipeline: &PipelineState) -> Vec<SkippedTask> {
     let skipped = pipeline.tasks.iter().enumerate();
     skipped
         .filter_map(|(index, state)| {
             let reason = match (state.skip, &state.kept) {
                 (Some(skip), _) => skip.as_str(),
-                (None, Some(_)) => KEPT,
+                (None, Some(_)) => codes::RERUN_KEPT,
                 (None, None) => return None,
             };
             let shows_when = index < pipeline.dag_len || state.skip == Some(SkipReason::When);

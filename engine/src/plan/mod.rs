@@ -27,7 +27,7 @@ use std::sync::Arc;
 use tenon_tekton::pod::HostPermission;
 
 use crate::work::{Requirements, Usage};
-use crate::{AttemptId, Time};
+use crate::{AttemptId, Time, codes};
 
 pub use affinity::{Expression, Preference, Term, preferences, required_terms};
 pub use board::{FILE_AFFINITY_MS, RESERVATION_DELAY_MS, Scheduler};
@@ -207,8 +207,8 @@ impl WaitExplanation {
     pub fn reason(&self) -> String {
         match (&self.quota, self.could_fit) {
             (Some(quota), _) => quota.resource.wait_reason().to_owned(),
-            (None, true) => "infra/no-room".to_owned(),
-            (None, false) => "infra/no-agent".to_owned(),
+            (None, true) => codes::INFRA_NO_ROOM.to_owned(),
+            (None, false) => codes::INFRA_NO_AGENT.to_owned(),
         }
     }
 }

@@ -1,7 +1,6 @@
 //! The use of the cache of task results ([`crate::task_cache`]) by the tasks of a run.
 
 use super::Run;
-use crate::Time;
 use crate::claims::Files;
 use crate::event_buffer::EventBuffer;
 use crate::report::{Outcome, Report, WorkspaceUse};
@@ -9,6 +8,7 @@ use crate::task_cache::attempt_state::LookupState;
 use crate::task_cache::recipe::TaskFingerprint;
 use crate::task_cache::{CacheChange, CachedResult, LookupResult, Snapshot};
 use crate::taskrun::{AttemptChange, Context, TaskRunState};
+use crate::{Time, codes};
 
 impl Run {
     /// Calls `change` with the TaskRun that has this index.
@@ -85,7 +85,7 @@ impl Run {
                 _ => Some("the agent reported a cached result, but there is none".to_owned()),
             };
             if let Some(message) = message {
-                *outcome = Outcome::Infra { reason: "infra/cache".to_owned(), message };
+                *outcome = Outcome::Infra { reason: codes::INFRA_CACHE.to_owned(), message };
             }
             return;
         }

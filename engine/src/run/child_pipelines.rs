@@ -19,7 +19,6 @@ use tenon_tekton::v1::{Pipeline, PipelineRun, PipelineTask, Task, WorkspaceBindi
 use super::Run;
 use super::resolve::{resolve, resolve_pipeline};
 use super::submit::{label_with_pipeline, new_pipeline_state};
-use crate::Time;
 use crate::command::CancelMode;
 use crate::event::{Event, Kind, Status};
 use crate::event_buffer::{EventBuffer, non_empty};
@@ -28,6 +27,7 @@ use crate::pipeline::{Child, ConditionStatus, PipelineState};
 use crate::resolved::MAX_PIPELINE_DEPTH;
 use crate::taskrun::TaskRunOutcomeKind;
 use crate::work::StopReason;
+use crate::{Time, codes};
 
 /// Tekton's label with the name of the Pipeline that a PipelineRun executes.
 const PIPELINE: &str = "tekton.dev/pipeline";
@@ -395,10 +395,10 @@ impl Run {
         for level in self.active_child_levels().into_iter().rev() {
             self.with_selected(level, |run| {
                 if let Some(pipeline) = &mut run.pipeline {
-                    let reason = "infra/abandoned".to_owned();
+                    let reason = codes::INFRA_ABANDONED.to_owned();
                     pipeline.end = Some((ConditionStatus::False, reason, message.to_owned()));
                 }
-                run.push_skip_events(now, log, Some("infra/abandoned"));
+                run.push_skip_events(now, log, Some(codes::INFRA_ABANDONED));
                 run.end_pipeline(now, log, false);
             });
         }

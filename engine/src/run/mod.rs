@@ -41,7 +41,7 @@ use crate::taskrun::{
     AttemptChange, AttemptPhase, Context, TaskRunOutcomeKind, TaskRunState, WrittenClaims,
 };
 use crate::work::{StopReason, Usage};
-use crate::{AttemptId, Report, Rerun, RunId, Time};
+use crate::{AttemptId, Report, Rerun, RunId, Time, codes};
 
 /// The parts of a submission that the engine still needs after the run has started.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -368,7 +368,7 @@ impl Run {
         }
         let outcome = RunOutcome {
             status: Status::InfraFailed,
-            reason: "infra/abandoned".to_owned(),
+            reason: codes::INFRA_ABANDONED.to_owned(),
             message: message.to_owned(),
             rejected: false,
             timed_out: false,

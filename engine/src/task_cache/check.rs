@@ -7,13 +7,7 @@ use tenon_tekton::load::{Diagnostic, Document, Severity};
 use tenon_tekton::v1::{PipelineSpec, TaskSpec};
 
 use super::recipe::{CACHE, MODE, OFF, REFRESH, check_spec};
-use crate::artifacts;
-
-/// The code of warnings about cache annotations with an invalid value.
-const INVALID_ANNOTATION: &str = "cache/annotation";
-/// The code of warnings about tasks for which the cache is enabled, but whose results cannot be
-/// cached.
-const UNKNOWN_CONTENT: &str = "cache/unknown-content";
+use crate::{artifacts, codes};
 
 /// Returns warnings about cache and artifact annotations that are wrong or have no effect.
 pub fn check(documents: &[Document]) -> Vec<Diagnostic> {
@@ -83,7 +77,7 @@ fn check_task(
                 "the annotation {key} has the invalid value {said:?}: use {one:?} or {other:?}"
             );
             add_warning((
-                INVALID_ANNOTATION,
+                codes::CACHE_ANNOTATION,
                 message,
                 format!("{before}metadata.annotations[{key}]"),
             ));
@@ -93,11 +87,11 @@ fn check_task(
     if let Some(Err(why)) = annotations.get(key).map(|text| artifacts::parse(text)) {
         let message = format!("the annotation {key} is invalid, so no artifacts are saved: {why}");
         let path = format!("{before}metadata.annotations[{key}]");
-        add_warning(("artifacts/annotation", message, path));
+        add_warning((codes::ARTIFACTS_ANNOTATION, message, path));
     }
     let is_cached = annotations.get(CACHE).is_some_and(|said| said.trim() == "true");
     if let Some(why) = spec.filter(|_| is_cached).and_then(|it| check_spec(it, annotations).err()) {
         let message = format!("the result of this task cannot be cached: {why}");
-        add_warning((UNKNOWN_CONTENT, message, at.to_owned()));
+        add_warning((codes::CACHE_UNKNOWN_CONTENT, message, at.to_owned()));
     }
 }

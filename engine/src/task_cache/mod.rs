@@ -36,9 +36,6 @@ use recipe::TaskFingerprint;
 /// cached, because only the run that wrote them can restore the masked text.
 pub const HIDDEN_SECRET_MARK: char = '\u{F7E0}';
 
-/// The reason in the `task-queued` event of a task that waits until an identical task has ended.
-pub const IDENTICAL_TASK: &str = "cache/equal-task";
-
 /// Identifies a TaskRun by the ID of its run and its index in the run.
 type TaskRunIndex = (RunId, usize);
 

@@ -5,15 +5,14 @@ use std::collections::BTreeMap;
 use tenon_tekton::pod::Pod;
 
 use super::{AttemptChange, Context, TaskRunOutcome, TaskRunOutcomeKind, TaskRunState, verdict};
-use crate::Time;
 use crate::event::Kind;
 use crate::report::StepEnd;
 use crate::task_cache::attempt_state::{AttemptCacheState, LookupState};
 use crate::task_cache::recipe::{CACHE, MODE, OFF, REFRESH, TaskFingerprint};
 use crate::task_cache::{
-    CacheStatus, CacheUse, CachedResult, HIDDEN_SECRET_MARK, IDENTICAL_TASK, MAX_RESULT_BYTES,
-    image_digest,
+    CacheStatus, CacheUse, CachedResult, HIDDEN_SECRET_MARK, MAX_RESULT_BYTES, image_digest,
 };
+use crate::{Time, codes};
 
 /// The annotation of a TaskRun that shows whether it used the cache of task results.
 const STATUS: &str = "tenon.dev/cache-status";
@@ -43,7 +42,7 @@ impl TaskRunState {
             return;
         }
         let mut event = self.task_event(ctx.header, Kind::TaskQueued, ctx.now);
-        event.reason = Some(IDENTICAL_TASK.to_owned());
+        event.reason = Some(codes::CACHE_EQUAL_TASK.to_owned());
         event.message = Some(awaited);
         ctx.log.push(ctx.header, event);
     }

@@ -14,7 +14,7 @@ use crate::event::{Kind, Status};
 use crate::plan::{preferences, required_terms, tolerations};
 use crate::report::{Ending, Outcome};
 use crate::work::{Requirements, StopReason};
-use crate::{RunId, Time};
+use crate::{RunId, Time, codes};
 
 /// Returns how a TaskRun ends if it was stopped for this reason.
 pub(super) fn stopped_verdict_kind(reason: StopReason) -> TaskRunOutcomeKind {
@@ -120,7 +120,7 @@ impl TaskRunState {
         }
         let verdict = TaskRunOutcome {
             kind: TaskRunOutcomeKind::Infra,
-            reason: "infra/abandoned".to_owned(),
+            reason: codes::INFRA_ABANDONED.to_owned(),
             message: message.to_owned(),
         };
         self.conclude(ctx, ctx.now, verdict)
@@ -155,7 +155,7 @@ impl TaskRunState {
                 return self.handle_infrastructure_failure(
                     ctx,
                     time,
-                    "infra/stopped",
+                    codes::INFRA_STOPPED,
                     "the agent stopped the attempt",
                 );
             }

@@ -12,4 +12,5 @@ pub const BLOBS_NO_SPACE: &str = "blobs/no-space"; // The disk filled up while c
 pub const BLOBS_NO_SUCH_PATH: &str = "blobs/no-such-path"; // The snapshot does not contain the path.
 pub const BLOBS_REMOTE: &str = "blobs/remote"; // A request to the remote chunk store failed.
 pub const BLOBS_TOO_DEEP: &str = "blobs/too-deep"; // The directory has too many levels to be saved.
+pub const BLOBS_TOO_LARGE: &str = "blobs/too-large"; // The snapshot has too many files, or their names are too long.
 pub const BLOBS_UNFINISHED_RESTORE: &str = "blobs/unfinished-restore"; // The directory is incomplete after an interrupted restore.

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::ChunkId;
+use crate::{ChunkId, codes};
 
 /// An error from storing chunks, or from saving or restoring a directory.
 #[derive(Debug, thiserror::Error)]
@@ -114,20 +114,20 @@ impl Error {
     /// Returns the stable identifier of this kind of error.
     pub fn code(&self) -> &'static str {
         match self {
-            Error::Locked { .. } => "blobs/locked",
-            Error::NoSpace { .. } => "blobs/no-space",
-            Error::Io { .. } => "blobs/io",
-            Error::Failed { .. } => "blobs/failed",
-            Error::Missing { .. } => "blobs/missing-chunk",
-            Error::Damaged { .. } => "blobs/damaged-chunk",
-            Error::Manifest { .. } => "blobs/bad-manifest",
-            Error::Unfinished { .. } => "blobs/unfinished-restore",
-            Error::TooDeep { .. } => "blobs/too-deep",
-            Error::TooLarge { .. } => "blobs/too-large",
-            Error::NoSuchPath { .. } => "blobs/no-such-path",
-            Error::Address { .. } => "blobs/address",
-            Error::Remote { .. } => "blobs/remote",
-            Error::Cancelled => "blobs/cancelled",
+            Error::Locked { .. } => codes::BLOBS_LOCKED,
+            Error::NoSpace { .. } => codes::BLOBS_NO_SPACE,
+            Error::Io { .. } => codes::BLOBS_IO,
+            Error::Failed { .. } => codes::BLOBS_FAILED,
+            Error::Missing { .. } => codes::BLOBS_MISSING_CHUNK,
+            Error::Damaged { .. } => codes::BLOBS_DAMAGED_CHUNK,
+            Error::Manifest { .. } => codes::BLOBS_BAD_MANIFEST,
+            Error::Unfinished { .. } => codes::BLOBS_UNFINISHED_RESTORE,
+            Error::TooDeep { .. } => codes::BLOBS_TOO_DEEP,
+            Error::TooLarge { .. } => codes::BLOBS_TOO_LARGE,
+            Error::NoSuchPath { .. } => codes::BLOBS_NO_SUCH_PATH,
+            Error::Address { .. } => codes::BLOBS_ADDRESS,
+            Error::Remote { .. } => codes::BLOBS_REMOTE,
+            Error::Cancelled => codes::BLOBS_CANCELLED,
         }
     }
 

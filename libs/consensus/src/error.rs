@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::NodeId;
+use crate::{NodeId, codes};
 
 /// An error after which this node cannot continue. The node must be stopped, and an operator must
 /// correct the problem.
@@ -55,11 +55,11 @@ impl Error {
     pub fn code(&self) -> &'static str {
         match self {
             Error::Journal(error) => error.code(),
-            Error::Damaged { .. } => "consensus/damaged",
-            Error::Exists { .. } => "consensus/exists",
-            Error::Apart { .. } => "consensus/apart",
-            Error::Invalid(_) => "consensus/invalid",
-            Error::Unreadable(_) => "consensus/unreadable",
+            Error::Damaged { .. } => codes::CONSENSUS_DAMAGED,
+            Error::Exists { .. } => codes::CONSENSUS_EXISTS,
+            Error::Apart { .. } => codes::CONSENSUS_APART,
+            Error::Invalid(_) => codes::CONSENSUS_INVALID,
+            Error::Unreadable(_) => codes::CONSENSUS_UNREADABLE,
         }
     }
 }
@@ -108,14 +108,14 @@ impl ProposalError {
     /// Returns the stable error code for programs.
     pub fn code(&self) -> &'static str {
         match self {
-            ProposalError::NoLeader => "consensus/no-leader",
-            ProposalError::NotLeader { .. } => "consensus/not-leader",
-            ProposalError::NotReady => "consensus/not-ready",
-            ProposalError::TooMuchUncommitted => "consensus/too-much-uncommitted",
-            ProposalError::Transferring => "consensus/transferring",
-            ProposalError::TooLarge { .. } => "consensus/too-large",
-            ProposalError::ChangePending => "consensus/change-pending",
-            ProposalError::InvalidChange(_) => "consensus/invalid-change",
+            ProposalError::NoLeader => codes::CONSENSUS_NO_LEADER,
+            ProposalError::NotLeader { .. } => codes::CONSENSUS_NOT_LEADER,
+            ProposalError::NotReady => codes::CONSENSUS_NOT_READY,
+            ProposalError::TooMuchUncommitted => codes::CONSENSUS_TOO_MUCH_UNCOMMITTED,
+            ProposalError::Transferring => codes::CONSENSUS_TRANSFERRING,
+            ProposalError::TooLarge { .. } => codes::CONSENSUS_TOO_LARGE,
+            ProposalError::ChangePending => codes::CONSENSUS_CHANGE_PENDING,
+            ProposalError::InvalidChange(_) => codes::CONSENSUS_INVALID_CHANGE,
         }
     }
 }
@@ -183,14 +183,14 @@ impl MessageError {
     /// Returns the stable error code for programs.
     pub fn code(&self) -> &'static str {
         match self {
-            MessageError::TooLarge { .. } => "consensus/message-too-large",
-            MessageError::Malformed(_) => "consensus/message-malformed",
-            MessageError::Misdirected { .. } => "consensus/message-misdirected",
-            MessageError::Forged { .. } => "consensus/message-forged",
-            MessageError::Stranger { .. } => "consensus/message-from-stranger",
-            MessageError::Impossible(_) => "consensus/message-impossible",
-            MessageError::Forgotten { .. } => "consensus/forgotten",
-            MessageError::Installing => "consensus/installing",
+            MessageError::TooLarge { .. } => codes::CONSENSUS_MESSAGE_TOO_LARGE,
+            MessageError::Malformed(_) => codes::CONSENSUS_MESSAGE_MALFORMED,
+            MessageError::Misdirected { .. } => codes::CONSENSUS_MESSAGE_MISDIRECTED,
+            MessageError::Forged { .. } => codes::CONSENSUS_MESSAGE_FORGED,
+            MessageError::Stranger { .. } => codes::CONSENSUS_MESSAGE_FROM_STRANGER,
+            MessageError::Impossible(_) => codes::CONSENSUS_MESSAGE_IMPOSSIBLE,
+            MessageError::Forgotten { .. } => codes::CONSENSUS_FORGOTTEN,
+            MessageError::Installing => codes::CONSENSUS_INSTALLING,
         }
     }
 }

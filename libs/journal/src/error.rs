@@ -3,6 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::codes;
+
 /// An error that occurred while a journal was opened, read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -72,13 +74,13 @@ impl Error {
     /// Returns the stable identifier of this kind of error.
     pub fn code(&self) -> &'static str {
         match self {
-            Error::Locked { .. } => "journal/locked",
-            Error::Damaged { .. } => "journal/damaged",
-            Error::NoSpace { .. } => "journal/no-space",
-            Error::Io { .. } => "journal/io",
-            Error::Failed { .. } => "journal/failed",
-            Error::Gone { .. } => "journal/gone",
-            Error::TooLarge { .. } => "journal/too-large",
+            Error::Locked { .. } => codes::JOURNAL_LOCKED,
+            Error::Damaged { .. } => codes::JOURNAL_DAMAGED,
+            Error::NoSpace { .. } => codes::JOURNAL_NO_SPACE,
+            Error::Io { .. } => codes::JOURNAL_IO,
+            Error::Failed { .. } => codes::JOURNAL_FAILED,
+            Error::Gone { .. } => codes::JOURNAL_GONE,
+            Error::TooLarge { .. } => codes::JOURNAL_TOO_LARGE,
         }
     }
 

@@ -22,6 +22,8 @@ use std::io;
 
 use zstd::bulk::{Compressor, Decompressor};
 
+use crate::codes;
+
 pub use dropped::{Dropped, format_size};
 pub use sum::{ChunkSummary, is_log_command};
 
@@ -79,8 +81,8 @@ impl OutputError {
     /// Returns the stable identifier of this kind of error.
     pub fn code(&self) -> &'static str {
         match self {
-            OutputError::TooLarge(_) => "output/too-large",
-            OutputError::Damaged(_) => "output/damaged",
+            OutputError::TooLarge(_) => codes::OUTPUT_TOO_LARGE,
+            OutputError::Damaged(_) => codes::OUTPUT_DAMAGED,
         }
     }
 }

@@ -4,6 +4,8 @@
 //! Tenon only downloads manifests and blobs. The crate `oci-client` supports more features, but
 //! would add 21 dependencies.
 
+#![forbid(unsafe_code)]
+
 mod image;
 mod session;
 

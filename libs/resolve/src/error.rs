@@ -5,7 +5,7 @@ use std::time::Duration;
 use tenon_webclient::download;
 
 use crate::fetch::sha256;
-use crate::{Reference, redact};
+use crate::{Reference, codes, redact};
 
 /// The result type of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -91,13 +91,13 @@ impl Error {
     /// The error code, which never changes.
     pub fn code(&self) -> &'static str {
         match self.kind {
-            ErrorKind::Invalid => "resolve/params",
-            ErrorKind::Missing => "resolve/not-found",
-            ErrorKind::Denied => "resolve/denied",
-            ErrorKind::Unreachable => "resolve/unreachable",
-            ErrorKind::Unusable => "resolve/unusable",
-            ErrorKind::Offline => "resolve/offline",
-            ErrorKind::Off => "resolve/off",
+            ErrorKind::Invalid => codes::RESOLVE_PARAMS,
+            ErrorKind::Missing => codes::RESOLVE_NOT_FOUND,
+            ErrorKind::Denied => codes::RESOLVE_DENIED,
+            ErrorKind::Unreachable => codes::RESOLVE_UNREACHABLE,
+            ErrorKind::Unusable => codes::RESOLVE_UNUSABLE,
+            ErrorKind::Offline => codes::RESOLVE_OFFLINE,
+            ErrorKind::Off => codes::RESOLVE_OFF,
         }
     }
 }

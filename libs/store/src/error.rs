@@ -3,6 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
+use crate::codes;
+
 /// An error that occurred while a store was opened, read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -56,11 +58,11 @@ impl Error {
     /// Returns the stable identifier of this kind of error.
     pub fn code(&self) -> &'static str {
         match self {
-            Error::Locked { .. } => "store/locked",
-            Error::Damaged { .. } => "store/damaged",
-            Error::NoSpace { .. } => "store/no-space",
-            Error::Io { .. } => "store/io",
-            Error::Failed { .. } => "store/failed",
+            Error::Locked { .. } => codes::STORE_LOCKED,
+            Error::Damaged { .. } => codes::STORE_DAMAGED,
+            Error::NoSpace { .. } => codes::STORE_NO_SPACE,
+            Error::Io { .. } => codes::STORE_IO,
+            Error::Failed { .. } => codes::STORE_FAILED,
         }
     }
 }

@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use crate::codes;
+
 /// A result with the error type of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -54,14 +56,14 @@ impl Error {
     /// Returns the stable error code for programs, such as `invalid/token`.
     pub fn code(&self) -> &'static str {
         match self {
-            Error::Token(_) => "invalid/token",
-            Error::Certificate(_) => "invalid/certificate",
-            Error::Request(_) => "invalid/certificate-request",
-            Error::Key(_) => "invalid/private-key",
-            Error::Name(_) => "invalid/agent-name",
-            Error::Random => "internal/random",
-            Error::Reset { .. } => "invalid/admin-reset",
-            Error::Io { .. } => "state/io",
+            Error::Token(_) => codes::INVALID_TOKEN,
+            Error::Certificate(_) => codes::INVALID_CERTIFICATE,
+            Error::Request(_) => codes::INVALID_CERTIFICATE_REQUEST,
+            Error::Key(_) => codes::INVALID_PRIVATE_KEY,
+            Error::Name(_) => codes::INVALID_AGENT_NAME,
+            Error::Random => codes::INTERNAL_RANDOM,
+            Error::Reset { .. } => codes::INVALID_ADMIN_RESET,
+            Error::Io { .. } => codes::STATE_IO,
         }
     }
 }

@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Millis;
 use crate::api_token::ApiToken;
 use crate::certificate::Subject;
 use crate::people::{PendingLogin, PeopleChange, Person};
 use crate::pools::{PoolChange, Pools, is_pool_serial};
 use crate::role::Role;
 use crate::token::SecretHash;
+use crate::{Millis, codes};
 
 /// How long expired and used tokens are retained, in milliseconds. Keeping them lets error messages
 /// explain why a token is invalid.
@@ -264,19 +264,19 @@ impl ChangeError {
     /// Returns the stable error code for programs, such as `denied/token`.
     pub fn code(self) -> &'static str {
         match self {
-            ChangeError::Founded => "conflict/authority",
-            ChangeError::UnknownToken => "denied/token",
-            ChangeError::UnknownPerson => "unauthenticated/person",
-            ChangeError::PersonNameTaken => "conflict/person-name",
-            ChangeError::UnknownLogin => "not-found/login",
-            ChangeError::Expired => "denied/expired",
-            ChangeError::Used => "denied/used",
-            ChangeError::Purpose(_) => "denied/token-purpose",
-            ChangeError::OtherName => "denied/agent-name",
-            ChangeError::NameTaken => "conflict/agent-name",
-            ChangeError::PoolFull => "denied/pool-full",
-            ChangeError::Revoked => "denied/revoked",
-            ChangeError::UnknownAgent => "not-found/agent",
+            ChangeError::Founded => codes::CONFLICT_AUTHORITY,
+            ChangeError::UnknownToken => codes::DENIED_TOKEN,
+            ChangeError::UnknownPerson => codes::UNAUTHENTICATED_PERSON,
+            ChangeError::PersonNameTaken => codes::CONFLICT_PERSON_NAME,
+            ChangeError::UnknownLogin => codes::NOT_FOUND_LOGIN,
+            ChangeError::Expired => codes::DENIED_EXPIRED,
+            ChangeError::Used => codes::DENIED_USED,
+            ChangeError::Purpose(_) => codes::DENIED_TOKEN_PURPOSE,
+            ChangeError::OtherName => codes::DENIED_AGENT_NAME,
+            ChangeError::NameTaken => codes::CONFLICT_AGENT_NAME,
+            ChangeError::PoolFull => codes::DENIED_POOL_FULL,
+            ChangeError::Revoked => codes::DENIED_REVOKED,
+            ChangeError::UnknownAgent => codes::NOT_FOUND_AGENT,
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Converts events other than step output to a line of text for people.
 
 use tenon_engine::event::{Event, Kind, Status};
-use tenon_engine::task_cache::{CacheStatus, IDENTICAL_TASK};
+use tenon_engine::task_cache::CacheStatus;
 
 use super::escape::escape_controls;
 use super::style::{Paint, Style, status_words, task_paint};
@@ -52,8 +52,11 @@ fn event_text(event: &Event, tasks: &Tasks, style: Style) -> Option<String> {
             let message =
                 event.message.as_deref().map(|message| remove_control_characters(message, false));
             let why = message.map(|message| format!(": {message}")).unwrap_or_default();
-            let agent =
-                if event.reason.as_deref() == Some(IDENTICAL_TASK) { "" } else { " for an agent" };
+            let agent = if event.reason.as_deref() == Some(tenon_engine::codes::CACHE_EQUAL_TASK) {
+                ""
+            } else {
+                " for an agent"
+            };
             style.paint(Paint::DIM, &format!("waiting{agent}{why}"))
         }
         // The message can contain a command with which the user can answer the task. It is shown

@@ -3,6 +3,7 @@
 
 use super::decode::Finding;
 use super::node::Node;
+use crate::codes;
 use crate::object::Object;
 use crate::secrets::{InvalidBase64, decode_base64};
 
@@ -43,7 +44,7 @@ pub fn check(object: &Object, root: &Node) -> Vec<Finding> {
         let Some((message, warning)) = fault(key, text) else { continue };
         let entry = root.get(field).and_then(|data| data.entry(key));
         found.push(Finding {
-            code: "decode/base64",
+            code: codes::DECODE_BASE64,
             message,
             path: format!("{field}.{key}"),
             span: entry.map_or(root.span, |entry| entry.key_span),

@@ -8,9 +8,7 @@ use std::sync::Arc;
 use super::decode::Finding;
 use super::yaml::YamlFinding;
 use super::{Document, Source, Span, likely_cause, secret};
-
-/// The diagnostic code for two different objects with the same kind and name.
-pub(crate) const DUPLICATE: &str = "decode/duplicate";
+use crate::codes;
 
 /// Whether a diagnostic is an error or a warning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -91,7 +89,7 @@ impl Diagnostic {
     /// Creates the error for a file whose bytes are not valid in its encoding, such as UTF-8.
     pub(super) fn invalid_encoding(source: Source, span: Span, encoding: &str) -> Self {
         Diagnostic {
-            code: "yaml/utf-8",
+            code: codes::YAML_UTF_8,
             severity: Severity::Error,
             message: format!("the text is not valid {encoding} from this position"),
             path: String::new(),
@@ -130,7 +128,7 @@ impl Diagnostic {
         const NAME: &str = "metadata.name";
         let (kind, name) = (document.object.kind(), document.name());
         let is_same = document.object == first.object;
-        let code = if is_same { "decode/copy" } else { DUPLICATE };
+        let code = if is_same { codes::DECODE_COPY } else { codes::DECODE_DUPLICATE };
         let same = if is_same { " with the same content" } else { "" };
         let message = format!("{kind} {name:?} is defined twice{same}");
         let mut found = document.diagnostic(code, message, NAME);

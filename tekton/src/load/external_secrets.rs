@@ -5,6 +5,7 @@
 
 use super::decode::Finding;
 use super::{Node, Span, Value};
+use crate::codes;
 use crate::external_secret::{ExternalSecret, GROUP, KIND, RemoteRef};
 use crate::k8s::Secret;
 
@@ -34,7 +35,7 @@ pub fn is_external_secret(root: &Node) -> bool {
 /// Converts an ExternalSecret to a placeholder Secret. The error is the warning for the user.
 pub fn to_placeholder(root: &Node) -> Result<Secret, Finding> {
     parse(root).map_err(|(span, problem)| Finding {
-        code: "decode/external-secret",
+        code: codes::DECODE_EXTERNAL_SECRET,
         message: format!("this ExternalSecret is ignored, because {problem}"),
         path: String::new(),
         span,

@@ -3,6 +3,7 @@
 //! same as in Tekton.
 
 use super::node::{Node, Value};
+use crate::codes;
 
 /// Maximum length of an unknown field name that is looked up for a hint.
 const MAX_FIELD_LENGTH: usize = 32;
@@ -120,8 +121,8 @@ fn of_run(word: &str) -> Option<&'static str> {
 /// error.
 pub fn value_format(code: &str) -> Option<&'static str> {
     Some(match code {
-        "decode/duration" => "write a duration with its unit, such as 90s, 10m or 1h30m",
-        "decode/quantity" => {
+        codes::DECODE_DURATION => "write a duration with its unit, such as 90s, 10m or 1h30m",
+        codes::DECODE_QUANTITY => {
             "write memory as 512Mi or 2Gi, and CPUs as 2, 0.5 or 500m (500 thousandths)"
         }
         _ => return None,

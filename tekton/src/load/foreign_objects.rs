@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::decode::Finding;
 use super::node::Node;
 use super::{Diagnostic, Source, Span, kinds, secret, yaml};
+use crate::codes;
 
 /// Returns true if a YAML file is empty or appears to contain Kubernetes or Tekton objects, even
 /// incomplete ones.
@@ -128,7 +129,7 @@ impl IgnoredObjects {
             named.push("…".to_owned());
         }
         let found = Finding {
-            code: "decode/other-kind",
+            code: codes::DECODE_OTHER_KIND,
             message: format!(
                 "ignored, because they do not belong to Tekton Pipelines: {}",
                 named.join(", ")

@@ -6,7 +6,7 @@ use super::node::{Entry, Node, Span, Value};
 use super::suggest;
 use super::v1beta1;
 use crate::object::{KINDS, Object};
-use crate::v1;
+use crate::{codes, v1};
 
 /// An object that was decoded from a YAML document, with the errors and warnings about it.
 pub struct DecodedObject {
@@ -116,7 +116,7 @@ fn text<'n>(root: &'n Node, key: &str) -> Option<&'n str> {
 pub fn decode(root: &Node, text: &str) -> Result<DecodedObject, Finding> {
     if root.as_map().is_none() {
         let message = "a document must be a mapping with `apiVersion`, `kind` and `metadata`";
-        return Err(reject("decode/document", message.to_owned(), "", root.span));
+        return Err(reject(codes::DECODE_DOCUMENT, message.to_owned(), "", root.span));
     }
     let kind = required(root, "kind")?;
     let api_version = required(root, "apiVersion")?;
@@ -136,14 +136,14 @@ fn required<'n>(root: &'n Node, key: &'static str) -> Result<&'n str, Finding> {
     match entry.map(|entry| (&entry.value.value, entry.value.span)) {
         Some((Value::String(text), _)) if !text.is_empty() => Ok(text),
         Some((Value::String(_) | Value::Null, span)) => {
-            Err(reject("decode/kind", format!("`{key}` is empty"), key, span))
+            Err(reject(codes::DECODE_KIND, format!("`{key}` is empty"), key, span))
         }
         Some((_, span)) => {
-            Err(reject("decode/kind", format!("`{key}` must be a string"), key, span))
+            Err(reject(codes::DECODE_KIND, format!("`{key}` must be a string"), key, span))
         }
         None => {
             let message = format!("the document has no `{key}`");
-            let mut found = reject("decode/kind", message, key, root.span);
+            let mut found = reject(codes::DECODE_KIND, message, key, root.span);
             let keys = entries.iter().take(50);
             found.help = suggest::nearest(key, keys.map(|entry| &*entry.key))
                 .map(|near| format!("did you mean `{key}` instead of `{near}`?"))
@@ -187,7 +187,7 @@ fn check_kind(
         || format!("no matches for kind {} in version {}", quote(kind), quote(api_version));
     let span = |key| root.get(key).map_or(root.span, |node| node.span);
     let Some(versions) = versions(kind) else {
-        let mut found = reject("decode/kind", no_match(), "kind", span("kind"));
+        let mut found = reject(codes::DECODE_KIND, no_match(), "kind", span("kind"));
         let accepted = format!("accepted kinds: {}", KINDS.join(", "));
         found.help =
             Some(match (replacement_for(kind), suggest::nearest(kind, KINDS.into_iter())) {
@@ -198,7 +198,8 @@ fn check_kind(
         return Err(found);
     };
     if !versions.contains(&api_version) {
-        let mut found = reject("decode/api-version", no_match(), "apiVersion", span("apiVersion"));
+        let mut found =
+            reject(codes::DECODE_API_VERSION, no_match(), "apiVersion", span("apiVersion"));
         let are = if versions.len() == 1 { "is" } else { "are" };
         found.help = Some(format!("the apiVersions of a {kind} {are} {}", versions.join(" and ")));
         return Err(found);
@@ -277,7 +278,7 @@ fn pipeline_run(tree: DocumentTree<'_>, mode: DecodeMode) -> DecodedObject {
     if let Some(entry) = spec.and_then(|spec| spec.entry("taskRunTemplate")) {
         let message = format!("json: unknown field {}", quote(&entry.key));
         let path = format!("spec.{}", entry.key);
-        let mut found = reject(super::UNKNOWN_FIELD, message, &path, entry.key_span);
+        let mut found = reject(codes::DECODE_UNKNOWN_FIELD, message, &path, entry.key_span);
         found.aborts = false;
         found.help =
             v1beta1::hint_for_v1_field("PipelineRunSpec", "taskRunTemplate").map(str::to_owned);

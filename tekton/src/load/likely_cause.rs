@@ -4,6 +4,7 @@
 use super::decode::Finding;
 use super::node::Span;
 use super::{other_systems, syntax_hints};
+use crate::codes;
 
 /// The likely cause of an error in a YAML file, and how to fix it.
 pub struct LikelyCause {
@@ -38,14 +39,14 @@ const LINES_ABOVE: usize = 3;
 /// Returns the likely cause of an error in a YAML file, or `None` if the text gives no hint.
 pub fn find(text: &str, found: &Finding) -> Option<LikelyCause> {
     let start = (found.span.start as usize).min(text.len());
-    if matches!(found.code, "yaml/syntax" | "decode/document")
+    if matches!(found.code, codes::YAML_SYNTAX | codes::DECODE_DOCUMENT)
         && let Some(other) = other_systems::describe_text(text)
     {
         return Some(other);
     }
     match found.code {
         _ if found.warning => None,
-        "yaml/syntax" | "yaml/key" => {
+        codes::YAML_SYNTAX | codes::YAML_KEY => {
             let end = text.get(start..)?.find('\n').map_or(text.len(), |at| start + at);
             let above = text[..end].rsplit('\n').filter(|line| !line.trim_ascii().is_empty());
             let lines: Vec<&str> = above.take(1 + LINES_ABOVE).collect();

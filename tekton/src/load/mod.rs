@@ -40,13 +40,12 @@ use placeholders::is_in_tekton_directory;
 
 pub use bundle::Bundle;
 pub(crate) use defaults::pipeline_run as pipeline_run_defaults;
-pub(crate) use diagnostic::DUPLICATE;
 pub use diagnostic::{Diagnostic, RelatedPosition, Severity};
 pub use edit::{fill_placeholders, remove_objects, replace_cluster_tasks};
 pub use foreign_objects::{WrittenObject, holds_objects, written_object};
 pub use node::{Entry, Node, Span, Value};
+pub(crate) use placeholders::with_annotations;
 pub use placeholders::{PIPELINES_AS_CODE_PREFIX, Placeholder, is_for_pipelines_as_code};
-pub(crate) use placeholders::{PLACEHOLDER_CODE, with_annotations};
 pub(crate) use scalar::go_float;
 pub use schema::{definitions, schema};
 pub use suggest::nearest;
@@ -56,10 +55,7 @@ pub use yaml::{MAX_BYTES, MAX_DEPTH, MAX_NODES};
 use crate::budget::{self, Budget};
 use crate::flags::FeatureFlags;
 use crate::object::Object;
-use crate::trusted;
-
-/// The code of errors and warnings about fields that Tekton does not define.
-pub const UNKNOWN_FIELD: &str = "decode/unknown-field";
+use crate::{codes, trusted};
 
 /// The name and content of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -176,7 +172,7 @@ impl Loader<'_> {
         let document = secret::document_around(&source.text, finding.span.start as usize);
         match foreign_objects::written_kind(document) {
             Some((kind, api_version))
-                if finding.code != "yaml/limit" && kinds::is_foreign(kind, api_version) =>
+                if finding.code != codes::YAML_LIMIT && kinds::is_foreign(kind, api_version) =>
             {
                 self.ignored.add(kind, source, finding.span);
             }
@@ -225,13 +221,14 @@ impl Loader<'_> {
         {
             let limit = budget::MAX_SIZE >> 20;
             let message = format!("the objects in the files exceed the size limit of {limit} MiB");
-            let found = kinds::reject(budget::ERROR_CODE, message, "", root.span);
+            let found = kinds::reject(codes::TOO_LARGE_EXPANSION, message, "", root.span);
             self.loaded.diagnostics.push(Diagnostic::from_decode(found, source));
             return;
         }
         // Pipelines-as-Code ignores unknown fields, so they are only warnings.
         if self.is_pipelines_as_code || is_in_tekton_directory(source) {
-            let unknown = decoded.found.iter_mut().filter(|found| found.code == UNKNOWN_FIELD);
+            let unknown =
+                decoded.found.iter_mut().filter(|found| found.code == codes::DECODE_UNKNOWN_FIELD);
             unknown.for_each(|found| found.warning = true);
         }
         decoded.found.extend(base64_values::check(&decoded.object, &root));

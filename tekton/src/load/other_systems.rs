@@ -4,6 +4,7 @@
 use super::decode::Finding;
 use super::likely_cause::{LikelyCause, offset, place};
 use super::node::{Node, Value};
+use crate::codes;
 
 /// Returns an error if a YAML document was written for another CI system or tool, and not for
 /// Tekton.
@@ -22,7 +23,7 @@ pub fn check(root: &Node) -> Option<Finding> {
         _ => (wrong_system_message(system), USE_INIT_HELP),
     };
     Some(Finding {
-        code: "decode/other-system",
+        code: codes::DECODE_OTHER_SYSTEM,
         message,
         path: String::new(),
         span: root.as_map()?.first()?.key_span,

@@ -12,6 +12,7 @@ use super::decode::Finding;
 use super::likely_cause::RENDER_TEMPLATE_HELP;
 use super::node::{Node, Span, Value};
 use super::{Document, Source};
+use crate::codes;
 
 /// The stand-in text that replaces a `{{ name }}` placeholder during YAML parsing. It is padded
 /// with `~` to the placeholder's length.
@@ -314,9 +315,6 @@ pub struct MissingValues<'t> {
     found: Vec<Finding>,
 }
 
-/// The code of errors and warnings about placeholders `{{ name }}` without a value.
-pub const PLACEHOLDER_CODE: &str = "decode/placeholder";
-
 impl<'t> MissingValues<'t> {
     pub fn new(text: &'t str, is_pipelines_as_code: bool) -> Self {
         MissingValues { text, is_pipelines_as_code, found: Vec::new() }
@@ -354,7 +352,7 @@ impl<'t> MissingValues<'t> {
             return;
         }
         self.found.push(Finding {
-            code: PLACEHOLDER_CODE,
+            code: codes::DECODE_PLACEHOLDER,
             message,
             path: String::new(),
             span: placeholder.place(self.text),

@@ -11,6 +11,7 @@ use granit_parser::{ErrorKind, Event, Marker, Parser, ScalarStyle, ScanError, St
 use super::node::{Entry, Node, Span, Value};
 use super::placeholders::MaskedText;
 use super::scalar;
+use crate::codes;
 
 /// Maximum size of a YAML file in bytes. Larger files are rejected without parsing them.
 pub const MAX_BYTES: usize = 16 << 20;
@@ -153,7 +154,7 @@ impl<'a> Builder<'a> {
                 event => self.node_event(event, span, parsed),
             };
             if let Err(finding) = outcome {
-                let fatal = finding.code == "yaml/limit";
+                let fatal = finding.code == codes::YAML_LIMIT;
                 parsed.findings.push((self.index, finding));
                 if fatal || !self.recover(parsed) {
                     return;
@@ -335,7 +336,7 @@ impl<'a> Builder<'a> {
     fn expand(&mut self, id: usize, span: Span) -> Result<Node, YamlFinding> {
         let Some(Some(node)) = self.anchors.get(&id) else {
             return Err(new_error(
-                "yaml/alias",
+                codes::YAML_ALIAS,
                 "this alias is inside the value that it refers to".to_owned(),
                 span,
             ));
@@ -372,7 +373,7 @@ impl<'a> Builder<'a> {
             (None | Some("str"), _) => Ok(Value::String(text.into())),
             (Some(name), _) => scalar::resolve_as(name, text),
         };
-        value.map_err(|message| new_error("yaml/scalar", message, span))
+        value.map_err(|message| new_error(codes::YAML_SCALAR, message, span))
     }
 
     fn span(&self, span: &granit_parser::Span) -> Span {
@@ -394,7 +395,7 @@ impl<'a> Builder<'a> {
         if matches!(error.kind(), ErrorKind::RecursionLimitExceeded) {
             return nesting_error(span);
         }
-        new_error("yaml/syntax", error.info(), span)
+        new_error(codes::YAML_SYNTAX, error.info(), span)
     }
 }
 
@@ -410,12 +411,12 @@ fn duplicate_key_warning(before: &Entry, again: Span) -> YamlFinding {
     YamlFinding {
         first: Some(before.key_span),
         warning: true,
-        ..new_error("yaml/duplicate-key", message, again)
+        ..new_error(codes::YAML_DUPLICATE_KEY, message, again)
     }
 }
 
 fn limit_error(message: String, span: Span) -> YamlFinding {
-    new_error("yaml/limit", message, span)
+    new_error(codes::YAML_LIMIT, message, span)
 }
 
 fn nesting_error(span: Span) -> YamlFinding {
@@ -473,7 +474,7 @@ fn to_json_key(key: Value, span: Span) -> Result<Box<str>, YamlFinding> {
         Value::Uint(value) => Ok(value.to_string().into()),
         Value::Float(value) => Ok(scalar::go_float(value).into()),
         Value::Null | Value::Seq(_) | Value::Map(_) => {
-            Err(new_error("yaml/key", "a key must be a string".to_owned(), span))
+            Err(new_error(codes::YAML_KEY, "a key must be a string".to_owned(), span))
         }
     }
 }
@@ -489,7 +490,7 @@ fn merge_into(entries: &mut Vec<Entry>, merges: Vec<Node>) -> Result<(), YamlFin
     for mapping in mappings {
         let Value::Map(merged) = mapping.value else {
             let message = "map merge requires map or sequence of maps as the value";
-            return Err(new_error("yaml/merge", message.to_owned(), mapping.span));
+            return Err(new_error(codes::YAML_MERGE, message.to_owned(), mapping.span));
         };
         for entry in merged {
             if present.insert(entry.key.clone()) {

@@ -2,12 +2,10 @@
 //!
 //! Tekton only reports these errors when the task starts.
 
+use crate::codes;
 use crate::load::{Bundle, Diagnostic, Document, Severity};
 use crate::object::Object;
 use crate::v1::{ParamSpec, PipelineSpec, PipelineTask};
-
-/// The code of warnings about required params that a Pipeline does not set.
-const CODE: &str = "reference/param";
 
 /// Returns a warning for each task of a Pipeline that does not set a required param of the Task or
 /// Pipeline that it refers to.
@@ -77,7 +75,7 @@ fn check_task(
     Some(Diagnostic {
         severity: Severity::Warning,
         help: Some(format!("add them to its params: {{name: {first}, value: …}}")),
-        ..document.diagnostic(CODE, message, format!("{path}.{place}"))
+        ..document.diagnostic(codes::REFERENCE_PARAM, message, format!("{path}.{place}"))
     })
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::budget::{Budget, ELEMENT_SIZE, Exceeded};
+use crate::codes;
 use crate::resultref::{ResultRef, result_refs};
 use crate::substitute::Replacements;
 use crate::v1::{ParamValue, PipelineTask, TaskRunResult};
@@ -77,10 +78,10 @@ impl MissingResult {
     /// Returns a code that identifies the type of error. It does not change between versions.
     pub fn code(&self) -> &'static str {
         match self {
-            MissingResult::NoTask { .. } => "result/no-task",
-            MissingResult::NotFinished { .. } => "result/not-finished",
-            MissingResult::NoResult { .. } => "result/missing",
-            MissingResult::OutOfBounds { .. } => "result/out-of-bounds",
+            MissingResult::NoTask { .. } => codes::RESULT_NO_TASK,
+            MissingResult::NotFinished { .. } => codes::RESULT_NOT_FINISHED,
+            MissingResult::NoResult { .. } => codes::RESULT_MISSING,
+            MissingResult::OutOfBounds { .. } => codes::RESULT_OUT_OF_BOUNDS,
         }
     }
 }

@@ -8,10 +8,9 @@ mod position;
 
 use bash::Bashism;
 
+use crate::codes;
 use crate::load::{Diagnostic, Document, Node, Severity, Value};
 
-/// The code of warnings about scripts that contain Bash syntax, but are executed by `sh`.
-const CODE: &str = "script/bash";
 /// Maximum number of additional Bash features listed in a warning, after the first one.
 const MAX_OTHER_KINDS: usize = 3;
 
@@ -117,7 +116,7 @@ fn check_script(document: &Document, node: &Node, script: &str, image: &str) -> 
             "start the script with `#!/usr/bin/env bash`, and use an image that contains Bash"
                 .to_owned(),
         ),
-        ..document.diagnostic(CODE, message, "")
+        ..document.diagnostic(codes::SCRIPT_BASH, message, "")
     })
 }
 

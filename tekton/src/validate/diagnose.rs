@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use super::field_error::FieldError;
 use super::{help_texts, validate_document_within};
-use crate::budget::{self, Budget};
+use crate::budget::Budget;
+use crate::codes;
 use crate::flags::FeatureFlags;
 use crate::load::{
     Diagnostic, Document, Node, RelatedPosition, Span, Value, nearest, removed_field,
@@ -29,7 +30,11 @@ pub fn check<'a>(
         let errors = match validate_document_within(document, flags, &budget) {
             Ok(errors) => errors,
             Err(exceeded) => {
-                found.push(document.diagnostic(budget::ERROR_CODE, exceeded.to_string(), "spec"));
+                found.push(document.diagnostic(
+                    codes::TOO_LARGE_EXPANSION,
+                    exceeded.to_string(),
+                    "spec",
+                ));
                 break;
             }
         };
@@ -38,7 +43,7 @@ pub fn check<'a>(
         found.extend(told.map(|error| locate(document, &documents, error)));
         if more > 0 {
             let message = format!("{more} more errors in this document");
-            found.push(document.diagnostic("validate/more", message, ""));
+            found.push(document.diagnostic(codes::VALIDATE_MORE, message, ""));
         }
     }
     found
@@ -169,20 +174,22 @@ fn collect_cluster_tasks<'n>(node: &'n Node, names: &mut Vec<&'n str>) {
 /// Tekton's message.
 fn error_code(message: &str) -> &'static str {
     const CODES: [(&str, &str); 8] = [
-        ("missing field(s)", "validate/missing-field"),
-        ("must not set the field(s)", "validate/disallowed-field"),
-        ("expected exactly one", "validate/one-of"),
-        ("non-existent variable", "validate/unknown-variable"),
-        ("variable ", "validate/variable-use"),
-        ("feature flag ", "validate/feature-flag"),
-        ("invalid value: couldn't add link", "validate/unknown-task"),
-        ("invalid value: cycle detected", "validate/cycle"),
+        ("missing field(s)", codes::VALIDATE_MISSING_FIELD),
+        ("must not set the field(s)", codes::VALIDATE_DISALLOWED_FIELD),
+        ("expected exactly one", codes::VALIDATE_ONE_OF),
+        ("non-existent variable", codes::VALIDATE_UNKNOWN_VARIABLE),
+        ("variable ", codes::VALIDATE_VARIABLE_USE),
+        ("feature flag ", codes::VALIDATE_FEATURE_FLAG),
+        ("invalid value: couldn't add link", codes::VALIDATE_UNKNOWN_TASK),
+        ("invalid value: cycle detected", codes::VALIDATE_CYCLE),
     ];
     let known = CODES.iter().find(|(beginning, _)| message.starts_with(beginning));
     match known {
         Some((_, code)) => code,
-        None if message.contains("\"enable-api-fields\" feature gate") => "validate/feature-flag",
-        None => "validate/invalid",
+        None if message.contains("\"enable-api-fields\" feature gate") => {
+            codes::VALIDATE_FEATURE_FLAG
+        }
+        None => codes::VALIDATE_INVALID,
     }
 }
 

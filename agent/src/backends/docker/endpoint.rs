@@ -12,6 +12,7 @@ use bollard::{API_DEFAULT_VERSION, Docker};
 use serde_json::Value;
 
 use super::{registry, ssh};
+use crate::codes;
 use crate::error::BackendError;
 
 /// The timeout for responses of the Docker daemon. It is long, because pulling images and starting
@@ -21,9 +22,6 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
 const LOCAL_PING_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for the version request, which is the first request sent to a remote daemon.
 const VERSION_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// The error code for "permission denied" when connecting to the Docker daemon.
-pub const ACCESS_DENIED: &str = "docker/denied";
 
 /// The default socket of Docker.
 const DEFAULT_SOCKET: &str = "/var/run/docker.sock";
@@ -174,7 +172,7 @@ fn parse(host: &str, tls: Option<PathBuf>, from: &str) -> Result<Endpoint, Backe
 
 fn refused(from: &str, host: &str) -> BackendError {
     BackendError {
-        code: "docker/host",
+        code: codes::DOCKER_HOST,
         message: format!(
             "{from} has the invalid value {host}: use unix:///path, tcp://host:port or \
              ssh://[user@]host[:port]"
@@ -196,7 +194,7 @@ fn with_port(rest: &str, port: u16) -> String {
 /// names in the files instead of computing the hash.
 fn read_context(config: &Path, name: &str) -> Result<Endpoint, BackendError> {
     let missing = || BackendError {
-        code: "docker/context",
+        code: codes::DOCKER_CONTEXT,
         message: format!(
             "the Docker context {name:?} does not exist in {}: list the existing ones with `docker \
              context ls`",
@@ -217,7 +215,7 @@ fn read_context(config: &Path, name: &str) -> Result<Endpoint, BackendError> {
         let skips_verifying = meta["Endpoints"]["docker"]["SkipTLSVerify"] == true;
         if skips_verifying && matches!(endpoint, Endpoint::Tcp(_)) {
             return Err(BackendError {
-                code: "docker/context",
+                code: codes::DOCKER_CONTEXT,
                 message: format!(
                     "the Docker context {name:?} does not verify the certificate of the daemon \
                      (SkipTLSVerify), so that others could impersonate the daemon: configure the \
@@ -303,7 +301,7 @@ fn unreachable(endpoint: &Endpoint, detail: &dyn std::fmt::Display) -> BackendEr
     let text = detail.to_string();
     if matches!(endpoint, Endpoint::Unix(_)) && text.contains("ermission denied") {
         return BackendError {
-            code: ACCESS_DENIED,
+            code: codes::DOCKER_DENIED,
             message: format!(
                 "you have no permission to use the Docker daemon at {}: {text}. Add yourself to \
                  its group (`sudo usermod -aG docker $USER`) and log in again, or use the host \
@@ -331,7 +329,7 @@ fn unreachable(endpoint: &Endpoint, detail: &dyn std::fmt::Display) -> BackendEr
         }
     };
     BackendError {
-        code: "docker/unreachable",
+        code: codes::DOCKER_UNREACHABLE,
         message: format!(
             "cannot connect to the Docker daemon at {}: {text}. {advice}",
             endpoint.url()
@@ -399,7 +397,7 @@ mod tests {
     fn missing_permission_has_its_own_error() {
         let told = |detail: &str| unreachable(&Endpoint::Unix("/a.sock".into()), &detail);
         let denied = told("Permission denied (os error 13)");
-        assert_eq!(denied.code, ACCESS_DENIED);
+        assert_eq!(denied.code, "docker/denied");
         assert!(denied.message.contains("usermod -aG docker"), "{}", denied.message);
         assert_eq!(told("Connection refused (os error 111)").code, "docker/unreachable");
     }

@@ -2,6 +2,7 @@
 
 use bollard::errors::Error;
 
+use crate::codes;
 use crate::error::BackendError;
 use crate::failure::Failure;
 
@@ -9,7 +10,7 @@ impl Failure {
     /// Returns the failure of an attempt whose Docker daemon has become unavailable.
     pub fn docker_unavailable(detail: &dyn std::fmt::Display) -> Failure {
         Failure::Infra {
-            reason: "infra/docker-gone",
+            reason: codes::INFRA_DOCKER_GONE,
             message: format!(
                 "the connection to the Docker daemon was lost ({detail}); the output so far is \
                  kept. Check that the daemon is running (`systemctl status docker`), and start the \
@@ -30,9 +31,10 @@ impl Failure {
         }
         match error {
             // The image was deleted after it was found. A new attempt pulls it again.
-            _ if is_image_gone(&text) => {
-                Failure::Infra { reason: "infra/image-gone", message: format!("{what}: {text}") }
-            }
+            _ if is_image_gone(&text) => Failure::Infra {
+                reason: codes::INFRA_IMAGE_GONE,
+                message: format!("{what}: {text}"),
+            },
             Error::DockerResponseServerError { status_code, .. } if *status_code < 500 => {
                 Failure::Refused {
                     reason: "CreateContainerConfigError".to_owned(),
@@ -45,16 +47,17 @@ impl Failure {
                 reason: "CreateContainerError".to_owned(),
                 message: format!("{what}: {text}"),
             },
-            _ => {
-                Failure::Infra { reason: "infra/docker-error", message: format!("{what}: {text}") }
-            }
+            _ => Failure::Infra {
+                reason: codes::INFRA_DOCKER_ERROR,
+                message: format!("{what}: {text}"),
+            },
         }
     }
 
     /// Converts a lost connection to the file relay on a remote Docker host into a failure of the
     /// attempt.
     pub fn from_relay(error: BackendError) -> Failure {
-        Failure::Infra { reason: "infra/docker-relay", message: error.message }
+        Failure::Infra { reason: codes::INFRA_DOCKER_RELAY, message: error.message }
     }
 }
 
@@ -67,7 +70,7 @@ fn is_image_gone(text: &str) -> bool {
 
 fn disk_full(detail: &str) -> Failure {
     Failure::Infra {
-        reason: "infra/disk-full",
+        reason: codes::INFRA_DISK_FULL,
         message: format!(
             "the disk is full ({detail}); free some space, for example with `docker system prune`"
         ),

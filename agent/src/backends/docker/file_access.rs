@@ -22,6 +22,7 @@ use tenon_confined::ConfinedDir;
 
 use super::error;
 use super::remote::image;
+use crate::codes;
 use crate::directories::{private_base, remove_tree};
 use crate::error::BackendError;
 
@@ -190,7 +191,7 @@ impl ProbeFile {
         let made = fs::create_dir_all(dir).and_then(|()| ConfinedDir::open(dir));
         let made = made.and_then(|dir| dir.write(&name, b"", 0o644));
         made.map_err(|error| BackendError {
-            code: "agent/data-dir",
+            code: codes::AGENT_DATA_DIR,
             message: format!("cannot write to the agent's directory {}: {error}", dir.display()),
         })?;
         Ok(ProbeFile(path))
@@ -266,7 +267,7 @@ async fn try_mount(docker: &Docker, path: &Path, image: &str) -> Result<String, 
         }
         Err(error @ Error::DockerResponseServerError { .. }) => Ok(error::error_message(&error)),
         Err(error) => Err(BackendError {
-            code: "docker/probe",
+            code: codes::DOCKER_PROBE,
             message: format!("cannot check which files the daemon can access: {error}"),
         }),
     }

@@ -11,6 +11,7 @@ use bollard::query_parameters::{KillContainerOptionsBuilder, ListContainersOptio
 use futures_util::future::join_all;
 
 use super::{error, labels};
+use crate::codes;
 use crate::error::BackendError;
 
 /// Returns whether the Docker daemon can pause containers. A rootless daemon needs cgroup version 2
@@ -62,7 +63,7 @@ async fn list(
     let options = ListContainersOptionsBuilder::default().all(true).filters(&filters).build();
     let listed = docker.list_containers(Some(options)).await;
     let found = listed.map_err(|error| BackendError {
-        code: "docker/list",
+        code: codes::DOCKER_LIST,
         message: error::error_message(&error),
     })?;
     Ok(found.into_iter().filter_map(|container| container.id).collect())
@@ -80,7 +81,7 @@ fn each(what: &str, done: Vec<Result<(), Error>>) -> Result<(), BackendError> {
             Err(error) if !is_done(&error) => {
                 let message =
                     format!("{what} a container has failed: {}", error::error_message(&error));
-                return Err(BackendError { code: "docker/freeze", message });
+                return Err(BackendError { code: codes::DOCKER_FREEZE, message });
             }
             _ => {}
         }

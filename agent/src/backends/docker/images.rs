@@ -15,13 +15,13 @@ use tenon_images::credentials::Credentials;
 use tenon_tekton::pod::NATIVE_IMAGE;
 
 use super::{error, native, registry};
-use crate::ImageMap;
 use crate::backend::Sink;
 use crate::clock::now_ms;
 use crate::failure::Failure;
 use crate::housekeeping::images::ImageUsage;
 use crate::image_map::has_tag;
 use crate::pod::PullPolicy;
+use crate::{ImageMap, codes};
 
 /// The backoff for retrying an image pull after a temporary registry error.
 const PULL_BACKOFF: Backoff = Backoff::from_millis(1_000, 9_000).growing_by(200);
@@ -446,7 +446,7 @@ impl PullError {
 impl From<tenon_images::Error> for PullError {
     fn from(error: tenon_images::Error) -> PullError {
         let is_disk_full = error.kind == tenon_images::ErrorKind::DiskFull;
-        let reason = if is_disk_full { "infra/disk-full" } else { "infra/image-store" };
+        let reason = if is_disk_full { codes::INFRA_DISK_FULL } else { codes::INFRA_IMAGE_STORE };
         PullError::Failed(Failure::Infra { reason, message: error.message })
     }
 }

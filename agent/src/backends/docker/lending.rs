@@ -12,6 +12,7 @@ use super::remote::image;
 use super::user_mapping::UserMapping;
 use super::{DockerBackend, error};
 use crate::backend::Sink;
+use crate::codes;
 use crate::directories::user;
 use crate::error::BackendError;
 use crate::lending::OwnershipHelper;
@@ -66,7 +67,7 @@ impl DockerBackend {
 }
 
 impl OwnershipHelper for DockerBackend {
-    const ERROR_CODE: &'static str = "docker/lent-directory";
+    const ERROR_CODE: &'static str = codes::DOCKER_LENT_DIRECTORY;
 
     async fn run_helper(
         &self,

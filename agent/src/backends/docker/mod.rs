@@ -46,6 +46,7 @@ use tenon_proto::agent::v1::{AttemptId, RunSpec, TaskInvocation, ended};
 
 use crate::backend::{Backend, BackendOptions, Sink};
 use crate::cancel::Cancel;
+use crate::codes;
 pub use crate::entrypoint_binary::place as place_entrypoint;
 use crate::error::BackendError;
 use crate::health::Health;
@@ -109,7 +110,7 @@ impl DockerBackend {
         let placed = place_entrypoint(&options.data_dir)
             .and_then(|dir| Ok((dir, fs::canonicalize(&options.data_dir)?)));
         let (entrypoint_dir, data_dir) = placed.map_err(|error| BackendError {
-            code: "agent/data-dir",
+            code: codes::AGENT_DATA_DIR,
             message: format!(
                 "cannot write to the agent's directory {}: {error}",
                 options.data_dir.display()
@@ -198,7 +199,7 @@ impl DockerBackend {
         let options = ListContainersOptionsBuilder::default().all(true).filters(&filters).build();
         let listed = self.docker.list_containers(Some(options)).await;
         let found = listed.map_err(|error| BackendError {
-            code: "docker/list",
+            code: codes::DOCKER_LIST,
             message: error::error_message(&error),
         })?;
         let ids = found.into_iter().filter_map(|container| {
@@ -449,7 +450,7 @@ impl Backend for DockerBackend {
                 remote_files.remove(&[&dir]).await;
             }
             self.tree_remover.remove(&dir).await.map_err(|error| BackendError {
-                code: "infra/agent-files",
+                code: codes::INFRA_AGENT_FILES,
                 message: format!("cannot remove {}: {error}", dir.display()),
             })?;
             if let Some(remote_files) = &self.remote_files {

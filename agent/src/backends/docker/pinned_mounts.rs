@@ -24,6 +24,7 @@ use tenon_entrypoint::{SOURCE_CHANGED, pinned};
 
 use super::remote::{image, remove_volume};
 use super::{create, error, helper};
+use crate::codes;
 use crate::failure::Failure;
 use crate::pod::{Bind, ENTRYPOINT, PodPlan, PodRefusal};
 
@@ -179,7 +180,7 @@ impl PinnedMounts {
 
     fn helper_failure(&self) -> Failure {
         let message = format!("the container {} has ended unexpectedly", self.name);
-        Failure::Infra { reason: "infra/docker-error", message }
+        Failure::Infra { reason: codes::INFRA_DOCKER_ERROR, message }
     }
 }
 

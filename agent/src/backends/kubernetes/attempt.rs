@@ -35,6 +35,7 @@ use super::state::{
 };
 use crate::backend::Sink;
 use crate::cancel::Cancel;
+use crate::codes;
 use crate::failure::Failure;
 use crate::pod::{Materials, PodDir};
 use crate::record::{self, ContainerDetails, Mark, RecordEvent, RecordFile, RecordFollower, mark};
@@ -426,7 +427,7 @@ async fn outcome(end: AttemptEnd, cancel: &Cancel) -> Outcome {
         AttemptEnd::Ran => Outcome::Ran(Ran {}),
         AttemptEnd::Refused { reason, message } => Outcome::Refused(Refused { reason, message }),
         AttemptEnd::Removed { message } => {
-            Outcome::Infra(Infra { reason: "infra/run-removed".to_owned(), message })
+            Outcome::Infra(Infra { reason: codes::INFRA_RUN_REMOVED.to_owned(), message })
         }
         // Usually the engine has requested the end of this attempt too, and its message will arrive
         // soon.

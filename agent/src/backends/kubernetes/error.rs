@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use crate::codes;
 use crate::error::BackendError;
 
 /// The kind of error that a request to the Kubernetes cluster has caused. It determines how the
@@ -81,14 +82,14 @@ impl ApiError {
     /// Returns the stable code that identifies the kind of error for users.
     pub fn code(&self) -> &'static str {
         match self.kind {
-            ApiErrorKind::Local => "cluster/kubectl",
-            ApiErrorKind::Unavailable => "cluster/unreachable",
-            ApiErrorKind::Unauthorized => "cluster/unauthorized",
-            ApiErrorKind::Forbidden => "cluster/forbidden",
-            ApiErrorKind::NotFound => "cluster/not-found",
-            ApiErrorKind::Removed => "infra/run-removed",
+            ApiErrorKind::Local => codes::CLUSTER_KUBECTL,
+            ApiErrorKind::Unavailable => codes::CLUSTER_UNREACHABLE,
+            ApiErrorKind::Unauthorized => codes::CLUSTER_UNAUTHORIZED,
+            ApiErrorKind::Forbidden => codes::CLUSTER_FORBIDDEN,
+            ApiErrorKind::NotFound => codes::CLUSTER_NOT_FOUND,
+            ApiErrorKind::Removed => codes::INFRA_RUN_REMOVED,
             ApiErrorKind::Conflict | ApiErrorKind::Gone | ApiErrorKind::Refused => {
-                "cluster/refused"
+                codes::CLUSTER_REFUSED
             }
         }
     }

@@ -40,6 +40,7 @@ use tokio::task::JoinSet;
 
 use crate::backend::{Backend, BackendOptions, Sink};
 use crate::cancel::Cancel;
+use crate::codes;
 use crate::directories::{make_dir, remove_tree};
 use crate::error::BackendError;
 use crate::failure::Failure;
@@ -347,7 +348,7 @@ impl ClusterBackend {
             let removed =
                 tokio::time::timeout(REMOVE_TIMEOUT, run::remove(&self.api, &place)).await;
             removed.map_err(|_| BackendError {
-                code: "cluster/unreachable",
+                code: codes::CLUSTER_UNREACHABLE,
                 message: format!(
                     "{} will be removed when the cluster is available again",
                     place.describe()
@@ -385,7 +386,7 @@ fn run_creation_failure(error: ApiError) -> Failure {
 
 fn data_dir_error(path: &Path, error: &std::io::Error) -> BackendError {
     BackendError {
-        code: "agent/data-dir",
+        code: codes::AGENT_DATA_DIR,
         message: format!("cannot use {}: {error}", path.display()),
     }
 }
@@ -490,7 +491,7 @@ impl Backend for ClusterBackend {
             }
             let error = self.copy_errors.lock().unwrap_or_else(PoisonError::into_inner).pop();
             error.map_or(Ok(()), |error| {
-                Err(BackendError { code: "cluster/files", message: error.message })
+                Err(BackendError { code: codes::CLUSTER_FILES, message: error.message })
             })
         })
     }

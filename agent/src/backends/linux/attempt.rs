@@ -26,11 +26,11 @@ use crate::backend::Backend as _;
 use crate::failure::Failure;
 use crate::pod::{self, DefaultEnv, PodPlan, SPEC_FILE, VisibleFiles};
 use crate::probe::SidecarAccess;
-use crate::process;
 use crate::proxies::proxy_variables;
 use crate::record::ContainerDetails;
 use crate::runner::{ContainerEvent, Containers, Signal};
 use crate::running_attempt::Attempt;
+use crate::{codes, process};
 
 /// The exit code with which a launcher reports that it could not create its container.
 const LAUNCH_FAILED: i32 = 125;
@@ -94,7 +94,7 @@ impl ContainerFiles {
                 })
             }
             Some(LAUNCH_FAILED) if never_ran => Err(Failure::Infra {
-                reason: "infra/host-launch",
+                reason: codes::INFRA_HOST_LAUNCH,
                 message: format!("cannot start {}: {}", self.name, exited.error),
             }),
             code => Ok(ContainerEvent::Exited(index, code)),

@@ -44,7 +44,6 @@ use tenon_proto::agent::v1::{AttemptId, RunSpec, TaskInvocation, ended};
 use crate::backend::{Backend, BackendOptions, Sink};
 use crate::cancel::Cancel;
 use crate::directories::{check_mount_options, make_dir, remove_tree};
-use crate::entrypoint_binary;
 use crate::error::BackendError;
 use crate::housekeeping::orphans::Orphans;
 use crate::housekeeping::{DataInUse, claims as claims_of};
@@ -53,6 +52,7 @@ use crate::pod::{PodDir, RecoveredWork, attempt_key, claims, runs_dir};
 use crate::record::Mark;
 use crate::runner::{self, open_shell, shell_options};
 use crate::shell::{ShellRequest, Streams};
+use crate::{codes, entrypoint_binary};
 pub(crate) use freeze::freeze_all;
 use runtime::Runtime;
 pub use runtime::checks::{checks as check_containers, probe as probe_containers};
@@ -75,7 +75,7 @@ impl HostBackend {
     #[expect(clippy::disallowed_methods, reason = "a directory of the agent")]
     pub fn new(mut options: BackendOptions) -> Result<HostBackend, BackendError> {
         let fail = |error: std::io::Error| BackendError {
-            code: "agent/data-dir",
+            code: codes::AGENT_DATA_DIR,
             message: format!(
                 "cannot write to the agent's directory {}: {error}",
                 options.data_dir.display()
@@ -139,7 +139,7 @@ impl HostBackend {
 /// Checks whether the current user can run steps without a container engine, by starting an empty
 /// container. The error contains the reason and a suggestion.
 pub fn probe(data_dir: &Path) -> Result<(), BackendError> {
-    try_container(data_dir, "host/forbidden", |_| Ok(()))
+    try_container(data_dir, codes::HOST_FORBIDDEN, |_| Ok(()))
 }
 
 /// Starts a container that does nothing. `configure` can change its request. If the container
@@ -311,7 +311,7 @@ impl Backend for HostBackend {
                 return Ok(());
             }
             self.remove_tree(&dir).map_err(|error| BackendError {
-                code: "infra/agent-files",
+                code: codes::INFRA_AGENT_FILES,
                 message: format!("cannot remove {}: {error}", dir.display()),
             })
         })

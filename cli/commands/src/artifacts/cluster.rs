@@ -9,6 +9,7 @@ use tenon_reporter::pretty::format_size;
 
 use super::{ArtifactSource, Download};
 use crate::args::ArtifactsLimitsArgs;
+use crate::codes;
 use crate::exit::Failure;
 use crate::remote::{transfer, with_cluster};
 use crate::signals::Signals;
@@ -59,7 +60,7 @@ impl ArtifactSource for ClusterArtifacts<'_> {
         with_cluster(self.server, async |remote| {
             match remote.client.remove_artifact(RemoveArtifactRequest { id: artifact.id }).await {
                 // The client may have repeated a request that had already succeeded.
-                Err(error) if error.code() != "not-found/artifact" => Err(error.into()),
+                Err(error) if error.code() != codes::NOT_FOUND_ARTIFACT => Err(error.into()),
                 _ => Ok(()),
             }
         })

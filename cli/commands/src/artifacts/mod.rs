@@ -19,7 +19,7 @@ use crate::args::{
 use crate::exit::{Exit, Failure};
 use crate::inspect::print_output;
 use crate::runs::{self, RunSource, check_empty_directory};
-use crate::{machine, remote, terminal};
+use crate::{codes, machine, remote, terminal};
 
 /// Access to stored artifacts, either on this machine or on a cluster.
 trait ArtifactSource {
@@ -179,7 +179,7 @@ fn plan_downloads(
         // The run has chosen this name, so the user has not selected the target of a link.
         let checked = if directory.is_symlink() {
             let message = format!("{} is a symbolic link", directory.display());
-            Err(Failure::new(Exit::Usage, message).code("project/link"))
+            Err(Failure::new(Exit::Usage, message).code(codes::PROJECT_LINK))
         } else {
             check_empty_directory(&directory)
         };

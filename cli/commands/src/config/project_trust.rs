@@ -24,7 +24,7 @@ use crate::args::TrustProjectArgs;
 use crate::exit::{Exit, Failure};
 use crate::input::ProjectDirectory;
 use crate::input::confirmation::confirm;
-use crate::terminal;
+use crate::{codes, terminal};
 
 /// The commands that connect to no cluster and change no stored runs. They ignore untrusted global
 /// options such as `server`.
@@ -244,7 +244,7 @@ pub fn require_trust(command: &Command, files: &[ConfigFile]) -> Result<(), Fail
         first.line,
         names.join(", ")
     );
-    Err(Failure::new(Exit::Usage, message).code("config/untrusted").hint(
+    Err(Failure::new(Exit::Usage, message).code(codes::CONFIG_UNTRUSTED).hint(
         "read the file, and then run `tenon trust`; --config /dev/null ignores all config files",
     ))
 }
@@ -256,7 +256,7 @@ pub fn execute_trust(
     files: &[ConfigFile],
 ) -> Result<Exit, Failure> {
     let Some(trust) = examine_project(command, files)? else {
-        return Err(Failure::new(Exit::Usage, "there is no tenon.toml to trust").code("config/missing")
+        return Err(Failure::new(Exit::Usage, "there is no tenon.toml to trust").code(codes::CONFIG_MISSING)
             .hint("run the command in a project with this file; a file selected with --config needs no trust"));
     };
     let path = trust.path.display();

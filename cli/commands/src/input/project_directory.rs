@@ -9,6 +9,7 @@ use std::path::{Component, Path, PathBuf};
 
 use tenon_confined::{ConfinedDir, descriptor_path};
 
+use crate::codes;
 use crate::runs::Project;
 
 /// The entries that mark the root directory of a repository.
@@ -61,7 +62,7 @@ impl ProjectDirectory {
             Ok(relative) => Ok(relative.to_owned()),
             Err(_) => Err(io::Error::other(format!(
                 "the path leads out of the project [{}]",
-                "project/outside"
+                codes::PROJECT_OUTSIDE
             ))),
         }
     }
@@ -118,7 +119,7 @@ impl ProjectDirectory {
             match self.handle.metadata(&path) {
                 Ok(found) if found.is_symlink() => {
                     let message =
-                        format!("{} is a symbolic link [{}]", name.display(), "project/link");
+                        format!("{} is a symbolic link [{}]", name.display(), codes::PROJECT_LINK);
                     return Err(io::Error::other(message));
                 }
                 Err(error) if error.kind() == ErrorKind::NotFound => break,

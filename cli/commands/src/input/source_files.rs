@@ -10,7 +10,7 @@ use tenon_tekton::load::{Source, holds_objects, load};
 
 use super::{ProjectDirectory, default_paths, expand_home};
 use crate::exit::{Exit, Failure};
-use crate::{input, terminal};
+use crate::{codes, input, terminal};
 
 /// The maximum size of a single pipeline file in bytes, far above the size of any real pipeline.
 const MAX_FILE_BYTES: u64 = 64 << 20;
@@ -75,7 +75,7 @@ fn select_objects(dir: &Path, found: Vec<Source>) -> Result<Vec<Source>, Failure
     if objects.is_empty() {
         // If the files belong to another CI system, an error that names the system is more helpful.
         let found = load(&others, &FeatureFlags::default()).diagnostics;
-        if let Some(other) = found.into_iter().find(|it| it.code == "decode/other-system") {
+        if let Some(other) = found.into_iter().find(|it| it.code == codes::DECODE_OTHER_SYSTEM) {
             return Err(input::diagnostics_failure(&[other]));
         }
         let message = format!("{} contains no objects with apiVersion and kind", dir.display());

@@ -13,7 +13,7 @@ use tenon_webclient::{Client, Options, Request, Url};
 use tokio::time::{Instant, sleep};
 
 use crate::exit::{Exit, Failure};
-use crate::machine;
+use crate::{codes, machine};
 
 /// The interval between requests for the status of a login.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -78,7 +78,7 @@ impl PendingLogin {
                     let message =
                         "the sign-in was rejected, or was not confirmed within ten minutes";
                     return Err(Failure::new(Exit::Environment, message)
-                        .code("denied/login")
+                        .code(codes::DENIED_LOGIN)
                         .hint("run `tenon login` again"));
                 }
                 Err(failure) if Instant::now() >= deadline => return Err(failure),
@@ -115,7 +115,7 @@ async fn send<T: DeserializeOwned>(client: &Client, request: Request) -> Result<
         return serde_json::from_slice(&response.body).map_err(|_| unexpected());
     }
     match serde_json::from_slice::<ApiError>(&response.body) {
-        Ok(error) if !["", "not-found/path"].contains(&&*error.code) => {
+        Ok(error) if !["", codes::NOT_FOUND_PATH].contains(&&*error.code) => {
             Err(tenon_client::Error::Refused(Box::new(error)).into())
         }
         _ => Err(unexpected()),

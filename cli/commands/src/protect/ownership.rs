@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use tenon_agent::backend::Backend;
 
-use crate::terminal;
+use crate::{codes, terminal};
 
 /// Allows the steps of a run to write to these directories. If this fails, tells the user and
 /// continues, because the run may work anyway.
@@ -26,7 +26,7 @@ pub async fn grant_access(backend: &dyn Backend, directories: Vec<PathBuf>) {
 pub async fn reclaim_ownership(backend: &dyn Backend) {
     let Err(error) = backend.take_back().await else { return };
     terminal::note(&match error.code {
-        "cluster/files" => error.message,
+        codes::CLUSTER_FILES => error.message,
         _ => format!(
             "some files from steps still belong to another user: {}; change the owner with `sudo chown -R $(id -u):$(id -g) DIR`",
             error.message

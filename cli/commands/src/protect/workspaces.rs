@@ -10,6 +10,7 @@ use tenon_intake::COPIED;
 use tenon_tekton::pod::DIRECTORY_DRIVER;
 use tenon_tekton::v1::{PipelineSpec, PipelineTask, TaskSpec, WorkspaceBinding};
 
+use crate::codes;
 use crate::exit::{Exit, Failure};
 
 /// Whether the tasks of a run can change the files in a workspace.
@@ -85,7 +86,7 @@ pub fn check_bound_directory(path: &Path) -> Result<(), Failure> {
     let (path, target) = (path.display(), target.display());
     let message = format!("the workspace {path} is now a link to {target}");
     Err(Failure::new(Exit::Usage, message)
-        .code("workspace/link")
+        .code(codes::WORKSPACE_LINK)
         .hint("restore the directory, or bind it again with -w NAME=DIR"))
 }
 

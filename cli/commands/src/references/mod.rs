@@ -20,14 +20,13 @@ use tenon_intake::{
 };
 use tenon_resolve::{self as resolve, ErrorKind};
 use tenon_tekton::load::{Bundle, Diagnostic};
-use tenon_tekton::references;
 use tokio::task::JoinSet;
 
 use crate::args::ResolverArgs;
 use crate::exit::{Exit, Failure};
 use crate::random::random;
 use crate::signals::Signals;
-use crate::terminal;
+use crate::{codes, terminal};
 
 pub use hub_tasks::{fetch_missing_tasks, offer_missing_tasks};
 
@@ -78,7 +77,7 @@ pub fn prepare_runs(
         let mut elsewhere = assumed_objects::AssumedObjects;
         let shelf = is_remote.then_some(&mut elsewhere as &mut dyn StoredObjects);
         let prepared = draft.prepare(shelf, &mut random, &mut |remark| {
-            let is_stored = |it: &Diagnostic| is_remote && it.code == references::MISSING;
+            let is_stored = |it: &Diagnostic| is_remote && it.code == codes::REFERENCE_MISSING;
             if !matches!(&remark, RequestNotice::Warning(warning) if is_stored(warning)) {
                 remarks.push(remark);
             }
@@ -166,7 +165,7 @@ impl FailedReference {
             params: reference.params,
             message: format!("{what}: {error}"),
             help: None,
-            code: "resolve/unusable",
+            code: tenon_resolve::codes::RESOLVE_UNUSABLE,
         }
     }
 }

@@ -37,7 +37,7 @@ use crate::runs::{
     read_snapshot,
 };
 use crate::signals::Signals;
-use crate::{machine, terminal};
+use crate::{codes, machine, terminal};
 
 /// The maximum number of runs that are listed if the user sets no limit.
 const DEFAULT_LIMIT: usize = 100;
@@ -261,7 +261,7 @@ impl RunSource for ClusterRuns {
         match self.runtime.block_on(self.remote.client.get_run_activity(request)) {
             // Older coordinators do not know the method, and the documents of old runs may be gone.
             Err(error)
-                if ["unsupported/method", "denied/method", "gone/history"]
+                if [codes::UNSUPPORTED_METHOD, codes::DENIED_METHOD, codes::GONE_HISTORY]
                     .contains(&error.code()) =>
             {
                 Ok(RunActivity::default())
@@ -369,7 +369,9 @@ impl RunSource for ClusterRuns {
                         removal.kept.push((error.code().to_owned(), error.into()));
                     }
                     // Another process has removed the run in the meantime.
-                    (Err(error), _) if error.code() != "not-found/run" => return Err(error.into()),
+                    (Err(error), _) if error.code() != codes::NOT_FOUND_RUN => {
+                        return Err(error.into());
+                    }
                     (_, past) => removal.removed.push(past),
                 }
             }
@@ -412,7 +414,7 @@ fn transfer_failure(why: TransferError, workspace: &RunWorkspace, to: Option<&Pa
         ));
     }
     match why {
-        TransferError::Cluster(ref error) if error.code() == "not-found/chunk" => {
+        TransferError::Cluster(ref error) if error.code() == codes::NOT_FOUND_CHUNK => {
             let until = workspace.kept_until.as_deref().unwrap_or("its end");
             let message =
                 format!("the files of workspace {name} were deleted: they were kept until {until}");

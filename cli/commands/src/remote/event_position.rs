@@ -10,6 +10,8 @@ use tenon_client::{Client, Error};
 use tenon_engine::Time;
 use tenon_proto::control::v1::SubscribeRequest;
 
+use crate::codes;
+
 /// The initial size of the search window, in events. It counts the events of all runs in the
 /// cluster.
 const INITIAL_RANGE: u64 = 1000;
@@ -93,7 +95,7 @@ async fn read_events(
     let mut kept = true;
     loop {
         let batch = match events.next().await {
-            Err(error) if kept && error.code() == "gone/events" => {
+            Err(error) if kept && error.code() == codes::GONE_EVENTS => {
                 kept = false;
                 events = client.events(SubscribeRequest { since: 0, ..request.clone() });
                 continue;

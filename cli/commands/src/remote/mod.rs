@@ -21,6 +21,7 @@ use futures_util::future::LocalBoxFuture;
 use tenon_client::{Client, Notice, Options};
 use tenon_history::default_state_dir;
 
+use crate::codes;
 use crate::exit::{Exit, Failure};
 
 pub use access::{access, set_access};
@@ -121,7 +122,9 @@ impl From<tenon_client::Error> for Failure {
     fn from(error: tenon_client::Error) -> Failure {
         let family = error.code().split('/').next().unwrap_or_default();
         let exit = match (family, error.code()) {
-            ("invalid", "invalid/manifest" | "invalid/nothing-to-run") => Exit::Validation,
+            ("invalid", codes::INVALID_MANIFEST | codes::INVALID_NOTHING_TO_RUN) => {
+                Exit::Validation
+            }
             ("invalid" | "not-found" | "conflict" | "gone" | "too-large", _) => Exit::Usage,
             (
                 "unavailable" | "deadline" | "overloaded" | "denied" | "unauthenticated"

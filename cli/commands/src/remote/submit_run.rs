@@ -14,7 +14,6 @@ use tenon_proto::control::v1::{
 };
 use tenon_reporter::filter::Filter;
 use tenon_reporter::follow::{FollowResult, follow};
-use tenon_tekton::references::MISSING;
 use tokio::sync::oneshot;
 
 use super::event_stream::EventStream;
@@ -29,7 +28,7 @@ use crate::run::prepare::{PreparedRequest, find_secrets};
 use crate::run::{RunSettings, watch, worktree};
 use crate::shell::find_shell_command;
 use crate::signals::{ShutdownMode, Signals};
-use crate::terminal;
+use crate::{codes, terminal};
 
 /// The minimum protocol version that coordinators need to support runs on Kubernetes clusters.
 const KUBERNETES_GENERATION: u32 = 2;
@@ -82,7 +81,7 @@ pub async fn submit_runs(
         let run = tokio::select! {
             answer = remote.client.submit(one) => {
                 let answer = answer?;
-                answer.warnings.iter().filter(|it| it.code == MISSING).for_each(print_warning);
+                answer.warnings.iter().filter(|it| it.code == codes::REFERENCE_MISSING).for_each(print_warning);
                 for warning in answer.warnings.iter().filter(|it| it.code.starts_with("quota/")) {
                     terminal::remark(&format!("warning: {}", warning.message));
                 }
@@ -279,7 +278,7 @@ async fn cancel_run(
     };
     match remote.client.cancel_run(request).await {
         // The run has ended by itself in the meantime.
-        Err(error) if error.code() == "conflict/run-ended" => Ok(()),
+        Err(error) if error.code() == codes::CONFLICT_RUN_ENDED => Ok(()),
         answer => Ok(answer.map(|_| ())?),
     }
 }

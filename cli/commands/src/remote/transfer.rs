@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use super::Remote;
 use crate::exit::{Exit, Failure};
 use crate::signals::Signals;
-use crate::terminal;
+use crate::{codes, terminal};
 
 /// The maximum number of chunk IDs in one request. A chunk is a part of a file.
 const MAX_IDS_PER_REQUEST: usize = 4096;
@@ -100,7 +100,7 @@ impl TransferError {
         match self {
             TransferError::Cancelled => Failure::silent(Exit::Cancelled),
             TransferError::Cluster(error)
-                if matches!(error.code(), "unsupported/method" | "denied/method") =>
+                if matches!(error.code(), codes::UNSUPPORTED_METHOD | codes::DENIED_METHOD) =>
             {
                 let message = format!("{what}: the release of this cluster {release}");
                 Failure::new(Exit::Environment, message).hint("upgrade its coordinators")

@@ -6,7 +6,6 @@ use std::fmt;
 
 use serde::Serialize;
 use tenon_engine::event::{MatrixCell, Status};
-use tenon_engine::task_cache::IDENTICAL_TASK;
 use tenon_engine::{Event, Kind};
 use tenon_proto::control::v1::{LogLine, LogMarksRequest, Run, TaskExplanation};
 use tenon_reporter::filter::Filter;
@@ -183,7 +182,9 @@ impl TaskHistory {
         let said = [event.reason.as_deref(), event.message.as_deref()];
         let said = said.into_iter().flatten().collect::<Vec<_>>().join(": ");
         let (state, why) = match event.kind {
-            Kind::TaskQueued if event.reason.as_deref() == Some(IDENTICAL_TASK) => {
+            Kind::TaskQueued
+                if event.reason.as_deref() == Some(tenon_engine::codes::CACHE_EQUAL_TASK) =>
+            {
                 ("queued", event.message.clone().unwrap_or_default())
             }
             Kind::TaskQueued if said.starts_with("quota/") => ("unplaced", said),

@@ -13,6 +13,7 @@ use tenon_reporter::pretty::format_size;
 use super::RunSource;
 use super::list::format_age;
 use crate::args::RunsFilesArgs;
+use crate::codes;
 use crate::exit::{Exit, Failure};
 use crate::input::{ProjectDirectory, stays_below};
 use crate::inspect::{format_table, print_output};
@@ -200,7 +201,7 @@ pub fn check_empty_directory(to: &Path) -> Result<(), Failure> {
     let project = ProjectDirectory::containing(Path::new("."));
     if stays_below(to) && project.is_ok_and(|project| !project.contains(to)) {
         return Err(wrong("a link leads out of the project")
-            .code("project/outside")
+            .code(codes::PROJECT_OUTSIDE)
             .hint("to write there, pass the absolute path of the directory"));
     }
     match std::fs::read_dir(to).map(|mut entries| entries.next().is_none()) {

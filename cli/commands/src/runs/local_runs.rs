@@ -32,7 +32,7 @@ use super::{
 use crate::args::RunsRerunArgs;
 use crate::exit::{Exit, Failure};
 use crate::protect::{self, ProtectionStore, disk_usage};
-use crate::{claims, remote, terminal};
+use crate::{claims, codes, remote, terminal};
 
 /// Access to the runs of this machine, which are stored in one state directory.
 pub struct LocalRuns {
@@ -60,7 +60,7 @@ impl LocalRuns {
     ) -> Result<Run, Failure> {
         if !is_in_progress(run) {
             let message = format!("run {} has ended", run.id);
-            return Err(Failure::new(Exit::Usage, message).code("conflict/run-ended"));
+            return Err(Failure::new(Exit::Usage, message).code(codes::CONFLICT_RUN_ENDED));
         }
         let process = self.store.process(parse_id(run)?).ok_or_else(|| {
             let message = format!("cannot find the process of run {}", run.id);
@@ -340,7 +340,7 @@ impl RunSource for LocalRuns {
                     let message = format!("run {run} is pinned");
                     let failure = Failure::new(Exit::Usage, message)
                         .hint("unpin it first with `tenon runs unpin`");
-                    removal.kept.push(("conflict/run-pinned".to_owned(), failure));
+                    removal.kept.push((codes::CONFLICT_RUN_PINNED.to_owned(), failure));
                 }
                 false => removed.push(past),
             }
@@ -354,7 +354,7 @@ impl RunSource for LocalRuns {
             } else {
                 let message = format!("run {run} is still in progress");
                 let failure = Failure::new(Exit::Usage, message).hint("wait for its end");
-                removal.kept.push(("conflict/run-active".to_owned(), failure));
+                removal.kept.push((codes::CONFLICT_RUN_ACTIVE.to_owned(), failure));
             }
         }
         ProtectionStore::new(&self.state_dir).delete_orphans()?;

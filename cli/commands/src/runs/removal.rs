@@ -12,7 +12,7 @@ use super::{RunOutput, RunSource, is_in_progress};
 use crate::args::{RunsPruneArgs, RunsRemoveArgs};
 use crate::exit::{Exit, Failure};
 use crate::inspect::print_output;
-use crate::{age, terminal};
+use crate::{age, codes, terminal};
 
 /// A completed run that is a candidate for removal.
 pub struct RemovableRun {
@@ -53,7 +53,7 @@ pub fn execute_remove(runs: &dyn RunSource, args: &RunsRemoveArgs) -> Result<Exi
     if let Some(RemovableRun { run, .. }) = found.iter().find(|past| is_in_progress(&past.run)) {
         let message = format!("run {} is still in progress", run.id);
         return Err(Failure::new(Exit::Usage, message)
-            .code("conflict/run-active")
+            .code(codes::CONFLICT_RUN_ACTIVE)
             .hint("wait for its end, or cancel it with `tenon runs cancel`"));
     }
     let removal = runs.remove(found, args.force)?;

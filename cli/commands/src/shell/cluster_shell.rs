@@ -15,8 +15,9 @@ use tenon_proto::control::v1::GetRunObjectsRequest;
 use tenon_tekton::Object;
 
 use super::select_step::{SelectedStep, select_step, shell_command};
-use super::{BackendNotes, SHELL_LOST, shell_failure, terminal};
+use super::{BackendNotes, shell_failure, terminal};
 use crate::args::ShellArgs;
+use crate::codes;
 use crate::exit::{Exit, Failure};
 use crate::remote::{find_run, with_cluster};
 use crate::runs::is_in_progress;
@@ -117,24 +118,27 @@ async fn transfer(shell: Shell, server: &str, streams: Streams) -> Result<i32, B
                     }
                     Some(What::ExitCode(code)) => return Ok(code),
                     // The agent or the cluster has stopped the shell, not the user.
-                    Some(What::Refused(why)) if why.code == "shell/stopped" => {
-                        return ended(SHELL_LOST, &why.message);
+                    Some(What::Refused(why)) if why.code == codes::SHELL_STOPPED => {
+                        return ended(codes::SHELL_LOST, &why.message);
                     }
-                    Some(What::Refused(why)) => return ended("shell/refused", &why.message),
+                    Some(What::Refused(why)) => return ended(codes::SHELL_REFUSED, &why.message),
                     Some(What::Id(_)) | None => Ok(()),
                 },
-                Ok(None) => return ended(SHELL_LOST, "the cluster has closed it"),
+                Ok(None) => return ended(codes::SHELL_LOST, "the cluster has closed it"),
                 Err(status) => {
-                    return ended(SHELL_LOST, &Error::of_status(server, &status).to_string());
+                    return ended(
+                        codes::SHELL_LOST,
+                        &Error::of_status(server, &status).to_string(),
+                    );
                 }
             };
             if shows.is_err() {
-                return ended("shell/stopped", "the output was closed");
+                return ended(codes::SHELL_STOPPED, "the output was closed");
             }
         }
     };
     tokio::select! {
-        () = typing => ended("shell/stopped", "it was stopped"),
+        () = typing => ended(codes::SHELL_STOPPED, "it was stopped"),
         ended = showing => ended,
     }
 }

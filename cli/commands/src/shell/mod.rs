@@ -25,6 +25,7 @@ pub use terminal::RawMode;
 
 use crate::args::ShellArgs;
 use crate::claims::claim_directories;
+use crate::codes;
 use crate::exit::{Exit, Failure};
 use crate::remote::runtime;
 use crate::run::backend;
@@ -35,9 +36,6 @@ use crate::signals::Signals;
 pub use cluster_shell::find_shell_command;
 pub use on_failure::{FailureShells, check_terminal};
 pub use select_step::shell_command;
-
-/// The error code for a shell that ended unexpectedly rather than being closed by the user.
-const SHELL_LOST: &str = "shell/lost";
 
 /// Executes the command `tenon shell`.
 pub fn execute_shell(
@@ -155,10 +153,11 @@ fn open_on_backend(
 
 /// Creates the error for the user if a shell could not be opened, or ended unexpectedly.
 fn shell_failure(error: &BackendError, step: &str) -> Failure {
-    if error.code == "shell/stopped" {
+    if error.code == codes::SHELL_STOPPED {
         return Failure::silent(Exit::Cancelled);
     }
-    let what = if error.code == SHELL_LOST { "lost the shell" } else { "cannot open a shell" };
+    let what =
+        if error.code == codes::SHELL_LOST { "lost the shell" } else { "cannot open a shell" };
     let message = format!("{what} in {step}: {}", error.message);
     Failure::new(Exit::Environment, message)
 }

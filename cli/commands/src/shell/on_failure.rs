@@ -12,7 +12,7 @@ use super::terminal::{connect_terminal, create_order, is_interactive};
 use crate::args::{OnFailureArgs, OnFailureChoice};
 use crate::exit::{Exit, Failure};
 use crate::run::terminal_lock::TerminalLock;
-use crate::terminal;
+use crate::{codes, terminal};
 
 /// Fails if `--on-failure shell` cannot work, because there is no terminal or the run is on a
 /// cluster.
@@ -67,7 +67,7 @@ impl OnFailure for FailureShells {
                 door.open(order.clone(), streams)
             });
             match opened.await {
-                Err(error) if error.code != "shell/stopped" => {
+                Err(error) if error.code != codes::SHELL_STOPPED => {
                     terminal::note(&format!("cannot open a shell: {}", error.message));
                 }
                 _ => terminal::note("the run continues"),

@@ -13,7 +13,7 @@ use tokio::signal::unix::SignalKind;
 use tokio::sync::mpsc;
 
 use crate::signals::listen;
-use crate::terminal;
+use crate::{codes, terminal};
 
 /// The capacity of each channel between the terminal and the shell, in messages.
 const CHANNEL_CAPACITY: usize = 16;
@@ -44,7 +44,7 @@ pub async fn connect_terminal<F: Future<Output = Result<i32, BackendError>>>(
     open: impl FnOnce(Streams) -> F,
 ) -> Result<i32, BackendError> {
     let cannot = |error: &dyn std::fmt::Display| BackendError {
-        code: "shell/terminal",
+        code: codes::SHELL_TERMINAL,
         message: format!("cannot use the terminal: {error}"),
     };
     let (typing, typed) = mpsc::channel(CHANNEL_CAPACITY);

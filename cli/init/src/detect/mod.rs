@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use crate::pipeline::{EnvValue, Pipeline, SOURCE, Step, Task, reserve_name, to_name};
 use crate::project::{Project, is_generated_directory};
 use crate::toolchain::{Language, install_missing_programs};
-use crate::{Note, TaskOrigin, versions};
+use crate::{Note, TaskOrigin, codes, versions};
 use task_runner::TaskRunner;
 
 /// The image and the commands that build and test the code of one language.
@@ -183,7 +183,7 @@ fn select_version(
         if selected.is_none() {
             let image = language.image(None);
             let message = format!("no known image satisfies `{constraint}`; the task uses {image}");
-            notes.push(note_at(project, file, constraint, "init/version", message));
+            notes.push(note_at(project, file, constraint, codes::INIT_VERSION, message));
         }
         selected.map(str::to_owned)
     })
@@ -194,7 +194,7 @@ fn read_json(project: &Project<'_>, file: &str, notes: &mut Vec<Note>) -> serde_
     serde_json::from_str(&project.text(file)).unwrap_or_else(|error| {
         let message = format!("the file is not valid JSON, so its settings are ignored: {error}");
         let (file, line) = (project.full_path(file), error.line().max(1));
-        notes.push(Note { file, line, code: "init/invalid-file", message });
+        notes.push(Note { file, line, code: codes::INIT_INVALID_FILE, message });
         serde_json::Value::Null
     })
 }

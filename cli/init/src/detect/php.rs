@@ -1,9 +1,9 @@
 //! Detects PHP projects that use Composer.
 
 use super::{Recipe, note_at, read_json, select_version};
-use crate::Note;
 use crate::project::Project;
 use crate::toolchain::{COMPOSER_DIRECTORY, Language, composer_step, install_if_missing};
+use crate::{Note, codes};
 
 /// The extensions that are compiled into the official PHP images.
 const INCLUDED_EXTENSIONS: &str = "ctype curl date dom fileinfo filter hash iconv json libxml \
@@ -42,7 +42,7 @@ pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Rec
                 "the image {} lacks the extension `{name}`; use another image if the tests need it",
                 recipe.image
             );
-            notes.push(note_at(project, file, &format!("ext-{name}"), "init/image", message));
+            notes.push(note_at(project, file, &format!("ext-{name}"), codes::INIT_IMAGE, message));
             install =
                 "composer install --no-interaction --no-progress --ignore-platform-req='ext-*'"
                     .into();

@@ -6,7 +6,7 @@ use super::task_runner::TaskRunner;
 use super::{Recipe, capture, lines, select_version};
 use crate::project::Project;
 use crate::toolchain::Language;
-use crate::{Note, shell};
+use crate::{Note, codes, shell};
 
 const VIRTUAL_ENV: &str = "/workspace/venv";
 /// The usual names of extras, dependency groups and requirements files for development.
@@ -69,7 +69,7 @@ fn read_pyproject(project: &Project<'_>, notes: &mut Vec<Note>) -> Value {
         notes.push(Note {
             file: project.full_path("pyproject.toml"),
             line: before.matches('\n').count() + 1,
-            code: "init/invalid-file",
+            code: codes::INIT_INVALID_FILE,
             message: format!(
                 "the file is not valid TOML, so its settings are ignored: {}",
                 error.message()

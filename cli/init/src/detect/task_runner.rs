@@ -6,7 +6,7 @@ use super::Recipe;
 use crate::deployment::find_deployment_command;
 use crate::project::Project;
 use crate::toolchain::{Language, install_missing_programs};
-use crate::{Note, shell};
+use crate::{Note, codes, shell};
 
 pub const MAKEFILES: [&str; 3] = ["GNUmakefile", "Makefile", "makefile"];
 const JUSTFILES: [&str; 3] = ["justfile", "Justfile", ".justfile"];
@@ -88,7 +88,7 @@ impl TaskRunner {
             if let Some(reason) = missing.map(str::to_owned).or(find_deployment_command(&script)) {
                 let message = format!("`{command}` is not used, because it runs `{reason}`");
                 let file = self.path.clone();
-                notes.push(Note { file, line: index + 1, code: "init/command", message });
+                notes.push(Note { file, line: index + 1, code: codes::INIT_COMMAND, message });
                 continue;
             }
             *commands = install_missing_programs(&script, &recipe.image);

@@ -7,9 +7,8 @@ use tenon_tekton::budget::{Budget, Exceeded};
 
 use super::Location;
 use super::limits::limit_note;
-use super::yaml::INVALID_FILE;
 use crate::pipeline::{Params, Pipeline, Task, param_reference, reserve_name, to_name};
-use crate::{Note, TaskOrigin};
+use crate::{Note, TaskOrigin, codes};
 
 /// Maximum number of jobs in a file.
 pub const MAX_JOBS: usize = 500;
@@ -75,7 +74,7 @@ pub fn to_param(name: &str, value: &str, params: &mut Params) -> String {
 /// Fails if a file has more jobs than the limit.
 pub fn check_job_count(count: usize, location: &Location) -> Result<(), Note> {
     let message = format!("the file has {count} jobs, but the limit is {MAX_JOBS}");
-    if count > MAX_JOBS { Err(location.note(INVALID_FILE, message)) } else { Ok(()) }
+    if count > MAX_JOBS { Err(location.note(codes::INIT_INVALID_FILE, message)) } else { Ok(()) }
 }
 
 /// Sorts jobs so that each follows its dependencies. Fails if the dependencies form a cycle.
@@ -85,7 +84,7 @@ pub fn sort_by_dependencies(mut jobs: Vec<Job>, notes: &mut Vec<Note>) -> Result
         for id in job.needs.iter().filter(|id| !pending.contains(*id)) {
             let message =
                 format!("job {} needs the unknown job {id}; the dependency is ignored", job.id);
-            notes.push(job.location.note("init/needs", message));
+            notes.push(job.location.note(codes::INIT_NEEDS, message));
         }
     }
     let mut sorted = Vec::new();
@@ -97,7 +96,7 @@ pub fn sort_by_dependencies(mut jobs: Vec<Job>, notes: &mut Vec<Note>) -> Result
                 "job {} can never start, because the `needs` of the jobs form a cycle",
                 first.id
             );
-            return Err(first.location.note(INVALID_FILE, message));
+            return Err(first.location.note(codes::INIT_INVALID_FILE, message));
         };
         pending.remove(&jobs[index].id);
         sorted.push(jobs.remove(index));
@@ -194,7 +193,7 @@ fn describe_task(
         task.comments.push(format!("This task is disabled, because {reason}."));
         let message =
             format!("task {0} runs only with `-p enable={0}`, because {reason}", task.name);
-        notes.push(job.location.note("init/disabled", message));
+        notes.push(job.location.note(codes::INIT_DISABLED, message));
     }
     pipeline.found.push(TaskOrigin {
         what: format!("job {}", job.id.replace(char::is_control, " ")),

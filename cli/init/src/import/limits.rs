@@ -1,6 +1,6 @@
 //! Limits the memory and time for importing CI files. All files of a project share one [`Budget`].
 
-use tenon_tekton::budget::{self, Budget, Exceeded, MAX_OPERATIONS, MAX_SIZE};
+use tenon_tekton::budget::{Budget, Exceeded, MAX_OPERATIONS, MAX_SIZE};
 
 use super::Location;
 use crate::Note;
@@ -28,5 +28,5 @@ pub fn limit_note(exceeded: Exceeded, location: &Location) -> Note {
         "expanding the variables, matrices and templates of the CI files exceeds the {limit}; \
          select fewer files with --from"
     );
-    location.note(budget::ERROR_CODE, message)
+    location.note(tenon_tekton::codes::TOO_LARGE_EXPANSION, message)
 }

@@ -12,9 +12,9 @@ mod script;
 mod services;
 mod yaml;
 
-use crate::Note;
 use crate::pipeline::{Pipeline, VARIABLE_MARK};
 use crate::project::Project;
+use crate::{Note, codes};
 use jobs::Job;
 use limits::limit_note;
 
@@ -79,7 +79,7 @@ pub fn import_project(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Pi
             notes.extend(task_notes);
             if files == &workflows && !gitlab.is_empty() {
                 let message = "the file is not imported, because the project also uses GitHub Actions; select it with --from";
-                notes.push(Location::start_of(GITLAB_FILE).note("init/file", message));
+                notes.push(Location::start_of(GITLAB_FILE).note(codes::INIT_FILE, message));
             }
             return Some(pipeline);
         }
@@ -88,7 +88,7 @@ pub fn import_project(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Pi
                 "job {} is omitted, because no imported job would run by default; import the file with --from",
                 job.id
             );
-            notes.push(job.location.note("init/job", message));
+            notes.push(job.location.note(codes::INIT_JOB, message));
         }
     }
     None
@@ -107,7 +107,7 @@ pub fn import_files(
     if pipeline.tasks.is_empty() {
         let message = "the file contains no job that can be translated";
         notes.extend(
-            files.iter().map(|file| Location::start_of(file).note("init/no-jobs", message)),
+            files.iter().map(|file| Location::start_of(file).note(codes::INIT_NO_JOBS, message)),
         );
         notes.dedup();
         return Err(std::mem::take(notes));

@@ -2,7 +2,6 @@
 //! programs that the job expects from its CI system.
 
 use super::Location;
-use crate::Note;
 use crate::pipeline::{EnvValue, Params, SOURCE, Step, Task, param_reference};
 use crate::render::has_tekton_variable;
 use crate::shell;
@@ -10,6 +9,7 @@ use crate::toolchain::{
     COMPOSER_DIRECTORY, GENERAL_IMAGE, Language, composer_step, gradle_image, install_if_missing,
     install_missing_programs,
 };
+use crate::{Note, codes};
 
 /// The directory in which a job runs. It is not shared with other tasks.
 pub const PROJECT_DIRECTORY: &str = "/workspace/project";
@@ -115,7 +115,7 @@ impl JobScript {
                     "the job also needs `{}`, which the image {image} lacks",
                     language.programs()[0]
                 );
-                notes.push(location.note("init/image", message));
+                notes.push(location.note(codes::INIT_IMAGE, message));
             }
         }
         // rustup cannot update itself if CARGO_HOME differs from its installation directory.
@@ -131,11 +131,11 @@ impl JobScript {
         }
         if shell::runs(&resolved, &["docker", "docker-compose"]) {
             let message = "the job runs `docker`, but steps have no Docker daemon";
-            notes.push(location.note("init/docker", message));
+            notes.push(location.note(codes::INIT_DOCKER, message));
         }
         if has_tekton_variable(&resolved) {
             let message = "the script contains text that Tekton would replace, such as `$(params.x)`; a space is inserted after `$(`";
-            notes.push(location.note("init/text", message));
+            notes.push(location.note(codes::INIT_TEXT, message));
         }
         head.push(body);
         self.task.steps.push(Step::new("run", &head));
@@ -177,10 +177,10 @@ impl JobScript {
         for name in names {
             match PREDEFINED_VARIABLES.iter().find(|(names, _)| names.contains(&name)) {
                 Some((_, value)) => commands.push(format!("export {name}=\"{value}\"")),
-                None => notes.push(
-                    location
-                        .note("init/variable", format!("the job reads ${name}, which is not set")),
-                ),
+                None => notes.push(location.note(
+                    codes::INIT_VARIABLE,
+                    format!("the job reads ${name}, which is not set"),
+                )),
             }
         }
         commands

@@ -9,9 +9,9 @@ use granit_parser::{Event, Parser, ScalarStyle};
 
 use super::Location;
 use super::limits::limit_note;
-use crate::Note;
 use crate::pipeline::VARIABLE_MARK;
 use crate::project::Project;
+use crate::{Note, codes};
 
 /// Maximum size of a file in bytes.
 const MAX_FILE_SIZE: usize = 1 << 20;
@@ -20,8 +20,6 @@ pub const MAX_DEPTH: usize = 64;
 /// Limit on the total [`Node::size`] of the nodes copied while expanding YAML aliases and
 /// references.
 pub const MAX_COPIED_SIZE: usize = 32 << 20;
-/// The error code reported when a whole CI file cannot be translated.
-pub const INVALID_FILE: &str = "init/invalid-file";
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Node {
@@ -132,7 +130,7 @@ impl Node {
 /// GitLab allows a header document before it.
 pub fn read(project: &Project<'_>, file: &str) -> Result<Node, Note> {
     let start = Location::start_of(file);
-    let invalid = |message: String| start.note(INVALID_FILE, message);
+    let invalid = |message: String| start.note(codes::INIT_INVALID_FILE, message);
     let text =
         project.read(file).map_err(|error| invalid(format!("cannot read the file: {error}")))?;
     if text.len() > MAX_FILE_SIZE {
@@ -145,7 +143,7 @@ pub fn read(project: &Project<'_>, file: &str) -> Result<Node, Note> {
         let at = |line| Location { line, ..start.clone() };
         let (event, span) = result.map_err(|error| {
             let message = format!("the file is not valid YAML: {}", error.info());
-            at(error.marker().line()).note(INVALID_FILE, message)
+            at(error.marker().line()).note(codes::INIT_INVALID_FILE, message)
         })?;
         if matches!(event, Event::StreamEnd) {
             break;
@@ -155,7 +153,7 @@ pub fn read(project: &Project<'_>, file: &str) -> Result<Node, Note> {
         let added = builder.add_event(event, location.clone());
         let size = size_of::<Node>() + builder.copied_size - copied_before;
         project.budget.charge_size(size).map_err(|exceeded| limit_note(exceeded, &location))?;
-        added.map_err(|why| location.note(INVALID_FILE, why))?;
+        added.map_err(|why| location.note(codes::INIT_INVALID_FILE, why))?;
     }
     let root = builder.root.filter(|root| !root.entries().is_empty());
     root.ok_or_else(|| invalid("the file does not contain a YAML mapping with jobs".to_owned()))

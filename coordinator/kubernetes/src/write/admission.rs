@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 use tenon_tekton::flags::FeatureFlags;
-use tenon_tekton::load::{Document, Severity, Source, UNKNOWN_FIELD, load};
+use tenon_tekton::load::{Document, Severity, Source, load};
 use tenon_tekton::object::{KINDS, Object};
 use tenon_tekton::validate::validate_document;
 
@@ -32,8 +32,10 @@ pub fn admit(
     for _ in 0..MAX_LOAD_ATTEMPTS {
         let text = object.to_string().into();
         let mut loaded = load(&[Source { name: kind.kind.to_owned(), text }], flags);
-        let (fields, others): (Vec<_>, Vec<_>) =
-            loaded.diagnostics.into_iter().partition(|diagnostic| diagnostic.code == UNKNOWN_FIELD);
+        let (fields, others): (Vec<_>, Vec<_>) = loaded
+            .diagnostics
+            .into_iter()
+            .partition(|diagnostic| diagnostic.code == tenon_tekton::codes::DECODE_UNKNOWN_FIELD);
         let messages =
             fields.iter().map(|diagnostic| format!("unknown field {:?}", diagnostic.path));
         match unknown {

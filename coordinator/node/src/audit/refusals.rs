@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
+use tenon_fault::codes;
+
 use super::{AuditLogEntry, current_time};
 
 /// The period for which refusals are counted and summarized.
@@ -68,7 +70,7 @@ impl RefusalLimit {
             from: String::new(),
             what: "omitted entries".to_owned(),
             about: format!("{omitted} more refused requests{}", addresses.collect::<String>()),
-            outcome: "denied/omitted".to_owned(),
+            outcome: codes::DENIED_OMITTED.to_owned(),
         })
     }
 }

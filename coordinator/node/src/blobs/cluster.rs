@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use tenon_blobs::{ChunkId, ChunkStore, EncodedChunk, Error, Result, SnapshotId, sorted_chunks_of};
 use tenon_engine::{Submission, VerifiedOrigin};
-use tenon_fault::Fault;
+use tenon_fault::{Fault, codes};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
@@ -42,7 +42,7 @@ impl ClusterChunks {
             return Err(Error::Cancelled);
         }
         self.node.shared.runtime.block_on(work).map_err(|fault: Fault| match (fault.code(), id) {
-            ("not-found/chunk", Some(id)) => Error::Missing { id },
+            (codes::NOT_FOUND_CHUNK, Some(id)) => Error::Missing { id },
             _ => Error::Remote { action: action.to_owned(), reason: fault.to_string() },
         })
     }
@@ -125,7 +125,7 @@ fn check_complete(
 }
 
 fn missing_snapshot(name: &str) -> Fault {
-    Fault::new("not-found/snapshot", format!("snapshot {name} is missing or incomplete"))
+    Fault::new(codes::NOT_FOUND_SNAPSHOT, format!("snapshot {name} is missing or incomplete"))
         .hint("upload the directory again: tenon run -w NAME=DIR")
         .field("workspaces")
 }

@@ -19,7 +19,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tenon_blobs::{ChunkId, ChunkStore, EncodedChunk, Error, LocalStore, ObjectStore};
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_proto::agent::v1::{ChunkIds, Chunks};
 use tenon_proto::raft::v1::chunks_request::Ask;
 use tenon_proto::raft::v1::peers_client::PeersClient;
@@ -270,7 +270,7 @@ impl Handle {
             }
             None => {
                 return Err(Fault::new(
-                    "peer/malformed",
+                    codes::PEER_MALFORMED,
                     "the request for chunks specifies no operation",
                 ));
             }
@@ -307,7 +307,10 @@ impl Handle {
         let member = self.require_member()?;
         let url = member.members.borrow().get(&node).map(|member| member.url.clone());
         let unreachable = |why: String| {
-            Fault::new("unavailable/peer", format!("cannot request chunks from node {node}: {why}"))
+            Fault::new(
+                codes::UNAVAILABLE_PEER,
+                format!("cannot request chunks from node {node}: {why}"),
+            )
         };
         let url = url.ok_or_else(|| unreachable("its address is unknown".to_owned()))?;
         let mut clients = self.shared.chunk_peers.clients.lock().await;
@@ -361,7 +364,7 @@ fn read_existing(
 
 fn no_majority() -> Fault {
     Fault::new(
-        "unavailable/no-quorum",
+        codes::UNAVAILABLE_NO_QUORUM,
         "cannot access workspace chunks, because too few coordinators respond",
     )
 }

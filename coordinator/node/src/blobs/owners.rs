@@ -13,7 +13,7 @@ use tenon_blobs::SnapshotId;
 use tenon_engine::claims::Files;
 use tenon_engine::origin::StarterKind;
 use tenon_engine::{RunId, Time, VerifiedOrigin};
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_replica::Coordinator;
 use tenon_replica::artifacts::ArtifactFilter;
 use tenon_replica::coordinator::KEEP_CLAIMS_MS;
@@ -119,7 +119,7 @@ impl Handle {
         let message = format!(
             "a run of a pull request cannot start with snapshot {foreign}, because it does not belong to one of its parent runs"
         );
-        Err(Fault::new("denied/snapshot", message)
+        Err(Fault::new(codes::DENIED_SNAPSHOT, message)
             .hint("remove dataSource from the workspace, or bind a shared claim to get a private copy")
             .field("workspaces"))
     }
@@ -164,7 +164,7 @@ impl Handle {
         let message = format!(
             "snapshot {snapshot} does not belong to namespace {namespace}, and was not uploaded for this run"
         );
-        Err(Fault::new("denied/snapshot", message)
+        Err(Fault::new(codes::DENIED_SNAPSHOT, message)
             .hint("upload the directory with the token that starts the run: tenon run -w NAME=DIR")
             .field("workspaces"))
     }

@@ -5,7 +5,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_journal::disk;
 use tenon_proto::control::v1::StatusRequest;
 use tenon_proto::raft::v1::Header;
@@ -52,7 +52,7 @@ impl Node {
                 "node {name} of cluster {cluster} is running at {url}, and {} is a copy of its data directory",
                 dir.display()
             );
-            return Err(Fault::new("conflict/copied-node", message).hint(
+            return Err(Fault::new(codes::CONFLICT_COPIED_NODE, message).hint(
                 "two nodes that use the same data would corrupt the cluster. To move the node, stop the other one first; to add \
                  a node, start it with an empty --data-dir",
             ));

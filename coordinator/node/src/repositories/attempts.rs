@@ -5,7 +5,7 @@
 //! afterwards, also after an error or an election. Only the IDs of dead processes accumulate.
 
 use tenon_consensus::Role;
-use tenon_fault::Result;
+use tenon_fault::{Result, codes};
 use tenon_forge::{CommitState, Delivery, Repository, Stage, StatusReport};
 use tenon_replica::replica::ObjectKey;
 use tenon_replica::wall_clock::now;
@@ -88,7 +88,7 @@ impl RepositoryWorker {
         version: u64,
     ) -> Result<bool> {
         match self.write(key.clone(), delivery, version).await {
-            Err(fault) if fault.code() == "too-large/object" => {
+            Err(fault) if fault.code() == codes::TOO_LARGE_OBJECT => {
                 let (id, received_ms) = (delivery.id.clone(), delivery.received_ms);
                 let mut failed = Delivery { id, received_ms, ..Delivery::default() };
                 record_failure(&mut failed, &StepError::Permanent(fault.to_string()), now().0);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use tenon_backoff::Backoff;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{BranchSnapshot, Repository, has_webhook_delivery, parse_ref_name};
 use tokio::time::{Duration, Instant};
 
@@ -178,7 +178,7 @@ impl RepositoryWorker {
     /// Returns the latest commit of each branch and tag.
     async fn read_branches(&self, repository: &Repository) -> Result<BTreeMap<String, String>> {
         let unavailable =
-            |error: StepError| Fault::new("unavailable/repository", error.to_string());
+            |error: StepError| Fault::new(codes::UNAVAILABLE_REPOSITORY, error.to_string());
         let _permit = self.comparisons.acquire().await.map_err(Fault::internal)?;
         let repository =
             &self.with_token(repository, MAX_COMPARISON_TOKEN_AGE).await.map_err(unavailable)?;

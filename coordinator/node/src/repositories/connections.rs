@@ -6,7 +6,7 @@
 
 use std::path::PathBuf;
 
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_forge::Repository;
 use tenon_resolve::ErrorKind;
 use tenon_resolve::git::GitConfig;
@@ -50,7 +50,9 @@ impl Handle {
                      for the whole cluster",
                     tenon_forge::remove_credentials(address)
                 );
-                return Err(Fault::new("denied/address", message).hint(ADDRESS_HELP).field(field));
+                return Err(Fault::new(codes::DENIED_ADDRESS, message)
+                    .hint(ADDRESS_HELP)
+                    .field(field));
             }
         }
         Ok(())

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use tenon_engine::RunId;
 use tenon_engine::command::CancelMode;
-use tenon_fault::Result;
+use tenon_fault::{Result, codes};
 use tenon_forge::{Event, EventKind, Repository};
 use tenon_proto::control::v1::Run;
 use tenon_replica::command::Cancel;
@@ -108,7 +108,7 @@ impl RepositoryWorker {
             let (mode, message) = (CancelMode::CancelledRunFinally, message.to_owned());
             let cancel = Cancel { time: now(), run, mode, message, now: false, forget: false };
             match self.handle.perform(cancel.into(), change_deadline()).await {
-                Err(fault) if fault.code() != "conflict/run-ended" => return Err(fault.into()),
+                Err(fault) if fault.code() != codes::CONFLICT_RUN_ENDED => return Err(fault.into()),
                 _ => {}
             }
         }

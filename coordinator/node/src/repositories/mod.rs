@@ -44,7 +44,7 @@ use serde::de::DeserializeOwned;
 pub use tenon_builtin::approval::OpenApproval;
 pub use tenon_builtin::approval_log::parse_decision;
 use tenon_consensus::Role;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{Delivery, Repository, Stage};
 use tenon_replica::replica::{ChangedSubject, ObjectKey};
 use tenon_replica::wall_clock::now;
@@ -470,6 +470,6 @@ fn to_open_delivery(delivery: &Delivery) -> OpenDelivery {
 /// Returns whether a change failed because someone else changed, created or deleted the object in
 /// the meantime.
 fn is_conflict(fault: &Fault) -> bool {
-    ["conflict/object-changed", "conflict/object-exists", "not-found/object"]
+    [codes::CONFLICT_OBJECT_CHANGED, codes::CONFLICT_OBJECT_EXISTS, codes::NOT_FOUND_OBJECT]
         .contains(&fault.code())
 }

@@ -3,7 +3,7 @@
 
 use tenon_engine::origin::MAIN_BRANCH_LABEL;
 use tenon_engine::{PipelineKey, VerifiedOrigin};
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{Event, EventKind};
 use tenon_history::CommitDetails;
 use tenon_tekton::k8s::ObjectMeta;
@@ -75,7 +75,7 @@ pub fn scope_concurrency_key(metadata: &mut ObjectMeta, origin: &VerifiedOrigin)
         }
         Some(other) => {
             let message = format!("{CONCURRENCY_SCOPE} has the invalid value {other:?}");
-            return Err(Fault::new("invalid/concurrency-scope", message)
+            return Err(Fault::new(codes::INVALID_CONCURRENCY_SCOPE, message)
                 .hint("use repository, branch or namespace"));
         }
     };

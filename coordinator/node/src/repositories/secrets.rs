@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value as Json, json};
 use tenon_engine::RunId;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{Event, Repository};
 use tenon_intake::{RunMaterials, SecretAccess};
 use tenon_tekton::Object;
@@ -149,7 +149,7 @@ pub fn check_rebinding(run: RunId, materials: &RunMaterials) -> Result<()> {
     let message = format!(
         "run {run} uses Secrets or the token of its repository, so a rerun cannot replace its workspaces"
     );
-    Err(Fault::new("conflict/repository-secrets", message)
+    Err(Fault::new(codes::CONFLICT_REPOSITORY_SECRETS, message)
         .hint("rerun it without -w, or push the changed files to the repository")
         .field("workspaces"))
 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use tenon_fault::codes;
 use tenon_forge::TriggerResult;
 use tenon_intake::as_code::{
     self, TriggerDecision, TriggerEvent, annotations, answer, is_run, only, run_name,
@@ -84,7 +85,7 @@ pub fn select_runs(
         .collect();
     for found in &loaded.diagnostics {
         // If two PipelineRuns have the same name, neither is started.
-        let first = found.related.first().filter(|_| found.code == "decode/duplicate");
+        let first = found.related.first().filter(|_| found.code == codes::DECODE_DUPLICATE);
         let name = first.and_then(|first| names_by_position.get(&(&first.source.name, first.span)));
         let is_run_twice = name.is_some();
         twice.extend(name.copied());

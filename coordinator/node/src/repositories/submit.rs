@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use tenon_engine::{RunObject, VerifiedOrigin};
-use tenon_fault::Fault;
+use tenon_fault::{Fault, codes};
 use tenon_forge::{
     CommentCommand, Delivery, Event, Forge, Repository, TriggerResult, split_owner_and_name,
     to_web_url,
@@ -69,7 +69,7 @@ impl Handle {
         let started = match submit(commit_details(trigger)).await {
             // During an upgrade, the run starts without the details that older coordinators cannot
             // store.
-            Err(fault) if fault.code() == "conflict/old-member" => {
+            Err(fault) if fault.code() == codes::CONFLICT_OLD_MEMBER => {
                 submit(CommitDetails::default()).await
             }
             started => started,
@@ -179,7 +179,7 @@ impl Handle {
             let name = found.message.split('"').nth(1).unwrap_or_default();
             self.stored_object(&ObjectKey::new(kind, namespace, name)).is_ok_and(|it| it.is_some())
         };
-        let is_lacking = |it: &Diagnostic| it.code == references::MISSING && !is_stored(it);
+        let is_lacking = |it: &Diagnostic| it.code == codes::REFERENCE_MISSING && !is_stored(it);
         all.into_iter().filter(is_lacking).collect()
     }
 
@@ -204,7 +204,9 @@ impl Handle {
                 draft.leave_to_cluster(&mut run);
                 Ok(run)
             }
-            _ => Err(Fault::new("invalid/several-runs", "the files contain more than one run")),
+            _ => {
+                Err(Fault::new(codes::INVALID_SEVERAL_RUNS, "the files contain more than one run"))
+            }
         }
     }
 

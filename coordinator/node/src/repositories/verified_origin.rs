@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use tenon_engine::origin::{Starter, StarterKind, VerifiedOrigin};
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{CallOutcome, EventKind, Repository, remove_credentials, to_web_url};
 
 use super::forge_requests::{read_outcome, send, with_token};
@@ -76,7 +76,7 @@ impl Handle {
         };
         let unavailable = |why: String| {
             let message = format!("cannot ask the forge for the ID of {}: {why}", origin.path);
-            Fault::new("unavailable/forge", message)
+            Fault::new(codes::UNAVAILABLE_FORGE, message)
         };
         let client = self.create_forge_client(&repository)?;
         let repository = with_token(&client, &repository).await;

@@ -7,7 +7,7 @@ mod selection;
 mod tasks;
 
 use tenon_engine::{RunId, Time};
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_proto::control::v1::{TaskTrend, WeekStatistics};
 
 use crate::index::{EndedRun, RunResult};
@@ -57,7 +57,7 @@ impl WeeklyRuns {
         let count = count.unwrap_or(DEFAULT_WEEKS);
         if !(1..=MAX_WEEKS).contains(&count) {
             let message = format!("the number of weeks must be from 1 to {MAX_WEEKS}, not {count}");
-            return Err(Fault::new("invalid/weeks", message).field("weeks"));
+            return Err(Fault::new(codes::INVALID_WEEKS, message).field("weeks"));
         }
         let monday = now.0 - (now.0 - FIRST_MONDAY_MS).rem_euclid(WEEK_MS);
         let week = |age: u32| Week {

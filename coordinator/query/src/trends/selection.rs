@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use tenon_engine::PipelineKey;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_proto::control::v1::PipelineSelector;
 
 use crate::index::IndexedPipeline;
@@ -75,7 +75,7 @@ fn not_found(selector: &PipelineSelector) -> Fault {
             .map(|it| format!(" in namespace {it:?}")),
     ];
     let message = format!("there are no runs{}", parts.into_iter().flatten().collect::<String>());
-    Fault::new("not-found/pipeline", message).hint("`tenon runs list` shows the existing runs")
+    Fault::new(codes::NOT_FOUND_PIPELINE, message).hint("`tenon runs list` shows the existing runs")
 }
 
 fn ambiguous<'a>(keys: impl ExactSizeIterator<Item = &'a PipelineKey>) -> Fault {
@@ -88,5 +88,5 @@ fn ambiguous<'a>(keys: impl ExactSizeIterator<Item = &'a PipelineKey>) -> Fault 
         names.push(format!("and {} more", count - names.len()));
     }
     let message = format!("{count} pipelines match: {}", names.join("; "));
-    Fault::new("invalid/ambiguous-pipeline", message)
+    Fault::new(codes::INVALID_AMBIGUOUS_PIPELINE, message)
 }

@@ -8,6 +8,7 @@ use tenon_proto::agent::v1::{AgentMessage, CoordinatorMessage, Hello, Progress};
 use tenon_proto::executor::v1 as executor;
 use tenon_proto::raft::v1::{Chunk, FetchRequest};
 
+use crate::codes;
 use crate::command::Command;
 use crate::duties::SessionId;
 use crate::entry::RequestId;
@@ -86,14 +87,14 @@ impl RequestError {
     /// Returns the stable error code for programs, such as `unavailable/no-quorum`.
     pub fn code(&self) -> &'static str {
         match self {
-            RequestError::NoQuorum => "unavailable/no-quorum",
-            RequestError::Removed => "unavailable/removed",
-            RequestError::Deadline => "deadline/unconfirmed",
-            RequestError::NoKey => "invalid/no-secrets-key",
-            RequestError::Conversion(_) => "invalid/for-cluster",
-            RequestError::TooLarge { .. } => "too-large/submission",
-            RequestError::OldMember(_) => "conflict/old-member",
-            RequestError::Stopping => "unavailable/stopping",
+            RequestError::NoQuorum => codes::UNAVAILABLE_NO_QUORUM,
+            RequestError::Removed => codes::UNAVAILABLE_REMOVED,
+            RequestError::Deadline => codes::DEADLINE_UNCONFIRMED,
+            RequestError::NoKey => codes::INVALID_NO_SECRETS_KEY,
+            RequestError::Conversion(_) => codes::INVALID_FOR_CLUSTER,
+            RequestError::TooLarge { .. } => codes::TOO_LARGE_SUBMISSION,
+            RequestError::OldMember(_) => codes::CONFLICT_OLD_MEMBER,
+            RequestError::Stopping => codes::UNAVAILABLE_STOPPING,
         }
     }
 }

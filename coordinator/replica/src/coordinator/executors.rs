@@ -10,6 +10,7 @@ use tenon_proto::executor::v1::{
 };
 
 use super::{CloseReason, Coordinator, Output, OwnProposal};
+use crate::codes;
 use crate::command::Command;
 use crate::duties::SessionId;
 use crate::duties::executors::{ExecutorAction, RESPONSE_TIMEOUT_MS};
@@ -132,7 +133,7 @@ impl Coordinator {
                         "no connected executor supports {kind}; start one that does. `tenon \
                          executors list` shows the connected executors"
                     );
-                    let reason = "infra/no-executor".to_owned();
+                    let reason = codes::INFRA_NO_EXECUTOR.to_owned();
                     self.propose_custom_task_news(
                         attempt,
                         None,

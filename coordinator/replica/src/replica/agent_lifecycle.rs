@@ -4,6 +4,7 @@ use tenon_engine::report::Outcome;
 use tenon_engine::{AttemptId, Kind, Report, Time};
 
 use super::{AgentRecord, ApplyEffects, Offer, Replica};
+use crate::codes;
 use crate::error::Result;
 
 /// A process of an agent that has connected and must be registered.
@@ -47,7 +48,7 @@ impl Replica {
         let mut was_up = self.is_up(&agent);
         if record.incarnation != incarnation {
             let loss = LossReason {
-                reason: "infra/agent-restarted",
+                reason: codes::INFRA_AGENT_RESTARTED,
                 message: format!("agent {agent} was restarted and lost its running tasks"),
             };
             self.end_attempts(index, time, &agent, &loss, running, effects)?;
@@ -102,11 +103,11 @@ impl Replica {
         let lease_ms = known.lease_ms;
         let loss = match silent_ms.map(|millis| millis / 1000) {
             Some(seconds) => LossReason {
-                reason: "infra/agent-lost",
+                reason: codes::INFRA_AGENT_LOST,
                 message: format!("agent {agent} has not been heard from for {seconds} s"),
             },
             None => LossReason {
-                reason: "infra/agent-stopped",
+                reason: codes::INFRA_AGENT_STOPPED,
                 message: format!("agent {agent} was told to stop"),
             },
         };

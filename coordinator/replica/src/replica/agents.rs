@@ -14,6 +14,7 @@ use tenon_proto::agent::v1::Hello;
 
 use super::Replica;
 use super::command::AgentChange;
+use crate::codes;
 
 /// Maximum length in characters of an agent's "not ready" reason. Longer reasons are truncated.
 const MAX_REASON_CHARS: usize = 300;
@@ -192,7 +193,7 @@ impl Replica {
         {
             // This text is part of a stored event and must not change between releases.
             let message = format!("agent {agent} was drained");
-            *outcome = Outcome::Infra { reason: "infra/drained".to_owned(), message };
+            *outcome = Outcome::Infra { reason: codes::INFRA_DRAINED.to_owned(), message };
         }
     }
 }

@@ -8,6 +8,7 @@ use tenon_fault::Fault;
 
 use super::record::keys;
 use super::{Objects, Replica, StoredObject};
+use crate::codes;
 use crate::error::Result;
 
 impl Objects {
@@ -48,7 +49,7 @@ impl Replica {
             let message = format!(
                 "namespace {namespace} has reached its quota of unfinished runs: {used} of {limit}"
             );
-            Fault::new("denied/quota-runs", message).hint(
+            Fault::new(codes::DENIED_QUOTA_RUNS, message).hint(
                 "wait until a run has ended, cancel a run, or ask an operator to raise the quota",
             )
         }))

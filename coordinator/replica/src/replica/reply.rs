@@ -4,6 +4,7 @@ use tenon_engine::RunId;
 use tenon_engine::custom::DecisionStatus;
 use tenon_fault::{Fault, Result};
 
+use crate::codes;
 use crate::replica::ObjectKey;
 use crate::retention::rules::PINNED;
 
@@ -108,41 +109,44 @@ impl Reply {
                     "the idempotency key was already used for a different request, which started \
                      run {run}"
                 );
-                Fault::new("conflict/idempotency-key", message)
+                Fault::new(codes::CONFLICT_IDEMPOTENCY_KEY, message)
                     .hint("use a new idempotency key for each new run")
             }
             Reply::RunExists { key: ObjectKey { kind, namespace, name }, run } => {
                 let message =
                     format!("{kind} {name} already exists in namespace {namespace} (run {run})");
-                Fault::new("conflict/run-exists", message)
+                Fault::new(codes::CONFLICT_RUN_EXISTS, message)
                     .hint("remove that run first, or choose a different name")
             }
             Reply::ObjectChanged { key, version: 0 } => key.not_found(),
             Reply::ObjectChanged { key, version } => key.changed(version),
             Reply::NoSuchRun(run) => Fault::no_such_run(run),
             Reply::Over(run) => {
-                Fault::new("conflict/run-ended", format!("run {run} has already ended"))
+                Fault::new(codes::CONFLICT_RUN_ENDED, format!("run {run} has already ended"))
             }
             Reply::NotPending(run) => {
-                Fault::new("conflict/run-not-pending", format!("run {run} is not pending"))
+                Fault::new(codes::CONFLICT_RUN_NOT_PENDING, format!("run {run} is not pending"))
             }
             Reply::Active(run) => {
-                Fault::new("conflict/run-active", format!("run {run} is still active")).hint(wait)
+                Fault::new(codes::CONFLICT_RUN_ACTIVE, format!("run {run} is still active"))
+                    .hint(wait)
             }
             Reply::ClaimsInUse(run) => {
                 let message = format!("an active run uses the workspaces of run {run}");
-                Fault::new("conflict/run-in-use", message).hint(wait)
+                Fault::new(codes::CONFLICT_RUN_IN_USE, message).hint(wait)
             }
-            Reply::Pinned(run) => Fault::new("conflict/run-pinned", format!("run {run} is pinned"))
-                .hint("unpin it first with `tenon runs unpin`"),
+            Reply::Pinned(run) => {
+                Fault::new(codes::CONFLICT_RUN_PINNED, format!("run {run} is pinned"))
+                    .hint("unpin it first with `tenon runs unpin`")
+            }
             Reply::TooManyPinned => {
                 let message = format!("{PINNED} runs are already pinned, which is the maximum");
-                Fault::new("conflict/pinned-runs", message)
+                Fault::new(codes::CONFLICT_PINNED_RUNS, message)
                     .hint("`tenon retention show` lists them, and `tenon runs unpin` unpins a run")
             }
             Reply::DisksFull => {
                 let message = "the disks of the coordinators are nearly full, so new runs and data are refused";
-                Fault::new("overloaded/disk-full", message).hint(
+                Fault::new(codes::OVERLOADED_DISK_FULL, message).hint(
                     "free disk space, or remove runs with `tenon runs prune` or `tenon runs \
                      remove`; runs can still be cancelled and removed",
                 )
@@ -152,7 +156,7 @@ impl Reply {
             Reply::NoSuchAgent(name) => Fault::no_such_agent(&name),
             Reply::AgentInUse(attempts) => {
                 let message = format!("the agent still has {attempts} attempts");
-                Fault::new("conflict/agent-in-use", message)
+                Fault::new(codes::CONFLICT_AGENT_IN_USE, message)
                     .hint("drain the agent with `tenon agents drain NAME`, and then stop it")
             }
             Reply::NoSuchClaim { namespace, name } => Fault::no_such_claim(&namespace, &name),
@@ -170,22 +174,22 @@ fn refused_decision(task: &str, why: DecisionStatus) -> Fault {
     match why {
         DecisionStatus::NoSuchTask => {
             let message = format!("the run has no custom task {task:?}");
-            Fault::new("not-found/task", message).hint(look).field("task")
+            Fault::new(codes::NOT_FOUND_TASK, message).hint(look).field("task")
         }
         DecisionStatus::Several => {
             let message = "the run has several active custom tasks; name one of them";
-            Fault::new("conflict/several-tasks", message).hint(look).field("task")
+            Fault::new(codes::CONFLICT_SEVERAL_TASKS, message).hint(look).field("task")
         }
         DecisionStatus::Full => {
             let message = format!("task {task:?} already has the maximum number of decisions");
-            Fault::new("conflict/decisions", message)
+            Fault::new(codes::CONFLICT_DECISIONS, message)
         }
         DecisionStatus::NotWaiting | DecisionStatus::Open => {
             let message = match task {
                 "" => "no task of the run is waiting for a decision".to_owned(),
                 task => format!("task {task:?} is not waiting for a decision"),
             };
-            Fault::new("conflict/task-not-waiting", message).hint(look)
+            Fault::new(codes::CONFLICT_TASK_NOT_WAITING, message).hint(look)
         }
     }
 }
@@ -197,6 +201,6 @@ fn claim_in_use(name: &str, runs: &[RunId]) -> Fault {
         named.push(format!("{} more", runs.len() - MAX_LISTED_RUNS));
     }
     let message = format!("claim {name} is used by active runs: {}", named.join(", "));
-    Fault::new("conflict/claim-in-use", message)
+    Fault::new(codes::CONFLICT_CLAIM_IN_USE, message)
         .hint("wait until they have ended, or cancel them with `tenon runs cancel RUN`")
 }

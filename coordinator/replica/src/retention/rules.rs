@@ -9,6 +9,7 @@ use tenon_fault::{Fault, Result};
 use tenon_labels::LabelSelector;
 
 use crate::archive::ArchiveFolder;
+use crate::codes;
 use crate::replica::RunRecord;
 use crate::retention::skipped::AgeClock;
 
@@ -106,11 +107,11 @@ impl RetentionSettings {
 /// Returns an error if one of the retention rules is invalid.
 pub fn check(rules: &[Rule]) -> Result<()> {
     let wrong = |at: usize, what: String| {
-        Fault::new("invalid/retention", format!("rule {}: {what}", at + 1)).field("rules")
+        Fault::new(codes::INVALID_RETENTION, format!("rule {}: {what}", at + 1)).field("rules")
     };
     if rules.len() > MAX_RULES {
         let message = format!("too many rules: {}; the maximum is {MAX_RULES}", rules.len());
-        return Err(Fault::new("invalid/retention", message).field("rules"));
+        return Err(Fault::new(codes::INVALID_RETENTION, message).field("rules"));
     }
     for (at, rule) in rules.iter().enumerate() {
         LabelSelector::parse(&rule.labels)

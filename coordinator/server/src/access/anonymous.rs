@@ -15,7 +15,7 @@ use axum::middleware::Next;
 use axum::response::Response;
 use futures_util::StreamExt;
 use http_body_util::{BodyStream, StreamBody};
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
@@ -172,7 +172,7 @@ impl Drop for Share {
 
 fn overloaded_error() -> Fault {
     let message = "the request was aborted, because requests without authentication have used up their memory budget on this coordinator";
-    Fault::new("overloaded/anonymous", message).hint("send the request again")
+    Fault::new(codes::OVERLOADED_ANONYMOUS, message).hint("send the request again")
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_trust::{Certificate, Grant, Grants, Millis, Role, Scope, Subject, Trust};
 
 use crate::identity::session::BROWSER_SUFFIX;
@@ -99,7 +99,7 @@ impl Caller {
                     "the certificate belongs to {}, but the client has sent the agent name {name}",
                     it.subject
                 );
-                Err(Fault::new("denied/agent-name", message).hint(
+                Err(Fault::new(codes::DENIED_AGENT_NAME, message).hint(
                     "start the agent with the name in its certificate, or let it join the \
                      cluster again",
                 ))
@@ -118,7 +118,7 @@ impl Caller {
                      {id}",
                     it.subject
                 );
-                Err(Fault::new("peer/stranger", message))
+                Err(Fault::new(codes::PEER_STRANGER, message))
             }
             _ => Ok(()),
         }

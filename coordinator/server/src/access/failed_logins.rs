@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tokio::time::Instant;
 
 /// The number of failed logins in a row that are answered without a delay.
@@ -22,7 +22,7 @@ const MAX_ADDRESSES: usize = 10_000;
 /// Returns whether an error code means that a client has sent a wrong API token, join token or
 /// webhook signature.
 pub(super) fn is_failed_login(code: &str) -> bool {
-    matches!(code, "unauthenticated/token" | "denied/token" | "not-found/webhook")
+    matches!(code, codes::UNAUTHENTICATED_TOKEN | codes::DENIED_TOKEN | codes::NOT_FOUND_WEBHOOK)
 }
 
 /// The recent failed logins of each address.
@@ -44,7 +44,7 @@ impl FailedLogins {
         let delay = self.record(address, Instant::now()).ok_or_else(|| {
             let message =
                 "the credentials are invalid, and too many logins from this address have failed";
-            Fault::new("overloaded/failed-logins", message).hint(
+            Fault::new(codes::OVERLOADED_FAILED_LOGINS, message).hint(
                 "use a valid token or secret; valid credentials are not affected by this limit",
             )
         })?;

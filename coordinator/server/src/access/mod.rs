@@ -29,7 +29,7 @@ use axum::middleware::Next;
 use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use tenon_fault::Fault;
+use tenon_fault::{Fault, codes};
 use tenon_node::Handle;
 use tenon_node::audit::Audit;
 use tenon_trust::{Millis, Token, TokenKind, Trust};
@@ -205,7 +205,7 @@ fn identify(
         let token = shown.and_then(|text| Token::parse(TokenKind::Api, &text).ok());
         let Some(token) = token else {
             let fault = Fault::new(
-                "unauthenticated/token",
+                codes::UNAUTHENTICATED_TOKEN,
                 "invalid token: it does not have the format of an API token",
             )
             .hint("send the complete token in the header `Authorization: Bearer TOKEN`");
@@ -215,30 +215,36 @@ fn identify(
     }
     let Some(certificate) = connection.and_then(|connection| connection.certificate.as_ref())
     else {
-        let fault = Fault::new("unauthenticated/missing", "this cluster requires authentication")
-            .hint("specify a token with --token or TENON_TOKEN; `tenon tokens create` creates one");
+        let fault = Fault::new(
+            codes::UNAUTHENTICATED_MISSING,
+            "this cluster requires authentication",
+        )
+        .hint("specify a token with --token or TENON_TOKEN; `tenon tokens create` creates one");
         return Ok(CallerIdentity::Unauthenticated(fault));
     };
     let certificate = match certificate {
         Ok(certificate) => certificate,
         Err(why) => {
             return Ok(CallerIdentity::Unauthenticated(Fault::new(
-                "denied/certificate",
+                codes::DENIED_CERTIFICATE,
                 why.clone(),
             )));
         }
     };
     let name = certificate.subject.to_string();
     if !trust.is_certificate_valid(&certificate.subject, &certificate.serial) {
-        let fault = Fault::new("denied/revoked", format!("the certificate of {name} was revoked"))
-            .hint("create a new join token with `tenon tokens join`, and join the cluster again");
+        let fault =
+            Fault::new(codes::DENIED_REVOKED, format!("the certificate of {name} was revoked"))
+                .hint(
+                    "create a new join token with `tenon tokens join`, and join the cluster again",
+                );
         return Err(RejectedCredential { name, fault });
     }
     if certificate.until <= now {
         // A new connection would fail during the handshake. The client may already have a newer
         // certificate, so this error allows a retry.
         let message = format!("the certificate of {name} has expired");
-        let fault = Fault::new("unavailable/certificate-expired", message);
+        let fault = Fault::new(codes::UNAVAILABLE_CERTIFICATE_EXPIRED, message);
         return Err(RejectedCredential { name, fault });
     }
     Ok(CallerIdentity::Machine(Arc::clone(certificate)))
@@ -259,7 +265,7 @@ fn authenticate_token(
                  token is lost, use `tenon cluster reset-admin`"
             }
         };
-        let fault = Fault::new("unauthenticated/token", format!("token {} {why}", token.id));
+        let fault = Fault::new(codes::UNAUTHENTICATED_TOKEN, format!("token {} {why}", token.id));
         RejectedCredential { name: format!("{name} (token {})", token.id), fault: fault.hint(hint) }
     };
     let Some(known) = trust.api_token(&token) else {

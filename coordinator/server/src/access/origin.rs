@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use axum::extract::Request;
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, Method, Version, header};
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 
 /// Returns whether a request opens a WebSocket. Such requests need protection, because browsers let
 /// any web page open a WebSocket to any server, and read the data.
@@ -30,7 +30,7 @@ pub fn check(request: &Request, names: Option<&[String]>) -> Result<()> {
         && !is_own(host.host(), names)
     {
         let message = format!("{} is not a host name of this coordinator", host.host());
-        return Err(Fault::new("denied/host", message)
+        return Err(Fault::new(codes::DENIED_HOST, message)
             .hint("if the host name is correct, start the coordinator with --host-name"));
     }
     let text = |name| text(request.headers(), name);
@@ -41,7 +41,7 @@ pub fn check(request: &Request, names: Option<&[String]>) -> Result<()> {
     };
     if is_foreign {
         let message = "this request comes from a web page of another site, which is not allowed";
-        return Err(Fault::new("denied/cross-site", message)
+        return Err(Fault::new(codes::DENIED_CROSS_SITE, message)
             .hint("programs other than browsers must omit the headers Origin and Sec-Fetch-Site"));
     }
     Ok(())

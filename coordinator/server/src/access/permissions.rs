@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_trust::{Grants, Role, Scope, Subject};
 
 use super::caller::{Caller, CallerIdentity};
@@ -39,7 +39,7 @@ impl Caller {
             return Ok(Scope::All);
         }
         let Some(method) = method(name) else {
-            return Err(Fault::new("denied/method", format!("unknown API method {name}")));
+            return Err(Fault::new(codes::DENIED_METHOD, format!("unknown API method {name}")));
         };
         let scope = self.role_scope(method.right)?;
         if method.reach == NamespaceAccess::Cluster
@@ -47,7 +47,7 @@ impl Caller {
             && scope != Scope::All
         {
             let message = "the token is limited to certain namespaces, but this operation affects the whole cluster";
-            return Err(Fault::new("denied/namespace", message));
+            return Err(Fault::new(codes::DENIED_NAMESPACE, message));
         }
         Ok(scope)
     }
@@ -85,7 +85,7 @@ impl Caller {
 
     fn role_error(&self, requirement: &str) -> Fault {
         Fault::new(
-            "denied/role",
+            codes::DENIED_ROLE,
             format!("{} is not allowed to do this: {requirement}", self.display_name()),
         )
     }
@@ -126,7 +126,7 @@ impl Caller {
             );
         }
         let message = format!("{} has no access to namespace {namespace}", self.display_name());
-        Err(Fault::new("denied/namespace", message).field("namespace"))
+        Err(Fault::new(codes::DENIED_NAMESPACE, message).field("namespace"))
     }
 
     /// Returns the namespace to use for a request, which is normally `text`. If `text` is empty and

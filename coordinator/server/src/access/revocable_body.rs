@@ -10,7 +10,7 @@ use axum::body::{Body, HttpBody};
 use axum::http::HeaderMap;
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
-use tenon_fault::Fault;
+use tenon_fault::{Fault, codes};
 use tenon_trust::Trust;
 use tokio::sync::watch;
 
@@ -95,7 +95,7 @@ impl HttpBody for RevocableBody {
             self.ends = None;
             self.body = Body::empty();
             let fault = Fault::new(
-                "unavailable/distrusted",
+                codes::UNAVAILABLE_DISTRUSTED,
                 "the token or certificate of this stream has expired or was revoked",
             )
             .hint("repeat the request with a valid token or certificate");

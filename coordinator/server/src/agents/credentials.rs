@@ -2,7 +2,7 @@
 //! attempts. The audit log records each of these calls.
 
 use serde_json::Value;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_id_tokens::{AttemptIdentity, Error, Issuer, SignedToken};
 use tenon_proto::agent::v1::{
     AttemptId, IssueTokenRequest, IssuedToken, SecretAuthorization, SecretRead, SecretReadRecorded,
@@ -27,7 +27,7 @@ impl Api {
     ) -> Result<IssuedToken> {
         if request.audience.len() > MAX_AUDIENCE_BYTES {
             let message = format!("the audience is longer than {MAX_AUDIENCE_BYTES} bytes");
-            return Err(Fault::new("invalid/audience", message));
+            return Err(Fault::new(codes::INVALID_AUDIENCE, message));
         }
         let mut identity = self.find_own_attempt(request.attempt, &context).await?;
         let issuer = self.node.id_token_issuer().await?;
@@ -82,14 +82,17 @@ impl Api {
         context: &RequestContext,
     ) -> Result<AttemptIdentity> {
         let id = attempt_from_wire(attempt)
-            .map_err(|error| Fault::new("invalid/attempt", error.to_string()))?;
+            .map_err(|error| Fault::new(codes::INVALID_ATTEMPT, error.to_string()))?;
         context.caller.add_audit_detail(format!("run {}", id.run));
         add_audit_field(context, "TaskRun", &id.task_run);
         // A stale read is never enough, because the attempt may have moved to another agent.
         self.before_deadline(context, self.node.read_barrier(context.deadline)).await?;
         let found = self.node.find_running_attempt(id).await?;
         found.filter(|it| context.caller.check_agent_name(&it.agent).is_ok()).ok_or_else(|| {
-            Fault::new("denied/attempt", "the attempt is not running on the agent that has asked")
+            Fault::new(
+                codes::DENIED_ATTEMPT,
+                "the attempt is not running on the agent that has asked",
+            )
         })
     }
 

@@ -3,7 +3,7 @@
 use tenon_blobs::SnapshotId;
 use tenon_engine::Time;
 use tenon_engine::shared::ClaimDirectory;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_proto::agent::v1::{ClaimUse, PrepareExitRequest, PrepareExitResponse, claim_use};
 use tenon_replica::command::SaveClaims;
 use tenon_replica::coordinator::Coordinator;
@@ -36,7 +36,7 @@ impl Api {
                 unsaved: engine.unsaved_claims(&agent).into_iter().map(to_claim_use).collect(),
             }
         });
-        let stopping = || Fault::new("unavailable/stopping", "this coordinator is stopping");
+        let stopping = || Fault::new(codes::UNAVAILABLE_STOPPING, "this coordinator is stopping");
         remaining.await.ok_or_else(stopping)
     }
 }
@@ -55,7 +55,7 @@ fn parse_saved_claim(claim: ClaimUse) -> Result<(ClaimDirectory, String)> {
         }
         _ => {
             let message = format!("the saved claim {name:?} has an invalid owner or snapshot ID");
-            Err(Fault::new("invalid/claim", message).field("saved"))
+            Err(Fault::new(codes::INVALID_CLAIM, message).field("saved"))
         }
     }
 }

@@ -1,7 +1,7 @@
 //! API operations for agents and executors.
 
 use tenon_engine::Time;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_node::blocking;
 use tenon_proto::control::v1::{
     Agent, CordonAgentRequest, DrainAgentRequest, GetAgentRequest, ListAgentsRequest,
@@ -116,7 +116,8 @@ impl Api {
 fn require_name(name: String) -> Result<String> {
     match name.is_empty() {
         true => {
-            Err(Fault::new("invalid/agent", "the request does not specify an agent").field("name"))
+            Err(Fault::new(codes::INVALID_AGENT, "the request does not specify an agent")
+                .field("name"))
         }
         false => Ok(name),
     }
@@ -125,7 +126,7 @@ fn require_name(name: String) -> Result<String> {
 fn parse_deadline(text: &str) -> Result<i64> {
     let duration = GoDuration::parse_with_days(text).ok().filter(|duration| duration.0 >= 0);
     duration.map(GoDuration::as_millis).ok_or_else(|| {
-        Fault::new("invalid/deadline", format!("invalid duration {text:?}"))
+        Fault::new(codes::INVALID_DEADLINE, format!("invalid duration {text:?}"))
             .hint("use, for example, 10m, or 0s to move all attempts immediately")
             .field("deadline")
     })

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tenon_engine::RunId;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_node::blocking;
 use tenon_proto::agent::v1::shell_input::What;
 use tenon_proto::agent::v1::{
@@ -115,7 +115,7 @@ impl Shells {
     ) -> Result<AgentEnd> {
         let away = || {
             Fault::new(
-                "conflict/agent-away",
+                codes::CONFLICT_AGENT_AWAY,
                 format!("agent {agent}, which has executed this attempt, is not connected"),
             )
             .hint(
@@ -130,7 +130,7 @@ impl Shells {
                 let message = format!(
                     "agent {agent}, which has executed this attempt, does not support shells"
                 );
-                return Err(Fault::new("conflict/agent-shells", message)
+                return Err(Fault::new(codes::CONFLICT_AGENT_SHELLS, message)
                     .hint("upgrade the agent, or start it without --shells 0"));
             }
             line.calls.clone()
@@ -162,7 +162,7 @@ impl Shells {
         agent: &Caller,
         output: Streaming<ShellOutput>,
     ) -> Result<UserEnd> {
-        let gone = || Fault::new("not-found/shell", "the user has closed this shell");
+        let gone = || Fault::new(codes::NOT_FOUND_SHELL, "the user has closed this shell");
         let WaitingUser { user, agent_sender, .. } = {
             let mut waiting = lock(&self.waiting);
             agent.check_agent_name(&waiting.get(id).ok_or_else(gone)?.agent)?;
@@ -190,7 +190,7 @@ impl Api {
         let first = self.before_deadline(context, async { Ok(input.message().await) }).await?;
         let Ok(Some(ShellInput { what: Some(What::Request(request)) })) = first else {
             return Err(Fault::new(
-                "invalid/shell",
+                codes::INVALID_SHELL,
                 "the first message of a shell must specify the attempt",
             ));
         };
@@ -254,7 +254,7 @@ impl Api {
         found.ok_or_else(|| {
             let AttemptId { task_run, attempt, .. } = attempt;
             let message = format!("attempt {attempt} of {task_run} was not executed by any agent");
-            Fault::new("not-found/attempt", message)
+            Fault::new(codes::NOT_FOUND_ATTEMPT, message)
         })
     }
 }

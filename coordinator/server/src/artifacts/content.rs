@@ -10,7 +10,7 @@ use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use tenon_blobs::{ChunkStore, ContentReader, SnapshotFile, SnapshotFiles, SnapshotId};
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_node::{ClusterChunks, chunks};
 use tenon_replica::artifacts::ArtifactRecord;
 use tokio::sync::mpsc;
@@ -67,7 +67,7 @@ impl Api {
         let Some(snapshot) = record.saved.snapshot.as_ref().and_then(|id| id.parse().ok()) else {
             let problem = record.saved.problem.as_deref().unwrap_or("its snapshot is invalid");
             let message = format!("artifact {} was not saved: {problem}", record.saved.name);
-            return Err(Fault::new("not-found/file", message));
+            return Err(Fault::new(codes::NOT_FOUND_FILE, message));
         };
         let files = match self.artifact_manifests.get(snapshot) {
             Some(files) => files,
@@ -98,7 +98,8 @@ impl ArtifactContent {
     /// Returns the file with this path. Fails if the artifact has no such file.
     pub fn find(&self, path: &str) -> Result<SnapshotFile> {
         self.files.find(Path::new(path)).cloned().ok_or_else(|| {
-            Fault::new("not-found/file", format!("the artifact has no file {path:?}")).field("path")
+            Fault::new(codes::NOT_FOUND_FILE, format!("the artifact has no file {path:?}"))
+                .field("path")
         })
     }
 

@@ -6,7 +6,7 @@ mod ticket;
 use std::sync::Arc;
 
 use tenon_engine::Time;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_node::blocking;
 use tenon_node::chunks::{ids_from_wire, to_wire};
 use tenon_proto::agent::v1::Chunks;
@@ -98,13 +98,13 @@ impl Api {
         let ids = ids_from_wire(request.chunks.unwrap_or_default())?;
         if ids.len() > MAX_CHUNKS_PER_REQUEST {
             let message = format!("a request can ask for at most {MAX_CHUNKS_PER_REQUEST} chunks");
-            return Err(Fault::new("too-large/chunks", message).field("chunks"));
+            return Err(Fault::new(codes::TOO_LARGE_CHUNKS, message).field("chunks"));
         }
         let record = self.find_artifact(request.id, &context).await?;
         let content = self.before_deadline(&context, self.open_artifact(&record)).await?;
         if let Some(id) = ids.iter().find(|id| !content.files.contains_chunk(id)) {
             let message = format!("chunk {id} does not belong to artifact {}", record.id);
-            return Err(Fault::new("not-found/chunk", message));
+            return Err(Fault::new(codes::NOT_FOUND_CHUNK, message));
         }
         self.before_deadline(&context, self.node.get_chunks(ids)).await.map(to_wire)
     }
@@ -148,7 +148,7 @@ impl Api {
     ) -> Result<ArtifactStorage> {
         if [request.default_retention_days, request.max_retention_days].contains(&Some(0)) {
             let message = "the retention of artifacts must be at least 1 day";
-            return Err(Fault::new("invalid/retention", message));
+            return Err(Fault::new(codes::INVALID_RETENTION, message));
         }
         let changes = LimitChanges {
             max_artifact_bytes: request.max_artifact_bytes,
@@ -172,7 +172,7 @@ impl Api {
         self.barrier(context).await?;
         let record = self.node.artifacts()?.get(id);
         record.filter(|it| context.caller.can_access(&it.namespace)).ok_or_else(|| {
-            Fault::new("not-found/artifact", format!("artifact {id} does not exist"))
+            Fault::new(codes::NOT_FOUND_ARTIFACT, format!("artifact {id} does not exist"))
                 .hint("the artifact may have expired; `tenon artifacts list` shows all artifacts")
         })
     }
@@ -197,8 +197,11 @@ fn to_page(records: &[Arc<ArtifactRecord>], page_size: usize) -> ListArtifactsRe
 
 fn parse_page_token(token: &str) -> Result<Option<u64>> {
     (!token.is_empty()).then(|| token.parse()).transpose().map_err(|_| {
-        Fault::new("invalid/page-token", format!("{token:?} is not a page token for artifacts"))
-            .hint("use the nextPageToken of the previous response")
-            .field("pageToken")
+        Fault::new(
+            codes::INVALID_PAGE_TOKEN,
+            format!("{token:?} is not a page token for artifacts"),
+        )
+        .hint("use the nextPageToken of the previous response")
+        .field("pageToken")
     })
 }

@@ -4,7 +4,7 @@
 //! no session cookie. The address of the report therefore contains a ticket, which relative
 //! addresses inherit. A ticket is the encrypted ID of the artifact with an expiry time.
 
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_replica::seal::SealKey;
 
 use crate::access::now;
@@ -24,8 +24,11 @@ impl Api {
     /// Returns the ID of the artifact that a ticket permits to read.
     pub(crate) fn redeem_ticket(&self, ticket: &str) -> Result<u64> {
         redeem(&self.node.artifact_ticket_key()?, ticket, now()).ok_or_else(|| {
-            Fault::new("not-found/ticket", "this address of a report has expired or is invalid")
-                .hint("open the report again from the page of its run")
+            Fault::new(
+                codes::NOT_FOUND_TICKET,
+                "this address of a report has expired or is invalid",
+            )
+            .hint("open the report again from the page of its run")
         })
     }
 }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use tenon_engine::Time;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_node::audit::AuditLogEntry;
 use tenon_node::blocking;
 use tenon_proto::control::v1::{AuditEntry, AuditRequest, AuditResponse};
@@ -34,7 +34,7 @@ impl AuditFilter {
         let time = |field: &'static str, text: &str| match text {
             "" => Ok(None),
             text => serde_json::from_value(text.into()).map(Some).map_err(|_| {
-                Fault::new("invalid/time", format!("invalid time {text:?}"))
+                Fault::new(codes::INVALID_TIME, format!("invalid time {text:?}"))
                     .hint("use a time as in RFC 3339, for example 2026-11-30T09:00:00Z")
                     .field(field)
             }),
@@ -118,7 +118,7 @@ impl Api {
         let filter = AuditFilter::parse(&request)?;
         let Some(audit) = &self.audit else {
             let message = "this cluster has no audit log, because it has no authentication";
-            return Err(Fault::new("conflict/no-audit", message)
+            return Err(Fault::new(codes::CONFLICT_NO_AUDIT, message)
                 .hint("create a cluster with authentication: `tenon cluster init --data-dir`"));
         };
         if request.token_uses {

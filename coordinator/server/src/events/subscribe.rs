@@ -1,7 +1,7 @@
 //! The API operation that opens an event stream, with its checks and limits.
 
 use tenon_engine::RunId;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_node::blocking;
 use tenon_proto::control::v1::SubscribeRequest;
 use tenon_query::fields;
@@ -73,7 +73,7 @@ impl Api {
         if open >= self.limits.max_event_streams {
             let message =
                 format!("this coordinator already serves {open} event streams, which is the limit");
-            return Err(Fault::new("overloaded/subscribers", message)
+            return Err(Fault::new(codes::OVERLOADED_SUBSCRIBERS, message)
                 .hint("connect to another coordinator"));
         }
         Ok(OpenStreamGuard::new(self.metrics.clone()))
@@ -97,7 +97,7 @@ impl Api {
         let message = format!("seq {since} does not exist yet; the newest event has seq {newest}");
         let hint = "after a backup was restored, the numbers continue from the end of the \
                     backup; start at the oldest event with since=0";
-        Err(Fault::new("invalid/since", message).hint(hint).field("since"))
+        Err(Fault::new(codes::INVALID_SINCE, message).hint(hint).field("since"))
     }
 
     /// If the run is unknown here, waits for this coordinator to apply all committed log entries.

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_history::{self as history, StoredEvent};
 use tenon_node::{EventSource, Handle, Readiness, blocking};
 use tenon_replica::metrics::OpenStreamGuard;
@@ -320,24 +320,27 @@ impl<B: EventBuffer> Subscription<B> {
             "the client has not read the waiting events for {} s",
             self.timeouts.stall_timeout.as_secs()
         );
-        Fault::new("overloaded/slow-subscriber", message)
+        Fault::new(codes::OVERLOADED_SLOW_SUBSCRIBER, message)
             .hint("no events are lost; continue after the last seq that you have received")
     }
 }
 
 /// Creates the error that ends event streams when the coordinator is stopping.
 fn stopping_error() -> Fault {
-    Fault::new("unavailable/stopping", "this coordinator is stopping")
+    Fault::new(codes::UNAVAILABLE_STOPPING, "this coordinator is stopping")
         .hint("continue at another coordinator, after the last seq that you have received")
 }
 
 fn not_ready_error(why: &str) -> Fault {
-    Fault::new("unavailable/not-ready", format!("this coordinator receives no new events: {why}"))
-        .hint("continue at another coordinator, after the last seq that you have received")
+    Fault::new(
+        codes::UNAVAILABLE_NOT_READY,
+        format!("this coordinator receives no new events: {why}"),
+    )
+    .hint("continue at another coordinator, after the last seq that you have received")
 }
 
 fn events_deleted_error(since: u64) -> Fault {
-    Fault::new("gone/events", format!("some events after seq {since} were deleted"))
+    Fault::new(codes::GONE_EVENTS, format!("some events after seq {since} were deleted"))
         .hint("start at the oldest existing event with since=0")
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use prost::Message as _;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_node::{SendingEnd, SessionChannels};
 use tenon_proto::agent::v1::agents_server::Agents;
 use tenon_proto::agent::v1::{
@@ -75,7 +75,7 @@ impl Agents for Service {
 /// leadership. Without it, the client would assume that the session ended normally.
 pub(super) fn session_ended_error() -> Fault {
     Fault::new(
-        "unavailable/stopping",
+        codes::UNAVAILABLE_STOPPING,
         "this coordinator has ended its sessions, because it is stopping or no longer the leader",
     )
     .hint("connect to the new leader")
@@ -83,7 +83,7 @@ pub(super) fn session_ended_error() -> Fault {
 
 async fn receive_hello(inbound: &mut Streaming<AgentMessage>, limit: Duration) -> Result<Hello> {
     let first = tokio::time::timeout(limit, inbound.message()).await;
-    let wrong = |message: &str| Fault::new("invalid/hello", message);
+    let wrong = |message: &str| Fault::new(codes::INVALID_HELLO, message);
     match first {
         Ok(Ok(Some(AgentMessage { message: Some(agent_message::Message::Hello(hello)) }))) => {
             check_hello(hello)
@@ -97,11 +97,11 @@ async fn receive_hello(inbound: &mut Streaming<AgentMessage>, limit: Duration) -
 /// Validates an agent's hello message and returns it. Validation is needed because the content is
 /// stored on every coordinator and shown to users.
 fn check_hello(hello: Hello) -> Result<Hello> {
-    let wrong = |message: String| Err(Fault::new("invalid/hello", message));
+    let wrong = |message: String| Err(Fault::new(codes::INVALID_HELLO, message));
     let size = hello.encoded_len();
     if size > MAX_HELLO_BYTES {
         let message = format!("the hello has {size} bytes; the limit is {MAX_HELLO_BYTES} bytes");
-        return Err(Fault::new("too-large/hello", message));
+        return Err(Fault::new(codes::TOO_LARGE_HELLO, message));
     }
     if let Err(error) = Subject::check_agent(&hello.name) {
         return Err(Fault::new(error.code(), error.to_string()).field("name"));

@@ -1,7 +1,7 @@
 //! The gRPC services `tenon.agent.v1.Blobs` and `tenon.control.v1.Files`: upload and download of
 //! chunks for agents and for users.
 
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_node::blocking;
 use tenon_node::chunks::{from_wire, ids_from_wire, to_wire, verify_chunks};
 use tenon_proto::agent::v1::blobs_server::Blobs;
@@ -93,7 +93,7 @@ fn check_limit(count: usize, limit: usize) -> Result<()> {
         return Ok(());
     }
     Err(Fault::new(
-        "too-large/chunks",
+        codes::TOO_LARGE_CHUNKS,
         format!("the request is too large: {count}; the limit is {limit}"),
     ))
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_node::SessionChannels;
 use tenon_proto::executor::v1::executor_message::Message;
 use tenon_proto::executor::v1::executors_server::Executors;
@@ -61,7 +61,7 @@ impl Executors for Service {
 
 async fn receive_hello(inbound: &mut Streaming<ExecutorMessage>, limit: Duration) -> Result<Hello> {
     let first = tokio::time::timeout(limit, inbound.message()).await;
-    let wrong = |message: &str| Err(Fault::new("invalid/hello", message));
+    let wrong = |message: &str| Err(Fault::new(codes::INVALID_HELLO, message));
     let hello = match first {
         Ok(Ok(Some(ExecutorMessage { message: Some(Message::Hello(hello)) }))) => hello,
         Ok(Ok(_)) => return wrong("the first message of a session must be a hello"),

@@ -2,7 +2,7 @@
 //! coordinators.
 
 use futures_util::{StreamExt, stream};
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_proto::raft::v1::peers_server::Peers;
 use tenon_proto::raft::v1::{
     AdoptReply, AdoptRequest, Chunk, ChunksReply, ChunksRequest, FetchRequest, Header, PeerMessage,
@@ -75,7 +75,7 @@ impl Peers for Service {
                     Ok((header.from, self.api.node.check_peer(&header)?))
                 }
                 Ok(_) => Err(malformed_stream_error()),
-                Err(status) => Err(Fault::new("peer/malformed", status.message())),
+                Err(status) => Err(Fault::new(codes::PEER_MALFORMED, status.message())),
             }
         };
         let (from, own) = self.with_metrics("peer_exchange", greet).await?;
@@ -127,7 +127,7 @@ impl Peers for Service {
 
 fn malformed_stream_error() -> Fault {
     Fault::new(
-        "peer/malformed",
+        codes::PEER_MALFORMED,
         "invalid stream from another coordinator: it must contain a header, followed by batches \
          of messages",
     )

@@ -2,7 +2,7 @@
 //! call from the user and one from the agent. The server forwards the messages between them.
 
 use futures_util::{StreamExt, stream};
-use tenon_fault::Fault;
+use tenon_fault::{Fault, codes};
 use tenon_proto::agent::v1::shell_output::What as OutputKind;
 use tenon_proto::agent::v1::shells_server::Shells as AgentShells;
 use tenon_proto::agent::v1::{ShellInput, ShellOutput, shell_input};
@@ -63,7 +63,7 @@ impl AgentShells for Service {
             let Ok(Ok(Some(ShellOutput { what: Some(OutputKind::Id(id)) }))) = first else {
                 let message = "the first message of an agent's shell must be the ID of the shell \
                                request";
-                return Err(Fault::new("invalid/shell", message));
+                return Err(Fault::new(codes::INVALID_SHELL, message));
             };
             self.api.shells.accept_agent_call(&id, &caller, output)
         };
@@ -88,5 +88,5 @@ impl AgentShells for Service {
 }
 
 fn agent_lost_error() -> Fault {
-    Fault::new("gone/shell", "the agent has stopped, or the connection to it is lost")
+    Fault::new(codes::GONE_SHELL, "the agent has stopped, or the connection to it is lost")
 }

@@ -3,7 +3,7 @@
 use axum::body::Body;
 use axum::http::header;
 use axum::response::{IntoResponse, Redirect, Response};
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_proto::control::v1::{GetArtifactRequest, RemoveArtifactRequest};
 
 use super::pages::attachment;
@@ -12,7 +12,7 @@ use super::{ApiCall, artifact_viewer, json};
 fn artifact_id(call: &mut ApiCall) -> Result<u64> {
     let id = call.path.remove("artifact").unwrap_or_default();
     id.parse().map_err(|_| {
-        Fault::new("invalid/artifact", format!("{id:?} is not the ID of an artifact"))
+        Fault::new(codes::INVALID_ARTIFACT, format!("{id:?} is not the ID of an artifact"))
             .hint("the ID is a number; GET /v1/artifacts lists all artifacts")
     })
 }

@@ -6,7 +6,7 @@ use axum::http::{HeaderMap, header};
 use bytes::Bytes;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use serde::de::DeserializeOwned;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_proto::control::v1::Detail;
 use tokio::time::Instant;
 
@@ -32,7 +32,8 @@ const CONTENT_TYPE_HINT: &str =
 /// let any web page send a body without a content type.
 pub fn content_type(headers: &HeaderMap) -> Result<ContentType> {
     let Some(value) = headers.get(header::CONTENT_TYPE) else {
-        let fault = Fault::new("unsupported/media-type", "the request has no content-type header");
+        let fault =
+            Fault::new(codes::UNSUPPORTED_MEDIA_TYPE, "the request has no content-type header");
         return Err(fault
             .hint(format!("{CONTENT_TYPE_HINT}; for a manifest in YAML, use application/yaml")));
     };
@@ -44,7 +45,7 @@ pub fn content_type(headers: &HeaderMap) -> Result<ContentType> {
         }
         other => {
             let message = format!("unsupported content type {other:?}");
-            Err(Fault::new("unsupported/media-type", message)
+            Err(Fault::new(codes::UNSUPPORTED_MEDIA_TYPE, message)
                 .hint(format!("{CONTENT_TYPE_HINT}; for a manifest in YAML, use application/yaml")))
         }
     }
@@ -64,17 +65,17 @@ pub async fn read(body: Body, limit: usize, deadline: Instant) -> Result<Bytes> 
 
 /// Creates the error for a request body that has more than `limit` bytes.
 pub fn too_large_error(limit: usize) -> Fault {
-    Fault::new("too-large/body", format!("the request body is larger than {limit} bytes"))
+    Fault::new(codes::TOO_LARGE_BODY, format!("the request body is larger than {limit} bytes"))
 }
 
 /// Creates the error for a request body that could not be received.
 pub fn incomplete_error(cause: &dyn std::fmt::Display) -> Fault {
-    Fault::new("invalid/body", format!("the request body is incomplete: {cause}"))
+    Fault::new(codes::INVALID_BODY, format!("the request body is incomplete: {cause}"))
 }
 
 /// Creates the error for a request body that has not arrived in time.
 pub fn timeout_error() -> Fault {
-    Fault::new("deadline/body", "timeout while reading the request body")
+    Fault::new(codes::DEADLINE_BODY, "timeout while reading the request body")
 }
 
 /// Parses a request body as JSON. If the body is empty, returns the default value.
@@ -84,14 +85,13 @@ pub fn json<T: DeserializeOwned + Default>(bytes: &[u8]) -> Result<T> {
         // Serde would accept a list as the values of the fields, in their order of declaration.
         Some(b'[') => {
             let message = "invalid request body: expected an object, but found a list";
-            return Err(
-                Fault::new("invalid/field", message).hint("GET /openapi.json describes the format")
-            );
+            return Err(Fault::new(codes::INVALID_FIELD, message)
+                .hint("GET /openapi.json describes the format"));
         }
         Some(_) => {}
     }
     serde_json::from_slice(bytes).map_err(|error| {
-        let code = if error.is_data() { "invalid/field" } else { "invalid/json" };
+        let code = if error.is_data() { codes::INVALID_FIELD } else { codes::INVALID_JSON };
         let mut fault = Fault::new(code, format!("invalid request body: {error}"))
             .hint("GET /openapi.json describes the format");
         fault.0.details.push(Detail {
@@ -113,7 +113,7 @@ impl ApiCall {
         let body = std::mem::take(&mut self.body);
         let bytes = read(body, MAX_SMALL_BODY_BYTES, self.context.deadline).await?;
         if !bytes.is_empty() && content_type(&self.parts.headers)? != ContentType::Json {
-            let fault = Fault::new("unsupported/media-type", "the request body must be JSON");
+            let fault = Fault::new(codes::UNSUPPORTED_MEDIA_TYPE, "the request body must be JSON");
             return Err(fault.hint(CONTENT_TYPE_HINT));
         }
         json(&bytes)

@@ -6,7 +6,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::stream;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_proto::control::v1::SubscribeRequest;
 
 use super::{ApiCall, content};
@@ -76,7 +76,7 @@ fn format(call: &mut ApiCall) -> Result<Format> {
         Some("sse") => return Ok(Format::Sse),
         Some(other) => {
             let message = format!("unknown format {other:?} for events");
-            return Err(Fault::new("invalid/format", message)
+            return Err(Fault::new(codes::INVALID_FORMAT, message)
                 .hint("use ndjson or sse")
                 .field("format"));
         }
@@ -94,7 +94,7 @@ fn last_event_id(call: &ApiCall) -> Result<Option<u64>> {
     let text = value.to_str().unwrap_or_default();
     text.parse().map(Some).map_err(|_| {
         let message = format!("invalid seq {text:?} in the header Last-Event-ID");
-        Fault::new("invalid/last-event-id", message)
+        Fault::new(codes::INVALID_LAST_EVENT_ID, message)
     })
 }
 

@@ -1,7 +1,7 @@
 //! The public documents for verifying ID tokens.
 
 use axum::response::Response;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_id_tokens::{Error, Issuer};
 
 use super::{ApiCall, json};
@@ -21,7 +21,7 @@ pub async fn key_set(call: ApiCall) -> Result<Response> {
 async fn enabled_issuer(api: &Api) -> Result<Issuer> {
     let issuer = api.node.id_token_issuer().await?;
     match issuer.url.is_empty() {
-        true => Err(Fault::new("not-found/issuer", Error::NoIssuer.to_string())),
+        true => Err(Fault::new(codes::NOT_FOUND_ISSUER, Error::NoIssuer.to_string())),
         false => Ok(issuer),
     }
 }

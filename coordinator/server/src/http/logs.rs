@@ -6,7 +6,7 @@ use axum::http::{HeaderValue, header};
 use axum::response::Response;
 use bytes::Bytes;
 use futures_util::stream;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_proto::control::v1::{ReadLogRequest, SearchLogsRequest};
 use tenon_reporter::logs::{StepOutputId, StepSelector};
 
@@ -29,9 +29,12 @@ pub async fn read(mut call: ApiCall) -> Result<Response> {
         None | Some("json") => {}
         Some("text") => return read_file(call).await,
         Some(other) => {
-            return Err(Fault::new("invalid/format", format!("unknown format {other:?} for logs"))
-                .hint("use json or text")
-                .field("format"));
+            return Err(Fault::new(
+                codes::INVALID_FORMAT,
+                format!("unknown format {other:?} for logs"),
+            )
+            .hint("use json or text")
+            .field("format"));
         }
     }
     let request = ReadLogRequest {
@@ -56,7 +59,7 @@ async fn read_file(mut call: ApiCall) -> Result<Response> {
             let message = format!(
                 "{name} cannot be combined with format=text, which returns the complete log"
             );
-            return Err(Fault::new("invalid/parameter", message).field(name));
+            return Err(Fault::new(codes::INVALID_PARAMETER, message).field(name));
         }
     }
     let run = run(&mut call);

@@ -32,7 +32,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, on};
 use axum::{Json, Router};
 use futures_util::future::BoxFuture;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 
 use super::access::{AuditOutcome, Caller, is_open_method, sensitive_data};
 use super::api::{Api, RequestContext};
@@ -65,11 +65,14 @@ impl ApiCall {
             return Ok(());
         }
         let fault = if variable == "id" && self.parts.uri.path().starts_with("/v1/runs/") {
-            Fault::new("invalid/run-id", "the path and the request body contain different run IDs")
+            Fault::new(
+                codes::INVALID_RUN_ID,
+                "the path and the request body contain different run IDs",
+            )
         } else {
             let message =
                 format!("the path and the request body contain different values of {variable}");
-            Fault::new("invalid/field", message)
+            Fault::new(codes::INVALID_FIELD, message)
         };
         Err(fault.field(variable))
     }
@@ -136,7 +139,7 @@ pub fn router(api: &Api, pages: Router) -> Router {
                 request.method(),
                 request.uri().path()
             );
-            fault_response(&Fault::new("invalid/method", message))
+            fault_response(&Fault::new(codes::INVALID_METHOD, message))
         })
 }
 
@@ -190,7 +193,9 @@ async fn not_found(request: Request) -> Response {
         return status.into_http();
     }
     let message = format!("unknown path {}", request.uri().path());
-    fault_response(&Fault::new("not-found/path", message).hint("GET /openapi.json lists all paths"))
+    fault_response(
+        &Fault::new(codes::NOT_FOUND_PATH, message).hint("GET /openapi.json lists all paths"),
+    )
 }
 
 /// Converts an error to a JSON HTTP response.

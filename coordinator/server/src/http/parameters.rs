@@ -3,7 +3,7 @@
 
 use axum::extract::Query;
 use axum::http::Uri;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_intake::did_you_mean;
 
 use super::query_parameters::Parameter;
@@ -17,7 +17,7 @@ pub struct Parameters(Vec<(String, String)>);
 impl Parameters {
     pub fn parse(uri: &Uri) -> Result<Parameters> {
         let query = Query::<Vec<(String, String)>>::try_from_uri(uri)
-            .map_err(|error| Fault::new("invalid/query", error.body_text()))?;
+            .map_err(|error| Fault::new(codes::INVALID_QUERY, error.body_text()))?;
         Ok(Parameters(query.0))
     }
 
@@ -30,9 +30,12 @@ impl Parameters {
             Some((name, _)) => {
                 let hint = did_you_mean(name, &names)
                     .unwrap_or_else(|| format!("supported parameters: {}", names.join(", ")));
-                Err(Fault::new("invalid/parameter", format!("unknown query parameter {name:?}"))
-                    .hint(hint)
-                    .field(name))
+                Err(Fault::new(
+                    codes::INVALID_PARAMETER,
+                    format!("unknown query parameter {name:?}"),
+                )
+                .hint(hint)
+                .field(name))
             }
         }
     }
@@ -54,7 +57,7 @@ impl Parameters {
                     "the query parameter {name} occurs {several} times, but only one value is \
                      allowed"
                 );
-                Err(Fault::new("invalid/parameter", message).field(name))
+                Err(Fault::new(codes::INVALID_PARAMETER, message).field(name))
             }
         }
     }
@@ -80,7 +83,7 @@ impl Parameters {
                 let message = format!(
                     "invalid value {text:?} of the query parameter {name}: expected NAME=VALUE"
                 );
-                Err(Fault::new("invalid/parameter", message).field(name))
+                Err(Fault::new(codes::INVALID_PARAMETER, message).field(name))
             }
         };
         self.all(name).into_iter().map(pair).collect()
@@ -91,7 +94,7 @@ impl Parameters {
         let Some(text) = self.optional(name)? else { return Ok(None) };
         text.parse().map(Some).map_err(|_| {
             Fault::new(
-                "invalid/parameter",
+                codes::INVALID_PARAMETER,
                 format!(
                     "invalid value {text:?} of the query parameter {name}: expected a number in \
                      the valid range"
@@ -112,7 +115,7 @@ impl Parameters {
                 let message = format!(
                     "invalid value {other:?} of the query parameter {name}: expected true or false"
                 );
-                Err(Fault::new("invalid/parameter", message).field(name))
+                Err(Fault::new(codes::INVALID_PARAMETER, message).field(name))
             }
         }
     }

@@ -1,7 +1,7 @@
 //! HTTP routes for monitoring (`/healthz`, `/readyz` and `/metrics`), and the OpenAPI document.
 
 use axum::response::Response;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_node::Readiness;
 
 use super::{ApiCall, content};
@@ -13,7 +13,7 @@ pub async fn healthz(_: ApiCall) -> Result<Response> {
 pub async fn readyz(call: ApiCall) -> Result<Response> {
     match call.api.readiness() {
         Readiness::Ready => Ok(content("text/plain; charset=utf-8", "ok\n")),
-        Readiness::NotReady(why) => Err(Fault::new("unavailable/not-ready", why)),
+        Readiness::NotReady(why) => Err(Fault::new(codes::UNAVAILABLE_NOT_READY, why)),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_proto::control::v1::{
     GetRunObjectsRequest, ParamValue, RerunRunRequest, SubmitRequest, WorkspaceSource,
 };
@@ -24,7 +24,7 @@ impl ApiCall {
             Some(body) if body != header => {
                 let message = "the header Idempotency-Key and the request body contain different \
                                keys";
-                Err(Fault::new("invalid/idempotency-key", message).field("idempotencyKey"))
+                Err(Fault::new(codes::INVALID_IDEMPOTENCY_KEY, message).field("idempotencyKey"))
             }
             _ => Ok(Some(header)),
         }
@@ -40,7 +40,7 @@ pub async fn submit(mut call: ApiCall) -> Result<Response> {
             if !call.parts.uri.query().unwrap_or_default().is_empty() {
                 let message = "query parameters are only allowed with a YAML body; add these \
                                values to the JSON body";
-                return Err(Fault::new("invalid/parameter", message));
+                return Err(Fault::new(codes::INVALID_PARAMETER, message));
             }
             body::json::<SubmitRequest>(&body)?
         }
@@ -51,7 +51,7 @@ pub async fn submit(mut call: ApiCall) -> Result<Response> {
                     "the manifest is not valid UTF-8 text; the first invalid byte is at position \
                      {valid}"
                 );
-                Fault::new("invalid/manifest", message)
+                Fault::new(codes::INVALID_MANIFEST, message)
             })?;
             parse_query(&mut call, manifest)?
         }

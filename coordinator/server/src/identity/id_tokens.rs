@@ -1,7 +1,7 @@
 //! API operations for the settings and signing keys of ID tokens.
 
 use tenon_engine::Time;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_forge::Repository;
 use tenon_id_tokens::{Error, Issuer, KeyState, SigningKey};
 use tenon_node::object_keys::repository_key;
@@ -93,9 +93,12 @@ impl Api {
         if key.is_sound() && stored::read::<Repository>(self.node.clone(), key).await?.is_some() {
             return Ok(());
         }
-        Err(Fault::new("not-found/repository", format!("the cluster has no repository {name:?}"))
-            .hint("`tenon repos list` shows the names of all repositories")
-            .field("allowForks"))
+        Err(Fault::new(
+            codes::NOT_FOUND_REPOSITORY,
+            format!("the cluster has no repository {name:?}"),
+        )
+        .hint("`tenon repos list` shows the names of all repositories")
+        .field("allowForks"))
     }
 }
 

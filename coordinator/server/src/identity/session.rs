@@ -3,7 +3,7 @@
 //! later than the original one.
 
 use axum::http::{HeaderMap, header};
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_node::add_seconds;
 use tenon_trust::{ApiToken, Change, ChangeError, SecretHash, Token, TokenKind};
 
@@ -48,7 +48,7 @@ impl Api {
     pub async fn begin_session(&self, context: &RequestContext) -> Result<String> {
         let CallerIdentity::User { id, .. } = &context.caller.identity else {
             let message = "signing in is not possible, because this cluster has no authentication";
-            return Err(Fault::new("conflict/open", message));
+            return Err(Fault::new(codes::CONFLICT_OPEN, message));
         };
         let lock = async { Ok(self.session_lock.lock().await) };
         let _lock = self.before_deadline(context, lock).await?;
@@ -92,7 +92,7 @@ impl Api {
         };
         let Some(id) = session else {
             return Err(Fault::new(
-                "conflict/no-session",
+                codes::CONFLICT_NO_SESSION,
                 "this token does not belong to the session of a browser",
             )
             .hint("revoke other tokens with `tenon tokens revoke`"));

@@ -1,7 +1,7 @@
 //! Validates requests for API tokens, and describes tokens and their grants in responses.
 
 use tenon_engine::Time;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_proto::control::v1::{CreateTokenRequest, RoleGrant, TokenInfo};
 use tenon_query::fields;
 use tenon_trust::{ApiToken, Grant, Grants, Role, SecretHash, Token, Trust};
@@ -19,15 +19,15 @@ pub fn new_token_record(
 ) -> Result<ApiToken> {
     if request.name.trim().is_empty() || request.name.len() > 128 {
         let message = "a token needs a name with at most 128 bytes";
-        return Err(Fault::new("invalid/name", message).field("name"));
+        return Err(Fault::new(codes::INVALID_NAME, message).field("name"));
     }
     if request.name.contains(char::is_control) {
         let message = "the name of a token must not contain control characters";
-        return Err(Fault::new("invalid/name", message).field("name"));
+        return Err(Fault::new(codes::INVALID_NAME, message).field("name"));
     }
     if request.additional_grants.len() >= MAX_GRANTS {
         let message = format!("a token can have at most {MAX_GRANTS} grants");
-        return Err(Fault::new("invalid/grants", message).field("additionalGrants"));
+        return Err(Fault::new(codes::INVALID_GRANTS, message).field("additionalGrants"));
     }
     let first = parse_grant(&request.role, &request.namespaces);
     let others = request.additional_grants.iter().map(|it| parse_grant(&it.role, &it.namespaces));
@@ -42,13 +42,13 @@ pub fn new_token_record(
 
 fn parse_grant(role: &str, namespaces: &[String]) -> Result<Grant> {
     let role: Role = role.parse().map_err(|error: tenon_trust::UnknownRole| {
-        Fault::new("invalid/role", error.to_string()).field("role")
+        Fault::new(codes::INVALID_ROLE, error.to_string()).field("role")
     })?;
     if role.is_of_cluster() && !namespaces.is_empty() {
         let message = format!(
             "the role {role} applies to the whole cluster and cannot be limited to namespaces"
         );
-        return Err(Fault::new("invalid/namespaces", message)
+        return Err(Fault::new(codes::INVALID_NAMESPACES, message)
             .hint("omit the namespaces")
             .field("namespaces"));
     }

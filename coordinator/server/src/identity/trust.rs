@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use sha2::{Digest, Sha256};
 use tenon_engine::Time;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_node::{NODE_CERTIFICATE, add_seconds, certificate_hosts};
 use tenon_proto::control::v1::{
     AgentCertificates, AuditRequest, CreateJoinTokenRequest, CreateJoinTokenResponse,
@@ -93,13 +93,13 @@ impl Api {
     ) -> Result<RenewResponse> {
         let CallerIdentity::Machine(with) = &context.caller.identity else {
             return Err(Fault::new(
-                "denied/certificate",
+                codes::DENIED_CERTIFICATE,
                 "the client has no certificate that could be renewed",
             ));
         };
         let Subject::Agent(agent) = with.subject.clone() else {
             return Err(Fault::new(
-                "denied/certificate",
+                codes::DENIED_CERTIFICATE,
                 "coordinators renew their certificates themselves",
             ));
         };
@@ -166,7 +166,7 @@ impl Api {
             "node" => true,
             other => {
                 let message = format!("unknown kind {other:?} of join token");
-                return Err(Fault::new("invalid/kind", message)
+                return Err(Fault::new(codes::INVALID_KIND, message)
                     .hint("use agent or node")
                     .field("kind"));
             }
@@ -177,20 +177,22 @@ impl Api {
             let message = "with the role join, you can only create tokens for new agents: a new \
                            coordinator gets the key of the stored Secrets, and a token for a \
                            certain name replaces the agent with this name";
-            return Err(Fault::new("denied/role", message).hint("use a token with the role admin"));
+            return Err(
+                Fault::new(codes::DENIED_ROLE, message).hint("use a token with the role admin")
+            );
         }
         if let Some(agent) = &agent {
             Subject::check_agent(agent)?;
             if node {
                 let message = "a join token for a coordinator cannot contain the name of an agent";
-                return Err(Fault::new("invalid/agent", message).field("agent"));
+                return Err(Fault::new(codes::INVALID_AGENT, message).field("agent"));
             }
         }
         let seconds = match request.seconds {
             0 => DEFAULT_JOIN_TOKEN_VALIDITY.as_secs(),
             seconds if seconds > MAX_JOIN_TOKEN_VALIDITY.as_secs() => {
                 let message = "a join token can be valid for at most 30 days";
-                return Err(Fault::new("invalid/seconds", message).field("seconds"));
+                return Err(Fault::new(codes::INVALID_SECONDS, message).field("seconds"));
             }
             seconds => seconds,
         };
@@ -270,16 +272,15 @@ impl Api {
         }
         if !trust.tokens.contains_key(&request.id) && !trust.join_tokens.contains_key(&request.id) {
             let message = format!("token {:?} does not exist", request.id);
-            return Err(
-                Fault::new("not-found/token", message).hint("`tenon tokens list` lists all tokens")
-            );
+            return Err(Fault::new(codes::NOT_FOUND_TOKEN, message)
+                .hint("`tenon tokens list` lists all tokens"));
         }
         if trust.is_last_emergency_token(&request.id) {
             let message = format!(
                 "token {} is the last admin token that neither expires nor depends on single sign-on",
                 request.id
             );
-            return Err(Fault::new("conflict/last-admin-token", message)
+            return Err(Fault::new(codes::CONFLICT_LAST_ADMIN_TOKEN, message)
                 .hint("first create a replacement with `tenon tokens create NAME --role admin`"));
         }
         self.change_trust(Change::RemoveToken(request.id), &context).await?;

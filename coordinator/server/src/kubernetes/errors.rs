@@ -3,7 +3,7 @@
 use axum::body::Body;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use tenon_fault::Fault;
+use tenon_fault::{Fault, codes};
 use tenon_kubernetes::Status;
 use tenon_kubernetes::path::ObjectPath;
 
@@ -40,17 +40,17 @@ impl KubernetesError {
         let code = match self {
             KubernetesError::Fault(fault) => fault.code(),
             KubernetesError::Status(status) => match status.code {
-                401 => "unauthenticated/kubernetes",
-                403 => "denied/kubernetes",
-                404 => "not-found/kubernetes",
-                409 => "conflict/kubernetes",
-                410 => "gone/kubernetes",
-                413 => "too-large/kubernetes",
-                429 => "overloaded/kubernetes",
-                400..500 => "invalid/kubernetes",
-                503 => "unavailable/kubernetes",
-                504 => "deadline/kubernetes",
-                _ => "internal/kubernetes",
+                401 => codes::UNAUTHENTICATED_KUBERNETES,
+                403 => codes::DENIED_KUBERNETES,
+                404 => codes::NOT_FOUND_KUBERNETES,
+                409 => codes::CONFLICT_KUBERNETES,
+                410 => codes::GONE_KUBERNETES,
+                413 => codes::TOO_LARGE_KUBERNETES,
+                429 => codes::OVERLOADED_KUBERNETES,
+                400..500 => codes::INVALID_KUBERNETES,
+                503 => codes::UNAVAILABLE_KUBERNETES,
+                504 => codes::DEADLINE_KUBERNETES,
+                _ => codes::INTERNAL_KUBERNETES,
             },
         };
         code.to_owned()
@@ -70,16 +70,18 @@ impl KubernetesError {
         let code = http_status(&fault).as_u16();
         match (code, at) {
             (401, _) => Status::unauthorized(),
-            (403, Some(at)) if ["denied/role", "denied/namespace"].contains(&fault.code()) => {
+            (403, Some(at))
+                if [codes::DENIED_ROLE, codes::DENIED_NAMESPACE].contains(&fault.code()) =>
+            {
                 Status::forbidden(&user_name(caller), verb, at.kind, &at.namespace, &at.name)
             }
             (403, Some(at)) => Status::refused(at.kind, &at.name, &text),
             (404, Some(at)) => Status::not_found(at.kind, &at.name),
             (409, Some(at)) => match fault.code() {
-                "conflict/run-exists" | "conflict/object-exists" => {
+                codes::CONFLICT_RUN_EXISTS | codes::CONFLICT_OBJECT_EXISTS => {
                     Status::already_exists(at.kind, &at.name)
                 }
-                "conflict/object-changed" => Status::modified(at.kind, &at.name),
+                codes::CONFLICT_OBJECT_CHANGED => Status::modified(at.kind, &at.name),
                 _ => Status::conflict(at.kind, &at.name, &text),
             },
             (413, _) => too_large(&text),

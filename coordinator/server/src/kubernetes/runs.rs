@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::http::StatusCode;
 use serde_json::Value;
 use tenon_engine::Time;
-use tenon_fault::Fault;
+use tenon_fault::{Fault, codes};
 use tenon_kubernetes::path::ObjectPath;
 use tenon_kubernetes::{Status, write};
 use tenon_node::blocking;
@@ -14,7 +14,6 @@ use tenon_query::fields;
 use tenon_replica::command::{CancelTask, ChangeMetadata, MetadataChange};
 use tenon_replica::replica::ObjectKey;
 use tenon_tekton::flags::FeatureFlags;
-use tenon_tekton::references::MISSING;
 
 use super::errors::{KubernetesError, Result};
 use super::{KubernetesCall, settings};
@@ -45,7 +44,7 @@ pub async fn create(
         call.state.api.create(request, call.context.clone()).await.map_err(admission_error)?;
     // The warning about a missing Task or Pipeline is omitted. The run fails with the same message
     // as in Tekton.
-    let said = started.warnings.into_iter().filter(|it| it.code != MISSING);
+    let said = started.warnings.into_iter().filter(|it| it.code != codes::REFERENCE_MISSING);
     warnings.extend(said.map(|it| it.message));
     call.state.cache.catch_up().await?;
     Ok(call.get(at).await?.value.clone())
@@ -135,7 +134,7 @@ pub async fn update(
     let [was, is] = change.requested_status();
     let over = || {
         let message = format!("Once the {} is complete, no updates are allowed", at.kind.kind);
-        admission_error(Fault::new("invalid/run-ended", message))
+        admission_error(Fault::new(codes::INVALID_RUN_ENDED, message))
     };
     let has_ended = change.before.pointer("/status/completionTime").is_some();
     if was != is && (has_ended || run.ended_at.is_some()) {
@@ -181,7 +180,7 @@ pub async fn update(
             }
         };
         match done {
-            Err(fault) if fault.code() == "conflict/run-ended" => return Err(over()),
+            Err(fault) if fault.code() == codes::CONFLICT_RUN_ENDED => return Err(over()),
             done => done.map_err(admission_error)?,
         };
     }
@@ -230,7 +229,7 @@ impl RunUpdate<'_> {
         }
         let message =
             format!("Once the {} has started, only status updates are allowed", at.kind.kind);
-        Err(admission_error(Fault::new("invalid/run-started", message)))
+        Err(admission_error(Fault::new(codes::INVALID_RUN_STARTED, message)))
     }
 
     /// Returns the changes of the labels, annotations and other metadata.

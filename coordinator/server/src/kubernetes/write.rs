@@ -7,7 +7,7 @@ use axum::http::{StatusCode, header};
 use axum::response::Response;
 use serde_json::Value;
 use tenon_engine::RunId;
-use tenon_fault::Fault;
+use tenon_fault::{Fault, codes};
 use tenon_kubernetes::accept::{self, ResponseFormat};
 use tenon_kubernetes::kinds::ObjectOrigin;
 use tenon_kubernetes::options::{DeleteOptions, WriteOptions};
@@ -64,7 +64,7 @@ pub async fn handle_write(
         // somebody else has changed the object at the same time, the patch is applied again.
         match &done {
             Err(KubernetesError::Fault(fault))
-                if fault.code() == "conflict/object-changed"
+                if fault.code() == codes::CONFLICT_OBJECT_CHANGED
                     && patch.is_some()
                     && tries < MAX_ATTEMPTS => {}
             _ => return done,
@@ -95,7 +95,7 @@ async fn create(
         quotas::activate(&at, &mut new, &mut warnings)?;
         let made = create_object(call, &at, new, options, &mut warnings).await;
         let is_taken = matches!(&made, Err(KubernetesError::Fault(fault))
-            if ["conflict/run-exists", "conflict/object-exists"].contains(&fault.code()));
+            if [codes::CONFLICT_RUN_EXISTS, codes::CONFLICT_OBJECT_EXISTS].contains(&fault.code()));
         if is_taken && is_generated && tries < MAX_ATTEMPTS {
             at.name.clear();
             continue;
@@ -182,7 +182,7 @@ async fn delete_claim(call: &KubernetesCall, at: &ObjectPath) -> Result<()> {
     call.state.api.remove_claim(request, call.context.clone()).await?;
     match store(call, ObjectChange { key: key(at), content: None, expected: None }).await {
         // Only claims that were created through the Kubernetes API have a stored object.
-        Err(KubernetesError::Fault(fault)) if fault.code() == "not-found/object" => {}
+        Err(KubernetesError::Fault(fault)) if fault.code() == codes::NOT_FOUND_OBJECT => {}
         deleted => drop(deleted?),
     }
     Ok(call.state.cache.refresh().await?)
@@ -256,7 +256,7 @@ async fn change(
         // The object in the cache is older than the stored one, so that its `resourceVersion`
         // cannot be used for the comparison.
         return Err(Fault::new(
-            "conflict/object-changed",
+            codes::CONFLICT_OBJECT_CHANGED,
             "the object was changed at the same time",
         )
         .into());
@@ -366,7 +366,9 @@ async fn delete_namespace_content(call: &KubernetesCall, at: &ObjectPath) -> Res
     let made = namespaces::implicit_namespace(&at.name);
     let change = ObjectChange { key: key(at), content: Some(made), expected: Some(0) };
     match store(call, change).await {
-        Err(KubernetesError::Fault(fault)) if fault.code() == "conflict/object-exists" => Ok(()),
+        Err(KubernetesError::Fault(fault)) if fault.code() == codes::CONFLICT_OBJECT_EXISTS => {
+            Ok(())
+        }
         made => made.map(drop),
     }
 }
@@ -384,14 +386,14 @@ async fn delete_claims(call: &KubernetesCall, namespace: &str) -> Result<()> {
         loop {
             changes.mark_unchanged();
             match api.remove_claim(request.clone(), context.clone()).await {
-                Err(fault) if fault.code() == "conflict/claim-in-use" => {
+                Err(fault) if fault.code() == codes::CONFLICT_CLAIM_IN_USE => {
                     let changed = tokio::time::timeout_at(context.deadline, changes.changed());
                     if !matches!(changed.await, Ok(Ok(()))) {
                         return Err(fault.into());
                     }
                 }
                 // Somebody else has deleted the claim at the same time.
-                Err(fault) if fault.code() == "not-found/claim" => break,
+                Err(fault) if fault.code() == codes::NOT_FOUND_CLAIM => break,
                 removed => {
                     removed?;
                     break;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use sha2::{Digest, Sha256};
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_node::{Handle, add_seconds};
 use tenon_proto::agent::v1::Hello;
 use tenon_proto::control::v1::{JoinRequest, JoinResponse};
@@ -142,7 +142,7 @@ fn check_name(token: &PoolToken, agent: &str) -> Result<()> {
         return Ok(());
     }
     let message = format!("the names of agents in pool {pool} must start with {prefix:?}");
-    Err(Fault::new("denied/agent-name", message)
+    Err(Fault::new(codes::DENIED_AGENT_NAME, message)
         .hint(format!("start the agent with --name {prefix}{agent}")))
 }
 
@@ -153,7 +153,7 @@ fn check_address(token: &PoolToken, caller: &Caller) -> Result<()> {
     }
     let address = address.map_or_else(|| "an unknown address".to_owned(), |it| it.to_string());
     let message = format!("pool {} does not accept agents from {address}", token.pool);
-    Err(Fault::new("denied/network", message)
+    Err(Fault::new(codes::DENIED_NETWORK, message)
         .hint("`tenon pools list -o json` shows the networks that each pool token allows"))
 }
 
@@ -164,13 +164,13 @@ fn add_pool_hint(fault: Fault, PoolToken { pool, limits, .. }: &PoolToken) -> Fa
         limits.remove_after_seconds
     );
     match fault.code() {
-        "denied/expired" => {
+        codes::DENIED_EXPIRED => {
             fault.hint(format!("create a new token with `tenon pools create {pool}`"))
         }
-        "denied/pool-full" => {
+        codes::DENIED_POOL_FULL => {
             fault.hint(format!("the limit of pool {pool} is {}; {removal}", limits.max_agents))
         }
-        "conflict/agent-name" => fault.hint(format!("choose a different --name; {removal}")),
+        codes::CONFLICT_AGENT_NAME => fault.hint(format!("choose a different --name; {removal}")),
         _ => fault,
     }
 }

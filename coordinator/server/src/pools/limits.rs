@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use tenon_engine::plan::Taint;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_proto::control::v1::CreatePoolTokenRequest;
 use tenon_tekton::validate::label_faults;
 use tenon_trust::{POOL_LABEL, PoolLimits, Subject, parse_network};
@@ -31,7 +31,7 @@ pub(super) fn parse_limits(request: &CreatePoolTokenRequest) -> Result<PoolLimit
     }
     if request.labels.len().max(request.taints.len()).max(request.networks.len()) > MAX_ENTRIES {
         let message = format!("a pool can have at most {MAX_ENTRIES} labels, taints and networks");
-        return Err(Fault::new("too-large/pool", message));
+        return Err(Fault::new(codes::TOO_LARGE_POOL, message));
     }
     let certificate_seconds = or_default(request.certificate_seconds, DAY);
     if !(MIN_CERTIFICATE_SECONDS..=30 * DAY).contains(&certificate_seconds) {
@@ -68,7 +68,7 @@ fn or_default(seconds: u64, default: u64) -> u64 {
 }
 
 fn invalid(field: &str, message: impl Into<String>) -> Fault {
-    Fault::new("invalid/pool", message).field(field)
+    Fault::new(codes::INVALID_POOL, message).field(field)
 }
 
 /// Validates the requested labels, and adds the label with the name of the pool.

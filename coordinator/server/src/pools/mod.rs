@@ -4,7 +4,7 @@ mod admission;
 mod limits;
 
 use tenon_engine::Time;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_labels::LabelSelector;
 use tenon_node::{add_seconds, blocking};
 use tenon_proto::control::v1::{
@@ -88,7 +88,7 @@ impl Api {
     ) -> Result<Demand> {
         let GetDemandRequest { selector, pool, slots, cpu_millis, memory_bytes } = request;
         let selector = LabelSelector::parse(&selector).map_err(|reason| {
-            Fault::new("invalid/selector", format!("invalid label selector: {reason}"))
+            Fault::new(codes::INVALID_SELECTOR, format!("invalid label selector: {reason}"))
                 .hint("use, for example, gpu=true or !gpu")
                 .field("selector")
         })?;
@@ -105,7 +105,7 @@ impl Api {
 }
 
 fn unknown_pool_error(name: &str) -> Fault {
-    Fault::new("not-found/pool", format!("pool {name:?} does not exist"))
+    Fault::new(codes::NOT_FOUND_POOL, format!("pool {name:?} does not exist"))
         .hint("`tenon pools list` lists all pools and their tokens")
 }
 

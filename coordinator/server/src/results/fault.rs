@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
-use tenon_fault::Fault;
+use tenon_fault::{Fault, codes};
 
 use crate::fault::http_status;
 
@@ -21,6 +21,6 @@ pub fn fault_response(fault: &Fault) -> Response {
 /// them from its own history, so clients can only read them.
 pub fn read_only() -> Fault {
     let message = "results and records are read-only, because Tenon creates them from its runs";
-    Fault::new("unsupported/read-only", message)
+    Fault::new(codes::UNSUPPORTED_READ_ONLY, message)
         .hint("only deleting a result is possible; this deletes its run")
 }

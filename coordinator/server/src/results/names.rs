@@ -1,6 +1,6 @@
 //! Parses the names of results, records and logs.
 
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_query::is_name;
 
 /// The wildcard in a resource name that matches all namespaces or all results.
@@ -31,7 +31,7 @@ fn invalid_name(collections: &[&str]) -> Fault {
         "name must match NAMESPACE{}, of lower-case letters, digits, - and _",
         form.concat()
     );
-    Fault::new("invalid/name", message)
+    Fault::new(codes::INVALID_NAME, message)
 }
 
 /// Returns a segment of a resource name, or `None` if the segment is the wildcard.

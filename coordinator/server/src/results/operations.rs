@@ -7,7 +7,7 @@ use prost_types::value::Kind;
 use prost_types::{ListValue, Struct, Timestamp, Value as WireValue};
 use serde_json::Value as Json;
 use tenon_engine::RunId;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_node::{Handle, blocking};
 use tenon_proto::control::v1::{ListRunsResponse, RemoveRunRequest, Run};
 use tenon_proto::tekton::results::v1alpha2::{
@@ -71,7 +71,7 @@ fn parse_order(text: &str) -> Result<SortOrder> {
                 "invalid order by statement: the value must obey the format <{}> [asc|desc]",
                 names.join("|")
             );
-            Err(Fault::new("invalid/order-by", message).field("order_by"))
+            Err(Fault::new(codes::INVALID_ORDER_BY, message).field("order_by"))
         }
     }
 }
@@ -83,13 +83,13 @@ fn check_page_size(size: i32) -> Result<usize> {
         _ => {
             let message =
                 format!("invalid page size ({size}): a page has 1 to {MAX_PAGE_SIZE} items");
-            Err(Fault::new("invalid/page-size", message).field("page_size"))
+            Err(Fault::new(codes::INVALID_PAGE_SIZE, message).field("page_size"))
         }
     }
 }
 
 fn not_found(name: &str) -> Fault {
-    Fault::new("not-found/record", format!("{name:?} does not exist"))
+    Fault::new(codes::NOT_FOUND_RECORD, format!("{name:?} does not exist"))
 }
 
 /// Returns the time at which a search must stop. The last quarter of the request's time is reserved
@@ -151,7 +151,7 @@ fn find_runs(search_index: &SearchIndex, caller: &Caller, parts: &[String]) -> R
 
 fn indexing() -> Fault {
     let message = "this coordinator is still creating the index of its runs, as after every start";
-    Fault::new("unavailable/indexing", message).hint(
+    Fault::new(codes::UNAVAILABLE_INDEXING, message).hint(
         "repeat the request later; building the index takes about ten seconds for a million runs",
     )
 }
@@ -377,7 +377,7 @@ impl Api {
         let parts = parse_name(&request.parent, ["results"])?;
         let filter = read_filter(&request.filter)?;
         let summary = RecordStatistics::new(&request.summary, &request.group_by, &request.order_by);
-        let mut summary = summary.map_err(|why| Fault::new("invalid/summary", why))?;
+        let mut summary = summary.map_err(|why| Fault::new(codes::INVALID_SUMMARY, why))?;
         let (caller, until) = (context.caller.clone(), search_deadline(&context));
         let answer = self.read_history(&context, move |node, search_index| {
             let runs = specific(&parts[1])

@@ -2,7 +2,7 @@
 //! index cannot decide, the stored documents of the run are read.
 
 use prost::Message;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_query::{
     CandidateRun, Filter, FilterResult, ListPosition, RecordRole, SearchScope, SearchTimeout,
     SortOrder,
@@ -144,7 +144,7 @@ impl Search<'_> {
             ),
         };
         let message = format!("this filter would read too many runs: {why}; {hint}");
-        Fault::new("invalid/filter-cost", message).hint(hint).field("filter")
+        Fault::new(codes::INVALID_FILTER_COST, message).hint(hint).field("filter")
     }
 }
 

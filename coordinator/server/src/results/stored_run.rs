@@ -2,7 +2,7 @@
 
 use serde_json::Value as Json;
 use tenon_engine::RunId;
-use tenon_fault::Result;
+use tenon_fault::{Result, codes};
 use tenon_node::Handle;
 use tenon_proto::tekton::results::v1alpha2::{Any, Record, RecordSummary, Result as RunResult};
 use tenon_query::{ResultsRecord, RunDocuments, RunFacts, created, type_of};
@@ -38,7 +38,7 @@ impl StoredRun {
         let read = node.run_objects_as_json(run, alone.then_some(facts.kind.as_str()));
         let (version, mut objects) = match read {
             Ok(read) => read.map_or((0, Vec::new()), |read| (read.version, read.objects)),
-            Err(fault) if fault.code() == "gone/history" => (0, Vec::new()),
+            Err(fault) if fault.code() == codes::GONE_HISTORY => (0, Vec::new()),
             Err(fault) => return Err(fault),
         };
         if alone {
@@ -51,7 +51,7 @@ impl StoredRun {
     pub fn measure(&mut self, node: &Handle, run: RunId, until: Instant) -> Result<()> {
         match measure_output(node, run, until) {
             Ok(printed) => self.past.printed = printed.unwrap_or_default(),
-            Err(fault) if fault.code() == "gone/history" => {}
+            Err(fault) if fault.code() == codes::GONE_HISTORY => {}
             Err(fault) => return Err(fault),
         }
         Ok(())

@@ -1,6 +1,6 @@
 //! Converts positions in the lists of Tekton Results from and to page tokens.
 
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_query::ListPosition;
 use tenon_query::page_token::PageToken;
 
@@ -31,7 +31,7 @@ impl ListParameters<'_> {
         let parsed = PageToken::decode(token, parameters.join("\0").as_bytes())
             .or_else(|error| old_page_tokens::parse_results(token, parameters).ok_or(error));
         let PageToken { run, numbers: [time, number] } = parsed.map_err(|error| {
-            Fault::new("invalid/page-token", error.to_string())
+            Fault::new(codes::INVALID_PAGE_TOKEN, error.to_string())
                 .hint("use the same parent, filter and order_by as for the previous page")
                 .field("page_token")
         })?;

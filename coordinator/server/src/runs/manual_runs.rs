@@ -2,6 +2,7 @@
 
 use tenon_engine::origin::{REPOSITORY_LABEL, Starter, StarterKind};
 use tenon_engine::{Submission, VerifiedOrigin};
+use tenon_fault::codes;
 use tenon_proto::control::v1::Detail;
 
 use crate::access::{Caller, CallerIdentity};
@@ -25,7 +26,7 @@ impl Api {
         let mut warnings = Vec::new();
         if submission.run.metadata().labels.contains_key(REPOSITORY_LABEL) {
             warnings.push(warning(
-                "origin/labels-ignored",
+                codes::ORIGIN_LABELS_IGNORED,
                 format!("this is a manual run: the label {REPOSITORY_LABEL} does not assign it to a repository"),
                 "let the cluster start the repository's runs: tenon repos add URL",
             ));
@@ -36,7 +37,7 @@ impl Api {
         }
         for (claim, repository) in self.node.find_reserved_claims(claims).await {
             warnings.push(warning(
-                "origin/private-claim",
+                codes::ORIGIN_PRIVATE_CLAIM,
                 format!(
                     "this run gets a private copy of the claim {claim}, because the main branch of {repository} uses it"
                 ),

@@ -3,7 +3,7 @@
 use sha2::{Digest, Sha256};
 use tenon_engine::task_cache::recipe::{OFF, REFRESH};
 use tenon_engine::{Time, cluster_run};
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_intake::{
     self as intake, PreparedRun, RequestDraft, RequestNotice, RequestOrigin, flags,
 };
@@ -47,7 +47,7 @@ pub fn prepare_run(
     let bytes = request.manifest.len() + texts.sum::<usize>();
     if bytes > largest {
         let message = format!("the manifest has {bytes} bytes; the limit is {largest} bytes");
-        return Err(Fault::new("too-large/manifest", message).field("manifest"));
+        return Err(Fault::new(codes::TOO_LARGE_MANIFEST, message).field("manifest"));
     }
     let changes = request.feature_flags.iter().map(|(name, value)| (&**name, &**value));
     let flags = flags::parse(RequestOrigin::Api, changes)?;
@@ -62,7 +62,7 @@ pub fn prepare_run(
     let resolved = request.resolved.iter().cloned().map(resolved::parse);
     let answers = resolved
         .collect::<Result<intake::FetchedReferencesByKey, _>>()
-        .map_err(|why| Fault::new("invalid/resolved", why).field("resolved"))?;
+        .map_err(|why| Fault::new(codes::INVALID_RESOLVED, why).field("resolved"))?;
     let request = intake::RunRequest {
         inherited_directories: Vec::new(),
         sources,
@@ -81,7 +81,7 @@ pub fn prepare_run(
         parallel: match request.parallel {
             Some(0) => {
                 let message = "the number of parallel tasks must be at least 1";
-                return Err(Fault::new("invalid/parallel", message).field("parallel"));
+                return Err(Fault::new(codes::INVALID_PARALLEL, message).field("parallel"));
             }
             parallel => parallel,
         },
@@ -90,7 +90,7 @@ pub fn prepare_run(
             Some(mode @ (OFF | REFRESH)) => Some(mode.to_owned()),
             Some(other) => {
                 let message = format!("unknown value {other:?} for cache; use {OFF} or {REFRESH}");
-                return Err(Fault::new("invalid/cache", message).field("cache"));
+                return Err(Fault::new(codes::INVALID_CACHE, message).field("cache"));
             }
         },
         for_cluster: match request.backend.as_deref() {
@@ -99,7 +99,7 @@ pub fn prepare_run(
             Some(other) => {
                 let message =
                     format!("unknown backend {other:?}; a cluster only supports \"cluster\"");
-                return Err(Fault::new("invalid/backend", message).field("backend"));
+                return Err(Fault::new(codes::INVALID_BACKEND, message).field("backend"));
             }
         },
         flags,
@@ -125,7 +125,7 @@ pub fn prepare_run(
         several => {
             let message =
                 format!("the manifest contains {several} runs, but a request can only start one");
-            Err(Fault::new("invalid/several-runs", message)
+            Err(Fault::new(codes::INVALID_SEVERAL_RUNS, message)
                 .hint("select a run with the field \"run\"; 0 is the first one")
                 .field("run"))
         }

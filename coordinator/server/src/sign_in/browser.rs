@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_proto::control::v1::{ListSignInProvidersResponse, SignInProvider};
 use tenon_signin::{Attempt, Lifetimes, Provider, ProviderResponse, person_id};
 use tenon_trust::{Millis, NewSession, PeopleChange, Person, SecretHash, Token, TokenKind};
@@ -177,14 +177,17 @@ impl Api {
         let cookie = text.and_then(|text| serde_json::from_str::<AttemptCookie>(&text).ok());
         cookie.filter(|it| it.attempt.state == state && it.expires > now()).ok_or_else(|| {
             let message = "this sign-in took longer than ten minutes, or was started in another browser or tab";
-            Fault::new("denied/sign-in-state", message).hint("sign in again")
+            Fault::new(codes::DENIED_SIGN_IN_STATE, message).hint("sign in again")
         })
     }
 
     fn find_provider(&self, name: &str) -> Result<&Provider> {
         self.require_sign_in()?.provider(name).ok_or_else(|| {
-            Fault::new("not-found/provider", "the requested identity provider is not configured")
-                .hint("choose a provider on the sign-in page")
+            Fault::new(
+                codes::NOT_FOUND_PROVIDER,
+                "the requested identity provider is not configured",
+            )
+            .hint("choose a provider on the sign-in page")
         })
     }
 
@@ -201,7 +204,7 @@ fn check_redirect(redirect: &ProviderRedirect, issuer: &str) -> Result<()> {
         (_, Some(error)) => format!("the identity provider refused the sign-in: {error}"),
         _ => return Ok(()),
     };
-    Err(Fault::new("denied/sign-in", message))
+    Err(Fault::new(tenon_signin::codes::DENIED_SIGN_IN, message))
 }
 
 /// Returns true if a browser resolves `path` on the same site. Browsers treat `//host` and `/\host`

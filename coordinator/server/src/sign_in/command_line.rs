@@ -4,7 +4,7 @@
 //! valid when a signed-in person confirms the request in a browser. Pending requests are replicated,
 //! because the command line and the browser can reach different coordinators.
 
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_proto::control::v1::{self as wire, BeginLoginRequest, BeginLoginResponse, LoginStatus};
 use tenon_trust::{
     ChangeError, LOGIN_TIMEOUT_MS, NewSession, PendingLogin, PeopleChange, SecretHash, Token,
@@ -33,7 +33,7 @@ impl Api {
         let lifetime = self.require_sign_in()?.lifetimes.session;
         let hash = SecretHash::parse(&request.secret_hash).ok_or_else(|| {
             Fault::new(
-                "invalid/secret-hash",
+                codes::INVALID_SECRET_HASH,
                 "the hash of the secret must have 64 lowercase hexadecimal digits",
             )
             .field("secretHash")
@@ -124,7 +124,7 @@ impl Api {
         let from_address = pending.iter().filter(|login| login.address == address).count();
         if pending.len() >= MAX_PENDING || from_address >= MAX_PENDING_PER_ADDRESS {
             return Err(Fault::new(
-                "overloaded/logins",
+                codes::OVERLOADED_LOGINS,
                 "too many logins are waiting for confirmation",
             )
             .hint("try again in ten minutes"));

@@ -6,7 +6,7 @@ mod command_line;
 mod people;
 mod refresh;
 
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_signin::SignIn;
 use tenon_trust::{ApiToken, Change, PeopleChange};
 
@@ -23,7 +23,7 @@ impl Api {
     /// Returns the configuration of single sign-on, or an error if this coordinator has none.
     fn require_sign_in(&self) -> Result<&SignIn> {
         self.sign_in.as_deref().ok_or_else(|| {
-            Fault::new("conflict/no-sign-in", "single sign-on is not configured on this coordinator")
+            Fault::new(codes::CONFLICT_NO_SIGN_IN, "single sign-on is not configured on this coordinator")
                 .hint("use an API token, or ask an administrator to start the coordinators with --sign-in-config")
         })
     }
@@ -40,7 +40,7 @@ impl Api {
         let owner = self.token_of(caller).and_then(|token| token.owner);
         owner.filter(|owner| !owner.is_personal).map(|owner| owner.person).ok_or_else(|| {
             Fault::new(
-                "conflict/not-signed-in",
+                codes::CONFLICT_NOT_SIGNED_IN,
                 "this operation requires a sign-in through an identity provider, not an API token",
             )
             .hint("sign in with `tenon login URL`, or with a provider's button on the web page")

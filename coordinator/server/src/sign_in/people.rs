@@ -1,7 +1,7 @@
 //! API operations for people and their personal tokens.
 
 use tenon_engine::Time;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_proto::control::v1::{
     self as wire, CreateTokenRequest, CreateTokenResponse, ListPeopleRequest, ListPeopleResponse,
     ListTokensRequest, ListTokensResponse, RevokePersonRequest, RevokePersonResponse,
@@ -48,7 +48,7 @@ impl Api {
         let (id, person) =
             trust.people.get_key_value(&wanted).or_else(by_name).ok_or_else(|| {
                 Fault::new(
-                    "not-found/person",
+                    codes::NOT_FOUND_PERSON,
                     format!("no person named {wanted:?} has a session or a personal token"),
                 )
                 .hint("`tenon people list` lists everyone who has access")
@@ -79,7 +79,7 @@ impl Api {
                 "a personal token with the roles {} would permit nothing, because your roles are {own}",
                 record.grants()
             );
-            return Err(Fault::new("denied/role", message)
+            return Err(Fault::new(codes::DENIED_ROLE, message)
                 .hint("request a role and namespaces that you have"));
         }
         context.caller.add_audit_detail(format!(
@@ -127,7 +127,7 @@ impl Api {
             .is_some_and(|token| token.belongs_to(&person));
         if !is_own {
             return Err(Fault::new(
-                "not-found/token",
+                codes::NOT_FOUND_TOKEN,
                 format!("you have no token with the ID {:?}", request.id),
             )
             .hint("`tenon tokens list --personal` lists your tokens"));
@@ -145,7 +145,7 @@ fn personal_token_lifetime(seconds: u64, lifetimes: &Lifetimes) -> Result<Millis
         _ => {
             let hours = lifetimes.max_personal_token / 3_600_000;
             Err(Fault::new(
-                "invalid/seconds",
+                codes::INVALID_SECONDS,
                 format!("a personal token can be valid for at most {hours} hours"),
             )
             .field("seconds"))
@@ -160,7 +160,7 @@ fn check_token_count(trust: &Trust, person: &str) -> Result<()> {
         return Ok(());
     }
     Err(Fault::new(
-        "conflict/too-many-tokens",
+        codes::CONFLICT_TOO_MANY_TOKENS,
         format!("you already have {MAX_PERSONAL_TOKENS} personal tokens"),
     )
     .hint("revoke unused tokens with `tenon tokens revoke --personal ID`"))

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_node::Handle;
 use tenon_signin::{Error, Profile, Provider, SignIn};
 use tenon_trust::{Change, PeopleChange, Person};
@@ -76,7 +76,7 @@ async fn refresh_person(node: &Handle, sign_in: &SignIn, id: String) -> Result<(
                 "the provider {} is no longer configured; remove its people with `tenon people revoke`",
                 known.issuer
             );
-            Err(Fault::new("not-found/provider", message))
+            Err(Fault::new(codes::NOT_FOUND_PROVIDER, message))
         }
     };
     if result.as_ref().is_err_and(|fault| fault.code() == Error::InvalidGrant.code()) {

@@ -17,7 +17,7 @@ use std::ops::ControlFlow;
 
 use tenon_blobs::{ChunkId, EncodedChunk, SnapshotId, sorted_chunks_of};
 use tenon_engine::RunId;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_node::chunks::to_fault;
 use tenon_node::{Holder, blocking};
 use tenon_proto::control::v1::WorkspaceSource;
@@ -104,7 +104,7 @@ impl Api {
                     _ => "a namespace in which you can start runs",
                 };
                 let message = format!("chunk {} does not belong to {owner}", chunk.id);
-                return Err(Fault::new("denied/chunk", message));
+                return Err(Fault::new(codes::DENIED_CHUNK, message));
             }
         }
         Ok(chunks)

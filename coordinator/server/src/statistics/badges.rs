@@ -8,7 +8,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use tenon_engine::Time;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_node::ObjectChange;
 use tenon_proto::control::v1::{
     AddBadgeRequest, Badge, ListBadgesRequest, ListBadgesResponse, PipelineSelector,
@@ -77,14 +77,14 @@ impl Api {
         let selector = request.pipeline.unwrap_or_default();
         if selector.name.is_empty() {
             let message = "a badge needs the name of a pipeline";
-            return Err(Fault::new("invalid/pipeline", message).field("pipeline.name"));
+            return Err(Fault::new(codes::INVALID_PIPELINE, message).field("pipeline.name"));
         }
         let key = self.select_pipeline(selector, &context).await?;
         let badge = StoredBadge::new(to_selector(&key), context.caller.name_and_roles().0)?;
         context.caller.add_audit_detail(badge.describe());
         match self.write_stored(badge.object_key(), &badge, 0, &context).await {
             Ok(()) => Ok(self.badge_message(badge)),
-            Err(fault) if fault.code() == "conflict/object-exists" => {
+            Err(fault) if fault.code() == codes::CONFLICT_OBJECT_EXISTS => {
                 let (existing, _) = self.read_stored(badge.object_key()).await?.ok_or(fault)?;
                 Ok(self.badge_message(existing))
             }
@@ -115,8 +115,11 @@ impl Api {
     ) -> Result<Badge> {
         let badges = self.accessible_badges(None, &context).await?;
         let badge = badges.into_iter().find(|badge| badge.id == request.id).ok_or_else(|| {
-            Fault::new("not-found/badge", format!("there is no badge with the ID {:?}", request.id))
-                .hint("`tenon badges list` shows the IDs of all badges")
+            Fault::new(
+                codes::NOT_FOUND_BADGE,
+                format!("there is no badge with the ID {:?}", request.id),
+            )
+            .hint("`tenon badges list` shows the IDs of all badges")
         })?;
         context.caller.add_audit_detail(badge.describe());
         let change = ObjectChange { key: badge.object_key(), content: None, expected: None };
@@ -132,7 +135,8 @@ impl Api {
         let hash = Sha256::digest(token);
         let badges = self.read_all::<StoredBadge>(BADGE_KIND, None).await?;
         let badge = badges.into_iter().find(|badge| Sha256::digest(&badge.token) == hash);
-        let badge = badge.ok_or_else(|| Fault::new("not-found/badge", "there is no such badge"))?;
+        let badge =
+            badge.ok_or_else(|| Fault::new(codes::NOT_FOUND_BADGE, "there is no such badge"))?;
         let key = to_key(&badge.pipeline);
         let context = RequestContext { stale: true, ..context };
         let latest = self.read_history(&context, move |_, search_index| {

@@ -2,7 +2,7 @@
 //! two runs.
 
 use tenon_engine::{Event, PipelineKey, RunId, Time};
-use tenon_fault::Result;
+use tenon_fault::{Result, codes};
 use tenon_proto::control::v1::{
     GetRunRequest, GetTrendsRequest, PipelineSelector, PipelineTrends, Run, SubscribeRequest,
 };
@@ -69,7 +69,8 @@ impl Api {
             match tokio::time::timeout_at(until, read).await {
                 Ok(Ok(tasks)) => weekly.add_sample(&run, tasks),
                 // The run or its events have been deleted.
-                Ok(Err(fault)) if ["not-found/run", "gone/events"].contains(&fault.code()) => {}
+                Ok(Err(fault))
+                    if [codes::NOT_FOUND_RUN, codes::GONE_EVENTS].contains(&fault.code()) => {}
                 Ok(Err(fault)) => return Err(fault),
                 Err(_) => break,
             }

@@ -1,7 +1,7 @@
 //! API operations for claims: PersistentVolumeClaims that outlive a run.
 
 use tenon_engine::{RunId, Time};
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_node::blocking;
 use tenon_proto::control::v1::{
     Claim, CreateClaimRequest, GetClaimRequest, ListClaimsRequest, ListClaimsResponse,
@@ -55,7 +55,7 @@ impl Api {
             other => {
                 let message =
                     format!("unknown value {other:?} for snapshots; use task-end or never");
-                return Err(Fault::new("invalid/snapshots", message).field("snapshots"));
+                return Err(Fault::new(codes::INVALID_SNAPSHOTS, message).field("snapshots"));
             }
         };
         self.change_claim(claim.clone(), ClaimChange::Make { saves }, &context).await?;
@@ -108,7 +108,7 @@ fn claim_key(namespace: &str, name: &str, context: &RequestContext) -> Result<(S
     let namespace = fields::namespace(&namespace)?;
     if !tenon_tekton::names::is_subdomain(name) {
         let message = format!("{name:?} is not a valid name for a claim");
-        return Err(Fault::new("invalid/claim", message)
+        return Err(Fault::new(codes::INVALID_CLAIM, message)
             .hint(
                 "use at most 253 lower-case letters, digits, dashes and dots; the first and last \
                  character must be a letter or digit",

@@ -12,7 +12,7 @@ use tenon_blobs::{
     ChunkStore, ContentReader, Entry, Error, Options, SnapshotFile, SnapshotId, list_first,
 };
 use tenon_engine::{RunId, Time};
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_node::chunks;
 use tenon_query::fields;
 
@@ -86,7 +86,7 @@ impl Api {
         let is_inside = wanted.components().all(|part| matches!(part, Component::Normal(_)));
         if path.is_empty() || !is_inside {
             let message = format!("{path:?} is not a valid path in a workspace");
-            return Err(Fault::new("invalid/path", message).field("path"));
+            return Err(Fault::new(codes::INVALID_PATH, message).field("path"));
         }
         let snapshot = self.find_snapshot(run, name, &context).await?;
         let found = self.node.read_manifest(move |store| find_file(snapshot, store, &wanted));
@@ -118,7 +118,7 @@ impl Api {
         let run: RunId = fields::run_id(run)?;
         let workspaces = self.read(context, run, move |node| node.workspaces(run)).await?;
         let known = workspaces.into_iter().find(|workspace| workspace.name == name);
-        let none = |message: String| Err(Fault::new("not-found/workspace", message));
+        let none = |message: String| Err(Fault::new(codes::NOT_FOUND_WORKSPACE, message));
         let Some(workspace) = known else {
             return none(format!("run {run} has no workspace {name:?} with saved files"));
         };
@@ -132,17 +132,17 @@ impl Api {
 /// Finds a regular file in a workspace snapshot. Fails if it is too large for a download.
 fn find_file(snapshot: SnapshotId, store: &dyn ChunkStore, path: &Path) -> Result<SnapshotFile> {
     let found = SnapshotFile::open(snapshot, store, path).map_err(|error| match error {
-        Error::NoSuchPath { .. } => Fault::new("not-found/file", error.to_string()),
+        Error::NoSuchPath { .. } => Fault::new(codes::NOT_FOUND_FILE, error.to_string()),
         error => chunks::to_fault(&error),
     })?;
     let Some(file) = found else {
         let message = format!("{} is not a regular file", path.display());
-        return Err(Fault::new("invalid/path", message).field("path"));
+        return Err(Fault::new(codes::INVALID_PATH, message).field("path"));
     };
     if file.size > MAX_DOWNLOAD_BYTES {
         let (path, size) = (path.display(), file.size);
         let message = format!("{path} has {size} bytes, but the limit for this download is 1 GiB");
-        return Err(Fault::new("too-large/file", message)
+        return Err(Fault::new(codes::TOO_LARGE_FILE, message)
             .hint("download the file with `tenon runs files --to`"));
     }
     Ok(file)

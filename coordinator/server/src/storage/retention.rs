@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use tenon_engine::{RunId, Time};
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_node::{ObjectChange, blocking, stored};
 use tenon_proto::control::v1::{
     GetRetentionRequest, PastRun, PinRunRequest, PinnedRun, RetentionPolicy, RetentionRule,
@@ -111,7 +111,7 @@ impl Api {
         let given = parse_rules(request.rules)?;
         if request.current && !given.is_empty() {
             let message = "the request can contain rules or select the current rules, but not both";
-            return Err(Fault::new("invalid/retention", message).field("current"));
+            return Err(Fault::new(codes::INVALID_RETENTION, message).field("current"));
         }
         self.barrier(&context).await?;
         let rules = match request.current {
@@ -136,7 +136,7 @@ impl Api {
             let message = format!(
                 "the reason for pinning the run has more than {MAX_MESSAGE_LENGTH} characters"
             );
-            return Err(Fault::new("invalid/message", message).field("message"));
+            return Err(Fault::new(codes::INVALID_MESSAGE, message).field("message"));
         }
         self.check_run_access(&context, run).await?;
         let (by, _) = context.caller.name_and_roles();

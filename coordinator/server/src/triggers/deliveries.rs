@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use tenon_engine::Time;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{
     CommitState, Delivery as StoredDelivery, Repository as StoredRepository, Stage, WebhookContent,
     WebhookRequest, is_same_server, to_web_url,
@@ -56,12 +56,12 @@ impl Api {
             let id = &request.id;
             return Err(match all.is_empty() {
                 true => Fault::new(
-                    "not-found/delivery",
+                    codes::NOT_FOUND_DELIVERY,
                     format!("webhook delivery {id:?} does not exist"),
                 )
                 .hint("`tenon repos deliveries` lists all deliveries"),
                 false => Fault::new(
-                    "invalid/delivery",
+                    codes::INVALID_DELIVERY,
                     format!("several webhook deliveries have an ID that begins with {id:?}"),
                 )
                 .hint("specify a longer part of the ID, or the repository"),
@@ -77,19 +77,19 @@ impl Api {
                 self.read_stored::<StoredDelivery>(key.clone()).await?
             else {
                 return Err(Fault::new(
-                    "not-found/delivery",
+                    codes::NOT_FOUND_DELIVERY,
                     "the webhook delivery was deleted in the meantime",
                 ));
             };
             if !stored.can_start() {
                 let message =
                     format!("this webhook delivery cannot start a run: {}", stored.message);
-                return Err(Fault::new("conflict/delivery", message));
+                return Err(Fault::new(codes::CONFLICT_DELIVERY, message));
             }
             stored.repeat();
             match self.write_stored(key.clone(), &stored, version, &context).await {
                 // The leader has changed the stored delivery at the same time, so this tries again.
-                Err(fault) if fault.code() == "conflict/object-changed" => {}
+                Err(fault) if fault.code() == codes::CONFLICT_OBJECT_CHANGED => {}
                 done => return done.map(|()| delivery_message(&found.repository, &stored)),
             }
         }
@@ -118,11 +118,11 @@ impl Api {
                 "repository {name:?} does not exist, or the webhook request is not signed with \
                  its secret"
             );
-            return Err(Fault::new("not-found/webhook", message)
+            return Err(Fault::new(codes::NOT_FOUND_WEBHOOK, message)
                 .hint("configure the webhook with the secret of `tenon repos add`"));
         };
         context.caller.add_audit_detail(format!("repository {name}"));
-        let mut meaning = sent.meaning().map_err(|why| Fault::new("invalid/webhook", why))?;
+        let mut meaning = sent.meaning().map_err(|why| Fault::new(codes::INVALID_WEBHOOK, why))?;
         let github = sent.github_repository();
         if let Some((url, id)) = github.as_ref().filter(|_| sent.is_of_app()) {
             match self.find_app_repository(&repository, url, *id, context).await? {
@@ -167,7 +167,7 @@ impl Api {
         }
         let key = delivery_key(&repository.name, &new.id);
         match self.write_stored(key.clone(), &new, 0, context).await {
-            Err(fault) if fault.code() == "conflict/object-exists" => {}
+            Err(fault) if fault.code() == codes::CONFLICT_OBJECT_EXISTS => {}
             stored => {
                 stored?;
                 return Ok(delivery_message(name, &new));

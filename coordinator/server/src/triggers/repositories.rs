@@ -3,7 +3,7 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tenon_engine::Time;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{Forge, Repository as StoredRepository};
 use tenon_id_tokens::Issuer;
 use tenon_node::object_keys::{REPOSITORY, branches_key, delivery_key, repository_key};
@@ -26,7 +26,7 @@ use crate::api::{Api, RequestContext};
 const MIN_POLL_INTERVAL_MS: i64 = 1_000;
 
 fn no_such_repository(name: &str) -> Fault {
-    Fault::new("not-found/repository", format!("repository {name:?} does not exist"))
+    Fault::new(codes::NOT_FOUND_REPOSITORY, format!("repository {name:?} does not exist"))
         .hint("`tenon repos list` lists all repositories, and `tenon repos add` adds one")
         .field("name")
 }
@@ -51,7 +51,7 @@ impl Api {
         };
         if !is_subdomain(&name) || name.contains('.') && name.len() > 63 {
             let message = format!("{name:?} is not a valid name for a repository");
-            return Err(Fault::new("invalid/repository", message)
+            return Err(Fault::new(codes::INVALID_REPOSITORY, message)
                 .hint(
                     "use lower-case letters, digits, dashes and dots; the first and last \
                      character must be a letter or digit",
@@ -69,7 +69,7 @@ impl Api {
                 if known.url != url {
                     let message =
                         format!("the name {name} is already used for the repository {}", known.url);
-                    return Err(Fault::new("conflict/repository-exists", message)
+                    return Err(Fault::new(codes::CONFLICT_REPOSITORY_EXISTS, message)
                         .hint("choose another name with --name")
                         .field("name"));
                 }
@@ -119,7 +119,7 @@ impl Api {
         let change = ObjectChange { key: branches_key(name), content: None, expected: None };
         match self.before_deadline(context, self.node.change_object(change, context.deadline)).await
         {
-            Err(fault) if fault.code() != "not-found/object" => Err(fault),
+            Err(fault) if fault.code() != codes::NOT_FOUND_OBJECT => Err(fault),
             _ => Ok(()),
         }
     }
@@ -291,8 +291,8 @@ fn apply_settings(repository: &mut StoredRepository, request: &AddRepositoryRequ
     }
     if !request.forge.is_empty() {
         let forge = request.forge.parse::<Forge>();
-        let forge =
-            forge.map_err(|why| Fault::new("invalid/forge", why.to_string()).field("forge"))?;
+        let forge = forge
+            .map_err(|why| Fault::new(codes::INVALID_FORGE, why.to_string()).field("forge"))?;
         repository.forge = Some(forge);
     }
     if repository.forge.is_none() {
@@ -306,14 +306,14 @@ fn apply_settings(repository: &mut StoredRepository, request: &AddRepositoryRequ
                 "{:?} is not a valid URL of an API; it must begin with http:// or https://",
                 request.api
             );
-            return Err(Fault::new("invalid/api", message).field("api"));
+            return Err(Fault::new(codes::INVALID_API, message).field("api"));
         }
         repository.api = Some(request.api.clone());
     }
     if !request.poll.is_empty() {
         let wrong = |why: String| {
             let fault = Fault::new(
-                "invalid/poll",
+                codes::INVALID_POLL,
                 format!("invalid polling interval {:?}: {why}", request.poll),
             );
             fault.hint("use, for example, 30s or 10m; 0 disables polling").field("poll")
@@ -347,14 +347,14 @@ fn apply_fork_settings(
     if repository.fork_token.is_some() && repository.fork_token == repository.token {
         let message =
             "the token for forks is the same as the token of the repository, which can write";
-        return Err(Fault::new("invalid/fork-token", message)
+        return Err(Fault::new(codes::INVALID_FORK_TOKEN, message)
             .hint("create a separate token that can only read the repository")
             .field("forkToken"));
     }
     let is_valid = |name: &str| name == "*" || is_subdomain(name);
     if let Some(name) = request.allow_fork_secrets.iter().find(|name| !is_valid(name)) {
         let message = format!("{name:?} is not a valid name for a Secret");
-        return Err(Fault::new("invalid/secret-name", message)
+        return Err(Fault::new(codes::INVALID_SECRET_NAME, message)
             .hint("specify the name of a Secret of the namespace, or * for all")
             .field("allowForkSecrets"));
     }
@@ -363,7 +363,7 @@ fn apply_fork_settings(
     secrets.retain(|name| !request.deny_fork_secrets.contains(name));
     if secrets.contains("*") && !request.deny_fork_secrets.is_empty() {
         let message = "forks get all Secrets of the namespace, so single ones cannot be denied";
-        return Err(Fault::new("invalid/secret-name", message)
+        return Err(Fault::new(codes::INVALID_SECRET_NAME, message)
             .hint("use --deny-fork-secret '*', and allow the Secrets that forks need")
             .field("denyForkSecrets"));
     }
@@ -380,7 +380,7 @@ fn check_credentials_are_own(
     let keeps_app = repository.app.is_some() && request.app_key.is_none();
     if keeps_token || keeps_app {
         let message = "the stored credentials of the repository cannot be sent to another API";
-        return Err(Fault::new("denied/credentials", message)
+        return Err(Fault::new(codes::DENIED_CREDENTIALS, message)
             .hint("specify them again with --token-file or --app-key-file")
             .field("api"));
     }
@@ -402,14 +402,14 @@ fn apply_app_settings(
     }
     if app.id.is_empty() {
         let message = "the request contains a private key, but not the ID of the GitHub App";
-        return Err(Fault::new("invalid/app", message)
+        return Err(Fault::new(codes::INVALID_APP, message)
             .hint("specify the ID with --app")
             .field("app"));
     }
     app.check().map_err(|why| {
         let hint = "create a private key on the GitHub page of the App, and specify its file \
                     with --app-key-file";
-        Fault::new("invalid/app-key", why).hint(hint).field("appKey")
+        Fault::new(codes::INVALID_APP_KEY, why).hint(hint).field("appKey")
     })?;
     repository.app = Some(app);
     Ok(())
@@ -420,7 +420,7 @@ fn apply_app_settings(
 fn check_url(url: &str) -> Result<String> {
     let wrong = |why: &str, hint: &str| {
         let message = format!("{why}: {}", tenon_forge::remove_credentials(url));
-        Err(Fault::new("invalid/url", message).hint(hint).field("url"))
+        Err(Fault::new(codes::INVALID_URL, message).hint(hint).field("url"))
     };
     let help = "use, for example, https://github.com/ORG/NAME, or file:///srv/git/NAME.git for a \
                 directory on the coordinators";

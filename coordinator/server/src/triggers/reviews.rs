@@ -2,7 +2,7 @@
 //! contributors.
 
 use tenon_engine::Time;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{
     Contributor as StoredContributor, Delivery, HeldRequest, PULL_REQUEST_APPROVERS,
     PullRequestHistory, Repository, Review,
@@ -101,14 +101,14 @@ impl Api {
         let key = held_request_key(&repository.name, *number);
         let Some((held, _)) = self.read_stored::<HeldRequest>(key).await? else {
             let message = format!("{subject} is not waiting for an approval");
-            return Err(Fault::new("not-found/pull-request", message)
+            return Err(Fault::new(codes::NOT_FOUND_PULL_REQUEST, message)
                 .hint("somebody may have decided already; `tenon waiting` lists the open decisions")
                 .field("number"));
         };
         if !commit.is_empty() && !held.has_commit(commit) {
             let latest = &held.event.commit;
             let message = format!("the latest commit of {subject} is {latest}, not {commit}");
-            return Err(Fault::new("conflict/commit", message)
+            return Err(Fault::new(codes::CONFLICT_COMMIT, message)
                 .hint("review the latest commit, and then decide again")
                 .field("commit"));
         }
@@ -117,7 +117,7 @@ impl Api {
         if !commit.is_empty() && !history.identifies(commit, &held.event.commit) {
             let message =
                 format!("{commit} may also be the beginning of an earlier commit of {subject}");
-            return Err(Fault::new("conflict/commit", message)
+            return Err(Fault::new(codes::CONFLICT_COMMIT, message)
                 .hint("specify the complete ID of the commit that you reviewed")
                 .field("commit"));
         }
@@ -133,7 +133,7 @@ impl Api {
     ) -> Result<()> {
         let contributor = StoredContributor::from_author(&held.event, review).ok_or_else(|| {
             let message = "the forge has not reported the author of this pull request";
-            Fault::new("conflict/author-unknown", message).hint("approve only this commit")
+            Fault::new(codes::CONFLICT_AUTHOR_UNKNOWN, message).hint("approve only this commit")
         })?;
         context.caller.add_audit_detail(format!("approved contributor {}", contributor.id));
         let approval = self.node.approve_contributor(&repository.name, &contributor);
@@ -153,12 +153,15 @@ impl Api {
         while let Some((mut delivery, version)) = self.read_stored::<Delivery>(key.clone()).await? {
             delivery.add_review(review);
             match self.write_stored(key.clone(), &delivery, version, context).await {
-                Err(fault) if fault.code() == "conflict/object-changed" => {}
+                Err(fault) if fault.code() == codes::CONFLICT_OBJECT_CHANGED => {}
                 stored => return stored,
             }
         }
-        Err(Fault::new("gone/delivery", "the webhook delivery of this pull request was deleted")
-            .hint("comment /ok-to-test on the pull request instead"))
+        Err(Fault::new(
+            codes::GONE_DELIVERY,
+            "the webhook delivery of this pull request was deleted",
+        )
+        .hint("comment /ok-to-test on the pull request instead"))
     }
 
     /// Lists the approved contributors of one repository, or of all repositories that the caller
@@ -209,18 +212,21 @@ impl Api {
 fn check_decision(request: &DecidePullRequestRequest) -> Result<()> {
     if request.message.len() > MAX_MESSAGE_BYTES {
         let message = format!("the message is longer than {MAX_MESSAGE_BYTES} bytes");
-        return Err(Fault::new("too-large/message", message).field("message"));
+        return Err(Fault::new(codes::TOO_LARGE_MESSAGE, message).field("message"));
     }
     if request.always && !request.approved {
         let message = "the field \"always\" is only valid for an approval";
-        return Err(Fault::new("invalid/always", message).field("always"));
+        return Err(Fault::new(codes::INVALID_ALWAYS, message).field("always"));
     }
     let commit = &request.commit;
     let is_commit = commit.len() >= 7 && commit.bytes().all(|byte| byte.is_ascii_hexdigit());
     if !is_commit && (request.approved || !commit.is_empty()) {
-        return Err(Fault::new("invalid/commit", format!("{commit:?} is not the ID of a commit"))
-            .hint("specify at least the first seven characters of the commit that you reviewed")
-            .field("commit"));
+        return Err(Fault::new(
+            codes::INVALID_COMMIT,
+            format!("{commit:?} is not the ID of a commit"),
+        )
+        .hint("specify at least the first seven characters of the commit that you reviewed")
+        .field("commit"));
     }
     Ok(())
 }
@@ -235,11 +241,11 @@ fn select_contributor(
     let fault = match (all.pop(), all.is_empty()) {
         (Some(contributor), true) => return Ok(contributor),
         (Some(_), false) => Fault::new(
-            "invalid/contributor",
+            codes::INVALID_CONTRIBUTOR,
             format!("several contributors had the name {user:?}; specify the ID instead"),
         ),
         (None, _) => Fault::new(
-            "not-found/contributor",
+            codes::NOT_FOUND_CONTRIBUTOR,
             format!("{user:?} is not an approved contributor of the repository {repository}"),
         ),
     };

@@ -1,7 +1,7 @@
 //! API operations for schedules, which start runs at certain times.
 
 use tenon_engine::Time;
-use tenon_fault::{Fault, Result};
+use tenon_fault::{Fault, Result, codes};
 use tenon_node::ObjectChange;
 use tenon_node::object_keys::{SCHEDULE, schedule_key};
 use tenon_node::origins::check_namespace;
@@ -37,7 +37,7 @@ impl Api {
         let name = if request.name.is_empty() { of_file() } else { request.name.clone() };
         if !is_subdomain(&name) || name.len() > 63 {
             let message = format!("{name:?} is not a valid name for a schedule");
-            return Err(Fault::new("invalid/schedule", message)
+            return Err(Fault::new(codes::INVALID_SCHEDULE, message)
                 .hint(
                     "choose a name with --name; use at most 63 lower-case letters, digits, \
                      dashes and dots",
@@ -60,7 +60,7 @@ impl Api {
                 "once" => true,
                 other => {
                     let message = format!("unknown value {other:?} for missed; use skip or once");
-                    return Err(Fault::new("invalid/missed", message).field("missed"));
+                    return Err(Fault::new(codes::INVALID_MISSED, message).field("missed"));
                 }
             },
             created_ms: time,
@@ -71,10 +71,10 @@ impl Api {
             Ok(Some(_)) => {}
             Ok(None) => {
                 let message = format!("the schedule {:?} never matches any time", request.cron);
-                return Err(Fault::new("invalid/cron", message).field("cron"));
+                return Err(Fault::new(codes::INVALID_CRON, message).field("cron"));
             }
             Err(why) => {
-                return Err(Fault::new("invalid/cron", why)
+                return Err(Fault::new(codes::INVALID_CRON, why)
                     .hint(
                         "for example, \"0 3 * * *\" with the time zone Europe/Berlin means 3:00 \
                          every night",
@@ -100,7 +100,7 @@ impl Api {
         {
             let message =
                 format!("the schedule {name:?} already exists for another file: {}", known.origin);
-            return Err(Fault::new("conflict/schedule-exists", message)
+            return Err(Fault::new(codes::CONFLICT_SCHEDULE_EXISTS, message)
                 .hint(format!(
                     "choose another name with --name, or replace this schedule with --name {name}"
                 ))
@@ -184,7 +184,7 @@ impl Api {
             if key.is_sound() { self.read_stored::<StoredSchedule>(key).await? } else { None };
         found.ok_or_else(|| {
             let message = format!("schedule {name:?} does not exist in namespace {namespace}");
-            Fault::new("not-found/schedule", message)
+            Fault::new(codes::NOT_FOUND_SCHEDULE, message)
                 .hint("`tenon schedules list` lists all schedules")
                 .field("name")
         })
@@ -199,7 +199,7 @@ fn parse_overlap(text: &str) -> Result<Overlap> {
         other => {
             let message =
                 format!("unknown value {other:?} for overlap; use skip, allow or replace");
-            return Err(Fault::new("invalid/overlap", message).field("overlap"));
+            return Err(Fault::new(codes::INVALID_OVERLAP, message).field("overlap"));
         }
     })
 }

@@ -6,6 +6,7 @@ use tenon_cel::{CostBudget, Limit, Meter};
 use tenon_tekton::load::{Diagnostic, Document, PIPELINES_AS_CODE_PREFIX, Severity, nearest};
 
 use super::{decide, expression, named, pattern::AnnotationPattern};
+use crate::codes;
 
 /// The annotations of Pipelines-as-Code that users write, without their common prefix.
 const USER_ANNOTATIONS: [&str; 13] = [
@@ -89,7 +90,7 @@ impl AnnotationError {
         Diagnostic {
             severity,
             help,
-            ..document.diagnostic("annotation/pipelines-as-code", message, key(&self.key))
+            ..document.diagnostic(codes::ANNOTATION_PIPELINES_AS_CODE, message, key(&self.key))
         }
     }
 }

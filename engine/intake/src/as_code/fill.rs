@@ -6,12 +6,13 @@ use std::sync::Arc;
 
 use serde_json::json;
 use tenon_cel::Limit;
-use tenon_tekton::budget::{self, ELEMENT_SIZE};
+use tenon_tekton::budget::ELEMENT_SIZE;
 use tenon_tekton::load::{Diagnostic, Placeholder, Severity, Source, fill_placeholders};
 
 use super::event::{TriggerEvent, TriggerKind};
 use super::payload::compute;
 use super::values::{PlaceholderValues, check_value};
+use crate::codes;
 
 /// Maximum size of all values that are inserted into the files of one run, in bytes.
 const MAX_INSERTED_BYTES: usize = 4 << 20;
@@ -91,7 +92,7 @@ impl PlaceholderFiller {
                 self.has_exceeded_limit.set(true);
                 let help = "use fewer or simpler placeholders, or compute the value in a step";
                 report(
-                    budget::ERROR_CODE,
+                    codes::TOO_LARGE_EXPANSION,
                     format!("cannot replace this placeholder: {limit}"),
                     help.to_owned(),
                 )
@@ -109,7 +110,7 @@ impl PlaceholderFiller {
             self.used.borrow_mut().insert(name.to_owned());
             let Err(error) = check_value(&value, placeholder) else { return Some(value) };
             let message = format!("the value of {{{{ {name} }}}} {}: {value}", error.effect);
-            report("placeholder/code", message, error.help.replace("NAME", name))
+            report(codes::PLACEHOLDER_CODE, message, error.help.replace("NAME", name))
         })
     }
 

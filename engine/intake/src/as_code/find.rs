@@ -10,6 +10,7 @@ use tenon_tekton::object::Object;
 use super::annotations::{AnnotationError, key};
 use super::choose::annotations;
 use super::named::{AnnotationReference, ObjectLocation, named, place};
+use crate::codes;
 
 /// The result of fetching a file: its content, or an error message with an optional hint.
 pub type FetchedSource = Result<Source, (String, Option<String>)>;
@@ -209,7 +210,7 @@ impl<L: FileProvider> AnnotationResolver<'_, L> {
         }
         let path = key(annotation);
         let message = format!("cannot fetch {kind} {text}: {why}");
-        let found = reference.document.diagnostic("annotation/missing", message, path.clone());
+        let found = reference.document.diagnostic(codes::ANNOTATION_MISSING, message, path.clone());
         let span = reference.document.locate_in(&path, text);
         let found = Diagnostic { span, help, ..found };
         if !state.missing.contains(&found) {
@@ -251,7 +252,7 @@ fn guess_name(text: &str) -> &str {
 /// Returns whether a warning about a missing Task or Pipeline duplicates an error already reported
 /// for the annotation that references it.
 pub fn is_explained(lacking: &Diagnostic, missing: &[Diagnostic]) -> bool {
-    lacking.code == "reference/missing"
+    lacking.code == codes::REFERENCE_MISSING
         && missing.iter().any(|found| {
             let written = found.span.start as usize..found.span.end as usize;
             let name = guess_name(found.source.text.get(written).unwrap_or_default());

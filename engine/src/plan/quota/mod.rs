@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use tenon_tekton::pod::nanos;
 
 use super::messages;
+use crate::codes;
 use crate::work::Usage;
 
 pub use usage::{RunCharge, describe_holders};
@@ -91,10 +92,10 @@ impl QuotaResource {
     /// Returns the reason code of an attempt that waits for this resource.
     pub fn wait_reason(self) -> &'static str {
         match self {
-            Self::Cpu => "quota/cpu",
-            Self::Memory => "quota/memory",
+            Self::Cpu => codes::QUOTA_CPU,
+            Self::Memory => codes::QUOTA_MEMORY,
             // The limits for runs and storage refuse new runs, and delay no attempt.
-            Self::Tasks | Self::Runs | Self::Storage => "quota/tasks",
+            Self::Tasks | Self::Runs | Self::Storage => codes::QUOTA_TASKS,
         }
     }
 

@@ -5,9 +5,10 @@ use serde::de::{DeserializeSeed, Error as _, MapAccess, value::StrDeserializer};
 
 use super::path::Path;
 use super::{Decoder, DeserializeError, Finding};
+use crate::codes;
 use crate::load::node::Entry;
 use crate::load::v1beta1::{self, FieldConversion};
-use crate::load::{UNKNOWN_FIELD, field_hints, go, suggest};
+use crate::load::{field_hints, go, suggest};
 
 /// Provides the entries of a YAML mapping to serde as the fields of a struct. They are sorted by
 /// key, as in Go.
@@ -126,7 +127,7 @@ fn unknown_field(parent: &Decoder<'_, '_>, name: &str, fields: &[&str], entry: &
         parent.context.unexplained_fields.borrow_mut().push(found.len());
     }
     found.push(Finding {
-        code: UNKNOWN_FIELD,
+        code: codes::DECODE_UNKNOWN_FIELD,
         message: format!("json: unknown field {}", go::quote(key)),
         path: Path::Field(parent.path, key).path_text(),
         span: entry.key_span,

@@ -28,6 +28,7 @@ use self::scalars::whole;
 use self::shape::StructTree;
 use super::go;
 use super::node::{Node, Span, Value};
+use crate::codes;
 
 /// The rules for fields that are unknown or belong to an older API version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,7 +85,7 @@ pub fn decode<'de, T: serde::Deserialize<'de> + Default>(
     let value = T::deserialize(decoder).unwrap_or_else(|error: DeserializeError| {
         // Only hand-written implementations of `Deserialize` return such errors.
         context.found.borrow_mut().push(Finding {
-            code: "decode/value",
+            code: codes::DECODE_VALUE,
             message: error.0,
             path: String::new(),
             span: root.span,

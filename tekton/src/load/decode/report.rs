@@ -2,6 +2,7 @@
 //! they seem to have.
 
 use super::{Decoder, Finding};
+use crate::codes;
 use crate::load::node::{Node, Span, Value};
 use crate::load::{field_hints, go, scalar};
 
@@ -57,7 +58,7 @@ impl Decoder<'_, '_> {
         };
         if let Some(node) = at {
             self.push(Finding {
-                code: "decode/param",
+                code: codes::DECODE_PARAM,
                 message,
                 path: self.path.path_text(),
                 span: node.span,
@@ -105,12 +106,12 @@ impl Decoder<'_, '_> {
             )
         };
         self.push(Finding {
-            code: "decode/type",
+            code: codes::DECODE_TYPE,
             message,
             path: self.path.path_text(),
             span: self.node.span,
             help: match go_type {
-                "string" if self.is_duration() => field_hints::value_format("decode/duration"),
+                "string" if self.is_duration() => field_hints::value_format(codes::DECODE_DURATION),
                 _ => field_hints::value_structure(self.path.field(), self.node, go_type),
             }
             .map(str::to_owned)

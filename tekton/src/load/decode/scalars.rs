@@ -1,6 +1,7 @@
 //! Decodes numbers, quantities and durations like Go and Kubernetes.
 
 use super::Decoder;
+use crate::codes;
 use crate::duration::GoDuration;
 use crate::load::node::Value;
 use crate::load::{go, scalar};
@@ -45,7 +46,7 @@ impl Decoder<'_, '_> {
             None => Err(go::QUANTITY_FORMAT),
         };
         if let Err(message) = read {
-            self.note("decode/quantity", message.to_owned(), true);
+            self.note(codes::DECODE_QUANTITY, message.to_owned(), true);
         }
         text.unwrap_or_default()
     }
@@ -55,7 +56,7 @@ impl Decoder<'_, '_> {
             Value::String(text) => match GoDuration::parse(text) {
                 Ok(_) => text,
                 Err(message) => {
-                    self.note("decode/duration", message, true);
+                    self.note(codes::DECODE_DURATION, message, true);
                     "0s"
                 }
             },

@@ -14,6 +14,7 @@ use crate::backends::docker::create::{self, Network};
 use crate::backends::docker::images::{Image, PullError};
 use crate::backends::docker::remote::{self, Helper, RelayConnection};
 use crate::backends::docker::{helper, ignored_limits, labels};
+use crate::codes;
 use crate::failure::Failure;
 use crate::pod::{self, Bind, ContainerPlan, PodPlan};
 use crate::runner::Containers as _;
@@ -88,7 +89,7 @@ impl DockerContainers<'_> {
             Some(PullError::Failed(failure)) => failure,
             Some(PullError::Refused(message)) => pull_refusal(&self.attempt, plan, &message),
             None => Failure::Infra {
-                reason: "infra/docker-error",
+                reason: codes::INFRA_DOCKER_ERROR,
                 message: format!("the image {:?} was not resolved", plan.image),
             },
         }

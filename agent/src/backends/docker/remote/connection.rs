@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use super::RemoteFiles;
 use super::mirror::RecordMirror;
+use crate::codes;
 use crate::error::BackendError;
 
 /// The maximum time without a connection to a Docker daemon on another machine. After that, the
@@ -106,7 +107,7 @@ impl RelayConnection {
     fn why(&self) -> BackendError {
         let why = self.failure.borrow().clone();
         let message = why.unwrap_or_else(|| "the relay on the daemon's machine has ended".into());
-        BackendError { code: "docker/relay", message }
+        BackendError { code: codes::DOCKER_RELAY, message }
     }
 }
 

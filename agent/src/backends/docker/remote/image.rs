@@ -9,6 +9,7 @@ use futures_util::TryStreamExt as _;
 use tar::{EntryType, Header};
 
 use crate::backends::docker::error;
+use crate::codes;
 use crate::entrypoint_binary::{self, ENTRYPOINT_HASH};
 use crate::error::BackendError;
 
@@ -41,7 +42,7 @@ pub async fn ensure(docker: &Docker) -> Result<String, BackendError> {
 
 fn import_error(reason: &str) -> BackendError {
     BackendError {
-        code: "docker/entrypoint-image",
+        code: codes::DOCKER_ENTRYPOINT_IMAGE,
         message: format!("cannot import the image {IMAGE_NAME}: {reason}"),
     }
 }

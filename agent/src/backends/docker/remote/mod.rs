@@ -38,6 +38,7 @@ use tenon_entrypoint::relay::{HOLDER, RelayRequest};
 use tokio::io::AsyncWrite;
 
 use super::{error, labels};
+use crate::codes;
 use crate::directories::private_base;
 use crate::error::BackendError;
 use crate::owner::Owner;
@@ -256,7 +257,7 @@ impl RemoteFiles {
         match path.is_absolute() {
             true => Ok(path),
             false => Err(BackendError {
-                code: "docker/volume",
+                code: codes::DOCKER_VOLUME,
                 message: format!(
                     "the daemon does not report the path of its volume {}, so its directories \
                      cannot be mounted",
@@ -284,7 +285,7 @@ impl RemoteFiles {
         match self.docker.start_exec(&exec.id, Some(options)).await.map_err(failed)? {
             StartExecResults::Attached { output, input } => Ok(RelayStreams { output, input }),
             StartExecResults::Detached => Err(BackendError {
-                code: "docker/relay",
+                code: codes::DOCKER_RELAY,
                 message: "the daemon did not attach to the relay".to_owned(),
             }),
         }
@@ -329,7 +330,7 @@ impl RemoteFiles {
 
 fn failed(what: &str, error: &Error) -> BackendError {
     BackendError {
-        code: "docker/relay",
+        code: codes::DOCKER_RELAY,
         message: format!("{what} on the daemon's machine: {}", error::error_message(error)),
     }
 }

@@ -14,14 +14,14 @@ use crate::backends::linux::launch_request::tmpfs;
 use crate::backends::linux::try_container;
 use crate::directories::user;
 use crate::doctor::Check;
-use crate::entrypoint_binary;
 use crate::error::BackendError;
 use crate::policy::Rights;
+use crate::{codes, entrypoint_binary};
 
 /// Checks whether the current user can run images, by starting a container with an empty image.
 /// The error contains the reason and a suggestion.
 pub fn probe(data_dir: &Path) -> Result<(), BackendError> {
-    try_container(data_dir, "containers/forbidden", |launch: &mut Launch| {
+    try_container(data_dir, codes::CONTAINERS_FORBIDDEN, |launch: &mut Launch| {
         let changes = format!("{}.changes/step", launch.root);
         launch.mounts.push(tmpfs("/tmp", 0o1777, None));
         launch.cwd = "/".to_owned();

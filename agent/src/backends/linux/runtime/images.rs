@@ -13,6 +13,7 @@ use super::Runtime;
 use super::users::ImageUsers;
 use crate::backend::Sink;
 use crate::clock::now_ms;
+use crate::codes;
 use crate::failure::Failure;
 use crate::native::programs::NativeImageFiles;
 use crate::pod::{ContainerPlan, PodPlan, PullPolicy};
@@ -128,12 +129,14 @@ impl Runtime {
                 pull_refusal(attempt, plan, &format!("cannot read the users of the image: {error}"))
             }),
             Err(error) => Err(match error.kind {
-                ErrorKind::DiskFull => {
-                    Failure::Infra { reason: "infra/disk-full", message: describe_error(&error) }
-                }
-                ErrorKind::Store | ErrorKind::UserNamespace => {
-                    Failure::Infra { reason: "infra/image-store", message: describe_error(&error) }
-                }
+                ErrorKind::DiskFull => Failure::Infra {
+                    reason: codes::INFRA_DISK_FULL,
+                    message: describe_error(&error),
+                },
+                ErrorKind::Store | ErrorKind::UserNamespace => Failure::Infra {
+                    reason: codes::INFRA_IMAGE_STORE,
+                    message: describe_error(&error),
+                },
                 _ => pull_refusal(attempt, plan, &describe_error(&error)),
             }),
         }

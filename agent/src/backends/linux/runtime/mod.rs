@@ -27,6 +27,7 @@ use network::Connector;
 use tenon_images::{ImageStore, Ownership, StoreOptions, SubordinateIds, UserNamespace};
 
 use crate::backend::{BackendOptions, Sink};
+use crate::codes;
 use crate::directories::{make_dir, user};
 use crate::error::BackendError;
 use crate::lending::{LentDirectories, OwnershipHelper};
@@ -149,7 +150,7 @@ impl Runtime {
 }
 
 impl OwnershipHelper for Runtime {
-    const ERROR_CODE: &'static str = "containers/lent-directory";
+    const ERROR_CODE: &'static str = codes::CONTAINERS_LENT_DIRECTORY;
 
     async fn run_helper(&self, what: &str, path: &Path, record: &Path) -> Result<bool, String> {
         let mut command = tokio::process::Command::from(self.command_as_root());

@@ -18,6 +18,7 @@ use super::network::{self, NameSettings};
 use crate::backends::linux::launch_request::path_to_text;
 use crate::backends::linux::launcher::{Launcher, LauncherResult, RecoveredLauncher};
 use crate::backends::linux::launcher_files::SANDBOX_INDEX;
+use crate::codes;
 use crate::failure::Failure;
 use crate::pod::PodPlan;
 use crate::running_attempt::Attempt;
@@ -149,7 +150,7 @@ impl Runtime {
             Err(missing) => limitation = Some(missing.clone()),
         }
         let sandbox = self.try_sandbox(attempt, &request).await?.map_err(|why| Failure::Infra {
-            reason: "infra/host-launch",
+            reason: codes::INFRA_HOST_LAUNCH,
             message: format!("cannot start the containers of the task: {why}"),
         })?;
         if let Some(limitation) = &limitation {

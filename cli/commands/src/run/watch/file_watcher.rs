@@ -22,6 +22,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::file_state::{FileChange, FileState};
 use super::watched_paths::{WatchedPaths, affects_rules};
+use crate::codes;
 use crate::exit::{Exit, Failure};
 
 /// The debounce period. Changes are reported once no event has arrived for this long, so that a
@@ -318,9 +319,9 @@ fn watch_failure(error: &io::Error) -> Failure {
         ),
         _ => {
             let message = format!("cannot watch files: {error}");
-            return Failure::new(Exit::Environment, message).code("watch/failed");
+            return Failure::new(Exit::Environment, message).code(codes::WATCH_FAILED);
         }
     };
     let message = format!("cannot watch files: the inotify limit for {limited} is reached");
-    Failure::new(Exit::Environment, message).code("watch/limit").hint(hint)
+    Failure::new(Exit::Environment, message).code(codes::WATCH_LIMIT).hint(hint)
 }

@@ -6,7 +6,7 @@ use super::{artifacts, setup};
 use crate::import::script::path_pattern;
 use crate::import::yaml::Node;
 use crate::project::is_inside;
-use crate::shell;
+use crate::{codes, shell};
 
 /// Package manager cache directories that the `cache` workspace already covers.
 const CACHED_DIRECTORIES: [&str; 7] =
@@ -103,7 +103,7 @@ fn checkout(context: &mut JobContext<'_>, inputs: &Node) -> Translation {
     if let Some(node) = inputs.get("ref") {
         context.note(
             node,
-            "init/field",
+            codes::INIT_FIELD,
             "`ref` is ignored; the task uses the files in your directory",
         );
     }
@@ -129,7 +129,7 @@ fn cache(context: &mut JobContext<'_>, step: &Node, inputs: &Node, action: &str)
         && node.text().unwrap_or_default().lines().any(|line| line.trim().starts_with('!'))
     {
         let message = "paths that start with `!` are ignored, so no files are excluded";
-        context.note(node, "init/field", message);
+        context.note(node, codes::INIT_FIELD, message);
     }
     paths.retain(|path| !CACHED_DIRECTORIES.iter().any(|it| path.starts_with(it)));
     if paths.is_empty() {

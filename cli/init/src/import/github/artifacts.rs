@@ -1,6 +1,7 @@
 //! Translates `actions/upload-artifact` into an artifact that users can download.
 
 use super::context::{JobContext, Target};
+use crate::codes;
 use crate::import::script::PROJECT_DIRECTORY;
 use crate::import::yaml::Node;
 use crate::pipeline::Artifact;
@@ -18,7 +19,7 @@ pub fn declare(context: &mut JobContext<'_>, step: &Node, inputs: &Node) {
     let mut included = paths.iter().filter(|path| !path.starts_with('!')).peekable();
     if included.peek().is_none() || !included.all(|path| is_inside(&context.script.resolve(path))) {
         let message = "this artifact cannot be downloaded, because it is outside of the project";
-        return context.note(step, "init/field", message);
+        return context.note(step, codes::INIT_FIELD, message);
     }
     // Names that depend on the run, for example on its commit, are replaced by the default name.
     let name = inputs.text_of("name").and_then(|name| context.expand(name, Target::Text).ok());

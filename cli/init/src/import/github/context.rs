@@ -11,7 +11,7 @@ use crate::import::jobs::to_param;
 use crate::import::script::{JobScript, PROJECT_DIRECTORY};
 use crate::import::yaml::Node;
 use crate::pipeline::EnvValue;
-use crate::{Note, shell};
+use crate::{Note, codes, shell};
 
 /// The context into which a GitHub Actions expression is expanded.
 #[derive(Clone, Copy, PartialEq)]
@@ -146,7 +146,11 @@ impl<'a> JobContext<'a> {
     pub fn export_env(&mut self, owner: &Node, is_global: bool) -> Vec<String> {
         let mut commands = Vec::new();
         if let Some(node) = owner.get("env").filter(|node| node.text().is_some()) {
-            self.note(node, "init/expression", "`env` is ignored, because it is not a mapping");
+            self.note(
+                node,
+                codes::INIT_EXPRESSION,
+                "`env` is ignored, because it is not a mapping",
+            );
         }
         for (name, node) in owner.entries_of("env") {
             let text = node.text().unwrap_or_default();
@@ -156,7 +160,7 @@ impl<'a> JobContext<'a> {
                 _ if !shell::is_variable_name(name) => {
                     self.note(
                         node,
-                        "init/variable",
+                        codes::INIT_VARIABLE,
                         format!("{name} is not set, because it is not a valid name in a shell"),
                     );
                 }
@@ -168,7 +172,7 @@ impl<'a> JobContext<'a> {
                 (_, Err(error)) => {
                     self.note(
                         node,
-                        "init/expression",
+                        codes::INIT_EXPRESSION,
                         format!("{name} is not set, because {}", error.reason()),
                     );
                 }

@@ -16,11 +16,11 @@ use serde_json::Value as Json;
 use super::jobs::{Job, Variant, check_job_count};
 use super::limits::charge_job;
 use super::services::{add_sidecar, host_aliases};
-use super::yaml::{INVALID_FILE, Node};
+use super::yaml::Node;
 use crate::deployment::is_deployment_name;
 use crate::pipeline::{EnvValue, Probe, Sidecar};
 use crate::project::Project;
-use crate::{Note, shell};
+use crate::{Note, codes, shell};
 use context::{JobContext, Target};
 use expression::{Value, to_text};
 
@@ -52,7 +52,9 @@ pub fn translate(
 ) -> Result<Vec<Job>, Note> {
     let jobs = root.entries_of("jobs");
     if jobs.is_empty() {
-        return Err(root.location.note(INVALID_FILE, "the workflow has no mapping `jobs`"));
+        return Err(root
+            .location
+            .note(codes::INIT_INVALID_FILE, "the workflow has no mapping `jobs`"));
     }
     check_job_count(jobs.len(), &root.location)?;
     let mut events = root.texts_of("on");
@@ -61,7 +63,7 @@ pub fn translate(
         ["pull_request", "push"].into_iter().find(|it| checks_changes(root, it, &events));
     if check_event.is_none() && !is_selected {
         let message = "the workflow is not imported, because pushes to branches and pull requests do not start it; select it with --from";
-        notes.push(root.get("on").unwrap_or(root).location.note("init/trigger", message));
+        notes.push(root.get("on").unwrap_or(root).location.note(codes::INIT_TRIGGER, message));
         return Ok(Vec::new());
     }
     let event = check_event.or(events.first().copied()).unwrap_or("push");
@@ -90,7 +92,7 @@ fn translate_job(workflow: &Workflow<'_>, id: &str, node: &Node, notes: &mut Vec
         ..Job::default()
     };
     let omit = |reason: &str| {
-        node.location.note("init/job", format!("job {id} is omitted, because {reason}"))
+        node.location.note(codes::INIT_JOB, format!("job {id} is omitted, because {reason}"))
     };
     let budget = &workflow.project.budget;
     let matrix = node.get("strategy").and_then(|strategy| strategy.get("matrix"));
@@ -147,7 +149,7 @@ fn translate_job(workflow: &Workflow<'_>, id: &str, node: &Node, notes: &mut Vec
             "job {id} is omitted for {omitted} of {} combinations, because {reason}",
             combinations.len()
         );
-        notes.push(matrix.unwrap_or(node).location.note("init/matrix", message));
+        notes.push(matrix.unwrap_or(node).location.note(codes::INIT_MATRIX, message));
     }
     notes.extend(job_notes);
     job
@@ -196,13 +198,13 @@ fn check_condition(context: &mut JobContext<'_>) -> Option<String> {
     if !matches!(value, Value::Known(_)) {
         context.note(
             node,
-            "init/condition",
+            codes::INIT_CONDITION,
             "the condition cannot be evaluated, so the task ignores it",
         );
     } else if context.condition(condition, true).truth() == Some(true) && context.job.has("needs") {
         context.note(
             node,
-            "init/condition",
+            codes::INIT_CONDITION,
             "the task does not run after a failure of an earlier task",
         );
     }
@@ -243,9 +245,9 @@ fn translate_combination(context: &mut JobContext<'_>, is_deployment: bool) -> R
     }
     for owner in services.iter().map(|(_, service)| service).chain(container) {
         for key in ["volumes", "credentials"] {
-            owner
-                .get(key)
-                .inspect(|node| context.note(node, "init/field", format!("`{key}` is ignored")));
+            owner.get(key).inspect(|node| {
+                context.note(node, codes::INIT_FIELD, format!("`{key}` is ignored"));
+            });
         }
     }
     context.script.task.may_fail =
@@ -282,7 +284,7 @@ fn translate_service(
             (None, Ok(value)) => sidecar.env.push((name.clone(), EnvValue::Text(value))),
             (None, Err(error)) => context.note(
                 node,
-                "init/expression",
+                codes::INIT_EXPRESSION,
                 format!("{name} is not set, because {}", error.reason()),
             ),
         }
@@ -291,7 +293,7 @@ fn translate_service(
         let mapping = node.text().unwrap_or_default().split('/').next().unwrap_or_default();
         let (outer, inner) = mapping.rsplit_once(':').unwrap_or((mapping, mapping));
         if outer.rsplit(':').next() != Some(inner) {
-            context.note(node, "init/service", format!("the service listens on port {inner} instead of {outer}, because sidecars have no port mapping"));
+            context.note(node, codes::INIT_SERVICE, format!("the service listens on port {inner} instead of {outer}, because sidecars have no port mapping"));
         }
         sidecar.probe =
             sidecar.probe.or(inner.parse().ok().filter(|port| *port > 0).map(Probe::Port));

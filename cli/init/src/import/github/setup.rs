@@ -5,7 +5,7 @@ use super::actions::Action;
 use super::context::{JobContext, Target, UnknownExpression};
 use crate::import::yaml::Node;
 use crate::toolchain::{Language, USE_NPM_TOOLS, install_npm_tool, package_manager_package};
-use crate::{shell, versions};
+use crate::{codes, shell, versions};
 
 /// The actions that install a language, each with the input that selects the version.
 const LANGUAGE_ACTIONS: [(&str, Language, &str); 10] = [
@@ -62,7 +62,7 @@ pub fn translate(
     if let Some(node) = inputs.get(key).filter(|_| !is_used) {
         context.note(
             node,
-            "init/image",
+            codes::INIT_IMAGE,
             format!("`{key}` is ignored, because the task already has another image"),
         );
     }
@@ -92,7 +92,7 @@ pub fn translate(
                 if let Some(node) = inputs.get(key).filter(is_needed) {
                     context.note(
                         node,
-                        "init/field",
+                        codes::INIT_FIELD,
                         format!(
                             "`{key}` is ignored; the task uses the official PHP image with Composer"
                         ),

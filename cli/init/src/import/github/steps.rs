@@ -5,7 +5,7 @@ use super::context::{JobContext, Target, UnknownExpression, output_prefix};
 use super::expression::{Value, split_template};
 use crate::deployment::{find_deployment_command, is_deployment_name};
 use crate::import::yaml::Node;
-use crate::shell;
+use crate::{codes, shell};
 
 /// The reason for omitting a job that has nothing to run.
 pub const NO_COMMANDS: &str = "none of its steps runs a command that can be translated";
@@ -48,7 +48,7 @@ pub fn translate(context: &mut JobContext<'_>, is_deployment: bool) -> Result<()
                 let reason = context.workflow.false_condition_reason();
                 context.note(
                     step,
-                    "init/condition",
+                    codes::INIT_CONDITION,
                     format!("step \"{title}\" is omitted, because {reason}"),
                 );
             }
@@ -65,7 +65,7 @@ pub fn translate(context: &mut JobContext<'_>, is_deployment: bool) -> Result<()
                     it.map(|it| Section { title: title.clone(), on_success, on_failure, ..it })
                 })
             }
-            _ => Err(("init/condition", UnknownExpression(condition.to_owned()).reason())),
+            _ => Err((codes::INIT_CONDITION, UnknownExpression(condition.to_owned()).reason())),
         };
         context.env = outer_env;
         match result {
@@ -94,7 +94,7 @@ pub fn translate(context: &mut JobContext<'_>, is_deployment: bool) -> Result<()
 type Omission = (&'static str, String);
 
 fn unknown(error: &UnknownExpression) -> Omission {
-    ("init/expression", error.reason())
+    (codes::INIT_EXPRESSION, error.reason())
 }
 
 /// Returns the name of a step, or else its action or its first command.
@@ -141,7 +141,7 @@ fn translate_action(
             lines.push(command);
             (lines.join("\n"), false)
         }
-        Ok(Action::Unsupported(reason)) => return Ok(Err(("init/action", reason))),
+        Ok(Action::Unsupported(reason)) => return Ok(Err((codes::INIT_ACTION, reason))),
         Ok(Action::NoImage(reason)) => return Err(reason),
         Err(error) => return Ok(Err(unknown(&error))),
     };
@@ -175,11 +175,11 @@ fn translate_run(
     if !is_deployment {
         let resolved = context.script.resolve(script);
         if let Some(command) = find_deployment_command(&resolved) {
-            return Err(("init/deployment", format!("`{command}` may deploy or publish")));
+            return Err((codes::INIT_DEPLOYMENT, format!("`{command}` may deploy or publish")));
         }
         if step.text_of("name").is_some_and(is_deployment_name) && !resolved.contains("--release") {
             return Err((
-                "init/deployment",
+                codes::INIT_DEPLOYMENT,
                 "its name suggests that it deploys or publishes".to_owned(),
             ));
         }
@@ -195,7 +195,7 @@ fn translate_run(
                 .then(|| ":".to_owned()),
         );
     } else if ["pwsh", "powershell", "cmd"].contains(&program) {
-        return Err(("init/shell", format!("the images do not contain the shell {program}")));
+        return Err((codes::INIT_SHELL, format!("the images do not contain the shell {program}")));
     } else {
         let mut end = "END_OF_SCRIPT".to_owned();
         while script.contains(&end) {

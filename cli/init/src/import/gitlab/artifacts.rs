@@ -1,10 +1,10 @@
 //! Translates the key `artifacts` of a GitLab job into downloadable artifacts and test reports.
 
 use super::variables::Variables;
-use crate::Note;
 use crate::import::yaml::Node;
 use crate::pipeline::{Artifact, Task};
 use crate::project::is_inside;
+use crate::{Note, codes};
 
 const DAY_SECONDS: u64 = 86_400;
 /// The retention that replaces `expire_in: never`. The cluster reduces it to its own maximum.
@@ -59,7 +59,7 @@ fn to_path(node: &Node, variables: &Variables, notes: &mut Vec<Note>) -> Option<
     if path.contains('$') {
         let message =
             "these files cannot be downloaded, because their path has an unknown variable";
-        notes.push(node.location.note("init/field", message));
+        notes.push(node.location.note(codes::INIT_FIELD, message));
         return None;
     }
     is_inside(&path).then_some(path)

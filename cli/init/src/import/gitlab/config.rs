@@ -4,11 +4,11 @@ use std::rc::Rc;
 
 use tenon_tekton::budget::Budget;
 
-use crate::Note;
 use crate::import::jobs::check_job_count;
 use crate::import::limits::limit_note;
-use crate::import::yaml::{self, INVALID_FILE, MAX_COPIED_SIZE, MAX_DEPTH, Node, Value};
+use crate::import::yaml::{self, MAX_COPIED_SIZE, MAX_DEPTH, Node, Value};
 use crate::project::{Project, is_inside};
+use crate::{Note, codes};
 
 /// The keys at the top of the file that are not jobs.
 const GLOBAL_KEYS: [&str; 6] = ["default", "include", "stages", "variables", "workflow", "spec"];
@@ -72,7 +72,7 @@ impl Config {
         self.copied_size += node.size();
         let message = "`extends` and `!reference` create too many values";
         if self.copied_size > MAX_COPIED_SIZE {
-            Err(node.location.note(INVALID_FILE, message))
+            Err(node.location.note(codes::INIT_INVALID_FILE, message))
         } else {
             Ok(())
         }
@@ -93,7 +93,7 @@ impl Config {
             let message = format!(
                 "the `extends` of {name} form a cycle or have more than {MAX_INHERITANCE} levels"
             );
-            return Err(job.location.note(INVALID_FILE, message));
+            return Err(job.location.note(codes::INIT_INVALID_FILE, message));
         }
         let mut merged = Node::default();
         for parent in job.items_of("extends") {
@@ -101,7 +101,7 @@ impl Config {
             match self.inherit(name, depth + 1, notes)? {
                 Some(template) => merge(&mut merged, template, &self.budget)?,
                 None => notes.push(parent.location.note(
-                    "init/include",
+                    codes::INIT_INCLUDE,
                     format!("the template {name} is ignored, because no imported file defines it"),
                 )),
             }
@@ -129,7 +129,7 @@ impl Config {
     ) -> Result<(), Note> {
         if depth > MAX_DEPTH {
             return Err(node.location.note(
-                INVALID_FILE,
+                codes::INIT_INVALID_FILE,
                 "the `!reference` tags form a cycle or are nested too deeply",
             ));
         }
@@ -145,7 +145,7 @@ impl Config {
                         "the reference to {} is ignored, because no imported file defines it",
                         keys.join(".")
                     );
-                    notes.push(node.location.note("init/include", message));
+                    notes.push(node.location.note(codes::INIT_INCLUDE, message));
                 }
                 node.value = target.map(|it| it.value.clone()).unwrap_or_default();
                 self.replace_references(node, depth + 1, notes)
@@ -204,16 +204,17 @@ fn add_includes(
         });
         let Some(path) = path else {
             let message = "the include is ignored; only local files without wildcards, inputs and rules are imported";
-            notes.push(entry.location.note("init/include", message));
+            notes.push(entry.location.note(codes::INIT_INCLUDE, message));
             continue;
         };
         if included.iter().any(|other| other == path) {
             continue;
         }
         if included.len() > MAX_INCLUDES {
-            return Err(entry
-                .location
-                .note(INVALID_FILE, format!("more than {MAX_INCLUDES} files are included")));
+            return Err(entry.location.note(
+                codes::INIT_INVALID_FILE,
+                format!("more than {MAX_INCLUDES} files are included"),
+            ));
         }
         included.push(path.to_owned());
         merge(

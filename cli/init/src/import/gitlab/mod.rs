@@ -18,7 +18,7 @@ use super::yaml::Node;
 use crate::deployment::{find_deployment_command, is_deployment_name};
 use crate::pipeline::{EnvValue, Sidecar, to_name};
 use crate::project::{Project, is_inside};
-use crate::{Note, shell};
+use crate::{Note, codes, shell};
 use config::Config;
 use variables::{Combination, Variables, replace_references, to_shell_word};
 
@@ -78,7 +78,8 @@ pub fn translate(
         if let Err(reason) = add_variants(&mut job, node, &config.root, &sources, notes, budget) {
             job.variants.clear();
             notes.push(
-                node.location.note("init/job", format!("job {id} is omitted, because {reason}")),
+                node.location
+                    .note(codes::INIT_JOB, format!("job {id} is omitted, because {reason}")),
             );
         }
         jobs.push(job);
@@ -185,7 +186,9 @@ fn note_ignored_fields(job: &Node, rule: &Node, notes: &mut Vec<Note>) {
         ("when: always", job.get("when").filter(|it| it.text() == Some("always"))),
     ];
     for (key, node) in IGNORED_KEYS.map(|key| (key, job.get(key))).into_iter().chain(nested) {
-        notes.extend(node.map(|it| it.location.note("init/field", format!("`{key}` is ignored"))));
+        notes.extend(
+            node.map(|it| it.location.note(codes::INIT_FIELD, format!("`{key}` is ignored"))),
+        );
     }
 }
 
@@ -258,7 +261,7 @@ fn add_services(
             let message = format!(
                 "the service {image} is omitted, because it needs privileges or a variable that only GitLab defines"
             );
-            notes.push(service.location.note("init/service", message));
+            notes.push(service.location.note(codes::INIT_SERVICE, message));
             continue;
         }
         let repository =
@@ -336,7 +339,7 @@ fn add_commands(
         match is_inside(path) {
             true => patterns.push(to_shell_word(path)),
             false => notes.push(node.location.note(
-                "init/field",
+                codes::INIT_FIELD,
                 "the artifact is ignored, because it is outside of the project",
             )),
         }

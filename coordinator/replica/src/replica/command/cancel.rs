@@ -7,6 +7,7 @@ use tenon_fault::Fault;
 use tenon_proto::control::v1::CancelRunRequest;
 
 use super::{ApplyContext, ReplicatedCommand};
+use crate::codes;
 use crate::error::Result;
 use crate::replica::Reply;
 
@@ -46,18 +47,18 @@ impl Cancel {
             "StoppedRunFinally" => CancelMode::StoppedRunFinally,
             other => {
                 let message = format!("unknown cancel mode {other:?}");
-                return Err(Fault::new("invalid/mode", message)
+                return Err(Fault::new(codes::INVALID_MODE, message)
                     .hint("use Cancelled, CancelledRunFinally or StoppedRunFinally")
                     .field("mode"));
             }
         };
         if now && mode != CancelMode::Cancelled {
             let message = "`now` also kills `finally` tasks, so it requires the mode Cancelled";
-            return Err(Fault::new("invalid/mode", message).field("now"));
+            return Err(Fault::new(codes::INVALID_MODE, message).field("now"));
         }
         if message.len() > MAX_MESSAGE_BYTES {
             let text = format!("the message is longer than {MAX_MESSAGE_BYTES} bytes");
-            return Err(Fault::new("too-large/message", text).field("message"));
+            return Err(Fault::new(codes::TOO_LARGE_MESSAGE, text).field("message"));
         }
         Ok(Cancel { time, run, mode, message, now, forget: false })
     }

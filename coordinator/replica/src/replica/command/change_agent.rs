@@ -5,9 +5,9 @@ use tenon_engine::Time;
 use tenon_fault::Fault;
 
 use super::{ApplyContext, ReplicatedCommand};
-use crate::Coordinator;
 use crate::error::Result;
 use crate::replica::Reply;
+use crate::{Coordinator, codes};
 
 /// Cordons, drains or removes an agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,7 +55,7 @@ impl ChangeAgent {
                 "agent {} is still connected, or its lease has not expired yet",
                 self.agent
             );
-            return Err(Fault::new("conflict/agent-up", message).hint(
+            return Err(Fault::new(codes::CONFLICT_AGENT_UP, message).hint(
                 "stop the agent first, and wait until `tenon agents list` shows it as down",
             ));
         }

@@ -14,6 +14,7 @@ use tenon_fault::Fault;
 use tenon_tekton::k8s::ObjectMeta;
 
 use super::{ApplyContext, ReplicatedCommand};
+use crate::codes;
 use crate::error::{Error, Result};
 use crate::replica::{ChangedSubject, ObjectKey, ObjectRecord, Objects, Replica, Reply};
 
@@ -159,7 +160,7 @@ impl Replica {
                 MAX_OBJECT_BYTES >> 20,
                 MAX_RUN_BYTES >> 20
             );
-            return Ok(Reply::Refused(Fault::new("too-large/object", message)));
+            return Ok(Reply::Refused(Fault::new(codes::TOO_LARGE_OBJECT, message)));
         }
         let content = Arc::from(content);
         let record = ObjectRecord {

@@ -7,6 +7,7 @@ use tenon_fault::Fault;
 use tenon_proto::control::v1::DecideRunRequest;
 
 use super::{ApplyContext, ReplicatedCommand};
+use crate::codes;
 use crate::error::Result;
 use crate::replica::Reply;
 
@@ -39,7 +40,7 @@ impl Decide {
         let DecideRunRequest { task, approved, message, .. } = request;
         if message.len() > MAX_MESSAGE_BYTES {
             let text = format!("the message is longer than {MAX_MESSAGE_BYTES} bytes");
-            return Err(Fault::new("too-large/message", text).field("message"));
+            return Err(Fault::new(codes::TOO_LARGE_MESSAGE, text).field("message"));
         }
         let decision = Decision { by, roles, time, approved, message };
         Ok(Decide { time, run, task, decision })

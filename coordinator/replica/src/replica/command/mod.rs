@@ -233,7 +233,7 @@ commands! {
 /// Returns the default reason for `Defer` commands written by older releases, which did not store
 /// one.
 fn default_defer_reason() -> String {
-    "infra/no-agent".to_owned()
+    tenon_engine::codes::INFRA_NO_AGENT.to_owned()
 }
 
 impl Command {
