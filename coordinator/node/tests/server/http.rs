@@ -293,3 +293,40 @@ async fn custom_tasks_can_be_approved_and_executors_are_listed() {
     assert!(end.text().contains("anybody"), "{}", end.text());
     server.stop().await;
 }
+
+#[tokio::test]
+async fn reflection_returns_the_imports_of_a_service() {
+    use prost::Message;
+    use tonic_reflection::pb::v1::ServerReflectionRequest;
+    use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
+    use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
+    use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
+
+    let server = Server::start(Limits::default()).await;
+    let endpoint = tonic::transport::Endpoint::new(format!("http://{}", server.address)).unwrap();
+    let mut client = ServerReflectionClient::new(endpoint.connect().await.unwrap());
+    let service = "tenon.control.v1.Quotas".to_owned();
+    let mut missing = vec![MessageRequest::FileContainingSymbol(service)];
+    let mut received = Vec::new();
+    while let Some(wanted) = missing.pop() {
+        let request =
+            ServerReflectionRequest { host: String::new(), message_request: Some(wanted) };
+        let responses = client.server_reflection_info(futures_util::stream::iter([request])).await;
+        let response = responses.unwrap().into_inner().message().await.unwrap().unwrap();
+        let Some(MessageResponse::FileDescriptorResponse(files)) = response.message_response else {
+            panic!("{response:?}");
+        };
+        let file =
+            prost_types::FileDescriptorProto::decode(&*files.file_descriptor_proto[0]).unwrap();
+        received.push(file.name().to_owned());
+        missing.extend(file.dependency.into_iter().map(MessageRequest::FileByFilename));
+    }
+    let expected = [
+        "tenon/control/v1/quotas.proto",
+        "tenon/options.proto",
+        "google/protobuf/descriptor.proto",
+    ];
+    assert_eq!(received, expected);
+    drop(client);
+    server.stop().await;
+}
