@@ -146,7 +146,7 @@ impl VerifiedOrigin {
     }
 
     /// Returns the run whose task has started this run.
-    pub(crate) fn parent(&self) -> Option<RunId> {
+    pub fn parent(&self) -> Option<RunId> {
         (self.starter.kind == StarterKind::ParentRun).then(|| self.starter.name.parse().ok())?
     }
 

@@ -3,7 +3,7 @@
 //! A pull request or a manual run never changes, cancels or deletes anything of a main branch
 //! (invariant 15).
 
-use super::VerifiedOrigin;
+use super::{StarterKind, VerifiedOrigin};
 
 /// How a run uses a shared PersistentVolumeClaim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,6 +15,12 @@ pub(crate) enum ClaimAccess {
 }
 
 impl VerifiedOrigin {
+    /// Returns whether this run may start with any snapshot of its namespace. The author of a pull
+    /// request has no access to these files. A submitter chooses the workspaces of a manual rerun.
+    pub fn may_bind_snapshots_of_namespace(&self) -> bool {
+        self.pull_request.is_none() && (!self.from_fork || self.starter.kind == StarterKind::Rerun)
+    }
+
     /// Returns whether both runs are for the same branch, tag or pull request of one repository.
     fn has_same_source(&self, other: &VerifiedOrigin) -> bool {
         self.has_repository()

@@ -11,7 +11,6 @@ use std::ops::ControlFlow;
 
 use tenon_blobs::SnapshotId;
 use tenon_engine::claims::Files;
-use tenon_engine::origin::StarterKind;
 use tenon_engine::{RunId, Time, VerifiedOrigin};
 use tenon_fault::{Fault, Result, codes};
 use tenon_replica::Coordinator;
@@ -107,13 +106,13 @@ impl Handle {
         snapshots: &BTreeSet<SnapshotId>,
         deadline: Instant,
     ) -> Result<()> {
-        if may_use_namespace(origin) {
+        if origin.may_bind_snapshots_of_namespace() {
             for snapshot in snapshots {
                 self.check_snapshot_owner(&origin.namespace, *snapshot, deadline).await?;
             }
             return Ok(());
         }
-        let (handle, parent) = (self.clone(), parent_of(origin));
+        let (handle, parent) = (self.clone(), origin.parent());
         let own = blocking(move || handle.snapshots_of_ancestors(parent)).await?;
         let Some(foreign) = snapshots.difference(&own).next() else { return Ok(()) };
         let message = format!(
@@ -140,7 +139,7 @@ impl Handle {
             snapshots.extend(active.ok_or_else(stopping_error)?);
             let Some(record) = index.get(run)? else { break };
             snapshots.extend(snapshots_of(&record, now()));
-            parent = record.stored_origin.as_deref().and_then(parent_of);
+            parent = record.stored_origin.as_deref().and_then(VerifiedOrigin::parent);
         }
         Ok(snapshots)
     }
@@ -168,18 +167,6 @@ impl Handle {
             .hint("upload the directory with the token that starts the run: tenon run -w NAME=DIR")
             .field("workspaces"))
     }
-}
-
-/// Returns whether a run may start with any snapshot of its namespace. The author of a pull request
-/// has no access to these files. The workspaces of a fork's manual rerun are chosen by a submitter.
-fn may_use_namespace(origin: &VerifiedOrigin) -> bool {
-    origin.pull_request.is_none()
-        && (!origin.from_fork || origin.starter.kind == StarterKind::Rerun)
-}
-
-/// Returns the run whose task has started a run with this origin.
-fn parent_of(origin: &VerifiedOrigin) -> Option<RunId> {
-    origin.starter.name.parse().ok().filter(|_| origin.starter.kind == StarterKind::ParentRun)
 }
 
 /// Returns the snapshots of active runs, persistent claims and cached tasks, with their namespaces.

@@ -169,6 +169,20 @@ async fn the_list_of_a_workspace_with_long_paths_is_truncated() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_file_with_more_chunks_than_one_request_can_be_downloaded() {
+    let mut node = cluster_with(1, with_key).await.remove(0);
+    let content = (0..400_000).map(|number| number.to_string()).collect::<Vec<_>>().join(" ");
+    let request =
+        json!({"manifest": manifest(&spec(Some(save_snapshot(&node, &content).await), &[]))});
+    let run = text(&node.post("/v1/runs", request).await.json()["run"]["id"]);
+
+    let path = format!("/v1/runs/{run}/files/w/content?path=");
+    assert!(node.get(&format!("{path}file")).await.text() == content);
+    assert_eq!(node.get(&format!("{path}other")).await.fault().1, "not-found/file");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_run_with_an_oversized_manifest_is_refused_with_the_limit() {
     let mut node = cluster_with(1, with_key).await.remove(0);
     let top = entry(DIRECTORY, "");

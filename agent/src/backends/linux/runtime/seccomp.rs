@@ -122,8 +122,12 @@ mod tests {
                 seccompiler::apply_filter(&program).unwrap();
             }
             // The kernel rejects the invalid type with EINVAL if the filters let the call pass.
-            [AddressFamily::from_raw(libc::AF_ALG as u16), AddressFamily::VSOCK, AddressFamily::INET]
-                .map(|family| socket(family, SocketType::from_raw(u32::MAX), None).unwrap_err())
+            [
+                AddressFamily::from_raw(libc::AF_ALG as u16),
+                AddressFamily::VSOCK,
+                AddressFamily::INET,
+            ]
+            .map(|family| socket(family, SocketType::from_raw(u32::MAX), None).unwrap_err())
         });
         assert_eq!(filtered.join().unwrap(), [Errno::PERM, Errno::PERM, Errno::INVAL]);
     }
