@@ -6,6 +6,9 @@ use crate::codes;
 use crate::load::{Bundle, Diagnostic, Document, Node, Severity, Span, Value, nearest};
 use crate::object::Object;
 
+/// The name of the source of an object that a cluster is assumed to have. Its keys are unknown.
+pub const ASSUMED_SOURCE: &str = "<cluster>";
+
 /// Returns a warning for each Secret, ConfigMap, key or volume that the documents refer to, but do
 /// not contain.
 pub fn check(bundle: &Bundle) -> Vec<Diagnostic> {
@@ -95,7 +98,7 @@ impl MissingObjectCheck<'_> {
         };
         let keys = data_keys(&there.object);
         let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
-        if !keys.contains(&key) {
+        if !keys.contains(&key) && there.source.name != ASSUMED_SOURCE {
             let help = match nearest(key, keys.iter().copied()) {
                 Some(near) => format!("did you mean {near:?}?"),
                 None => format!("its keys are: {}", keys.join(", ")),
@@ -214,6 +217,20 @@ mod tests {
             ("configMapKeyRef: {name: c, key: k}", &["13:53 ConfigMap \"c\" is not in the files"]),
         ] {
             assert_eq!(env(reference), expected, "{reference}");
+        }
+    }
+
+    #[test]
+    fn the_keys_of_an_assumed_secret_are_not_checked() {
+        let secret = "{apiVersion: v1, kind: Secret, metadata: {name: db}}";
+        let env = "[{name: P, valueFrom: {secretKeyRef: {name: db, key: password}}}]";
+        let task = format!(
+            "{{apiVersion: tekton.dev/v1, kind: Task, metadata: {{name: t}}, spec: {{steps: [{{image: a, env: {env}}}]}}}}"
+        );
+        for (name, warnings) in [("secret.yaml", 1), (ASSUMED_SOURCE, 0)] {
+            let sources = [(name, secret), ("task.yaml", &task)]
+                .map(|(name, text)| Source { name: name.to_owned(), text: text.into() });
+            assert_eq!(check(&load(&sources, &FeatureFlags::default()).bundle).len(), warnings);
         }
     }
 
