@@ -15,8 +15,8 @@ const ROUTES_INTRODUCTION: &str = "\
 
 # Routes and methods
 
-This page lists the HTTP routes and gRPC methods of [the API](api.md), each with the lowest role that may call it. A role
-with † must apply to all namespaces, and agents and coordinators authenticate with their certificates.
+This page lists the HTTP routes and gRPC methods of [the API](api.md), each with the lowest role that may call it. If a
+role is marked with †, the operation affects the whole cluster, and refuses tokens that are limited to some namespaces.
 ";
 
 async fn document() -> Value {
