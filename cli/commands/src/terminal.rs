@@ -7,6 +7,7 @@
 use std::io::{self, IsTerminal, Write};
 use std::os::fd::AsFd;
 
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tenon_engine::Time;
 use tenon_reporter::pretty::{
     DEFAULT_COLUMNS, Size, Style, TerminalText, is_terminal_control, truncate, wrap,
@@ -37,6 +38,12 @@ pub fn stderr_is_live() -> bool {
 /// Returns whether there is a terminal on which the user can read and answer a question.
 pub fn can_ask() -> bool {
     io::stdin().is_terminal() && io::stderr().is_terminal()
+}
+
+/// Returns whether stdout is a pipe whose reader has exited.
+pub fn is_stdout_closed() -> bool {
+    let stdout = PollFd::from_borrowed_fd(rustix::stdio::stdout(), PollFlags::empty());
+    poll(&mut [stdout], Some(&Timespec::default())) == Ok(1)
 }
 
 /// Returns the size of the terminal at stdout. If stdout is a pipe or a file, the width is

@@ -16,7 +16,6 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tenon_reporter::pretty::Paint;
 use tokio::signal::unix::{Signal, SignalKind};
 use tokio::sync::mpsc;
@@ -117,7 +116,7 @@ impl WatchSession {
         loop {
             let mut trigger = self.run_once().await?;
             self.history.remove_old_runs().await;
-            if self.signals.any() || is_stdout_closed() {
+            if self.signals.any() || terminal::is_stdout_closed() {
                 return Ok(());
             }
             if trigger.is_none() {
@@ -246,12 +245,6 @@ fn listen_for_enter() -> mpsc::Receiver<()> {
         });
     }
     receiver
-}
-
-/// Returns whether stdout is a pipe whose reader has exited.
-fn is_stdout_closed() -> bool {
-    let stdout = PollFd::from_borrowed_fd(rustix::stdio::stdout(), PollFlags::empty());
-    poll(&mut [stdout], Some(&Timespec::default())) == Ok(1)
 }
 
 /// Returns the real paths of the directories in the `-w` options.
