@@ -79,6 +79,8 @@ pub struct Api {
     pub log_indexes: Arc<LogIndexCache>,
     /// The cache of the lists of files in recently opened artifacts.
     pub artifact_manifests: Arc<crate::artifacts::ManifestCache>,
+    /// The limit for concurrent downloads of artifacts and files of workspaces.
+    pub download_slots: Arc<crate::storage::download_slots::DownloadSlots>,
     /// The search index of all runs, for the Tekton Results API and for filtered lists of runs.
     pub search_index: Arc<SearchIndex>,
     /// The cache of the newest runs, for statistics about pipelines and tests.

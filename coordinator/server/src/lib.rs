@@ -206,6 +206,7 @@ pub async fn serve(
         shells: Arc::default(),
         log_indexes: Arc::default(),
         artifact_manifests: Arc::default(),
+        download_slots: Arc::default(),
         search_index: Arc::default(),
         recent_runs: Arc::default(),
         session_lock: Arc::default(),

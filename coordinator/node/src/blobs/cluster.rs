@@ -57,7 +57,13 @@ impl Handle {
     ) -> tenon_fault::Result<T> {
         let store = ClusterChunks::new(self);
         let _cancel_on_drop = store.abandoned.clone().drop_guard();
-        blocking(move || read(&store)).await
+        let permits = self.shared.chunk_peers.chunk_reads.clone();
+        let permit = permits.acquire_owned().await.map_err(Fault::internal)?;
+        blocking(move || {
+            let _permit = permit;
+            read(&store)
+        })
+        .await
     }
 
     /// Like [`Handle::read_chunks`], but waits while too many other calls are in progress, because

@@ -45,6 +45,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 const MAX_BACKGROUND_UPLOADS: usize = 8;
 /// The maximum number of manifests that a node reads at once for requests.
 const MAX_MANIFEST_READS: usize = 4;
+/// The maximum number of blocking threads that wait for chunks. Fetching a chunk needs another
+/// thread from tokio's pool of 512, so these must never fill the pool.
+const MAX_CHUNK_READS: usize = 128;
 
 /// A node's storage backend for workspace chunks.
 #[derive(Clone)]
@@ -60,6 +63,7 @@ pub(crate) struct PeerConnections {
     clients: Mutex<BTreeMap<u64, (String, PeersClient<Channel>)>>,
     background_uploads: Arc<Semaphore>,
     manifest_reads: Arc<Semaphore>,
+    chunk_reads: Arc<Semaphore>,
 }
 
 impl Default for PeerConnections {
@@ -68,6 +72,7 @@ impl Default for PeerConnections {
             clients: Mutex::default(),
             background_uploads: Arc::new(Semaphore::new(MAX_BACKGROUND_UPLOADS)),
             manifest_reads: Arc::new(Semaphore::new(MAX_MANIFEST_READS)),
+            chunk_reads: Arc::new(Semaphore::new(MAX_CHUNK_READS)),
         }
     }
 }

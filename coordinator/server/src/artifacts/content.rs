@@ -9,6 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use futures_util::stream::BoxStream;
+use futures_util::{FutureExt as _, StreamExt as _};
 use tenon_blobs::{ChunkStore, ContentReader, SnapshotFile, SnapshotFiles, SnapshotId};
 use tenon_fault::{Fault, Result, codes};
 use tenon_node::{ClusterChunks, chunks};
@@ -17,6 +19,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::api::Api;
+use crate::storage::download_slots::DownloadSlots;
 
 /// The number of artifacts whose lists of files are cached.
 const CACHE_CAPACITY: usize = 8;
@@ -28,7 +31,7 @@ const PIECE_BYTES: usize = 256 << 10;
 const BUFFERED_PIECES: usize = 4;
 
 /// The body of a download.
-pub type ByteStream = ReceiverStream<io::Result<Bytes>>;
+pub type ByteStream = BoxStream<'static, io::Result<Bytes>>;
 
 /// A cache of the lists of files in recently opened artifacts. It saves reading the manifest again
 /// for each image of a report and for each chunk of a download.
@@ -58,6 +61,8 @@ impl ManifestCache {
 pub struct ArtifactContent {
     pub files: Arc<SnapshotFiles>,
     store: ClusterChunks,
+    namespace: String,
+    slots: Arc<DownloadSlots>,
     stall_timeout: Duration,
 }
 
@@ -74,7 +79,13 @@ impl Api {
             None => self.load_artifact_files(snapshot).await?,
         };
         let store = ClusterChunks::new(&self.node);
-        Ok(ArtifactContent { files, store, stall_timeout: self.limits.stall_timeout })
+        Ok(ArtifactContent {
+            files,
+            store,
+            namespace: record.namespace.clone(),
+            slots: self.download_slots.clone(),
+            stall_timeout: self.limits.stall_timeout,
+        })
     }
 
     /// Reads the list of files in a snapshot, and adds it to the cache.
@@ -113,8 +124,9 @@ impl ArtifactContent {
         self.stream(write_archive)
     }
 
-    /// Calls `write` on a separate thread, and streams its output. An error aborts the stream, so
-    /// that the client cannot mistake a partial download for a complete one.
+    /// Waits for a download slot, calls `write` on a separate thread, and streams its output. An
+    /// error aborts the stream, so that the client cannot mistake a partial download for a complete
+    /// one.
     fn stream(
         self,
         write: impl FnOnce(&SnapshotFiles, &mut ContentReader<'_>, &mut dyn Write) -> io::Result<()>
@@ -128,15 +140,21 @@ impl ArtifactContent {
         let runtime = tokio::runtime::Handle::current();
         let output =
             ChannelWriter { sender, runtime, timeout: self.stall_timeout, is_closed: false };
-        tokio::task::spawn_blocking(move || {
-            let mut output = BufWriter::with_capacity(PIECE_BYTES, output);
-            let written = write(&self.files, &mut ContentReader::new(&self.store), &mut output);
-            if let (Err(error), Ok(slot)) = (written.and_then(|()| output.flush()), error_slot) {
-                tracing::debug!(%error, "the download of an artifact has failed");
-                slot.send(Err(error));
-            }
-        });
-        ReceiverStream::new(receiver)
+        let start = async move {
+            let slot = self.slots.acquire(&self.namespace).await;
+            tokio::task::spawn_blocking(move || {
+                let _slot = slot;
+                let mut output = BufWriter::with_capacity(PIECE_BYTES, output);
+                let written = write(&self.files, &mut ContentReader::new(&self.store), &mut output);
+                if let (Err(error), Ok(slot)) = (written.and_then(|()| output.flush()), error_slot)
+                {
+                    tracing::debug!(%error, "the download of an artifact has failed");
+                    slot.send(Err(error));
+                }
+            });
+            ReceiverStream::new(receiver)
+        };
+        start.flatten_stream().boxed()
     }
 }
 

@@ -62,7 +62,7 @@ impl Api {
         name: &str,
         context: RequestContext,
     ) -> Result<FilesView> {
-        let snapshot = self.find_snapshot(run, name, &context).await?;
+        let snapshot = self.find_snapshot(fields::run_id(run)?, name, &context).await?;
         let listing = self.node.read_manifest(move |store| {
             list_first(snapshot, store, &Options::default(), MAX_LISTED_FILES, MAX_LISTED_BYTES)
                 .map_err(|error| chunks::to_fault(&error))
@@ -88,10 +88,15 @@ impl Api {
             let message = format!("{path:?} is not a valid path in a workspace");
             return Err(Fault::new(codes::INVALID_PATH, message).field("path"));
         }
+        let run = fields::run_id(run)?;
         let snapshot = self.find_snapshot(run, name, &context).await?;
         let found = self.node.read_manifest(move |store| find_file(snapshot, store, &wanted));
         let found = self.before_deadline(&context, found).await?;
-        let restored = self.node.read_chunks(move |store| restore_file(&found, store));
+        let namespace = self.read(&context, run, move |node| node.get_run(run)).await?.namespace;
+        let restored = async {
+            let _slot = self.download_slots.acquire(&namespace).await;
+            self.node.read_chunks(move |store| restore_file(&found, store)).await
+        };
         let file = self.before_deadline(&context, restored).await?;
         let next = |mut file: File| async move {
             let read = tokio::task::spawn_blocking(move || {
@@ -111,11 +116,10 @@ impl Api {
 
     async fn find_snapshot(
         &self,
-        run: &str,
+        run: RunId,
         name: &str,
         context: &RequestContext,
     ) -> Result<SnapshotId> {
-        let run: RunId = fields::run_id(run)?;
         let workspaces = self.read(context, run, move |node| node.workspaces(run)).await?;
         let known = workspaces.into_iter().find(|workspace| workspace.name == name);
         let none = |message: String| Err(Fault::new(codes::NOT_FOUND_WORKSPACE, message));

@@ -2,5 +2,6 @@
 
 pub(crate) mod cached_tasks;
 pub(crate) mod claims;
+pub(crate) mod download_slots;
 pub(crate) mod files;
 pub(crate) mod retention;
