@@ -57,6 +57,12 @@ pub trait ChildRunControl: Send + Sync + 'static {
         within: Duration,
     ) -> impl Future<Output = Result<Result<ChildRun, String>, Trouble>> + Send;
 
+    /// Returns the oldest known ancestor of a run, or the run itself. Its descendants share one
+    /// limit. A process that has started all of them itself does not need to look further.
+    fn root_of(&self, run: &str) -> impl Future<Output = Result<String, Trouble>> + Send {
+        std::future::ready(Ok(run.to_owned()))
+    }
+
     /// Cancels a run. Its `finally` tasks still run. Has no effect if the run has ended.
     fn cancel(&self, id: &str, message: &str) -> impl Future<Output = Result<(), Trouble>> + Send;
 }
@@ -75,8 +81,8 @@ impl<R: ChildRunControl> Executor for RunExecutor<R> {
                 return Ok(Answer::failed(message).reason("RunRemoved"));
             }
             None => {
-                let reservation = match self.trees.reserve(&task.run_id, child_depth(&task.object))
-                {
+                let root = self.runs.root_of(&task.run_id).await?;
+                let reservation = match self.trees.reserve(&root, child_depth(&task.object)) {
                     Ok(reservation) => reservation,
                     Err(limit) => {
                         return Ok(

@@ -61,6 +61,15 @@ impl Handle {
         Ok(None)
     }
 
+    /// Follows the parents of a nested run up to the first run. Blocks the thread.
+    pub fn find_root_run(&self, mut run: RunId) -> Result<RunId, Fault> {
+        let index = &self.require_member()?.index;
+        while let Some(parent) = index.get(run)?.and_then(|record| record.stored_origin?.parent()) {
+            run = parent;
+        }
+        Ok(run)
+    }
+
     /// Runs Tenon's built-in custom tasks whenever this node is the leader. Their HTTP requests are
     /// restricted to `hosts`.
     pub fn run_builtin_tasks(&self, hosts: AllowedHosts) {
@@ -151,6 +160,12 @@ impl ChildRunControl for NodeRuns {
                 _ => Err(to_trouble(fault)),
             },
         }
+    }
+
+    async fn root_of(&self, run: &str) -> Result<String, Trouble> {
+        let (handle, run) = (self.0.clone(), run.parse()?);
+        let root = blocking(move || handle.find_root_run(run)).await.map_err(to_trouble)?;
+        Ok(root.to_string())
     }
 
     async fn cancel(&self, id: &str, message: &str) -> Result<(), Trouble> {

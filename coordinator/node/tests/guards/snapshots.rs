@@ -107,6 +107,9 @@ async fn a_pull_request_only_starts_with_snapshots_of_its_parent_runs() {
     finish_task(&mut agent, own).await;
     let nested = finish_task(&mut agent, own).await;
     assert_eq!(nested.claim_uses[0].from, Some(claim_use::From::Snapshot(own.to_string())));
+    // The limit for nested runs is counted for the first run, which a new leader finds in this way.
+    let child = nested.attempt.unwrap().run_id.parse().unwrap();
+    assert_eq!(node.handle().find_root_run(child).unwrap().to_string(), *run);
     node.wait_for_run_status(run, "failed").await;
     let objects = node.get(&format!("/v1/runs/{run}/objects")).await;
     let reason = format!("cannot start with snapshot {of_main}");
