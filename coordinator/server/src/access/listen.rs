@@ -234,7 +234,7 @@ impl AsyncWrite for AcceptedConnection {
     ) -> Poll<io::Result<usize>> {
         let it = self.get_mut();
         ready!(it.turn.poll_write_turn(context));
-        Pin::new(&mut it.stream).poll_write(context, bytes)
+        it.turn.finish_write(Pin::new(&mut it.stream).poll_write(context, bytes))
     }
 
     fn poll_write_vectored(
@@ -244,7 +244,7 @@ impl AsyncWrite for AcceptedConnection {
     ) -> Poll<io::Result<usize>> {
         let it = self.get_mut();
         ready!(it.turn.poll_write_turn(context));
-        Pin::new(&mut it.stream).poll_write_vectored(context, slices)
+        it.turn.finish_write(Pin::new(&mut it.stream).poll_write_vectored(context, slices))
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -29,6 +29,15 @@ impl WriteTurn {
         }
     }
 
+    /// Notes the result of a write. If the socket is full, the next write does not yield again,
+    /// because the task would otherwise wake itself until the client reads.
+    pub(super) fn finish_write<T>(&mut self, result: Poll<T>) -> Poll<T> {
+        if result.is_pending() {
+            *self = WriteTurn::Scheduled;
+        }
+        result
+    }
+
     /// Returns `Ready` if the connection may write. Otherwise, reschedules the connection's task
     /// behind all other runnable tasks.
     pub(super) fn poll_write_turn(&mut self, context: &mut Context<'_>) -> Poll<()> {
@@ -65,6 +74,15 @@ mod tests {
             assert!(turn.poll_write_turn(&mut context).is_ready());
         }
         // Without a read in between, the connection may continue to write.
+        assert!(turn.poll_write_turn(&mut context).is_ready());
+    }
+
+    #[test]
+    fn a_connection_with_a_full_socket_does_not_wake_itself() {
+        let mut context = Context::from_waker(Waker::noop());
+        let mut turn = WriteTurn::Writing;
+        assert!(turn.finish_write(Poll::<()>::Pending).is_pending());
+        turn.start_read();
         assert!(turn.poll_write_turn(&mut context).is_ready());
     }
 }
