@@ -24,6 +24,8 @@ use tenon_reporter::logs::{
 };
 use tenon_reporter::pretty::remove_control_characters;
 
+/// Maximum length of a search text in bytes, which limits the cost of compiling it.
+const MAX_SEARCH_BYTES: usize = 1 << 10;
 /// Default number of lines in a response.
 const DEFAULT_LINES: u32 = 200;
 /// Maximum number of lines in a response.
@@ -299,8 +301,8 @@ impl LineSearch {
     }
 }
 
-/// Starts a search.
-pub fn search(index: &Index, request: &SearchLogsRequest) -> Result<LineSearch> {
+/// Starts a search. `pattern` is the result of [`compile_pattern`] for the request.
+pub fn search(index: &Index, request: &SearchLogsRequest, pattern: Pattern) -> Result<LineSearch> {
     let left = if request.limit == 0 { DEFAULT_HITS } else { request.limit };
     let width = check_limit("width", request.width, DEFAULT_WIDTH, MAX_WIDTH)? as usize;
     let which = StepSelector {
@@ -312,11 +314,18 @@ pub fn search(index: &Index, request: &SearchLogsRequest) -> Result<LineSearch> 
     if let Some(missing) = missing_selection(index, &which) {
         return Err(missing);
     }
-    let search = Search::new(index, &which, pattern(request)?, request.from, width);
+    let search = Search::new(index, &which, pattern, request.from, width);
     Ok(LineSearch { search, left: left.into(), hits: 0 })
 }
 
-fn pattern(request: &SearchLogsRequest) -> Result<Pattern> {
+/// Compiles the search text of a request. A regular expression can take up to a second.
+pub fn compile_pattern(request: &SearchLogsRequest) -> Result<Pattern> {
+    if request.q.len() > MAX_SEARCH_BYTES {
+        let message = format!("the search text exceeds the limit of {MAX_SEARCH_BYTES} bytes");
+        return Err(Fault::new(codes::INVALID_SEARCH, message)
+            .hint("search for a part of the text")
+            .field("q"));
+    }
     if request.q.is_empty() {
         let message = "the search text is empty";
         return Err(Fault::new(codes::INVALID_SEARCH, message)

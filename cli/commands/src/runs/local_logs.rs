@@ -10,7 +10,7 @@ use tenon_history::{Error, Store};
 use tenon_proto::control::v1::{
     LogMarks, LogMarksRequest, LogPage, ReadLogRequest, SearchLogsRequest, SearchLogsResponse,
 };
-use tenon_query::lines::{LinePage, StepMarkers, search};
+use tenon_query::lines::{LinePage, StepMarkers, compile_pattern, search};
 use tenon_reporter::logs::{Index, Records};
 
 use crate::exit::{Exit, Failure};
@@ -87,7 +87,8 @@ impl LocalLogs {
         see: &mut dyn FnMut(SearchLogsResponse) -> bool,
     ) -> Result<(), Failure> {
         self.with_index(store, &request.run, |index, mut records| {
-            let mut search = search(index, request).map_err(request_failure)?;
+            let pattern = compile_pattern(request).map_err(request_failure)?;
+            let mut search = search(index, request, pattern).map_err(request_failure)?;
             loop {
                 // The matches are printed after each batch of records.
                 let mut left = SEARCH_BATCH_SIZE;

@@ -73,6 +73,7 @@ async fn lines_are_found_by_number_and_text() {
         ("/search?task=x&q=y", 404, "not-found/task"),
         ("/search", 400, "invalid/search"),
         ("/search?q=(&regex=true", 400, "invalid/search"),
+        (&format!("/search?q={}", "a".repeat(1025)), 400, "invalid/search"),
     ] {
         assert_eq!(get(query).await.fault(), (status, code.to_owned()), "{query}");
     }

@@ -14,6 +14,9 @@ const MAX_INDEXES: usize = 1000;
 /// Maximum number of log searches that run at the same time. Further searches wait, so that they do
 /// not slow down other requests.
 const MAX_SEARCHES: usize = 2;
+/// Maximum number of threads that update a log index or wait for one. Other requests need the same
+/// pool of threads.
+const MAX_INDEX_THREADS: usize = 32;
 
 /// A cached log index, which locates a run's output lines by line number.
 struct CachedIndex {
@@ -28,6 +31,8 @@ pub struct LogIndexCache {
     indexes: Mutex<Vec<CachedIndex>>,
     /// The semaphore that limits the number of concurrent log searches.
     pub search_permits: Arc<Semaphore>,
+    /// The semaphore that limits the number of threads that use log indexes.
+    pub index_permits: Arc<Semaphore>,
 }
 
 impl Default for LogIndexCache {
@@ -35,6 +40,7 @@ impl Default for LogIndexCache {
         LogIndexCache {
             indexes: Mutex::default(),
             search_permits: Arc::new(Semaphore::new(MAX_SEARCHES)),
+            index_permits: Arc::new(Semaphore::new(MAX_INDEX_THREADS)),
         }
     }
 }

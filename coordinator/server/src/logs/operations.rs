@@ -11,7 +11,7 @@ use tenon_proto::control::v1::{
     LogMarks, LogMarksRequest, LogPage, ReadLogRequest, SearchLogsRequest,
 };
 use tenon_query::fields;
-use tenon_query::lines::{LinePage, StepMarkers, missing, search};
+use tenon_query::lines::{LinePage, StepMarkers, compile_pattern, missing, search};
 use tenon_reporter::logs::{Index, StepSelector};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -81,8 +81,18 @@ impl Api {
         context: RequestContext,
     ) -> Result<LogSearch> {
         let run = self.find_log_run(&request.run, &context).await?;
-        let found = self.with_index(run, &context, move |index| search(index, &request)).await?;
         let permits = self.log_indexes.search_permits.clone();
+        let compiled = async {
+            let permit = permits.clone().acquire_owned().await.map_err(Fault::internal)?;
+            blocking(move || {
+                let _permit = permit;
+                Ok((compile_pattern(&request)?, request))
+            })
+            .await
+        };
+        let (pattern, request) = self.before_deadline(&context, compiled).await?;
+        let start = move |index: &Index| search(index, &request, pattern);
+        let found = self.with_index(run, &context, start).await?;
         Ok(LogSearch::new(
             found,
             self.records(run),
@@ -139,7 +149,9 @@ impl Api {
         ask: impl FnOnce(&Index) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let (logs, mut records) = (Arc::clone(&self.log_indexes), self.records(run));
+        let permit = logs.index_permits.clone().acquire_owned().await.map_err(Fault::internal)?;
         blocking(move || {
+            let _permit = permit;
             let index = logs.index(run);
             let mut index = lock(&index);
             let whole = index.update(&mut records, &mut || Instant::now() < deadline)?;
