@@ -60,6 +60,11 @@ impl SnapshotFile {
         SnapshotFile { path, size, is_executable, modified: meta.mtime.0, segments: Vec::new() }
     }
 
+    /// Returns the approximate memory that this description occupies, in bytes.
+    pub fn memory_bytes(&self) -> usize {
+        self.path.as_os_str().len() + self.segments.len() * size_of::<Segment>()
+    }
+
     /// Searches the manifest of a snapshot for one file, without keeping the others in memory.
     /// Returns `None` if the entry with this path is not a regular file.
     ///

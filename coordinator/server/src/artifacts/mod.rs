@@ -22,7 +22,7 @@ use tenon_replica::command::{ArtifactChange, ChangeArtifacts};
 use crate::access::now;
 use crate::api::{Api, RequestContext};
 use crate::storage::files::MAX_LISTED_BYTES;
-pub use content::ManifestCache;
+pub use content::{ManifestCache, find_file, write_archive};
 
 /// The number of artifacts in a response if the request specifies no page size.
 const DEFAULT_PAGE_SIZE: usize = 100;
@@ -74,9 +74,9 @@ impl Api {
         let mut response =
             GetArtifactResponse { artifact: Some(record.to_api()), files: Vec::new() };
         if record.saved.snapshot.is_some() {
-            let content = self.before_deadline(&context, self.open_artifact(&record)).await?;
+            let files = self.before_deadline(&context, self.open_artifact(&record)).await?;
             let mut bytes = 0;
-            let files = content.files.all().iter().take(MAX_PAGE_SIZE).take_while(|file| {
+            let files = files.all().iter().take(MAX_PAGE_SIZE).take_while(|file| {
                 bytes += file.path.as_os_str().len();
                 bytes <= MAX_LISTED_BYTES
             });
@@ -101,11 +101,12 @@ impl Api {
             return Err(Fault::new(codes::TOO_LARGE_CHUNKS, message).field("chunks"));
         }
         let record = self.find_artifact(request.id, &context).await?;
-        let content = self.before_deadline(&context, self.open_artifact(&record)).await?;
-        if let Some(id) = ids.iter().find(|id| !content.files.contains_chunk(id)) {
+        let files = self.before_deadline(&context, self.open_artifact(&record)).await?;
+        if let Some(id) = ids.iter().find(|id| !files.contains_chunk(id)) {
             let message = format!("chunk {id} does not belong to artifact {}", record.id);
             return Err(Fault::new(codes::NOT_FOUND_CHUNK, message));
         }
+        drop(files);
         self.before_deadline(&context, self.node.get_chunks(ids)).await.map(to_wire)
     }
 

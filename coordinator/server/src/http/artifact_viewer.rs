@@ -8,7 +8,6 @@
 //! authentication, and because reports append arbitrary query strings to their addresses.
 
 use axum::Router;
-use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::{HeaderName, header};
 use axum::response::{IntoResponse, Response};
@@ -20,6 +19,7 @@ use super::fault_response;
 use super::pages::percent_encode;
 use crate::access::Caller;
 use crate::api::{Api, RequestContext};
+use crate::artifacts::find_file;
 
 const PATH_PREFIX: &str = "/v1/artifact-viewer";
 /// The file that is shown for the address of a directory.
@@ -71,16 +71,18 @@ async fn serve(api: &Api, ticket: &str, mut path: String) -> Result<Response> {
     let deadline = Instant::now() + LOOKUP_TIMEOUT;
     let context = RequestContext { deadline, stale: false, caller: Caller::unrestricted() };
     let record = api.find_artifact(id, &context).await?;
-    let content = api.before_deadline(&context, api.open_artifact(&record)).await?;
+    let download = api.start_download(&record.namespace, &context).await?;
+    let files = api.before_deadline(&context, api.open_artifact(&record)).await?;
     if path.ends_with('/') {
         path.push_str(INDEX_FILE);
     }
-    let file = content.find(&path)?;
+    let file = find_file(&files, &path)?;
+    drop(files);
     let description = [
         (header::CONTENT_TYPE, media_type(&path).to_owned()),
         (header::CONTENT_LENGTH, file.size.to_string()),
     ];
-    let body = Body::from_stream(content.stream_file(file));
+    let body = download.stream_file(file).await?;
     Ok((SECURITY_HEADERS, description, body).into_response())
 }
 

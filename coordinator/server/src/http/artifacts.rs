@@ -1,6 +1,5 @@
 //! The HTTP routes below `/v1/artifacts/{artifact}`.
 
-use axum::body::Body;
 use axum::http::header;
 use axum::response::{IntoResponse, Redirect, Response};
 use tenon_fault::{Fault, Result, codes};
@@ -8,6 +7,7 @@ use tenon_proto::control::v1::{GetArtifactRequest, RemoveArtifactRequest};
 
 use super::pages::attachment;
 use super::{ApiCall, artifact_viewer, json};
+use crate::artifacts::{find_file, write_archive};
 
 fn artifact_id(call: &mut ApiCall) -> Result<u64> {
     let id = call.path.remove("artifact").unwrap_or_default();
@@ -32,18 +32,23 @@ pub async fn remove(mut call: ApiCall) -> Result<Response> {
 pub async fn download(mut call: ApiCall) -> Result<Response> {
     let id = artifact_id(&mut call)?;
     let record = call.api.find_artifact(id, &call.context).await?;
-    let content = call.api.before_deadline(&call.context, call.api.open_artifact(&record)).await?;
-    let file = match (call.query.optional("path")?, content.files.all()) {
-        (Some(path), _) => content.find(&path)?,
+    let download = call.api.start_download(&record.namespace, &call.context).await?;
+    let files = call.api.before_deadline(&call.context, call.api.open_artifact(&record)).await?;
+    let file = match (call.query.optional("path")?, files.all()) {
+        (Some(path), _) => find_file(&files, &path)?,
         (None, [only]) => only.clone(),
         (None, _) => {
             let name = format!("{}.tar.gz", record.saved.name);
-            return attachment(&name, Body::from_stream(content.stream_archive()));
+            let archive = download.stream(files.memory_bytes(), move |reader, output| {
+                write_archive(&files, reader, output)
+            });
+            return attachment(&name, archive.await?);
         }
     };
+    drop(files);
     let name = file.path.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let length = [(header::CONTENT_LENGTH, file.size.to_string())];
-    Ok((length, attachment(&name, Body::from_stream(content.stream_file(file)))?).into_response())
+    Ok((length, attachment(&name, download.stream_file(file).await?)?).into_response())
 }
 
 /// Redirects to a temporary address at which a browser can show a file of the artifact.

@@ -71,8 +71,8 @@ pub async fn files(mut call: ApiCall) -> Result<Response> {
 pub async fn file(mut call: ApiCall) -> Result<Response> {
     let [run, name] = ["id", "workspace"].map(|part| call.path.remove(part).unwrap_or_default());
     let path = call.query.text("path")?;
-    let pieces = call.api.read_file(&run, &name, &path, call.context).await?;
-    attachment(path.rsplit('/').next().unwrap_or_default(), Body::from_stream(pieces))
+    let body = call.api.read_file(&run, &name, &path, call.context).await?;
+    attachment(path.rsplit('/').next().unwrap_or_default(), body)
 }
 
 /// Creates a response that a browser saves under the name `file` instead of displaying it.

@@ -1,16 +1,11 @@
 //! API operations for the files in the workspaces of a run: listing and downloading.
 
-use std::fs::File;
-use std::io::{Read, Seek};
 use std::path::{Component, Path, PathBuf};
 
-use bytes::Bytes;
-use futures_util::{Stream, stream};
+use axum::body::Body;
 use schemars::JsonSchema;
 use serde::Serialize;
-use tenon_blobs::{
-    ChunkStore, ContentReader, Entry, Error, Options, SnapshotFile, SnapshotId, list_first,
-};
+use tenon_blobs::{ChunkStore, Entry, Error, Options, SnapshotFile, SnapshotId, list_first};
 use tenon_engine::{RunId, Time};
 use tenon_fault::{Fault, Result, codes};
 use tenon_node::chunks;
@@ -22,12 +17,9 @@ use crate::api::{Api, RequestContext};
 const MAX_LISTED_FILES: usize = 10_000;
 /// Maximum total size, in bytes, of the paths and link targets in a list of files.
 pub(crate) const MAX_LISTED_BYTES: usize = 8 << 20;
-/// Maximum size, in bytes, of a file that can be downloaded through the HTTP API. The coordinator
-/// must restore the complete file before it sends the first byte. `tenon runs files` has no such
-/// limit.
+/// Maximum size, in bytes, of a file that can be downloaded through the HTTP API.
+/// `tenon runs files` has no such limit.
 const MAX_DOWNLOAD_BYTES: u64 = 1 << 30;
-/// Size, in bytes, of the pieces in which a file is sent to the client.
-const PIECE_BYTES: usize = 256 << 10;
 
 /// The files of a workspace, after the last task that could change them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, JsonSchema)]
@@ -81,7 +73,7 @@ impl Api {
         name: &str,
         path: &str,
         context: RequestContext,
-    ) -> Result<impl Stream<Item = std::io::Result<Bytes>> + use<>> {
+    ) -> Result<Body> {
         let wanted = PathBuf::from(path);
         let is_inside = wanted.components().all(|part| matches!(part, Component::Normal(_)));
         if path.is_empty() || !is_inside {
@@ -90,28 +82,10 @@ impl Api {
         }
         let run = fields::run_id(run)?;
         let snapshot = self.find_snapshot(run, name, &context).await?;
-        let found = self.node.read_manifest(move |store| find_file(snapshot, store, &wanted));
-        let found = self.before_deadline(&context, found).await?;
         let namespace = self.read(&context, run, move |node| node.get_run(run)).await?.namespace;
-        let restored = async {
-            let _slot = self.download_slots.acquire(&namespace).await;
-            self.node.read_chunks(move |store| restore_file(&found, store)).await
-        };
-        let file = self.before_deadline(&context, restored).await?;
-        let next = |mut file: File| async move {
-            let read = tokio::task::spawn_blocking(move || {
-                let mut piece = vec![0; PIECE_BYTES];
-                let length = file.read(&mut piece)?;
-                piece.truncate(length);
-                Ok::<_, std::io::Error>((file, piece))
-            });
-            match read.await.map_err(std::io::Error::other).flatten() {
-                Ok((_, piece)) if piece.is_empty() => Ok(None),
-                Ok((file, piece)) => Ok(Some((Bytes::from(piece), file))),
-                Err(error) => Err(error),
-            }
-        };
-        Ok(stream::try_unfold(file, next))
+        let download = self.start_download(&namespace, &context).await?;
+        let found = self.node.read_manifest(move |store| find_file(snapshot, store, &wanted));
+        download.stream_file(self.before_deadline(&context, found).await?).await
     }
 
     async fn find_snapshot(
@@ -150,19 +124,6 @@ fn find_file(snapshot: SnapshotId, store: &dyn ChunkStore, path: &Path) -> Resul
             .hint("download the file with `tenon runs files --to`"));
     }
     Ok(file)
-}
-
-/// Copies a file of a snapshot to a temporary file without a name. The operating system frees its
-/// disk space when it is closed.
-fn restore_file(file: &SnapshotFile, store: &dyn ChunkStore) -> Result<File> {
-    let mut copy = tempfile::tempfile().map_err(Fault::internal)?;
-    let copied = std::io::copy(&mut ContentReader::new(store).read(file), &mut copy);
-    copied.map_err(|error| match error.downcast::<Error>() {
-        Ok(error) => chunks::to_fault(&error),
-        Err(error) => Fault::internal(error),
-    })?;
-    copy.rewind().map_err(Fault::internal)?;
-    Ok(copy)
 }
 
 fn file_view(entry: &Entry) -> FileView {
