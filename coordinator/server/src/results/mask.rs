@@ -9,6 +9,10 @@ use tenon_proto::tekton::results::v1alpha2::{
     Result as RunResult,
 };
 
+/// Maximum number of levels of a mask, because its methods are recursive. The rest of a longer path
+/// counts as one field name.
+const MAX_DEPTH: usize = 32;
+
 /// A field mask: the response fields that a client has selected, each with a nested mask for its
 /// subfields. An empty mask selects everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -26,7 +30,7 @@ impl Mask {
         });
         let mut mask = Mask::default();
         for path in paths {
-            path.split('.')
+            path.splitn(MAX_DEPTH, '.')
                 .fold(&mut mask, |mask, field| mask.0.entry(field.to_owned()).or_default());
         }
         mask
@@ -157,5 +161,11 @@ mod tests {
         assert_eq!((&*part.records[0].name, &*part.records[0].etag, &*data.r#type), ("n", "", ""));
         assert_eq!(part.next_page_token, "");
         assert!(kept("next_page_token").records.is_empty());
+    }
+
+    #[test]
+    fn a_very_long_path_does_not_overflow_the_stack() {
+        let selected = Mask::new(&"a.".repeat(100_000)).json(&Json::Null);
+        assert_eq!(selected.to_string().matches('{').count(), MAX_DEPTH);
     }
 }
