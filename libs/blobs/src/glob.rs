@@ -35,8 +35,8 @@ struct Batch {
     globs: GlobSet,
     /// The position of each glob in the list of all patterns.
     positions: Vec<usize>,
-    /// Whether the patterns are not UTF-8, which `globset` requires. Patterns and paths are then both
-    /// decoded as Latin-1.
+    /// True if the patterns are not valid UTF-8. `globset` only accepts UTF-8, so these patterns and
+    /// the paths that they are compared with are decoded as Latin-1.
     is_latin1: bool,
 }
 

@@ -54,8 +54,8 @@ pub enum Error {
 }
 
 impl Error {
-    /// Creates the error for a failed connection. Its message is that of the root cause, because
-    /// the other errors repeat the URL.
+    /// Creates the error for a failed connection. The message only contains the root cause of
+    /// `error`, because the errors that wrap the cause repeat the URL.
     pub(crate) fn unreachable(url: &Url, error: &(dyn std::error::Error + 'static)) -> Error {
         let cause = root_cause(error);
         let why = cause.to_string();

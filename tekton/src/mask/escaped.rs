@@ -25,7 +25,8 @@ const MAX_PREFIX_LENGTH: usize = 12;
 /// Limit on the number of escaped prefix variants per secret. Above it, the prefixes are not
 /// extended, because each added character multiplies the variants.
 const MAX_PREFIXES: usize = 400;
-/// The same limit for all secrets together. With many secrets, each of them gets an equal share.
+/// Limit on the number of escaped prefix variants of all secrets together. Each secret gets an equal
+/// share of it.
 const MAX_TOTAL_PREFIXES: usize = 100_000;
 /// Maximum number of candidate end positions tracked during a partial match. There can be several
 /// because a character has multiple escaped forms.

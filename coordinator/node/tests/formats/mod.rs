@@ -37,7 +37,8 @@ const KINDS: &[(&str, Rewrite)] = &[
     ("trust", rewrite::<tenon_trust::Trust>),
 ];
 
-/// The kinds of records whose types are private to `tenon-commands`, which tests them.
+/// The kinds of records that this test skips. Their types are private to `tenon-commands`, so that
+/// crate tests them.
 const KINDS_OF_COMMAND_LINE: [&str; 2] = ["local-request", "local-saved-directories"];
 
 fn rewrite_active_run(json: &[u8]) -> Vec<u8> {

@@ -15,9 +15,10 @@ const MAX_CHUNK_REFERENCES: usize = 4_000_000;
 const MAX_RECORD_BYTES: usize = 4 << 20;
 /// Maximum total size of the chunks of a manifest in bytes.
 const MAX_MANIFEST_BYTES: usize = 1 << 30;
-/// Chunks below this size in bytes count as [`SMALL_CHUNK_COST`] bytes, which limits the number of
-/// requests to the store. The writer only creates a few of them.
+/// A chunk of a manifest is small if it has fewer bytes than this. A normal manifest has few of them.
 const SMALL_CHUNK_BYTES: usize = 8 << 10;
+/// The size in bytes that a small chunk is charged. Each chunk needs a request to the store, so this
+/// limits the number of requests.
 const SMALL_CHUNK_COST: usize = 256 << 10;
 /// Maximum total size of the paths of all entries in bytes. A manifest contains each name once, but
 /// a path repeats the names of all its directories.

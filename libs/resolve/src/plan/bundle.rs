@@ -35,7 +35,7 @@ pub(super) fn plan(reference: &Reference, settings: &ResolverSettings) -> Result
     })
 }
 
-/// Parses the image name of a bundle.
+/// Parses the name of the container image that contains a Tekton bundle.
 pub(super) fn parse_image(text: &str) -> Result<Image> {
     Image::parse_name(text)
         .map_err(|why| Error::invalid(format!("invalid bundle reference: {text}: {why}")))
