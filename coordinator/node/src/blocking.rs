@@ -1,26 +1,96 @@
 //! Runs blocking work, such as disk access, outside the async worker threads.
+//!
+//! A thread cannot be stopped when its client leaves. Work therefore waits for its permits before
+//! it gets a thread, and keeps them until it has ended.
 
 use std::any::Any;
+use std::sync::Arc;
 
 use tenon_fault::{Fault, Result};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::futures::TaskLocalFuture;
+
+use crate::ClientBudget;
+
+tokio::task_local! {
+    static ADMISSION: Admission;
+}
+
+/// Decides when the blocking work of a future may start.
+#[derive(Clone)]
+pub struct Admission(Source);
+
+#[derive(Clone)]
+enum Source {
+    /// Each piece of work waits for a thread of this client.
+    Client(Arc<ClientBudget>),
+    /// The future already has its permits.
+    Permits(Permits),
+}
+
+type Permits = Vec<Arc<OwnedSemaphorePermit>>;
+
+impl Admission {
+    /// Creates the admission for the requests of a client.
+    pub fn new(client: Arc<ClientBudget>) -> Admission {
+        Admission(Source::Client(client))
+    }
+
+    /// Applies this admission to all blocking work of `future`.
+    pub fn scope<F: Future>(self, future: F) -> TaskLocalFuture<Admission, F> {
+        ADMISSION.scope(self, future)
+    }
+
+    /// Applies this admission to the blocking work of all futures that `poll` polls.
+    pub fn sync_scope<T>(self, poll: impl FnOnce() -> T) -> T {
+        ADMISSION.sync_scope(self, poll)
+    }
+}
+
+/// Waits until the current future may use a thread. Work that no client has requested never waits.
+async fn acquire_permits() -> Result<Permits> {
+    Ok(match ADMISSION.try_with(|admission| admission.0.clone()) {
+        Ok(Source::Client(client)) => vec![Arc::new(client.acquire_thread().await?)],
+        Ok(Source::Permits(permits)) => permits,
+        Err(_) => Vec::new(),
+    })
+}
+
+/// Runs `work` with a permit of a pool that all clients share.
+///
+/// The client's own permit is acquired first. A client therefore cannot fill the queue of the pool,
+/// and never holds a shared permit while it waits for its own work.
+pub async fn with_permit<T>(
+    pool: &Arc<Semaphore>,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    let mut permits = acquire_permits().await?;
+    permits.push(Arc::new(pool.clone().acquire_owned().await.map_err(Fault::internal)?));
+    Admission(Source::Permits(permits)).scope(work).await
+}
 
 /// Runs a function that can block, such as disk access, on a separate thread. Returns the result of
-/// the function.
+/// the function. During a request, it first waits for a thread of the client's [`ClientBudget`].
 ///
 /// # Errors
 /// Returns the error of the function, or an internal error if the function has panicked.
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    // `spawn_blocking` is generic. With these boxed types it is compiled only once, and not for
-    // each result type.
-    type Done = Box<dyn Any + Send>;
-    let work: Box<dyn FnOnce() -> Done + Send> = Box::new(move || Box::new(work()));
-    let done = tokio::task::spawn_blocking(work).await.map_err(Fault::internal)?;
-    match done.downcast::<Result<T>>() {
-        Ok(done) => *done,
-        Err(_) => {
-            Err(Fault::internal("a blocking function has returned a value of the wrong type"))
-        }
-    }
+    let done = run_boxed(Box::new(move || Box::new(work()))).await?;
+    *done.downcast::<Result<T>>().map_err(|_| {
+        Fault::internal("a blocking function has returned a value of the wrong type")
+    })?
+}
+
+type AnyResult = Box<dyn Any + Send>;
+
+/// With boxed types, this function is compiled only once, and not for each result type.
+async fn run_boxed(work: Box<dyn FnOnce() -> AnyResult + Send>) -> Result<AnyResult> {
+    let permits = acquire_permits().await?;
+    let thread = tokio::task::spawn_blocking(move || {
+        let _permits = permits;
+        work()
+    });
+    thread.await.map_err(Fault::internal)
 }

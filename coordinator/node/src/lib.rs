@@ -17,6 +17,7 @@ mod cached_tasks;
 mod child_runs;
 pub mod chunks;
 mod claims;
+mod client_budget;
 mod cluster_change;
 mod cluster_status;
 mod command_support;
@@ -64,7 +65,8 @@ mod verification_policies;
 mod workspaces;
 
 pub use blobs::{ClusterChunks, Holder};
-pub use blocking::blocking;
+pub use blocking::{Admission, blocking, with_permit};
+pub use client_budget::{ClientBudget, RequestCharge, ResponseCharge};
 pub use cluster_change::ClusterChange;
 pub use cluster_status::Readiness;
 pub use event_source::EventSource;

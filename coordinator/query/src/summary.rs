@@ -142,13 +142,16 @@ impl RecordStatistics {
     pub fn new(summary: &str, group_by: &str, order_by: &str) -> Result<RecordStatistics, String> {
         let names = if summary.trim().is_empty() { "total" } else { summary };
         let known = |name: &str| STATISTICS.into_iter().find(|(known, _)| *known == name);
-        let statistics = names.split(',').map(str::trim).map(|name| {
-            known(name).ok_or_else(|| {
+        let mut statistics = Vec::new();
+        for name in names.split(',').map(str::trim) {
+            let statistic = known(name).ok_or_else(|| {
                 let all: Vec<&str> = STATISTICS.iter().map(|(name, _)| *name).collect();
                 format!("invalid aggregate query: {name}; use {}", all.join(", "))
-            })
-        });
-        let statistics = statistics.collect::<Result<Vec<_>, String>>()?;
+            })?;
+            if !statistics.contains(&statistic) {
+                statistics.push(statistic);
+            }
+        }
         let group = match group_by.trim() {
             "" => None,
             text => Some(Group::parse(text).ok_or_else(|| {
@@ -445,6 +448,12 @@ mod tests {
         let nothing = RecordStatistics::new("total,avg_duration", "", "").unwrap().finish();
         assert_eq!(json!(nothing), json!([{"total": 0, "avg_duration": null}]));
         assert_eq!(format_duration(76_218_750), "00:01:16.21875");
+    }
+
+    #[test]
+    fn a_repeated_statistic_is_computed_once() {
+        let repeated = RecordStatistics::new("total,failed,total", "", "").unwrap();
+        assert_eq!(repeated.statistics.len(), 2);
     }
 
     #[test]

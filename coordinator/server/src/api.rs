@@ -37,10 +37,6 @@ use crate::events::subscription::newest_seq;
 use crate::runs::submission::{create_idempotency_key, prepare_run};
 use crate::statistics::recent_runs::RecentRuns;
 
-/// Maximum size, in bytes, of manifests that are processed on the current thread. Larger ones are
-/// processed on a separate thread, so that they do not delay other requests.
-const MAX_INLINE_BYTES: usize = 4 << 10;
-
 /// The metadata of an API request: its deadline, its caller and whether stale reads are allowed.
 #[derive(Clone, Debug)]
 pub struct RequestContext {
@@ -125,8 +121,6 @@ impl Api {
         request: SubmitRequest,
         context: &RequestContext,
     ) -> Result<(PreparedRun, Vec<Detail>)> {
-        let bytes =
-            request.manifest.len() + request.files.iter().map(|it| it.text.len()).sum::<usize>();
         let largest = self.limits.manifest_bytes;
         let request = Arc::new(request);
         let work = || {
@@ -139,17 +133,14 @@ impl Api {
                 Ok((shelf.was_used, read.and(prepared)))
             }
         };
-        let (was_used, prepared) = match bytes {
-            0..=MAX_INLINE_BYTES => work()()?,
-            _ => blocking(work()).await?,
-        };
+        let (was_used, prepared) = self.before_deadline(context, blocking(work())).await?;
         if !was_used {
             return prepared;
         }
         // Other coordinators may have accepted changes of stored objects that this one has not
         // applied yet.
         self.barrier(context).await?;
-        blocking(work()).await?.1
+        self.before_deadline(context, blocking(work())).await?.1
     }
 
     async fn start_run(
@@ -341,8 +332,11 @@ impl Api {
         context: RequestContext,
     ) -> Result<RunObjects> {
         let run = fields::run_id(&request.id)?;
-        let found = self.read(&context, run, move |node| node.run_objects(run)).await?;
-        Ok(RunObjects { yaml: tenon_replica::history::objects_to_yaml(&found.objects) })
+        let to_yaml = move |node: &Handle| {
+            let found = node.run_objects(run)?;
+            Ok(found.map(|found| tenon_replica::history::objects_to_yaml(&found.objects)))
+        };
+        Ok(RunObjects { yaml: self.read(&context, run, to_yaml).await? })
     }
 
     /// Lists the run's workspaces that are backed by persistent volumes (claims), with the location

@@ -52,7 +52,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::server::TcpIncoming;
 
-use access::{AnonymousRequests, Authorization, FailedLogins, http1, listen};
+use access::{AnonymousRequests, Authorization, Clients, FailedLogins, http1, listen};
 use api::Api;
 use background_tasks::BackgroundTasks;
 
@@ -84,6 +84,11 @@ pub struct Limits {
     /// How long an idle event stream stays open after this coordinator loses contact with the
     /// cluster. The client then resumes on another coordinator.
     pub not_ready_timeout: Duration,
+    /// The number of threads that the requests of one client can use at the same time.
+    pub client_threads: usize,
+    /// The memory, in bytes, for one client's requests in progress. The responses that the client
+    /// has not read can take the same amount.
+    pub client_bytes: usize,
     /// The memory, in bytes, that all anonymous requests share.
     pub anonymous_bytes: usize,
     /// The longest time that the body of an anonymous request may take to arrive.
@@ -105,6 +110,10 @@ impl Default for Limits {
             agent_certificate_validity: Duration::from_secs(30 * 24 * 3600),
             stall_timeout: Duration::from_secs(30),
             not_ready_timeout: Duration::from_secs(5),
+            client_threads: std::thread::available_parallelism()
+                .map_or(0, |cores| cores.get() / 2)
+                .clamp(4, 16),
+            client_bytes: 128 << 20,
             anonymous_bytes: 64 << 20,
             anonymous_body_timeout: Duration::from_secs(30),
             failed_login_interval: Duration::from_millis(100),
@@ -189,6 +198,7 @@ pub async fn serve(
         audit: options.audit.clone(),
         names: options.names.into(),
         anonymous: Arc::new(AnonymousRequests::new(&options.limits)),
+        clients: Arc::new(Clients::new(options.limits)),
         failed_logins: Arc::new(FailedLogins::new(options.limits.failed_login_interval)),
     };
     let closing = CancellationToken::new();

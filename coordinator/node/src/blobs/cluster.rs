@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Blobs;
 use crate::chunks::to_fault;
-use crate::{Handle, blocking};
+use crate::{Handle, blocking, with_permit};
 
 /// The maximum number of chunks in one request.
 const MAX_CHUNKS_PER_REQUEST: usize = 8;
@@ -57,13 +57,7 @@ impl Handle {
     ) -> tenon_fault::Result<T> {
         let store = ClusterChunks::new(self);
         let _cancel_on_drop = store.abandoned.clone().drop_guard();
-        let permits = self.shared.chunk_peers.chunk_reads.clone();
-        let permit = permits.acquire_owned().await.map_err(Fault::internal)?;
-        blocking(move || {
-            let _permit = permit;
-            read(&store)
-        })
-        .await
+        with_permit(&self.shared.chunk_peers.chunk_reads, blocking(move || read(&store))).await
     }
 
     /// Like [`Handle::read_chunks`], but waits while too many other calls are in progress, because
@@ -72,13 +66,7 @@ impl Handle {
         &self,
         read: impl FnOnce(&dyn ChunkStore) -> tenon_fault::Result<T> + Send + 'static,
     ) -> tenon_fault::Result<T> {
-        let permits = self.shared.chunk_peers.manifest_reads.clone();
-        let permit = permits.acquire_owned().await.map_err(Fault::internal)?;
-        self.read_chunks(move |store| {
-            let _permit = permit;
-            read(store)
-        })
-        .await
+        with_permit(&self.shared.chunk_peers.manifest_reads, self.read_chunks(read)).await
     }
 
     /// Checks that a run with this origin may start with its snapshots, and then that they are

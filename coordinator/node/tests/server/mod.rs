@@ -4,6 +4,7 @@
 mod abuse;
 mod anonymous;
 mod browsers;
+mod clients;
 mod grants;
 mod http;
 mod kubernetes;

@@ -19,11 +19,10 @@ use tenon_fault::{Fault, Result, codes};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
+use super::request_size::head_bytes;
 use crate::http::{MAX_WEBHOOK_BYTES, body};
 use crate::{Limits, deadline};
 
-/// The estimated memory, in bytes, of a request without its headers and its body.
-const REQUEST_OVERHEAD_BYTES: usize = 16 << 10;
 /// Maximum size, in bytes, of the body of an anonymous request that is not a webhook.
 const MAX_BODY_BYTES: usize = 64 << 10;
 
@@ -75,9 +74,7 @@ impl AnonymousRequests {
             deadline::from_headers(&parts.headers)?.min(Instant::now() + self.body_timeout);
         let (id, aborted) = self.budget().add(Instant::now());
         let share = Share { requests: self.clone(), id, aborted };
-        let headers = parts.headers.iter().map(|(name, value)| name.as_str().len() + value.len());
-        let target = parts.uri.path_and_query().map_or(0, |target| target.as_str().len());
-        share.grow(REQUEST_OVERHEAD_BYTES + target + headers.sum::<usize>())?;
+        share.grow(head_bytes(&parts))?;
         let handled = async {
             let read = timeout_at(deadline, share.read_body(body, limit)).await;
             let content = read.map_err(|_| body::timeout_error())??;

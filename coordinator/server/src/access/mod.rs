@@ -10,12 +10,14 @@
 
 mod anonymous;
 mod caller;
+mod clients;
 mod failed_logins;
 pub mod http1;
 pub mod listen;
 mod methods;
 mod origin;
 mod permissions;
+mod request_size;
 mod revocable_body;
 mod write_turn;
 
@@ -30,12 +32,13 @@ use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use tenon_fault::{Fault, codes};
-use tenon_node::Handle;
 use tenon_node::audit::Audit;
+use tenon_node::{Admission, Handle};
 use tenon_trust::{Millis, Token, TokenKind, Trust};
 
 pub use anonymous::AnonymousRequests;
 pub use caller::{Caller, CallerIdentity};
+pub use clients::Clients;
 pub use failed_logins::FailedLogins;
 pub use listen::ConnectionInfo;
 pub use methods::{Method, MethodAccess, NamespaceAccess, method, methods};
@@ -46,6 +49,7 @@ use super::http::{fault_response, open_route};
 use super::kubernetes;
 use super::pools::wait_for_pool_certificate;
 use crate::identity::session;
+use clients::Client;
 use failed_logins::is_failed_login;
 pub use origin::is_web_socket;
 use revocable_body::{RevocableBody, Termination};
@@ -83,6 +87,8 @@ pub struct Authorization {
     pub names: Arc<[String]>,
     /// The memory budget of requests that need no token or certificate.
     pub anonymous: Arc<AnonymousRequests>,
+    /// The budgets of threads and memory of all clients.
+    pub clients: Arc<Clients>,
     /// The recent failed logins of each address.
     pub failed_logins: Arc<FailedLogins>,
 }
@@ -92,10 +98,10 @@ pub struct Authorization {
 /// It rejects unauthorized gRPC calls and cross-site requests. HTTP routes do their own permission
 /// checks. A client's open streams are closed when its token or certificate becomes invalid.
 ///
-/// Requests that need no credentials share one memory budget, and failed logins are slowed down.
+/// Each request is charged to a budget, and failed logins are slowed down.
 pub async fn authorize(
     State(authorization): State<Authorization>,
-    mut request: Request,
+    request: Request,
     next: Next,
 ) -> Response {
     let connection = request.extensions().get::<ConnectionInfo>().cloned();
@@ -147,17 +153,8 @@ pub async fn authorize(
         response
     };
     // The block takes the request, so that its memory is free before a failed login is delayed.
-    let anonymous = &authorization.anonymous;
-    let handled = async move {
-        let caller = permitted?;
-        let is_unauthenticated = matches!(caller.identity, CallerIdentity::Unauthenticated(_));
-        request.extensions_mut().insert(caller);
-        match open_method {
-            Some(method) => anonymous.serve(method, request, next).await,
-            // No handler can read the body of an anonymous request outside the budget.
-            None if is_unauthenticated => Ok(next.run(request.map(|_| Body::empty())).await),
-            None => Ok(next.run(request).await),
-        }
+    let handled = async {
+        authorization.serve(permitted?, name.as_deref(), open_method, request, next).await
     };
     let mut response = handled.await.unwrap_or_else(refuse);
     if let Some(audit) = &authorization.audit
@@ -182,6 +179,47 @@ pub async fn authorize(
         }
         CallerIdentity::AuthDisabled | CallerIdentity::Unauthenticated(_) => response,
     }
+}
+
+impl Authorization {
+    /// Executes a permitted request within the budget of its sender. `open_method` is the API method
+    /// if the request needs no credentials.
+    async fn serve(
+        &self,
+        caller: Caller,
+        grpc_method: Option<&str>,
+        open_method: Option<&str>,
+        mut request: Request,
+        next: Next,
+    ) -> Result<Response, Fault> {
+        request.extensions_mut().insert(caller.clone());
+        let anonymous = || {
+            Admission::new(self.clients.budget(Client::Anonymous(open_method.map(str::to_owned))))
+        };
+        if let Some(method) = open_method {
+            return anonymous().scope(self.anonymous.serve(method, request, next)).await;
+        }
+        match caller.identity {
+            // No handler can read the body of an anonymous request outside the budget.
+            CallerIdentity::Unauthenticated(_) => {
+                Ok(anonymous().scope(next.run(request.map(|_| Body::empty()))).await)
+            }
+            // Agents and coordinators do the work of all users, so they have no budget.
+            CallerIdentity::Machine(_) => Ok(next.run(request).await),
+            CallerIdentity::AuthDisabled if grpc_method.is_some_and(is_for_machines) => {
+                Ok(next.run(request).await)
+            }
+            CallerIdentity::AuthDisabled | CallerIdentity::User { .. } => {
+                self.clients.serve(caller.name_and_roles().0, grpc_method, request, next).await
+            }
+        }
+    }
+}
+
+/// Returns whether agents or coordinators call an API method.
+fn is_for_machines(name: &str) -> bool {
+    use MethodAccess::{Agent, Node, NodeOr};
+    method(name).is_some_and(|method| matches!(method.right, Agent | Node | NodeOr(_)))
 }
 
 /// The reason why a client's token or certificate was rejected.

@@ -13,6 +13,9 @@ use super::subscription::{StreamTimeouts, Subscription, newest_seq};
 use crate::Limits;
 use crate::api::{Api, RequestContext, stopping_error};
 
+/// Maximum number of names in one filter. Each event is compared with all of them.
+const MAX_FILTER_NAMES: usize = 1000;
+
 impl Api {
     /// Opens an event stream. Without `follow`, the stream ends after all events that were
     /// acknowledged before the request.
@@ -22,6 +25,7 @@ impl Api {
         context: &RequestContext,
     ) -> Result<Subscription<B>> {
         let caller = &context.caller;
+        check_filter_sizes(&request)?;
         fields::kinds(&request.kinds)?;
         if !request.namespace.is_empty() {
             fields::namespace(&request.namespace)?;
@@ -109,4 +113,15 @@ impl Api {
         }
         self.barrier(context).await
     }
+}
+
+fn check_filter_sizes(request: &SubscribeRequest) -> Result<()> {
+    let filters = [("kinds", &request.kinds), ("tasks", &request.tasks), ("steps", &request.steps)];
+    let Some((field, names)) = filters.iter().find(|(_, names)| names.len() > MAX_FILTER_NAMES)
+    else {
+        return Ok(());
+    };
+    let message =
+        format!("the filter {field} has {} names; the limit is {MAX_FILTER_NAMES}", names.len());
+    Err(Fault::new(codes::INVALID_FIELD, message).hint("omit the filter").field(field))
 }

@@ -36,7 +36,7 @@ use tenon_fault::Fault;
 use tenon_kubernetes::options::ListOptions;
 use tenon_kubernetes::path::{self, ApiResource, ObjectPath};
 use tenon_kubernetes::table::IncludedObject;
-use tenon_kubernetes::{Status, accept, body, discovery, openapi};
+use tenon_kubernetes::{Status, accept, discovery, openapi};
 use tenon_node::blocking;
 use tokio::time::{Duration, Instant};
 
@@ -329,11 +329,6 @@ impl KubernetesCall {
 
     fn is_web_socket(&self) -> bool {
         is_web_socket(&self.parts.headers)
-    }
-
-    /// Parses the request body as a Kubernetes object. Returns `None` if the body is empty.
-    fn object(&self, bytes: &[u8]) -> Result<Option<Value>> {
-        Ok(body::read(self.header(header::CONTENT_TYPE), bytes)?)
     }
 }
 

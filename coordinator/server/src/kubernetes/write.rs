@@ -39,14 +39,16 @@ pub async fn handle_write(
 ) -> Result<Response> {
     let caller = &call.context.caller;
     if verb == "delete" {
-        let options = call.object(body)?;
+        let options = parse_object(call, body).await?;
         let options = DeleteOptions::read(&call.parameters, options.as_ref())?;
         return delete(call, &at, &options).await;
     }
     let options = WriteOptions::read(&call.parameters)?;
     let format = accept::objects(call.header(header::ACCEPT), IncludedObject::default())?;
     if verb == "create" {
-        let body = call.object(body)?.ok_or_else(|| Status::bad_request("the body is empty"))?;
+        let body = parse_object(call, body)
+            .await?
+            .ok_or_else(|| Status::bad_request("the body is empty"))?;
         if let Some(answer) = permissions::answer_review(caller, at.kind, body.clone()) {
             return Ok(json(StatusCode::CREATED, answer.to_string()));
         }
@@ -109,6 +111,12 @@ async fn create(
             &warnings,
         ));
     }
+}
+
+/// Parses the request body as a Kubernetes object. Returns `None` if the body is empty.
+async fn parse_object(call: &KubernetesCall, body: &[u8]) -> Result<Option<Value>> {
+    let (content_type, body) = (call.header(header::CONTENT_TYPE).to_owned(), body.to_vec());
+    compute(move || tenon_kubernetes::body::read(&content_type, &body)).await
 }
 
 /// Runs work whose duration depends on the client's input on another thread, so that it cannot
@@ -270,8 +278,9 @@ async fn change(
             compute(move || patch.apply(kind, &name, Some(&shown), &body)).await?
         }
         None => {
-            let mut new =
-                call.object(body)?.ok_or_else(|| Status::bad_request("the body is empty"))?;
+            let mut new = parse_object(call, body)
+                .await?
+                .ok_or_else(|| Status::bad_request("the body is empty"))?;
             if at.kind.kind == "Secret" {
                 secrets::restore_values(&mut new, &before);
             }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tenon_engine::RunId;
 use tenon_fault::{Fault, Result};
 use tenon_node::run_records::RunRecords;
-use tenon_node::{Handle, blocking};
+use tenon_node::{Handle, blocking, with_permit};
 use tenon_proto::control::v1::{
     LogMarks, LogMarksRequest, LogPage, ReadLogRequest, SearchLogsRequest,
 };
@@ -82,15 +82,9 @@ impl Api {
     ) -> Result<LogSearch> {
         let run = self.find_log_run(&request.run, &context).await?;
         let permits = self.log_indexes.search_permits.clone();
-        let compiled = async {
-            let permit = permits.clone().acquire_owned().await.map_err(Fault::internal)?;
-            blocking(move || {
-                let _permit = permit;
-                Ok((compile_pattern(&request)?, request))
-            })
-            .await
-        };
-        let (pattern, request) = self.before_deadline(&context, compiled).await?;
+        let compile = blocking(move || Ok((compile_pattern(&request)?, request)));
+        let (pattern, request) =
+            self.before_deadline(&context, with_permit(&permits, compile)).await?;
         let start = move |index: &Index| search(index, &request, pattern);
         let found = self.with_index(run, &context, start).await?;
         Ok(LogSearch::new(
@@ -149,9 +143,7 @@ impl Api {
         ask: impl FnOnce(&Index) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let (logs, mut records) = (Arc::clone(&self.log_indexes), self.records(run));
-        let permit = logs.index_permits.clone().acquire_owned().await.map_err(Fault::internal)?;
-        blocking(move || {
-            let _permit = permit;
+        let update = blocking(move || {
             let index = logs.index(run);
             let mut index = lock(&index);
             let whole = index.update(&mut records, &mut || Instant::now() < deadline)?;
@@ -161,7 +153,7 @@ impl Api {
                 // The progress is kept, so that a repeated request continues from there.
                 false => Err(Fault::deadline()),
             }
-        })
-        .await
+        });
+        with_permit(&self.log_indexes.index_permits, update).await
     }
 }

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenon_engine::RunId;
-use tenon_fault::{Fault, Result};
-use tenon_node::blocking;
+use tenon_fault::Result;
 use tenon_node::run_records::RunRecords;
+use tenon_node::{blocking, with_permit};
 use tenon_proto::control::v1::SearchLogsResponse;
 use tenon_query::lines::{LineSearch, missing};
 use tenon_replica::metrics::OpenStreamGuard;
@@ -52,10 +52,8 @@ impl LogSearch {
             if self.shutdown.is_cancelled() {
                 return Err(stopping_error());
             }
-            let permit = self.permits.clone().acquire_owned().await.map_err(Fault::internal)?;
             let deadline = self.deadline;
-            let (found, rest) = blocking(move || {
-                let _permit = permit;
+            let slice = blocking(move || {
                 let until = deadline.min(Instant::now() + SEARCH_TIME_SLICE);
                 let (mut found, more) =
                     finding.advance(&mut records, &mut || Instant::now() < until)?;
@@ -64,8 +62,8 @@ impl LogSearch {
                     return Ok((found, None));
                 }
                 Ok((found, more.then_some((finding, records))))
-            })
-            .await?;
+            });
+            let (found, rest) = with_permit(&self.permits, slice).await?;
             self.state = rest;
             if !found.is_empty() {
                 return Ok(Some(found));

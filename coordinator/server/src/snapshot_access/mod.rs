@@ -19,7 +19,7 @@ use tenon_blobs::{ChunkId, EncodedChunk, SnapshotId, sorted_chunks_of};
 use tenon_engine::RunId;
 use tenon_fault::{Fault, Result, codes};
 use tenon_node::chunks::to_fault;
-use tenon_node::{Holder, blocking};
+use tenon_node::{Holder, blocking, with_permit};
 use tenon_proto::control::v1::WorkspaceSource;
 use tenon_trust::Subject;
 use tokio::time::Instant;
@@ -209,9 +209,17 @@ impl Api {
             }
             return self.search_snapshots(holder, chunk, own, context).await;
         }
-        let permit =
-            async { self.downloads.search_permits.acquire().await.map_err(Fault::internal) };
-        let _permit = self.before_deadline(context, permit).await?;
+        let search = self.search_snapshots_of_user(holder, chunk, context);
+        self.before_deadline(context, with_permit(&self.downloads.search_permits, search)).await
+    }
+
+    async fn search_snapshots_of_user(
+        &self,
+        holder: &Holder,
+        chunk: WantedChunk,
+        context: &RequestContext,
+    ) -> Result<bool> {
+        let root = SnapshotId(chunk.id);
         if chunk.is_root {
             return Ok(self.can_user_read(&context.caller, root, context.deadline).await?
                 && self.search_snapshots(holder, chunk, [root].into(), context).await?);

@@ -15,64 +15,78 @@ const MAX_DOWNLOADS: usize = 64;
 const MAX_PER_NAMESPACE: usize = 16;
 /// The memory in MiB for the lists of files of all active downloads. Lists below 1 MiB are free.
 const MAX_LIST_MIB: usize = 512;
+/// The part of [`MAX_LIST_MIB`] that the downloads of one namespace can take.
+const MAX_LIST_MIB_PER_NAMESPACE: usize = 256;
 
 /// The free places for downloads.
 pub struct DownloadSlots {
-    all: Arc<Semaphore>,
-    memory: Arc<Semaphore>,
-    by_namespace: Mutex<BTreeMap<String, Weak<Semaphore>>>,
+    all: Arc<Capacity>,
+    by_namespace: Mutex<BTreeMap<String, Weak<Capacity>>>,
+}
+
+/// The downloads and the memory that are left, either in total or for one namespace.
+struct Capacity {
+    downloads: Arc<Semaphore>,
+    list_mib: Arc<Semaphore>,
 }
 
 /// The permission for one download. Dropping it lets the next one start.
 pub struct DownloadSlot {
     permits: Vec<OwnedSemaphorePermit>,
-    memory: Arc<Semaphore>,
+    capacities: [Arc<Capacity>; 2],
+}
+
+impl Capacity {
+    fn new(downloads: usize, list_mib: usize) -> Arc<Capacity> {
+        let [downloads, list_mib] = [downloads, list_mib].map(Semaphore::new).map(Arc::new);
+        Arc::new(Capacity { downloads, list_mib })
+    }
 }
 
 impl DownloadSlot {
     /// Reserves the memory for a list of files until the download ends.
     pub fn reserve_memory(&mut self, bytes: usize) -> Result<()> {
         let mebibytes = u32::try_from(bytes >> 20).unwrap_or(u32::MAX);
-        let permit = self.memory.clone().try_acquire_many_owned(mebibytes).map_err(|_| {
-            let message = format!(
-                "the lists of files of all downloads exceed the limit of {MAX_LIST_MIB} MiB"
-            );
-            Fault::new(codes::OVERLOADED_DOWNLOADS, message).hint("repeat the download later")
-        })?;
-        self.permits.push(permit);
+        for capacity in &self.capacities {
+            let permit = capacity.list_mib.clone().try_acquire_many_owned(mebibytes);
+            self.permits.push(permit.map_err(|_| {
+                let message = format!(
+                    "the lists of files of active downloads exceed the limit of \
+                     {MAX_LIST_MIB_PER_NAMESPACE} MiB for a namespace or {MAX_LIST_MIB} MiB in total"
+                );
+                Fault::new(codes::OVERLOADED_DOWNLOADS, message).hint("repeat the download later")
+            })?);
+        }
         Ok(())
     }
 }
 
 impl Default for DownloadSlots {
     fn default() -> DownloadSlots {
-        DownloadSlots {
-            all: Arc::new(Semaphore::new(MAX_DOWNLOADS)),
-            memory: Arc::new(Semaphore::new(MAX_LIST_MIB)),
-            by_namespace: Mutex::default(),
-        }
+        let all = Capacity::new(MAX_DOWNLOADS, MAX_LIST_MIB);
+        DownloadSlots { all, by_namespace: Mutex::default() }
     }
 }
 
 impl DownloadSlots {
     /// Waits until a download of this namespace's files may start.
     pub async fn acquire(&self, namespace: &str) -> DownloadSlot {
-        // Acquiring only fails for a closed semaphore, and these are never closed.
-        let own = self.semaphore_of(namespace).acquire_owned().await.ok();
-        let shared = self.all.clone().acquire_owned().await.ok();
-        DownloadSlot {
-            permits: own.into_iter().chain(shared).collect(),
-            memory: self.memory.clone(),
+        let capacities = [self.capacity_of(namespace), self.all.clone()];
+        let mut permits = Vec::new();
+        for capacity in &capacities {
+            // Acquiring only fails for a closed semaphore, and these are never closed.
+            permits.extend(capacity.downloads.clone().acquire_owned().await.ok());
         }
+        DownloadSlot { permits, capacities }
     }
 
-    fn semaphore_of(&self, namespace: &str) -> Arc<Semaphore> {
+    fn capacity_of(&self, namespace: &str) -> Arc<Capacity> {
         let mut known = self.by_namespace.lock().unwrap_or_else(PoisonError::into_inner);
-        known.retain(|_, semaphore| semaphore.strong_count() > 0);
+        known.retain(|_, capacity| capacity.strong_count() > 0);
         known.get(namespace).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let semaphore = Arc::new(Semaphore::new(MAX_PER_NAMESPACE));
-            known.insert(namespace.to_owned(), Arc::downgrade(&semaphore));
-            semaphore
+            let capacity = Capacity::new(MAX_PER_NAMESPACE, MAX_LIST_MIB_PER_NAMESPACE);
+            known.insert(namespace.to_owned(), Arc::downgrade(&capacity));
+            capacity
         })
     }
 }
@@ -98,12 +112,15 @@ mod tests {
     #[test]
     fn large_lists_of_files_share_a_memory_limit_that_small_ones_ignore() {
         let slots = DownloadSlots::default();
-        let [mut first, mut second] =
-            ["a", "b"].map(|namespace| slots.acquire(namespace).now_or_never().unwrap());
-        first.reserve_memory(MAX_LIST_MIB << 20).unwrap();
-        assert_eq!(second.reserve_memory(1 << 20).unwrap_err().code(), "overloaded/downloads");
-        second.reserve_memory(1000).unwrap();
-        drop(first);
-        second.reserve_memory(1 << 20).unwrap();
+        let start = |namespace| slots.acquire(namespace).now_or_never().unwrap();
+        let refusal = |namespace| start(namespace).reserve_memory(1 << 20).err();
+        let mut active = ["a", "b"].map(start);
+        active[0].reserve_memory(MAX_LIST_MIB_PER_NAMESPACE << 20).unwrap();
+        assert_eq!(refusal("a").unwrap().code(), "overloaded/downloads");
+        active[1].reserve_memory(MAX_LIST_MIB_PER_NAMESPACE << 20).unwrap();
+        assert_eq!(refusal("c").unwrap().code(), "overloaded/downloads");
+        start("a").reserve_memory(1000).unwrap();
+        drop(active);
+        assert!(refusal("a").is_none());
     }
 }

@@ -13,8 +13,8 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use tenon_fault::{Fault, Result};
-use tenon_node::{Handle, blocking};
-use tokio::sync::{Mutex, Notify, watch};
+use tenon_node::{Handle, blocking, with_permit};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -37,8 +37,8 @@ const MAX_UNWATCHED_CHANGES: usize = 500;
 pub struct WatchCache {
     node: Handle,
     state: RwLock<Option<CacheState>>,
-    /// A lock that prevents two updates at the same time.
-    update_lock: Mutex<()>,
+    /// A single permit, which prevents two updates at the same time.
+    update_permit: Arc<Semaphore>,
     /// Publishes the end position of the cache's change list. Watchers read new changes whenever it
     /// advances.
     end: watch::Sender<u64>,
@@ -62,7 +62,7 @@ impl WatchCache {
         Arc::new(WatchCache {
             node,
             state: RwLock::default(),
-            update_lock: Mutex::default(),
+            update_permit: Arc::new(Semaphore::new(1)),
             end: watch::Sender::new(0),
             watchers: AtomicUsize::new(0),
             watcher_added: Notify::new(),
@@ -106,18 +106,19 @@ impl WatchCache {
         if self.index() >= Some(wanted) {
             return Ok(());
         }
-        let _turn = self.update_lock.lock().await;
-        match self.index() {
-            index if index >= Some(wanted) => Ok(()),
-            index => self.update(index).await,
-        }
+        let update = async {
+            match self.index() {
+                index if index >= Some(wanted) => Ok(()),
+                index => self.update(index).await,
+            }
+        };
+        with_permit(&self.update_permit, update).await
     }
 
     /// Updates the watch cache even if the coordinator has reported no change. This is necessary
     /// for claims, because the coordinator does not report their changes.
     pub async fn refresh(&self) -> Result<()> {
-        let _turn = self.update_lock.lock().await;
-        self.update(self.index()).await
+        with_permit(&self.update_permit, async { self.update(self.index()).await }).await
     }
 
     async fn update(&self, since: Option<u64>) -> Result<()> {

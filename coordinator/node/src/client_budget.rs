@@ -1,0 +1,184 @@
+//! The threads and the memory that all requests of one client share on a coordinator.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use tenon_fault::{Fault, Result, codes};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+
+/// The resources of one client. If the client uses them up, only its own requests wait or fail.
+pub struct ClientBudget {
+    threads: Arc<Semaphore>,
+    /// The limit for requests in progress, and the separate limit for unsent responses.
+    max_bytes: usize,
+    request_bytes: AtomicUsize,
+    unsent_bytes: AtomicUsize,
+    response_sent: Notify,
+}
+
+/// The memory of a request in progress. Dropping this value returns it to the budget.
+pub struct RequestCharge {
+    budget: Arc<ClientBudget>,
+    bytes: usize,
+}
+
+/// The memory of a part of a response. Dropping this value returns it to the budget.
+pub struct ResponseCharge {
+    budget: Arc<ClientBudget>,
+    bytes: usize,
+}
+
+impl ClientBudget {
+    /// Creates a budget with `max_bytes` for requests, and the same amount for unsent responses.
+    pub fn new(threads: usize, max_bytes: usize) -> Arc<ClientBudget> {
+        Arc::new(ClientBudget {
+            threads: Arc::new(Semaphore::new(threads)),
+            max_bytes,
+            request_bytes: AtomicUsize::new(0),
+            unsent_bytes: AtomicUsize::new(0),
+            response_sent: Notify::new(),
+        })
+    }
+
+    /// Accepts a new request that occupies `bytes`, unless the client has used up its memory.
+    pub fn admit(self: &Arc<Self>, bytes: usize) -> Result<RequestCharge> {
+        if self.has_too_much_unsent() {
+            let message = format!(
+                "the responses that this client has not read exceed the limit of {} bytes",
+                self.max_bytes
+            );
+            return Err(Fault::new(codes::OVERLOADED_CLIENT, message)
+                .hint("read or close the open responses, and send the request again"));
+        }
+        let mut charge = RequestCharge { budget: self.clone(), bytes: 0 };
+        charge.grow_to(bytes)?;
+        Ok(charge)
+    }
+
+    /// Counts a part of a response as unsent. This cannot fail, because the response already exists.
+    pub fn charge_response(self: &Arc<Self>, bytes: usize) -> ResponseCharge {
+        self.unsent_bytes.fetch_add(bytes, Ordering::SeqCst);
+        ResponseCharge { budget: self.clone(), bytes }
+    }
+
+    /// Waits for a free thread, and until the client has read enough of its responses.
+    pub(crate) async fn acquire_thread(&self) -> Result<OwnedSemaphorePermit> {
+        let permit = self.threads.clone().acquire_owned().await.map_err(Fault::internal)?;
+        loop {
+            let sent = self.response_sent.notified();
+            if !self.has_too_much_unsent() {
+                return Ok(permit);
+            }
+            sent.await;
+        }
+    }
+
+    /// Returns whether no request, response or thread uses this budget.
+    pub fn is_unused(self: &Arc<Self>) -> bool {
+        Arc::strong_count(self) == 1 && Arc::strong_count(&self.threads) == 1
+    }
+
+    fn has_too_much_unsent(&self) -> bool {
+        self.unsent_bytes.load(Ordering::SeqCst) > self.max_bytes
+    }
+}
+
+impl RequestCharge {
+    /// Raises the charge to `bytes`, unless it is already higher. Fails if the budget is too small.
+    pub fn grow_to(&mut self, bytes: usize) -> Result<()> {
+        let limit = self.budget.max_bytes;
+        if bytes > limit {
+            let message =
+                format!("the request needs more than the limit of {limit} bytes of memory");
+            return Err(Fault::new(codes::TOO_LARGE_BODY, message)
+                .hint("send a request with fewer lines and list items"));
+        }
+        let growth = bytes.saturating_sub(self.bytes);
+        let add = |used: usize| Some(used + growth).filter(|total| *total <= limit);
+        self.budget.request_bytes.fetch_update(Ordering::SeqCst, Ordering::SeqCst, add).map_err(
+            |_| {
+                let message = format!(
+                    "the requests of this client that are in progress exceed the limit of {limit} \
+                     bytes"
+                );
+                Fault::new(codes::OVERLOADED_CLIENT, message)
+                    .hint("send fewer requests at the same time")
+            },
+        )?;
+        self.bytes += growth;
+        Ok(())
+    }
+}
+
+impl Drop for RequestCharge {
+    fn drop(&mut self) {
+        self.budget.request_bytes.fetch_sub(self.bytes, Ordering::SeqCst);
+    }
+}
+
+impl Drop for ResponseCharge {
+    fn drop(&mut self) {
+        let before = self.budget.unsent_bytes.fetch_sub(self.bytes, Ordering::SeqCst);
+        if before > self.budget.max_bytes {
+            self.budget.response_sent.notify_waiters();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use futures_util::FutureExt as _;
+
+    use super::*;
+    use crate::{Admission, blocking, with_permit};
+
+    #[tokio::test]
+    async fn abandoned_work_keeps_its_permits_until_it_has_ended() {
+        let (client, pool) = (ClientBudget::new(1, 100), Arc::new(Semaphore::new(1)));
+        let (finish, finished) = mpsc::channel::<()>();
+        let work = with_permit(&pool, blocking(move || Ok(finished.recv())));
+        assert!(Admission::new(client.clone()).scope(work).now_or_never().is_none());
+
+        assert!(client.acquire_thread().now_or_never().is_none());
+        assert!(!client.is_unused() && pool.available_permits() == 0);
+        drop(finish);
+        let next = with_permit(&pool, blocking(|| Ok(7)));
+        assert_eq!(Admission::new(client.clone()).scope(next).await.unwrap(), 7);
+    }
+
+    #[tokio::test]
+    async fn a_client_without_a_free_thread_does_not_block_a_shared_pool() {
+        let (client, pool) = (ClientBudget::new(1, 100), Arc::new(Semaphore::new(1)));
+        let _busy = client.acquire_thread().await.unwrap();
+        let work = with_permit(&pool, blocking(|| Ok(())));
+        let mut waiting = Box::pin(Admission::new(client.clone()).scope(work));
+        assert!((&mut waiting).now_or_never().is_none());
+        assert_eq!(pool.available_permits(), 1);
+    }
+
+    #[test]
+    fn work_waits_until_the_client_reads_its_responses() {
+        let client = ClientBudget::new(1, 100);
+        let unsent = client.charge_response(101);
+        let mut waiting = Box::pin(client.acquire_thread());
+        assert!((&mut waiting).now_or_never().is_none());
+        assert_eq!(client.admit(1).err().unwrap().code(), "overloaded/client");
+        drop(unsent);
+        assert!(waiting.now_or_never().is_some());
+    }
+
+    #[test]
+    fn requests_share_the_memory_of_their_client() {
+        let client = ClientBudget::new(1, 100);
+        let [mut first, mut second] = [10, 10].map(|bytes| client.admit(bytes).unwrap());
+        first.grow_to(90).unwrap();
+        assert_eq!(second.grow_to(11).unwrap_err().code(), "overloaded/client");
+        drop(first);
+        second.grow_to(100).unwrap();
+        assert_eq!(second.grow_to(101).unwrap_err().code(), "too-large/body");
+        drop(second);
+        assert!(client.is_unused());
+    }
+}

@@ -1,0 +1,176 @@
+//! Charges each request to the [`ClientBudget`] of its sender, so that no client can take the
+//! threads or the memory that other clients need.
+//!
+//! This applies to all methods and routes. Handlers need no limits of their own for concurrent
+//! requests, as long as they do their expensive work in [`tenon_node::blocking`].
+
+use std::collections::HashMap;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
+
+use axum::body::{Body, HttpBody};
+use axum::extract::Request;
+use axum::middleware::Next;
+use axum::response::Response;
+use bytes::Bytes;
+use futures_util::StreamExt;
+use http_body::{Frame, SizeHint};
+use tenon_fault::{Fault, Result};
+use tenon_node::{Admission, ClientBudget, RequestCharge, ResponseCharge};
+
+use super::request_size::{BodyMeter, head_bytes};
+use crate::Limits;
+
+/// The owner of a budget.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Client {
+    /// A person with all their tokens and browser sessions, or a token that belongs to no person.
+    /// Without authentication, all users have the same name.
+    User(String),
+    /// All anonymous callers of one API method, or of the routes that have no method.
+    Anonymous(Option<String>),
+}
+
+/// The budgets of the clients that have requests in progress.
+pub struct Clients {
+    limits: Limits,
+    budgets: Mutex<HashMap<Client, Arc<ClientBudget>>>,
+}
+
+/// The charge for a request, and the reason why its body was refused.
+struct Account {
+    charge: RequestCharge,
+    refusal: Option<Fault>,
+}
+
+impl Clients {
+    pub fn new(limits: Limits) -> Clients {
+        Clients { limits, budgets: Mutex::default() }
+    }
+
+    /// Returns the budget of a client, and creates it if necessary.
+    pub(super) fn budget(&self, client: Client) -> Arc<ClientBudget> {
+        let mut budgets = lock(&self.budgets);
+        if !budgets.contains_key(&client) {
+            budgets.retain(|_, budget| !budget.is_unused());
+        }
+        let create = || ClientBudget::new(self.limits.client_threads, self.limits.client_bytes);
+        budgets.entry(client).or_insert_with(create).clone()
+    }
+
+    /// Executes a request of a user within the user's budget. `grpc_method` is `None` for HTTP.
+    pub(super) async fn serve(
+        &self,
+        user: String,
+        grpc_method: Option<&str>,
+        request: Request,
+        next: Next,
+    ) -> Result<Response> {
+        let budget = self.budget(Client::User(user));
+        let (parts, body) = request.into_parts();
+        let head = head_bytes(&parts);
+        let account = Arc::new(Mutex::new(Account { charge: budget.admit(head)?, refusal: None }));
+        let body = charge_body(body, BodyMeter::new(grpc_method), head, account.clone());
+        let handled = next.run(Request::from_parts(parts, body));
+        let response = Admission::new(budget.clone()).scope(handled).await;
+        let refusal = lock(&account).refusal.take();
+        if let Some(fault) = refusal {
+            return Err(fault);
+        }
+        Ok(response.map(|body| Body::new(ChargedBody::new(body, budget, account))))
+    }
+}
+
+/// Charges each piece of a request body before the handler sees it.
+fn charge_body(
+    body: Body,
+    mut meter: BodyMeter,
+    head: usize,
+    account: Arc<Mutex<Account>>,
+) -> Body {
+    if body.is_end_stream() {
+        return body;
+    }
+    Body::from_stream(body.into_data_stream().map(move |piece| -> Result<Bytes, axum::Error> {
+        let piece = piece?;
+        let bytes = head + meter.add(&piece);
+        let mut account = lock(&account);
+        account.refusal = account.refusal.take().or_else(|| account.charge.grow_to(bytes).err());
+        account.refusal.clone().map_or(Ok(piece), |fault| Err(axum::Error::new(fault)))
+    }))
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+type NextFrame = Poll<Option<Result<Frame<Bytes>, axum::Error>>>;
+
+/// A response whose data counts as unsent until the connection has written it.
+struct ChargedBody {
+    body: Body,
+    /// The first frame, if it was ready at once and the connection has not asked for it yet.
+    first: NextFrame,
+    budget: Arc<ClientBudget>,
+    /// A stream keeps parts of its request, so the request is charged until the response ends.
+    _account: Arc<Mutex<Account>>,
+}
+
+/// Data that stays charged until its last reference is dropped.
+struct ChargedData {
+    data: Bytes,
+    _charge: ResponseCharge,
+}
+
+impl AsRef<[u8]> for ChargedData {
+    fn as_ref(&self) -> &[u8] {
+        &self.data
+    }
+}
+
+impl ChargedBody {
+    /// Charges the first frame at once, because HTTP/2 may not ask for it before the client reads.
+    fn new(body: Body, budget: Arc<ClientBudget>, account: Arc<Mutex<Account>>) -> ChargedBody {
+        let mut charged = ChargedBody { body, first: Poll::Pending, budget, _account: account };
+        if !charged.body.is_end_stream() {
+            charged.first = charged.poll_and_charge(&mut Context::from_waker(Waker::noop()));
+        }
+        charged
+    }
+
+    fn poll_and_charge(&mut self, context: &mut Context<'_>) -> NextFrame {
+        let poll = || Pin::new(&mut self.body).poll_frame(context);
+        Admission::new(self.budget.clone()).sync_scope(poll).map_ok(|frame| {
+            frame.map_data(|data| {
+                let charge = self.budget.charge_response(data.len());
+                Bytes::from_owner(ChargedData { data, _charge: charge })
+            })
+        })
+    }
+}
+
+impl HttpBody for ChargedBody {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> NextFrame {
+        match std::mem::replace(&mut self.first, Poll::Pending) {
+            Poll::Pending => self.poll_and_charge(context),
+            first @ Poll::Ready(_) => first,
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.first.is_pending() && self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        let first = match &self.first {
+            Poll::Ready(Some(Ok(frame))) => frame.data_ref().map_or(0, Bytes::len),
+            _ => 0,
+        };
+        let rest = self.body.size_hint().exact();
+        rest.map_or_else(SizeHint::default, |rest| SizeHint::with_exact(rest + first as u64))
+    }
+}
