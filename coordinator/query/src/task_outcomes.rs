@@ -3,11 +3,15 @@
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 
+use sha2::{Digest, Sha256};
 use tenon_engine::{Event, Kind};
 use tenon_reporter::pretty::{label, value_text};
 
 /// The kinds of events that [`task_outcomes`] needs.
 pub const TASK_EVENT_KINDS: [&str; 3] = ["task-start", "task-end", "task-skip"];
+
+/// Maximum length of a label in bytes. A comparison repeats the label for each step and result.
+const MAX_LABEL_BYTES: usize = 256;
 
 /// The outcome of a task, or of one combination of a task with a matrix.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -59,7 +63,7 @@ impl TaskOutcome {
         let task = task.unwrap_or_default();
         TaskOutcome {
             task: task.to_owned(),
-            label: label(task, event.matrix.as_ref(), usize::MAX),
+            label: shorten(label(task, event.matrix.as_ref(), usize::MAX)),
             task_run: event.task_run.clone().unwrap_or_default(),
             status: "running".to_owned(),
             ..TaskOutcome::default()
@@ -78,6 +82,17 @@ impl TaskOutcome {
         let results = event.results.iter().flatten();
         self.results = results.map(|(name, value)| (name.clone(), value_text(value))).collect();
     }
+}
+
+/// Replaces the end of a long label with a hash, so that it still identifies its task in all runs.
+fn shorten(label: String) -> String {
+    if label.len() <= MAX_LABEL_BYTES {
+        return label;
+    }
+    let hash =
+        Sha256::digest(&label).iter().take(8).fold(0, |hash, byte| hash << 8 | u64::from(*byte));
+    let suffix = format!("…{hash:016x})");
+    format!("{}{suffix}", &label[..label.floor_char_boundary(MAX_LABEL_BYTES - suffix.len())])
 }
 
 /// Returns how long at least one of the tasks was waiting for an agent, in milliseconds.
@@ -123,6 +138,13 @@ mod tests {
         let [unit] = &outcomes[..] else { panic!("{outcomes:?}") };
         assert_eq!((unit.status.as_str(), unit.duration_ms), ("succeeded", Some(70)));
         assert_eq!(unit.waiting, 10..30);
+    }
+
+    #[test]
+    fn long_labels_are_shortened_and_stay_distinct() {
+        let [one, other] = [1, 2].map(|end| shorten(format!("t(p={}{end})", "é".repeat(1000))));
+        assert!(one.len() <= MAX_LABEL_BYTES && one.starts_with("t(p=é"), "{one}");
+        assert_ne!(one, other);
     }
 
     #[test]
