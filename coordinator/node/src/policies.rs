@@ -41,10 +41,14 @@ pub fn check(object: &Value) -> Result<(), String> {
     trusted::policies(&sources).map(drop)
 }
 
-/// Adds the cluster's current VerificationPolicies and settings to a run's feature flags, replacing
-/// any that were added earlier. The run's own policies can only make verification stricter. Blocks
-/// the thread while reading files.
-pub fn add_cluster_policies(node: &Handle, flags: &mut FeatureFlags) -> Result<()> {
+/// Adds the current VerificationPolicies of a namespace and the cluster's settings to a run's
+/// feature flags, replacing any that were added earlier. The run's own policies can only make
+/// verification stricter. Blocks the thread while reading files.
+pub fn add_cluster_policies(
+    node: &Handle,
+    namespace: &str,
+    flags: &mut FeatureFlags,
+) -> Result<()> {
     // Settings are validated before they are stored, but another version of Tenon may have stored
     // settings that this one does not know.
     let set = settings::stored_settings(node)?;
@@ -53,7 +57,7 @@ pub fn add_cluster_policies(node: &Handle, flags: &mut FeatureFlags) -> Result<(
     let set = set.into_iter().filter_map(|(name, value)| Some((name, value?.as_str())));
     let set = flags::parse(RequestOrigin::Api, set).unwrap_or_default().defaults;
     let mut ours = set.verification_policies.unwrap_or_default();
-    ours.extend(stored_policies(node)?);
+    ours.extend(stored_policies(node, namespace)?);
 
     let defaults = &mut flags.defaults;
     let mut all = defaults.verification_policies.take().unwrap_or_default();
@@ -70,10 +74,10 @@ pub fn add_cluster_policies(node: &Handle, flags: &mut FeatureFlags) -> Result<(
     Ok(())
 }
 
-/// Returns all VerificationPolicies that are stored in the cluster, with their public keys.
-fn stored_policies(node: &Handle) -> Result<Vec<VerificationPolicy>> {
+/// Returns the VerificationPolicies that are stored in a namespace, with their public keys.
+fn stored_policies(node: &Handle, namespace: &str) -> Result<Vec<VerificationPolicy>> {
     let mut stored = Vec::new();
-    node.visit_stored_objects(POLICY_KIND, None, &mut |object| {
+    node.visit_stored_objects(POLICY_KIND, Some(namespace), &mut |object| {
         stored.push(relevant_fields(&object.content));
         ControlFlow::Continue(())
     })?;
@@ -82,7 +86,6 @@ fn stored_policies(node: &Handle) -> Result<Vec<VerificationPolicy>> {
         let mut sources = vec![to_source(policy)];
         for authority in policy["spec"]["authorities"].as_array().into_iter().flatten() {
             let name = authority["key"]["secretRef"]["name"].as_str().unwrap_or_default();
-            let namespace = policy["metadata"]["namespace"].as_str().unwrap_or_default();
             let key = ObjectKey::new("Secret", namespace, name);
             let secret = if key.is_sound() { node.stored_object(&key)? } else { None };
             sources.extend(secret.map(|secret| to_source(&secret.content)));

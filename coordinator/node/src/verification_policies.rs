@@ -23,8 +23,9 @@ impl Handle {
         // A policy that was just stored through another node must apply too.
         self.read_barrier(deadline).await?;
         let (handle, mut flags) = (self.clone(), submission.flags.clone());
+        let namespace = tenon_replica::history::namespace_of(submission);
         let hold = move || {
-            policies::add_cluster_policies(&handle, &mut flags)?;
+            policies::add_cluster_policies(&handle, &namespace, &mut flags)?;
             Ok(flags)
         };
         submission.flags = blocking(hold).await?;

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 use tenon_engine::RunId;
 use tenon_fault::Result;
+use tenon_node::policies::add_cluster_policies;
 use tenon_node::{NodeOptions, ObjectChange};
 use tenon_proto::agent::v1::coordinator_message::Message;
 use tenon_replica::replica::{ChangedSubject, ObjectKey, StoredObject};
@@ -173,5 +174,25 @@ async fn a_discarded_run_is_deleted_when_it_has_ended() {
     nodes[0].wait_for_run_status(&over.to_string(), "succeeded").await;
     handle.discard_run(over, late()).await.unwrap();
     assert_eq!(handle.get_run(over).unwrap(), None);
+    stop(&mut nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_run_only_gets_the_verification_policies_of_its_namespace() {
+    let mut nodes = cluster_with(1, |_| {}).await;
+    let pem = "-----BEGIN PUBLIC KEY-----\nMCowBQYDK2VwAyEAatwjDlWrv7REqUkLqt6Ux/MFjc8LDN3nbFv5gv8nAJU=\n-----END PUBLIC KEY-----\n";
+    let spec = json!({
+        "resources": [{"pattern": ".*"}],
+        "authorities": [{"name": "we", "key": {"data": pem}}],
+    });
+    let policy = json!({"metadata": {"name": "ours", "namespace": "team"}, "spec": spec});
+    change(&nodes[0], &key("VerificationPolicy", "ours"), None, Some(policy)).await.unwrap();
+
+    let count_policies = |namespace| {
+        let mut flags = tenon_tekton::flags::FeatureFlags::default();
+        block_in_place(|| add_cluster_policies(&nodes[0].handle(), namespace, &mut flags)).unwrap();
+        flags.defaults.verification_policies.unwrap_or_default().len()
+    };
+    assert_eq!([count_policies("team"), count_policies("other")], [1, 0]);
     stop(&mut nodes).await;
 }
