@@ -45,7 +45,8 @@ impl Service {
 fn mask_and_context<T>(request: &Request<T>) -> Result<(Mask, RequestContext), Status> {
     let values = request.metadata().get_all(FIELDS_KEY).iter();
     let fields: Vec<&str> = values.filter_map(|value| value.to_str().ok()).collect();
-    Ok((Mask::new(&fields.join(",")), request_context(request).map_err(to_status)?))
+    let mask = Mask::new(&fields.join(",")).map_err(to_status)?;
+    Ok((mask, request_context(request).map_err(to_status)?))
 }
 
 #[tonic::async_trait]

@@ -27,7 +27,7 @@ impl ApiCall {
     }
 
     fn mask(&mut self) -> Result<Mask> {
-        Ok(Mask::new(&self.query.text("fields")?))
+        Mask::new(&self.query.text("fields")?)
     }
 
     fn list(&mut self) -> Result<ListRecordsRequest> {

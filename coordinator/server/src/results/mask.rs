@@ -4,14 +4,16 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value as Json};
+use tenon_fault::{Fault, Result, codes};
 use tenon_proto::tekton::results::v1alpha2::{
     ListRecordsResponse, ListResultsResponse, Record, RecordListSummary, RecordSummary,
     Result as RunResult,
 };
 
-/// Maximum number of levels of a mask, because its methods are recursive. The rest of a longer path
-/// counts as one field name.
-const MAX_DEPTH: usize = 32;
+/// Maximum number of names in a mask. It also limits the depth, because the methods are recursive.
+const MAX_NAMES: usize = 200;
+/// Maximum length of a mask in bytes. Each record in a response repeats the selected names.
+const MAX_BYTES: usize = 2 << 10;
 
 /// A field mask: the response fields that a client has selected, each with a nested mask for its
 /// subfields. An empty mask selects everything.
@@ -20,7 +22,15 @@ pub struct Mask(BTreeMap<String, Mask>);
 
 impl Mask {
     /// Parses the selected fields in a request, such as `records.name,records.data`.
-    pub fn new(text: &str) -> Mask {
+    pub fn new(text: &str) -> Result<Mask> {
+        if text.len() > MAX_BYTES || text.split([',', '.']).count() > MAX_NAMES {
+            let message = format!(
+                "the field mask exceeds the limit of {MAX_NAMES} names or {MAX_BYTES} bytes"
+            );
+            return Err(Fault::new(codes::INVALID_PARAMETER, message)
+                .hint("select a parent field instead of its subfields")
+                .field("fields"));
+        }
         let mut paths: Vec<&str> =
             text.split(',').map(str::trim).filter(|path| !path.is_empty()).collect();
         paths.sort_unstable();
@@ -30,16 +40,16 @@ impl Mask {
         });
         let mut mask = Mask::default();
         for path in paths {
-            path.splitn(MAX_DEPTH, '.')
+            path.split('.')
                 .fold(&mut mask, |mask, field| mask.0.entry(field.to_owned()).or_default());
         }
-        mask
+        Ok(mask)
     }
 
     /// Returns the mask for the subfields of a field, or `None` if the client has not selected the
     /// field.
-    fn field(&self, field: &str) -> Option<Mask> {
-        if self.0.is_empty() { Some(Mask::default()) } else { self.0.get(field).cloned() }
+    fn field(&self, field: &str) -> Option<&Mask> {
+        if self.0.is_empty() { Some(self) } else { self.0.get(field) }
     }
 
     /// Returns a JSON value with only the selected fields. Selected fields that do not exist become
@@ -69,9 +79,9 @@ macro_rules! clear_unselected {
     };
 }
 
-fn retain_item_fields<T: PartialResponse>(items: &mut Vec<T>, mask: Option<Mask>) {
+fn retain_item_fields<T: PartialResponse>(items: &mut Vec<T>, mask: Option<&Mask>) {
     match mask {
-        Some(mask) => items.iter_mut().for_each(|item| item.retain_fields(&mask)),
+        Some(mask) => items.iter_mut().for_each(|item| item.retain_fields(mask)),
         None => items.clear(),
     }
 }
@@ -99,7 +109,7 @@ impl PartialResponse for RunResult {
             "annotations" annotations, "created_time" created_time, "updated_time" updated_time, "create_time" create_time,
             "update_time" update_time, "summary" summary);
         if let (Some(mask), Some(summary)) = (mask.field("summary"), &mut self.summary) {
-            summary.retain_fields(&mask);
+            summary.retain_fields(mask);
         }
     }
 }
@@ -150,7 +160,7 @@ mod tests {
             ListRecordsResponse { records: vec![record], next_page_token: "next".to_owned() };
         let kept = |fields: &str| {
             let mut list = list.clone();
-            list.retain_fields(&Mask::new(fields));
+            list.retain_fields(&Mask::new(fields).unwrap());
             list
         };
         assert_eq!(kept(" "), list);
@@ -164,8 +174,11 @@ mod tests {
     }
 
     #[test]
-    fn a_very_long_path_does_not_overflow_the_stack() {
-        let selected = Mask::new(&"a.".repeat(100_000)).json(&Json::Null);
-        assert_eq!(selected.to_string().matches('{').count(), MAX_DEPTH);
+    fn deep_wide_and_long_masks_are_refused() {
+        for text in ["a.".repeat(MAX_NAMES), "a,".repeat(MAX_NAMES), "a".repeat(MAX_BYTES + 1)] {
+            assert_eq!(Mask::new(&text).unwrap_err().code(), "invalid/parameter");
+        }
+        let deepest = Mask::new(&"a.".repeat(MAX_NAMES - 1)).unwrap().json(&Json::Null);
+        assert_eq!(deepest.to_string().matches('{').count(), MAX_NAMES);
     }
 }
