@@ -74,7 +74,7 @@ impl FailedLogins {
 
 /// Returns an IPv4 address itself, and the /64 prefix of an IPv6 address, because one machine can
 /// use all addresses with this prefix.
-fn network_of(address: IpAddr) -> IpAddr {
+pub fn network_of(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64)).into(),
         address => address,

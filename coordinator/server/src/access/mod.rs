@@ -39,7 +39,7 @@ use tenon_trust::{Millis, Token, TokenKind, Trust};
 pub use anonymous::AnonymousRequests;
 pub use caller::{Caller, CallerIdentity};
 pub use clients::Clients;
-pub use failed_logins::FailedLogins;
+pub use failed_logins::{FailedLogins, network_of};
 pub use listen::ConnectionInfo;
 pub use methods::{Method, MethodAccess, NamespaceAccess, method, methods};
 

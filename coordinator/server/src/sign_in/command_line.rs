@@ -11,14 +11,14 @@ use tenon_trust::{
     TokenKind,
 };
 
-use crate::access::{Caller, now};
+use crate::access::{Caller, network_of, now};
 use crate::api::{Api, RequestContext};
 
 /// The letters of a login code. Without vowels, a code cannot spell a word.
 const CODE_LETTERS: &[u8; 16] = b"BCDFGHJKLMNPRSTX";
 /// Maximum number of pending logins. Anonymous clients create them, so they need a limit.
 const MAX_PENDING: usize = 500;
-/// Maximum number of pending logins from one IP address.
+/// Maximum number of pending logins from one IP address or IPv6 /64 network.
 const MAX_PENDING_PER_ADDRESS: usize = 50;
 /// Maximum length of the host name that a command line reports, in bytes.
 const MAX_HOST_BYTES: usize = 64;
@@ -121,7 +121,9 @@ impl Api {
     fn check_pending_logins(&self, address: &str) -> Result<()> {
         let trust = self.node.trust().borrow().clone();
         let pending: Vec<_> = trust.logins.values().filter(|login| login.expires > now()).collect();
-        let from_address = pending.iter().filter(|login| login.address == address).count();
+        let network = |address: &str| address.parse().ok().map(network_of);
+        let from_address =
+            pending.iter().filter(|login| network(&login.address) == network(address)).count();
         if pending.len() >= MAX_PENDING || from_address >= MAX_PENDING_PER_ADDRESS {
             return Err(Fault::new(
                 codes::OVERLOADED_LOGINS,
