@@ -236,6 +236,7 @@ pub const TOO_LARGE_FILE: &str = "too-large/file"; // The file is too large for 
 pub const TOO_LARGE_HELLO: &str = "too-large/hello"; // The first message of an agent exceeds the size limit.
 pub const TOO_LARGE_KUBERNETES: &str = "too-large/kubernetes"; // A request to the Kubernetes API failed with the status 413.
 pub const TOO_LARGE_MANIFEST: &str = "too-large/manifest"; // The manifest exceeds the size limit.
+pub const TOO_LARGE_NAMESPACE: &str = "too-large/namespace"; // The stored objects of one kind exceed the size limit of their namespace.
 pub const TOO_LARGE_OBJECT: &str = "too-large/object"; // The object is too large to be stored.
 pub const TOO_LARGE_PAYLOAD: &str = "too-large/payload"; // The payload of the probe exceeds the size limit.
 pub const TOO_LARGE_POOL: &str = "too-large/pool"; // The pool has too many labels, taints or networks.

@@ -36,6 +36,7 @@ mod machine_metrics;
 mod membership;
 mod node;
 pub mod object_keys;
+mod object_room;
 mod objects;
 mod options;
 pub mod origins;

@@ -21,7 +21,7 @@ use crate::blocking;
 use crate::object_keys::{DELIVERY, REPOSITORY, SCHEDULE};
 
 /// The kinds of objects that are encrypted before they are stored.
-const ENCRYPTED_KINDS: [&str; 8] = [
+pub(crate) const ENCRYPTED_KINDS: [&str; 8] = [
     "ConfigMap",
     "Secret",
     REPOSITORY_SECRET,

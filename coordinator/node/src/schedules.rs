@@ -15,18 +15,24 @@ use tenon_fault::{Fault, Result, codes};
 use tenon_intake::RunRequest;
 use tenon_replica::Coordinator;
 use tenon_replica::command::{Cancel, IdempotencyKey};
+use tenon_replica::replica::ChangedSubject;
 use tenon_replica::wall_clock::now;
 use tenon_schedule::{Overlap, Schedule, ScheduleAction};
 use tenon_tekton::load::Source;
 use tokio::time::Instant;
 
+use super::Handle;
 use super::membership::stopping_error;
-use super::{Handle, ObjectChange};
-use crate::blocking;
 use crate::object_keys::{SCHEDULE, schedule_key};
+use crate::{blocking, stored};
 
 /// The interval between checks for due schedules.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The time for starting the runs of one namespace. Its other runs wait until all namespaces have
+/// had their turn.
+const NAMESPACE_TURN: Duration = Duration::from_secs(5);
+/// Maximum length, in characters, of the stored reason why a run has not started.
+const MAX_MESSAGE_CHARS: usize = 1000;
 /// The timeout for storing a change in the cluster.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The fixed string used instead of a request hash in the idempotency keys of scheduled runs. It
@@ -52,48 +58,64 @@ impl Handle {
         }
     }
 
-    /// Starts all runs that are due. The stored schedules are only read again if an object has
-    /// changed.
+    /// Starts the runs that are due. The stored schedules are only read again if one has changed.
     async fn start_due(&self, known: &mut (u64, Vec<(u64, Schedule)>)) -> Result<()> {
-        let changed = self.changes().version();
-        if changed != known.0 {
-            *known = (changed, self.all_schedules().await?);
+        let changes = self.changes();
+        let version = changes.version();
+        let is_schedule = |(_, subject): &(u64, ChangedSubject)| matches!(subject, ChangedSubject::Object(key) if key.kind == SCHEDULE);
+        if known.0 == 0 || changes.since(known.0).is_none_or(|all| all.iter().any(is_schedule)) {
+            known.1 = self.all_schedules().await?;
         }
+        known.0 = version;
         let now = self.query(Coordinator::time).await.ok_or_else(stopping_error)?;
-        for (version, schedule) in &known.1 {
-            let mut schedule = schedule.clone();
-            match schedule.due(now.0) {
-                Ok(ScheduleAction::Run(planned)) => {
-                    if let Err(error) = self.start_planned(&mut schedule, planned).await {
-                        tracing::warn!(schedule = schedule.name, %error, "cannot start a scheduled run; will retry");
-                        continue;
-                    }
-                    schedule.done_ms = planned;
-                }
-                Ok(ScheduleAction::Missed(planned)) => {
-                    let why = match schedule.done_ms > planned {
-                        true => "the clock of the cluster was wrong",
-                        false => "the cluster was down",
-                    };
-                    why.clone_into(&mut schedule.message);
-                    schedule.done_ms = planned;
-                }
-                Ok(ScheduleAction::Wait(_)) => continue,
-                Err(error) => {
-                    tracing::warn!(schedule = schedule.name, error, "the schedule is invalid");
+        for schedules in known.1.chunk_by(|(_, one), (_, next)| one.namespace == next.namespace) {
+            let mut until = None;
+            for (version, schedule) in schedules {
+                let action = schedule.due(now.0);
+                if matches!(action, Ok(ScheduleAction::Wait(_))) {
                     continue;
                 }
-            }
-            let key = schedule_key(&schedule.namespace, &schedule.name);
-            let content = Some(serde_json::to_value(&schedule).map_err(Fault::internal)?);
-            let change = ObjectChange { key, content, expected: Some(*version) };
-            match self.change_object(change, Instant::now() + CHANGE_TIMEOUT).await {
-                // The schedule was changed by a user or by another leader.
-                Err(fault) if !fault.code().starts_with("conflict/") => return Err(fault),
-                _ => {}
+                if Instant::now() > *until.get_or_insert_with(|| Instant::now() + NAMESPACE_TURN) {
+                    break;
+                }
+                if let Err(error) = self.apply_action(schedule.clone(), *version, action).await {
+                    let (namespace, schedule) = (&schedule.namespace, &schedule.name);
+                    tracing::warn!(namespace, schedule, %error, "cannot start a scheduled run; will retry");
+                }
             }
         }
         Ok(())
+    }
+
+    /// Starts or skips the run of a schedule that is due, and stores the result in the schedule.
+    async fn apply_action(
+        &self,
+        mut schedule: Schedule,
+        version: u64,
+        action: Result<ScheduleAction, String>,
+    ) -> Result<()> {
+        schedule.done_ms = match action.map_err(|why| Fault::new(codes::INVALID_CRON, why))? {
+            ScheduleAction::Run(planned) => {
+                self.start_planned(&mut schedule, planned).await?;
+                planned
+            }
+            ScheduleAction::Missed(planned) => {
+                let why = match schedule.done_ms > planned {
+                    true => "the clock of the cluster was wrong",
+                    false => "the cluster was down",
+                };
+                why.clone_into(&mut schedule.message);
+                planned
+            }
+            ScheduleAction::Wait(_) => return Ok(()),
+        };
+        let key = schedule_key(&schedule.namespace, &schedule.name);
+        let change = stored::change(key, &schedule, version)?;
+        match self.change_object(change, Instant::now() + CHANGE_TIMEOUT).await {
+            Err(fault) if !fault.code().starts_with("conflict/") => Err(fault),
+            // After a conflict, a user or another leader has changed the schedule.
+            _ => Ok(()),
+        }
     }
 
     /// Returns all schedules with their versions. Several schedules can have the same version if
@@ -152,7 +174,7 @@ impl Handle {
             Ok(started) => schedule.run = Some(started.run.id),
             Err(fault) => match fault.code().split('/').next() {
                 Some("unavailable" | "deadline" | "overloaded" | "internal") => return Err(fault),
-                _ => schedule.message = fault.0.message.clone(),
+                _ => schedule.message = fault.0.message.chars().take(MAX_MESSAGE_CHARS).collect(),
             },
         }
         Ok(())

@@ -3,8 +3,9 @@
 use std::time::UNIX_EPOCH;
 
 use serde_json::json;
-use tenon_node::ObjectChange;
 use tenon_node::object_keys::schedule_key;
+use tenon_node::{ObjectChange, stored};
+use tenon_replica::command::LARGEST_OBJECT;
 use tenon_schedule::{Overlap, Schedule};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -72,5 +73,41 @@ async fn the_schedule_of_another_project_is_not_replaced_by_accident() {
     assert_eq!(listed["schedules"][0]["cron"], "0 2 * * *", "{listed}");
 
     assert_eq!(add("nightly", second, "0 3 * * *").await.status, 200, "with an explicit name");
+    stop(&mut nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_schedule_that_cannot_be_updated_does_not_block_the_others() {
+    let mut nodes = cluster_with(1, with_key).await;
+    let handle = nodes[0].handle();
+    let files = json!([{"name": "run.yaml", "text": TASK_RUN}]);
+    let large = json!({"name": "a", "cron": "* * * * *", "files": files, "origin": "x".repeat(LARGEST_OBJECT - 2000)});
+    assert_eq!(nodes[0].post("/v1/schedules", large).await.fault().1, "too-large/object");
+
+    // An earlier release has stored a schedule that leaves no room for the ID of its run.
+    for namespace in ["a", "b"] {
+        let mut schedule = Schedule {
+            name: "nightly".to_owned(),
+            namespace: namespace.to_owned(),
+            cron: "* * * * *".to_owned(),
+            files: vec![("run.yaml".to_owned(), TASK_RUN.to_owned())],
+            origin: "x".to_owned(),
+            catches_up: true,
+            created_ms: UNIX_EPOCH.elapsed().unwrap().as_millis() as i64 - HOUR_MS,
+            ..Schedule::default()
+        };
+        if namespace == "a" {
+            let room = LARGEST_OBJECT - serde_json::to_vec(&schedule).unwrap().len();
+            schedule.origin += &"x".repeat(room);
+        }
+        let change = stored::change(schedule_key(namespace, "nightly"), &schedule, 0).unwrap();
+        handle.change_object(change, Instant::now() + TEST_TIMEOUT).await.unwrap();
+    }
+    let _duty: JoinSet<()> = [handle.clone().start_scheduled_runs()].into_iter().collect();
+    wait_until("a run in the second namespace", async || {
+        let runs = nodes[0].get("/v1/runs?namespace=b").await.json();
+        (!runs["runs"].as_array()?.is_empty()).then_some(())
+    })
+    .await;
     stop(&mut nodes).await;
 }

@@ -33,6 +33,7 @@ mod sinks;
 mod snapshot_access;
 mod statistics;
 mod storage;
+mod stored_objects;
 mod triggers;
 
 use std::net::SocketAddr;
@@ -63,6 +64,8 @@ pub use http::{generate_openapi_document, routes};
 pub struct Limits {
     /// Maximum size of the manifest of a run, in bytes.
     pub manifest_bytes: usize,
+    /// Maximum total size of the stored objects of one kind in a namespace, in bytes.
+    pub namespace_object_bytes: usize,
     /// Maximum payload of a `Probe` request, in bytes.
     pub probe_bytes: usize,
     /// Maximum number of concurrent event streams.
@@ -101,6 +104,7 @@ impl Default for Limits {
     fn default() -> Limits {
         Limits {
             manifest_bytes: 16 << 20,
+            namespace_object_bytes: 32 << 20,
             probe_bytes: 1 << 20,
             max_event_streams: 10_000,
             idle_interval: Duration::from_secs(15),

@@ -52,8 +52,7 @@ impl Api {
         let mut content = known.map_or_else(|| json!({}), |known| Value::clone(&known.content));
         update_object(&mut content, &request)?;
         let change = ObjectChange { key, content: Some(content), expected };
-        let change = self.node.change_object(change, context.deadline);
-        let stored = self.before_deadline(&context, change).await?;
+        let stored = self.change_object(change, &context).await?;
         let node = self.node.clone();
         let describe = blocking(move || {
             let namespace = &stored.key.namespace;
@@ -78,7 +77,7 @@ impl Api {
             return Err(Fault::new(codes::NOT_FOUND_QUOTA, message).hint(hint));
         }
         let change = ObjectChange { key, content: None, expected: None };
-        self.before_deadline(&context, self.node.change_object(change, context.deadline)).await?;
+        self.change_object(change, &context).await?;
         Ok(RemoveQuotaResponse {})
     }
 

@@ -19,6 +19,7 @@ use tenon_replica::replica::{ObjectKey, StoredObject};
 use tenon_tekton::names::is_subdomain;
 
 use crate::api::{Api, RequestContext};
+use crate::stored_objects::namespaces_to_list;
 use crate::triggers::repositories::as_operator;
 
 /// The kind under which the cluster stores the Secrets of namespaces.
@@ -134,16 +135,20 @@ impl Api {
             namespace = self.find_secret_owner(&namespace, &repository, &context).await?.namespace;
         }
         let mut secrets = Vec::new();
-        for stored in self.read_secrets(SECRET, None).await? {
-            let namespace = stored.key.namespace.clone();
-            secrets.push(SecretOwner { namespace, repository: String::new() }.summarize(&stored));
+        let wanted = Some(namespace.clone()).filter(|namespace| !namespace.is_empty());
+        for scope in namespaces_to_list(&context.caller, wanted) {
+            let summarize = |secret: &StoredObject| {
+                let namespace = secret.key.namespace.clone();
+                SecretOwner { namespace, repository: String::new() }.summarize(secret)
+            };
+            secrets.extend(self.summarize_secrets(SECRET, scope, summarize).await?);
         }
         let repositories = self.visible_repositories(&context).await?.into_iter();
         for it in repositories.filter(|it| repository.is_empty() || it.name == repository) {
             let scope = Some(repository_scope(&it.name));
-            let stored = self.read_secrets(REPOSITORY_SECRET, scope).await?;
             let owner = SecretOwner { namespace: it.namespace, repository: it.name };
-            secrets.extend(stored.iter().map(|secret| owner.summarize(secret)));
+            let summarize = move |secret: &StoredObject| owner.summarize(secret);
+            secrets.extend(self.summarize_secrets(REPOSITORY_SECRET, scope, summarize).await?);
         }
         secrets.retain(|it| {
             context.caller.can_access(&it.namespace)
@@ -153,15 +158,15 @@ impl Api {
         Ok(ListSecretsResponse { secrets })
     }
 
-    /// Fails if a run uses the Secrets of a repository and the caller is not an operator. A shell in
-    /// such a run would reveal the values.
+    /// Fails if a shell in a run could reveal the credentials of a repository, and the caller is not
+    /// an operator.
     pub(super) async fn check_shell_secrets(
         &self,
         run: RunId,
         context: &RequestContext,
     ) -> Result<()> {
         let node = self.node.clone();
-        if !blocking(move || node.has_repository_secrets(run)).await? {
+        if !blocking(move || node.has_repository_credentials(run)).await? {
             return Ok(());
         }
         let allowed = match as_operator(&context.caller) {
@@ -170,7 +175,7 @@ impl Api {
         };
         allowed.map_err(|_| {
             let message = format!(
-                "run {run} uses Secrets or the token of its repository, so only an operator can open a shell in it"
+                "run {run} can use credentials of its repository, so only an operator can open a shell in it"
             );
             Fault::new(codes::DENIED_REPOSITORY_SECRETS, message)
         })
@@ -205,16 +210,18 @@ impl Api {
         Ok(SecretOwner { namespace: found.namespace, repository: found.name })
     }
 
-    async fn read_secrets(
+    /// Summarises the Secrets one at a time, so that their values are never all in memory.
+    async fn summarize_secrets(
         &self,
         kind: &'static str,
         scope: Option<String>,
-    ) -> Result<Vec<StoredObject>> {
+        summarize: impl Fn(&StoredObject) -> SecretSummary + Send + 'static,
+    ) -> Result<Vec<SecretSummary>> {
         let node = self.node.clone();
         blocking(move || {
             let mut secrets = Vec::new();
             node.visit_stored_objects(kind, scope.as_deref(), &mut |secret| {
-                secrets.push(secret);
+                secrets.push(summarize(&secret));
                 ControlFlow::Continue(())
             })?;
             Ok(secrets)
@@ -239,8 +246,7 @@ impl Api {
             let (stored, version) = self.read_stored::<Value>(key.clone()).await?.unzip();
             let (content, expected) = (update(stored)?, Some(version.unwrap_or_default()));
             let change = ObjectChange { key: key.clone(), content, expected };
-            let change = self.node.change_object(change, context.deadline);
-            match self.before_deadline(context, change).await {
+            match self.change_object(change, context).await {
                 Err(fault) if CONFLICTS.contains(&fault.code()) => {}
                 changed => return changed,
             }

@@ -85,7 +85,7 @@ impl Api {
             // could restore an old signing key.
             expected: Some(known.map_or(0, |known| known.version)),
         };
-        self.before_deadline(&context, self.node.change_object(change, context.deadline)).await?;
+        self.change_object(change, &context).await?;
         let sink = Some(self.get_sink_info(key, &context).await?);
         Ok(AddSinkResponse { sink, signing_key: made })
     }
@@ -118,8 +118,7 @@ impl Api {
     ) -> Result<RemoveSinkResponse> {
         let key = sink_key(&request.name, &context)?;
         let change = ObjectChange { key, content: None, expected: None };
-        let removed =
-            self.before_deadline(&context, self.node.change_object(change, context.deadline)).await;
+        let removed = self.change_object(change, &context).await;
         match removed {
             Err(fault) if fault.code() == codes::NOT_FOUND_OBJECT => {
                 Err(no_such_sink(&request.name))

@@ -76,6 +76,13 @@ impl Handle {
         Ok(has_protected_secret(&self.submission(run)?.1))
     }
 
+    /// Returns whether a run has a repository's Secret or token, or can still get ID tokens and
+    /// external secrets in the repository's name. Blocks the thread.
+    pub fn has_repository_credentials(&self, run: RunId) -> Result<bool> {
+        let is_active = self.get_run(run)?.is_some_and(|run| run.ended_at.is_none());
+        Ok(self.has_repository_secrets(run)? || is_active && self.run_origin(run)?.has_repository())
+    }
+
     /// Returns the references in a repository's files to Secrets or keys that do not exist in the
     /// files, in the repository's Secrets or in the namespace.
     pub(super) async fn find_missing_secrets(

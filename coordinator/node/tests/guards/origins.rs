@@ -227,3 +227,19 @@ async fn schedules_and_repositories_cannot_start_runs_in_another_namespace() {
     assert!(text(&delivery["runs"][0]["message"]).contains("must be in default"), "{delivery:#}");
     team.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shell_could_get_the_id_tokens_of_a_repository_while_its_run_is_active() {
+    let mut team = Team::start().await;
+    let pushed = team.push("main", &build("", "")).await;
+    let handle = team.node().handle();
+    let has_credentials = || {
+        let run = pushed.parse().unwrap();
+        tokio::task::block_in_place(|| handle.has_repository_credentials(run).unwrap())
+    };
+    assert!(has_credentials());
+    team.start_agent().await;
+    team.node().wait_for_run_status(&pushed, "succeeded").await;
+    assert!(!has_credentials());
+    team.stop().await;
+}

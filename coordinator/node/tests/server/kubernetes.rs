@@ -439,3 +439,22 @@ async fn patches_cannot_grow_the_labels_of_a_run_without_a_limit() {
     assert!(code == 413 && message.contains("limit of 1 MiB"), "{code} {message}");
     server.stop().await;
 }
+
+#[tokio::test]
+async fn a_full_namespace_only_accepts_changes_that_do_not_grow_it() {
+    let server =
+        Server::start(Limits { namespace_object_bytes: 25_000, ..Limits::default() }).await;
+    let value = "x".repeat(10_000);
+    for name in ["a", "b"] {
+        assert_eq!(server.post(MAPS, &map(name, &value)).await.status, 201);
+    }
+    let (code, _, message) = status(&server.post(MAPS, &map("c", &value)).await);
+    assert!(code == 413 && message.contains("the limit is 25000"), "{code} {message}");
+    let other = "/api/v1/namespaces/other/configmaps";
+    assert_eq!(server.post(other, &map("c", &value)).await.status, 201);
+
+    let (path, json) = (format!("{MAPS}/a"), "content-type: application/json\r\n");
+    assert_eq!(server.ask("PUT", &path, json, &map("a", "short")).await.status, 200);
+    assert_eq!(server.post(MAPS, &map("c", &value)).await.status, 201);
+    server.stop().await;
+}

@@ -197,9 +197,7 @@ async fn delete_claim(call: &KubernetesCall, at: &ObjectPath) -> Result<()> {
 }
 
 async fn store(call: &KubernetesCall, change: ObjectChange) -> Result<StoredObject> {
-    let deadline = call.context.deadline;
-    let change = call.state.api.node.change_object(change, deadline);
-    Ok(call.state.api.before_deadline(&call.context, change).await?)
+    Ok(call.state.api.change_object(change, &call.context).await?)
 }
 
 /// Reads back an object after a write, so that its `resourceVersion` matches the one shown in

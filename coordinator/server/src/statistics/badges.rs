@@ -123,7 +123,7 @@ impl Api {
         })?;
         context.caller.add_audit_detail(badge.describe());
         let change = ObjectChange { key: badge.object_key(), content: None, expected: None };
-        self.before_deadline(&context, self.node.change_object(change, context.deadline)).await?;
+        self.change_object(change, &context).await?;
         Ok(self.badge_message(badge))
     }
 
@@ -154,9 +154,7 @@ impl Api {
         context: &RequestContext,
     ) -> Result<Vec<StoredBadge>> {
         self.barrier(context).await?;
-        let mut badges = self.read_all::<StoredBadge>(BADGE_KIND, namespace).await?;
-        badges.retain(|badge| context.caller.can_access(&badge.pipeline.namespace));
-        Ok(badges)
+        self.read_accessible(BADGE_KIND, namespace, &context.caller).await
     }
 
     fn badge_message(&self, badge: StoredBadge) -> Badge {

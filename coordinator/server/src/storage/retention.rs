@@ -81,10 +81,7 @@ impl Api {
         };
         for key in self.before_deadline(context, blocking(find)).await? {
             let change = ObjectChange { key, content: None, expected: None };
-            match self
-                .before_deadline(context, self.node.change_object(change, context.deadline))
-                .await
-            {
+            match self.change_object(change, context).await {
                 // Somebody else has confirmed it at the same time.
                 Err(fault) if !fault.code().starts_with("not-found/") => return Err(fault),
                 _ => {}

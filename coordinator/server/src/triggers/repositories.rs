@@ -1,20 +1,17 @@
 //! API operations for the Git repositories whose pushes and other events start runs.
 
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tenon_engine::Time;
 use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{Forge, Repository as StoredRepository};
 use tenon_id_tokens::Issuer;
+use tenon_node::ObjectChange;
 use tenon_node::object_keys::{REPOSITORY, branches_key, delivery_key, repository_key};
-use tenon_node::{ObjectChange, stored};
 use tenon_proto::control::v1::{
     AddRepositoryRequest, AddRepositoryResponse, GetRepositoryRequest, ListRepositoriesRequest,
     ListRepositoriesResponse, RemoveRepositoryRequest, RemoveRepositoryResponse, Repository,
     TestRepositoryRequest, TestRepositoryResponse,
 };
 use tenon_query::fields;
-use tenon_replica::replica::ObjectKey;
 use tenon_tekton::duration::GoDuration;
 use tenon_tekton::names::is_subdomain;
 
@@ -117,8 +114,7 @@ impl Api {
     /// pushed in the meantime from starting runs if polling is re-enabled.
     async fn forget_branches(&self, name: &str, context: &RequestContext) -> Result<()> {
         let change = ObjectChange { key: branches_key(name), content: None, expected: None };
-        match self.before_deadline(context, self.node.change_object(change, context.deadline)).await
-        {
+        match self.change_object(change, context).await {
             Err(fault) if fault.code() != codes::NOT_FOUND_OBJECT => Err(fault),
             _ => Ok(()),
         }
@@ -159,7 +155,7 @@ impl Api {
         let name = repository.name;
         let change =
             ObjectChange { key: repository_key(&name), content: None, expected: Some(version) };
-        self.before_deadline(&context, self.node.change_object(change, context.deadline)).await?;
+        self.change_object(change, &context).await?;
         self.remove_belongings(&name, &context).await?;
         Ok(RemoveRepositoryResponse {})
     }
@@ -215,44 +211,6 @@ impl Api {
         let mut all = self.read_all::<StoredRepository>(REPOSITORY, None).await?;
         all.retain(|it| context.caller.can_access(&it.namespace));
         Ok(all)
-    }
-
-    /// Returns all stored objects of a kind. Objects written by a newer release are skipped if this
-    /// release cannot parse them.
-    pub(crate) async fn read_all<T: DeserializeOwned + Send + 'static>(
-        &self,
-        kind: &'static str,
-        namespace: Option<String>,
-    ) -> Result<Vec<T>> {
-        stored::all(self.node.clone(), kind, namespace).await
-    }
-
-    /// Returns a stored object and its version, or `None` if it does not exist.
-    pub(crate) async fn read_stored<T: DeserializeOwned>(
-        &self,
-        key: ObjectKey,
-    ) -> Result<Option<(T, u64)>> {
-        let Some(found) = stored::read(self.node.clone(), key).await? else { return Ok(None) };
-        let it = found.value.ok_or_else(|| {
-            Fault::internal(
-                "a newer release of Tenon has stored this object; upgrade this coordinator",
-            )
-        })?;
-        Ok(Some((it, found.version)))
-    }
-
-    /// Stores an object. Fails if another request has changed the object since `version`.
-    pub(crate) async fn write_stored(
-        &self,
-        key: ObjectKey,
-        content: &(impl Serialize + Sync),
-        version: u64,
-        context: &RequestContext,
-    ) -> Result<()> {
-        let change = stored::change(key, content, version)?;
-        self.before_deadline(context, self.node.change_object(change, context.deadline))
-            .await
-            .map(drop)
     }
 
     fn repository_message(&self, it: &StoredRepository) -> Repository {

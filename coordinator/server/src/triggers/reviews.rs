@@ -204,7 +204,7 @@ impl Api {
         context.caller.add_audit_detail(format!("contributor {}", contributor.id));
         let key = contributor_key(&repository, &contributor.id);
         let change = ObjectChange { key, content: None, expected: None };
-        self.before_deadline(&context, self.node.change_object(change, context.deadline)).await?;
+        self.change_object(change, &context).await?;
         Ok(contributor)
     }
 }

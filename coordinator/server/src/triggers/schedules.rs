@@ -10,11 +10,26 @@ use tenon_proto::control::v1::{
     PauseScheduleRequest, RemoveScheduleRequest, RemoveScheduleResponse, Schedule, SubmitRequest,
 };
 use tenon_query::fields;
+use tenon_replica::command::LARGEST_OBJECT;
 use tenon_schedule::{Overlap, Schedule as StoredSchedule, ScheduleAction};
 use tenon_tekton::names::is_subdomain;
 
 use crate::access::now;
 use crate::api::{Api, RequestContext};
+
+/// Maximum size of a new schedule in bytes. The rest of a stored object is reserved for the run and
+/// the message of its latest start.
+const MAX_SCHEDULE_BYTES: usize = LARGEST_OBJECT - (16 << 10);
+
+fn check_schedule_size(schedule: &StoredSchedule) -> Result<()> {
+    let bytes = serde_json::to_vec(schedule).map_err(Fault::internal)?.len();
+    if bytes <= MAX_SCHEDULE_BYTES {
+        return Ok(());
+    }
+    let message = format!("the schedule has {bytes} bytes, but the limit is {MAX_SCHEDULE_BYTES}");
+    Err(Fault::new(codes::TOO_LARGE_OBJECT, message)
+        .hint("store large Tasks in the cluster, and refer to them by name"))
+}
 
 impl Api {
     /// Adds a schedule, replacing any schedule with the same name.
@@ -67,6 +82,7 @@ impl Api {
             done_ms: time,
             ..StoredSchedule::default()
         };
+        check_schedule_size(&schedule)?;
         match schedule.check() {
             Ok(Some(_)) => {}
             Ok(None) => {
@@ -122,10 +138,8 @@ impl Api {
             context.caller.check_namespace(fields::namespace(&wanted)?)?;
         }
         self.barrier(&context).await?;
-        let mut all = self
-            .read_all::<StoredSchedule>(SCHEDULE, Some(wanted).filter(|it| !it.is_empty()))
-            .await?;
-        all.retain(|it| context.caller.can_access(&it.namespace));
+        let wanted = Some(wanted).filter(|namespace| !namespace.is_empty());
+        let all = self.read_accessible(SCHEDULE, wanted, &context.caller).await?;
         Ok(ListSchedulesResponse { schedules: all.iter().map(schedule_message).collect() })
     }
 
@@ -147,7 +161,7 @@ impl Api {
         let (schedule, _) = self.find_schedule(&request.namespace, &request.name, &context).await?;
         let key = schedule_key(&schedule.namespace, &schedule.name);
         let change = ObjectChange { key, content: None, expected: None };
-        self.before_deadline(&context, self.node.change_object(change, context.deadline)).await?;
+        self.change_object(change, &context).await?;
         Ok(RemoveScheduleResponse {})
     }
 
