@@ -17,7 +17,8 @@ const MIGRATED: &[(&str, &str)] = &[];
 
 /// Returns the folder that contains one folder for each format.
 pub fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/stored-formats")
+    let parents = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
+    parents.map(|parent| parent.join("tests/stored-formats")).find(|root| root.is_dir()).unwrap()
 }
 
 /// Decodes a record as `T`, and encodes it again.
@@ -40,8 +41,8 @@ pub fn assert_nothing_is_lost(kinds: &[(&str, Rewrite)]) {
         let mut records = 0;
         for (_, file) in files.iter().filter(|(other, _)| other == kind) {
             let format = file.parent().unwrap().file_name().unwrap().display();
-            println!("reading {kind} of format {format}");
-            for line in fs::read_to_string(file).unwrap().lines() {
+            for (number, line) in (1..).zip(fs::read_to_string(file).unwrap().lines()) {
+                println!("reading line {number} of {kind} in format {format}");
                 let old = serde_json::from_str(line).unwrap();
                 let new = serde_json::from_slice(&rewrite(line.as_bytes())).unwrap();
                 let mut lost = lost_paths("", &old, Some(&new));

@@ -30,6 +30,7 @@ fn extract_a_format() {
     let key = SealKey::parse(&fs::read_to_string(data.join("secrets.key")).unwrap()).unwrap();
     let mut records = Records::default();
     records.add_file("identity", &data.join("node.json"));
+    records.add_file("token-uses", &data.join("token-uses.json"));
     records.add_lines("audit", &fs::read(data.join("audit/audit.ndjson")).unwrap());
     records.add_raft_log(&data.join("log"), &key);
     records.add_events(&data.join("events"));
@@ -108,7 +109,8 @@ impl Records {
             let mut sealed = String::from_utf8(hash.unwrap().stdout[..24].to_vec()).unwrap();
             sealed.extend(bytes.iter().map(|byte| format!("{byte:02x}")));
             self.add("materials", key.open_text(run, &sealed).unwrap().as_bytes());
-        } else if matches!(kind, "IdTokenIssuer" | "Repository" | "Schedule" | "Sink") {
+        } else if matches!(kind, "Delivery" | "IdTokenIssuer" | "Repository" | "Schedule" | "Sink")
+        {
             let name = format!("object/{kind}/{}/{}", part("namespace"), part("name"));
             self.add(&format!("object-{kind}"), &key.open_bytes(&name, bytes).unwrap());
         }
@@ -158,6 +160,7 @@ impl Records {
     }
 
     fn add_local_history(&mut self, folder: &Path) {
+        self.add_file("agent-image-uses", &folder.join("agent/images.json"));
         self.add_file("remembered", &folder.join("remembered.json"));
         for file in list(&folder.join("kept/runs")) {
             self.add_file("local-saved-directories", &file);
