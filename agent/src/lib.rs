@@ -60,3 +60,7 @@ pub use departure::DepartureOptions;
 pub use image_map::{ImageMap, ImageMapError};
 pub use session::{ConnectionChange, ServeOptions, SessionError};
 pub use tenon_tekton::mask;
+
+#[cfg(test)]
+#[path = "../../tests/stored-formats/check.rs"]
+mod stored_formats;

@@ -45,3 +45,7 @@ pub use options::{Limits, StoreOptions, parse_size, store_directory};
 pub use ownership::{IdRange, Ownership, SubordinateIds, UserNamespace};
 pub use progress::{Phase, Progress};
 pub use store::{ImageStore, ImageSummary, PruneFilter, PruneResult, PullPolicy};
+
+#[cfg(test)]
+#[path = "../../../tests/stored-formats/check.rs"]
+mod stored_formats;

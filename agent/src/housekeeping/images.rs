@@ -175,3 +175,20 @@ mod tests {
         assert!(ImageUsage::open(dir.path()).used().is_empty());
     }
 }
+
+#[cfg(test)]
+mod format_tests {
+    use super::*;
+    use crate::stored_formats::assert_nothing_is_lost;
+
+    fn rewrite_uses(json: &[u8]) -> Vec<u8> {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("images.json"), json).unwrap();
+        serde_json::to_vec(ImageUsage::open(dir.path()).used()).unwrap()
+    }
+
+    #[test]
+    fn image_uses_of_released_formats_lose_nothing() {
+        assert_nothing_is_lost(&[("agent-image-uses", rewrite_uses)]);
+    }
+}

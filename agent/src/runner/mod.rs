@@ -373,3 +373,9 @@ async fn end<C: Containers>(
         Err(failure) => failure.into_outcome(&options.data_dir),
     }
 }
+
+/// Decodes and encodes the saved state of an attempt whose backend saves a `B`.
+#[cfg(test)]
+pub(crate) fn rewrite_saved<B: Serialize + DeserializeOwned>(json: &[u8]) -> Vec<u8> {
+    crate::stored_formats::rewrite::<Saved<PodPlan, B>>(json)
+}

@@ -248,3 +248,14 @@ pub(crate) fn new_cluster_id(disk: &dyn disk::Disk) -> String {
     let random = u128::from(disk.entropy()) << 64 | u128::from(disk.entropy());
     ulid::Ulid::from_parts(millis, random).to_string()
 }
+
+#[cfg(test)]
+mod format_tests {
+    use super::*;
+    use crate::stored_formats::{assert_nothing_is_lost, rewrite};
+
+    #[test]
+    fn headers_of_released_formats_lose_nothing() {
+        assert_nothing_is_lost(&[("backup-header", rewrite::<BackupHeader>)]);
+    }
+}

@@ -79,3 +79,7 @@ pub use runs::{RerunOptions, StartedRun};
 pub use session::{SendingEnd, SessionChannels};
 pub use stored_object_reader::StoredObjectReader;
 pub use trust::{NODE_CERTIFICATE, TLS_DIR, add_seconds, certificate_hosts};
+
+#[cfg(test)]
+#[path = "../../../tests/stored-formats/check.rs"]
+mod stored_formats;

@@ -111,3 +111,14 @@ fn expiry_seconds(expiries: &CertificateExpiries) -> BTreeMap<&'static str, u64>
     let seconds = |millis: i64| u64::try_from(millis / 1000).unwrap_or_default();
     kinds.into_iter().filter_map(|(kind, at)| Some((kind, seconds(at?)))).collect()
 }
+
+#[cfg(test)]
+mod format_tests {
+    use super::*;
+    use crate::stored_formats::{assert_nothing_is_lost, rewrite};
+
+    #[test]
+    fn backup_times_of_released_formats_lose_nothing() {
+        assert_nothing_is_lost(&[("object-Backup", rewrite::<LastBackup>)]);
+    }
+}

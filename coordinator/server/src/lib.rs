@@ -270,3 +270,7 @@ pub async fn serve(
         () = stopping => Ok(()),
     }
 }
+
+#[cfg(test)]
+#[path = "../../../tests/stored-formats/check.rs"]
+mod stored_formats;

@@ -196,3 +196,17 @@ pub(crate) async fn wait_for_lock(path: &Path, on_wait: impl Fn()) -> Result<Fil
     }
     Ok(file)
 }
+
+#[cfg(test)]
+mod format_tests {
+    use super::*;
+    use crate::stored_formats::{assert_nothing_is_lost, rewrite};
+
+    #[test]
+    fn records_of_released_formats_lose_nothing() {
+        assert_nothing_is_lost(&[
+            ("image", rewrite::<ImageRecord>),
+            ("image-name", rewrite::<NameRecord>),
+        ]);
+    }
+}

@@ -437,3 +437,15 @@ impl Containers for DockerContainers<'_> {
         kept
     }
 }
+
+#[cfg(test)]
+mod format_tests {
+    use super::*;
+    use crate::runner::rewrite_saved;
+    use crate::stored_formats::assert_nothing_is_lost;
+
+    #[test]
+    fn attempts_of_released_formats_lose_nothing() {
+        assert_nothing_is_lost(&[("agent-docker-attempt", rewrite_saved::<SavedImages>)]);
+    }
+}

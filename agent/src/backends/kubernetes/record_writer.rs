@@ -262,3 +262,19 @@ mod tests {
         assert_eq!(text(&path), "one\na long line\ntwo\nthree\n");
     }
 }
+
+#[cfg(test)]
+mod format_tests {
+    use super::*;
+    use crate::backends::kubernetes::{FollowPlan, RunLocation};
+    use crate::stored_formats::{assert_nothing_is_lost, rewrite};
+
+    #[test]
+    fn files_of_released_formats_lose_nothing() {
+        assert_nothing_is_lost(&[
+            ("agent-kubernetes-attempt", rewrite::<FollowPlan>),
+            ("agent-kubernetes-position", rewrite::<LogPosition>),
+            ("agent-kubernetes-run", rewrite::<RunLocation>),
+        ]);
+    }
+}

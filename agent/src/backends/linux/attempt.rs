@@ -408,3 +408,15 @@ fn write_hosts_file(plan: &PodPlan, root: &Path) -> Result<Option<PathBuf>, Fail
     std::fs::write(&path, hosts)?;
     Ok(Some(path))
 }
+
+#[cfg(test)]
+mod format_tests {
+    use super::*;
+    use crate::runner::rewrite_saved;
+    use crate::stored_formats::assert_nothing_is_lost;
+
+    #[test]
+    fn attempts_of_released_formats_lose_nothing() {
+        assert_nothing_is_lost(&[("agent-linux-attempt", rewrite_saved::<LaunchPlan>)]);
+    }
+}

@@ -115,6 +115,12 @@ impl TokenUses {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::stored_formats::{assert_nothing_is_lost, rewrite};
+
+    #[test]
+    fn uses_of_released_formats_lose_nothing() {
+        assert_nothing_is_lost(&[("token-uses", rewrite::<BTreeMap<String, LastUse>>)]);
+    }
 
     #[tokio::test]
     async fn the_last_use_of_a_token_survives_a_restart() {

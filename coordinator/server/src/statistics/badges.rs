@@ -189,3 +189,14 @@ fn render_image(result: Option<RunResult>) -> String {
 "##
     )
 }
+
+#[cfg(test)]
+mod format_tests {
+    use super::*;
+    use crate::stored_formats::{assert_nothing_is_lost, rewrite};
+
+    #[test]
+    fn badges_of_released_formats_lose_nothing() {
+        assert_nothing_is_lost(&[("object-Badge", rewrite::<StoredBadge>)]);
+    }
+}
