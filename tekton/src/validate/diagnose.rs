@@ -1,6 +1,5 @@
 //! Converts Tekton's validation errors to diagnostics with source positions and help texts.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::field_error::FieldError;
@@ -8,9 +7,7 @@ use super::{help_texts, validate_document_within};
 use crate::budget::Budget;
 use crate::codes;
 use crate::flags::FeatureFlags;
-use crate::load::{
-    Diagnostic, Document, Node, RelatedPosition, Span, Value, nearest, removed_field,
-};
+use crate::load::{Diagnostic, Document, Node, RelatedPosition, Span, Value, nearest};
 
 /// Maximum number of validation errors that are shown for a document.
 const MAX_ERRORS: usize = 100;
@@ -50,29 +47,22 @@ pub fn check<'a>(
 }
 
 fn locate(document: &Document, all: &[&Document], error: FieldError) -> Diagnostic {
-    let FieldError { message, paths, details, place, subject } = error;
-    let code = error_code(&message);
+    let help = suggest_name(&document.root, &error.subject)
+        .or_else(|| error.may_be_cluster_task.then(|| cluster_task_help(document, all))?)
+        .or_else(|| help_texts::find(&error));
+    let FieldError { code, message, paths, details, place, subject, .. } = error;
     let shown = place.as_ref().or(paths.first());
     let shown = shown.map(|path| without_repeated_steps(path)).unwrap_or_default();
     let mut diagnostic = document.diagnostic(code, message, shown);
     if place.is_none() {
         add_related_positions(document, &paths, &mut diagnostic);
     }
-    diagnostic.path = paths.join(", ");
-    diagnostic.details = details;
     if !subject.is_empty() {
         let text = &document.source.text;
         diagnostic.span = find_subject(&document.root, text, diagnostic.span, &subject)
             .unwrap_or(diagnostic.span);
-        diagnostic.help = suggest_name(&document.root, &subject);
     }
-    if diagnostic.help.is_none() {
-        diagnostic.help = removed_feature_help(document, all, &diagnostic.message, &paths)
-            .or_else(|| name_help(&diagnostic.message))
-            .or_else(|| feature_flag_help(&diagnostic.message))
-            .or_else(|| help_texts::find(&diagnostic.message, &paths).map(str::to_owned));
-    }
-    diagnostic
+    Diagnostic { path: paths.join(", "), details, help, ..diagnostic }
 }
 
 /// Adds the source positions of the other fields if a validation error is about several fields.
@@ -88,50 +78,6 @@ fn add_related_positions(document: &Document, paths: &[String], diagnostic: &mut
             });
         }
     }
-}
-
-/// Suggests a replacement if the error concerns a feature that Tekton has removed.
-fn removed_feature_help(
-    document: &Document,
-    all: &[&Document],
-    message: &str,
-    paths: &[String],
-) -> Option<String> {
-    if message.ends_with("custom task ref must specify apiVersion") {
-        return cluster_task_help(document, all);
-    }
-    if !message.starts_with("must not set the field(s)") {
-        return None;
-    }
-    let fields = paths.iter().filter_map(|path| path.rsplit('.').next());
-    let helps: BTreeSet<&str> = fields.filter_map(removed_field).collect();
-    (!helps.is_empty()).then(|| helps.into_iter().collect::<Vec<_>>().join("; "))
-}
-
-/// Returns a help text with the rules for names if the error is about an invalid name.
-fn name_help(message: &str) -> Option<String> {
-    let rest = message.strip_prefix("invalid resource name ")?;
-    let rule = match rest.starts_with("\"\"") {
-        true => "set metadata.name, or metadata.generateName as the prefix of a generated name",
-        false => {
-            "names can contain a-z, 0-9, '-' and '.', and must start and end with a letter or digit"
-        }
-    };
-    Some(rule.to_owned())
-}
-
-/// Returns a help text that explains how to enable a feature if the error is about a disabled
-/// feature.
-fn feature_flag_help(message: &str) -> Option<String> {
-    let flag = match message.split_once("\"enable-api-fields\" feature gate to be \"") {
-        Some((_, wanted)) => format!("enable-api-fields={}", wanted.split('"').next()?),
-        None => {
-            let (named, _) =
-                message.strip_prefix("feature flag ")?.split_once(" should be set to true")?;
-            format!("{}=true", named.trim_matches('`'))
-        }
-    };
-    Some(format!("enable it with `--feature-flag {flag}`"))
 }
 
 fn cluster_task_help(document: &Document, all: &[&Document]) -> Option<String> {
@@ -167,29 +113,6 @@ fn collect_cluster_tasks<'n>(node: &'n Node, names: &mut Vec<&'n str>) {
             entries.iter().for_each(|entry| collect_cluster_tasks(&entry.value, names));
         }
         _ => {}
-    }
-}
-
-/// Returns the code that identifies the type of a validation error. It depends on the start of
-/// Tekton's message.
-fn error_code(message: &str) -> &'static str {
-    const CODES: [(&str, &str); 8] = [
-        ("missing field(s)", codes::VALIDATE_MISSING_FIELD),
-        ("must not set the field(s)", codes::VALIDATE_DISALLOWED_FIELD),
-        ("expected exactly one", codes::VALIDATE_ONE_OF),
-        ("non-existent variable", codes::VALIDATE_UNKNOWN_VARIABLE),
-        ("variable ", codes::VALIDATE_VARIABLE_USE),
-        ("feature flag ", codes::VALIDATE_FEATURE_FLAG),
-        ("invalid value: couldn't add link", codes::VALIDATE_UNKNOWN_TASK),
-        ("invalid value: cycle detected", codes::VALIDATE_CYCLE),
-    ];
-    let known = CODES.iter().find(|(beginning, _)| message.starts_with(beginning));
-    match known {
-        Some((_, code)) => code,
-        None if message.contains("\"enable-api-fields\" feature gate") => {
-            codes::VALIDATE_FEATURE_FLAG
-        }
-        None => codes::VALIDATE_INVALID,
     }
 }
 
@@ -269,7 +192,7 @@ fn suggest_name(root: &Node, subject: &str) -> Option<String> {
             names.retain(|name| *name != wanted);
             nearest(wanted, names.into_iter())
         }
-        None if subject.starts_with("$(") => None,
+        None if subject.is_empty() || subject.starts_with("$(") => None,
         None => {
             collect_names(root, &["tasks"], &mut names);
             nearest(subject, names.into_iter())
@@ -444,28 +367,6 @@ spec:
                 "11:15 step stdout stream support requires \"enable-api-fields\" feature gate to be \"alpha\" but it is \"beta\" Some(\"enable it with `--feature-flag enable-api-fields=alpha`\")",
             ]
         );
-    }
-
-    #[test]
-    fn help_texts_explain_how_to_enable_a_feature() {
-        for (message, flag) in [
-            (
-                "feature flag enable-artifacts should be set to true to use it",
-                "enable-artifacts=true",
-            ),
-            (
-                "feature flag `enable-param-enum` should be set to true to use Enum",
-                "enable-param-enum=true",
-            ),
-            (
-                "x requires \"enable-api-fields\" feature gate to be \"alpha\" but",
-                "enable-api-fields=alpha",
-            ),
-        ] {
-            let help = feature_flag_help(message);
-            assert_eq!(help, Some(format!("enable it with `--feature-flag {flag}`")));
-        }
-        assert_eq!(feature_flag_help("missing field(s)"), None);
     }
 
     #[test]

@@ -120,7 +120,12 @@ pub(crate) fn check_metadata(metadata: &ObjectMeta) -> Option<FieldError> {
     };
     if !is_subdomain(name) {
         let message = format!("invalid resource name {}: must be a valid DNS label", quote(name));
-        return Some(FieldError::new(message, "name"));
+        let help = if name.is_empty() {
+            "set metadata.name, or metadata.generateName as the prefix of a generated name"
+        } else {
+            "names can contain a-z, 0-9, '-' and '.', and must start and end with a letter or digit"
+        };
+        return Some(FieldError::new(message, "name").help(help));
     }
     (name.len() > LABEL_MAX).then(|| {
         FieldError::new("Invalid resource name: length must be no more than 63 characters", "name")

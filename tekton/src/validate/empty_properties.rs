@@ -2,13 +2,14 @@
 //! Tekton accepts this, but the typed object does not distinguish it from a missing field.
 
 use super::field_error::FieldError;
+use crate::codes;
 use crate::load::{Node, Value};
 
 /// Discards "missing `properties`" errors for params and results that declare an empty `properties`
 /// map. Tekton accepts an empty map.
 pub(crate) fn remove_errors(root: &Node, errors: &mut Vec<FieldError>) {
     let is_about_properties = |error: &FieldError| {
-        error.message == "missing field(s)"
+        error.code == codes::VALIDATE_MISSING_FIELD
             && error.paths.iter().any(|path| path.ends_with(".properties"))
     };
     let Some(at) = errors.iter().position(is_about_properties) else {

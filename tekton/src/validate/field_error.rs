@@ -5,11 +5,12 @@
 //! sorted, so the order of the rules does not matter.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::fmt;
 
+use crate::codes;
+
 /// A validation error about one or more fields of a document.
-#[derive(Clone, Debug, Default, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct FieldError {
     /// The error message, which is the same as in Tekton.
     pub message: String,
@@ -24,6 +25,12 @@ pub struct FieldError {
     /// The substring of the field's value to highlight in the source. If empty, the whole field is
     /// highlighted.
     pub(super) subject: String,
+    /// The code that identifies the type of the error.
+    pub(super) code: &'static str,
+    /// How to fix the error, if the rule that has found it knows this.
+    pub(super) help: Option<String>,
+    /// Whether a reference to a ClusterTask, which Tekton has removed, can cause this error.
+    pub(super) may_be_cluster_task: bool,
 }
 
 impl fmt::Display for FieldError {
@@ -41,7 +48,7 @@ impl FieldError {
     /// Creates an error about one field. If `path` is empty, the error is about the complete object
     /// that is being validated.
     pub fn new(message: impl Into<String>, path: impl Into<String>) -> Self {
-        FieldError { message: message.into(), paths: vec![path.into()], ..FieldError::default() }
+        FieldError { paths: vec![path.into()], ..FieldError::about(message, []) }
     }
 
     /// Creates an error about several fields. `paths` can be empty if no field is affected.
@@ -49,18 +56,23 @@ impl FieldError {
         FieldError {
             message: message.into(),
             paths: paths.map(str::to_owned).to_vec(),
-            ..FieldError::default()
+            details: String::new(),
+            place: None,
+            subject: String::new(),
+            code: codes::VALIDATE_INVALID,
+            help: None,
+            may_be_cluster_task: false,
         }
     }
 
     /// Creates the error for a missing required field.
     pub fn missing(path: impl Into<String>) -> Self {
-        FieldError::new("missing field(s)", path)
+        FieldError::new("missing field(s)", path).code(codes::VALIDATE_MISSING_FIELD)
     }
 
     /// Creates the error for fields that must not be set.
     pub fn disallowed<const N: usize>(paths: [&str; N]) -> Self {
-        FieldError::about("must not set the field(s)", paths)
+        FieldError::about("must not set the field(s)", paths).code(codes::VALIDATE_DISALLOWED_FIELD)
     }
 
     /// Creates the error for a field with an invalid value. `value` is shown in the message.
@@ -68,15 +80,35 @@ impl FieldError {
         FieldError::new(format!("invalid value: {value}"), path)
     }
 
+    /// Creates the error for a param or result whose type does not exist.
+    pub(super) fn unknown_type(name: &str, path: impl Into<String>) -> Self {
+        FieldError::invalid(name, path).help("use string, array or object")
+    }
+
     /// Creates the error for a document that sets none of these fields, although one is required.
     pub fn missing_one_of<const N: usize>(paths: [&str; N]) -> Self {
-        FieldError::about("expected exactly one, got neither", paths)
+        FieldError::about("expected exactly one, got neither", paths).code(codes::VALIDATE_ONE_OF)
     }
 
     /// Creates the error for a document that sets several of these fields, although only one is
     /// allowed. Tekton also uses it for duplicate names.
     pub fn multiple_one_of<const N: usize>(paths: [&str; N]) -> Self {
-        FieldError::about("expected exactly one, got both", paths)
+        let error = FieldError::about("expected exactly one, got both", paths);
+        error.code(codes::VALIDATE_ONE_OF).help("keep one of them")
+    }
+
+    /// Marks an error that the user can fix by setting a feature flag, such as `NAME=true`.
+    pub(super) fn needs_flag(self, setting: &str) -> Self {
+        let help = format!("enable it with `--feature-flag {setting}`");
+        self.code(codes::VALIDATE_FEATURE_FLAG).help(help)
+    }
+
+    pub(super) fn code(self, code: &'static str) -> Self {
+        FieldError { code, ..self }
+    }
+
+    pub(super) fn help(self, help: impl Into<String>) -> Self {
+        FieldError { help: Some(help.into()), ..self }
     }
 
     /// Adds text that is shown below the error message.
@@ -184,9 +216,11 @@ impl FieldErrors {
         let mut by_text: BTreeMap<(String, String), FieldError> = BTreeMap::new();
         for mut error in self.0 {
             let text = (error.message.clone(), error.details.clone());
-            match by_text.entry(text) {
-                Entry::Vacant(place) => drop(place.insert(error)),
-                Entry::Occupied(mut known) => known.get_mut().paths.append(&mut error.paths),
+            if let Some(known) = by_text.get_mut(&text) {
+                known.paths.append(&mut error.paths);
+                known.help = known.help.take().or(error.help);
+            } else {
+                by_text.insert(text, error);
             }
         }
         let mut errors: Vec<FieldError> = by_text.into_values().collect();

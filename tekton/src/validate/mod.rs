@@ -148,7 +148,7 @@ impl<'a> Context<'a> {
         let message = format!(
             "{feature} requires \"enable-api-fields\" feature gate to be {wanted} but it is \"{current}\""
         );
-        Some(FieldError::about(message, []).at(place))
+        Some(FieldError::about(message, []).at(place).needs_flag("enable-api-fields=alpha"))
     }
 
     /// Returns true if objects of this kind must refer to Tasks and Pipelines instead of containing

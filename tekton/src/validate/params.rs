@@ -124,17 +124,16 @@ pub(crate) fn check_types<'a>(params: impl IntoIterator<Item = &'a ParamSpec>) -
 fn check_type(param: &ParamSpec) -> Option<FieldError> {
     let ParamSpec { name, r#type, .. } = param;
     if !TYPES.contains(&r#type.as_str()) {
-        return Some(FieldError::invalid(r#type, format!("{name}.type")));
+        return Some(FieldError::unknown_type(r#type, format!("{name}.type")));
     }
     if let Some(default) = &param.default
         && default.type_name() != r#type
     {
         let given = default.type_name();
-        return Some(FieldError {
-            message: format!("\"{type}\" type does not match default value's type: \"{given}\""),
-            paths: vec![format!("{name}.type"), format!("{name}.default.type")],
-            ..FieldError::default()
-        });
+        let message = format!("\"{type}\" type does not match default value's type: \"{given}\"");
+        let paths = [format!("{name}.type"), format!("{name}.default.type")];
+        let help = (given == "string").then(|| "put brackets around the default: `[…]`".to_owned());
+        return Some(FieldError { help, ..FieldError::about(message, [&paths[0], &paths[1]]) });
     }
     let wrong = keys_of_other_type(&param.properties);
     (!wrong.is_empty()).then(|| {
@@ -181,12 +180,14 @@ pub(crate) fn check_enums<'a>(
 ) -> FieldErrors {
     let mut errors = FieldErrors::default();
     for param in params.into_iter().filter(|param| !param.r#enum.is_empty()) {
+        if !context.flags.enable_param_enum {
+            let message = "feature flag `enable-param-enum` should be set to true to use Enum";
+            let error = FieldError::new(message, "").needs_flag("enable-param-enum=true");
+            errors.also(FieldErrors::from(error).via_key(&param.name));
+        }
         let mut complain = |message: String| {
             errors.also(FieldErrors::from(FieldError::new(message, "")).via_key(&param.name));
         };
-        if !context.flags.enable_param_enum {
-            complain("feature flag `enable-param-enum` should be set to true to use Enum".into());
-        }
         if param.r#type != "string" {
             complain("enum can only be set with string type param".into());
         }

@@ -16,8 +16,8 @@ use super::{
     when, workspaces,
 };
 use crate::graph::{Graph, GraphError};
-use crate::resultref;
 use crate::v1::{ParamSpec, Pipeline, PipelineSpec, PipelineTask, Step};
+use crate::{codes, resultref};
 
 /// Validates a Pipeline object. In contrast to a Pipeline inside a run, it must declare all params
 /// and workspaces that its tasks use.
@@ -75,11 +75,14 @@ pub(crate) fn check_spec(context: Context<'_>, spec: &PipelineSpec) -> FieldErro
     }
     errors.also(check_tasks(context, spec));
     if let Err(error) = build_graph(context.version, &spec.tasks) {
-        let subject = match &error {
-            GraphError::MissingTask { dependency, .. } => dependency.clone(),
-            _ => String::new(),
-        };
-        errors.also(FieldError::invalid(error, "tasks").subject(subject));
+        let invalid = FieldError::invalid(&error, "tasks");
+        errors.also(match error {
+            GraphError::MissingTask { dependency, .. } => {
+                invalid.code(codes::VALIDATE_UNKNOWN_TASK).subject(dependency)
+            }
+            GraphError::Cycle { .. } => invalid.code(codes::VALIDATE_CYCLE),
+            GraphError::Duplicate { .. } => invalid,
+        });
     }
     for (field, tasks) in [("tasks", &spec.tasks), ("finally", &spec.finally)] {
         errors.also(check_params(context, tasks, &spec.params).via_field(field));

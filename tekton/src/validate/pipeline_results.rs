@@ -125,7 +125,11 @@ pub(crate) fn check_finally(spec: &PipelineSpec) -> FieldErrors {
         });
         if !task.run_after.is_empty() {
             let name = &task.name;
-            found.also(FieldError::invalid(format!("no runAfter allowed under spec.finally, final task {name} has runAfter specified"), ""));
+            let what = format!(
+                "no runAfter allowed under spec.finally, final task {name} has runAfter specified"
+            );
+            let help = "`finally` tasks run after all other tasks, and all at the same time";
+            found.also(FieldError::invalid(what, "").help(help));
         }
         errors.also(found.via_field_index("finally", index));
     }

@@ -79,7 +79,7 @@ fn check_kind(context: Context<'_>, task: &PipelineTask) -> FieldErrors {
         _ => errors.also(FieldError {
             message: "expected exactly one, got multiple".to_owned(),
             paths: given.into_iter().map(str::to_owned).collect(),
-            ..FieldError::default()
+            ..FieldError::multiple_one_of([])
         }),
     }
     errors
@@ -137,7 +137,9 @@ fn check_custom(task: &PipelineTask) -> FieldErrors {
             let given = quote(api_version);
             format!("invalid apiVersion format {given}, must be in the format \"group/version\"")
         };
-        errors.also(FieldError::invalid(message, format!("{field}.apiVersion")));
+        let error = FieldError::invalid(message, format!("{field}.apiVersion"));
+        let may_be_cluster_task = field == "taskRef" && api_version.is_empty();
+        errors.also(FieldError { may_be_cluster_task, ..error });
     }
     errors
 }

@@ -18,6 +18,7 @@ pub(crate) fn check_ref(
     let concise_syntax = || {
         (!context.flags.enable_concise_resolver_syntax).then(|| {
             FieldError::new("feature flag enable-concise-resolver-syntax should be set to true to use concise resolver syntax", "")
+                .needs_flag("enable-concise-resolver-syntax=true")
         })
     };
     if !params.is_empty() {

@@ -98,8 +98,9 @@ fn check_without_ref(step: &Step) -> FieldErrors {
 
 /// Returns an error if a step has both a script and a command, because only one of them can run.
 pub(crate) fn check_script_and_command(script: &str, command: &[String]) -> Option<FieldError> {
+    let help = "remove `command`; the first line of the script selects the interpreter, such as `#!/bin/bash`";
     (!script.is_empty() && !command.is_empty())
-        .then(|| FieldError::new("script cannot be used with command", "script"))
+        .then(|| FieldError::new("script cannot be used with command", "script").help(help))
 }
 
 fn check_mounts(step: &Step) -> FieldErrors {
@@ -151,10 +152,8 @@ pub(crate) fn uses_artifacts_without_flag(context: Context<'_>, step: &Step) -> 
 
 /// Returns the error for a step that uses artifacts without their feature flag.
 pub(crate) fn artifacts_need_flag() -> FieldError {
-    FieldError::new(
-        "feature flag enable-artifacts should be set to true to use artifacts feature.",
-        "",
-    )
+    let message = "feature flag enable-artifacts should be set to true to use artifacts feature.";
+    FieldError::new(message, "").needs_flag("enable-artifacts=true")
 }
 
 fn has_step_artifact(text: &str) -> bool {
@@ -267,7 +266,9 @@ fn check_result(result: &StepResult) -> Option<FieldError> {
                 FieldError::new(format!("the value type specified for these keys {} is invalid, the type must be string", list(wrong)), format!("{name}.properties"))
             })
         }
-        other => Some(FieldError::invalid(other, "type").details(format!("invalid type {other}"))),
+        other => {
+            Some(FieldError::unknown_type(other, "type").details(format!("invalid type {other}")))
+        }
     }
 }
 

@@ -181,7 +181,9 @@ fn check_result(result: &TaskResult) -> FieldErrors {
                 ));
             }
         }
-        other => errors.also(FieldError::invalid(other, "type").details("type must be string")),
+        other => {
+            errors.also(FieldError::unknown_type(other, "type").details("type must be string"))
+        }
     }
     errors.also(check_result_value(result));
     errors

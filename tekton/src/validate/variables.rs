@@ -8,6 +8,7 @@ use std::borrow::Cow;
 
 use super::field_error::FieldError;
 use super::text::quote;
+use crate::codes;
 
 /// The part of a variable before the last name, such as `params` in `$(params.url)` or
 /// `context.pipelineRun` in `$(context.pipelineRun.name)`.
@@ -127,7 +128,10 @@ fn too_many_dots(text: &str, prefix: VariablePrefix<'_>) -> Option<FieldError> {
 }
 
 fn wrong_type_error(text: &str) -> FieldError {
-    FieldError::new(format!("variable type invalid in {}", quote(text)), "")
+    let help = "a string cannot contain an array; pass the array in `args: [\"$(params.NAME[*])\"]`, \
+                which a script reads as \"$@\", or use a single item: `$(params.NAME[0])`";
+    let message = format!("variable type invalid in {}", quote(text));
+    FieldError::new(message, "").code(codes::VALIDATE_VARIABLE_USE).help(help)
 }
 
 fn without_all_index(name: &str) -> &str {
@@ -174,7 +178,10 @@ pub(crate) fn find_unknown(
             }
             let which = if named { format!(" `{variable}`") } else { String::new() };
             let message = format!("non-existent variable{which} in {}", quote(text));
-            Some(FieldError::new(message, "").subject(reference.whole))
+            let error = FieldError::new(message, "").code(codes::VALIDATE_UNKNOWN_VARIABLE);
+            let help = "declare the param: `params: [{name: NAME}]`";
+            let error = if text.contains("$(params.") { error.help(help) } else { error };
+            Some(error.subject(reference.whole))
         })
     })
 }
@@ -220,7 +227,8 @@ pub(crate) fn find_not_isolated(
                 .any(|reference| must_be_isolated(without_all_index(reference.variable())));
         is_mixed.then(|| {
             let message = format!("variable is not properly isolated in {}", quote(text));
-            FieldError::new(message, "")
+            let help = "a reference to an array must be a separate item: `- $(params.NAME[*])`";
+            FieldError::new(message, "").code(codes::VALIDATE_VARIABLE_USE).help(help)
         })
     })
 }

@@ -20,12 +20,11 @@ fn check_expression(context: Context<'_>, expression: &WhenExpression) -> Option
     let is_plain = !input.is_empty() || !operator.is_empty() || !values.is_empty();
     if !cel.is_empty() {
         if !context.flags.enable_cel_in_whenexpression {
-            return Some(FieldError::new(
-                format!(
-                    "feature flag enable-cel-in-whenexpression should be set to true to use CEL: {cel} in WhenExpression"
-                ),
-                "",
-            ));
+            let message = format!(
+                "feature flag enable-cel-in-whenexpression should be set to true to use CEL: {cel} in WhenExpression"
+            );
+            let error = FieldError::new(message, "");
+            return Some(error.needs_flag("enable-cel-in-whenexpression=true"));
         }
         if !is_plain {
             let error = tenon_expression::check(cel).err()?;
@@ -51,10 +50,10 @@ fn check_expression(context: Context<'_>, expression: &WhenExpression) -> Option
     }
     if !matches!(operator.as_str(), "in" | "notin") {
         let operator = quote(operator);
-        return Some(FieldError::invalid(
-            format!("operator {operator} is not recognized. valid operators: in,notin"),
-            "",
-        ));
+        let what = format!("operator {operator} is not recognized. valid operators: in,notin");
+        let help =
+            "use `operator: in` with a single value instead of `==`, and `notin` instead of `!=`";
+        return Some(FieldError::invalid(what, "").help(help));
     }
     values.is_empty().then(|| FieldError::invalid("expecting non-empty values field", ""))
 }

@@ -118,14 +118,13 @@ pub(crate) fn check_task_usage(task: &PipelineTask, known: &HashSet<&str>) -> Fi
         }
         let wanted = if binding.workspace.is_empty() { &binding.name } else { &binding.workspace };
         if !known.contains(wanted.as_str()) {
-            complain(FieldError::invalid(
-                format!(
-                    "pipeline task {} expects workspace with name {} but none exists in pipeline spec",
-                    quote(&task.name),
-                    quote(wanted)
-                ),
-                "",
-            ));
+            let (task, wanted) = (quote(&task.name), quote(wanted));
+            let what = format!(
+                "pipeline task {task} expects workspace with name {wanted} but none exists in pipeline spec"
+            );
+            let help =
+                "declare the workspace in the `spec` of the Pipeline: `workspaces: [{name: NAME}]`";
+            complain(FieldError::invalid(what, "").help(help));
         }
     }
     errors
