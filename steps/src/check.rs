@@ -27,6 +27,7 @@ pub fn check(documents: &[Document]) -> Vec<Diagnostic> {
                     span: error.span,
                     help: error.help,
                     related: Vec::new(),
+                    missing: None,
                 });
             }
         });

@@ -173,6 +173,7 @@ fn check_reference(
     let mut found = document.diagnostic(codes::REFERENCE_MISSING, message, format!("{path}.name"));
     found.severity = Severity::Warning;
     found.help = Some(help);
+    found.missing = Some((*kind, name.to_string()));
     Some(found)
 }
 

@@ -571,6 +571,7 @@ fn failure_at(
         details: String::new(),
         help,
         related: Vec::new(),
+        missing: None,
     };
     let text = diagnostic.render(crate::terminal::stderr_style().has_color());
     Failure::located(Exit::Usage, text)

@@ -52,6 +52,9 @@ pub struct Diagnostic {
     /// Other positions that help to understand the problem, such as the first of two duplicate
     /// keys.
     pub related: Vec<RelatedPosition>,
+    /// The kind and name of the Task, Pipeline or StepAction, if the problem is that no file
+    /// defines it.
+    pub missing: Option<(&'static str, String)>,
 }
 
 /// Another position that is shown below a diagnostic, such as the first definition of a duplicate
@@ -98,6 +101,7 @@ impl Diagnostic {
             span,
             help: Some("save the file as UTF-8".to_owned()),
             related: Vec::new(),
+            missing: None,
         }
     }
 
@@ -119,6 +123,7 @@ impl Diagnostic {
             span: found.span,
             help: found.help,
             related: Vec::new(),
+            missing: None,
         }
     }
 

@@ -359,6 +359,7 @@ impl Document {
             source: Arc::clone(&self.source),
             help: None,
             related: Vec::new(),
+            missing: None,
         }
     }
 }

@@ -174,12 +174,10 @@ impl Handle {
         let texts: Vec<String> = runs.iter().filter_map(text).collect();
         let all =
             references::select_relevant(bundle, references::check(bundle), &runs, &texts).warnings;
-        let is_stored = |found: &Diagnostic| {
-            let kind = found.message.split(' ').next().unwrap_or_default();
-            let name = found.message.split('"').nth(1).unwrap_or_default();
-            self.stored_object(&ObjectKey::new(kind, namespace, name)).is_ok_and(|it| it.is_some())
+        let is_lacking = |found: &Diagnostic| {
+            let Some((kind, name)) = &found.missing else { return false };
+            !matches!(self.stored_object(&ObjectKey::new(kind, namespace, name)), Ok(Some(_)))
         };
-        let is_lacking = |it: &Diagnostic| it.code == codes::REFERENCE_MISSING && !is_stored(it);
         all.into_iter().filter(is_lacking).collect()
     }
 

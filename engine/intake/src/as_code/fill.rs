@@ -84,6 +84,7 @@ impl PlaceholderFiller {
                         span: placeholder.place(&source.text),
                         help: Some(help),
                         related: Vec::new(),
+                        missing: None,
                     });
                 }
                 None

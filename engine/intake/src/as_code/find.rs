@@ -252,16 +252,16 @@ fn guess_name(text: &str) -> &str {
 /// Returns whether a warning about a missing Task or Pipeline duplicates an error already reported
 /// for the annotation that references it.
 pub fn is_explained(lacking: &Diagnostic, missing: &[Diagnostic]) -> bool {
-    lacking.code == codes::REFERENCE_MISSING
-        && missing.iter().any(|found| {
-            let written = found.span.start as usize..found.span.end as usize;
-            let name = guess_name(found.source.text.get(written).unwrap_or_default());
-            // A run has only one Pipeline, so the name of its file does not matter.
-            let is_same_pipeline = found.path == key("pipeline")
-                && found.source == lacking.source
-                && lacking.path.ends_with("pipelineRef.name");
-            is_same_pipeline || lacking.message.contains(&format!("{name:?}"))
-        })
+    let Some((_, lacking_name)) = &lacking.missing else { return false };
+    missing.iter().any(|found| {
+        let written = found.span.start as usize..found.span.end as usize;
+        let name = guess_name(found.source.text.get(written).unwrap_or_default());
+        // A run has only one Pipeline, so the name of its file does not matter.
+        let is_same_pipeline = found.path == key("pipeline")
+            && found.source == lacking.source
+            && lacking.path.ends_with("pipelineRef.name");
+        is_same_pipeline || lacking_name == name
+    })
 }
 
 /// Collects the references to Tasks and Pipelines in the annotations of a document.
