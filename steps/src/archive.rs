@@ -154,8 +154,6 @@ fn extract(from: impl Read, target: &OwnedFd, strip: usize) -> io::Result<u64> {
     // Restricts all paths of the archive to the target directory.
     let shown = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(target));
     let place = TaskDirectories::new([shown.as_str()], &shown);
-    let hide_target =
-        |error: Error| io::Error::other(error.message.replace(&format!("{shown}/"), ""));
     let mut archive = Archive::new(from);
     let mut count = 0;
     for entry in archive.entries()? {
@@ -171,10 +169,10 @@ fn extract(from: impl Read, target: &OwnedFd, strip: usize) -> io::Result<u64> {
         };
         let kind = entry.header().entry_type();
         if kind.is_dir() {
-            place.directory(&path).map_err(hide_target)?;
+            place.directory(&path).map_err(io::Error::other)?;
             continue;
         }
-        let (parent, name) = place.parent(&path, true).map_err(hide_target)?;
+        let (parent, name) = place.parent(&path, true).map_err(io::Error::other)?;
         let target = entry.link_name()?.map(std::borrow::Cow::into_owned);
         match (kind, target) {
             (EntryType::Symlink, Some(target)) => {
@@ -182,7 +180,7 @@ fn extract(from: impl Read, target: &OwnedFd, strip: usize) -> io::Result<u64> {
             }
             (EntryType::Link, Some(target)) => {
                 let first = place.open(&strip_components(&target, strip)?, OFlags::RDONLY);
-                copy_file(first.map_err(hide_target)?, &parent, &name)?;
+                copy_file(first.map_err(io::Error::other)?, &parent, &name)?;
             }
             _ if kind.is_file() || kind.is_contiguous() || kind.is_gnu_sparse() => {
                 let mut file = create_file(&parent, &name)?;

@@ -80,9 +80,7 @@ impl Policy {
         {
             Some(asked) => {
                 let (who, field) = (asked.who, asked.field);
-                let the = if who.starts_with("the ") { "" } else { "the " };
-                let asks =
-                    format!("{the}{who} asks for {} ({field})", describe_demand(&asked.demand));
+                let asks = format!("{who} asks for {} ({field})", describe_demand(&asked.demand));
                 Err(self.refusal(&asks, &asked.demand.to_string()))
             }
             None => Ok(()),

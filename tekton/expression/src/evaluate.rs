@@ -6,7 +6,7 @@
 
 use crate::functions::{call_function, call_method};
 use crate::tokens::Token;
-use crate::value::{Value, apply_operator, no_overload_error};
+use crate::value::{Failure, Value, apply_operator, no_overload_error};
 use crate::{PositionedError, pattern};
 
 /// The maximum depth of nested brackets in an expression.
@@ -175,7 +175,7 @@ impl<'t> Parser<'t> {
                 (Token::Sign("-"), Value::Double(value)) => Value::Double(-value),
                 (Token::Sign("-"), Value::Int(value)) => match value.checked_neg() {
                     Some(value) => Value::Int(value),
-                    None => Value::Failed("integer overflow".to_owned()),
+                    None => Value::Failed(Failure::Other("integer overflow".to_owned())),
                 },
                 (Token::Sign("!"), other) => return Err(no_overload_error(*at, "!_", &[&other])),
                 (_, other) => return Err(no_overload_error(*at, "-_", &[&other])),
@@ -421,17 +421,17 @@ fn get_element(at: usize, value: Value, key: &Value) -> Result<Value> {
             let place = usize::try_from(*index).ok().filter(|place| *place < items.len());
             Ok(match place {
                 Some(place) => items.swap_remove(place),
-                None => Value::Failed(format!("index out of bounds: {index}")),
+                None => Value::Failed(Failure::Other(format!("index out of bounds: {index}"))),
             })
         }
         (Value::Map(entries), key) => {
             let found = entries.into_iter().find(|(other, _)| other == key);
             Ok(match found {
                 Some((_, value)) => value,
-                None => Value::Failed(match key {
+                None => Value::Failed(Failure::NoSuchKey(match key {
                     Value::Text(key) => format!("no such key: {key}"),
                     _ => "no such key".to_owned(),
-                }),
+                })),
             })
         }
         (value, key) => Err(no_overload_error(at, "_[_]", &[&value, key])),

@@ -2,7 +2,7 @@
 //! [`crate::pattern`] evaluates valid calls of `matches`.
 
 use crate::PositionedError;
-use crate::value::{Value, no_overload_error};
+use crate::value::{Failure, Value, no_overload_error};
 
 /// Evaluates a call of a CEL function in the form `name(values)`.
 pub fn call_function(at: usize, name: &str, values: &[Value]) -> Result<Value, PositionedError> {
@@ -23,7 +23,7 @@ pub fn call_function(at: usize, name: &str, values: &[Value]) -> Result<Value, P
         ("matches", _) if rest.len() == 1 => return call_method(at, name, first, rest),
         _ if values.len() != 1 => return Err(wrong()),
         ("size", _) => return call_method(at, name, first, rest),
-        ("has", Value::Failed(why)) => return Ok(Value::Bool(!why.starts_with("no such key"))),
+        ("has", Value::Failed(why)) => return Ok(Value::Bool(matches!(why, Failure::Other(_)))),
         (_, Value::Failed(_) | Value::Unknown) => return Ok(first.clone()),
         ("has", _) => return Ok(Value::Bool(true)),
         ("dyn", _) => return Ok(first.clone()),
@@ -52,7 +52,7 @@ pub fn call_function(at: usize, name: &str, values: &[Value]) -> Result<Value, P
             _ => number.and_then(|it| u64::try_from(it).ok()).map(Value::Uint),
         }),
     };
-    let failed = || Value::Failed(format!("type conversion error to '{name}'"));
+    let failed = || Value::Failed(Failure::Other(format!("type conversion error to '{name}'")));
     converted.map(|value| value.unwrap_or_else(failed)).ok_or_else(wrong)
 }
 

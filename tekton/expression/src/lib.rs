@@ -22,7 +22,7 @@ mod value;
 use std::fmt;
 
 use evaluate::Parser;
-use value::Value;
+use value::{Failure, Value};
 
 /// The maximum length of an expression, in characters. The limit is the same as in Tekton.
 const MAX_LENGTH: usize = 100_000;
@@ -70,7 +70,7 @@ pub fn is_true_with_cost(text: &str) -> (Result<bool, Error>, usize) {
     let mut cost = 0;
     let result = evaluate(text, &mut cost).and_then(|value| match value {
         Value::Bool(answer) => Ok(answer),
-        Value::Failed(why) => Err(Error::Failed(why)),
+        Value::Failed(Failure::NoSuchKey(why) | Failure::Other(why)) => Err(Error::Failed(why)),
         _ => Err(Error::Failed(format!("the CEL expression {text} is not evaluated to a boolean"))),
     });
     (result, cost)

@@ -3,7 +3,7 @@
 use regex_lite::RegexBuilder;
 
 use crate::PositionedError;
-use crate::value::Value;
+use crate::value::{Failure, Value};
 
 /// The size limits in bytes with which a pattern is compiled, until one is sufficient. The library
 /// does not reveal the size in another way.
@@ -31,5 +31,5 @@ pub fn matches(
             Err(error) => failure = format!("error parsing regexp: {error}"),
         }
     }
-    Ok(Value::Failed(failure))
+    Ok(Value::Failed(Failure::Other(failure)))
 }

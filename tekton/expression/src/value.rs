@@ -17,9 +17,17 @@ pub enum Value {
     Map(Vec<(Value, Value)>),
     /// An evaluation error. The operators `&&` and `||` can ignore it if the other operand decides
     /// the result.
-    Failed(String),
+    Failed(Failure),
     /// A dummy element for an empty list, used only to type-check the body of a macro.
     Unknown,
+}
+
+/// The reason why the evaluation of an expression has failed.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Failure {
+    /// A map does not contain a key. The function `has` returns false for this failure.
+    NoSuchKey(String),
+    Other(String),
 }
 
 impl Value {
@@ -45,7 +53,9 @@ impl Value {
     /// evaluation.
     pub fn weight(&self) -> usize {
         1 + match self {
-            Value::Text(text) | Value::Failed(text) => text.len() / 16,
+            Value::Text(text) | Value::Failed(Failure::NoSuchKey(text) | Failure::Other(text)) => {
+                text.len() / 16
+            }
             Value::List(items) => items.iter().map(Value::weight).sum(),
             Value::Map(entries) => entries.iter().map(|(k, v)| k.weight() + v.weight()).sum(),
             _ => 0,
@@ -186,7 +196,7 @@ fn apply_arithmetic_operator(operator: &str, left: &Value, right: &Value) -> Opt
                 (true, _) => "division by zero",
                 _ => "integer overflow",
             };
-            Value::Failed(why.to_owned())
+            Value::Failed(Failure::Other(why.to_owned()))
         })
     };
     macro_rules! integers {

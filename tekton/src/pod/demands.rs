@@ -153,8 +153,8 @@ impl FromStr for HostPermission {
 pub struct PermissionRequest {
     /// The required permission.
     pub demand: HostPermission,
-    /// The part of the Pod that requires the permission, as messages show it: `step "build"`,
-    /// `volume "cache"` or `the pod`.
+    /// The part of the Pod that requires the permission, as messages show it: `the step "build"`,
+    /// `the volume "cache"` or `the pod`.
     pub who: String,
     /// The field that makes the permission necessary, such as `securityContext.privileged`.
     pub field: &'static str,
@@ -186,11 +186,11 @@ impl Pod {
         let sidecars = sidecars.map(|it| ("sidecar", &it.name, &it.security_context));
         for (kind, name, security) in steps.chain(sidecars) {
             let Some(security) = security else { continue };
-            let who = format!("{kind} \"{name}\"");
+            let who = format!("the {kind} \"{name}\"");
             container_demands(security, &mut |demand, field| ask(demand, &who, field));
         }
         for volume in &self.volumes {
-            let who = format!("volume \"{}\"", volume.name);
+            let who = format!("the volume \"{}\"", volume.name);
             let (path, field) = match host_path(volume) {
                 Some(found) => found,
                 None => continue,
@@ -338,15 +338,15 @@ mod tests {
             [
                 "the pod: host-network (podTemplate.hostNetwork)",
                 "the pod: unconfined (podTemplate.securityContext.seccompProfile)",
-                "step \"a\": privileged (securityContext.privileged)",
-                "step \"a\": capability=SYS_ADMIN (securityContext.capabilities.add)",
-                "sidecar \"dind\": unconfined (securityContext.appArmorProfile)",
-                "sidecar \"dind\": unconfined (securityContext.procMount)",
-                "volume \"h\": host-path=/srv/x (hostPath.path)",
-                "volume \"s\": docker-socket (hostPath.path)",
-                "volume \"r\": host-path=/var/run (hostPath.path)",
-                "volume \"r\": docker-socket (hostPath.path)",
-                "volume \"d\": host-path=/home/me (csi.volumeAttributes.path)",
+                "the step \"a\": privileged (securityContext.privileged)",
+                "the step \"a\": capability=SYS_ADMIN (securityContext.capabilities.add)",
+                "the sidecar \"dind\": unconfined (securityContext.appArmorProfile)",
+                "the sidecar \"dind\": unconfined (securityContext.procMount)",
+                "the volume \"h\": host-path=/srv/x (hostPath.path)",
+                "the volume \"s\": docker-socket (hostPath.path)",
+                "the volume \"r\": host-path=/var/run (hostPath.path)",
+                "the volume \"r\": docker-socket (hostPath.path)",
+                "the volume \"d\": host-path=/home/me (csi.volumeAttributes.path)",
             ]
         );
     }
