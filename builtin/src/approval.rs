@@ -2,16 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use serde_json::Value;
 use tenon_engine::Time;
+use tenon_tekton::pipelinerun::TENON_API_VERSION;
 
 use crate::fields::{FieldError, TaskFields, texts};
 use crate::when::TaskTime;
 
 /// The prefix that marks a role in the list of approvers, such as `role:operator`.
 const ROLE_PREFIX: &str = "role:";
-/// The text that separates the status message of a waiting task from the arguments of the command
-/// that answers the task.
-pub const ANSWER_HINT: &str = ". Answer with: tenon runs approve ";
+/// The maximum length of each text in an [`OpenApproval`], in bytes.
+const MAX_TEXT_BYTES: usize = 4096;
 
 /// The settings of an approval task: who can answer, and how many answers are needed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -198,6 +199,14 @@ impl ApprovalConditions {
             })
     }
 
+    fn describe_approvers(&self) -> Option<String> {
+        let names = self.approvers.iter().map(|name| match name.strip_prefix(ROLE_PREFIX) {
+            Some(role) => format!("any {role}"),
+            None => name.clone(),
+        });
+        (!self.approvers.is_empty()).then(|| names.collect::<Vec<_>>().join(" or "))
+    }
+
     fn describe_open(&self, yes: &[&str], ignored: &[&str], until: Option<Time>) -> String {
         let mut text = String::new();
         if !self.message.is_empty() {
@@ -209,13 +218,8 @@ impl ApprovalConditions {
             1 => "waits for approval".to_owned(),
             several => format!("waits for {several} approvals"),
         });
-        if !self.approvers.is_empty() {
-            let name = |it: &String| match it.strip_prefix(ROLE_PREFIX) {
-                Some(role) => format!("any {role}"),
-                None => it.clone(),
-            };
-            let names: Vec<String> = self.approvers.iter().map(name).collect();
-            text.push_str(&format!(" by {}", names.join(" or ")));
+        if let Some(approvers) = self.describe_approvers() {
+            text.push_str(&format!(" by {approvers}"));
         }
         if !yes.is_empty() {
             text.push_str(&format!("; approved by {}", yes.join(" and ")));
@@ -232,26 +236,28 @@ impl ApprovalConditions {
     }
 }
 
-/// The parts of the status message of an approval task that is still waiting.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct OpenApproval<'a> {
+/// The question and the approvers of an approval task.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct OpenApproval {
     /// The question that the approvers see. Empty if the task has none.
-    pub question: &'a str,
+    pub question: String,
     /// The people and roles that can answer, such as `ana or any operator`. `None` if everyone can.
-    pub approvers: Option<&'a str>,
+    pub approvers: Option<String>,
 }
 
-impl OpenApproval<'_> {
-    /// Parses the explanation of a running task. Returns `None` if the task is not an approval task
-    /// that waits for answers.
-    pub fn parse(explanation: &str) -> Option<OpenApproval<'_>> {
-        let (message, _) = explanation.rsplit_once(ANSWER_HINT)?;
-        let message = message.split_once("Waiting: ").map_or(message, |(_, rest)| rest);
-        let (question, conditions) = message.rsplit_once("waits for ")?;
-        let conditions = conditions.split(';').next()?;
+impl OpenApproval {
+    /// Reads the fields of a CustomRun. Returns `None` if it is not a valid approval task.
+    pub fn from_custom_run(custom_run: &Value) -> Option<OpenApproval> {
+        let tasks = ["customRef", "customSpec"].map(|key| &custom_run["spec"][key]);
+        tasks
+            .iter()
+            .find(|task| task["apiVersion"] == TENON_API_VERSION && task["kind"] == "Approval")?;
+        let conditions =
+            ApprovalConditions::parse(&TaskFields::from_custom_run(custom_run)).ok()?;
+        let shorten = |text: &str| text[..text.floor_char_boundary(MAX_TEXT_BYTES)].to_owned();
         Some(OpenApproval {
-            question: question.trim_end().trim_end_matches(':'),
-            approvers: conditions.split_once(" by ").map(|(_, approvers)| approvers),
+            question: shorten(conditions.message.trim().trim_end_matches(':')),
+            approvers: conditions.describe_approvers().as_deref().map(shorten),
         })
     }
 }
@@ -266,7 +272,7 @@ fn join_names(decisions: &[&ApprovalDecision<'_>]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     use super::*;
 
@@ -310,24 +316,26 @@ mod tests {
     }
 
     #[test]
-    fn the_question_and_the_approvers_are_parsed_from_the_status_message() {
+    fn the_question_and_the_approvers_are_read_from_the_custom_run() {
+        let read = |api_version: &str, kind: &str, fields: &Value| {
+            let task = json!({"apiVersion": api_version, "kind": kind, "spec": fields});
+            OpenApproval::from_custom_run(&json!({"spec": {"customSpec": task}}))
+        };
         let several =
-            json!({"approvers": ["ana", "role:operator"], "approvals": 2, "message": "Go"});
+            json!({"approvers": ["ana", "role:operator"], "approvals": 2, "message": "Go:"});
+        let long = "x".repeat(MAX_TEXT_BYTES);
         for (fields, question, approvers) in [
             (json!({}), "", None),
             (json!({"message": "Who waits for v2?"}), "Who waits for v2?", None),
+            (json!({"approvers": ["a; waits for b"]}), "", Some("a; waits for b")),
+            (json!({"message": format!("{long}y")}), &long, None),
             (several, "Go", Some("ana or any operator")),
         ] {
-            let answers = [decision("dan", 1, true), decision("ana", 2, true)];
-            let answers = if approvers.is_some() { &answers[..] } else { &[] };
-            let ApprovalState::Open { message, .. } = decide(&fields, answers, 9) else { panic!() };
-            let explanation = format!("executor tenon runs it: Waiting: {message}{ANSWER_HINT}ID");
-            assert_eq!(
-                OpenApproval::parse(&explanation),
-                Some(OpenApproval { question, approvers })
-            );
+            let found = read(TENON_API_VERSION, "Approval", &fields).unwrap();
+            assert_eq!((&*found.question, found.approvers.as_deref()), (question, approvers));
         }
-        assert_eq!(OpenApproval::parse("waits for an agent"), None);
+        assert_eq!(read(TENON_API_VERSION, "Wait", &json!({})), None);
+        assert_eq!(read("example.org/v1", "Approval", &json!({})), None);
     }
 
     #[test]

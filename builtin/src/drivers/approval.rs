@@ -6,7 +6,7 @@ use tenon_engine::Time;
 use tenon_executor::{Answer, Ended, Executor, Outcome, Task, Trouble};
 
 use super::{invalid_task, now, still_waiting, time_until};
-use crate::approval::{ANSWER_HINT, ApprovalConditions, ApprovalDecision, ApprovalState};
+use crate::approval::{ApprovalConditions, ApprovalDecision, ApprovalState};
 use crate::approval_log::format_decision;
 use crate::fields::TaskFields;
 
@@ -48,7 +48,9 @@ impl Executor for ApprovalExecutor {
         let answer = match approval.decide(&decisions, start, now()) {
             ApprovalState::Open { message, until: end } => {
                 let (run, name) = (&task.run_id, task.pipeline_task());
-                let message = format!("{message}{ANSWER_HINT}{run} --task {name} (or reject)");
+                let message = format!(
+                    "{message}. Answer with: tenon runs approve {run} --task {name} (or reject)"
+                );
                 still_waiting(message, end.map_or(CHECK_INTERVAL, time_until).min(CHECK_INTERVAL))
             }
             ApprovalState::Approved { by, at, message } => Ok(Answer::succeeded()

@@ -45,9 +45,17 @@ fn describe_wait_for_person(handle: &Handle, id: RunId) -> Result<Option<String>
         let is_held = object["spec"]["status"].as_str().is_some_and(|it| it.ends_with("Pending"));
         return Ok(is_held.then(|| "Pending release by a submitter in Tenon".to_owned()));
     }
-    let tasks = handle.explain_run(id)?.map(|it| it.tasks).unwrap_or_default();
-    Ok(tasks.iter().filter(|task| task.state == "running").find_map(|task| {
-        let approvers = OpenApproval::parse(&task.why)?.approvers.unwrap_or("a submitter");
+    let mut tasks = handle.explain_run(id)?.map(|it| it.tasks).unwrap_or_default();
+    // Only custom tasks run without an agent.
+    tasks.retain(|task| task.state == "running" && task.agent.is_empty());
+    if tasks.is_empty() {
+        return Ok(None);
+    }
+    let Some(found) = handle.run_objects_as_json(id, Some("CustomRun"))? else { return Ok(None) };
+    Ok(tasks.iter().find_map(|task| {
+        let object = found.objects.iter().find(|run| run["metadata"]["name"] == task.task_run)?;
+        let approvers = OpenApproval::from_custom_run(object)?.approvers;
+        let approvers = approvers.as_deref().unwrap_or("a submitter");
         Some(format!("Pending approval of {} by {approvers} in Tenon", task.task))
     }))
 }

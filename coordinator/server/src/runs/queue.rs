@@ -1,6 +1,8 @@
 //! Lists everything that is waiting in all runs: for an agent, for a quota, for the decision of a
 //! person, or for other runs.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::de::IntoDeserializer;
 use serde::de::value::StrDeserializer;
@@ -9,6 +11,7 @@ use serde_json::Value;
 use tenon_engine::plan::{Claimant, QUOTA_REASON_PREFIX, in_turns, turn};
 use tenon_engine::{RunId, Time};
 use tenon_fault::Result;
+use tenon_node::repositories::OpenApproval;
 use tenon_node::{Handle, blocking};
 use tenon_proto::control::v1::{ExplainRunResponse, Run, TaskExplanation};
 use tokio::time::Instant;
@@ -61,6 +64,9 @@ pub struct WaitingView {
     pub priority: Option<u32>,
     /// The reason for waiting, as a message for users.
     pub why: String,
+    /// The question and the approvers, if the task waits for an approval.
+    #[serde(skip)]
+    pub approval: OpenApproval,
 }
 
 impl Api {
@@ -108,16 +114,17 @@ fn collect_waiting(node: &Handle, caller: &Caller, until: Instant) -> Result<Que
             });
             continue;
         }
-        let approvals =
-            if tasks.iter().any(is_custom) { find_approvals(node, id)? } else { Vec::new() };
+        let mut approvals =
+            if tasks.iter().any(is_custom) { find_approvals(node, id)? } else { BTreeMap::new() };
         for task in tasks {
             let waits_for = match task.state.as_str() {
                 "unplaced" if task.wait_reason().starts_with(QUOTA_REASON_PREFIX) => "quota",
                 "unplaced" => "agent",
-                "running" if approvals.contains(&task.task_run) => "approval",
+                "running" if approvals.contains_key(&task.task_run) => "approval",
                 _ => continue,
             };
             let mut waiting = WaitingView {
+                approval: approvals.remove(&task.task_run).unwrap_or_default(),
                 task: task.task,
                 task_run: task.task_run,
                 waits_for: waits_for.to_owned(),
@@ -164,13 +171,16 @@ fn is_custom(task: &TaskExplanation) -> bool {
     task.state == "running" && task.agent.is_empty()
 }
 
-/// Returns the names of the CustomRuns of a run that wait for the approval of a person.
-pub fn find_approvals(node: &Handle, run: RunId) -> Result<Vec<String>> {
+/// Returns the CustomRuns of a run that wait for the approval of a person, by their names.
+pub fn find_approvals(node: &Handle, run: RunId) -> Result<BTreeMap<String, OpenApproval>> {
     let found = node.run_objects_as_json(run, Some("CustomRun"))?;
     let objects = found.map(|found| found.objects).unwrap_or_default();
     let asks = |object: &Value| {
         ["customRef", "customSpec"].iter().any(|key| object["spec"][key]["kind"] == "Approval")
     };
-    let names = objects.iter().filter(|object| asks(object));
-    Ok(names.filter_map(|it| it["metadata"]["name"].as_str().map(str::to_owned)).collect())
+    let entry = |object: &Value| {
+        let name = object["metadata"]["name"].as_str()?.to_owned();
+        Some((name, OpenApproval::from_custom_run(object).unwrap_or_default()))
+    };
+    Ok(objects.iter().filter(|object| asks(object)).filter_map(entry).collect())
 }

@@ -26,7 +26,8 @@ impl Api {
             })
             .await?;
         if !approvals.is_empty() {
-            activity.decisions.extend(self.read_task_decisions(run, approvals, &context).await?);
+            let names = approvals.into_keys().collect();
+            activity.decisions.extend(self.read_task_decisions(run, names, &context).await?);
         }
         Ok(activity)
     }

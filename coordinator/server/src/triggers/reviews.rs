@@ -9,7 +9,6 @@ use tenon_forge::{
 };
 use tenon_node::ObjectChange;
 use tenon_node::object_keys::delivery_key;
-use tenon_node::repositories::OpenApproval;
 use tenon_node::repositories::keys::{
     CONTRIBUTOR, HELD_REQUEST, contributor_key, held_request_key, history_key, repository_scope,
 };
@@ -275,14 +274,9 @@ fn pull_request_item(repository: &Repository, held: &HeldRequest) -> WaitingItem
 /// Converts an entry of the queue to an item of the list. Returns `None` if the entry does not wait
 /// for a person.
 fn run_item(entry: WaitingView) -> Option<WaitingItem> {
-    let approval = match &*entry.waits_for {
-        "approval" => OpenApproval::parse(&entry.why).unwrap_or_default(),
-        "release" => OpenApproval::default(),
-        _ => return None,
-    };
-    Some(WaitingItem {
-        title: approval.question.to_owned(),
-        approvers: approval.approvers.unwrap_or(ANY_SUBMITTER).to_owned(),
+    matches!(&*entry.waits_for, "approval" | "release").then(|| WaitingItem {
+        title: entry.approval.question,
+        approvers: entry.approval.approvers.unwrap_or_else(|| ANY_SUBMITTER.to_owned()),
         kind: entry.waits_for,
         namespace: entry.namespace,
         since: entry.since,
