@@ -458,6 +458,8 @@ fn a_pending_run_waits_to_be_released_and_says_so() {
     fleet.ask(&["runs", "release", &id]).expect(0);
     let log = fleet.ask(&["logs", &id, "--follow", "-o", "json"]).expect(0);
     assert_eq!(log.log(), ["ran"]);
+    let explained = fleet.ask(&["runs", "explain", &id]).expect(0).stdout;
+    assert!(!explained.contains("tenon runs release"), "{explained}");
     assert!(fleet.ask(&["runs", "release", &id]).expect(2).stderr.contains("has ended"));
 }
 

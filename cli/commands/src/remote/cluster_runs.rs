@@ -216,13 +216,18 @@ impl RunSource for ClusterRuns {
         let request = ExplainRunRequest { id: run.id.clone() };
         let now = self.ask(self.remote.client.explain_run(request))?;
         let (run, told) = (now.run.unwrap_or_default(), TaskHistory::load(self, run)?);
+        let needs_release = run.status == "pending"
+            && matches!(
+                told.queued_reason.as_deref(),
+                Some("PipelineRunPending" | "TaskRunPending")
+            );
         // The cluster explains tasks in progress. For a run that has ended, the events contain the
         // explanation.
         let (why, tasks) = match run.ended_at {
             Some(_) => (describe_end(&run), told.tasks()),
             None => (now.why, told.add_details(now.tasks)),
         };
-        Ok(RunExplanation { run, why, tasks })
+        Ok(RunExplanation { run, why, needs_release, tasks })
     }
 
     fn workspaces(&self, run: &Run) -> Result<Vec<Workspace>, Failure> {

@@ -6,6 +6,7 @@ use std::fmt;
 
 use serde::Serialize;
 use tenon_engine::event::{MatrixCell, Status};
+use tenon_engine::plan::QUOTA_REASON_PREFIX;
 use tenon_engine::{Event, Kind};
 use tenon_proto::control::v1::{LogLine, LogMarksRequest, Run, TaskExplanation};
 use tenon_reporter::filter::Filter;
@@ -26,7 +27,7 @@ const MAX_EXCERPTS: usize = 10;
 pub fn execute_explain(runs: &dyn RunSource, args: &RunsExplainArgs) -> Result<Exit, Failure> {
     let mut explained = runs.explain(&runs.find(&args.run)?)?;
     explained.add_excerpts(runs);
-    let RunExplanation { run, why, tasks } = &explained;
+    let RunExplanation { run, why, tasks, .. } = &explained;
     let value = serde_json::json!({"run": RunOutput::new(run), "why": why, "tasks": tasks});
     print_output(args.output, &value, || {
         format!("{}  {}  {}\n{explained}", run.id, run.name, run.status)
@@ -38,6 +39,8 @@ pub fn execute_explain(runs: &dyn RunSource, args: &RunsExplainArgs) -> Result<E
 pub struct RunExplanation {
     pub run: Run,
     pub why: String,
+    /// Whether the run waits until a user releases it. Other pending runs start automatically.
+    pub needs_release: bool,
     /// The tasks of the run. A task with a matrix has one entry for each of its rows.
     pub tasks: Vec<TaskState>,
 }
@@ -68,8 +71,7 @@ impl fmt::Display for RunExplanation {
         if !self.why.is_empty() {
             f.write_str(&terminal::indent_text(&self.why, 0))?;
         }
-        // Other pending runs start automatically when it is their turn.
-        if self.why.ends_with("waits to be released") {
+        if self.needs_release {
             writeln!(f, "tenon runs release {}", self.run.id)?;
         }
         if self.tasks.is_empty() {
@@ -137,12 +139,15 @@ impl RunExplanation {
 pub struct TaskHistory {
     tasks: Vec<TaskState>,
     by_name: BTreeMap<String, usize>,
+    /// The reason in the latest `run-queued` event.
+    pub queued_reason: Option<String>,
 }
 
 impl TaskHistory {
     /// Reads the existing events of a run, and returns the state of each task.
     pub fn load(runs: &dyn RunSource, run: &Run) -> Result<TaskHistory, Failure> {
-        let filter = Filter { kinds: TASK_EVENT_KINDS.to_vec(), ..Filter::default() };
+        let kinds = [&TASK_EVENT_KINDS[..], &[Kind::RunQueued]].concat();
+        let filter = Filter { kinds, ..Filter::default() };
         let mut history = TaskHistory::default();
         runs.events(&EventQuery { filter, ..EventQuery::of(run) })?.each(|stored| {
             // Events from a newer release may be unreadable, and are ignored.
@@ -152,6 +157,9 @@ impl TaskHistory {
     }
 
     fn add_event(&mut self, event: &Event) {
+        if event.kind == Kind::RunQueued {
+            return self.queued_reason.clone_from(&event.reason);
+        }
         let Some(task) = event.task.clone() else { return };
         let task_run = event.task_run.clone().unwrap_or_default();
         let key = if task_run.is_empty() { task.clone() } else { task_run.clone() };
@@ -181,13 +189,12 @@ impl TaskHistory {
         }
         let said = [event.reason.as_deref(), event.message.as_deref()];
         let said = said.into_iter().flatten().collect::<Vec<_>>().join(": ");
+        let reason = event.reason.as_deref().unwrap_or_default();
         let (state, why) = match event.kind {
-            Kind::TaskQueued
-                if event.reason.as_deref() == Some(tenon_engine::codes::CACHE_EQUAL_TASK) =>
-            {
+            Kind::TaskQueued if reason == tenon_engine::codes::CACHE_EQUAL_TASK => {
                 ("queued", event.message.clone().unwrap_or_default())
             }
-            Kind::TaskQueued if said.starts_with("quota/") => ("unplaced", said),
+            Kind::TaskQueued if reason.starts_with(QUOTA_REASON_PREFIX) => ("unplaced", said),
             Kind::TaskQueued => ("unplaced", format!("waits for an agent: {said}")),
             Kind::TaskRetry => ("queued", format!("failed and is retried: {said}")),
             Kind::TaskLost => ("unplaced", format!("is assigned to another agent: {said}")),

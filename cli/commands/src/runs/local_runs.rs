@@ -250,7 +250,7 @@ impl RunSource for LocalRuns {
             "interrupted" => "its process was killed".to_owned(),
             _ => describe_end(run),
         };
-        Ok(RunExplanation { run: run.clone(), why, tasks: told.tasks() })
+        Ok(RunExplanation { run: run.clone(), why, needs_release: false, tasks: told.tasks() })
     }
 
     fn report_changes(&self, run: &Run) -> Result<(), Failure> {
