@@ -82,7 +82,7 @@ impl From<PodRefusal> for Failure {
 impl From<BuildError> for Failure {
     fn from(error: BuildError) -> Failure {
         match error {
-            BuildError::Refused(refusal) => refusal.into(),
+            BuildError::Refused(refusal) | BuildError::MissingSecret(_, refusal) => refusal.into(),
             BuildError::Io(error) => error.into(),
         }
     }

@@ -15,6 +15,7 @@ use super::command::SecretsCommand;
 use super::{CredentialSources, config_error, explain_refusal, request_failure, unless_stopped};
 use crate::cancel::Cancel;
 use crate::failure::Failure;
+use crate::pod::BuildError;
 
 /// An attempt whose external secrets have been fetched or removed.
 pub struct ResolvedTask<'a> {
@@ -23,20 +24,19 @@ pub struct ResolvedTask<'a> {
     /// The fetched secret values.
     pub values: Vec<Vec<u8>>,
     /// The name of each Secret that was removed because it is not available, with the reason.
-    unavailable: Vec<(String, String)>,
+    unavailable: BTreeMap<String, String>,
 }
 
 impl ResolvedTask<'_> {
     /// Adds the cause to a failure that is about an unavailable external secret.
-    pub fn explain(&self, mut failure: Failure) -> Failure {
-        if let Failure::Refused { message, .. } = &mut failure {
-            let is_named = |(name, _): &&(String, String)| message.contains(&format!("{name:?}"));
-            if let Some((name, reason)) = self.unavailable.iter().find(is_named) {
-                *message =
-                    format!("the ExternalSecret for Secret {name:?} is unavailable: {reason}");
-            }
+    pub fn explain(&self, mut error: BuildError) -> Failure {
+        if let BuildError::MissingSecret(name, refusal) = &mut error
+            && let Some(reason) = self.unavailable.get(name)
+        {
+            refusal.message =
+                format!("the ExternalSecret for Secret {name:?} is unavailable: {reason}");
         }
-        failure
+        error.into()
     }
 }
 
@@ -49,8 +49,11 @@ pub async fn resolve<'a>(
     task: &'a TaskInvocation,
     cancel: &Cancel,
 ) -> Result<ResolvedTask<'a>, Failure> {
-    let mut resolved =
-        ResolvedTask { task: Cow::Borrowed(task), values: Vec::new(), unavailable: Vec::new() };
+    let mut resolved = ResolvedTask {
+        task: Cow::Borrowed(task),
+        values: Vec::new(),
+        unavailable: BTreeMap::new(),
+    };
     if !task.secrets_json.iter().any(|json| parse_placeholder(json).is_some()) {
         return Ok(resolved);
     }
@@ -61,7 +64,7 @@ pub async fn resolve<'a>(
         match (parse_placeholder(json), &reader) {
             (None, _) => secrets_json.push(json.clone()),
             (Some((secret, _)), Err(reason)) => {
-                resolved.unavailable.push((secret.metadata.name, reason.clone()));
+                resolved.unavailable.insert(secret.metadata.name, reason.clone());
             }
             (Some((mut secret, external)), Ok(reader)) => {
                 let values = reader.read_all(&secret.metadata.name, &external);

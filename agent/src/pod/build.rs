@@ -86,6 +86,9 @@ pub enum BuildError {
     /// The TaskRun is invalid, or requires something that is not allowed on this machine.
     #[error(transparent)]
     Refused(#[from] PodRefusal),
+    /// The TaskRun requires the Secret with this name, which does not exist.
+    #[error("{1}")]
+    MissingSecret(String, PodRefusal),
     /// A file operation on this machine has failed.
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -212,19 +215,20 @@ fn check_isolation(pod: &Pod, plan: &PodPlan, machine: &MachineContext) -> Resul
 
 /// Prefixes a kubelet-style error message with the name of the failed step or sidecar, using
 /// Tekton's wording.
-fn add_step_context(error: BuildError, kind: &str, name: &str, attempt: &AttemptId) -> BuildError {
-    let BuildError::Refused(refusal) = error else {
-        return error;
-    };
-    let PodRefusal { reason, message } = refusal;
-    let task_run = &attempt.task_run;
-    BuildError::Refused(PodRefusal {
-        reason,
-        message: format!(
-            "the {kind} {name:?} in TaskRun {task_run:?} failed to start. \
-             The pod errored with the message: \"{message}.\""
-        ),
-    })
+fn add_step_context(
+    mut error: BuildError,
+    kind: &str,
+    name: &str,
+    attempt: &AttemptId,
+) -> BuildError {
+    if let BuildError::Refused(refusal) | BuildError::MissingSecret(_, refusal) = &mut error {
+        refusal.message = format!(
+            "the {kind} {name:?} in TaskRun {:?} failed to start. \
+             The pod errored with the message: \"{}.\"",
+            attempt.task_run, refusal.message
+        );
+    }
+    error
 }
 
 /// Returns the contents of the Secrets in `imagePullSecrets`, with credentials for pulling images.

@@ -10,7 +10,8 @@ use tenon_tekton::pod::Pod;
 
 use super::container::container_name;
 use super::expand::expand;
-use super::{Env, Materials, PodRefusal, quantity};
+use super::materials::{ConfigMapValues, SecretValues};
+use super::{BuildError, Env, Materials, PodRefusal, quantity};
 use super::{MachineContext, RECORD_DIR, VisibleFiles};
 use crate::record::MASK_FILE;
 
@@ -24,7 +25,7 @@ pub fn environment(
     env: &[EnvVar],
     resources: &ResourceRequirements,
     budget: &Budget,
-) -> Result<Env, PodRefusal> {
+) -> Result<Env, BuildError> {
     let mut built = Env::default();
     // Variables with these names in the Task have priority, because they are set later.
     for (name, value) in materials.attempt.iter().flat_map(attempt_variables) {
@@ -55,12 +56,13 @@ pub fn environment(
                     return Err(refuse(format!(
                         "environment variable \"{}\": this kind of valueFrom is not supported here",
                         variable.name
-                    )));
+                    ))
+                    .into());
                 }
             }
         };
         if let Some(value) = value {
-            budget.charge_size(value.len())?;
+            budget.charge_size(value.len()).map_err(PodRefusal::from)?;
             built.set(&variable.name, value);
         }
     }
@@ -101,25 +103,17 @@ fn add_all(
     materials: &Materials,
     source: &EnvFromSource,
     budget: &Budget,
-) -> Result<(), PodRefusal> {
-    let (values, name, kind, optional) = if let Some(from) = &source.config_map_ref {
-        let values = materials.config_maps.get(&from.name).map(|map| &map.texts);
-        (values, &from.name, "configmap", from.optional)
+) -> Result<(), BuildError> {
+    let values = if let Some(from) = &source.config_map_ref {
+        find_config_map(materials, &from.name, from.optional)?.map(|map| &map.texts)
     } else if let Some(from) = &source.secret_ref {
-        let values = materials.secrets.get(&from.name).map(|s| &s.values);
-        (values, &from.name, "secret", from.optional)
+        find_secret(materials, &from.name, from.optional)?.map(|secret| &secret.values)
     } else {
-        return Ok(());
+        None
     };
-    let Some(values) = values else {
-        if optional == Some(true) {
-            return Ok(());
-        }
-        return Err(refuse(format!("{kind} \"{name}\" not found")));
-    };
-    for (key, value) in values {
+    for (key, value) in values.into_iter().flatten() {
         let variable = format!("{}{key}", source.prefix);
-        budget.charge_size(variable.len() + value.len())?;
+        budget.charge_size(variable.len() + value.len()).map_err(PodRefusal::from)?;
         // Like the kubelet, skip keys that are not valid names of variables.
         if !variable.is_empty() && !variable.contains('=') && !variable.contains('\0') {
             built.set(&variable, String::from_utf8_lossy(value).into_owned());
@@ -132,10 +126,10 @@ fn config_map_key(
     pod: &Pod,
     materials: &Materials,
     selector: &KeySelector,
-) -> Result<Option<String>, PodRefusal> {
+) -> Result<Option<String>, BuildError> {
     let optional = selector.optional == Some(true);
-    let Some(map) = materials.config_maps.get(&selector.name) else {
-        return absent(optional, || format!("configmap \"{}\" not found", selector.name));
+    let Some(map) = find_config_map(materials, &selector.name, selector.optional)? else {
+        return Ok(None);
     };
     match map.texts.get(&selector.key) {
         Some(value) => Ok(Some(String::from_utf8_lossy(value).into_owned())),
@@ -152,10 +146,10 @@ fn secret_key(
     pod: &Pod,
     materials: &Materials,
     selector: &KeySelector,
-) -> Result<Option<String>, PodRefusal> {
+) -> Result<Option<String>, BuildError> {
     let optional = selector.optional == Some(true);
-    let Some(secret) = materials.secrets.get(&selector.name) else {
-        return absent(optional, || format!("secret \"{}\" not found", selector.name));
+    let Some(secret) = find_secret(materials, &selector.name, selector.optional)? else {
+        return Ok(None);
     };
     match secret.values.get(&selector.key) {
         Some(value) => Ok(Some(String::from_utf8_lossy(value).into_owned())),
@@ -168,8 +162,35 @@ fn secret_key(
     }
 }
 
-fn absent(optional: bool, message: impl Fn() -> String) -> Result<Option<String>, PodRefusal> {
-    if optional { Ok(None) } else { Err(refuse(message())) }
+fn find_config_map<'m>(
+    materials: &'m Materials,
+    name: &str,
+    optional: Option<bool>,
+) -> Result<Option<&'m ConfigMapValues>, BuildError> {
+    match materials.config_maps.get(name) {
+        None if optional != Some(true) => {
+            Err(refuse(format!("configmap \"{name}\" not found")).into())
+        }
+        found => Ok(found),
+    }
+}
+
+fn find_secret<'m>(
+    materials: &'m Materials,
+    name: &str,
+    optional: Option<bool>,
+) -> Result<Option<&'m SecretValues>, BuildError> {
+    match materials.secrets.get(name) {
+        None if optional != Some(true) => {
+            let refusal = refuse(format!("secret \"{name}\" not found"));
+            Err(BuildError::MissingSecret(name.to_owned(), refusal))
+        }
+        found => Ok(found),
+    }
+}
+
+fn absent(optional: bool, message: impl Fn() -> String) -> Result<Option<String>, BuildError> {
+    if optional { Ok(None) } else { Err(refuse(message()).into()) }
 }
 
 /// Returns the value of a field of the Pod, such as `metadata.name`, as in the downward API of
@@ -291,7 +312,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::pod::{ConfigMapValues, SecretValues};
 
     fn materials() -> Materials {
         let attempt = AttemptId {
@@ -341,7 +361,10 @@ mod tests {
             &resources,
             &Budget::new(),
         )
-        .map_err(|refusal| refusal.message)
+        .map_err(|error| match error {
+            BuildError::Refused(refusal) | BuildError::MissingSecret(_, refusal) => refusal.message,
+            BuildError::Io(error) => panic!("{error}"),
+        })
     }
 
     #[test]

@@ -10,7 +10,7 @@ use tenon_tekton::pod::Pod;
 
 use super::build::BuildError;
 use super::env::{container_resource_field, pod_field};
-use super::volume_errors::{missing, path_error, safe_name};
+use super::volume_errors::{missing, missing_secret, path_error, safe_name};
 use super::{Materials, PodDir, PodRefusal};
 use crate::directories::make_dir;
 
@@ -50,10 +50,7 @@ pub(super) fn write_volume(
                 })?
             }
             None if source.optional == Some(true) => Vec::new(),
-            None => {
-                let message = format!("secret \"{}\" not found", source.secret_name);
-                return Err(missing(volume, &message));
-            }
+            None => return Err(missing_secret(volume, &source.secret_name)),
         };
         let source = dir.private_volume(name);
         write_files(&source, &files)?;
@@ -160,7 +157,7 @@ fn projected(
                 })
             }
             None if source.optional == Some(true) => Ok(Vec::new()),
-            None => Err(missing(volume, &format!("secret \"{}\" not found", source.name))),
+            None => Err(missing_secret(volume, &source.name)),
         };
     }
     if let Some(source) = &projection.config_map {

@@ -20,10 +20,19 @@ pub(super) fn safe_name(name: &str) -> Result<&str, BuildError> {
 }
 
 pub(super) fn missing(volume: &Volume, message: &str) -> BuildError {
-    BuildError::Refused(PodRefusal {
+    mount_refusal(volume, message).into()
+}
+
+pub(super) fn missing_secret(volume: &Volume, name: &str) -> BuildError {
+    let refusal = mount_refusal(volume, &format!("secret \"{name}\" not found"));
+    BuildError::MissingSecret(name.to_owned(), refusal)
+}
+
+fn mount_refusal(volume: &Volume, message: &str) -> PodRefusal {
+    PodRefusal {
         reason: "CreateContainerConfigError",
         message: format!("MountVolume.SetUp failed for volume \"{}\" : {message}", volume.name),
-    })
+    }
 }
 
 /// Converts an I/O error on a Task-specified path to a `BuildError`. An invalid path is reported as

@@ -254,7 +254,7 @@ async fn begin<C: Containers>(
     let sources = attempt.sink.credential_sources();
     let resolved = external_secrets::resolve(&sources, task, attempt.cancel).await?;
     let built = pod::build(&attempt.dir, &place, &resolved.task, &pod);
-    *plan = built.map_err(|error| resolved.explain(error.into()))?;
+    *plan = built.map_err(|error| resolved.explain(error))?;
     plan.artifacts.clone_from(&task.artifacts);
     if pod.breakpoints.is_some() {
         pod::breakpoints::save(&attempt.dir, &resolved.task)?;

@@ -226,6 +226,35 @@ fn a_local_run_needs_the_value_as_an_ordinary_secret() {
 }
 
 #[test]
+fn only_a_reference_to_an_unavailable_external_secret_is_blamed_on_it() {
+    let (tenon, external) = (Tenon::host(), external_secret("db"));
+    let run = |task: Value| {
+        let run = json!({
+            "apiVersion": "tekton.dev/v1", "kind": "TaskRun", "metadata": {"name": "r"},
+            "spec": {"taskSpec": task},
+        });
+        tenon.run(&format!("{external}\n---\n{run}\n"), &["-o", "json"]).expect(5).stdout
+    };
+    let step =
+        |env_from: Value| json!([{"image": "busybox", "script": "true", "envFrom": env_from}]);
+    let volume = json!({"name": "v", "secret": {"secretName": "database"}});
+    let secret = json!({"secretRef": {"name": "database"}});
+    for task in [
+        json!({"steps": step(json!([])), "volumes": [volume]}),
+        json!({"steps": step(json!([secret]))}),
+    ] {
+        let output = run(task);
+        assert!(output.contains("pass the values with --secret"), "{output}");
+    }
+
+    // The missing ConfigMap has the same name as the Secret, which is optional here.
+    let optional = json!({"secretRef": {"name": "database", "optional": true}});
+    let output =
+        run(json!({"steps": step(json!([optional, {"configMapRef": {"name": "database"}}]))}));
+    assert!(output.contains(r#"configmap \"database\" not found"#), "{output}");
+}
+
+#[test]
 fn a_step_masks_a_value_that_it_has_fetched_itself() {
     let run = r#"
 apiVersion: tekton.dev/v1
