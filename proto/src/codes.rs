@@ -9,6 +9,7 @@ pub const DENIED_METHOD: &str = "denied/method"; // The coordinator does not kno
 pub const INFRA_AGENT_RESTARTED: &str = "infra/agent-restarted"; // The agent was restarted and cannot continue the attempt.
 pub const INTERNAL_TRANSPORT: &str = "internal/transport"; // A gRPC call failed without a code of Tenon.
 pub const INVALID_REQUEST: &str = "invalid/request"; // A gRPC call was rejected as invalid without a code of Tenon.
+pub const NOT_FOUND_CHUNK: &str = "not-found/chunk"; // The chunk does not exist, or does not belong to the artifact.
 pub const NOT_FOUND_METHOD: &str = "not-found/method"; // A gRPC call failed with `NOT_FOUND` without a code of Tenon.
 pub const OVERLOADED_BLOBS_FULL: &str = "overloaded/blobs-full"; // The coordinators have no space for more chunks.
 pub const OVERLOADED_DISK_FULL: &str = "overloaded/disk-full"; // The disks of the coordinators are nearly full.

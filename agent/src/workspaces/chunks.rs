@@ -15,6 +15,7 @@ use tenon_proto::agent::v1::{ChunkIds, Chunks, PackedChunk};
 use tokio::runtime::Handle;
 use tonic::transport::Channel;
 
+use crate::codes;
 use crate::session::ServeOptions;
 
 /// The maximum number of chunk IDs in one request to a coordinator.
@@ -49,10 +50,12 @@ impl CoordinatorChunks {
         }
     }
 
-    /// Sends a request to one coordinator after another, until one of them responds.
+    /// Sends a request to one coordinator after another, until one of them responds. If a chunk
+    /// does not exist, the error names the chunk `wanted`.
     fn request<T>(
         &self,
         action: &'static str,
+        wanted: Option<ChunkId>,
         ask: &impl AsyncFn(&mut BlobsClient<Channel>) -> std::result::Result<T, tonic::Status>,
     ) -> Result<T> {
         let remote = |reason: String| Error::Remote { action: action.to_owned(), reason };
@@ -79,6 +82,9 @@ impl CoordinatorChunks {
                     && !refusal.code.starts_with("unavailable/")
                 {
                     // Neither another coordinator nor a retry would give another result.
+                    if let Some(id) = wanted.filter(|_| refusal.code == codes::NOT_FOUND_CHUNK) {
+                        return Err(Error::Missing { id });
+                    }
                     let said = format!("{} [{}]", refusal.message, refusal.code);
                     let path = PathBuf::from("the coordinators");
                     return Err(Error::Io { action, path, source: io::Error::other(said) });
@@ -117,8 +123,8 @@ impl ChunkStore for CoordinatorChunks {
         let mut missing = Vec::new();
         for ids in ids.chunks(MAX_IDS_PER_REQUEST) {
             let asked = to_wire(ids);
-            let answer = self
-                .request("check which chunks the coordinators have", &async |client| {
+            let answer =
+                self.request("check which chunks the coordinators have", None, &async |client| {
                     Ok(client.missing(asked.clone()).await?.into_inner())
                 })?;
             missing.extend(answer.ids.iter().filter_map(|id| ChunkId::from_bytes(id)));
@@ -141,7 +147,7 @@ impl ChunkStore for CoordinatorChunks {
                 packed: chunk.bytes.clone(),
             });
             let batch = Chunks { chunks: batch.collect() };
-            self.request("store chunks on the coordinators", &async |client| {
+            self.request("store chunks on the coordinators", None, &async |client| {
                 client.put(batch.clone()).await.map(|_| ())
             })?;
         }
@@ -152,19 +158,26 @@ impl ChunkStore for CoordinatorChunks {
         let mut chunks = Vec::with_capacity(ids.len());
         for ids in ids.chunks(CHUNKS_PER_DOWNLOAD) {
             let asked = to_wire(ids);
-            let answer = self.request("get chunks from the coordinators", &async |client| {
+            let action = "get chunks from the coordinators";
+            let answer = self.request(action, ids.first().copied(), &async |client| {
                 Ok(client.get(asked.clone()).await?.into_inner())
-            })?;
+            });
+            if matches!(answer, Err(Error::Missing { .. })) && ids.len() > 1 {
+                // Only requests for single chunks show which chunk is missing.
+                for id in ids {
+                    chunks.extend(self.get(&[*id])?);
+                }
+                continue;
+            }
             let packed = |chunk: PackedChunk| {
                 let id = ChunkId::from_bytes(&chunk.id)?;
                 Some(EncodedChunk { id, bytes: chunk.packed })
             };
             let before = chunks.len();
-            chunks.extend(answer.chunks.into_iter().filter_map(packed));
+            chunks.extend(answer?.chunks.into_iter().filter_map(packed));
             if !chunks[before..].iter().map(|chunk| chunk.id).eq(ids.iter().copied()) {
-                let action = "get chunks from the coordinators".to_owned();
                 let reason = "the response contains other chunks than requested".to_owned();
-                return Err(Error::Remote { action, reason });
+                return Err(Error::Remote { action: action.to_owned(), reason });
             }
         }
         Ok(chunks)
@@ -177,4 +190,63 @@ fn to_wire(ids: &[ChunkId]) -> ChunkIds {
 
 fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use tenon_proto::agent::v1::Kept;
+    use tenon_proto::agent::v1::blobs_server::{Blobs, BlobsServer};
+    use tenon_proto::control::v1::Error as ApiError;
+    use tenon_proto::status::to_status;
+    use tonic::transport::server::{Server, TcpIncoming};
+    use tonic::{Request, Response, Status};
+
+    use super::*;
+
+    const STORED: ChunkId = ChunkId([1; 32]);
+    const LOST: ChunkId = ChunkId([2; 32]);
+
+    type Reply<T> = std::result::Result<Response<T>, Status>;
+
+    /// A coordinator that has only the chunk [`STORED`].
+    struct Coordinator;
+
+    #[tonic::async_trait]
+    impl Blobs for Coordinator {
+        async fn missing(&self, _: Request<ChunkIds>) -> Reply<ChunkIds> {
+            Err(Status::unimplemented("only downloads"))
+        }
+
+        async fn put(&self, _: Request<Chunks>) -> Reply<Kept> {
+            Err(Status::unimplemented("only downloads"))
+        }
+
+        async fn get(&self, request: Request<ChunkIds>) -> Reply<Chunks> {
+            if request.into_inner() != to_wire(&[STORED]) {
+                let code = "not-found/chunk".to_owned();
+                return Err(to_status(&ApiError { code, ..ApiError::default() }));
+            }
+            let chunk = PackedChunk { id: STORED.0.to_vec().into(), ..PackedChunk::default() };
+            Ok(Response::new(Chunks { chunks: vec![chunk] }))
+        }
+    }
+
+    #[tokio::test]
+    async fn a_chunk_that_no_coordinator_has_is_reported_as_missing() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let servers = vec![format!("http://{}", listener.local_addr().unwrap())];
+        let server = Server::builder().add_service(BlobsServer::new(Coordinator));
+        tokio::spawn(server.serve_with_incoming(TcpIncoming::from(listener)));
+        let store = CoordinatorChunks::new(&ServeOptions { servers, ..ServeOptions::default() });
+
+        let download = tokio::task::spawn_blocking(move || {
+            assert_eq!(store.get(&[STORED]).unwrap().len(), 1);
+            for ids in [&[LOST][..], &[STORED, LOST]] {
+                let error = store.get(ids).unwrap_err();
+                assert_eq!(error.code(), "blobs/missing-chunk", "{error}");
+                assert!(matches!(error, Error::Missing { id: LOST }), "{error}");
+            }
+        });
+        download.await.unwrap();
+    }
 }

@@ -183,7 +183,6 @@ pub const NOT_FOUND_ARTIFACT: &str = "not-found/artifact"; // The artifact does 
 pub const NOT_FOUND_ATTEMPT: &str = "not-found/attempt"; // The attempt does not exist, or was not executed.
 pub const NOT_FOUND_BADGE: &str = "not-found/badge"; // The badge does not exist.
 pub const NOT_FOUND_BASELINE: &str = "not-found/baseline"; // There is no earlier successful run to compare with.
-pub const NOT_FOUND_CHUNK: &str = "not-found/chunk"; // The chunk does not exist, or does not belong to the artifact.
 pub const NOT_FOUND_CLAIM: &str = "not-found/claim"; // The claim does not exist.
 pub const NOT_FOUND_CONTRIBUTOR: &str = "not-found/contributor"; // The user is not an approved contributor.
 pub const NOT_FOUND_DELIVERY: &str = "not-found/delivery"; // The webhook delivery does not exist.
