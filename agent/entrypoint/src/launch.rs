@@ -18,7 +18,8 @@ pub const KILL_SIGNAL: i32 = libc::SIGUSR1;
 pub const OOM_SCORE_ADJUSTMENT: i16 = 1000;
 
 /// A part of the launcher's error message if the path of a [`Source::Confined`] cannot be used any
-/// more. A task has caused this error, not the machine.
+/// more. A task has caused this error, not the machine. Launchers of earlier releases, which an
+/// upgraded agent still uses for its running attempts, report the cause only with this text.
 pub const SOURCE_CHANGED: &str = "the path was removed or leads outside of its volume";
 
 /// The description of a container that the launcher creates without a container engine.

@@ -48,6 +48,15 @@ pub fn parse_time(flag: &str, text: Option<&str>) -> Result<String, Failure> {
     }
 }
 
+/// Returns the name in `NAME (token ID)`, or the ID if the token was revoked. The audit logs of all
+/// releases store the caller only in this format.
+fn parse_stored_caller(who: &str) -> &str {
+    match who.strip_prefix("unknown (token ") {
+        Some(id) => id.trim_end_matches(')'),
+        None => who.split(" (").next().unwrap_or_default(),
+    }
+}
+
 fn format_entries(entries: &[AuditEntry]) -> String {
     let rows: Vec<[String; 4]> = entries
         .iter()
@@ -55,11 +64,6 @@ fn format_entries(entries: &[AuditEntry]) -> String {
             // The JSON output also contains the milliseconds, the name of the service, and the ID
             // of the token.
             let time = entry.time.get(..19).unwrap_or(&entry.time).replace('T', " ");
-            let who = match entry.who.strip_prefix("unknown (token ") {
-                // For a revoked token, only its ID is known.
-                Some(id) => id.trim_end_matches(')'),
-                None => entry.who.split(" (").next().unwrap_or_default(),
-            };
             let what = entry.what.rsplit('/').next().unwrap_or_default();
             let how = match (entry.outcome.as_str(), entry.about.as_str()) {
                 ("ok", about) => about.to_owned(),
@@ -67,7 +71,7 @@ fn format_entries(entries: &[AuditEntry]) -> String {
                 (outcome, about) => format!("{outcome}: {about}"),
             };
             // Long names are cut so that the columns fit on one line.
-            let who = who.chars().take(16).collect();
+            let who = parse_stored_caller(&entry.who).chars().take(16).collect();
             let what = what.chars().take(20).collect();
             [time, who, what, how]
         })

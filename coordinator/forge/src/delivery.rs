@@ -132,7 +132,8 @@ pub struct StatusReport {
 }
 
 impl StatusReport {
-    /// Returns the description of the commit status for a run that has failed with `message`.
+    /// Returns the description of the commit status for a run that has failed with `message`. Only
+    /// the kubelet's wording in the stored message shows that a Secret was missing.
     pub fn describe_failure(&self, message: String) -> String {
         let lacks_secret = message.contains("secret ") && message.contains(" not found");
         if lacks_secret && !self.secret_help.is_empty() {

@@ -18,6 +18,8 @@ pub fn find_hints(objects: &[Object]) -> BTreeSet<String> {
     conditions.filter_map(|condition| find_hint(&condition.reason, &condition.message)).collect()
 }
 
+/// The messages are those of Tekton and the kubelet. A condition has no field for the image or the
+/// Secret.
 fn find_hint(reason: &str, message: &str) -> Option<String> {
     if reason == IMAGE_PULL_FAILED {
         let image = quoted_after(message, "failed to pull the image ").unwrap_or("IMAGE");
