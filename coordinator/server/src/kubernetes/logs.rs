@@ -25,6 +25,9 @@ use crate::access::now;
 use crate::events::event_buffer::{DecodedEvent, DecodedEvents};
 use crate::events::subscription::{StreamItem, Subscription};
 
+/// Maximum size, in bytes, of the output for `tailLines`. The kubelet has the same default limit.
+const MAX_TAIL_BYTES: usize = 10 << 20;
+
 /// The step or sidecar whose output a client has requested with `kubectl logs`.
 struct StepContainer {
     run: String,
@@ -157,29 +160,15 @@ impl ContainerLog {
 
     /// Returns the last `count` lines of the output so far.
     async fn read_tail(&mut self, count: usize) -> Result<Bytes> {
-        let mut lines: VecDeque<Vec<u8>> = VecDeque::new();
+        let mut tail = Tail { max_lines: count, ..Tail::default() };
         while !self.is_over {
-            let continues_line = self.continues_line;
             match self.subscription.next_available().await? {
-                StreamItem::Batch(batch) => {
-                    let mut is_continued = continues_line;
-                    self.read(&batch, &mut |part: Vec<u8>| {
-                        let ends = part.ends_with(b"\n");
-                        match lines.back_mut() {
-                            Some(line) if is_continued => line.extend(part),
-                            _ => lines.push_back(part),
-                        }
-                        is_continued = !ends;
-                        if lines.len() > count {
-                            lines.pop_front();
-                        }
-                    });
-                }
+                StreamItem::Batch(batch) => self.read(&batch, &mut |part| tail.push(&part)),
                 StreamItem::Idle(_) => break,
                 StreamItem::End => self.is_over = true,
             }
         }
-        Ok(lines.into_iter().flatten().collect::<Vec<u8>>().into())
+        Ok(Vec::from(tail.text).into())
     }
 
     /// Calls `take` with each line that the container has printed in the given events.
@@ -226,5 +215,49 @@ impl ContainerLog {
         piece.truncate(usize::try_from(self.remaining_bytes).unwrap_or(usize::MAX));
         self.remaining_bytes -= piece.len() as u64;
         piece
+    }
+}
+
+/// The end of a log: at most `max_lines` lines, and at most [`MAX_TAIL_BYTES`].
+#[derive(Default)]
+struct Tail {
+    max_lines: usize,
+    text: VecDeque<u8>,
+    line_breaks: usize,
+}
+
+impl Tail {
+    /// Appends a line or a part of a line.
+    fn push(&mut self, part: &[u8]) {
+        self.text.extend(part);
+        self.line_breaks += part.iter().fold(0, |count, byte| count + usize::from(*byte == b'\n'));
+        let incomplete_lines = usize::from(self.text.back() != Some(&b'\n'));
+        while self.line_breaks + incomplete_lines > self.max_lines
+            || self.text.len() > MAX_TAIL_BYTES
+        {
+            let Some(byte) = self.text.pop_front() else { return };
+            self.line_breaks -= usize::from(byte == b'\n');
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn tail(max_lines: usize, parts: &[&str]) -> String {
+        let mut tail = Tail { max_lines, ..Tail::default() };
+        for part in parts {
+            tail.push(part.as_bytes());
+        }
+        String::from_utf8(tail.text.into()).unwrap()
+    }
+
+    #[test]
+    fn a_tail_is_limited_by_lines_and_by_bytes() {
+        let parts = ["one\n", "tw", "o\n", "three"];
+        assert_eq!([0, 1, 2].map(|lines| tail(lines, &parts)), ["", "three", "two\nthree"]);
+        let long = tail(1, &[&"x".repeat(MAX_TAIL_BYTES), "end\n"]);
+        assert!(long.len() == MAX_TAIL_BYTES && long.ends_with("xend\n"));
     }
 }
