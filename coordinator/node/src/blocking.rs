@@ -7,7 +7,7 @@ use std::any::Any;
 use std::sync::Arc;
 
 use tenon_fault::{Fault, Result};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::task::futures::TaskLocalFuture;
 
 use crate::ClientBudget;
@@ -22,18 +22,26 @@ pub struct Admission(Source);
 
 #[derive(Clone)]
 enum Source {
-    /// Each piece of work waits for a thread of this client.
-    Client(Arc<ClientBudget>),
+    /// Each piece of work waits for a thread of this client. A handler also needs a turn.
+    Client(Arc<ClientBudget>, Option<Arc<Turn>>),
     /// The future already has its permits.
     Permits(Permits),
 }
 
+/// The permit that a handler takes before its first piece of work, and keeps until it returns. It
+/// limits the handlers that hold results in memory while they wait for their next piece of work.
+type Turn = Mutex<Option<OwnedSemaphorePermit>>;
 type Permits = Vec<Arc<OwnedSemaphorePermit>>;
 
 impl Admission {
-    /// Creates the admission for the requests of a client.
-    pub fn new(client: Arc<ClientBudget>) -> Admission {
-        Admission(Source::Client(client))
+    /// Creates the admission for the handler of one request.
+    pub fn for_handler(client: Arc<ClientBudget>) -> Admission {
+        Admission(Source::Client(client, Some(Arc::default())))
+    }
+
+    /// Creates the admission for a response that is produced while it is sent.
+    pub fn for_stream(client: Arc<ClientBudget>) -> Admission {
+        Admission(Source::Client(client, None))
     }
 
     /// Applies this admission to all blocking work of `future`.
@@ -50,10 +58,26 @@ impl Admission {
 /// Waits until the current future may use a thread. Work that no client has requested never waits.
 async fn acquire_permits() -> Result<Permits> {
     Ok(match ADMISSION.try_with(|admission| admission.0.clone()) {
-        Ok(Source::Client(client)) => vec![Arc::new(client.acquire_thread().await?)],
+        Ok(Source::Client(client, turn)) => {
+            if let Some(turn) = turn {
+                let mut turn = turn.lock().await;
+                if turn.is_none() {
+                    *turn = Some(client.acquire_turn().await?);
+                }
+            }
+            vec![Arc::new(client.acquire_thread().await?)]
+        }
         Ok(Source::Permits(permits)) => permits,
         Err(_) => Vec::new(),
     })
+}
+
+/// Lets the client's other requests proceed while the current one waits for a long time. The caller
+/// must not hold much memory. Its next piece of blocking work waits for a new turn.
+pub async fn end_turn() {
+    if let Ok(Source::Client(_, Some(turn))) = ADMISSION.try_with(|admission| admission.0.clone()) {
+        turn.lock().await.take();
+    }
 }
 
 /// Runs `work` with a permit of a pool that all clients share.

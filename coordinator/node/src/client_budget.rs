@@ -6,9 +6,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tenon_fault::{Fault, Result, codes};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
+/// The number of handlers that can be in the middle of their work, for each thread of a client.
+const TURNS_PER_THREAD: usize = 8;
+
 /// The resources of one client. If the client uses them up, only its own requests wait or fail.
 pub struct ClientBudget {
     threads: Arc<Semaphore>,
+    turns: Arc<Semaphore>,
     /// The limit for requests in progress, and the separate limit for unsent responses.
     max_bytes: usize,
     request_bytes: AtomicUsize,
@@ -33,6 +37,7 @@ impl ClientBudget {
     pub fn new(threads: usize, max_bytes: usize) -> Arc<ClientBudget> {
         Arc::new(ClientBudget {
             threads: Arc::new(Semaphore::new(threads)),
+            turns: Arc::new(Semaphore::new(threads * TURNS_PER_THREAD)),
             max_bytes,
             request_bytes: AtomicUsize::new(0),
             unsent_bytes: AtomicUsize::new(0),
@@ -59,6 +64,11 @@ impl ClientBudget {
     pub fn charge_response(self: &Arc<Self>, bytes: usize) -> ResponseCharge {
         self.unsent_bytes.fetch_add(bytes, Ordering::SeqCst);
         ResponseCharge { budget: self.clone(), bytes }
+    }
+
+    /// Waits until another handler may begin its work.
+    pub(crate) async fn acquire_turn(&self) -> Result<OwnedSemaphorePermit> {
+        self.turns.clone().acquire_owned().await.map_err(Fault::internal)
     }
 
     /// Waits for a free thread, and until the client has read enough of its responses.
@@ -132,20 +142,20 @@ mod tests {
     use futures_util::FutureExt as _;
 
     use super::*;
-    use crate::{Admission, blocking, with_permit};
+    use crate::{Admission, blocking, end_turn, with_permit};
 
     #[tokio::test]
     async fn abandoned_work_keeps_its_permits_until_it_has_ended() {
         let (client, pool) = (ClientBudget::new(1, 100), Arc::new(Semaphore::new(1)));
         let (finish, finished) = mpsc::channel::<()>();
         let work = with_permit(&pool, blocking(move || Ok(finished.recv())));
-        assert!(Admission::new(client.clone()).scope(work).now_or_never().is_none());
+        assert!(Admission::for_handler(client.clone()).scope(work).now_or_never().is_none());
 
         assert!(client.acquire_thread().now_or_never().is_none());
         assert!(!client.is_unused() && pool.available_permits() == 0);
         drop(finish);
         let next = with_permit(&pool, blocking(|| Ok(7)));
-        assert_eq!(Admission::new(client.clone()).scope(next).await.unwrap(), 7);
+        assert_eq!(Admission::for_handler(client.clone()).scope(next).await.unwrap(), 7);
     }
 
     #[tokio::test]
@@ -153,9 +163,27 @@ mod tests {
         let (client, pool) = (ClientBudget::new(1, 100), Arc::new(Semaphore::new(1)));
         let _busy = client.acquire_thread().await.unwrap();
         let work = with_permit(&pool, blocking(|| Ok(())));
-        let mut waiting = Box::pin(Admission::new(client.clone()).scope(work));
+        let mut waiting = Box::pin(Admission::for_handler(client.clone()).scope(work));
         assert!((&mut waiting).now_or_never().is_none());
         assert_eq!(pool.available_permits(), 1);
+    }
+
+    #[tokio::test]
+    async fn a_handler_keeps_its_turn_between_two_pieces_of_work() {
+        let client = ClientBudget::new(1, 100);
+        let used_turns = || TURNS_PER_THREAD - client.turns.available_permits();
+        let handler = async {
+            assert_eq!(used_turns(), 0);
+            for _ in 0..2 {
+                blocking(|| Ok(())).await.unwrap();
+                assert_eq!(used_turns(), 1);
+            }
+            end_turn().await;
+            assert_eq!(used_turns(), 0);
+            blocking(|| Ok(())).await.unwrap();
+        };
+        Admission::for_handler(client.clone()).scope(handler).await;
+        assert_eq!(used_turns(), 0);
     }
 
     #[test]

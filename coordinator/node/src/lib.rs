@@ -30,6 +30,7 @@ mod full_disks;
 mod handle;
 mod id_tokens;
 pub mod identity;
+pub mod json_size;
 mod log_export;
 mod log_recovery;
 mod machine_metrics;
@@ -66,7 +67,7 @@ mod verification_policies;
 mod workspaces;
 
 pub use blobs::{ClusterChunks, Holder};
-pub use blocking::{Admission, blocking, with_permit};
+pub use blocking::{Admission, blocking, end_turn, with_permit};
 pub use client_budget::{ClientBudget, RequestCharge, ResponseCharge};
 pub use cluster_change::ClusterChange;
 pub use cluster_status::Readiness;

@@ -7,12 +7,10 @@ use tenon_fault::{Fault, Result, codes};
 
 use crate::object_keys::DELIVERY;
 use crate::objects::ENCRYPTED_KINDS;
-use crate::{Handle, ObjectChange, blocking};
+use crate::{Handle, ObjectChange, blocking, json_size};
 
 /// The estimated memory, in bytes, of an object without its content.
 const OBJECT_BYTES: usize = 1 << 10;
-/// The estimated memory, in bytes, of a value in an object, without its text.
-const VALUE_BYTES: usize = 128;
 
 impl Handle {
     /// Returns `change`, unless it would grow the objects of its kind and namespace beyond `limit`
@@ -58,6 +56,5 @@ impl Handle {
 
 /// Estimates the memory of an object from its stored JSON. Encrypted values cannot be counted.
 fn object_size(stored: &[u8], is_encrypted: bool) -> usize {
-    let values = if is_encrypted { 0 } else { stored.split(|byte| *byte == b',').count() };
-    OBJECT_BYTES + stored.len() + values * VALUE_BYTES
+    OBJECT_BYTES + if is_encrypted { stored.len() } else { json_size::estimate(stored) }
 }

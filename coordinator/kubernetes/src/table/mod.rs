@@ -109,7 +109,13 @@ fn column_definitions(kind: &ResourceKind) -> Value {
     kind.columns.iter().map(definition).collect()
 }
 
-fn create_row(kind: &ResourceKind, object: &Value, style: TableFormat, now: Timestamp) -> Value {
+/// Creates the row of a table for one object.
+pub fn create_row(
+    kind: &ResourceKind,
+    object: &Value,
+    style: TableFormat,
+    now: Timestamp,
+) -> Value {
     let cells: Vec<Value> = kind.columns.iter().map(|column| (column.cell)(object, now)).collect();
     let object = match style.include {
         IncludedObject::None => return json!({"cells": cells}),

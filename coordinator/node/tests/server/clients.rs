@@ -50,6 +50,9 @@ async fn a_short_request_with_many_list_items_is_refused_before_it_is_decoded() 
     let body = json!({"files": vec![json!({}); 10_000]}).to_string();
     assert_eq!(server.post("/v1/runs", &body).await.fault(), (413, "too-large/body".to_owned()));
 
+    let nested = format!("{}0{}", r#"{"":"#.repeat(2000), "}".repeat(2000));
+    assert_eq!(server.post("/v1/runs", &nested).await.fault().1, "too-large/body");
+
     let client = Client::new(&[&server.node.url], Options::default()).unwrap();
     let files = vec![ManifestFile::default(); 10_000];
     let refused = client.submit(SubmitRequest { files, ..SubmitRequest::default() }).await;
@@ -63,5 +66,26 @@ async fn the_filters_of_an_event_stream_are_limited() {
     let tasks = vec!["task=t"; 1001].join("&");
     let response = server.get(&format!("/v1/events?{tasks}")).await;
     assert_eq!(response.fault(), (400, "invalid/field".to_owned()));
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_web_socket_stays_charged_and_ends_with_a_large_message() {
+    // The budget is enough for one request.
+    let server = Server::start(Limits { client_bytes: 20 << 10, ..Limits::default() }).await;
+    let request = "GET /apis/tekton.dev/v1/tasks?watch=true HTTP/1.1\r\nhost: localhost\r\n\
+        connection: upgrade\r\nupgrade: websocket\r\nsec-websocket-version: 13\r\n\
+        sec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n";
+    let mut stream = TcpStream::connect(server.address).await.unwrap();
+    stream.write_all(request.as_bytes()).await.unwrap();
+    let mut status = [0; 12];
+    stream.read_exact(&mut status).await.unwrap();
+    assert_eq!(&status, b"HTTP/1.1 101");
+    assert_eq!(server.get("/v1/runs").await.fault(), (429, "overloaded/client".to_owned()));
+
+    // The header of a masked binary frame of 65,535 bytes.
+    stream.write_all(&[0x82, 0xfe, 0xff, 0xff, 0, 0, 0, 0]).await.unwrap();
+    let is_free = async || (server.get("/v1/runs").await.status == 200).then_some(());
+    wait_until("the end of the watch", is_free).await;
     server.stop().await;
 }

@@ -458,3 +458,26 @@ async fn a_full_namespace_only_accepts_changes_that_do_not_grow_it() {
     assert_eq!(server.post(MAPS, &map("c", &value)).await.status, 201);
     server.stop().await;
 }
+
+#[tokio::test]
+async fn long_lists_and_watches_are_read_in_parts_without_gaps() {
+    let server = Server::start(Limits::default()).await;
+    // Each run fills a part, because its status repeats the description.
+    for name in ["a", "b", "c"] {
+        let mut large = pipeline_run(name, &["t"]);
+        large["spec"]["pipelineSpec"]["description"] = "x".repeat(2200 << 10).into();
+        server.add_cancelled_run("default", &large).await;
+    }
+    let name = |object: &Value| object["metadata"]["name"].as_str().unwrap().to_owned();
+    let names =
+        |list: &Value| list["items"].as_array().unwrap().iter().map(name).collect::<String>();
+    assert_eq!(names(&server.get(RUNS).await.json()), "cba");
+    let first = server.get(&format!("{RUNS}?limit=2")).await.json();
+    let next = first["metadata"]["continue"].as_str().unwrap();
+    let second = server.get(&format!("{RUNS}?limit=2&continue={next}")).await.json();
+    assert_eq!([names(&first), names(&second)], ["cb", "a"]);
+
+    let events = watch(&server, &format!("{RUNS}?watch=1&timeoutSeconds=1")).await;
+    assert_eq!(events.iter().map(|event| name(&event["object"])).collect::<String>(), "cba");
+    server.stop().await;
+}

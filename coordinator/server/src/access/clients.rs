@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use axum::body::{Body, HttpBody};
@@ -38,10 +38,28 @@ pub struct Clients {
     budgets: Mutex<HashMap<Client, Arc<ClientBudget>>>,
 }
 
-/// The charge for a request, and the reason why its body was refused.
-struct Account {
-    charge: RequestCharge,
-    refusal: Option<Fault>,
+/// The memory that one request has been charged. The charge ends when all clones are dropped.
+///
+/// Handlers find it in the extensions of a user's request. They only need it for work that
+/// continues outside of the response.
+#[derive(Clone)]
+pub struct Account {
+    budget: Arc<ClientBudget>,
+    /// The memory of the request without its body, in bytes.
+    head_bytes: usize,
+    charge: Arc<Mutex<RequestCharge>>,
+}
+
+impl Account {
+    /// Raises the charge for the data of this request to `bytes`, unless it is already higher.
+    pub fn reserve(&self, bytes: usize) -> Result<()> {
+        lock(&self.charge).grow_to(self.head_bytes + bytes)
+    }
+
+    /// Returns the admission for work that continues after the handler has returned.
+    pub fn admission(&self) -> Admission {
+        Admission::for_stream(self.budget.clone())
+    }
 }
 
 impl Clients {
@@ -68,36 +86,40 @@ impl Clients {
         next: Next,
     ) -> Result<Response> {
         let budget = self.budget(Client::User(user));
-        let (parts, body) = request.into_parts();
-        let head = head_bytes(&parts);
-        let account = Arc::new(Mutex::new(Account { charge: budget.admit(head)?, refusal: None }));
-        let body = charge_body(body, BodyMeter::new(grpc_method), head, account.clone());
+        let (mut parts, body) = request.into_parts();
+        let head_bytes = head_bytes(&parts);
+        let charge = Arc::new(Mutex::new(budget.admit(head_bytes)?));
+        let account = Account { budget: budget.clone(), head_bytes, charge };
+        parts.extensions.insert(account.clone());
+        let refusal = Arc::new(OnceLock::new());
+        let body = charge_body(body, BodyMeter::new(grpc_method), account.clone(), refusal.clone());
         let handled = next.run(Request::from_parts(parts, body));
-        let response = Admission::new(budget.clone()).scope(handled).await;
-        let refusal = lock(&account).refusal.take();
-        if let Some(fault) = refusal {
-            return Err(fault);
+        let response = Admission::for_handler(budget).scope(handled).await;
+        // The handler only knows that the body was incomplete.
+        if let Some(fault) = refusal.get() {
+            return Err(fault.clone());
         }
-        Ok(response.map(|body| Body::new(ChargedBody::new(body, budget, account))))
+        Ok(response.map(|body| Body::new(ChargedBody::new(body, account))))
     }
 }
 
-/// Charges each piece of a request body before the handler sees it.
+/// Charges each piece of a request body before the handler sees it. If the budget is too small, the
+/// body fails, and `refusal` gets the reason.
 fn charge_body(
     body: Body,
     mut meter: BodyMeter,
-    head: usize,
-    account: Arc<Mutex<Account>>,
+    account: Account,
+    refusal: Arc<OnceLock<Fault>>,
 ) -> Body {
     if body.is_end_stream() {
         return body;
     }
     Body::from_stream(body.into_data_stream().map(move |piece| -> Result<Bytes, axum::Error> {
         let piece = piece?;
-        let bytes = head + meter.add(&piece);
-        let mut account = lock(&account);
-        account.refusal = account.refusal.take().or_else(|| account.charge.grow_to(bytes).err());
-        account.refusal.clone().map_or(Ok(piece), |fault| Err(axum::Error::new(fault)))
+        if let Err(fault) = account.reserve(meter.add(&piece)) {
+            refusal.get_or_init(|| fault);
+        }
+        refusal.get().map_or(Ok(piece), |fault| Err(axum::Error::new(fault.clone())))
     }))
 }
 
@@ -112,9 +134,8 @@ struct ChargedBody {
     body: Body,
     /// The first frame, if it was ready at once and the connection has not asked for it yet.
     first: NextFrame,
-    budget: Arc<ClientBudget>,
     /// A stream keeps parts of its request, so the request is charged until the response ends.
-    _account: Arc<Mutex<Account>>,
+    account: Account,
 }
 
 /// Data that stays charged until its last reference is dropped.
@@ -131,8 +152,8 @@ impl AsRef<[u8]> for ChargedData {
 
 impl ChargedBody {
     /// Charges the first frame at once, because HTTP/2 may not ask for it before the client reads.
-    fn new(body: Body, budget: Arc<ClientBudget>, account: Arc<Mutex<Account>>) -> ChargedBody {
-        let mut charged = ChargedBody { body, first: Poll::Pending, budget, _account: account };
+    fn new(body: Body, account: Account) -> ChargedBody {
+        let mut charged = ChargedBody { body, first: Poll::Pending, account };
         if !charged.body.is_end_stream() {
             charged.first = charged.poll_and_charge(&mut Context::from_waker(Waker::noop()));
         }
@@ -141,9 +162,9 @@ impl ChargedBody {
 
     fn poll_and_charge(&mut self, context: &mut Context<'_>) -> NextFrame {
         let poll = || Pin::new(&mut self.body).poll_frame(context);
-        Admission::new(self.budget.clone()).sync_scope(poll).map_ok(|frame| {
+        self.account.admission().sync_scope(poll).map_ok(|frame| {
             frame.map_data(|data| {
-                let charge = self.budget.charge_response(data.len());
+                let charge = self.account.budget.charge_response(data.len());
                 Bytes::from_owner(ChargedData { data, _charge: charge })
             })
         })

@@ -38,7 +38,7 @@ use tenon_trust::{Millis, Token, TokenKind, Trust};
 
 pub use anonymous::AnonymousRequests;
 pub use caller::{Caller, CallerIdentity};
-pub use clients::Clients;
+pub use clients::{Account, Clients};
 pub use failed_logins::{FailedLogins, network_of};
 pub use listen::ConnectionInfo;
 pub use methods::{Method, MethodAccess, NamespaceAccess, method, methods};
@@ -194,7 +194,9 @@ impl Authorization {
     ) -> Result<Response, Fault> {
         request.extensions_mut().insert(caller.clone());
         let anonymous = || {
-            Admission::new(self.clients.budget(Client::Anonymous(open_method.map(str::to_owned))))
+            Admission::for_handler(
+                self.clients.budget(Client::Anonymous(open_method.map(str::to_owned))),
+            )
         };
         if let Some(method) = open_method {
             return anonymous().scope(self.anonymous.serve(method, request, next)).await;

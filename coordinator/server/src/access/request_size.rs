@@ -12,11 +12,10 @@ use prost::Message;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use prost_types::FileDescriptorSet;
 use prost_types::field_descriptor_proto::Type;
+use tenon_node::json_size::{self, VALUE_BYTES};
 
 /// The estimated memory, in bytes, of a request without its headers and its body.
 const REQUEST_OVERHEAD_BYTES: usize = 16 << 10;
-/// The estimated memory, in bytes, of a decoded value without its text.
-const VALUE_BYTES: usize = 128;
 /// The length of the prefix of a gRPC message: one byte of flags, and four for the length.
 const GRPC_PREFIX_BYTES: usize = 5;
 /// The nesting depth at which prost refuses a message.
@@ -31,7 +30,7 @@ pub fn head_bytes(parts: &Parts) -> usize {
 
 /// Estimates the memory of a request body while it arrives.
 pub enum BodyMeter {
-    /// JSON or YAML, in which a comma or a line break separates the values.
+    /// JSON or YAML.
     Text { bytes: usize },
     /// gRPC messages of the type `message`, which a handler decodes one at a time.
     Grpc { message: &'static str, incomplete: BytesMut },
@@ -50,8 +49,7 @@ impl BodyMeter {
     pub fn add(&mut self, piece: &[u8]) -> usize {
         match self {
             BodyMeter::Text { bytes } => {
-                let values = piece.iter().filter(|byte| matches!(byte, b',' | b'\n')).count();
-                *bytes += piece.len() + values * VALUE_BYTES;
+                *bytes += json_size::estimate(piece);
                 *bytes
             }
             BodyMeter::Grpc { message, incomplete } => {

@@ -7,6 +7,7 @@
 mod cache;
 mod claims;
 mod errors;
+mod list;
 mod logs;
 mod namespaces;
 mod permissions;
@@ -229,7 +230,7 @@ impl KubernetesCall {
                     ObjectSelection::new(&at, options, &self.parameters, &self.context.caller)?;
                 match verb {
                     "watch" => watch::handle_watch(self, wanted, format).await,
-                    _ => self.list(wanted, format).await,
+                    _ => list::handle_list(self, wanted, format).await,
                 }
             }
             _ => {
@@ -239,37 +240,6 @@ impl KubernetesCall {
                 write::handle_write(&self, at, verb, &body).await
             }
         }
-    }
-
-    async fn list(
-        self,
-        wanted: ObjectSelection,
-        format: accept::ResponseFormat,
-    ) -> Result<Response> {
-        self.refresh().await?;
-        let parameter = |name: &str| {
-            let found = self.parameters.iter().find(|(known, _)| known == name);
-            found.map_or("", |(_, value)| value.as_str())
-        };
-        // A limit of 0 means that there is no limit.
-        let limit = parameter("limit").parse::<usize>().ok().filter(|limit| *limit > 0);
-        let after = parameter("continue").to_owned();
-        let (node, cache, kind) =
-            (self.state.api.node.clone(), self.state.cache.clone(), wanted.kind);
-        let listed = blocking(move || {
-            let page = read::read_page(&node, &cache, &wanted, limit, &after);
-            Ok(page.and_then(|page| {
-                let requested = wanted.options.resource_version;
-                if let Some(requested) = requested.filter(|requested| {
-                    *requested > page.version
-                        || wanted.options.is_exact && *requested != page.version
-                }) {
-                    return Err(Status::expired(requested, page.version).into());
-                }
-                Ok(responses::list_response(kind, &page, format))
-            }))
-        });
-        self.state.api.before_deadline(&self.context, listed).await?
     }
 
     /// Returns a Kubernetes object in its storage API version. Call [`KubernetesCall::refresh`]

@@ -23,6 +23,8 @@ use crate::runs::old_page_tokens;
 
 /// Number of runs that are read from the history at once.
 const RUNS_PER_BATCH: usize = 256;
+/// The size of its objects, in bytes, at which a page of runs ends.
+const PAGE_BYTES: usize = 4 << 20;
 /// How long a run's Events remain in lists after the run ends, in milliseconds. Kubernetes deletes
 /// Events after one hour by default.
 const EVENT_RETENTION_MS: i64 = 3_600_000;
@@ -120,7 +122,7 @@ fn parse_page_token(token: &str) -> Result<(u64, RunId)> {
 }
 
 /// Returns one page of a list of Kubernetes objects. A page can exceed `limit`, because a run's
-/// objects are never split across pages.
+/// objects are never split across pages. A page of large objects ends before `limit`.
 ///
 /// Blocks the thread. The caller must update the watch cache first.
 pub fn read_page(
@@ -183,7 +185,7 @@ pub fn read_page(
         return Ok(ListPage { items, version, next: String::new(), end });
     }
     let limit = limit.unwrap_or(usize::MAX);
-    let mut taken = None;
+    let (mut taken, mut bytes) = (None, 0);
     loop {
         let mut runs = Vec::new();
         let mut last = None;
@@ -200,10 +202,12 @@ pub fn read_page(
         })?;
         let is_end = runs.len() < RUNS_PER_BATCH;
         for run in runs {
-            if let Some(taken) = taken.filter(|_| items.len() >= limit) {
+            if let Some(taken) = taken.filter(|_| items.len() >= limit || bytes >= PAGE_BYTES) {
                 return Ok(ListPage { items, version, next: encode_page_token(index, taken), end });
             }
+            let known = items.len();
             list.add_run_objects(run, &mut items)?;
+            bytes += items[known..].iter().map(|object| object.size).sum::<usize>();
             taken = Some(run);
         }
         match last {

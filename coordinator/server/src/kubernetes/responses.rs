@@ -1,14 +1,13 @@
-//! Creates HTTP responses with Kubernetes objects and lists, in the format that the client has
-//! requested.
+//! Creates HTTP responses with Kubernetes objects, in the format that the client has requested.
 
 use axum::body::Body;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use serde_json::{Value, json};
+use serde_json::Value;
 use tenon_kubernetes::accept::ResponseFormat;
 use tenon_kubernetes::{ResourceKind, table, write};
 
-use super::read::{ListPage, to_api_version};
+use super::read::to_api_version;
 use crate::access::now;
 
 /// Returns the current time. Tables of objects need it to show the age of each object.
@@ -55,65 +54,4 @@ pub fn add_warnings(mut response: Response, warnings: &[String]) -> Response {
         }
     }
     response
-}
-
-/// Creates an HTTP response with one page of a list of Kubernetes objects.
-pub fn list_response(
-    kind: &'static ResourceKind,
-    page: &ListPage,
-    format: ResponseFormat,
-) -> Response {
-    let mut metadata = json!({"resourceVersion": page.version.to_string()});
-    if !page.next.is_empty() {
-        metadata["continue"] = page.next.as_str().into();
-    }
-    let is_stored = std::ptr::eq(kind, kind.stored_version());
-    let others: Vec<Value> = match is_stored {
-        true => Vec::new(),
-        false => page.items.iter().map(|shown| to_api_version(kind, &shown.value)).collect(),
-    };
-    let own =
-        page.items.iter().map(|shown| &shown.value).take(if is_stored { usize::MAX } else { 0 });
-    let items = own.chain(&others);
-    let body = match format {
-        ResponseFormat::Table(style) => {
-            let version = page.version.to_string();
-            let mut table = table::table(kind, items, &version, style, current_time());
-            table["metadata"] = metadata;
-            table.to_string().into_bytes()
-        }
-        ResponseFormat::Json => {
-            let (api, name) = (kind.api_version(), format!("{}List", kind.kind));
-            serialize_list(&name, &api, &metadata, items)
-        }
-        ResponseFormat::Metadata(version) => {
-            let items: Vec<Value> = items.map(|it| table::metadata_only(it, version)).collect();
-            let api = format!("meta.k8s.io/{version}");
-            serialize_list("PartialObjectMetadataList", &api, &metadata, &items)
-        }
-    };
-    json(StatusCode::OK, body)
-}
-
-/// Converts a list of Kubernetes objects to JSON text. The objects are converted one by one,
-/// because a JSON value with the complete list would need much more memory.
-fn serialize_list<'a>(
-    kind: &str,
-    api_version: &str,
-    metadata: &Value,
-    items: impl IntoIterator<Item = &'a Value>,
-) -> Vec<u8> {
-    let begin = json!({"kind": kind, "apiVersion": api_version, "metadata": metadata});
-    let mut text = begin.to_string().into_bytes();
-    text.pop();
-    text.extend_from_slice(b",\"items\":[");
-    for (at, item) in items.into_iter().enumerate() {
-        if at > 0 {
-            text.push(b',');
-        }
-        serde_json::to_writer(&mut text, item)
-            .expect("a vector takes everything, and values are valid JSON");
-    }
-    text.extend_from_slice(b"]}");
-    text
 }

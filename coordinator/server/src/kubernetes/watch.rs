@@ -14,7 +14,7 @@ use bytes::Bytes;
 use tenon_kubernetes::accept::ResponseFormat;
 use tenon_kubernetes::watch::{WatchEventType, WatchEventWriter};
 use tenon_kubernetes::{ResourceVersion, Status};
-use tenon_node::blocking;
+use tenon_node::{Handle, blocking};
 use tenon_replica::metrics::OpenStreamGuard;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -27,14 +27,19 @@ use super::cache::{CacheChange, CachedObject, WatchCache, WatchGuard};
 use super::errors::{KubernetesError, Result};
 use super::read::{ListPage, ObjectSelection, read_page, to_api_version};
 use super::responses::{content, current_time};
-use crate::access::{StreamErrorFormat, TOKEN_PROTOCOL_PREFIX, wait_until_invalid};
+use crate::access::{Account, StreamErrorFormat, TOKEN_PROTOCOL_PREFIX, wait_until_invalid};
 
 /// The interval between bookmark events, which tell a watching client the `resourceVersion` it has
 /// caught up to.
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
+/// Maximum size, in bytes, of a WebSocket message from a client. Its content is ignored.
+const MAX_CLIENT_MESSAGE_BYTES: usize = 4 << 10;
 
 /// The state of a client's `watch` request, including the events not yet sent.
 pub struct Watcher {
+    node: Handle,
+    /// The charge for this request, which lasts until the watch ends. Machines have none.
+    account: Option<Account>,
     cache: Arc<WatchCache>,
     wanted: ObjectSelection,
     format: ResponseFormat,
@@ -46,6 +51,8 @@ pub struct Watcher {
     /// they are followed by a bookmark event with the version `ends_initial`.
     initial: VecDeque<Arc<CachedObject>>,
     ends_initial: Option<ResourceVersion>,
+    /// The token for the next page of initial objects, or an empty string after the last page.
+    next_page: String,
     /// Changes that were read from the cache, but not sent yet.
     changes: VecDeque<Arc<CacheChange>>,
     /// The position in the watch cache from which the next changes are read.
@@ -76,6 +83,9 @@ impl Watcher {
         let seconds = options.timeout_seconds.map(|it| Duration::from_secs(it.into()));
         let mut watcher = Watcher {
             watch: WatchEventWriter::new(wanted.kind, format),
+            node: call.state.api.node.clone(),
+            account: call.parts.extensions.get().cloned(),
+            next_page: String::new(),
             is_first: true,
             initial: VecDeque::new(),
             ends_initial: None,
@@ -96,20 +106,33 @@ impl Watcher {
         match given {
             Some(version) => watcher.resume_after(call, version).await?,
             None => {
-                let page = watcher.read_current(call, None).await?;
+                let page = watcher.read_current(None).await?;
                 if watcher.wanted.options.send_initial_events {
                     watcher.ends_initial = Some(page.version);
                 }
                 (watcher.position, watcher.initial) = (page.end, page.items.into());
+                watcher.next_page = page.next;
             }
         }
         Ok(watcher)
     }
 
-    async fn read_current(&self, call: &KubernetesCall, limit: Option<usize>) -> Result<ListPage> {
-        let (node, cache) = (call.state.api.node.clone(), self.cache.clone());
-        let wanted = self.wanted.clone();
-        blocking(move || Ok(read_page(&node, &cache, &wanted, limit, ""))).await?
+    /// Reads the next page of existing objects, and charges the request for those from the history.
+    async fn read_current(&self, limit: Option<usize>) -> Result<ListPage> {
+        let (node, cache, account) = (self.node.clone(), self.cache.clone(), self.account.clone());
+        let (wanted, after) = (self.wanted.clone(), self.next_page.clone());
+        let read = blocking(move || {
+            let page = read_page(&node, &cache, &wanted, limit, &after);
+            if let (Ok(page), Some(account)) = (&page, account) {
+                let own = page.items.iter().filter(|object| Arc::strong_count(object) == 1);
+                account.reserve(own.map(|object| object.size).sum())?;
+            }
+            Ok(page)
+        });
+        match &self.account {
+            Some(account) => account.admission().scope(read).await?,
+            None => read.await?,
+        }
     }
 
     /// Starts a watch that only sends the changes after a `resourceVersion` that the client already
@@ -136,7 +159,7 @@ impl Watcher {
         let is_one =
             self.wanted.options.fields.name().is_some() && !self.wanted.namespace.is_empty();
         let items = match is_one || call.is_web_socket() {
-            true => self.read_current(call, Some(1)).await?.items,
+            true => self.read_current(Some(1)).await?.items,
             false => Vec::new(),
         };
         (self.position, self.after) = (end, 0);
@@ -164,6 +187,18 @@ impl Watcher {
             }
             if let Some(shown) = self.initial.pop_front() {
                 return Some(self.line(WatchEventType::Added, &shown));
+            }
+            if !self.next_page.is_empty() {
+                match self.read_current(None).await {
+                    Ok(page) => (self.initial, self.next_page) = (page.items.into(), page.next),
+                    Err(error) => {
+                        self.is_over = true;
+                        return Some(line(&WatchEventWriter::error(&Status::internal(
+                            error.code(),
+                        ))));
+                    }
+                }
+                continue;
             }
             if let Some(version) = self.ends_initial.take() {
                 return Some(line(&self.watch.bookmark(version, true)));
@@ -337,7 +372,11 @@ async fn upgrade(call: &mut KubernetesCall) -> Result<WebSocketUpgrade> {
     let others =
         offered.split(',').map(str::trim).filter(|it| !it.starts_with(TOKEN_PROTOCOL_PREFIX));
     let others: Vec<String> = others.filter(|it| !it.is_empty()).map(str::to_owned).collect();
-    Ok(upgrade.protocols(others))
+    Ok(upgrade
+        .protocols(others)
+        .read_buffer_size(MAX_CLIENT_MESSAGE_BYTES)
+        .max_frame_size(MAX_CLIENT_MESSAGE_BYTES)
+        .max_message_size(MAX_CLIENT_MESSAGE_BYTES))
 }
 
 /// Sends the watch events through a WebSocket, one event per message. Ignores everything that the

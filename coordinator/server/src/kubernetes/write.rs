@@ -242,7 +242,8 @@ async fn change(
         Err(refused) => return Err(refused),
     };
     let Some(known) = known else {
-        let new = PatchFormat::Apply.apply(at.kind, &at.name, None, body)?;
+        let (kind, name, body) = (at.kind, at.name.clone(), body.to_vec());
+        let new = compute(move || PatchFormat::Apply.apply(kind, &name, None, &body)).await?;
         let all = ObjectPath { name: String::new(), ..at.clone() };
         return create(call, all, new, options, format).await;
     };

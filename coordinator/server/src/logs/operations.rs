@@ -6,7 +6,7 @@ use std::time::Duration;
 use tenon_engine::RunId;
 use tenon_fault::{Fault, Result};
 use tenon_node::run_records::RunRecords;
-use tenon_node::{Handle, blocking, with_permit};
+use tenon_node::{Handle, blocking, end_turn, with_permit};
 use tenon_proto::control::v1::{
     LogMarks, LogMarksRequest, LogPage, ReadLogRequest, SearchLogsRequest,
 };
@@ -48,6 +48,7 @@ impl Api {
                     .before_deadline(&context, blocking(move || page.read(&mut records)))
                     .await;
             }
+            end_turn().await;
             tokio::select! {
                 biased;
                 () = self.shutdown.cancelled() => return Err(stopping_error()),

@@ -1,0 +1,17 @@
+//! Estimates the memory that JSON or YAML text needs after parsing.
+
+/// The estimated memory, in bytes, of a parsed value without its text.
+pub const VALUE_BYTES: usize = 128;
+/// The estimated memory, in bytes, of the first node of a map.
+const MAP_BYTES: usize = 640;
+
+/// Returns the estimated memory, in bytes, of a text or a part of it. Separators inside of strings
+/// count too, so the parts can be estimated independently.
+pub fn estimate(text: &[u8]) -> usize {
+    let extra = |byte: &u8| match byte {
+        b',' | b'\n' | b'[' => VALUE_BYTES,
+        b'{' => MAP_BYTES,
+        _ => 0,
+    };
+    text.len() + text.iter().map(extra).sum::<usize>()
+}
