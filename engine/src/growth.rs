@@ -1,8 +1,9 @@
-//! A common size limit for the runs that start without a request of their own.
+//! A common size limit for the active runs of a namespace.
 //!
-//! One submission or push can start hundreds of runs, each with its own budget. Nested runs and the
-//! runs of repositories therefore also share a limit. It only counts the part of a run that exceeds
-//! [`FREE_SIZE`], so small runs always start. This index is derived from the runs and is not stored.
+//! One user or push can start hundreds of runs, each with its own budget, and all coordinators keep
+//! them in memory. The runs therefore also share a limit. It only counts the part of a run that
+//! exceeds [`FREE_SIZE`], so small runs always start. This index is derived from the runs and is not
+//! stored.
 
 use std::collections::BTreeMap;
 
@@ -23,9 +24,9 @@ type Pool = (String, bool, bool);
 pub(crate) struct LargeRuns(BTreeMap<RunId, (Pool, usize)>);
 
 impl LargeRuns {
-    /// Returns the size in bytes up to which a run may grow now. `None` if it shares no limit.
+    /// Returns the size in bytes up to which a run may grow now. `None` if it has no origin.
     pub(crate) fn ceiling(&self, run: RunId, origin: Option<&VerifiedOrigin>) -> Option<usize> {
-        let origin = origin.filter(|origin| shares_limit(origin))?;
+        let origin = origin?;
         let others =
             self.0.iter().filter(|(id, (pool, _))| **id != run && *pool == pool_of(origin));
         let used: usize = others.map(|(_, (_, excess))| excess).sum();
@@ -36,15 +37,11 @@ impl LargeRuns {
     pub(crate) fn update(&mut self, run: &Run) {
         let excess = run.materials.budget.size().saturating_sub(FREE_SIZE);
         let origin = run.materials.origin.as_deref();
-        match origin.filter(|origin| excess > 0 && !run.is_over() && shares_limit(origin)) {
+        match origin.filter(|_| excess > 0 && !run.is_over()) {
             Some(origin) => self.0.insert(run.id(), (pool_of(origin), excess)),
             None => self.0.remove(&run.id()),
         };
     }
-}
-
-fn shares_limit(origin: &VerifiedOrigin) -> bool {
-    origin.is_nested || origin.has_repository()
 }
 
 fn pool_of(origin: &VerifiedOrigin) -> Pool {

@@ -56,8 +56,8 @@ pub enum Exceeded {
     Operations,
     /// See [`MAX_SHARED_SIZE`].
     #[error(
-        "the active nested runs and runs of repositories in this namespace exceed their common \
-         size limit of {} MiB: start fewer large runs at once, or pass large values in a workspace",
+        "the active runs in this namespace exceed their common size limit of {} MiB: start fewer \
+         large runs at once, or pass large values in a workspace",
         MAX_SHARED_SIZE >> 20
     )]
     SharedSize,
