@@ -14,7 +14,7 @@ use tenon_node::Handle;
 use tenon_replica::replica::{ChangedSubject, ObjectKey, StoredObject};
 
 use super::object::{key_of, set_kind};
-use super::state::{ObjectSource, SourceObjects};
+use super::state::{MAX_CHANGES_BYTES, ObjectSource, SourceObjects};
 use crate::kubernetes::{claims, namespaces};
 
 /// Kubernetes objects that were read from the coordinator for an update of the watch cache.
@@ -64,7 +64,8 @@ fn add_claims_and_namespaces(
 }
 
 /// Loads the Kubernetes objects that changed after the log index `since`. Returns `None` if there
-/// are more than `most` changes, or if the change history no longer reaches back that far.
+/// are more than `most` changes, if they would not fit into the watch cache, or if the change
+/// history no longer reaches back that far.
 pub fn load_changes(node: &Handle, since: u64, most: usize) -> Result<Option<LoadedObjects>> {
     let changes = node.changes();
     let index = changes.version();
@@ -72,10 +73,15 @@ pub fn load_changes(node: &Handle, since: u64, most: usize) -> Result<Option<Loa
     let Some(changed) = changed else { return Ok(None) };
     let mut found = Vec::new();
     let mut names = BTreeSet::new();
+    let mut bytes = 0;
     for (at, changed) in changed {
         match changed {
             ChangedSubject::Run(run) => {
                 let run = load_run(node, run, None)?;
+                bytes += run.ended_run_bytes().unwrap_or(0);
+                if bytes > MAX_CHANGES_BYTES {
+                    return Ok(None);
+                }
                 let lasting = run.objects.first().filter(|it| !is_deleted(it));
                 names.extend(lasting.map(|it| key_of(it).namespace));
                 found.push(SourceObjects { newest_index: run.newest_index.max(at), ..run });

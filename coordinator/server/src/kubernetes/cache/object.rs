@@ -76,7 +76,7 @@ fn set_version(value: &mut Value, version: ResourceVersion) {
 }
 
 /// Estimates the memory usage of a JSON value in bytes.
-fn estimate_size(value: &Value) -> usize {
+pub fn estimate_size(value: &Value) -> usize {
     32 + match value {
         Value::String(text) => text.len(),
         Value::Array(items) => items.iter().map(estimate_size).sum(),

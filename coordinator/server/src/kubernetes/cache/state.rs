@@ -16,15 +16,17 @@ use tenon_engine::RunId;
 use tenon_kubernetes::ResourceVersion;
 use tenon_replica::replica::ObjectKey;
 
-use super::object::{CachedObject, key_of, uid_of};
+use super::object::{CachedObject, estimate_size, key_of, uid_of};
 
 /// Maximum number of recent changes kept in the watch cache. An interrupted watch can only be
 /// resumed while all the changes that it missed are still cached.
 const MAX_CHANGES: usize = 20_000;
 /// Approximate memory limit, in bytes, for the recent changes in the watch cache.
-const MAX_CHANGES_BYTES: usize = 128 << 20;
+pub(super) const MAX_CHANGES_BYTES: usize = 128 << 20;
 /// Maximum number of ended runs in the watch cache. Requests for older runs read the history.
 const MAX_ENDED_RUNS: usize = 200;
+/// Approximate memory limit, in bytes, for the ended runs in the watch cache.
+const MAX_ENDED_RUNS_BYTES: usize = 32 << 20;
 
 /// The internal entity, such as a run, from which a group of Kubernetes objects is derived. The
 /// objects of one source are always loaded together.
@@ -51,6 +53,13 @@ pub struct SourceObjects {
     pub objects: Vec<Value>,
     /// Whether the source is a run that has ended.
     pub is_over: bool,
+}
+
+impl SourceObjects {
+    /// Returns the approximate memory of the objects in bytes if they belong to an ended run.
+    pub fn ended_run_bytes(&self) -> Option<usize> {
+        self.is_over.then(|| self.objects.iter().map(estimate_size).sum())
+    }
 }
 
 /// A change of a Kubernetes object in the watch cache.
@@ -101,9 +110,9 @@ pub struct CacheState {
     assigned_versions: usize,
     objects: BTreeMap<ObjectKey, CurrentObject>,
     sources: BTreeMap<ObjectSource, Vec<ObjectKey>>,
-    /// The finished runs in the cache, in the order in which they ended. They are evicted in the
-    /// same order.
-    ended_runs: VecDeque<RunId>,
+    /// The finished runs in the cache with their size in bytes, in the order in which they ended.
+    /// They are evicted in the same order.
+    ended_runs: VecDeque<(RunId, usize)>,
     entries: VecDeque<Arc<CacheChange>>,
     size: usize,
     /// The position of the first change in `entries`. Positions are consecutive numbers.
@@ -208,7 +217,8 @@ impl CacheState {
     }
 
     fn detect_changes(&mut self, found: SourceObjects, changes: &mut Vec<DetectedChange>) {
-        let SourceObjects { source, newest_index, objects, is_over } = found;
+        let ended_run_bytes = found.ended_run_bytes();
+        let SourceObjects { source, newest_index, objects, .. } = found;
         if matches!(source, ObjectSource::Namespace(_))
             && objects.iter().any(|it| self.objects.contains_key(&key_of(it)))
         {
@@ -243,10 +253,11 @@ impl CacheState {
             }
             changes.push((key, newest_index, Some(value), source.clone()));
         }
-        if let (ObjectSource::Run(run), true) = (source, is_over)
-            && !self.ended_runs.contains(&run)
-        {
-            self.ended_runs.push_back(run);
+        if let (ObjectSource::Run(run), Some(bytes)) = (source, ended_run_bytes) {
+            match self.ended_runs.iter_mut().find(|(known, _)| *known == run) {
+                Some((_, known_bytes)) => *known_bytes = bytes,
+                None => self.ended_runs.push_back((run, bytes)),
+            }
         }
     }
 
@@ -283,11 +294,13 @@ impl CacheState {
         }
     }
 
-    /// Evicts the oldest finished runs until at most [`MAX_ENDED_RUNS`] remain.
+    /// Evicts the oldest finished runs until their number and their size are within the limits.
     pub fn remove_old_runs(&mut self) {
-        while self.ended_runs.len() > MAX_ENDED_RUNS
-            && let Some(run) = self.ended_runs.pop_front()
+        let mut total: usize = self.ended_runs.iter().map(|(_, bytes)| bytes).sum();
+        while (self.ended_runs.len() > MAX_ENDED_RUNS || total > MAX_ENDED_RUNS_BYTES)
+            && let Some((run, bytes)) = self.ended_runs.pop_front()
         {
+            total -= bytes;
             let source = ObjectSource::Run(run);
             for key in self.sources.remove(&source).unwrap_or_default() {
                 if self.owns(&source, &key) {

@@ -125,3 +125,16 @@ fn objects_that_are_newer_than_the_initial_index_are_sent_as_changes() {
         "changes before the first position are missing"
     );
 }
+
+#[test]
+fn large_ended_runs_are_evicted_early() {
+    let mut state = CacheState::new(1, 0, Vec::new());
+    for number in 1..=4_u8 {
+        let name = number.to_string();
+        let objects = vec![object("PipelineRun", &name, &name, &"x".repeat(10 << 20))];
+        let ended = SourceObjects { is_over: true, ..found(run(number.into()), 2, objects) };
+        state.apply(2, vec![ended]);
+        state.remove_old_runs();
+    }
+    assert_eq!(state.runs().map(ObjectSource::Run).collect::<Vec<_>>(), [run(2), run(3), run(4)]);
+}
