@@ -37,6 +37,9 @@ use crate::events::subscription::newest_seq;
 use crate::runs::submission::{create_idempotency_key, prepare_run};
 use crate::statistics::recent_runs::RecentRuns;
 
+/// The size, in bytes, at which a page of runs ends, even if the client has requested more runs.
+const MAX_PAGE_BYTES: usize = 8 << 20;
+
 /// The metadata of an API request: its deadline, its caller and whether stale reads are allowed.
 #[derive(Clone, Debug)]
 pub struct RequestContext {
@@ -453,17 +456,19 @@ fn read_page(
 ) -> Result<ListRunsResponse> {
     let mut runs: Vec<Run> = Vec::new();
     let mut last = None;
-    let mut more = false;
+    let (mut more, mut bytes) = (false, 0);
     node.visit_runs(query.before, &mut |run| {
         if query.ends_before(&run) {
             return ControlFlow::Break(());
         }
-        if runs.len() == query.page || last.is_some() && Instant::now() >= until {
+        let is_full = runs.len() == query.page || bytes >= MAX_PAGE_BYTES;
+        if is_full || last.is_some() && Instant::now() >= until {
             more = true;
             return ControlFlow::Break(());
         }
         last = run.id.parse().ok();
         if query.admits(&run) && caller.can_access(&run.namespace) {
+            bytes += run.encoded_len();
             runs.push(run);
         }
         ControlFlow::Continue(())

@@ -40,20 +40,21 @@ impl RepositoryWorker {
     pub(super) async fn report_reruns(&self, runs: Option<Vec<RunId>>) -> Result<()> {
         let handle = self.handle.clone();
         let find = move || -> Result<Vec<Run>> {
-            let mut found = Vec::new();
+            let (mut found, mut visited) = (Vec::new(), 0);
+            let is_rerun = |run: &Run| run.rerun_of.is_some();
             match runs {
                 Some(runs) => {
                     for run in runs {
-                        found.extend(handle.get_run(run)?);
+                        found.extend(handle.get_run(run)?.filter(is_rerun));
                     }
                 }
                 None => handle.visit_runs(None, &mut |run| {
-                    found.push(run);
-                    let is_enough = found.len() >= LATEST_RUNS;
+                    found.extend(Some(run).filter(is_rerun));
+                    visited += 1;
+                    let is_enough = visited >= LATEST_RUNS;
                     if is_enough { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
                 })?,
             }
-            found.retain(|run| run.rerun_of.is_some());
             // A rerun can repeat another rerun, so the older one has to be reported first.
             found.sort_by(|one, other| one.id.cmp(&other.id));
             Ok(found)

@@ -89,3 +89,17 @@ async fn a_web_socket_stays_charged_and_ends_with_a_large_message() {
     wait_until("the end of the watch", is_free).await;
     server.stop().await;
 }
+
+#[tokio::test]
+async fn a_page_of_large_runs_ends_early() {
+    let server = Server::start(Limits::default()).await;
+    for name in ["a", "b", "c", "d"] {
+        let mut large = pending_run(name);
+        large["metadata"]["labels"] = json!({"large": "x".repeat(3 << 20)});
+        server.submit("default", &large).await;
+    }
+    let page = server.get("/v1/runs").await.json();
+    assert_eq!(page["runs"].as_array().unwrap().len(), 3);
+    assert_ne!(page["nextPageToken"], "");
+    server.stop().await;
+}

@@ -443,6 +443,13 @@ impl<'a> FieldLookup<IndexColumn> for RowView<'a> {
                 Subject::AnyChild => Value::Unknown,
             },
             IndexColumn::Type => Value::text(type_of(self.run_kind())),
+            IndexColumn::Label(_)
+            | IndexColumn::Pipeline(_)
+            | IndexColumn::HasText(SharedText::Label(_), _)
+                if !row.are_labels_known =>
+            {
+                Value::Unknown
+            }
             // The objects of an inner PipelineRun have other labels than the run object.
             IndexColumn::Maker | IndexColumn::Pipeline(_) if self.has_inner_runs() => {
                 Value::Unknown

@@ -18,6 +18,11 @@ use texts::InternedTexts;
 const OWN_RESULT: u32 = u32::MAX;
 /// The sentinel value of `Row::children` for a run whose child objects are unknown.
 const UNKNOWN_CHILDREN: u32 = u32::MAX;
+/// Maximum memory, in bytes, for the labels of one run. Filters read larger labels from the
+/// documents of the run.
+const MAX_LABELS_BYTES: usize = 8 << 10;
+/// The estimated memory, in bytes, of an indexed label without its key and value.
+const LABEL_OVERHEAD_BYTES: usize = 64;
 /// Minimum number of removed rows before the index is compacted.
 const MIN_REMOVED_ROWS: usize = 1024;
 
@@ -48,6 +53,8 @@ struct Row {
     /// [`UNKNOWN_CHILDREN`].
     children: u32,
     status: u8,
+    /// False if the labels were too large for the index, so that `labels` is empty.
+    are_labels_known: bool,
     is_pipeline_run: bool,
     is_main_branch: bool,
     is_removed: bool,
@@ -97,8 +104,11 @@ impl Index {
         let texts = &mut self.texts;
         let result =
             if facts.result == facts.uid { OWN_RESULT } else { texts.intern(&facts.result) };
-        let labels =
-            facts.labels.iter().map(|(key, value)| (texts.intern(key), texts.intern(value)));
+        let sizes =
+            facts.labels.iter().map(|(key, value)| key.len() + value.len() + LABEL_OVERHEAD_BYTES);
+        let are_labels_known = sizes.sum::<usize>() <= MAX_LABELS_BYTES;
+        let labels = facts.labels.iter().filter(|_| are_labels_known);
+        let labels = labels.map(|(key, value)| (texts.intern(key), texts.intern(value)));
         Row {
             run: facts.run,
             uid: parse_uid(&facts.uid).unwrap_or_default(),
@@ -116,6 +126,7 @@ impl Index {
                 .as_ref()
                 .map_or(UNKNOWN_CHILDREN, |children| texts.intern(children.as_str())),
             status: u8::try_from(facts.status).unwrap_or_default(),
+            are_labels_known,
             is_pipeline_run: facts.kind == "PipelineRun",
             is_main_branch: facts.is_main_branch,
             is_removed: false,

@@ -171,7 +171,8 @@ impl Index {
                 true if summary.only_counts() => row_filter.count_others(row),
                 true => None,
             };
-            let Some(others) = others.filter(|_| found.object != FilterResult::Unknown) else {
+            let is_known = found.object != FilterResult::Unknown && row.are_labels_known;
+            let Some(others) = others.filter(|_| is_known) else {
                 unread.push(row.run);
                 if unread.len() > most {
                     break;

@@ -102,6 +102,17 @@ fn ask(
 }
 
 #[test]
+fn large_labels_are_left_to_the_documents() {
+    let (mut index, large) = (index(1..3), "x".repeat(MAX_LABELS_BYTES));
+    index.put(&RunFacts { labels: [("team".to_owned(), large.clone())].into(), ..facts(3) });
+    assert_eq!(index.texts.find(&large), None);
+    let filter = "data.metadata.labels.team == 't1'";
+    let mut found = ask(&index, filter, &[RecordRole::Run], SortOrder::default(), None);
+    found.sort_unstable();
+    assert_eq!(found, [(1, false), (3, true)]);
+}
+
+#[test]
 fn rows_and_documents_have_the_same_result() {
     let index = index(0..60);
     for filter in [
