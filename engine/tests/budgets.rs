@@ -5,7 +5,6 @@ use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use serde_json::{Value, json};
 use tenon_engine::event::Status;
-use tenon_engine::origin::{Starter, StarterKind, VerifiedOrigin};
 use tenon_engine::{RunId, Submission};
 use tenon_tekton::budget::{Exceeded, MAX_SIZE};
 
@@ -257,8 +256,7 @@ fn large_runs_of_a_namespace_share_a_limit_that_leaves_room_for_the_main_branch(
     let refusal = (1..40).find_map(|number| submit(number, super::origins::fork(7), 100));
     assert!(refusal.unwrap().contains("common size limit of 256 MiB"));
     assert_eq!(submit(40, super::origins::fork(7), 0), None);
-    let manual = || VerifiedOrigin::manual("default", Starter::new(StarterKind::Schedule, "s"));
-    assert!((50..90).any(|number| submit(number, manual(), 100).is_some()));
+    assert!((50..90).any(|number| submit(number, super::origins::manual(), 100).is_some()));
     assert_eq!(submit(41, super::origins::main_branch(), 100), None);
 }
 
