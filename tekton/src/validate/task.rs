@@ -182,7 +182,7 @@ fn check_result(result: &TaskResult) -> FieldErrors {
             }
         }
         other => {
-            errors.also(FieldError::unknown_type(other, "type").details("type must be string"))
+            errors.also(FieldError::unknown_type(other, "type").details("type must be string"));
         }
     }
     errors.also(check_result_value(result));
