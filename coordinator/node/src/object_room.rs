@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use tenon_fault::{Fault, Result, codes};
 
-use crate::object_keys::DELIVERY;
+use crate::object_keys::{DELIVERY, REPOSITORY};
 use crate::objects::ENCRYPTED_KINDS;
 use crate::{Handle, ObjectChange, blocking, json_size};
 
@@ -24,15 +24,25 @@ impl Handle {
         if change.content.is_none() || change.key.kind == DELIVERY {
             return Ok(change);
         }
-        let member = self.require_member()?;
+        let (member, handle) = (self.require_member()?, self.clone());
         blocking(move || {
             let key = &change.key;
             let is_encrypted = ENCRYPTED_KINDS.contains(&&*key.kind);
             let json = serde_json::to_vec(&change.content).map_err(Fault::internal)?;
+            // The key of a repository has no namespace, because its name is unique in the cluster.
+            let owner = change.content.as_ref().filter(|_| key.kind == REPOSITORY);
+            let owner = owner.and_then(|repository| repository["namespace"].as_str());
             let (mut others, mut before) = (0, 0);
             member.objects.visit(&key.kind, Some(&key.namespace), &mut |other, record| {
                 let total = if other == *key { &mut before } else { &mut others };
-                *total += object_size(&record.content, is_encrypted);
+                let size = object_size(&record.content, is_encrypted);
+                let has_owner = |owner: &str| {
+                    let object = handle.open_object(other, record);
+                    object.is_ok_and(|object| object.content["namespace"] == owner)
+                };
+                if owner.is_none_or(has_owner) {
+                    *total += size;
+                }
                 ControlFlow::Continue(())
             })?;
             let after = object_size(&json, is_encrypted);
@@ -42,7 +52,7 @@ impl Handle {
                      {} bytes, but the limit is {limit}",
                     key.kind,
                     key.name,
-                    key.namespace,
+                    owner.unwrap_or(&key.namespace),
                     others + after
                 );
                 return Err(Fault::new(codes::TOO_LARGE_NAMESPACE, message)

@@ -81,7 +81,7 @@ impl Handle {
         failure.map_or(Ok(()), Err)
     }
 
-    fn open_object(&self, key: ObjectKey, record: ObjectRecord) -> Result<StoredObject> {
+    pub(crate) fn open_object(&self, key: ObjectKey, record: ObjectRecord) -> Result<StoredObject> {
         Ok(record.open(key, self.options().key.as_ref())?)
     }
 

@@ -103,3 +103,18 @@ async fn a_page_of_large_runs_ends_early() {
     assert_ne!(page["nextPageToken"], "");
     server.stop().await;
 }
+
+#[tokio::test]
+async fn each_namespace_has_its_own_room_for_repositories() {
+    let limits = Limits { namespace_object_bytes: 15_000, ..Limits::default() };
+    let server = Server::start(limits).await;
+    for (name, namespace, expected) in [("a", "one", 200), ("b", "one", 413), ("c", "two", 200)] {
+        let repository = json!({
+            "url": format!("file:///nonexistent/{name}.git"), "namespace": namespace, "poll": "0",
+            "secret": "x".repeat(10_000),
+        });
+        let response = server.post("/v1/repositories", &repository.to_string()).await;
+        assert_eq!(response.status, expected, "{name}: {response:?}");
+    }
+    server.stop().await;
+}
