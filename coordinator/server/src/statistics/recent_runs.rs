@@ -31,6 +31,11 @@ struct RunCache {
     version: Option<u64>,
 }
 
+/// Removes the fields that can be large, and that statistics do not use.
+fn without_large_fields(run: Run) -> Run {
+    Run { labels: BTreeMap::new(), message: String::new(), ..run }
+}
+
 impl RunCache {
     /// Updates the cache with the runs that have changed. The first call loads the newest runs, and
     /// stops early at the deadline `until`.
@@ -45,7 +50,7 @@ impl RunCache {
                     continue;
                 };
                 match node.get_run(run)? {
-                    Some(found) => self.runs.insert(run, found),
+                    Some(found) => self.runs.insert(run, without_large_fields(found)),
                     None => self.runs.remove(&run),
                 };
             }
@@ -54,7 +59,7 @@ impl RunCache {
             let mut is_late = false;
             node.visit_runs(None, &mut |run| {
                 if let Ok(id) = run.id.parse() {
-                    self.runs.insert(id, run);
+                    self.runs.insert(id, without_large_fields(run));
                 }
                 is_late = Instant::now() >= until;
                 match is_late || self.runs.len() == MAX_RUNS {
@@ -76,8 +81,8 @@ impl RunCache {
 
 impl Api {
     /// Folds the newest runs that the caller may see into the accumulator `found`, and returns it.
-    /// `add` is called for each run until it returns `Break`. An empty namespace means all
-    /// namespaces.
+    /// `add` is called for each run until it returns `Break`. The runs lack their labels and their
+    /// message. An empty namespace means all namespaces.
     pub(crate) async fn visit_recent_runs<F: Send + 'static>(
         &self,
         namespace: String,

@@ -92,7 +92,7 @@ impl Api {
                 let (namespace, search) = (run.namespace.clone(), BaselineSearch::new(&run));
                 let search =
                     self.visit_recent_runs(namespace, &context, search, BaselineSearch::add);
-                search.await?.finish()?
+                self.read_run(&search.await?.finish()?.id, &context).await?
             }
             id => self.read_run(id, &context).await?,
         };

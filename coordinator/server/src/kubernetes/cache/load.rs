@@ -75,13 +75,10 @@ pub fn load_changes(node: &Handle, since: u64, most: usize) -> Result<Option<Loa
     let mut names = BTreeSet::new();
     let mut bytes = 0;
     for (at, changed) in changed {
+        let known = found.len();
         match changed {
             ChangedSubject::Run(run) => {
                 let run = load_run(node, run, None)?;
-                bytes += run.ended_run_bytes().unwrap_or(0);
-                if bytes > MAX_CHANGES_BYTES {
-                    return Ok(None);
-                }
                 let lasting = run.objects.first().filter(|it| !is_deleted(it));
                 names.extend(lasting.map(|it| key_of(it).namespace));
                 found.push(SourceObjects { newest_index: run.newest_index.max(at), ..run });
@@ -120,6 +117,10 @@ pub fn load_changes(node: &Handle, since: u64, most: usize) -> Result<Option<Loa
                     found.push(gone(ObjectSource::Stored(Arc::unwrap_or_clone(key))));
                 }
             },
+        }
+        bytes += found[known..].iter().filter_map(SourceObjects::ended_run_bytes).sum::<usize>();
+        if bytes > MAX_CHANGES_BYTES {
+            return Ok(None);
         }
     }
     add_claims_and_namespaces(node, index, names, &mut found)?;
