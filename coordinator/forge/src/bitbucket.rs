@@ -8,6 +8,10 @@ use crate::json::{has_skip_marker, list, number, text, title, value_at};
 use crate::refs::{from_branch, from_tag, parse_ref_name};
 use crate::webhook::WebhookContent;
 
+/// Maximum total size, in bytes, of the events of one push. Each event repeats the sender and the
+/// repository.
+const MAX_EVENTS_BYTES: usize = 3 << 20;
+
 /// Parses a Bitbucket Cloud webhook payload into events.
 pub fn parse_cloud_webhook(name: &str, body: &Value) -> WebhookContent {
     let kind = match name {
@@ -176,11 +180,35 @@ fn find_clone_url(body: &Value, of: &str) -> String {
 fn combine_pushes(all: impl Iterator<Item = Result<Event, String>>) -> WebhookContent {
     let mut events = Vec::new();
     let mut why = "no branch or tag has changed".to_owned();
+    let mut bytes = 0;
     for push in all {
         match push {
-            Ok(event) => events.push(event),
+            Ok(event) => {
+                bytes += serde_json::to_vec(&event).map_or(0, |json| json.len());
+                events.push(event);
+            }
             Err(other) => why = other,
+        }
+        if bytes > MAX_EVENTS_BYTES {
+            let limit = MAX_EVENTS_BYTES >> 20;
+            return WebhookContent::Nothing(format!("the events of the push exceed {limit} MiB"));
         }
     }
     if events.is_empty() { WebhookContent::Nothing(why) } else { WebhookContent::Events(events) }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_long_sender_is_not_copied_into_a_thousand_events() {
+        let changes = vec![json!({"new": {"name": "b", "target": {"hash": "a".repeat(40)}}}); 1000];
+        let body =
+            json!({"actor": {"nickname": "x".repeat(100_000)}, "push": {"changes": changes}});
+        let expected = WebhookContent::Nothing("the events of the push exceed 3 MiB".to_owned());
+        assert!(parse_cloud_webhook("repo:push", &body) == expected);
+    }
 }

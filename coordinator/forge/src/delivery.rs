@@ -14,12 +14,14 @@ use crate::duplicates::COMPARISON_ID_PREFIX;
 use crate::event::{Event, EventKind};
 use crate::forge::Forge;
 use crate::repository::Repository;
-use crate::status::CommitState;
+use crate::status::{CommitState, truncate_text};
 use crate::webhook::{WebhookContent, WebhookRequest, hash};
 
 /// Maximum size in bytes of a stored webhook body. Larger bodies are discarded, so template
 /// variables that refer to the body have no value.
 const MAX_PAYLOAD_BYTES: usize = 1 << 20;
+/// The maximum length, in characters, of the reason why a delivery starts nothing.
+const MAX_IGNORED_REASON_CHARS: usize = 1000;
 
 /// The processing stage of a webhook delivery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -197,6 +199,7 @@ impl Delivery {
             if !gone.is_empty() {
                 self.message = gone.join(", ");
             }
+            self.message = truncate_text(&self.message, MAX_IGNORED_REASON_CHARS);
         }
         self
     }

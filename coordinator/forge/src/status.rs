@@ -186,7 +186,7 @@ fn title(text: &str) -> &str {
 }
 
 /// Truncates a text to a number of characters.
-fn truncate_text(text: &str, longest: usize) -> String {
+pub(crate) fn truncate_text(text: &str, longest: usize) -> String {
     match text.chars().count() > longest {
         true => text.chars().take(longest - 1).chain(['…']).collect(),
         false => text.to_owned(),

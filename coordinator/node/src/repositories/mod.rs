@@ -139,6 +139,9 @@ struct LeaderCache {
     repositories: BTreeMap<String, Arc<Repository>>,
     /// The webhook deliveries that are not fully processed, keyed by repository and delivery ID.
     open: BTreeMap<(String, String), OpenDelivery>,
+    /// The repositories that have received a delivery that starts nothing. Their old deliveries must
+    /// be deleted too.
+    needs_cleanup: BTreeSet<String>,
     /// The schedule for polling each repository's branches. Polling detects pushes that no webhook
     /// reported.
     schedules: BTreeMap<String, Option<ComparisonSchedule>>,
@@ -232,9 +235,10 @@ impl RepositoryWorker {
                 |open: &OpenDelivery| open.stage == Stage::Waiting && open.next_ms <= now_ms;
             let waiting = all.iter().filter(|(_, open)| is_due(open));
             let waiting: Vec<String> = waiting.map(|(id, _)| (*id).clone()).collect();
-            if !waiting.is_empty()
+            if (!waiting.is_empty() || cache.needs_cleanup.contains(name))
                 && let Some(guard) = self.begin_work(name, Work::StartRuns)
             {
+                cache.needs_cleanup.remove(name);
                 let (worker, repository) =
                     (self.for_repository(repository)?, Arc::clone(repository));
                 self.spawn(
@@ -356,6 +360,9 @@ impl RepositoryWorker {
                     let at = (name.to_owned(), key.name.clone());
                     let known = self.read::<Delivery>(Arc::unwrap_or_clone(key)).await?;
                     cache.open.remove(&at);
+                    if known.as_ref().is_some_and(|(delivery, _)| !delivery.can_start()) {
+                        cache.needs_cleanup.insert(at.0.clone());
+                    }
                     let known = known.filter(|(it, _)| it.stage != Stage::Done);
                     cache.open.extend(known.map(|(it, _)| (at, to_open_delivery(&it))));
                 }

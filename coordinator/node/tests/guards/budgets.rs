@@ -6,7 +6,7 @@ use tokio::time::{Duration, Instant};
 
 use crate::repositories::{ON_REQUEST, add, outcome, process_repositories, run, started, with_key};
 use crate::support::forge::{Repository, TestForge, request, tell};
-use crate::support::{cluster_with, prepare_run, stop};
+use crate::support::{cluster_with, prepare_run, stop, wait_until};
 
 /// Returns a TaskRun whose script contains a param of 200 kB `uses` times.
 fn repeating_run(uses: usize) -> String {
@@ -83,4 +83,26 @@ async fn secrets_with_too_many_lines_are_refused() {
         assert_eq!(refused.fault(), (413, "too-large/secrets".to_owned()));
     }
     node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn webhooks_that_start_nothing_are_limited_in_size_and_number() {
+    let mut nodes = cluster_with(1, with_key).await;
+    let (repository, forge) = (Repository::new(&[]), TestForge::start().await);
+    add(&nodes[0], "app", &repository, &forge).await;
+    let _workers = process_repositories(&nodes);
+    let many_objects = ("Push Hook", json!(vec![json!({}); 200_000]));
+    let refused = tell(&nodes[0].url, "app", "large", &many_objects).await;
+    assert_eq!(refused.fault(), (413, "too-large/body".to_owned()));
+
+    let ignored = ("Wiki Page Hook", json!({}));
+    for number in 0..205 {
+        assert_eq!(tell(&nodes[0].url, "app", &format!("d{number}"), &ignored).await.status, 202);
+    }
+    wait_until("the deletion of old deliveries", async || {
+        let list = nodes[0].get("/v1/deliveries?repository=app").await.json();
+        (list["deliveries"].as_array().unwrap().len() == 200).then_some(())
+    })
+    .await;
+    stop(&mut nodes).await;
 }

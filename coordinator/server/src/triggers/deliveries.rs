@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use tenon_engine::Time;
 use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{
@@ -9,6 +10,7 @@ use tenon_forge::{
     WebhookRequest, is_same_server, to_web_url,
 };
 use tenon_node::object_keys::{DELIVERY, REPOSITORY, delivery_key, repository_key};
+use tenon_node::{blocking, json_size};
 use tenon_proto::control::v1::{
     Delivery, DeliveryRun, DeliveryStatus, ListDeliveriesRequest, ListDeliveriesResponse,
     RepeatDeliveryRequest,
@@ -16,6 +18,33 @@ use tenon_proto::control::v1::{
 
 use crate::access::now;
 use crate::api::{Api, RequestContext};
+
+/// Maximum memory, in bytes, for the parsed body of a webhook request.
+const MAX_PARSED_BYTES: usize = 128 << 20;
+
+/// The contents of a webhook request's body.
+struct ParsedWebhook {
+    meaning: WebhookContent,
+    /// The web URL and the ID of the repository, if GitHub has sent the request.
+    github: Option<(String, Option<u64>)>,
+    /// The URL of the API, if the request shows that it is below a path.
+    api: Option<String>,
+}
+
+/// Parses a webhook request on another thread, unless it would need too much memory.
+async fn parse_webhook(headers: BTreeMap<String, String>, body: Bytes) -> Result<ParsedWebhook> {
+    blocking(move || {
+        if json_size::estimate(&body) > MAX_PARSED_BYTES {
+            let limit = MAX_PARSED_BYTES >> 20;
+            let message = format!("the webhook request needs more than {limit} MiB of memory");
+            return Err(Fault::new(codes::TOO_LARGE_BODY, message));
+        }
+        let sent = WebhookRequest { headers: &headers, body: &body };
+        let meaning = sent.meaning().map_err(|why| Fault::new(codes::INVALID_WEBHOOK, why))?;
+        Ok(ParsedWebhook { meaning, github: sent.github_repository(), api: sent.api_below_path() })
+    })
+    .await
+}
 
 impl Api {
     /// Lists the recent webhook deliveries of one Git repository, or of all repositories that the
@@ -101,7 +130,7 @@ impl Api {
         &self,
         name: &str,
         headers: &BTreeMap<String, String>,
-        body: &[u8],
+        body: &Bytes,
         context: &RequestContext,
     ) -> Result<Delivery> {
         let sent = WebhookRequest { headers, body };
@@ -122,8 +151,8 @@ impl Api {
                 .hint("configure the webhook with the secret of `tenon repos add`"));
         };
         context.caller.add_audit_detail(format!("repository {name}"));
-        let mut meaning = sent.meaning().map_err(|why| Fault::new(codes::INVALID_WEBHOOK, why))?;
-        let github = sent.github_repository();
+        let ParsedWebhook { mut meaning, github, api } =
+            parse_webhook(headers.clone(), body.clone()).await?;
         if let Some((url, id)) = github.as_ref().filter(|_| sent.is_of_app()) {
             match self.find_app_repository(&repository, url, *id, context).await? {
                 // The operator who knows the secret could forge events for another namespace.
@@ -150,7 +179,7 @@ impl Api {
         let github_id =
             github.filter(|(url, _)| has_page_url(&repository, url)).and_then(|(_, id)| id);
         // The API receives the token, so an event must not move it to another server.
-        let api = sent.api_below_path().filter(|api| is_same_server(api, &repository.url));
+        let api = api.filter(|api| is_same_server(api, &repository.url));
         let news = StoredRepository {
             api: repository.api.clone().or(api),
             github_id: repository.github_id.or(github_id),
