@@ -13,12 +13,12 @@ use tokio::task::futures::TaskLocalFuture;
 use crate::ClientBudget;
 
 tokio::task_local! {
-    static ADMISSION: Admission;
+    static THREAD_LIMIT: ThreadLimit;
 }
 
 /// Decides when the blocking work of a future may start.
 #[derive(Clone)]
-pub struct Admission(Source);
+pub struct ThreadLimit(Source);
 
 #[derive(Clone)]
 enum Source {
@@ -33,31 +33,31 @@ enum Source {
 type Turn = Mutex<Option<OwnedSemaphorePermit>>;
 type Permits = Vec<Arc<OwnedSemaphorePermit>>;
 
-impl Admission {
-    /// Creates the admission for the handler of one request.
-    pub fn for_handler(client: Arc<ClientBudget>) -> Admission {
-        Admission(Source::Client(client, Some(Arc::default())))
+impl ThreadLimit {
+    /// Creates the thread limit for the handler of one request.
+    pub fn for_handler(client: Arc<ClientBudget>) -> ThreadLimit {
+        ThreadLimit(Source::Client(client, Some(Arc::default())))
     }
 
-    /// Creates the admission for a response that is produced while it is sent.
-    pub fn for_stream(client: Arc<ClientBudget>) -> Admission {
-        Admission(Source::Client(client, None))
+    /// Creates the thread limit for a response that is produced while it is sent.
+    pub fn for_stream(client: Arc<ClientBudget>) -> ThreadLimit {
+        ThreadLimit(Source::Client(client, None))
     }
 
-    /// Applies this admission to all blocking work of `future`.
-    pub fn scope<F: Future>(self, future: F) -> TaskLocalFuture<Admission, F> {
-        ADMISSION.scope(self, future)
+    /// Applies this thread limit to all blocking work of `future`.
+    pub fn scope<F: Future>(self, future: F) -> TaskLocalFuture<ThreadLimit, F> {
+        THREAD_LIMIT.scope(self, future)
     }
 
-    /// Applies this admission to the blocking work of all futures that `poll` polls.
+    /// Applies this thread limit to the blocking work of all futures that `poll` polls.
     pub fn sync_scope<T>(self, poll: impl FnOnce() -> T) -> T {
-        ADMISSION.sync_scope(self, poll)
+        THREAD_LIMIT.sync_scope(self, poll)
     }
 }
 
 /// Waits until the current future may use a thread. Work that no client has requested never waits.
 async fn acquire_permits() -> Result<Permits> {
-    Ok(match ADMISSION.try_with(|admission| admission.0.clone()) {
+    Ok(match THREAD_LIMIT.try_with(|limit| limit.0.clone()) {
         Ok(Source::Client(client, turn)) => {
             if let Some(turn) = turn {
                 let mut turn = turn.lock().await;
@@ -75,7 +75,7 @@ async fn acquire_permits() -> Result<Permits> {
 /// Lets the client's other requests proceed while the current one waits for a long time. The caller
 /// must not hold much memory. Its next piece of blocking work waits for a new turn.
 pub async fn end_turn() {
-    if let Ok(Source::Client(_, Some(turn))) = ADMISSION.try_with(|admission| admission.0.clone()) {
+    if let Ok(Source::Client(_, Some(turn))) = THREAD_LIMIT.try_with(|limit| limit.0.clone()) {
         turn.lock().await.take();
     }
 }
@@ -90,7 +90,7 @@ pub async fn with_permit<T>(
 ) -> Result<T> {
     let mut permits = acquire_permits().await?;
     permits.push(Arc::new(pool.clone().acquire_owned().await.map_err(Fault::internal)?));
-    Admission(Source::Permits(permits)).scope(work).await
+    ThreadLimit(Source::Permits(permits)).scope(work).await
 }
 
 /// Runs a function that can block, such as disk access, on a separate thread. Returns the result of

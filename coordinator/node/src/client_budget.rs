@@ -142,20 +142,20 @@ mod tests {
     use futures_util::FutureExt as _;
 
     use super::*;
-    use crate::{Admission, blocking, end_turn, with_permit};
+    use crate::{ThreadLimit, blocking, end_turn, with_permit};
 
     #[tokio::test]
     async fn abandoned_work_keeps_its_permits_until_it_has_ended() {
         let (client, pool) = (ClientBudget::new(1, 100), Arc::new(Semaphore::new(1)));
         let (finish, finished) = mpsc::channel::<()>();
         let work = with_permit(&pool, blocking(move || Ok(finished.recv())));
-        assert!(Admission::for_handler(client.clone()).scope(work).now_or_never().is_none());
+        assert!(ThreadLimit::for_handler(client.clone()).scope(work).now_or_never().is_none());
 
         assert!(client.acquire_thread().now_or_never().is_none());
         assert!(!client.is_unused() && pool.available_permits() == 0);
         drop(finish);
         let next = with_permit(&pool, blocking(|| Ok(7)));
-        assert_eq!(Admission::for_handler(client.clone()).scope(next).await.unwrap(), 7);
+        assert_eq!(ThreadLimit::for_handler(client.clone()).scope(next).await.unwrap(), 7);
     }
 
     #[tokio::test]
@@ -163,7 +163,7 @@ mod tests {
         let (client, pool) = (ClientBudget::new(1, 100), Arc::new(Semaphore::new(1)));
         let _busy = client.acquire_thread().await.unwrap();
         let work = with_permit(&pool, blocking(|| Ok(())));
-        let mut waiting = Box::pin(Admission::for_handler(client.clone()).scope(work));
+        let mut waiting = Box::pin(ThreadLimit::for_handler(client.clone()).scope(work));
         assert!((&mut waiting).now_or_never().is_none());
         assert_eq!(pool.available_permits(), 1);
     }
@@ -182,7 +182,7 @@ mod tests {
             assert_eq!(used_turns(), 0);
             blocking(|| Ok(())).await.unwrap();
         };
-        Admission::for_handler(client.clone()).scope(handler).await;
+        ThreadLimit::for_handler(client.clone()).scope(handler).await;
         assert_eq!(used_turns(), 0);
     }
 

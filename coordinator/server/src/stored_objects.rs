@@ -77,7 +77,7 @@ impl Api {
     ) -> Result<StoredObject> {
         let limit = self.limits.namespace_object_bytes;
         let changed = async {
-            let change = self.node.check_object_room(change, limit).await?;
+            let change = self.node.check_namespace_size(change, limit).await?;
             self.node.change_object(change, context.deadline).await
         };
         self.before_deadline(context, changed).await

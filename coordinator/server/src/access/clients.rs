@@ -17,7 +17,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use http_body::{Frame, SizeHint};
 use tenon_fault::{Fault, Result};
-use tenon_node::{Admission, ClientBudget, RequestCharge, ResponseCharge};
+use tenon_node::{ClientBudget, RequestCharge, ResponseCharge, ThreadLimit};
 
 use super::request_size::{BodyMeter, head_bytes};
 use crate::Limits;
@@ -56,9 +56,9 @@ impl Account {
         lock(&self.charge).grow_to(self.head_bytes + bytes)
     }
 
-    /// Returns the admission for work that continues after the handler has returned.
-    pub fn admission(&self) -> Admission {
-        Admission::for_stream(self.budget.clone())
+    /// Returns the thread limit for work that continues after the handler has returned.
+    pub fn thread_limit(&self) -> ThreadLimit {
+        ThreadLimit::for_stream(self.budget.clone())
     }
 }
 
@@ -94,7 +94,7 @@ impl Clients {
         let refusal = Arc::new(OnceLock::new());
         let body = charge_body(body, BodyMeter::new(grpc_method), account.clone(), refusal.clone());
         let handled = next.run(Request::from_parts(parts, body));
-        let response = Admission::for_handler(budget).scope(handled).await;
+        let response = ThreadLimit::for_handler(budget).scope(handled).await;
         // The handler only knows that the body was incomplete.
         if let Some(fault) = refusal.get() {
             return Err(fault.clone());
@@ -162,7 +162,7 @@ impl ChargedBody {
 
     fn poll_and_charge(&mut self, context: &mut Context<'_>) -> NextFrame {
         let poll = || Pin::new(&mut self.body).poll_frame(context);
-        self.account.admission().sync_scope(poll).map_ok(|frame| {
+        self.account.thread_limit().sync_scope(poll).map_ok(|frame| {
             frame.map_data(|data| {
                 let charge = self.account.budget.charge_response(data.len());
                 Bytes::from_owner(ChargedData { data, _charge: charge })

@@ -33,7 +33,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use tenon_fault::{Fault, codes};
 use tenon_node::audit::Audit;
-use tenon_node::{Admission, Handle};
+use tenon_node::{Handle, ThreadLimit};
 use tenon_trust::{Millis, Token, TokenKind, Trust};
 
 pub use anonymous::AnonymousRequests;
@@ -194,7 +194,7 @@ impl Authorization {
     ) -> Result<Response, Fault> {
         request.extensions_mut().insert(caller.clone());
         let anonymous = || {
-            Admission::for_handler(
+            ThreadLimit::for_handler(
                 self.clients.budget(Client::Anonymous(open_method.map(str::to_owned))),
             )
         };

@@ -130,7 +130,7 @@ impl Watcher {
             Ok(page)
         });
         match &self.account {
-            Some(account) => account.admission().scope(read).await?,
+            Some(account) => account.thread_limit().scope(read).await?,
             None => read.await?,
         }
     }

@@ -15,7 +15,7 @@ const OBJECT_BYTES: usize = 1 << 10;
 impl Handle {
     /// Returns `change`, unless it would grow the objects of its kind and namespace beyond `limit`
     /// bytes. Concurrent changes are checked independently, so together they can exceed the limit.
-    pub async fn check_object_room(
+    pub async fn check_namespace_size(
         &self,
         change: ObjectChange,
         limit: usize,
