@@ -16,7 +16,7 @@ tokio::task_local! {
     static THREAD_LIMIT: ThreadLimit;
 }
 
-/// Decides when the blocking work of a future may start.
+/// Limits the threads that a future can use through [`blocking`].
 #[derive(Clone)]
 pub struct ThreadLimit(Source);
 
@@ -28,8 +28,9 @@ enum Source {
     Permits(Permits),
 }
 
-/// The permit that a handler takes before its first piece of work, and keeps until it returns. It
-/// limits the handlers that hold results in memory while they wait for their next piece of work.
+/// The permit of one request to do blocking work. A request takes it before its first call of
+/// [`blocking`], and keeps it until its handler returns. This limits the number of requests that
+/// hold intermediate results in memory.
 type Turn = Mutex<Option<OwnedSemaphorePermit>>;
 type Permits = Vec<Arc<OwnedSemaphorePermit>>;
 
@@ -72,8 +73,9 @@ async fn acquire_permits() -> Result<Permits> {
     })
 }
 
-/// Lets the client's other requests proceed while the current one waits for a long time. The caller
-/// must not hold much memory. Its next piece of blocking work waits for a new turn.
+/// Gives up the current request's permit for blocking work, so that the client's other requests can
+/// proceed. Call it before a long wait, and only if the request holds little memory. The next call
+/// of [`blocking`] waits for a new permit.
 pub async fn end_turn() {
     if let Ok(Source::Client(_, Some(turn))) = THREAD_LIMIT.try_with(|limit| limit.0.clone()) {
         turn.lock().await.take();

@@ -6,14 +6,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tenon_fault::{Fault, Result, codes};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
-/// The number of handlers that can be in the middle of their work, for each thread of a client.
+/// Maximum number of a client's requests that may hold intermediate results in memory at the same
+/// time, for each thread of the client.
 const TURNS_PER_THREAD: usize = 8;
 
 /// The resources of one client. If the client uses them up, only its own requests wait or fail.
 pub struct ClientBudget {
     threads: Arc<Semaphore>,
     turns: Arc<Semaphore>,
-    /// The limit for requests in progress, and the separate limit for unsent responses.
+    /// The limit for `request_bytes`. The same limit applies separately to `unsent_bytes`.
     max_bytes: usize,
     request_bytes: AtomicUsize,
     unsent_bytes: AtomicUsize,
@@ -66,7 +67,7 @@ impl ClientBudget {
         ResponseCharge { budget: self.clone(), bytes }
     }
 
-    /// Waits until another handler may begin its work.
+    /// Waits until the client has few enough working requests for another one to begin.
     pub(crate) async fn acquire_turn(&self) -> Result<OwnedSemaphorePermit> {
         self.turns.clone().acquire_owned().await.map_err(Fault::internal)
     }

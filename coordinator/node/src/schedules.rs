@@ -28,8 +28,8 @@ use crate::{blocking, stored};
 
 /// The interval between checks for due schedules.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The time for starting the runs of one namespace. Its other runs wait until all namespaces have
-/// had their turn.
+/// How long the leader keeps starting the scheduled runs of one namespace before it moves on to the
+/// next namespace. The remaining runs start in the next check.
 const NAMESPACE_TURN: Duration = Duration::from_secs(5);
 /// Maximum length, in characters, of the stored reason why a run has not started.
 const MAX_MESSAGE_CHARS: usize = 1000;

@@ -10,7 +10,8 @@ use tenon_reporter::pretty::{label, value_text};
 /// The kinds of events that [`task_outcomes`] needs.
 pub const TASK_EVENT_KINDS: [&str; 3] = ["task-start", "task-end", "task-skip"];
 
-/// Maximum length of a label in bytes. A comparison repeats the label for each step and result.
+/// Maximum length of [`TaskOutcome::label`] in bytes. A comparison of runs repeats this text for
+/// each step and result of the task.
 const MAX_LABEL_BYTES: usize = 256;
 
 /// The outcome of a task, or of one combination of a task with a matrix.

@@ -69,7 +69,7 @@ impl Api {
         self.change_object(stored::change(key, content, version)?, context).await.map(drop)
     }
 
-    /// Creates, replaces or deletes an object. Fails if its namespace has no room for it.
+    /// Creates, replaces or deletes an object. Fails if its namespace would exceed its size limit.
     pub(crate) async fn change_object(
         &self,
         change: ObjectChange,

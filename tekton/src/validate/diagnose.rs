@@ -192,6 +192,7 @@ fn suggest_name(root: &Node, subject: &str) -> Option<String> {
             names.retain(|name| *name != wanted);
             nearest(wanted, names.into_iter())
         }
+        // Only params and tasks get suggestions, and the name of a task is never a variable.
         None if subject.is_empty() || subject.starts_with("$(") => None,
         None => {
             collect_names(root, &["tasks"], &mut names);

@@ -139,8 +139,8 @@ struct LeaderCache {
     repositories: BTreeMap<String, Arc<Repository>>,
     /// The webhook deliveries that are not fully processed, keyed by repository and delivery ID.
     open: BTreeMap<(String, String), OpenDelivery>,
-    /// The repositories that have received a delivery that starts nothing. Their old deliveries must
-    /// be deleted too.
+    /// The repositories whose old deliveries should be deleted, although no delivery is waiting to
+    /// start runs.
     needs_cleanup: BTreeSet<String>,
     /// The schedule for polling each repository's branches. Polling detects pushes that no webhook
     /// reported.

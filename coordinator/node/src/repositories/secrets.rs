@@ -76,8 +76,9 @@ impl Handle {
         Ok(has_protected_secret(&self.submission(run)?.1))
     }
 
-    /// Returns whether a run has a repository's Secret or token, or can still get ID tokens and
-    /// external secrets in the repository's name. Blocks the thread.
+    /// Returns whether the steps of a run can access credentials of a repository. This is the case
+    /// if the run has a copy of the repository's Secret or token. It is also the case for every
+    /// active run of a repository, because its steps can request ID tokens. Blocks the thread.
     pub fn has_repository_credentials(&self, run: RunId) -> Result<bool> {
         let is_active = self.get_run(run)?.is_some_and(|run| run.ended_at.is_none());
         Ok(self.has_repository_secrets(run)? || is_active && self.run_origin(run)?.has_repository())

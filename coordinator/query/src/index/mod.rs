@@ -18,8 +18,8 @@ use texts::InternedTexts;
 const OWN_RESULT: u32 = u32::MAX;
 /// The sentinel value of `Row::children` for a run whose child objects are unknown.
 const UNKNOWN_CHILDREN: u32 = u32::MAX;
-/// Maximum memory, in bytes, for the labels of one run. Filters read larger labels from the
-/// documents of the run.
+/// Maximum total size, in bytes, of the labels that the index stores for one run. If a run exceeds
+/// it, the index stores none of its labels, and a search must read them from disk.
 const MAX_LABELS_BYTES: usize = 8 << 10;
 /// The estimated memory, in bytes, of an indexed label without its key and value.
 const LABEL_OVERHEAD_BYTES: usize = 64;

@@ -25,8 +25,8 @@ use crate::Limits;
 /// The owner of a budget.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Client {
-    /// A person with all their tokens and browser sessions, or a token that belongs to no person.
-    /// Without authentication, all users have the same name.
+    /// All tokens and browser sessions of the person with this name. For tokens without an owner, it
+    /// is the name of the token. Without authentication, all users have the same name.
     User(String),
     /// All anonymous callers of one API method, or of the routes that have no method.
     Anonymous(Option<String>),
@@ -95,7 +95,7 @@ impl Clients {
         let body = charge_body(body, BodyMeter::new(grpc_method), account.clone(), refusal.clone());
         let handled = next.run(Request::from_parts(parts, body));
         let response = ThreadLimit::for_handler(budget).scope(handled).await;
-        // The handler only knows that the body was incomplete.
+        // If the body exceeded the budget, this error explains more than the handler's response.
         if let Some(fault) = refusal.get() {
             return Err(fault.clone());
         }

@@ -93,7 +93,8 @@ fn count_values(message: &str, mut encoded: &[u8], depth: usize) -> usize {
     count
 }
 
-/// The parts of the `.proto` files that tell a nested message from a text.
+/// The message types from the `.proto` files. They are needed because nested messages and strings
+/// have the same encoding.
 #[derive(Default)]
 struct Schema {
     /// The type of the request of each gRPC method.

@@ -25,7 +25,7 @@ use crate::access::now;
 use crate::events::event_buffer::{DecodedEvent, DecodedEvents};
 use crate::events::subscription::{StreamItem, Subscription};
 
-/// Maximum size, in bytes, of the output for `tailLines`. The kubelet has the same default limit.
+/// Maximum size, in bytes, of the output that a request with `tailLines` returns.
 const MAX_TAIL_BYTES: usize = 10 << 20;
 
 /// The step or sidecar whose output a client has requested with `kubectl logs`.

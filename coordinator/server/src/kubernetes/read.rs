@@ -23,7 +23,7 @@ use crate::runs::old_page_tokens;
 
 /// Number of runs that are read from the history at once.
 const RUNS_PER_BATCH: usize = 256;
-/// The size of its objects, in bytes, at which a page of runs ends.
+/// A page of a list ends as soon as its objects take this number of bytes.
 const PAGE_BYTES: usize = 4 << 20;
 /// How long a run's Events remain in lists after the run ends, in milliseconds. Kubernetes deletes
 /// Events after one hour by default.

@@ -38,7 +38,8 @@ const MAX_CLIENT_MESSAGE_BYTES: usize = 4 << 10;
 /// The state of a client's `watch` request, including the events not yet sent.
 pub struct Watcher {
     node: Handle,
-    /// The charge for this request, which lasts until the watch ends. Machines have none.
+    /// Charges the memory of this watch to its client. `None` for agents and coordinators, which
+    /// have no budget.
     account: Option<Account>,
     cache: Arc<WatchCache>,
     wanted: ObjectSelection,
@@ -117,7 +118,8 @@ impl Watcher {
         Ok(watcher)
     }
 
-    /// Reads the next page of existing objects, and charges the request for those from the history.
+    /// Reads the next page of existing objects. The client is charged for the objects that the watch
+    /// cache does not hold anyway.
     async fn read_current(&self, limit: Option<usize>) -> Result<ListPage> {
         let (node, cache, account) = (self.node.clone(), self.cache.clone(), self.account.clone());
         let (wanted, after) = (self.wanted.clone(), self.next_page.clone());
