@@ -54,9 +54,7 @@ pub struct Watcher {
     ends_initial: Option<ResourceVersion>,
     /// The token for the next page of initial objects, or an empty string after the last page.
     next_page: String,
-    /// Changes that were read from the cache, but not sent yet.
-    changes: VecDeque<Arc<CacheChange>>,
-    /// The position in the watch cache from which the next changes are read.
+    /// The position in the watch cache from which the next change is read.
     position: u64,
     /// The log index up to which the client has already seen all changes.
     after: u64,
@@ -90,7 +88,6 @@ impl Watcher {
             is_first: true,
             initial: VecDeque::new(),
             ends_initial: None,
-            changes: VecDeque::new(),
             position: 0,
             after: 0,
             end,
@@ -205,15 +202,11 @@ impl Watcher {
             if let Some(version) = self.ends_initial.take() {
                 return Some(line(&self.watch.bookmark(version, true)));
             }
-            while let Some(entry) = self.changes.pop_front() {
-                if let Some(line) = self.encode_change(&entry) {
-                    return Some(line);
-                }
-            }
             let known = *self.end.borrow_and_update();
             if known > self.position {
-                match self.read_changes(known) {
-                    Ok(()) => continue,
+                match self.read_change(known) {
+                    Ok(None) => continue,
+                    Ok(line) => return line,
                     Err(status) => {
                         self.is_over = true;
                         return Some(line(&WatchEventWriter::error(&status)));
@@ -246,17 +239,21 @@ impl Watcher {
         }
     }
 
-    fn read_changes(&mut self, known: u64) -> Result<(), Status> {
+    /// Returns the watch event for the next change in the cache, if it concerns the client. Reading
+    /// one change at a time lets the cache free the changes that a slow client has not reached.
+    fn read_change(&mut self, known: u64) -> Result<Option<Bytes>, Status> {
         let (kind, namespace) = (self.wanted.kind.kind, &*self.wanted.namespace);
-        let found = self.cache.read(|state| {
-            let changes = state.changes(self.position, kind, namespace);
-            changes.map(|changes| (changes, state.end())).ok_or_else(|| state.since())
+        let found = self.cache.read(|state| -> Result<_, u64> {
+            let mut changes = state.changes(self.position, kind, namespace).ok_or(state.since())?;
+            Ok(match changes.next() {
+                Some((position, change)) => (Some(Arc::clone(change)), position + 1),
+                None => (None, state.end().max(known)),
+            })
         });
         match found {
-            Ok(Ok((changes, end))) => {
-                self.changes = changes.into();
-                self.position = end.max(known);
-                Ok(())
+            Ok(Ok((change, next))) => {
+                self.position = next;
+                Ok(change.and_then(|change| self.encode_change(&change)))
             }
             Ok(Err(since)) => {
                 let missed = "some changes are no longer available, because the client has read \

@@ -350,14 +350,20 @@ impl CacheState {
         self.since
     }
 
-    /// Returns the changes of objects of one kind, beginning at the position `from`. Returns `None`
-    /// if some of them are no longer in the cache. An empty namespace means all namespaces.
-    pub fn changes(&self, from: u64, kind: &str, namespace: &str) -> Option<Vec<Arc<CacheChange>>> {
+    /// Returns the changes of objects of one kind with their positions, beginning at the position
+    /// `from`. Returns `None` if some of them are no longer in the cache. An empty namespace means
+    /// all namespaces.
+    pub fn changes<'a>(
+        &'a self,
+        from: u64,
+        kind: &'a str,
+        namespace: &'a str,
+    ) -> Option<impl Iterator<Item = (u64, &'a Arc<CacheChange>)>> {
         let skip = usize::try_from(from.checked_sub(self.first)?).ok()?;
-        let is_meant = |entry: &&Arc<CacheChange>| {
+        let is_meant = move |(_, entry): &(u64, &Arc<CacheChange>)| {
             entry.key.kind == kind && (namespace.is_empty() || entry.key.namespace == namespace)
         };
-        Some(self.entries.iter().skip(skip).filter(is_meant).cloned().collect())
+        Some((from..).zip(self.entries.iter().skip(skip)).filter(is_meant))
     }
 }
 

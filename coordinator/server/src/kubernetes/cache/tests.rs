@@ -26,8 +26,8 @@ fn changes_after(state: &CacheState, after: u64) -> Vec<(char, String, String)> 
     let place = state.position_after(after).unwrap();
     let mut told = Vec::new();
     for kind in ["PipelineRun", "TaskRun"] {
-        for entry in state.changes(place, kind, "default").unwrap() {
-            let CacheChange { key, newest_index, before, after: now, .. } = &*entry;
+        for (_, entry) in state.changes(place, kind, "default").unwrap() {
+            let CacheChange { key, newest_index, before, after: now, .. } = &**entry;
             if *newest_index > after {
                 let (sign, shown) = match (before, now) {
                     (None, Some(now)) => ('+', now),
@@ -81,7 +81,7 @@ fn versions_increase_and_the_last_change_completes_an_update() {
     let mut versions: Vec<ResourceVersion> = ["PipelineRun", "TaskRun"]
         .iter()
         .flat_map(|kind| state.changes(place, kind, "").unwrap())
-        .map(|entry| entry.version)
+        .map(|(_, entry)| entry.version)
         .collect();
     versions.sort_unstable();
     let seen: Vec<u64> = versions.iter().map(|version| version.seen()).collect();
