@@ -35,6 +35,9 @@ impl RecordRole {
 /// and Tenon sets the second one for webhook deliveries.
 const EVENT_ID_LABELS: [&str; 2] = ["triggers.tekton.dev/triggers-eventid", "tenon.dev/delivery"];
 
+/// The estimated memory, in bytes, of a label without its key and value.
+const LABEL_OVERHEAD_BYTES: usize = 64;
+
 /// The Tekton Results data type of log records.
 pub const LOG_TYPE: &str = "results.tekton.dev/v1alpha3.Log";
 
@@ -95,6 +98,11 @@ pub struct RunFacts {
 }
 
 impl RunFacts {
+    /// Returns the estimated memory of the run's labels, in bytes.
+    pub fn label_bytes(&self) -> usize {
+        self.labels.iter().map(|(key, value)| key.len() + value.len() + LABEL_OVERHEAD_BYTES).sum()
+    }
+
     /// Builds the summary from the API's `Run` message. Returns `None` if the run ID is invalid.
     pub fn of(run: &Run) -> Option<RunFacts> {
         let id: RunId = run.id.parse().ok()?;

@@ -21,8 +21,6 @@ const UNKNOWN_CHILDREN: u32 = u32::MAX;
 /// Maximum total size, in bytes, of the labels that the index stores for one run. If a run exceeds
 /// it, the index stores none of its labels, and a search must read them from disk.
 const MAX_LABELS_BYTES: usize = 8 << 10;
-/// The estimated memory, in bytes, of an indexed label without its key and value.
-const LABEL_OVERHEAD_BYTES: usize = 64;
 /// Minimum number of removed rows before the index is compacted.
 const MIN_REMOVED_ROWS: usize = 1024;
 
@@ -104,9 +102,7 @@ impl Index {
         let texts = &mut self.texts;
         let result =
             if facts.result == facts.uid { OWN_RESULT } else { texts.intern(&facts.result) };
-        let sizes =
-            facts.labels.iter().map(|(key, value)| key.len() + value.len() + LABEL_OVERHEAD_BYTES);
-        let are_labels_known = sizes.sum::<usize>() <= MAX_LABELS_BYTES;
+        let are_labels_known = facts.label_bytes() <= MAX_LABELS_BYTES;
         let labels = facts.labels.iter().filter(|_| are_labels_known);
         let labels = labels.map(|(key, value)| (texts.intern(key), texts.intern(value)));
         Row {

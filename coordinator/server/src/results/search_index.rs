@@ -15,6 +15,8 @@ use tokio_util::sync::CancellationToken;
 /// The interval between background updates of the search index. The coordinator keeps only a
 /// limited change history, so a longer gap would force a full rebuild.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(5);
+/// The size of the labels, in bytes, that an update reads before it adds them to the search index.
+const MAX_BATCH_LABEL_BYTES: usize = 8 << 20;
 
 /// The search index of all runs, shared by all requests.
 #[derive(Default)]
@@ -104,22 +106,33 @@ impl SearchIndex {
                 ChangedSubject::Object(_) => None,
             })
             .collect();
-        let mut found = Vec::with_capacity(runs.len());
+        let (mut batch, mut label_bytes) = (Vec::new(), 0);
         for run in runs {
             let read = node.get_run_with_children(run)?;
-            found.push((run, read.and_then(|(run, children)| facts_with_children(&run, children))));
-        }
-        let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
-        if let Some(known) = &mut *known {
-            for (run, facts) in found {
-                match facts {
-                    Some(facts) => known.index.put(&facts),
-                    None => known.index.remove(run),
-                }
+            let facts = read.and_then(|(run, children)| facts_with_children(&run, children));
+            label_bytes += facts.as_ref().map_or(0, RunFacts::label_bytes);
+            batch.push((run, facts));
+            if label_bytes > MAX_BATCH_LABEL_BYTES {
+                self.apply(std::mem::take(&mut batch), None);
+                label_bytes = 0;
             }
-            known.version = version;
         }
+        self.apply(batch, Some(version));
         Ok(())
+    }
+
+    /// Updates runs in the search index, and removes those without facts. The last batch of an
+    /// update has the `version` that the index has reached.
+    fn apply(&self, batch: Vec<(RunId, Option<RunFacts>)>, version: Option<u64>) {
+        let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
+        let Some(known) = &mut *known else { return };
+        for (run, facts) in batch {
+            match facts {
+                Some(facts) => known.index.put(&facts),
+                None => known.index.remove(run),
+            }
+        }
+        known.version = version.unwrap_or(known.version);
     }
 }
 
