@@ -3,13 +3,16 @@
 use serde::{Deserialize, Serialize};
 use tenon_engine::shared::RemoveClaimError;
 use tenon_engine::{RunId, Time};
-use tenon_fault::Fault;
+use tenon_fault::{Fault, codes};
 
 use super::{ApplyContext, ReplicatedCommand};
 use crate::Coordinator;
 use crate::error::{Error, Result};
 use crate::replica::record::keys;
 use crate::replica::{ApplyEffects, Replica, Reply};
+
+/// The maximum number of storage claims in a namespace.
+const MAX_CLAIMS: usize = 1000;
 
 /// Creates or removes a storage claim that several runs can use.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,15 +45,29 @@ pub enum ClaimChange {
 }
 
 impl ChangeClaim {
-    /// Looks up the ID of the claim to remove and stores it in the command. This prevents a
+    /// Refuses a new claim if its namespace has the maximum number of claims.
+    ///
+    /// For a removal, looks up the ID of the claim and stores it in the command. This prevents a
     /// duplicate of the command from removing a newer claim with the same name.
     pub(super) fn check(&mut self, coordinator: &Coordinator) -> tenon_fault::Result<()> {
-        let ClaimChange::Remove { id } = &mut self.change else { return Ok(()) };
-        let key = format!("{}/{}", self.namespace, self.name);
-        let mut claims = coordinator.replica().engine().shared_claims();
-        let found = claims.find(|(other, _)| *other == key);
-        let (_, claim) = found.ok_or_else(|| Fault::no_such_claim(&self.namespace, &self.name))?;
-        *id = claim.id;
+        let ChangeClaim { namespace, name, change, .. } = self;
+        let claims = || coordinator.replica().engine().shared_claims();
+        let key = format!("{namespace}/{name}");
+        let found = claims().find(|(other, _)| *other == key);
+        if let ClaimChange::Remove { id } = change {
+            *id = found.ok_or_else(|| Fault::no_such_claim(namespace, name))?.1.id;
+            return Ok(());
+        }
+        let prefix = format!("{namespace}/");
+        let count = claims().filter(|(other, _)| other.starts_with(&prefix)).count();
+        if found.is_none() && count >= MAX_CLAIMS {
+            let message = format!(
+                "claim {name} does not fit into namespace {namespace:?}: the limit is \
+                 {MAX_CLAIMS} claims"
+            );
+            return Err(Fault::new(codes::TOO_LARGE_NAMESPACE, message)
+                .hint("remove unused claims with `tenon claims remove`"));
+        }
         Ok(())
     }
 }

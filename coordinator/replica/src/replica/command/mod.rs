@@ -255,7 +255,7 @@ impl Command {
     pub fn is_checked(&self) -> bool {
         match self {
             Command::ChangeAgent(it) => it.change == AgentChange::Remove,
-            Command::ChangeClaim(it) => matches!(it.change, ClaimChange::Remove { .. }),
+            Command::ChangeClaim(_) => true,
             _ => false,
         }
     }
