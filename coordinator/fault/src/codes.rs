@@ -216,6 +216,7 @@ pub const ORIGIN_LABELS_IGNORED: &str = "origin/labels-ignored"; // A label does
 pub const ORIGIN_PRIVATE_CLAIM: &str = "origin/private-claim"; // The run gets a private copy of a claim that a main branch uses.
 pub const OVERLOADED_ANONYMOUS: &str = "overloaded/anonymous"; // Requests without authentication have used up their memory budget.
 pub const OVERLOADED_CLIENT: &str = "overloaded/client"; // The requests or unread responses of this client have used up its memory budget.
+pub const OVERLOADED_DELIVERIES: &str = "overloaded/deliveries"; // A repository has too many unfinished webhook deliveries.
 pub const OVERLOADED_DOWNLOADS: &str = "overloaded/downloads"; // Downloads of large artifacts have used up their memory budget.
 pub const OVERLOADED_FAILED_LOGINS: &str = "overloaded/failed-logins"; // Too many logins from this address have failed.
 pub const OVERLOADED_KUBERNETES: &str = "overloaded/kubernetes"; // A request to the Kubernetes API failed with the status 429.

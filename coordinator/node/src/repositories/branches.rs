@@ -10,7 +10,8 @@ use tenon_forge::{BranchSnapshot, Repository, has_webhook_delivery, parse_ref_na
 use tokio::time::{Duration, Instant};
 
 use super::checkout::{git_error, run_with_credentials};
-use super::{MAX_DELIVERY_AGE_MS, MAX_STORED_DELIVERIES, RepositoryWorker, StepError, lock, now};
+use super::deliveries::{MAX_DELIVERY_AGE_MS, MAX_STORED_DELIVERIES};
+use super::{RepositoryWorker, StepError, lock, now};
 use crate::object_keys::{branches_key, delivery_key};
 
 /// The maximum number of repositories whose branches are read at the same time.

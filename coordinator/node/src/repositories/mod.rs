@@ -16,6 +16,7 @@ mod check;
 mod checkout;
 mod commit_statuses;
 mod connections;
+mod deliveries;
 mod existing_runs;
 mod failures;
 mod forge_requests;
@@ -56,8 +57,7 @@ use self::branches::{ComparisonSchedule, PARALLEL_COMPARISONS};
 use self::failures::{FORGE_BACKOFF, StepError};
 use self::reruns::KnownRuns;
 use super::Handle;
-use crate::ObjectChange;
-use crate::object_keys::{DELIVERY, REPOSITORY, deliveries_in, delivery_key};
+use crate::object_keys::{DELIVERY, REPOSITORY, deliveries_in};
 use crate::stored;
 
 /// The interval at which a node checks whether it is the leader and whether any work is due.
@@ -69,10 +69,6 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a GitHub App's access token is reused. This is short because tokens expire after an
 /// hour, and a run may need most of that hour.
 const MAX_TOKEN_AGE: Duration = Duration::from_secs(300);
-/// The maximum number of stored deliveries for each repository.
-const MAX_STORED_DELIVERIES: usize = 200;
-/// The maximum age of a stored delivery in milliseconds.
-const MAX_DELIVERY_AGE_MS: i64 = 14 * 24 * 3_600_000;
 
 /// Returns the deadline for storing a change in the cluster.
 fn change_deadline() -> Instant {
@@ -393,14 +389,6 @@ impl RepositoryWorker {
         Ok(all.into_iter().map(|it| (it.name.clone(), Arc::new(it))).collect())
     }
 
-    /// Returns the stored deliveries of a repository, sorted by time.
-    async fn deliveries_of(&self, name: &str) -> Result<Vec<Delivery>> {
-        let namespace = delivery_key(name, "").namespace;
-        let mut all = self.all::<Delivery>(DELIVERY, Some(namespace)).await?;
-        all.sort_by_key(|it| it.received_ms);
-        Ok(all)
-    }
-
     async fn all<T: DeserializeOwned + Send + 'static>(
         &self,
         kind: &'static str,
@@ -431,35 +419,6 @@ impl RepositoryWorker {
             self.process_delivery(repository, &id).await?;
         }
         self.delete_old_deliveries(&repository.name).await
-    }
-
-    /// Deletes processed deliveries of a repository that are too old, or that exceed the maximum
-    /// number of stored deliveries. Keeps the deliveries of pull requests that wait for an approval,
-    /// and the newest one of the main branch, which protects the statuses of its commit.
-    async fn delete_old_deliveries(&self, name: &str) -> Result<()> {
-        // The order of these reads matters: an approval first changes the stage of a delivery, and
-        // then removes its pull request from the list.
-        let held = self.prune_held_requests(name).await?;
-        let mut all = self.deliveries_of(name).await?;
-        all.retain(|it| !held.contains(&it.id));
-        let is_of_main_branch = |it: &Delivery| it.reports.iter().any(|it| it.is_of_main_branch);
-        if let Some(newest) = all.iter().rposition(is_of_main_branch) {
-            all.remove(newest);
-        }
-        let too_many = all.len().saturating_sub(MAX_STORED_DELIVERIES);
-        let before = now().0 - MAX_DELIVERY_AGE_MS;
-        let old = all.iter().enumerate().filter(|(at, it)| {
-            it.stage == Stage::Done && (*at < too_many || it.received_ms < before)
-        });
-        for (_, it) in old {
-            let change =
-                ObjectChange { key: delivery_key(name, &it.id), content: None, expected: None };
-            match self.handle.change_object(change, change_deadline()).await {
-                Err(fault) if !is_conflict(&fault) => return Err(fault),
-                _ => {}
-            }
-        }
-        Ok(())
     }
 }
 

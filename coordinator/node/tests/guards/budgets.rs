@@ -1,7 +1,13 @@
 //! Input that grows after parsing cannot stop a coordinator.
 
+use futures_util::future::try_join_all;
 use serde_json::json;
 use tenon_engine::command::RunObject;
+use tenon_forge::Delivery;
+use tenon_node::object_keys::delivery_key;
+use tenon_node::stored;
+use tenon_replica::command::{ChangeClaim, ClaimChange};
+use tenon_replica::wall_clock::now;
 use tokio::time::{Duration, Instant};
 
 use crate::repositories::{ON_REQUEST, add, outcome, process_repositories, run, started, with_key};
@@ -104,5 +110,45 @@ async fn webhooks_that_start_nothing_are_limited_in_size_and_number() {
         (list["deliveries"].as_array().unwrap().len() == 200).then_some(())
     })
     .await;
+    stop(&mut nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn webhooks_are_refused_while_too_many_deliveries_are_unfinished() {
+    let mut nodes = cluster_with(1, with_key).await;
+    let (repository, forge) = (Repository::new(&[]), TestForge::start().await);
+    add(&nodes[0], "busy", &repository, &forge).await;
+    add(&nodes[0], "calm", &Repository::new(&[]), &forge).await;
+    let (handle, deadline) = (nodes[0].handle(), Instant::now() + Duration::from_secs(120));
+    let store = |number: u32| {
+        let waiting = Delivery { id: number.to_string(), ..Delivery::default() };
+        let change = stored::change(delivery_key("busy", &waiting.id), &waiting, 0).unwrap();
+        handle.change_object(change, deadline)
+    };
+    try_join_all((0..1000).map(store)).await.unwrap();
+
+    let webhook = ("Wiki Page Hook", json!({}));
+    let refused = tell(&nodes[0].url, "busy", "new", &webhook).await;
+    assert_eq!(refused.fault(), (429, "overloaded/deliveries".to_owned()));
+    assert_eq!(tell(&nodes[0].url, "calm", "new", &webhook).await.status, 202);
+    stop(&mut nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_namespace_has_a_limited_number_of_claims() {
+    let mut nodes = cluster_with(1, with_key).await;
+    let (handle, deadline) = (nodes[0].handle(), Instant::now() + Duration::from_secs(120));
+    let create = |number: u32| {
+        let (namespace, name) = ("team".to_owned(), format!("c{number}"));
+        let change = ClaimChange::Make { saves: None };
+        let command = ChangeClaim { time: now(), namespace, name, change };
+        handle.perform(command.into(), deadline)
+    };
+    try_join_all((0..1000).map(create)).await.unwrap();
+
+    let refused = nodes[0].post("/v1/claims/team/another", json!({})).await;
+    assert_eq!(refused.fault(), (413, "too-large/namespace".to_owned()));
+    assert_eq!(nodes[0].post("/v1/claims/team/c7", json!({})).await.status, 200);
+    assert_eq!(nodes[0].post("/v1/claims/team-two/another", json!({})).await.status, 200);
     stop(&mut nodes).await;
 }

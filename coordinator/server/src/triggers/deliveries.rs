@@ -1,16 +1,18 @@
 //! API operations for webhook deliveries from Git servers.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use prost::Message as _;
 use tenon_engine::Time;
 use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{
     CommitState, Delivery as StoredDelivery, Repository as StoredRepository, Stage, WebhookContent,
     WebhookRequest, is_same_server, to_web_url,
 };
-use tenon_node::object_keys::{DELIVERY, REPOSITORY, delivery_key, repository_key};
-use tenon_node::{blocking, json_size};
+use tenon_node::object_keys::{REPOSITORY, delivery_key, repository_key};
+use tenon_node::{Handle, blocking, json_size};
 use tenon_proto::control::v1::{
     Delivery, DeliveryRun, DeliveryStatus, ListDeliveriesRequest, ListDeliveriesResponse,
     RepeatDeliveryRequest,
@@ -21,6 +23,8 @@ use crate::api::{Api, RequestContext};
 
 /// Maximum memory, in bytes, for the parsed body of a webhook request.
 const MAX_PARSED_BYTES: usize = 128 << 20;
+/// Maximum size, in bytes, of a list of deliveries.
+const MAX_LIST_BYTES: usize = 16 << 20;
 
 /// The contents of a webhook request's body.
 struct ParsedWebhook {
@@ -54,21 +58,14 @@ impl Api {
         request: ListDeliveriesRequest,
         context: RequestContext,
     ) -> Result<ListDeliveriesResponse> {
-        let names = match &*request.repository {
+        let names: Vec<String> = match &*request.repository {
             "" => {
                 self.visible_repositories(&context).await?.into_iter().map(|it| it.name).collect()
             }
             name => vec![self.find_repository(name, &context).await?.0.name],
         };
-        let mut all = Vec::new();
-        for name in names {
-            let found = self
-                .read_all::<StoredDelivery>(DELIVERY, Some(delivery_key(&name, "").namespace))
-                .await?;
-            all.extend(found.into_iter().map(|it| (name.clone(), it)));
-        }
-        all.sort_by_key(|(_, it)| std::cmp::Reverse(it.received_ms));
-        let deliveries = all.iter().map(|(name, it)| delivery_message(name, it)).collect();
+        let node = self.node.clone();
+        let deliveries = blocking(move || newest_deliveries(&node, &names)).await?;
         Ok(ListDeliveriesResponse { deliveries })
     }
 
@@ -194,6 +191,7 @@ impl Api {
         if is_test && sent.is_echo() {
             return Ok(delivery_message(name, &new));
         }
+        self.node.check_delivery_backlog(name).await?;
         let key = delivery_key(&repository.name, &new.id);
         match self.write_stored(key.clone(), &new, 0, context).await {
             Err(fault) if fault.code() == codes::CONFLICT_OBJECT_EXISTS => {}
@@ -287,6 +285,25 @@ impl Api {
         self.barrier(context).await?;
         Ok(self.read_stored(key).await?.map(|(found, _)| found))
     }
+}
+
+/// Returns the deliveries of repositories, beginning with the newest. Omits the oldest if the list
+/// would exceed [`MAX_LIST_BYTES`].
+fn newest_deliveries(node: &Handle, repositories: &[String]) -> Result<Vec<Delivery>> {
+    let (mut newest, mut bytes) = (BTreeMap::new(), 0);
+    for name in repositories {
+        node.visit_deliveries(name, &mut |stored| {
+            let message = delivery_message(name, &stored);
+            bytes += message.encoded_len();
+            newest.insert((Reverse(stored.received_ms), name, stored.id), message);
+            while bytes > MAX_LIST_BYTES
+                && let Some((_, oldest)) = newest.pop_last()
+            {
+                bytes -= oldest.encoded_len();
+            }
+        })?;
+    }
+    Ok(newest.into_values().collect())
 }
 
 /// Returns whether `url` is the address of a repository's web page.

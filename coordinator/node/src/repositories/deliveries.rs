@@ -1,0 +1,122 @@
+//! Reads the stored webhook deliveries of a repository, and limits their number and size.
+
+use std::ops::ControlFlow;
+
+use serde::Deserialize as _;
+use tenon_fault::{Fault, Result, codes};
+use tenon_forge::{Delivery, Stage};
+use tenon_replica::wall_clock::now;
+
+use super::{RepositoryWorker, change_deadline, is_conflict};
+use crate::object_keys::{DELIVERY, delivery_key};
+use crate::{Handle, ObjectChange, blocking};
+
+/// The number of a repository's deliveries above which the oldest processed ones are deleted.
+pub(super) const MAX_STORED_DELIVERIES: usize = 200;
+/// The size of a repository's deliveries, in bytes and without their payloads, above which the
+/// oldest processed ones are deleted.
+const MAX_STORED_BYTES: usize = 16 << 20;
+/// The maximum age of a stored delivery in milliseconds.
+pub(super) const MAX_DELIVERY_AGE_MS: i64 = 14 * 24 * 3_600_000;
+/// The number of a repository's unfinished deliveries at which further webhooks are refused.
+const MAX_UNFINISHED_DELIVERIES: usize = 1000;
+/// The size of a repository's deliveries, in bytes and without their payloads, at which further
+/// webhooks are refused.
+const MAX_BACKLOG_BYTES: usize = 64 << 20;
+
+impl Handle {
+    /// Calls `visit` for each stored delivery of a repository, without its payload. Payloads are
+    /// large, and only needed to process their own delivery. Blocks the thread.
+    pub fn visit_deliveries(
+        &self,
+        repository: &str,
+        visit: &mut dyn FnMut(Delivery),
+    ) -> Result<()> {
+        let namespace = delivery_key(repository, "").namespace;
+        self.visit_stored_objects(DELIVERY, Some(&namespace), &mut |object| {
+            // A delivery that a newer release has stored may be unreadable.
+            if let Ok(delivery) = Delivery::deserialize(&*object.content) {
+                visit(Delivery { payload: None, ..delivery });
+            }
+            ControlFlow::Continue(())
+        })
+    }
+
+    /// Fails if a repository cannot take another webhook, because too many of its deliveries are
+    /// unfinished. This happens if webhooks arrive faster than the leader processes them.
+    pub async fn check_delivery_backlog(&self, repository: &str) -> Result<()> {
+        let (handle, repository) = (self.clone(), repository.to_owned());
+        blocking(move || {
+            let (mut unfinished, mut total, mut bytes) = (0, 0, 0);
+            handle.visit_deliveries(&repository, &mut |delivery| {
+                unfinished += usize::from(delivery.stage != Stage::Done);
+                total += 1;
+                bytes += stored_size(&delivery);
+            })?;
+            if unfinished < MAX_UNFINISHED_DELIVERIES && bytes < MAX_BACKLOG_BYTES {
+                return Ok(());
+            }
+            let message = format!(
+                "repository {repository} has {total} webhook deliveries with {} MiB, of which \
+                 {unfinished} are unfinished; the limits are {MAX_UNFINISHED_DELIVERIES} \
+                 unfinished deliveries and {} MiB",
+                bytes >> 20,
+                MAX_BACKLOG_BYTES >> 20
+            );
+            Err(Fault::new(codes::OVERLOADED_DELIVERIES, message)
+                .hint("send the webhook again later; `tenon repos deliveries` shows what waits"))
+        })
+        .await
+    }
+}
+
+impl RepositoryWorker {
+    /// Returns the stored deliveries of a repository without their payloads, sorted by time.
+    pub(super) async fn deliveries_of(&self, name: &str) -> Result<Vec<Delivery>> {
+        let (handle, name) = (self.handle.clone(), name.to_owned());
+        blocking(move || {
+            let mut all = Vec::new();
+            handle.visit_deliveries(&name, &mut |delivery| all.push(delivery))?;
+            all.sort_by_key(|delivery| delivery.received_ms);
+            Ok(all)
+        })
+        .await
+    }
+
+    /// Deletes processed deliveries of a repository that are too old, too many or too large. Keeps
+    /// the deliveries of pull requests that wait for an approval, and the newest one of the main
+    /// branch, which protects the statuses of its commit.
+    pub(super) async fn delete_old_deliveries(&self, name: &str) -> Result<()> {
+        // The order of these reads matters: an approval first changes the stage of a delivery, and
+        // then removes its pull request from the list.
+        let held = self.prune_held_requests(name).await?;
+        let mut all = self.deliveries_of(name).await?;
+        all.retain(|delivery| !held.contains(&delivery.id));
+        let is_of_main_branch =
+            |delivery: &Delivery| delivery.reports.iter().any(|report| report.is_of_main_branch);
+        if let Some(newest) = all.iter().rposition(is_of_main_branch) {
+            all.remove(newest);
+        }
+        let oldest_ms = now().0 - MAX_DELIVERY_AGE_MS;
+        let mut bytes = 0;
+        for (newer, delivery) in all.iter().rev().enumerate() {
+            bytes += stored_size(delivery);
+            let is_old = newer >= MAX_STORED_DELIVERIES
+                || bytes > MAX_STORED_BYTES
+                || delivery.received_ms < oldest_ms;
+            if is_old && delivery.stage == Stage::Done {
+                let key = delivery_key(name, &delivery.id);
+                let change = ObjectChange { key, content: None, expected: None };
+                match self.handle.change_object(change, change_deadline()).await {
+                    Err(fault) if !is_conflict(&fault) => return Err(fault),
+                    _ => {}
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn stored_size(delivery: &Delivery) -> usize {
+    serde_json::to_vec(delivery).map_or(0, |json| json.len())
+}
