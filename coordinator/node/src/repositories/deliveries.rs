@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use serde::Deserialize as _;
-use tenon_fault::{Fault, Result, codes};
+use tenon_fault::Result;
 use tenon_forge::{Delivery, Stage};
 use tenon_replica::wall_clock::now;
 
@@ -18,15 +18,10 @@ pub(super) const MAX_STORED_DELIVERIES: usize = 200;
 const MAX_STORED_BYTES: usize = 16 << 20;
 /// The maximum age of a stored delivery in milliseconds.
 pub(super) const MAX_DELIVERY_AGE_MS: i64 = 14 * 24 * 3_600_000;
-/// The number of a repository's unfinished deliveries at which further webhooks are refused.
-const MAX_UNFINISHED_DELIVERIES: usize = 1000;
-/// The size of a repository's deliveries, in bytes and without their payloads, at which further
-/// webhooks are refused.
-const MAX_BACKLOG_BYTES: usize = 64 << 20;
 
 impl Handle {
-    /// Calls `visit` for each stored delivery of a repository, without its payload. Payloads are
-    /// large, and only needed to process their own delivery. Blocks the thread.
+    /// Calls `visit` for each stored delivery of a repository. A payload can have 1 MiB, so callers
+    /// must not collect whole deliveries. Blocks the thread.
     pub fn visit_deliveries(
         &self,
         repository: &str,
@@ -36,37 +31,10 @@ impl Handle {
         self.visit_stored_objects(DELIVERY, Some(&namespace), &mut |object| {
             // A delivery that a newer release has stored may be unreadable.
             if let Ok(delivery) = Delivery::deserialize(&*object.content) {
-                visit(Delivery { payload: None, ..delivery });
+                visit(delivery);
             }
             ControlFlow::Continue(())
         })
-    }
-
-    /// Fails if a repository cannot take another webhook, because too many of its deliveries are
-    /// unfinished. This happens if webhooks arrive faster than the leader processes them.
-    pub async fn check_delivery_backlog(&self, repository: &str) -> Result<()> {
-        let (handle, repository) = (self.clone(), repository.to_owned());
-        blocking(move || {
-            let (mut unfinished, mut total, mut bytes) = (0, 0, 0);
-            handle.visit_deliveries(&repository, &mut |delivery| {
-                unfinished += usize::from(delivery.stage != Stage::Done);
-                total += 1;
-                bytes += stored_size(&delivery);
-            })?;
-            if unfinished < MAX_UNFINISHED_DELIVERIES && bytes < MAX_BACKLOG_BYTES {
-                return Ok(());
-            }
-            let message = format!(
-                "repository {repository} has {total} webhook deliveries with {} MiB, of which \
-                 {unfinished} are unfinished; the limits are {MAX_UNFINISHED_DELIVERIES} \
-                 unfinished deliveries and {} MiB",
-                bytes >> 20,
-                MAX_BACKLOG_BYTES >> 20
-            );
-            Err(Fault::new(codes::OVERLOADED_DELIVERIES, message)
-                .hint("send the webhook again later; `tenon repos deliveries` shows what waits"))
-        })
-        .await
     }
 }
 
@@ -76,7 +44,9 @@ impl RepositoryWorker {
         let (handle, name) = (self.handle.clone(), name.to_owned());
         blocking(move || {
             let mut all = Vec::new();
-            handle.visit_deliveries(&name, &mut |delivery| all.push(delivery))?;
+            handle.visit_deliveries(&name, &mut |delivery| {
+                all.push(Delivery { payload: None, ..delivery });
+            })?;
             all.sort_by_key(|delivery| delivery.received_ms);
             Ok(all)
         })
@@ -117,6 +87,7 @@ impl RepositoryWorker {
     }
 }
 
-fn stored_size(delivery: &Delivery) -> usize {
+/// Returns the size of a delivery's JSON in bytes.
+pub(super) fn stored_size(delivery: &Delivery) -> usize {
     serde_json::to_vec(delivery).map_or(0, |json| json.len())
 }

@@ -11,6 +11,8 @@ pub const HELD_REQUEST: &str = "HeldRequest";
 pub const PULL_REQUEST_HISTORY: &str = "PullRequestHistory";
 /// The kind under which the cluster stores the approved contributors of repositories.
 pub const CONTRIBUTOR: &str = "Contributor";
+/// The kind of the objects that mark a repository's backlog of webhook deliveries as full.
+pub const FULL_BACKLOG: &str = "FullBacklog";
 /// The kind under which the cluster stores the Secrets of repositories. Runs and the Kubernetes API
 /// cannot refer to this kind, so a submitted manifest cannot request such a Secret.
 pub const REPOSITORY_SECRET: &str = "RepositorySecret";

@@ -11,6 +11,7 @@
 pub(crate) mod activity;
 mod annotation_files;
 mod attempts;
+mod backlog;
 mod branches;
 mod check;
 mod checkout;
@@ -53,6 +54,7 @@ use tenon_webclient::{Client, Options};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use self::backlog::Backlog;
 use self::branches::{ComparisonSchedule, PARALLEL_COMPARISONS};
 use self::failures::{FORGE_BACKOFF, StepError};
 use self::reruns::KnownRuns;
@@ -88,6 +90,9 @@ struct OpenDelivery {
     received_ms: i64,
     stage: Stage,
     next_ms: i64,
+    backlog: Backlog,
+    /// The stored size of the delivery.
+    bytes: usize,
     runs: BTreeSet<String>,
     /// Whether the delivery has commit statuses to send.
     has_statuses: bool,
@@ -272,7 +277,10 @@ impl RepositoryWorker {
                 self.spawn(guard, async move { worker.compare_branches(&repository).await });
             }
         }
-        Ok(())
+        if cache.repositories.is_empty() {
+            return Ok(());
+        }
+        self.mark_full_backlogs(cache).await
     }
 
     /// Returns a worker whose client only reaches the servers that a repository may use.
@@ -333,11 +341,18 @@ impl RepositoryWorker {
             cache.repositories = self.all_repositories().await?;
             cache.open.clear();
             for name in cache.repositories.keys() {
-                let all = self.deliveries_of(name).await?;
-                let all = all.into_iter().filter(|it| it.stage != Stage::Done);
-                cache
-                    .open
-                    .extend(all.map(|it| ((name.clone(), it.id.clone()), to_open_delivery(&it))));
+                let (handle, name) = (self.handle.clone(), name.clone());
+                let read = crate::blocking(move || {
+                    let mut open = Vec::new();
+                    handle.visit_deliveries(&name, &mut |delivery| {
+                        if delivery.stage != Stage::Done {
+                            let entry = to_open_delivery(&delivery);
+                            open.push(((name.clone(), delivery.id), entry));
+                        }
+                    })?;
+                    Ok(open)
+                });
+                cache.open.extend(read.await?);
             }
             if !cache.repositories.is_empty() {
                 self.report_reruns(None).await?;
@@ -427,6 +442,8 @@ fn to_open_delivery(delivery: &Delivery) -> OpenDelivery {
         received_ms: delivery.received_ms,
         stage: delivery.stage,
         next_ms: delivery.next_ms,
+        backlog: Backlog::of(delivery),
+        bytes: deliveries::stored_size(delivery),
         runs: delivery.reports.iter().filter_map(|report| report.run.clone()).collect(),
         has_statuses: !delivery.reports.is_empty(),
         needs_update: true,

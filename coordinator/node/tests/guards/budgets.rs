@@ -3,15 +3,15 @@
 use futures_util::future::try_join_all;
 use serde_json::json;
 use tenon_engine::command::RunObject;
-use tenon_forge::Delivery;
+use tenon_forge::{Delivery, Event, EventKind};
 use tenon_node::object_keys::delivery_key;
-use tenon_node::stored;
+use tenon_node::{ObjectChange, stored};
 use tenon_replica::command::{ChangeClaim, ClaimChange};
 use tenon_replica::wall_clock::now;
 use tokio::time::{Duration, Instant};
 
 use crate::repositories::{ON_REQUEST, add, outcome, process_repositories, run, started, with_key};
-use crate::support::forge::{Repository, TestForge, request, tell};
+use crate::support::forge::{Repository, TestForge, push, request, tell};
 use crate::support::{cluster_with, prepare_run, stop, wait_until};
 
 /// Returns a TaskRun whose script contains a param of 200 kB `uses` times.
@@ -114,23 +114,43 @@ async fn webhooks_that_start_nothing_are_limited_in_size_and_number() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn webhooks_are_refused_while_too_many_deliveries_are_unfinished() {
+async fn a_backlog_of_pull_requests_refuses_further_ones_but_no_pushes() {
     let mut nodes = cluster_with(1, with_key).await;
     let (repository, forge) = (Repository::new(&[]), TestForge::start().await);
-    add(&nodes[0], "busy", &repository, &forge).await;
-    add(&nodes[0], "calm", &Repository::new(&[]), &forge).await;
+    add(&nodes[0], "app", &repository, &forge).await;
     let (handle, deadline) = (nodes[0].handle(), Instant::now() + Duration::from_secs(120));
     let store = |number: u32| {
-        let waiting = Delivery { id: number.to_string(), ..Delivery::default() };
-        let change = stored::change(delivery_key("busy", &waiting.id), &waiting, 0).unwrap();
+        let waiting = Delivery {
+            id: number.to_string(),
+            received_ms: now().0,
+            next_ms: i64::MAX,
+            events: vec![Event { kind: EventKind::Request, ..Event::default() }],
+            ..Delivery::default()
+        };
+        let change = stored::change(delivery_key("app", &waiting.id), &waiting, 0).unwrap();
         handle.change_object(change, deadline)
     };
     try_join_all((0..1000).map(store)).await.unwrap();
+    let _workers = process_repositories(&nodes);
 
-    let webhook = ("Wiki Page Hook", json!({}));
-    let refused = tell(&nodes[0].url, "busy", "new", &webhook).await;
+    let (url, commit) = (&nodes[0].url, "a".repeat(40));
+    let pull_request = request(&commit, 1, "open", true);
+    let refused = wait_until("the refusal of a pull request", async || {
+        Some(tell(url, "app", "request", &pull_request).await).filter(|sent| sent.status != 202)
+    })
+    .await;
     assert_eq!(refused.fault(), (429, "overloaded/deliveries".to_owned()));
-    assert_eq!(tell(&nodes[0].url, "calm", "new", &webhook).await.status, 202);
+    let pushed = push("refs/heads/main", &"b".repeat(40), &commit);
+    assert_eq!(tell(url, "app", "push", &pushed).await.status, 202);
+
+    for id in ["1", "2"] {
+        let removal = ObjectChange { key: delivery_key("app", id), content: None, expected: None };
+        handle.change_object(removal, deadline).await.unwrap();
+    }
+    wait_until("the acceptance of a pull request", async || {
+        (tell(url, "app", "request", &pull_request).await.status == 202).then_some(())
+    })
+    .await;
     stop(&mut nodes).await;
 }
 

@@ -191,7 +191,7 @@ impl Api {
         if is_test && sent.is_echo() {
             return Ok(delivery_message(name, &new));
         }
-        self.node.check_delivery_backlog(name).await?;
+        self.node.check_backlog(name, &new).await?;
         let key = delivery_key(&repository.name, &new.id);
         match self.write_stored(key.clone(), &new, 0, context).await {
             Err(fault) if fault.code() == codes::CONFLICT_OBJECT_EXISTS => {}
