@@ -86,10 +86,14 @@ fn check_python(files: &[PathBuf], ask: bool) -> Result<Vec<Result>> {
     for file in files.iter().filter(|file| !is_test(file)) {
         folders.entry(file.parent()).or_default().push(file);
     }
-    for sources in folders.into_values() {
+    for (folder, sources) in folders {
         let mut mypy = python::create_module_command(&["mypy", "--no-error-summary"])?;
         // A new file may use an exempt file, which has no types.
         mypy.args(["--follow-imports=silent", "--allow-untyped-calls", "--scripts-are-modules"]);
+        // The dependencies of the example projects are only installed in their pipelines.
+        if folder.is_some_and(|folder| folder.starts_with("examples")) {
+            mypy.arg("--ignore-missing-imports");
+        }
         mypy.args(make_absolute(sources));
         results.push(run(mypy));
     }

@@ -1,0 +1,84 @@
+# Tests a program, builds its image with Buildah, pushes the image, and runs it by its digest.
+#
+#   cd examples/image
+#   tenon run --backend containers --allow-user-namespaces \
+#     -p image=registry.example.com/team/size --secret registry:config.json=@$HOME/.docker/config.json
+apiVersion: tekton.dev/v1
+kind: Pipeline
+metadata:
+  name: size
+spec:
+  params:
+    - name: image
+      description: The name under which the image is pushed, without a tag
+    - name: mirror
+      description: The registry from which Buildah pulls the images of Docker Hub
+      default: docker.io
+  workspaces:
+    - name: source
+  results:
+    - name: image
+      value: $(tasks.build.results.image)
+  tasks:
+    - name: test
+      workspaces:
+        - name: source
+      taskSpec:
+        workspaces:
+          - name: source
+        steps:
+          - name: test
+            image: python:3.13-slim
+            workingDir: $(workspaces.source.path)
+            script: |
+              pip install --requirement requirements.txt
+              python -m unittest discover --start-directory tests
+
+    - name: build
+      runAfter: [test]
+      workspaces:
+        - name: source
+      taskSpec:
+        workspaces:
+          - name: source
+        results:
+          - name: image
+            description: The name of the pushed image, with its digest
+        volumes:
+          - name: storage
+            emptyDir: {}
+          - name: login
+            secret: {secretName: registry}
+        steps:
+          - name: build-and-push
+            image: quay.io/buildah/stable:v1
+            workingDir: $(workspaces.source.path)
+            # With --allow-user-namespaces, these privileges only apply inside the task's own user namespace.
+            securityContext: {privileged: true}
+            volumeMounts:
+              - {name: storage, mountPath: /var/lib/containers}
+              - {name: login, mountPath: /login}
+            env:
+              - {name: IMAGE, value: $(params.image)}
+              - {name: MIRROR, value: $(params.mirror)}
+              - {name: REGISTRY_AUTH_FILE, value: /login/config.json}
+            script: |
+              printf '[[registry]]\nprefix = "docker.io"\nlocation = "%s"\n' "$MIRROR" \
+                > /etc/containers/registries.conf.d/mirror.conf
+              buildah --storage-driver overlay build --tag "$IMAGE" \
+                --secret "id=certificates,src=${SSL_CERT_FILE:-/dev/null}" .
+              buildah --storage-driver overlay push --digestfile /tmp/digest "$IMAGE"
+              printf '%s@%s' "$IMAGE" "$(cat /tmp/digest)" > "$(results.image.path)"
+
+    - name: try
+      params:
+        - {name: built, value: $(tasks.build.results.image)}
+      taskSpec:
+        params:
+          - name: built
+        steps:
+          - name: run
+            image: $(params.built)
+            script: |
+              size=$(python /app/size.py 1500000)
+              echo "user: $(id -un), owner of the packages: $(stat -c %U /app/packages), result: $size"
