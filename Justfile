@@ -24,6 +24,10 @@ fix:
 images:
     cargo xtask images
 
+# Run the example projects with realistic images, such as node/containers/user/cluster
+journeys *names:
+    cargo xtask journeys {{names}}
+
 # Measure the values in docs/operate/performance.md
 bench suite="local" *options:
     cargo xtask bench {{suite}} {{options}}

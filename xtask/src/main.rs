@@ -13,7 +13,9 @@ mod command;
 mod debian_packages;
 mod dependencies;
 mod docker_daemon;
+mod files;
 mod images;
+mod journeys;
 mod lints;
 mod python;
 mod registry;
@@ -67,10 +69,11 @@ fn main() -> ExitCode {
         "web" => web::web(args, ask),
         "simulate" => return simulation::simulate(args),
         "chaos" => chaos::chaos(args, ask),
+        "journeys" => journeys::run(args, ask),
         "upgrade" => upgrade::test_upgrade(args),
         "traces-backend" => check_options(args, &[]).and_then(|()| backends::test_traces()),
         "blobs-backend" => check_options(args, &[]).and_then(|()| backends::test_blobs()),
-        "bench" => return bench::run(args),
+        "bench" => return bench::run(args, ask),
         _ => {
             eprintln!("unknown task \"{task}\"; `cargo xtask` lists all tasks");
             return ExitCode::from(USAGE_ERROR);

@@ -10,6 +10,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use crate::command::{Result, command, read_output};
+use crate::files::write_file;
 use crate::timings::Step;
 use crate::{debian_packages, docker_daemon, images};
 
@@ -27,11 +28,21 @@ const BASIC_AUTH: &str = "dGVub246c3RhbmRpbi1wYXNzd29yZA==";
 const HTPASSWD: &str = "tenon:$2y$05$abcdefghijklmnopqrstuuQar9ZpVlyD/Q4v97TTkfjCrIDRnZk2e\n";
 
 /// A running container registry for tests. It stops when this value is dropped.
-struct Registry {
+pub struct Registry {
     /// The host and port on which the registry listens.
-    address: String,
+    pub address: String,
     child: Child,
     dir: PathBuf,
+}
+
+/// The settings of a [`Registry`]. By default, it is empty, uses HTTP and needs no password.
+#[derive(Default)]
+pub struct RegistryOptions<'a> {
+    /// The directory with the images of the registry.
+    pub storage: Option<&'a Path>,
+    /// The files with the certificate and the private key for HTTPS.
+    pub tls: Option<(&'a Path, &'a Path)>,
+    pub requires_password: bool,
 }
 
 /// The two container registries that the tests use.
@@ -45,10 +56,13 @@ impl Registries {
     /// Starts both registries, and pushes the test image to them.
     pub fn start() -> Result<Registries> {
         let step = Step::start("registries");
-        let program =
-            debian_packages::unpack_program("docker-registry", "usr/bin/docker-registry")?;
-        let open = Registry::start(&program, "open", None)?;
-        let protected = Registry::start(&program, "guarded", Some(HTPASSWD))?;
+        let start = |name: &str, requires_password: bool| {
+            let name = format!("registry-{name}-{}", std::process::id());
+            let options = RegistryOptions { requires_password, ..RegistryOptions::default() };
+            Registry::start(debian_packages::cache_dir().join(name), &options)
+        };
+        let open = start("open", false)?;
+        let protected = start("guarded", true)?;
         let registries = Registries { open, protected };
         registries.push_images()?;
         step.report(&format!(
@@ -60,10 +74,7 @@ impl Registries {
 
     fn push_images(&self) -> Result {
         let config = self.protected.dir.join("client");
-        let credentials = format!(
-            "{{\"auths\":{{\"{}\":{{\"auth\":\"{BASIC_AUTH}\"}}}}}}",
-            self.protected.address
-        );
+        let credentials = format_client_config(&[&self.protected.address]);
         write_file(&config.join("config.json"), &credentials)?;
         for registry in [&self.open, &self.protected] {
             let image = format!("{}/tenon/busybox:1", registry.address);
@@ -90,28 +101,28 @@ impl Registries {
     }
 }
 
-/// Writes a file and creates its parent directories.
-fn write_file(path: &Path, content: &str) -> Result {
-    path.parent()
-        .map_or(Ok(()), std::fs::create_dir_all)
-        .and_then(|()| std::fs::write(path, content))
-        .map_err(|error| format!("cannot write {}: {error}", path.display()))
+/// Returns a configuration file of the Docker client with the login for these registries.
+pub fn format_client_config(addresses: &[&str]) -> String {
+    let login = |address: &&str| format!("\"{address}\":{{\"auth\":\"{BASIC_AUTH}\"}}");
+    format!("{{\"auths\":{{{}}}}}", addresses.iter().map(login).collect::<Vec<_>>().join(","))
 }
 
 impl Registry {
-    fn start(program: &Path, name: &str, htpasswd: Option<&str>) -> Result<Registry> {
-        let dir =
-            debian_packages::cache_dir().join(format!("registry-{name}-{}", std::process::id()));
+    /// Starts a registry on a free port. The registry removes the directory `dir` when it stops.
+    pub fn start(dir: PathBuf, options: &RegistryOptions<'_>) -> Result<Registry> {
+        let program =
+            debian_packages::unpack_program("docker-registry", "usr/bin/docker-registry")?;
+        let storage = options.storage.map_or_else(|| dir.join("data"), Path::to_owned);
         let mut config = format!(
-            "version: 0.1\nlog: {{level: info}}\nstorage: {{filesystem: {{rootdirectory: {0}/data}}}}\nhttp: {{addr: '127.0.0.1:0'}}\n",
-            dir.display()
+            "version: 0.1\nlog: {{level: info}}\nstorage: {{filesystem: {{rootdirectory: {storage:?}}}}}\nhttp:\n  addr: 127.0.0.1:0\n"
         );
-        if let Some(htpasswd) = htpasswd {
-            write_file(&dir.join("htpasswd"), htpasswd)?;
-            config += &format!(
-                "auth: {{htpasswd: {{realm: tenon, path: {}/htpasswd}}}}\n",
-                dir.display()
-            );
+        if let Some((certificate, key)) = options.tls {
+            config += &format!("  tls: {{certificate: {certificate:?}, key: {key:?}}}\n");
+        }
+        if options.requires_password {
+            let htpasswd = dir.join("htpasswd");
+            write_file(&htpasswd, HTPASSWD)?;
+            config += &format!("auth: {{htpasswd: {{realm: tenon, path: {htpasswd:?}}}}}\n");
         }
         write_file(&dir.join("config.yml"), &config)?;
         let mut serve = command(&program.display().to_string(), ["serve"]);
@@ -140,7 +151,7 @@ impl Registry {
 
 /// Extracts the listen address from a registry's startup log line. Returns `None` for other lines.
 fn parse_address(line: &str) -> Option<&str> {
-    line.split_once("listening on ")?.1.split(['"', ' ']).next()
+    line.split_once("listening on ")?.1.split(['"', ' ', ',']).next()
 }
 
 impl Drop for Registry {

@@ -4,6 +4,7 @@
 //! the same machine. A missed goal is part of the output, but not an error.
 
 mod build;
+mod builds;
 mod clusters;
 mod local;
 mod measure;
@@ -20,6 +21,7 @@ Usage: cargo xtask bench <SUITE> [--json] [OPTIONS]
 
 Suites:
   build          The CPU time of `cargo install`, and the size of the program
+  builds         The Node.js example and a task with a user namespace, compared with `docker run`
   local          `tenon run` on this machine, compared with `docker run`
     --catalog DIR  Directory for the measurement of `tenon validate` [default: generated Tasks]
   control-plane  A cluster with simulated agents
@@ -34,13 +36,14 @@ Suites:
 
 /// Runs the measurements that the user has selected, and prints the values as a table, or as JSON
 /// with the option `--json`.
-pub fn run(args: &[String]) -> ExitCode {
+pub fn run(args: &[String], ask: bool) -> ExitCode {
     let json = args.iter().any(|arg| arg == "--json");
     let catalog = args.iter().position(|arg| arg == "--catalog").and_then(|at| args.get(at + 1));
     let options: Vec<String> =
         args.iter().skip(1).filter(|arg| *arg != "--json").cloned().collect();
     let result = match args.first().map(String::as_str) {
         Some("build") => build::run(),
+        Some("builds") => builds::run(ask),
         Some("local") => local::run(catalog.map(String::as_str)),
         Some(suite @ ("control-plane" | "fleet")) => clusters::run(suite, &options),
         Some("web") => web::run(&options),

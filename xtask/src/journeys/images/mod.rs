@@ -1,0 +1,175 @@
+//! Builds the toolchain images of the journeys, and stores them in the format of a registry.
+//!
+//! The images consist of Debian's packages and of this machine's Rust and Node.js, so no public
+//! registry is needed. Their recipes are in the `Dockerfile` of this folder.
+
+use std::fs::{self, File};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::path::{Path, PathBuf};
+
+use crate::command::{Result, command, read_output};
+use crate::files::{create_dir, write_file};
+use crate::registry::{Registry, RegistryOptions};
+use crate::release_package::remove_dir;
+use crate::{debian_packages, docker_daemon};
+
+const DEBIAN_RELEASE: &str = "bookworm";
+
+/// The files of the build context, as `(name, content)` pairs.
+const CONTEXT_FILES: [(&str, &str); 4] = [
+    ("Dockerfile", include_str!("Dockerfile")),
+    ("install-packages.sh", include_str!("install-packages.sh")),
+    ("node-entrypoint.sh", include_str!("../../images/files/node-entrypoint.sh")),
+    ("postgres-entrypoint.sh", include_str!("postgres-entrypoint.sh")),
+];
+
+/// A stage of the Dockerfile that replaces public images.
+#[derive(Hash)]
+struct Image {
+    stage: &'static str,
+    /// The repository and the tag in the registry.
+    name: &'static str,
+    /// The public images that it replaces, as patterns of `--image-map`.
+    patterns: &'static [&'static str],
+}
+
+/// All images, in the order of the Dockerfile's stages. The first matching pattern applies.
+const IMAGES: [Image; 9] = [
+    Image { stage: "debian", name: "library/debian:bookworm", patterns: &["*/debian:*"] },
+    Image { stage: "busybox", name: "library/busybox:1.37", patterns: &["*/busybox:*"] },
+    Image {
+        stage: "python-slim",
+        name: "library/python:3.13-slim",
+        patterns: &["*/python:*slim*"],
+    },
+    Image { stage: "buildah", name: "buildah/stable:v1", patterns: &["*/buildah/stable:*"] },
+    Image { stage: "postgres", name: "library/postgres:17", patterns: &["*/postgres:*"] },
+    Image {
+        stage: "buildpack-deps",
+        name: "library/buildpack-deps:bookworm",
+        patterns: &["*/buildpack-deps:*", "*/gcc:*"],
+    },
+    Image { stage: "python", name: "library/python:3.13", patterns: &["*/python:*"] },
+    Image { stage: "node", name: "library/node:24", patterns: &["*/node:*"] },
+    Image { stage: "rust", name: "library/rust:1", patterns: &["*/rust:*"] },
+];
+
+/// Returns the rules for `--image-map` that replace every public image with one from `registry`.
+pub fn format_image_map(registry: &str) -> String {
+    let mut rules = String::new();
+    for Image { name, patterns, .. } in &IMAGES {
+        rules.extend(patterns.iter().map(|pattern| format!("{pattern} {registry}/{name}\n")));
+    }
+    // An unknown image is not found, instead of being pulled from the internet.
+    rules + &format!("* {registry}/not-built:latest\n")
+}
+
+/// Builds the images unless `cache` has their current version. Returns the storage directory of a
+/// registry that contains them.
+pub fn prepare(cache: &Path, ask: bool) -> Result<PathBuf> {
+    create_dir(cache)?;
+    let lock = File::create(cache.join("images.lock")).and_then(|file| file.lock().map(|()| file));
+    let _lock = lock.map_err(|error| format!("cannot lock {}: {error}", cache.display()))?;
+    let storage = cache.join("registry");
+    let version_file = storage.join("version");
+    let mut hasher = DefaultHasher::new();
+    (CONTEXT_FILES, IMAGES).hash(&mut hasher);
+    let version = format!("{:016x}", hasher.finish());
+    if fs::read_to_string(&version_file).is_ok_and(|cached| cached == version) {
+        return Ok(storage);
+    }
+    let _daemon = docker_daemon::ensure_running(ask)?;
+    let context = create_context(cache, ask)?;
+    remove_dir(&storage)?;
+    let options = RegistryOptions { storage: Some(&storage), ..RegistryOptions::default() };
+    let registry = Registry::start(cache.join("upload"), &options)?;
+    for image in &IMAGES {
+        eprintln!("building the image {}", image.name);
+        build_and_push(image, &context, &registry)?;
+    }
+    remove_toolchain_archives(&context);
+    write_file(&version_file, &version)?;
+    Ok(storage)
+}
+
+/// Creates the build context. It keeps the archive of Debian, so that Docker can reuse its layers.
+fn create_context(cache: &Path, ask: bool) -> Result<PathBuf> {
+    let context = cache.join("context");
+    for (name, content) in CONTEXT_FILES {
+        write_file(&context.join(name), content)?;
+    }
+    let mut chmod = command("chmod", ["755"]);
+    chmod.args(CONTEXT_FILES.map(|(name, _)| name)).current_dir(&context);
+    read_output(chmod)?;
+    remove_toolchain_archives(&context);
+    let archive = context.join("debian.tar");
+    if archive.exists() {
+        return Ok(context);
+    }
+    debian_packages::install_missing(ask, &[("debootstrap", "debootstrap")])?;
+    eprintln!("installing Debian {DEBIAN_RELEASE} for the images");
+    let root = cache.join("debian");
+    remove_dir(&root)?;
+    let options = ["--variant=minbase", "--include=ca-certificates", DEBIAN_RELEASE];
+    let mut debootstrap = command("debootstrap", options);
+    debootstrap.arg(&root);
+    read_output(debootstrap)?;
+    let excluded =
+        ["dev", "usr/share/doc", "usr/share/locale", "var/cache/apt", "var/lib/apt/lists"];
+    let excluded = excluded.map(|directory| format!("--exclude=./{directory}/*"));
+    let arguments: Vec<&str> = excluded.iter().map(String::as_str).chain(["."]).collect();
+    create_archive(&archive, &root, &arguments)?;
+    remove_dir(&root)?;
+    Ok(context)
+}
+
+fn build_and_push(image: &Image, context: &Path, registry: &Registry) -> Result {
+    // Docker reads the whole context for each image, so the large archives are added late.
+    match image.stage {
+        "node" => archive_node(&context.join("node.tar"))?,
+        "rust" => {
+            let sysroot = read_output(command("rustc", ["--print", "sysroot"]))?;
+            create_archive(&context.join("rust.tar"), Path::new(sysroot.trim()), &["bin", "lib"])?;
+        }
+        _ => {}
+    }
+    // This tag keeps the layers in Docker, so that later pulls do not unpack them again.
+    let tag = format!("tenon-journeys/{}", image.stage);
+    let remote_tag = format!("{}/{}", registry.address, image.name);
+    let mut build = command("docker", ["build", "--quiet", "--force-rm", "--network", "host"]);
+    build.args(["--target", image.stage, "--tag", &tag, "--tag", &remote_tag]).arg(context);
+    read_output(build)?;
+    let pushed = read_output(command("docker", ["push", "--quiet", &remote_tag]));
+    read_output(command("docker", ["image", "rm", &remote_tag]))?;
+    pushed.map(drop)
+}
+
+/// Archives this machine's Node.js if it has the layout of the official downloads. Otherwise, the
+/// archive has no files, and the image gets Debian's packages.
+fn archive_node(archive: &Path) -> Result {
+    const FILES: [&str; 4] = ["bin/node", "bin/npm", "bin/npx", "lib/node_modules/npm"];
+    let program = read_output(command("node", ["--print", "process.execPath"])).ok();
+    let prefix = program.as_ref().and_then(|program| Path::new(program.trim()).ancestors().nth(2));
+    match prefix.filter(|prefix| FILES.iter().all(|file| prefix.join(file).exists())) {
+        Some(prefix) => create_archive(archive, prefix, &FILES),
+        // tar refuses to create an empty archive, and Docker would not recognise it.
+        None => create_archive(archive, Path::new("/usr"), &["--no-recursion", "bin"]),
+    }
+}
+
+/// Runs `tar --create` with `arguments` in a directory. The archive only appears when it is complete.
+fn create_archive(archive: &Path, directory: &Path, arguments: &[&str]) -> Result {
+    let partial = archive.with_extension("partial");
+    let mut tar = command("tar", ["--create", "--file"]);
+    tar.arg(&partial).arg("--directory").arg(directory).args(arguments);
+    read_output(tar)?;
+    fs::rename(&partial, archive)
+        .map_err(|error| format!("cannot create {}: {error}", archive.display()))
+}
+
+fn remove_toolchain_archives(context: &Path) {
+    for name in ["node.tar", "rust.tar"] {
+        // The file is missing unless a build has reached its image.
+        let _ = fs::remove_file(context.join(name));
+    }
+}
