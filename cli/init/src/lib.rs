@@ -21,6 +21,7 @@ use std::fmt;
 
 use serde::Serialize;
 
+use detect::dockerfile;
 pub use import::{GITHUB_DIRECTORY, GITLAB_FILE};
 use pipeline::Pipeline;
 pub use project::{Project, is_generated_directory};
@@ -51,6 +52,8 @@ pub struct Plan {
     pub programs: Vec<&'static str>,
     /// True if the pipeline has the workspace `cache`.
     pub uses_cache: bool,
+    /// The options with which `tenon run` builds the project's Dockerfiles, or `None` if it has none.
+    pub image_build_options: Option<String>,
 }
 
 /// The build file or CI job from which a task was created.
@@ -90,7 +93,10 @@ pub fn plan(project: &Project<'_>, origin: Origin<'_>) -> Result<Plan, Vec<Note>
     let mut notes = Vec::new();
     let pipeline = match origin {
         Origin::CiFiles(files) => Some(import::import_files(project, files, &mut notes)?),
-        Origin::Automatic => import::import_project(project, &mut notes),
+        Origin::Automatic => import::import_project(project, &mut notes).map(|mut pipeline| {
+            dockerfile::add_tasks(project, &[""], &mut pipeline, &mut notes);
+            pipeline
+        }),
         Origin::BuildFiles => None,
     };
     let pipeline = pipeline.unwrap_or_else(|| detect::detect(project, &mut notes));
@@ -98,10 +104,11 @@ pub fn plan(project: &Project<'_>, origin: Origin<'_>) -> Result<Plan, Vec<Note>
     notes.dedup();
     let (text, secrets) = (render::render(&pipeline, &notes), pipeline.secrets());
     let uses_cache = pipeline.uses_cache();
+    let image_build_options = dockerfile::run_options(&pipeline);
     let Pipeline { found, mut programs, .. } = pipeline;
     programs.sort_unstable();
     programs.dedup();
-    Ok(Plan { pipeline: text, found, notes, secrets, programs, uses_cache })
+    Ok(Plan { pipeline: text, found, notes, secrets, programs, uses_cache, image_build_options })
 }
 
 /// Returns the name of the volume claim used as the package cache of the project in

@@ -42,6 +42,8 @@ pub struct Task {
     pub retries: u32,
     pub timeout_minutes: Option<u32>,
     pub is_source_read_only: bool,
+    /// True if the steps request privileged containers.
+    pub is_privileged: bool,
     pub image: String,
     pub working_dir: String,
     pub env: Vec<(String, EnvValue)>,

@@ -173,6 +173,9 @@ impl Writer {
         self.line(6, "stepTemplate:");
         self.field(8, "image", &task.image);
         self.field(8, "workingDir", &task.working_dir);
+        if task.is_privileged {
+            self.line(8, "securityContext: {privileged: true}");
+        }
         self.env(&task.env);
         self.line(6, "steps:");
         for step in &task.steps {

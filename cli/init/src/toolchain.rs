@@ -24,12 +24,18 @@ pub const COMPOSER_DIRECTORY: &str = "/workspace/bin";
 const JAVA_RELEASES: [u32; 5] = [8, 11, 17, 21, 25];
 
 /// Programs that many official images lack, each with the Debian packages that provide it.
-const SYSTEM_PACKAGES: [(&str, &str); 19] = [
+const SYSTEM_PACKAGES: [(&str, &str); 28] = [
+    ("bats", "bats"),
+    ("bison", "bison"),
     ("clang", "clang"),
+    ("clang++", "clang"),
     ("clang-format", "clang-format"),
+    ("clang-tidy", "clang-tidy"),
     ("cmake", "cmake"),
     ("cppcheck", "cppcheck"),
     ("ctest", "cmake"),
+    ("flex", "flex"),
+    ("gfortran", "gfortran"),
     ("jq", "jq"),
     ("just", "just"),
     ("make", "make"),
@@ -41,8 +47,11 @@ const SYSTEM_PACKAGES: [(&str, &str); 19] = [
     ("npx", "npm"),
     ("psql", "postgresql-client"),
     ("redis-cli", "redis-tools"),
+    ("rsync", "rsync"),
     ("shellcheck", "shellcheck"),
+    ("sqlite3", "sqlite3"),
     ("valgrind", "valgrind"),
+    ("xvfb-run", "xvfb xauth"),
     ("zip", "zip"),
 ];
 
@@ -197,9 +206,12 @@ pub fn package_manager_package(project: &Project<'_>, manager: &str) -> String {
 
 /// Returns a command that installs Debian packages if a program is missing.
 pub fn install_if_missing(program: &str, packages: &str) -> String {
-    format!(
-        "command -v {program} >/dev/null || {{ apt-get update -qq; apt-get install -qq -y {packages}; }}"
-    )
+    format!("command -v {program} >/dev/null || {{ {}; }}", install_packages(packages))
+}
+
+/// Returns shell commands that install Debian packages.
+pub fn install_packages(packages: &str) -> String {
+    format!("apt-get update -qq; apt-get install -qq -y {packages}")
 }
 
 /// Returns shell commands that install any programs the script needs but the image may lack.

@@ -118,6 +118,72 @@ fn subdirectories_are_searched_if_the_top_has_no_language() {
 }
 
 #[test]
+fn all_python_tests_run_whatever_their_files_are_called() {
+    let class = "import unittest\nclass Sum(unittest.TestCase):\n    def test_sum(self): pass\n";
+    let function = "from unittest import mock\ndef test_sum(): pass\n";
+    let pytest = "python3 -m pytest -p no:cacheprovider";
+    for (tests, expected) in [
+        (&[("tests.py", class), ("app/testing.py", "")][..], "python3 -m unittest discover"),
+        (&[("tests/test_a.py", class)], "python3 -m unittest discover -s tests"),
+        (&[("a/test_a.py", class), ("b/test_b.py", class)], pytest),
+        (&[("sum_test.py", class)], pytest),
+        (&[("test_a.py", function)], pytest),
+        (&[("tests/sums.py", function)], "-o 'python_files=test_*.py *_test.py sums.py'"),
+    ] {
+        let created = create(&[tests, &[("requirements.txt", "")]].concat());
+        let script = created.script("python", "test");
+        assert!(script.trim_end().ends_with(expected), "{tests:?}: {script}");
+        assert_eq!(created.plan.notes, []);
+    }
+}
+
+#[test]
+fn a_project_without_tests_is_reported_and_has_no_test_step() {
+    for (file, text, task) in [
+        ("requirements.txt", "", "python"),
+        ("package.json", "{}", "node"),
+        ("package.json", r#"{"scripts": {"build": "tsc"}}"#, "node"),
+        ("composer.json", "{}", "php"),
+        ("Gemfile", "", "ruby"),
+        ("main.c", "", "c"),
+        ("CMakeLists.txt", "add_executable(app main.c)", "c"),
+    ] {
+        let created = create(&[(file, text)]);
+        created.assert_note(file, "no tests were found");
+        assert_eq!(created.script(task, "test"), "");
+    }
+}
+
+#[test]
+fn a_makefile_alone_defines_the_tests() {
+    let shell = create(&[("Makefile", "test:\n\t./run-tests.sh\n")]);
+    assert_eq!(shell.script("make", "test"), "make test\n");
+    assert_eq!(shell.image("make"), "buildpack-deps:noble");
+    assert_eq!(create(&[("Makefile", "check:\n\truby all.rb\n")]).image("make"), "ruby:3.4");
+}
+
+#[test]
+fn a_dockerfile_is_built_on_request_unless_there_is_nothing_else_to_run() {
+    let rights = "--backend containers --allow-user-namespaces";
+    let alone = create(&[("Containerfile", "")]);
+    assert_eq!(alone.enabled(), ["dockerfile"]);
+    assert!(alone.plan.pipeline.contains("{name: DOCKERFILE, value: Containerfile}"));
+    assert_eq!(alone.plan.image_build_options.unwrap(), rights);
+
+    let workflow = "on: pull_request\njobs: {unit: {steps: [{run: make}]}}";
+    for (file, text, task) in [("go.mod", "", "go"), (".github/workflows/ci.yml", workflow, "unit")]
+    {
+        let created = create(&[(file, text), ("Dockerfile", "")]);
+        assert_eq!(created.enabled(), [task]);
+        assert_eq!(created.task("dockerfile")["runAfter"][0], task);
+        created.assert_note("Dockerfile:1:", rights);
+        let options = created.plan.image_build_options.unwrap();
+        assert_eq!(options, format!("{rights} -p enable=dockerfile"));
+    }
+    assert_eq!(create(&[("go.mod", "")]).plan.image_build_options, None);
+}
+
+#[test]
 fn invalid_build_files_are_reported_with_their_line() {
     let created = create(&[("package.json", "{\n,"), ("pyproject.toml", "a = 1\nb =")]);
     created.assert_note("package.json:2:", "not valid JSON");

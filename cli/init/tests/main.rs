@@ -6,6 +6,7 @@ mod detection;
 mod github;
 mod gitlab;
 mod limits;
+mod runner_tools;
 
 use std::process::Command;
 

@@ -89,7 +89,10 @@ pub(super) fn detect_c(project: &Project<'_>, _: &mut Vec<Note>) -> Option<Recip
     let is_source = |path: &str| [".c", ".cc", ".cpp", ".cxx"].iter().any(|it| path.ends_with(it));
     let (file, build, test): (_, &[&str], &[&str]) = if project.has("CMakeLists.txt") {
         let build = &["cmake -S . -B /workspace/build", "cmake --build /workspace/build"];
-        ("CMakeLists.txt", build, &["ctest --test-dir /workspace/build --output-on-failure"])
+        let ctest = &["ctest --test-dir /workspace/build --output-on-failure"];
+        // ctest succeeds if there are no tests.
+        let has_tests = project.text("CMakeLists.txt").to_ascii_lowercase().contains("test");
+        ("CMakeLists.txt", build, if has_tests { ctest } else { &[] })
     } else if !project.paths().any(is_source) {
         return None;
     } else if project.has("meson.build") {

@@ -1,28 +1,74 @@
-//! Detects a Dockerfile, and creates commands that check it without a Docker daemon.
+//! Creates the tasks that build the Dockerfiles of a project with Buildah. They push nothing.
+//!
+//! Buildah needs rights that `tenon run` does not grant by default. If the pipeline has other tasks,
+//! the builds are therefore disabled, so that the project's tests run without any options.
 
-use super::{Recipe, lines};
-use crate::Note;
+use super::working_directory;
+use crate::pipeline::{EnvValue, Pipeline, Step, Task, reserve_name, to_name};
 use crate::project::Project;
+use crate::{Note, TaskOrigin, codes};
 
-/// A small image with a shell.
-pub const IMAGE: &str = "busybox:1.37";
+const IMAGE: &str = "quay.io/buildah/stable:v1";
+/// The options of `tenon run` that give Buildah its rights, without root access to the machine.
+const RIGHTS: &str = "--backend containers --allow-user-namespaces";
 
-pub(super) fn detect(project: &Project<'_>, _: &mut Vec<Note>) -> Option<Recipe> {
-    let file = project.first(&["Dockerfile", "Containerfile"])?;
-    let test = lines(&[
-        "# Checks that the files for the image exist. To build the image, a step needs a Docker daemon:",
-        "# use the image docker:28-cli, a volume with the socket, and `tenon run --allow-docker-socket`.",
-        &format!("grep -i 'from ' {file}"),
-        &format!("sed -n 's/^ *[Cc][Oo][Pp][Yy]  *//p' {file} |"),
-        // This check skips variables, lists in brackets, and files from other stages.
-        "grep -v -e --from -e '[][$<\"\\]' |",
-        "while read -r line; do",
-        "  set -- $line",
-        "  while [ $# -gt 1 ]; do",
-        "    case $1 in --* | *[*?]*) ;; *) ls -d \"./$1\" ;; esac",
-        "    shift",
-        "  done",
-        "done",
-    ]);
-    Some(Recipe { file, image: IMAGE.to_owned(), program: "sh", test, ..Recipe::default() })
+/// Returns the options with which `tenon run` builds all images, or `None` if there are none.
+pub fn run_options(pipeline: &Pipeline) -> Option<String> {
+    let builds: Vec<&Task> = pipeline.tasks.iter().filter(|task| task.is_privileged).collect();
+    let disabled = builds.iter().filter(|task| task.is_disabled);
+    let enable: String = disabled.flat_map(|task| [" -p enable=", &task.name]).collect();
+    (!builds.is_empty()).then(|| format!("{RIGHTS}{enable}"))
+}
+
+/// Adds a task for the Dockerfile in each of these directories. An empty name is the project's root.
+pub fn add_tasks(
+    project: &Project<'_>,
+    directories: &[&str],
+    pipeline: &mut Pipeline,
+    notes: &mut Vec<Note>,
+) {
+    let enabled = pipeline.tasks.iter().filter(|task| !task.is_disabled);
+    // A Dockerfile may copy the output of other tasks.
+    let run_after: Vec<String> = enabled.map(|task| task.name.clone()).collect();
+    let is_disabled = !run_after.is_empty();
+    let mut used = pipeline.tasks.iter().map(|task| task.name.clone()).collect();
+    for directory in directories {
+        let path = |file: &str| format!("{directory}/{file}").trim_start_matches('/').to_owned();
+        let mut files = ["Dockerfile", "Containerfile"].into_iter();
+        let Some(file) = files.find(|file| project.has(&path(file))) else { continue };
+        let name = to_name(&format!("dockerfile {directory}"), "dockerfile");
+        let name = reserve_name(&name, &mut used);
+        let options =
+            if is_disabled { format!("{RIGHTS} -p enable={name}") } else { RIGHTS.into() };
+        notes.push(Note {
+            file: path(file),
+            line: 1,
+            code: codes::INIT_RIGHTS,
+            message: format!(
+                "task {name} builds the image only with `{options}`, because Buildah needs a user namespace"
+            ),
+        });
+        let what = "a container image".to_owned();
+        let origin =
+            TaskOrigin { what, file: path(file), task: name.clone(), enabled: !is_disabled };
+        pipeline.found.push(origin);
+        pipeline.tasks.push(Task {
+            name,
+            comments: vec![format!(
+                "Builds the image, but does not push it: `tenon run {options}`"
+            )],
+            run_after: run_after.clone(),
+            is_disabled,
+            is_privileged: true,
+            is_source_read_only: true,
+            image: IMAGE.to_owned(),
+            working_dir: working_directory(directory),
+            env: vec![
+                ("DOCKERFILE".to_owned(), EnvValue::Text(file.to_owned())),
+                ("MIRROR".to_owned(), EnvValue::Param("mirror".to_owned())),
+            ],
+            steps: vec![Step::new("build", &[include_str!("build_image.sh").trim_end()])],
+            ..Task::default()
+        });
+    }
 }

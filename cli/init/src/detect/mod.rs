@@ -5,7 +5,7 @@
 //! files from one step to the next.
 
 mod compiled;
-mod dockerfile;
+pub mod dockerfile;
 mod node;
 mod php;
 mod python;
@@ -37,6 +37,8 @@ struct Recipe {
     install: Vec<String>,
     build: Vec<String>,
     test: Vec<String>,
+    /// Commands that only check the syntax. They run if the project has no tests.
+    check: Vec<String>,
     lint: Vec<String>,
     /// The steps whose commands the project defines explicitly, for example in `package.json`.
     /// Makefile targets do not override them.
@@ -53,7 +55,7 @@ impl Recipe {
 type Detector = fn(&Project<'_>, &mut Vec<Note>) -> Option<Recipe>;
 
 /// The supported project types, as `(task name, display name, detection function)`.
-const DETECTORS: [(&str, &str, Detector); 9] = [
+const DETECTORS: [(&str, &str, Detector); 8] = [
     ("rust", "Rust", compiled::detect_rust),
     ("python", "Python", python::detect),
     ("node", "Node.js", node::detect),
@@ -62,7 +64,6 @@ const DETECTORS: [(&str, &str, Detector); 9] = [
     ("php", "PHP", php::detect),
     ("ruby", "Ruby", ruby::detect),
     ("c", "C or C++", compiled::detect_c),
-    ("dockerfile", "a container image", dockerfile::detect),
 ];
 
 /// Generates a pipeline from a project's build files. Subdirectories are only searched if the root
@@ -70,13 +71,22 @@ const DETECTORS: [(&str, &str, Detector); 9] = [
 pub fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Pipeline {
     let mut pipeline = Pipeline::default();
     add_tasks(project, "", &mut pipeline, notes);
-    if pipeline.tasks.iter().all(|task| task.name == "dockerfile") {
+    let mut searched = vec![""];
+    if pipeline.tasks.is_empty() {
         let directories: BTreeSet<&str> =
             project.paths().filter_map(|path| Some(path.split_once('/')?.0)).collect();
         for name in directories.into_iter().filter(|name| !is_generated_directory(name)) {
             add_tasks(&project.subdirectory(name), name, &mut pipeline, notes);
+            searched.push(name);
         }
     }
+    if pipeline.tasks.is_empty()
+        && let Some(recipe) = task_runner::detect(project, notes)
+    {
+        let (name, what) = (recipe.program, format!("a project for {}", recipe.program));
+        add_task(project, "", (name, &what), recipe, &mut pipeline, notes);
+    }
+    dockerfile::add_tasks(project, &searched, &mut pipeline, notes);
     if pipeline.tasks.is_empty() {
         pipeline.tasks.push(example_task());
     }
@@ -98,35 +108,54 @@ fn add_tasks(
     if languages > 0 {
         recipes.retain(|(name, _, recipe)| *name != "c" || recipe.file == "CMakeLists.txt");
     }
-    let mut used = pipeline.tasks.iter().map(|task| task.name.clone()).collect();
     for (name, what, mut recipe) in recipes {
         // With several languages, `make test` needs tools that no single image has.
         if languages == 1 && recipe.language.is_some() || languages == 0 && name == "c" {
             TaskRunner::find(project).inspect(|runner| runner.apply(&mut recipe, notes));
         }
-        let name = reserve_name(&to_name(&format!("{name} {directory}"), name), &mut used);
-        let file = project.full_path(recipe.file);
-        let origin = TaskOrigin { what: what.to_owned(), file, task: name.clone(), enabled: true };
-        pipeline.found.push(origin);
-        pipeline.programs.push(recipe.program);
-        pipeline.tasks.push(create_task(name, directory, recipe));
+        add_task(project, directory, (name, what), recipe, pipeline, notes);
     }
 }
 
+/// Adds the task for a recipe. `what` describes the kind of project to users.
+fn add_task(
+    project: &Project<'_>,
+    directory: &str,
+    (name, what): (&str, &str),
+    recipe: Recipe,
+    pipeline: &mut Pipeline,
+    notes: &mut Vec<Note>,
+) {
+    let mut used = pipeline.tasks.iter().map(|task| task.name.clone()).collect();
+    let name = reserve_name(&to_name(&format!("{name} {directory}"), name), &mut used);
+    let file = project.full_path(recipe.file);
+    if recipe.test.is_empty() {
+        let message = format!("no tests were found, so task {name} succeeds without running any");
+        notes.push(Note { file: file.clone(), line: 1, code: codes::INIT_NO_TESTS, message });
+    }
+    let origin = TaskOrigin { what: what.to_owned(), file, task: name.clone(), enabled: true };
+    pipeline.found.push(origin);
+    pipeline.programs.push(recipe.program);
+    pipeline.tasks.push(create_task(name, directory, recipe));
+}
+
+/// Returns the path at which steps see a directory of the project.
+fn working_directory(directory: &str) -> String {
+    format!("{SOURCE}/{directory}").trim_end_matches('/').to_owned()
+}
+
 fn create_task(name: String, directory: &str, recipe: Recipe) -> Task {
-    let working_dir = format!("{SOURCE}/{directory}").trim_end_matches('/').to_owned();
+    let working_dir = working_directory(directory);
     let mut task = Task { name, image: recipe.image, working_dir, ..Task::default() };
     recipe.language.inspect(|language| language.configure_cache(&mut task));
     for (name, value) in recipe.env {
         task.set_default_env(name, EnvValue::Text(value));
     }
     task.steps.extend(recipe.first_step);
-    let steps = [
-        ("install", recipe.install),
-        ("build", recipe.build),
-        ("test", recipe.test),
-        ("lint", recipe.lint),
-    ];
+    let tests =
+        if recipe.test.is_empty() { ("check", recipe.check) } else { ("test", recipe.test) };
+    let steps =
+        [("install", recipe.install), ("build", recipe.build), tests, ("lint", recipe.lint)];
     for (name, commands) in steps.into_iter().filter(|(_, commands)| !commands.is_empty()) {
         let mut lines = if name == "install" { Vec::new() } else { recipe.activate.clone() };
         lines.extend(install_missing_programs(&commands.join("\n"), &task.image));
@@ -140,7 +169,7 @@ fn create_task(name: String, directory: &str, recipe: Recipe) -> Task {
 fn example_task() -> Task {
     Task {
         name: "hello".to_owned(),
-        image: dockerfile::IMAGE.to_owned(),
+        image: "busybox:1.37".to_owned(),
         working_dir: SOURCE.to_owned(),
         steps: vec![Step::new("test", &["echo 'The steps see these files of the project:'", "ls"])],
         ..Task::default()

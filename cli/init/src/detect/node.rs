@@ -36,7 +36,7 @@ pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Rec
     if recipe.test.is_empty() && project.paths().any(is_test) {
         recipe.test.push("node --test".to_owned());
     } else if recipe.declared.is_empty() {
-        recipe.test.push("npm pkg get name version".to_owned());
+        recipe.check.push("npm pkg get name version".to_owned());
     }
     Some(recipe)
 }

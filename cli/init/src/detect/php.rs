@@ -57,15 +57,18 @@ pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Rec
     }
     if recipe.test.is_empty() {
         let command = if requirements.contains(&"pestphp/pest") {
-            "vendor/bin/pest"
+            Some("vendor/bin/pest")
         } else if !requirements.contains(&"phpunit/phpunit") {
-            "find . -name '*.php' -not -path './vendor/*' -print0 | xargs -0 -r -n 1 php -l"
+            None
         } else if project.paths().any(|path| path.starts_with("phpunit.")) {
-            "vendor/bin/phpunit"
+            Some("vendor/bin/phpunit")
         } else {
-            "vendor/bin/phpunit tests"
+            Some("vendor/bin/phpunit tests")
         };
-        recipe.test.push(command.to_owned());
+        recipe.test.extend(command.map(str::to_owned));
+        let check =
+            "find . -name '*.php' -not -path './vendor/*' -print0 | xargs -0 -r -n 1 php -l";
+        recipe.check.push(check.to_owned());
     }
     if recipe.lint.is_empty() {
         let has_file =

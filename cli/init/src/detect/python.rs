@@ -1,5 +1,7 @@
 //! Detects Python projects, their development dependencies, their test runner and their linters.
 
+use std::collections::BTreeSet;
+
 use toml::Value;
 
 use super::task_runner::TaskRunner;
@@ -9,6 +11,7 @@ use crate::toolchain::Language;
 use crate::{Note, codes, shell};
 
 const VIRTUAL_ENV: &str = "/workspace/venv";
+const PYTEST: &str = "python3 -m pytest -p no:cacheprovider";
 /// The usual names of extras, dependency groups and requirements files for development.
 const DEVELOPMENT_NAMES: [&str; 8] =
     ["dev", "develop", "development", "test", "tests", "testing", "lint", "typing"];
@@ -32,7 +35,8 @@ pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Rec
     let mut recipe = Recipe::new(file, Language::Python, version.as_deref());
     // The bytecode cache must not be written into the project.
     recipe.env.push(("PYTHONPYCACHEPREFIX", "/workspace/pycache".to_owned()));
-    recipe.test.push(test_command(project, &settings));
+    recipe.test.extend(test_command(project, &settings));
+    recipe.check.push("python3 -m compileall -q -x '/(\\.|venv|node_modules)' .".to_owned());
     recipe.lint = lint_commands(project, &settings);
 
     let mut install = install_commands(project, &settings);
@@ -173,12 +177,55 @@ fn project_arguments(
     vec![format!("-e {}", shell::quote(&target))]
 }
 
-fn test_command(project: &Project<'_>, settings: &Value) -> String {
-    let is_test = |path: &&str| {
-        let name = path.rsplit('/').next().unwrap_or_default();
-        name.ends_with(".py") && (name.starts_with("test_") || name.ends_with("_test.py"))
+fn file_name(path: &str) -> &str {
+    path.rsplit('/').next().unwrap_or_default()
+}
+
+/// Returns whether pytest collects a file with this name by default.
+fn has_pytest_name(name: &str) -> bool {
+    name.ends_with(".py") && (name.starts_with("test_") || name.ends_with("_test.py"))
+}
+
+fn is_test_file(project: &Project<'_>, path: &str) -> bool {
+    let name = file_name(path);
+    // Modules such as `testing.py` and `tests/helpers.py` often contain no tests.
+    let may_have_tests = name.starts_with("test")
+        || name.ends_with("tests.py")
+        || path.split('/').any(|part| ["test", "tests"].contains(&part));
+    has_pytest_name(name)
+        || name.ends_with(".py") && may_have_tests && project.text(path).contains("def test")
+}
+
+/// Returns the command that runs these test files without pytest, or `None` if it would miss tests.
+fn unittest_command(project: &Project<'_>, tests: &[&str]) -> Option<String> {
+    let directory_of =
+        |path: &str| path.rsplit_once('/').map(|(directory, _)| directory.to_owned());
+    let directory = directory_of(tests.first()?);
+    let is_discovered = |path: &&str| {
+        let text = project.text(path);
+        let needs_pytest = text.contains("pytest") || text.contains("\ndef test");
+        let is_found = file_name(path).starts_with("test") && directory_of(path) == directory;
+        is_found && text.contains("TestCase") && !needs_pytest
     };
-    let tests: Vec<&str> = project.paths().filter(is_test).collect();
+    let start = directory.as_ref().map(|directory| format!(" -s {}", shell::quote(directory)));
+    let command = format!("python3 -m unittest discover{}", start.unwrap_or_default());
+    tests.iter().all(is_discovered).then_some(command)
+}
+
+/// Returns the command that runs these test files with pytest, whatever their names are.
+fn pytest_command(tests: &[&str]) -> String {
+    let names = tests.iter().map(|path| file_name(path));
+    let unusual: BTreeSet<&str> = names.filter(|name| !has_pytest_name(name)).collect();
+    if unusual.is_empty() {
+        return PYTEST.to_owned();
+    }
+    let patterns: Vec<&str> = ["test_*.py", "*_test.py"].into_iter().chain(unusual).collect();
+    format!("{PYTEST} -o {}", shell::quote(&format!("python_files={}", patterns.join(" "))))
+}
+
+/// Returns the command that runs the project's tests, or `None` if it has no tests.
+fn test_command(project: &Project<'_>, settings: &Value) -> Option<String> {
+    let tests: Vec<&str> = project.paths().filter(|path| is_test_file(project, path)).collect();
     let has_pytest_settings =
         project.first(&["pytest.ini", "conftest.py", "tests/conftest.py"]).is_some()
             || lookup(settings, "tool.pytest").is_some()
@@ -187,19 +234,15 @@ fn test_command(project: &Project<'_>, settings: &Value) -> String {
         || project.has("tox.toml")
         || lookup(settings, "tool.tox").is_some();
     if has_tox {
-        "tox run -e py --workdir /tmp/tox".to_owned()
-    } else if project.has("manage.py") && !has_pytest_settings {
-        "python3 manage.py test --noinput".to_owned()
-    } else if has_pytest_settings || tests.iter().any(|it| !project.text(it).contains("unittest")) {
-        "python3 -m pytest -p no:cacheprovider".to_owned()
+        Some("tox run -e py --workdir /tmp/tox".to_owned())
+    } else if has_pytest_settings {
+        Some(PYTEST.to_owned())
+    } else if project.has("manage.py") {
+        Some("python3 manage.py test --noinput".to_owned())
+    } else if tests.is_empty() {
+        None
     } else {
-        match tests.first().map(|path| path.rsplit_once('/')) {
-            Some(Some((tests, _))) => {
-                format!("python3 -m unittest discover -s {}", shell::quote(tests))
-            }
-            Some(None) => "python3 -m unittest discover".to_owned(),
-            None => "python3 -m compileall -q -x '/(\\.|venv|node_modules)' .".to_owned(),
-        }
+        unittest_command(project, &tests).or_else(|| Some(pytest_command(&tests)))
     }
 }
 

@@ -31,19 +31,21 @@ pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Rec
     let has_rake_test =
         ["TestTask", "task :test", "task test:"].iter().any(|it| rakefile.contains(it));
     let has_tests = project.paths().any(|path| path.starts_with("test/") && path.ends_with(".rb"));
-    recipe.test.push(if has_gem("rspec") || project.has(".rspec") {
-        format!("{prefix}rspec")
+    recipe.test.extend(if has_gem("rspec") || project.has(".rspec") {
+        Some(format!("{prefix}rspec"))
     } else if project.has("bin/rails") {
-        format!("{prefix}rails test")
+        Some(format!("{prefix}rails test"))
     } else if has_rake_test {
         // Bundler only starts programs of gems that the Gemfile lists.
-        format!("{}rake test", if has_gem("rake") { prefix } else { "" })
+        Some(format!("{}rake test", if has_gem("rake") { prefix } else { "" }))
     } else if has_tests {
         let load = r#"Dir["test/**/{test_*,*_test}.rb"].each { |file| require "./#{file}" }"#;
-        format!("{prefix}ruby -Ilib -Itest -e '{load}'")
+        Some(format!("{prefix}ruby -Ilib -Itest -e '{load}'"))
     } else {
-        "find . -name '*.rb' -not -path './vendor/*' -print0 | xargs -0 -r -n 1 ruby -c".to_owned()
+        None
     });
+    let check = "find . -name '*.rb' -not -path './vendor/*' -print0 | xargs -0 -r -n 1 ruby -c";
+    recipe.check.push(check.to_owned());
     if has_gem("rubocop") && project.has(".rubocop.yml") {
         recipe.lint.push(format!("{prefix}rubocop"));
     } else if has_gem("standard") {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::Recipe;
 use crate::deployment::find_deployment_command;
 use crate::project::Project;
-use crate::toolchain::{Language, install_missing_programs};
+use crate::toolchain::{GENERAL_IMAGE, Language, install_missing_programs};
 use crate::{Note, codes, shell};
 
 pub const MAKEFILES: [&str; 3] = ["GNUmakefile", "Makefile", "makefile"];
@@ -15,9 +15,25 @@ const JUSTFILES: [&str; 3] = ["justfile", "Justfile", ".justfile"];
 const UNAVAILABLE_PROGRAMS: [&str; 7] =
     ["docker", "docker-compose", "podman", "golangci-lint", "staticcheck", "hadolint", "nix"];
 
+/// The usual names of the target that runs the tests.
+const TEST_TARGETS: [&str; 3] = ["test", "tests", "check"];
+
+/// Detects a project that has no other build file than a Makefile or a justfile with tests.
+pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Recipe> {
+    let runner = TaskRunner::find(project)?;
+    let script = runner.commands(&TEST_TARGETS);
+    let language = Language::ALL.into_iter().find(|used| shell::runs(&script, used.programs()));
+    let image = language.map_or(GENERAL_IMAGE.to_owned(), |language| language.image(None));
+    let (file, program) = (runner.file, runner.program);
+    let mut recipe = Recipe { file, language, image, program, ..Recipe::default() };
+    runner.apply(&mut recipe, notes);
+    (!recipe.test.is_empty()).then_some(recipe)
+}
+
 /// A Makefile or a justfile.
 pub struct TaskRunner {
     pub program: &'static str,
+    file: &'static str,
     path: String,
     text: String,
 }
@@ -27,7 +43,12 @@ impl TaskRunner {
         let runners = [("make", MAKEFILES), ("just", JUSTFILES)];
         let mut runners = runners.into_iter().filter_map(|(program, files)| {
             let file = project.first(&files)?;
-            Some(TaskRunner { program, path: project.full_path(file), text: project.text(file) })
+            Some(TaskRunner {
+                program,
+                file,
+                path: project.full_path(file),
+                text: project.text(file),
+            })
         });
         let targets = ["build", "test", "tests", "check", "lint"];
         runners.find(|runner| targets.iter().any(|name| runner.find_target(name).is_some()))
@@ -70,7 +91,7 @@ impl TaskRunner {
     pub(super) fn apply(&self, recipe: &mut Recipe, notes: &mut Vec<Note>) {
         let steps: [(&str, &[&str], &mut Vec<String>); 3] = [
             ("build", &["build"], &mut recipe.build),
-            ("test", &["test", "tests", "check"], &mut recipe.test),
+            ("test", &TEST_TARGETS, &mut recipe.test),
             ("lint", &["lint"], &mut recipe.lint),
         ];
         for (step, targets, commands) in steps {

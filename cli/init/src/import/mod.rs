@@ -8,6 +8,7 @@ mod github;
 mod gitlab;
 mod jobs;
 mod limits;
+mod runner_tools;
 mod script;
 mod services;
 mod yaml;

@@ -1,7 +1,7 @@
 //! Completes the task of a translated job: selects its image, and adds the variables, functions and
 //! programs that the job expects from its CI system.
 
-use super::Location;
+use super::{Location, runner_tools};
 use crate::pipeline::{EnvValue, Params, SOURCE, Step, Task, param_reference};
 use crate::render::has_tekton_variable;
 use crate::shell;
@@ -106,6 +106,12 @@ impl JobScript {
         }
         if self.own_image.is_none() {
             head.extend(self.prepare_image(&image, &languages, &resolved));
+            let text = self.with_variables(&resolved);
+            head.extend(runner_tools::install_commands(&text, &image));
+            for program in runner_tools::find_unavailable_programs(&text) {
+                let message = format!("the job needs `{program}`, which the image {image} lacks");
+                notes.push(location.note(codes::INIT_IMAGE, message));
+            }
             for language in languages
                 .iter()
                 .skip(1)
@@ -143,6 +149,15 @@ impl JobScript {
         let is_source_read_only = !is_called("upload_artifact");
         let working_dir = PROJECT_DIRECTORY.to_owned();
         (Task { image, working_dir, is_source_read_only, ..self.task }, self.params)
+    }
+
+    /// Returns the script, preceded by a line `export NAME=VALUE` for each variable of the task.
+    fn with_variables(&self, script: &str) -> String {
+        let variables = self.task.env.iter().filter_map(|(name, value)| match value {
+            EnvValue::Text(text) => Some(format!("export {name}={}\n", self.resolve(text))),
+            EnvValue::Secret(_) | EnvValue::Param(_) => None,
+        });
+        variables.collect::<String>() + script
     }
 
     fn select_image(&self, languages: &[Language], script: &str) -> String {

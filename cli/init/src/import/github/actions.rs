@@ -47,8 +47,9 @@ pub fn translate(context: &mut JobContext<'_>, step: &Node) -> Translation {
             action
         }
         "actions/download-artifact" => download_artifact(context, inputs)?,
-        // The task already has a cache for Cargo and Gradle.
-        "swatinem/rust-cache" | "gradle/actions/setup-gradle" => Action::Setup(Vec::new()),
+        "swatinem/rust-cache" => cache_cargo_target(context),
+        // The task already has a cache for Gradle.
+        "gradle/actions/setup-gradle" => Action::Setup(Vec::new()),
         "actions-rs/cargo" => {
             Action::Run(format!("cargo {} {}", input("command")?, input("args")?).trim().to_owned())
         }
@@ -118,6 +119,14 @@ fn paths(context: &mut JobContext<'_>, inputs: &Node) -> Result<Vec<String>, Unk
     let paths =
         text.lines().map(str::trim).filter(|it| !it.is_empty() && !it.starts_with(['#', '!']));
     Ok(paths.map(str::to_owned).collect())
+}
+
+/// Keeps Cargo's build output for the next run of the job. The task already caches the downloads.
+fn cache_cargo_target(context: &mut JobContext<'_>) -> Action {
+    let key = format!("\"cargo {} $(rustc --version)\"", shell::escape(context.id));
+    let key = key.replace('\n', " ");
+    context.final_commands.push(format!("save_cache {key} target"));
+    Action::Setup(vec![format!("restore_cache {key}")])
 }
 
 fn cache(context: &mut JobContext<'_>, step: &Node, inputs: &Node, action: &str) -> Translation {
