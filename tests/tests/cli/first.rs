@@ -73,36 +73,54 @@ fn a_first_pipeline_runs_green_as_it_is() {
     };
     runs_green(docker(), &PYTHON, "python");
     runs_green(docker(), &NODE, "node");
-    runs_green(docker(), &DOCKERFILE, "dockerfile");
     runs_green(docker(), &[("notes.txt", "")], "hello");
     runs_green(Tenon::host(), &[C], "c");
-    runs_green(Tenon::host(), &DOCKERFILE, "dockerfile");
     runs_green(Tenon::host(), &[("notes.txt", "")], "hello");
 }
 
 #[test]
+fn a_dockerfile_needs_rights_but_does_not_prevent_the_tests() {
+    let rights = "tenon run --backend containers --allow-user-namespaces";
+    let project = Project::new(Tenon::host(), &[C, DOCKERFILE[0], DOCKERFILE[1]]);
+    let report = project.tenon(&["init"]).expect(0).stdout;
+    assert!(report.contains("found a container image (Dockerfile)"), "{report}");
+    assert!(report.contains(&format!("  {rights} -p enable=dockerfile\n")), "{report}");
+    assert!(report.ends_with(":\n  tenon run\n"), "{report}");
+    let events = project.tenon(&["run", "-o", "json"]).expect(0).events();
+    let ends = events.iter().filter(|event| event["kind"] == "task-end");
+    assert_eq!(ends.map(|event| &event["task"]).collect::<Vec<_>>(), ["c"]);
+
+    let alone = Project::new(Tenon::docker(), &DOCKERFILE);
+    let report = alone.tenon(&["init"]).expect(0).stdout;
+    assert!(report.ends_with(&format!("Now run it:\n  {rights}\n")), "{report}");
+    let refused = alone.tenon(&["run"]).expect(5);
+    let output = refused.stdout + &refused.stderr;
+    assert!(output.contains("asks for a privileged container"), "{output}");
+}
+
+#[test]
 fn from_a_first_pipeline_to_a_failure_and_on_from_there() {
-    let broken = ("main.c", "int main(void) { return nothing; }\n");
-    let project = Project::new(Tenon::host(), &[broken, DOCKERFILE[0], DOCKERFILE[1]]);
+    let broken = ("app/main.c", "int main(void) { return nothing; }\n");
+    let project = Project::new(Tenon::host(), &[broken, ("tool/main.c", C.1)]);
     let said = project.tenon(&["init"]).expect(0);
     for line in [
-        "found C or C++ (main.c): task c\n",
-        "found a container image (Dockerfile)",
+        "found C or C++ (app/main.c): task c-app\n",
+        "found C or C++ (tool/main.c): task c-tool\n",
         "Now run it:\n  tenon run\n",
     ] {
         assert!(said.stdout.contains(line), "{}", said.stdout);
     }
     let failed = project.tenon(&["run"]).expect(5);
     assert!(failed.stdout.contains("main.c:1"), "{}", failed.stdout);
-    project.file(C.0, C.1);
+    project.file(broken.0, C.1);
     let again =
         project.tenon(&["runs", "rerun", "latest", "--from-failed", "-o", "json"]).expect(0);
     let of = |kind: &str| {
         let events = again.events().into_iter().filter(|event| event["kind"] == kind);
         events.map(|event| event["task"].as_str().unwrap().to_owned()).collect::<Vec<_>>()
     };
-    assert_eq!((of("task-skip"), of("task-end")), (vec!["dockerfile".into()], vec!["c".into()]));
-    let alone = project.tenon(&["run", "--task", "c", "-o", "json"]).expect(0);
+    assert_eq!((of("task-skip"), of("task-end")), (vec!["c-tool".into()], vec!["c-app".into()]));
+    let alone = project.tenon(&["run", "--task", "c-app", "-o", "json"]).expect(0);
     let starts = alone.events().into_iter().filter(|event| event["kind"] == "task-start");
     assert_eq!(starts.count(), 1);
 }

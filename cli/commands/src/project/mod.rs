@@ -34,6 +34,9 @@ struct InitReport<'a> {
     pipeline: Option<&'a str>,
     /// The command with which the user can run the new pipeline.
     next: String,
+    /// The command that runs all tasks except the image builds, if the pipeline has both kinds.
+    #[serde(skip)]
+    next_without_images: Option<String>,
 }
 
 /// Executes the command `tenon init`.
@@ -63,6 +66,11 @@ pub fn init(args: &InitProjectArgs) -> Result<Exit, Failure> {
         }
         Some(_) => {}
     }
+    let mut next_without_images = None;
+    if let Some(options) = &plan.image_build_options {
+        next_without_images = options.contains(" -p enable=").then(|| next.clone());
+        next = format!("{next} {options}");
+    }
     if !args.dry_run {
         files::write_files(&contents, args.force)?;
     }
@@ -73,6 +81,7 @@ pub fn init(args: &InitProjectArgs) -> Result<Exit, Failure> {
         files: contents.iter().map(|(path, _)| *path).collect(),
         pipeline: args.dry_run.then_some(plan.pipeline.as_str()),
         next,
+        next_without_images,
     };
     if args.output == Output::Pretty && args.dry_run {
         terminal::print_data(&plan.pipeline)?;
@@ -149,5 +158,11 @@ fn format_report(report: &InitReport<'_>) -> String {
         );
         text.extend(report.secrets.iter().map(|key| format!("  --secret ci={key}\n")));
     }
-    text + &format!("\nNow run it:\n  {}\n", report.next)
+    text.push_str(&format!("\nNow run it:\n  {}\n", report.next));
+    if let Some(command) = &report.next_without_images {
+        text.push_str(&format!(
+            "\nOr run it without building an image, also on Docker:\n  {command}\n"
+        ));
+    }
+    text
 }
