@@ -9,10 +9,10 @@ mod issuer;
 mod tunnel;
 
 use std::fmt;
-use std::net::IpAddr;
 use std::sync::OnceLock;
 
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
+use tenon_no_proxy::{bypasses_proxy, is_listed};
 use tonic::transport::Uri;
 
 use crate::error::{Error, Result};
@@ -102,13 +102,12 @@ impl ProxySettings {
     }
 
     fn is_direct(&self, target: &Uri) -> bool {
-        let is_remote_tls = target.scheme_str() == Some("https") && !is_loopback(host_of(target));
-        // The matcher applies `*` only to host names, but not to IP addresses.
-        let excludes_all = self.exceptions.split(',').any(|entry| entry.trim() == "*");
-        // Only the exceptions matter here, so the matcher gets a placeholder as its proxy.
-        let matcher = Matcher::builder().all("proxy.invalid").no(&self.exceptions).build();
-        let is_exception = excludes_all || matcher.intercept(target).is_none();
-        is_exception || self.variable.is_some() && !is_remote_tls
+        let uses_tls = target.scheme_str() == Some("https");
+        let port = target.port_u16().unwrap_or(if uses_tls { 443 } else { 80 });
+        match self.variable {
+            Some(_) => !uses_tls || bypasses_proxy(&self.exceptions, host_of(target), port),
+            None => is_listed(&self.exceptions, host_of(target), port),
+        }
     }
 }
 
@@ -168,12 +167,6 @@ pub(crate) fn host_of(uri: &Uri) -> &str {
     uri.host().unwrap_or_default().trim_start_matches('[').trim_end_matches(']')
 }
 
-fn is_loopback(host: &str) -> bool {
-    let name = host.trim_end_matches('.').to_ascii_lowercase();
-    let is_local_address = |ip: IpAddr| ip.to_canonical().is_loopback() || ip.is_unspecified();
-    name == "localhost" || name.ends_with(".localhost") || host.parse().is_ok_and(is_local_address)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -208,6 +201,14 @@ mod tests {
         }
         let debug = format!("{settings:?} {:?}", settings.proxy_for("https://ci.example:7070"));
         assert!(!debug.contains("secret"), "{debug}");
+    }
+
+    #[test]
+    fn exceptions_can_have_a_wildcard_or_a_port() {
+        let settings = settings(None, "proxy", "*.lan,ci.example:7070");
+        assert_eq!(route(&settings, "https://c1.lan:7070"), "direct");
+        assert_eq!(route(&settings, "https://ci.example:7070"), "direct");
+        assert_eq!(route(&settings, "https://ci.example"), "proxy:80");
     }
 
     #[test]
