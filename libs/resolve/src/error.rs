@@ -108,7 +108,9 @@ impl From<download::Error> for Error {
             download::ErrorKind::Invalid => ErrorKind::Invalid,
             download::ErrorKind::Missing => ErrorKind::Missing,
             download::ErrorKind::Denied => ErrorKind::Denied,
-            download::ErrorKind::Unreachable => ErrorKind::Unreachable,
+            download::ErrorKind::Unreachable | download::ErrorKind::Certificate => {
+                ErrorKind::Unreachable
+            }
             download::ErrorKind::Unusable => ErrorKind::Unusable,
         };
         let help = error.help.as_deref().map(redact);

@@ -3,7 +3,7 @@
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use reqwest::{Certificate, ClientBuilder, Response};
+use reqwest::{ClientBuilder, Response};
 use tenon_backoff::Backoff;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use url::Url;
@@ -12,7 +12,8 @@ use crate::error::root_cause;
 use crate::network::{PublicResolver, is_not_public};
 use crate::prepared::{PreparedRequest, invalid};
 use crate::{
-    AllowedHosts, Error, HttpResponse, Request, Result, StreamedResponse, client_builder, server_of,
+    AllowedHosts, Error, HttpResponse, Proxies, Request, Result, StreamedResponse, TlsSettings,
+    client_builder, server_of,
 };
 
 /// Maximum number of redirects for a request. It is the same as in Go's HTTP client.
@@ -43,6 +44,7 @@ impl Default for Options {
 /// An HTTP client. Clones are cheap and share their connections.
 #[derive(Clone)]
 pub struct Client {
+    inside: AllowedHosts,
     unrestricted: LazyClient,
     /// A client that only connects to public addresses. It is used for hosts that are not on the
     /// allowlist.
@@ -53,7 +55,6 @@ pub struct Client {
 struct RestrictedClient {
     client: LazyClient,
     resolver: Arc<PublicResolver>,
-    allowed: AllowedHosts,
 }
 
 /// An HTTP client that is created lazily on the first request. Programs that send no requests thus
@@ -64,17 +65,24 @@ type LazyClient =
 impl Client {
     /// Creates a client. This sends no requests.
     pub fn new(options: &Options) -> Result<Client> {
-        let authorities = parse_authorities(options)?;
-        let restricted = match &options.inside {
-            AllowedHosts::Any => None,
-            allowed @ AllowedHosts::Only(_) => {
-                let resolver = Arc::new(PublicResolver::new());
-                let dns_resolver = resolver.clone();
-                let client = lazy_client(authorities.clone(), |it| it.dns_resolver(dns_resolver));
-                Some(RestrictedClient { client, resolver, allowed: allowed.clone() })
-            }
-        };
-        Ok(Client { unrestricted: lazy_client(authorities, |it| it), restricted })
+        let mut tls = TlsSettings::default();
+        options.authorities.iter().try_for_each(|pem| tls.add_authorities(pem))?;
+        Ok(Client::create(options.inside.clone(), tls))
+    }
+
+    /// Creates a client that can reach the same hosts as this one, but has other TLS settings.
+    pub fn with_tls(&self, tls: TlsSettings) -> Client {
+        Client::create(self.inside.clone(), tls)
+    }
+
+    fn create(inside: AllowedHosts, tls: TlsSettings) -> Client {
+        let restricted = (inside != AllowedHosts::Any).then(|| {
+            let resolver = Arc::new(PublicResolver::new());
+            let dns_resolver = resolver.clone();
+            let client = lazy_client(tls.clone(), |builder| builder.dns_resolver(dns_resolver));
+            RestrictedClient { client, resolver }
+        });
+        Client { inside, unrestricted: lazy_client(tls, |builder| builder), restricted }
     }
 
     /// Sends a request and waits for the response.
@@ -152,39 +160,24 @@ impl Client {
             ));
         }
         let client = match &self.restricted {
-            Some(restricted) if !restricted.allowed.allow(url) => {
-                match restricted.resolver.rejects(url) {
-                    true => return Err(Error::NotAllowed { host: server_of(url) }),
-                    false => &restricted.client,
-                }
-            }
+            Some(restricted) if !self.inside.allow(url) => match restricted.resolver.rejects(url) {
+                true => return Err(Error::NotAllowed { host: server_of(url) }),
+                false => &restricted.client,
+            },
             _ => &self.unrestricted,
         };
         LazyLock::force(client).as_ref().map_err(Error::clone)
     }
 }
 
-fn parse_authorities(options: &Options) -> Result<Vec<Certificate>> {
-    let mut authorities = Vec::new();
-    for pem in &options.authorities {
-        let found = Certificate::from_pem_bundle(pem)
-            .ok()
-            .filter(|found| !found.is_empty())
-            .ok_or_else(|| invalid("a CA certificate is not in PEM format"))?;
-        authorities.extend(found);
-    }
-    Ok(authorities)
-}
-
 fn lazy_client(
-    authorities: Vec<Certificate>,
+    tls: TlsSettings,
     with: impl FnOnce(ClientBuilder) -> ClientBuilder + Send + 'static,
 ) -> LazyClient {
     Arc::new(LazyLock::new(Box::new(move || {
-        let mut builder = client_builder().redirect(reqwest::redirect::Policy::none());
-        if !authorities.is_empty() {
-            builder = builder.tls_certs_merge(authorities);
-        }
+        let builder = client_builder()
+            .redirect(reqwest::redirect::Policy::none())
+            .tls_backend_preconfigured(tls.client_config()?);
         let built = with(builder).build();
         built.map_err(|error| {
             invalid(&format!("cannot create the HTTP client: {}", root_cause(&error)))
@@ -218,9 +211,14 @@ async fn read_response(
 
 pub(crate) fn timed_out(url: &Url, limit: Duration) -> Error {
     let why = format!("no answer within {} s", limit.as_secs_f32());
-    Error::Unreachable { host: server_of(url), why, is_permanent: false }
+    Error::Unreachable { host: server_of(url), why, is_permanent: false, is_certificate: false }
 }
 
 pub(crate) fn unreachable(url: &Url, error: reqwest::Error) -> Error {
-    Error::unreachable(url, &error.without_url())
+    let proxy = Proxies::current().select(url).filter(|_| error.is_connect());
+    let mut error = Error::unreachable(url, &error.without_url());
+    if let (Error::Unreachable { why, .. }, Some(proxy)) = (&mut error, proxy) {
+        why.push_str(&format!(" (through the proxy {})", server_of(proxy)));
+    }
+    error
 }

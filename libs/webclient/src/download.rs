@@ -25,6 +25,8 @@ pub enum ErrorKind {
     Denied,
     /// The server did not respond in time, or is overloaded.
     Unreachable,
+    /// The client or the server has rejected the other's TLS certificate.
+    Certificate,
     /// The response is invalid or too large.
     Unusable,
 }
@@ -56,6 +58,9 @@ impl From<crate::Error> for Error {
                 ErrorKind::Invalid,
                 "the credentials contain characters that are not allowed in HTTP headers",
             ),
+            WebError::Unreachable { is_certificate: true, .. } => {
+                Error::new(ErrorKind::Certificate, error)
+            }
             WebError::Unreachable { is_permanent, .. } => Error {
                 help: Some(NETWORK_HELP.to_owned()),
                 retry_after: (!is_permanent).then_some(Duration::ZERO),

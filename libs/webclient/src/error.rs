@@ -2,6 +2,7 @@
 
 use std::io;
 
+use rustls::{AlertDescription, CertificateError};
 use url::Url;
 
 use crate::server_of;
@@ -35,6 +36,8 @@ pub enum Error {
         why: String,
         /// Whether a retry cannot help, because the host is unknown or its certificate is invalid.
         is_permanent: bool,
+        /// Whether the client or the server has rejected the other's TLS certificate.
+        is_certificate: bool,
     },
     /// A redirect was not followed, because it is not secure or because there were too many.
     #[error("{host} redirects {why}")]
@@ -58,14 +61,33 @@ impl Error {
     /// `error`, because the errors that wrap the cause repeat the URL.
     pub(crate) fn unreachable(url: &Url, error: &(dyn std::error::Error + 'static)) -> Error {
         let cause = root_cause(error);
-        let why = cause.to_string();
-        let is_permanent = match cause.downcast_ref() {
-            Some(rustls::Error::InvalidCertificate(_) | rustls::Error::NoCertificatesPresented) => {
-                true
-            }
-            _ => UNKNOWN_HOST_MESSAGES.iter().any(|text| why.contains(text)),
-        };
-        Error::Unreachable { host: server_of(url), why, is_permanent }
+        let mut why = cause.to_string();
+        let advice = cause.downcast_ref().and_then(certificate_advice);
+        let is_certificate = advice.is_some();
+        let is_permanent =
+            is_certificate || UNKNOWN_HOST_MESSAGES.iter().any(|text| why.contains(text));
+        why.push_str(advice.unwrap_or_default());
+        Error::Unreachable { host: server_of(url), why, is_permanent, is_certificate }
+    }
+}
+
+/// Returns the text to append to the message of a TLS error, or `None` if the error does not concern
+/// a certificate.
+fn certificate_advice(error: &rustls::Error) -> Option<&'static str> {
+    match error {
+        // `BadSignature` also occurs if another trusted CA has the same name as the issuer.
+        rustls::Error::InvalidCertificate(
+            CertificateError::UnknownIssuer | CertificateError::BadSignature,
+        ) => Some("; to trust a private CA, set SSL_CERT_FILE to the file with its certificate"),
+        rustls::Error::InvalidCertificate(_) | rustls::Error::NoCertificatesPresented => Some(""),
+        rustls::Error::AlertReceived(
+            AlertDescription::BadCertificate
+            | AlertDescription::CertificateExpired
+            | AlertDescription::CertificateRequired
+            | AlertDescription::CertificateUnknown
+            | AlertDescription::UnknownCA,
+        ) => Some("; the server requires a valid client certificate"),
+        _ => None,
     }
 }
 

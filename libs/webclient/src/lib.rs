@@ -19,31 +19,36 @@
 //! response. Error messages contain the name of the server, but no header, path or query.
 //!
 //! The client uses the proxies in `HTTPS_PROXY`, `HTTP_PROXY`, `ALL_PROXY` and `NO_PROXY`. It
-//! accepts the CA certificates of the machine (or in `SSL_CERT_FILE`) and those in
-//! [`Options::authorities`].
+//! accepts the [`MachineCertificates`] and those in [`Options::authorities`].
 
 #![forbid(unsafe_code)]
 
+mod certificates;
 mod client;
 pub mod download;
 mod error;
 mod hosts;
 mod network;
 mod prepared;
+mod proxy;
 mod request;
 mod setup;
 mod streamed;
 #[cfg(test)]
 mod tests;
+mod tls;
 
+pub use certificates::MachineCertificates;
 pub use client::{Client, Options};
 pub use error::{Error, Result};
 pub use hosts::{AllowedHosts, HostPattern};
 pub use network::{is_internal, is_localhost, is_private, look_up};
+pub use proxy::Proxies;
 pub use request::{HttpResponse, RedirectPolicy, Request};
 pub use reqwest::header::HeaderMap;
 pub use setup::{client_builder, install_tls_provider};
 pub use streamed::StreamedResponse;
+pub use tls::TlsSettings;
 pub use url::Url;
 
 /// The host of a URL for messages to users, with the port if it is not the default port.

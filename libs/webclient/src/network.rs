@@ -10,7 +10,7 @@ use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use url::{Host as UrlHost, Url};
 
 use crate::error::root_cause;
-use crate::{AllowedHosts, Error, Result, server_of};
+use crate::{AllowedHosts, Error, Proxies, Result, server_of};
 
 /// A DNS resolver that only returns public IP addresses.
 ///
@@ -44,17 +44,7 @@ impl Resolve for PublicResolver {
 impl PublicResolver {
     /// Creates a resolver with the proxies from the environment variables.
     pub(crate) fn new() -> PublicResolver {
-        let names = ["HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY"];
-        let names = names.iter().flat_map(|name| [(*name).to_owned(), name.to_lowercase()]);
-        let values = names.filter_map(|name| std::env::var(name).ok());
-        let host = |text: String| {
-            let url = match text.contains("://") {
-                true => Url::parse(&text),
-                false => Url::parse(&format!("http://{text}")),
-            };
-            url.ok()?.host_str().map(str::to_owned)
-        };
-        PublicResolver { proxies: values.filter_map(host).collect() }
+        PublicResolver { proxies: Proxies::current().hosts().map(str::to_owned).collect() }
     }
 
     /// Returns whether the URL is forbidden based on its host alone, without a DNS lookup.

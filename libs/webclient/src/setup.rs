@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::Proxies;
+
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Installs the crypto provider for TLS. reqwest is built without a default provider, so call this
@@ -11,11 +13,13 @@ pub fn install_tls_provider() {
     let _ = rustls::crypto::ring::default_provider().install_default();
 }
 
-/// Returns a builder with Tenon's TLS provider, user agent and connection timeout, for libraries
-/// that need a reqwest client. Other code uses [`Client`](crate::Client).
+/// Returns a builder with Tenon's TLS provider, proxies, user agent and connection timeout, for
+/// libraries that need a reqwest client. The caller must add the CA certificates. Other code uses
+/// [`Client`](crate::Client).
 pub fn client_builder() -> reqwest::ClientBuilder {
     install_tls_provider();
     reqwest::Client::builder()
+        .proxy(reqwest::Proxy::custom(|url| Proxies::current().select(url).cloned()))
         .connect_timeout(CONNECT_TIMEOUT)
         .user_agent(concat!("tenon/", env!("CARGO_PKG_VERSION")))
 }

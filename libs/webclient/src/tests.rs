@@ -134,37 +134,67 @@ async fn internal_hosts_must_be_allowed() {
     assert_eq!(asked.join().unwrap().len(), 1);
 }
 
-#[tokio::test]
-async fn additional_ca_certificates_are_accepted() {
-    let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
-    let key = rustls::pki_types::PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());
+/// Starts a TLS server with a self-signed certificate. Returns its URL and the certificate.
+fn tls_server(params: &rcgen::CertificateParams) -> (Url, Vec<u8>) {
+    let key = rcgen::KeyPair::generate().unwrap();
+    let certificate = params.self_signed(&key).unwrap();
+    let key = rustls::pki_types::PrivatePkcs8KeyDer::from(key.serialize_der());
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()
-        .with_single_cert(vec![own.cert.der().clone()], key.into())
+        .with_single_cert(vec![certificate.der().clone()], key.into())
         .unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = Url::parse(&format!("https://{}/", listener.local_addr().unwrap())).unwrap();
-    let served = std::thread::spawn(move || {
-        let config = Arc::new(config);
-        let accept = || {
-            let connection = ServerConnection::new(Arc::clone(&config)).unwrap();
-            StreamOwned::new(connection, listener.accept().unwrap().0)
-        };
-        assert!(accept().read(&mut [0]).is_err());
-        answer_to(accept(), "200 OK")
+    let config = Arc::new(config);
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let mut connection = ServerConnection::new(Arc::clone(&config)).unwrap();
+            // The handshake fails if the client does not trust the certificate.
+            if connection.complete_io(&mut stream).is_ok() {
+                answer_to(StreamOwned::new(connection, stream), "200 OK");
+            }
+        }
     });
-    let distrustful = Client::new(&Options::default()).unwrap();
-    let error = distrustful.send(Request::get(url.clone())).await.unwrap_err();
-    assert!(matches!(error, Error::Unreachable { is_permanent: true, .. }), "{error:?}");
-    let authorities = vec![own.cert.pem().into_bytes()];
-    let client = Client::new(&Options { authorities, ..Options::default() }).unwrap();
-    assert_eq!(client.send(Request::get(url)).await.unwrap().status, 200);
-    served.join().unwrap();
+    (url, certificate.pem().into_bytes())
+}
+
+#[tokio::test]
+async fn additional_ca_certificates_are_accepted() {
+    for is_ca in [rcgen::IsCa::NoCa, rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained)] {
+        let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+        params.is_ca = is_ca;
+        let (url, certificate) = tls_server(&params);
+        let distrustful = Client::new(&Options::default()).unwrap();
+        let error = distrustful.send(Request::get(url.clone())).await.unwrap_err();
+        assert!(
+            matches!(error, Error::Unreachable { is_permanent: true, is_certificate: true, .. }),
+            "{error:?}"
+        );
+        assert!(error.to_string().contains("SSL_CERT_FILE"), "{error}");
+        let options = Options { authorities: vec![certificate], ..Options::default() };
+        let client = Client::new(&options).unwrap();
+        assert_eq!(client.send(Request::get(url)).await.unwrap().status, 200);
+    }
     let none = Options { authorities: vec![b"none".to_vec()], ..Options::default() };
     assert!(Client::new(&none).is_err());
+}
+
+#[tokio::test]
+async fn a_trusted_self_signed_certificate_must_be_valid_for_the_host_and_the_date() {
+    for (host, last_year, problem) in
+        [("other.example", 4000, "not valid for name"), ("127.0.0.1", 2000, "expired")]
+    {
+        let mut params = rcgen::CertificateParams::new([host.to_owned()]).unwrap();
+        params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        params.not_after = rcgen::date_time_ymd(last_year, 1, 1);
+        let (url, certificate) = tls_server(&params);
+        let options = Options { authorities: vec![certificate], ..Options::default() };
+        let error = Client::new(&options).unwrap().send(Request::get(url)).await.unwrap_err();
+        assert!(error.to_string().contains(problem), "{error}");
+    }
 }
 
 #[test]
