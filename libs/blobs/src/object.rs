@@ -9,6 +9,7 @@
 //! The age of an object is the time since it was written, and requests do not change it. Therefore,
 //! an object that is older than a week is reported as missing, so that the save writes it again.
 
+mod connect;
 mod files;
 
 use std::collections::HashSet;
@@ -60,17 +61,15 @@ impl ObjectStore {
         let parsed = Url::parse(url).map_err(|error| {
             bad(format!("invalid address of an object store ({error}); use an address such as s3://bucket/path"))
         })?;
-        tenon_webclient::install_tls_provider();
         let mut options: Vec<(String, String)> =
             options.into_iter().map(|(key, value)| (key.to_ascii_lowercase(), value)).collect();
         if parsed.scheme() == "http" {
             options.push(("allow_http".into(), "true".into()));
         }
-        let (mut objects, root) =
-            object_store::parse_url_opts(&parsed, options).map_err(|error| {
-                // The message can contain the address with its password.
-                bad(one_line(&error).replace(parsed.as_str(), &without_secrets(url)))
-            })?;
+        let (mut objects, root) = connect::open(&parsed, options).map_err(|error| {
+            // The message can contain the address with its password.
+            bad(one_line(&error).replace(parsed.as_str(), &without_secrets(url)))
+        })?;
         if parsed.scheme() == "file" {
             objects = Box::new(LocalFileSystem::new().with_fsync(true));
         }

@@ -2,6 +2,7 @@
 //! OpenTelemetry.
 
 use opentelemetry_otlp::tonic_types::transport::{Certificate, ClientTlsConfig, Identity};
+use tenon_webclient::MachineCertificates;
 
 use super::Signal;
 
@@ -12,7 +13,7 @@ const VARIABLE_PREFIX: &str = "OTEL_EXPORTER_OTLP_";
 /// client certificate.
 #[derive(Default)]
 pub(super) struct Certificates {
-    /// The trusted CA certificates in PEM format, or `None` to use the system's trust store.
+    /// The trusted CA certificates in PEM format, or `None` to use those of the machine.
     authorities: Option<Vec<u8>>,
     /// The PEM files with the client certificate and its key.
     own: Option<(Vec<u8>, Vec<u8>)>,
@@ -68,13 +69,14 @@ impl Certificates {
         Ok(found)
     }
 
+    /// Returns the trusted CA certificates in PEM format.
+    fn trusted(&self) -> Vec<u8> {
+        self.authorities.clone().unwrap_or_else(|| MachineCertificates::current().to_pem().into())
+    }
+
     /// Returns the TLS configuration for gRPC.
     pub fn for_tonic(&self) -> ClientTlsConfig {
-        let config = ClientTlsConfig::new();
-        let config = match &self.authorities {
-            Some(pem) => config.ca_certificate(Certificate::from_pem(pem)),
-            None => config.with_enabled_roots(),
-        };
+        let config = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(self.trusted()));
         match &self.own {
             Some((certificate, key)) => config.identity(Identity::from_pem(certificate, key)),
             None => config,
@@ -86,9 +88,7 @@ impl Certificates {
         &self,
         mut client: reqwest::ClientBuilder,
     ) -> reqwest::Result<reqwest::ClientBuilder> {
-        if let Some(pem) = &self.authorities {
-            client = client.tls_certs_only(reqwest::Certificate::from_pem_bundle(pem)?);
-        }
+        client = client.tls_certs_only(reqwest::Certificate::from_pem_bundle(&self.trusted())?);
         if let Some((certificate, key)) = &self.own {
             let both = [&certificate[..], b"\n", key].concat();
             client = client.identity(reqwest::Identity::from_pem(&both)?);
