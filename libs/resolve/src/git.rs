@@ -48,6 +48,9 @@ const MISSING_REPOSITORY_ERRORS: [&str; 4] = [
     "does not appear to be a git repository",
     "returned error: 404",
 ];
+/// The messages of curl with OpenSSL and with GnuTLS for an untrusted server certificate.
+const CERTIFICATE_ERRORS: [&str; 3] =
+    ["SSL certificate problem", "certificate verification failed", "server verification failed"];
 
 /// The configuration of `git` for one repository.
 #[derive(Clone, Default)]
@@ -114,10 +117,10 @@ impl GitConfig {
         }
         command.env("GIT_CONFIG_COUNT", (existing_settings + settings.len()).to_string());
         command.envs(self.environment.iter().map(|(name, value)| (name, value)));
-        process::run(command, input, largest, self.largest_file).await.map_err(|error| {
-            let error = Error::new(ErrorKind::Unreachable, format!("cannot run git: {error}"));
-            error.help("install the program git")
-        })
+        let failed = |error| Error::new(ErrorKind::Unreachable, format!("cannot run git: {error}"));
+        let _certificates = self.configure_network(&mut command, dir).await.map_err(failed)?;
+        let output = process::run(command, input, largest, self.largest_file).await;
+        output.map_err(|error| failed(error).help("install the program git"))
     }
 }
 
@@ -139,6 +142,11 @@ impl ProgramOutput {
     /// Whether the repository does not contain the requested branch, tag or commit.
     pub fn has_no_revision(&self) -> bool {
         self.has_error(&MISSING_REVISION_ERRORS)
+    }
+
+    /// Whether the certificate of the server is not trusted.
+    pub fn has_untrusted_certificate(&self) -> bool {
+        self.has_error(&CERTIFICATE_ERRORS)
     }
 
     /// Whether the repository does not exist.

@@ -10,6 +10,7 @@ pub mod codes;
 mod error;
 mod fetch;
 pub mod git;
+mod git_network;
 mod plan;
 mod process;
 mod reference;

@@ -189,6 +189,10 @@ impl Repository<'_> {
                 .help("check the URL and your permissions");
         }
         let message = format!("{what}: {url}: {why}");
+        if output.has_untrusted_certificate() {
+            return Error::new(ErrorKind::Unreachable, message)
+                .help("to trust a private CA, set SSL_CERT_FILE to the file with its certificate");
+        }
         let error = match is_temporary(&output.stderr) {
             true => Error::unreachable(message),
             false => Error::new(ErrorKind::Unreachable, message),
