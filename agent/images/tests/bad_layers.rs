@@ -75,7 +75,7 @@ async fn damaged_nested_and_unsupported_layers_are_rejected() {
     let valid = TestImage::with_file([7; 5000]);
     let tar = &valid.layers[0];
     let with_content = |layer: &[u8]| TestImage { layers: vec![layer.to_vec()], ..valid.clone() };
-    let device = Tar::new().entry(EntryType::Block, "disk", "", b"").build();
+    let unknown = Tar::new().entry(EntryType::new(b'?'), "odd", "", b"").build();
     let long_name = Tar::new().entry(EntryType::GNULongName, "long", "", &vec![b'a'; 2 << 20]);
     for (image, text) in [
         (with_content(&tar[..2000]), "truncated"),
@@ -83,7 +83,7 @@ async fn damaged_nested_and_unsupported_layers_are_rejected() {
         (with_content(&gzip(&gzip(tar))), "not a tar archive"),
         (with_content(b"\xfd7zXZ\0 and more"), "xz"),
         (with_content(&TestImage::with_file("other").layers[0]), "was expected"),
-        (TestImage::new([tar.clone(), device]), "layer 2 of 2: entry \"disk\": device files"),
+        (TestImage::new([tar.clone(), unknown]), "layer 2 of 2: entry \"odd\": the tar entry"),
         (TestImage::new([long_name.file("a", "").build()]), "larger than 1 MiB"),
     ] {
         assert_rejected(&test, &image, ErrorKind::Invalid, text).await;

@@ -80,6 +80,13 @@ impl Tar {
         self
     }
 
+    /// Sets the PAX records of the next entry.
+    pub fn pax(mut self, records: &[(&str, &str)]) -> Tar {
+        let records = records.iter().map(|(key, value)| (*key, value.as_bytes()));
+        self.builder.append_pax_extensions(records).unwrap();
+        self
+    }
+
     pub fn build(self) -> Vec<u8> {
         self.builder.into_inner().unwrap()
     }

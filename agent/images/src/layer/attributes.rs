@@ -2,15 +2,15 @@
 
 use std::ffi::OsStr;
 use std::fs::Metadata;
-use std::io::{self, Read};
+use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt as _;
 
 use rustix::fs::{self, AtFlags, Gid, Mode, Timespec, Timestamps, Uid, XattrFlags};
 use rustix::io::Errno;
 
-use super::stream::read_error;
-use crate::{Error, Result};
+use super::pax::PaxRecords;
+use crate::Result;
 
 const SET_ID_BITS: u32 = 0o6000;
 
@@ -20,7 +20,8 @@ pub(super) struct Attributes {
     uid: u64,
     gid: u64,
     mode: u32,
-    modified: i64,
+    /// The seconds and nanoseconds since 1970.
+    modified: (i64, u32),
 }
 
 /// The names and values of extended attributes.
@@ -29,16 +30,17 @@ pub(super) type ExtendedAttributes = Vec<(String, Vec<u8>)>;
 impl Attributes {
     /// The default attributes for a directory that no layer lists explicitly.
     pub(super) const DEFAULT_DIRECTORY: Attributes =
-        Attributes { uid: 0, gid: 0, mode: 0o755, modified: 0 };
+        Attributes { uid: 0, gid: 0, mode: 0o755, modified: (0, 0) };
 
-    pub(super) fn from_header(header: &tar::Header) -> Attributes {
+    pub(super) fn from_header(header: &tar::Header, records: &PaxRecords) -> Result<Attributes> {
         // Some programs leave numeric fields empty instead of writing 0.
-        Attributes {
-            uid: header.uid().unwrap_or(0),
-            gid: header.gid().unwrap_or(0),
+        let seconds = header.mtime().ok().and_then(|time| time.try_into().ok()).unwrap_or(0);
+        Ok(Attributes {
+            uid: records.number("uid")?.or(header.uid().ok()).unwrap_or(0),
+            gid: records.number("gid")?.or(header.gid().ok()).unwrap_or(0),
             mode: header.mode().unwrap_or(0) & 0o7777,
-            modified: header.mtime().ok().and_then(|time| time.try_into().ok()).unwrap_or(0),
-        }
+            modified: records.time("mtime").unwrap_or((seconds, 0)),
+        })
     }
 
     pub(super) fn from_metadata(metadata: &Metadata) -> Attributes {
@@ -46,7 +48,7 @@ impl Attributes {
             uid: metadata.uid().into(),
             gid: metadata.gid().into(),
             mode: metadata.mode() & 0o7777,
-            modified: metadata.mtime(),
+            modified: (metadata.mtime(), metadata.mtime_nsec().try_into().unwrap_or(0)),
         }
     }
 
@@ -74,7 +76,7 @@ impl Attributes {
         if !file_type.is_symlink() {
             fs::chmodat(&parent, name, Mode::from_raw_mode(mode), AtFlags::empty())?;
         }
-        let time = Timespec { tv_sec: self.modified, tv_nsec: 0 };
+        let time = Timespec { tv_sec: self.modified.0, tv_nsec: self.modified.1.into() };
         let times = Timestamps { last_access: time, last_modification: time };
         Ok(fs::utimensat(&parent, name, &times, AtFlags::SYMLINK_NOFOLLOW)?)
     }
@@ -94,18 +96,12 @@ impl Attributes {
 }
 
 /// Returns the extended attributes of a tar entry that are safe to set.
-pub(super) fn read_extended(entry: &mut tar::Entry<'_, impl Read>) -> Result<ExtendedAttributes> {
-    let mut attributes = Vec::new();
-    for record in entry.pax_extensions().map_err(read_error)?.into_iter().flatten().flatten() {
-        let key = record.key().unwrap_or_default();
-        if key.starts_with("GNU.sparse.") {
-            return Err(Error::invalid("sparse files in the PAX format are not supported"));
-        }
-        if let Some(name) = key.strip_prefix("SCHILY.xattr.").filter(|name| is_allowed(name)) {
-            attributes.push((name.to_owned(), record.value_bytes().to_vec()));
-        }
-    }
-    Ok(attributes)
+pub(super) fn select_extended(records: &PaxRecords) -> ExtendedAttributes {
+    let select = |(key, value): &(String, Vec<u8>)| {
+        let name = key.strip_prefix("SCHILY.xattr.").filter(|name| is_allowed(name))?;
+        Some((name.to_owned(), value.clone()))
+    };
+    records.0.iter().filter_map(select).collect()
 }
 
 /// Returns whether a layer may set an extended attribute. It must not set the attributes that

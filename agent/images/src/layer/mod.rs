@@ -1,18 +1,24 @@
 //! Unpacks the tar archive of a layer into a directory that overlayfs can mount.
 //!
-//! The archive is untrusted. The crate `tar` only parses it, and this module creates every file
-//! itself, relative to an open directory inside of the layer.
+//! The archive is untrusted. This module creates every file relative to an open directory inside
+//! of the layer.
 
 mod attributes;
 pub(crate) mod merged;
+mod pax;
+mod reader;
 mod remove;
+mod sparse;
 pub(crate) mod stream;
 mod tree;
 
+use std::collections::HashSet;
 use std::ffi::OsStr;
 use std::fs::File;
-use std::io::{self, BufReader, Read, Write as _};
+use std::hash::{BuildHasher as _, RandomState};
+use std::io::{BufReader, Read};
 use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Component, Path, PathBuf};
 
 use rustix::fs::{self, AtFlags, FileType, Mode, OFlags};
@@ -24,7 +30,9 @@ use crate::digest::Digest;
 use crate::progress::ByteCounter;
 use crate::{Error, Limits, Result};
 use attributes::{Attributes, ExtendedAttributes};
-use stream::{BUFFER_SIZE, FileSection, HashingReader, HeaderBudget, MeteredReader, read_error};
+use reader::{Entry, TarReader};
+use sparse::Layout;
+use stream::{BUFFER_SIZE, FileSection, HashingReader, MeteredReader, read_error};
 use tree::{Directory, LayerTree};
 
 pub(crate) use remove::remove_tree;
@@ -64,21 +72,17 @@ pub(crate) fn unpack(
     let input = stream::decompress(input)?;
     let input = MeteredReader::new(input, limits, ByteCounter::default(), cancellation);
     let mut input = HashingReader::new(BufReader::with_capacity(BUFFER_SIZE, input));
-    let mut writer =
-        EntryWriter { tree: LayerTree::create(request)?, buffer: vec![0; BUFFER_SIZE] };
-    let budget = HeaderBudget::new();
-    let mut archive = tar::Archive::new(budget.apply(&mut input));
-    for entry in archive.entries().map_err(read_error)? {
-        let mut entry = entry.map_err(read_error)?;
-        budget.renew(entry.size());
-        if entry.header().entry_type() != EntryType::XGlobalHeader {
-            writer.write_entry(&mut entry).map_err(|error| {
-                let path = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
-                error.context(format!("entry {:?}", path.chars().take(200).collect::<String>()))
-            })?;
-        }
-        io::copy(&mut entry, &mut io::sink()).map_err(read_error)?;
-        budget.renew(0);
+    let mut writer = EntryWriter {
+        tree: LayerTree::create(request)?,
+        buffer: vec![0; BUFFER_SIZE],
+        devices: OmittedDevices::default(),
+    };
+    let mut archive = TarReader::new(&mut input);
+    while let Some(entry) = archive.next_entry()? {
+        writer.write_entry(&entry, &mut archive).map_err(|error| {
+            let path = String::from_utf8_lossy(&entry.path);
+            error.context(format!("entry {:?}", path.chars().take(200).collect::<String>()))
+        })?;
     }
     request.diff_id.verify(&input.finish()?, "the uncompressed layer")?;
     writer.tree.finish()
@@ -98,21 +102,37 @@ pub(crate) fn normalize_path(bytes: &[u8]) -> Option<PathBuf> {
     (!bytes.contains(&0)).then_some(path)
 }
 
-/// Returns whether a path is in a directory where images commonly contain device files. Such
-/// devices are omitted, because each container gets its own `/dev`.
-fn is_in_device_directory(path: &Path) -> bool {
-    path.parent().is_some_and(|parent| parent.iter().any(|name| name == "dev"))
+/// The device files of a layer. They are omitted, because each container gets its own `/dev` and
+/// cannot open devices elsewhere in the image.
+#[derive(Default)]
+struct OmittedDevices {
+    /// The hashes of the paths, which need less memory than the paths.
+    hashes: HashSet<u64>,
+    hasher: RandomState,
+}
+
+impl OmittedDevices {
+    fn add(&mut self, path: &Path) {
+        self.hashes.insert(self.hasher.hash_one(path));
+    }
+
+    /// Returns whether a missing file was a device. Those of lower layers are usually in `dev`.
+    fn contains(&self, path: &Path) -> bool {
+        self.hashes.contains(&self.hasher.hash_one(path))
+            || path.parent().is_some_and(|parent| parent.iter().any(|name| name == "dev"))
+    }
 }
 
 /// Creates the files for the entries of a layer's archive.
 struct EntryWriter {
     tree: LayerTree,
     buffer: Vec<u8>,
+    devices: OmittedDevices,
 }
 
 impl EntryWriter {
-    fn write_entry(&mut self, entry: &mut tar::Entry<'_, impl Read>) -> Result<()> {
-        let path = normalize_path(&entry.path_bytes())
+    fn write_entry(&mut self, entry: &Entry, content: &mut impl Read) -> Result<()> {
+        let path = normalize_path(&entry.path)
             .ok_or_else(|| Error::invalid("the path leads outside of the image"))?;
         // The root directory has no name, and keeps its default attributes.
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return Ok(()) };
@@ -125,27 +145,24 @@ impl EntryWriter {
             Some(hidden) => return self.tree.create_whiteout(&parent, OsStr::from_bytes(hidden)),
             None => {}
         }
-        let attributes = Attributes::from_header(entry.header());
-        let extended = attributes::read_extended(entry)?;
-        let link_target = entry.link_name_bytes().unwrap_or_default().into_owned();
-        let mut entry_type = entry.header().entry_type();
+        let Entry { attributes, extended, link_target, layout, .. } = entry;
+        let mut entry_type = entry.kind;
         // Old versions of tar mark directories only with a final slash.
-        if entry_type == EntryType::Regular && entry.path_bytes().ends_with(b"/") {
+        if entry_type == EntryType::Regular && entry.path.ends_with(b"/") {
             entry_type = EntryType::Directory;
         }
         if entry_type == EntryType::Directory {
-            let directory = self.tree.create_directory(&parent, name, attributes)?;
-            return attributes::set_extended(&directory.fd, &extended)
+            let directory = self.tree.create_directory(&parent, name, *attributes)?;
+            return attributes::set_extended(&directory.fd, extended)
                 .map_err(Error::io("set the attributes of", &path));
         }
-        self.tree.count_entry(entry.size())?;
+        self.tree.count_entry(layout.size)?;
         self.tree.remove(&parent.path.join(name))?;
         let file_type = match entry_type {
             EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
-                let size = entry.size();
-                return self.write_file(&parent, name, entry, size, attributes, &extended);
+                return self.write_file(&parent, name, content, layout, *attributes, extended);
             }
-            EntryType::Link => return self.write_hard_link(&parent, name, &link_target),
+            EntryType::Link => return self.write_hard_link(&parent, name, link_target),
             EntryType::Symlink if link_target.is_empty() || link_target.contains(&0) => {
                 return Err(Error::invalid("the symbolic link has no valid target"));
             }
@@ -159,10 +176,9 @@ impl EntryWriter {
                     .map_err(Error::io("create", &path))?;
                 FileType::Fifo
             }
-            EntryType::Char | EntryType::Block if is_in_device_directory(&path) => return Ok(()),
             EntryType::Char | EntryType::Block => {
-                return Err(Error::invalid("device files are not allowed outside of /dev")
-                    .with_help("build the image without this device file"));
+                self.devices.add(&path);
+                return Ok(());
             }
             other => {
                 let flag = char::from(other.as_byte());
@@ -179,7 +195,7 @@ impl EntryWriter {
         parent: &Directory,
         name: &OsStr,
         content: &mut impl Read,
-        size: u64,
+        layout: &Layout,
         attributes: Attributes,
         extended: &ExtendedAttributes,
     ) -> Result<()> {
@@ -187,15 +203,25 @@ impl EntryWriter {
         // With `EXCL`, the call fails instead of following a symbolic link.
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
         let file = fs::openat(&parent.fd, name, flags, Mode::RUSR | Mode::WUSR);
-        let mut file = File::from(file.map_err(Error::io("create", &path))?);
-        let mut remaining = size;
-        while remaining > 0 {
-            let count = content.read(&mut self.buffer).map_err(read_error)?;
-            if count == 0 {
-                return Err(Error::invalid("the layer is truncated in the middle of this file"));
+        let file = File::from(file.map_err(Error::io("create", &path))?);
+        let mut position = 0;
+        for &(offset, length) in layout.segments.iter().filter(|(_, length)| *length > 0) {
+            let mut segment = content.by_ref().take(length);
+            position = offset;
+            while segment.limit() > 0 {
+                let count = segment.read(&mut self.buffer).map_err(read_error)?;
+                if count == 0 {
+                    return Err(Error::invalid(
+                        "the layer is truncated in the middle of this file",
+                    ));
+                }
+                file.write_all_at(&self.buffer[..count], position)
+                    .map_err(Error::io("write", &path))?;
+                position += count as u64;
             }
-            file.write_all(&self.buffer[..count]).map_err(Error::io("write", &path))?;
-            remaining = remaining.saturating_sub(count as u64);
+        }
+        if position < layout.size {
+            file.set_len(layout.size).map_err(Error::io("write", &path))?;
         }
         // Changing the owner clears file capabilities, so they must be set afterwards.
         attributes
@@ -228,9 +254,16 @@ impl EntryWriter {
                     (source.metadata.len(), Attributes::from_metadata(&source.metadata));
                 self.tree.count_entry(size)?;
                 let mut content = File::open(&source.path).map_err(Error::io("open", &target))?;
-                self.write_file(parent, name, &mut content, size, attributes, &Vec::new())
+                self.write_file(
+                    parent,
+                    name,
+                    &mut content,
+                    &Layout::dense(size),
+                    attributes,
+                    &Vec::new(),
+                )
             }
-            None if is_in_device_directory(&target) && is_in_device_directory(&path) => Ok(()),
+            None if self.devices.contains(&target) => Ok(()),
             _ => Err(invalid_target()),
         }
     }

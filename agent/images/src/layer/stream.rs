@@ -8,14 +8,15 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
+use super::reader::header_too_large;
 use crate::blocking::Cancellation;
 use crate::digest::Digest;
 use crate::progress::ByteCounter;
 use crate::{Error, Limits, Result};
 
 pub(crate) const BUFFER_SIZE: usize = 128 << 10;
-/// Maximum size in bytes of the headers of one tar entry. The crate `tar` keeps them in memory.
-const MAX_HEADER_SIZE: u64 = 1 << 20;
+/// Maximum size in bytes of the headers of one tar entry, which are kept in memory.
+pub(super) const MAX_HEADER_SIZE: u64 = 1 << 20;
 
 /// A part of a file, such as a layer inside of an image archive.
 #[derive(Clone, Serialize, Deserialize)]
@@ -167,9 +168,12 @@ pub(crate) struct BudgetedReader<'a, R> {
 impl<R: Read> Read for BudgetedReader<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.input.read(buffer)?;
-        let remaining = self.budget.0.get().checked_sub(count as u64).ok_or_else(|| {
-            io::Error::other(Error::invalid("a header in the tar archive is larger than 1 MiB"))
-        })?;
+        let remaining = self
+            .budget
+            .0
+            .get()
+            .checked_sub(count as u64)
+            .ok_or_else(|| io::Error::other(header_too_large()))?;
         self.budget.0.set(remaining);
         Ok(count)
     }
