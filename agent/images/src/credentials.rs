@@ -1,17 +1,17 @@
 //! Finds the credentials for pulling images: first in the `imagePullSecrets`, then in the user's
-//! Docker configuration and its credential helpers.
+//! logins of Docker and Podman, and their credential helpers.
 //!
 //! All functions expect the full name of an image, such as `docker.io/library/busybox:1`.
 
-use std::path::PathBuf;
-use std::process::Stdio;
+use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 use tenon_registry::RegistryCredentials;
 use tenon_tekton::pod::image_matches;
-use tokio::io::AsyncWriteExt as _;
+
+use crate::credential_helper::{HelperError, ask_helper};
 
 const DOCKER_HUB: &str = "docker.io";
 const DOCKER_HUB_KEY: &str = "https://index.docker.io/v1/";
@@ -33,6 +33,17 @@ pub struct Credentials {
     pub registry_token: Option<String>,
     /// The address of the registry, in the form that the Docker daemon expects.
     pub server_address: Option<String>,
+    /// The source of the credentials for error messages, such as the path of a file.
+    pub origin: String,
+}
+
+/// The result of a search for credentials.
+#[derive(Default)]
+pub struct FoundCredentials {
+    /// The credentials, in the order in which they should be tried. The kubelet uses the same order.
+    pub credentials: Vec<Credentials>,
+    /// The credential helpers that have failed. They may explain why a registry denies access.
+    pub failures: Vec<HelperError>,
 }
 
 impl Credentials {
@@ -46,17 +57,28 @@ impl Credentials {
     }
 }
 
-/// Returns all credentials for pulling an image, in the order in which they should be tried. The
-/// kubelet uses the same order.
+/// Returns all credentials for pulling an image, in the order in which they should be tried.
 pub async fn all_credentials(image: &str, pull_configs: &[Vec<u8>]) -> Vec<Credentials> {
-    let mut found = credentials_in(image, pull_configs);
-    found.extend(user_credentials(image).await);
+    find_credentials(image, pull_configs).await.credentials
+}
+
+/// Searches the image pull secrets and the user's logins for the credentials of an image.
+pub async fn find_credentials(image: &str, pull_configs: &[Vec<u8>]) -> FoundCredentials {
+    let credentials = credentials_in(image, pull_configs);
+    let mut found = FoundCredentials { credentials, failures: Vec::new() };
+    let from_variable = variable_credentials(image);
+    if from_variable.is_empty() {
+        for path in config_path().into_iter().chain(podman_auth_paths()) {
+            found.add_file(&path, image).await;
+        }
+    }
+    found.credentials.extend(from_variable);
     found
 }
 
 /// Returns the credentials for pulling an image that the given Docker configurations contain.
 pub fn credentials_in(image: &str, pull_configs: &[Vec<u8>]) -> Vec<Credentials> {
-    from_auths(&parse_auths(pull_configs), image)
+    with_origin(from_auths(&parse_auths(pull_configs), image), "an image pull secret")
 }
 
 /// Returns the credentials for all registries that the given Docker configurations contain.
@@ -76,38 +98,58 @@ fn parse_auths(pull_configs: &[Vec<u8>]) -> Vec<Value> {
     pull_configs.iter().map(parse).collect()
 }
 
-/// Returns the credentials that the user's Docker client would use to pull an image.
-async fn user_credentials(full: &str) -> Vec<Credentials> {
-    if let Some(text) =
-        std::env::var(AUTH_CONFIG_VARIABLE).ok().filter(|text| !text.trim().is_empty())
-    {
-        match serde_json::from_str::<Value>(&text) {
-            Ok(config) => {
-                let found = from_auths([&config["auths"]], full);
-                if !found.is_empty() {
-                    return found;
-                }
-            }
-            // The error message could contain a part of the credentials, so it is not used.
-            Err(_) => {
-                tracing::warn!("{AUTH_CONFIG_VARIABLE} is ignored, because it is not valid JSON");
+/// Returns the credentials for an image in the variable `DOCKER_AUTH_CONFIG`.
+fn variable_credentials(full: &str) -> Vec<Credentials> {
+    let text = std::env::var(AUTH_CONFIG_VARIABLE).ok().filter(|text| !text.trim().is_empty());
+    let Some(text) = text else { return Vec::new() };
+    // The error message could contain a part of the credentials, so it is not used.
+    let Ok(config) = serde_json::from_str::<Value>(&text) else {
+        tracing::warn!("{AUTH_CONFIG_VARIABLE} is ignored, because it is not valid JSON");
+        return Vec::new();
+    };
+    with_origin(from_auths([&config["auths"]], full), AUTH_CONFIG_VARIABLE)
+}
+
+impl FoundCredentials {
+    /// Adds the credentials for an image from a file with logins, or from the helper that it names.
+    async fn add_file(&mut self, path: &Path, full: &str) {
+        let text = std::fs::read(path).unwrap_or_default();
+        let config: Value = serde_json::from_slice(&text).unwrap_or_default();
+        let registry = full.split('/').next().unwrap_or_default();
+        let key = if registry == DOCKER_HUB { DOCKER_HUB_KEY } else { registry };
+        let helper = config["credHelpers"][key]
+            .as_str()
+            .or_else(|| config["credHelpers"][registry].as_str())
+            .or_else(|| config["credsStore"].as_str());
+        if let Some(helper) = helper.filter(|helper| !helper.is_empty()) {
+            match ask_helper(helper, key).await {
+                Ok(Some(found)) => return self.credentials.push(found),
+                Ok(None) => {}
+                Err(error) => self.failures.push(error),
             }
         }
+        let found = from_auths([&config["auths"]], full);
+        self.credentials.extend(with_origin(found, &path.display().to_string()));
     }
-    let text = config_path().and_then(|path| std::fs::read(path).ok()).unwrap_or_default();
-    let config: Value = serde_json::from_slice(&text).unwrap_or_default();
-    let registry = full.split('/').next().unwrap_or_default();
-    let key = if registry == DOCKER_HUB { DOCKER_HUB_KEY } else { registry };
-    let helper = config["credHelpers"][key]
-        .as_str()
-        .or_else(|| config["credHelpers"][registry].as_str())
-        .or_else(|| config["credsStore"].as_str());
-    if let Some(helper) = helper
-        && let Some(found) = from_helper(helper, key).await
-    {
-        return vec![found];
+}
+
+fn with_origin(found: Vec<Credentials>, origin: &str) -> Vec<Credentials> {
+    found.into_iter().map(|found| Credentials { origin: origin.to_owned(), ..found }).collect()
+}
+
+/// Returns the files in which Podman, Buildah and skopeo store the user's logins.
+fn podman_auth_paths() -> Vec<PathBuf> {
+    let path = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    if let Some(selected) = path("REGISTRY_AUTH_FILE") {
+        return vec![selected];
     }
-    from_auths([&config["auths"]], full)
+    let runtime = path("XDG_RUNTIME_DIR").map_or_else(
+        || format!("/run/containers/{}/auth.json", rustix::process::getuid().as_raw()).into(),
+        |directory| directory.join("containers/auth.json"),
+    );
+    let config = path("XDG_CONFIG_HOME").or_else(|| Some(path("HOME")?.join(".config")));
+    let config = config.map(|directory| directory.join("containers/auth.json"));
+    [runtime].into_iter().chain(config).collect()
 }
 
 /// Returns the path of the user's Docker configuration file.
@@ -142,6 +184,7 @@ fn from_entry(entry: &Value, address: &str) -> Option<Credentials> {
         identity_token: text("identitytoken"),
         registry_token: text("registrytoken"),
         server_address: Some(address.to_owned()),
+        origin: String::new(),
     };
     if let Some(auth) = text("auth") {
         let decoded = String::from_utf8(STANDARD.decode(auth.trim()).ok()?).ok()?;
@@ -183,37 +226,6 @@ fn matches_image(key: &str, full: &str) -> bool {
 
 fn split_port(host: &str) -> (&str, &str) {
     host.rsplit_once(':').unwrap_or((host, ""))
-}
-
-/// Requests registry credentials from the program `docker-credential-<helper>`, like the Docker
-/// client.
-async fn from_helper(helper: &str, key: &str) -> Option<Credentials> {
-    let mut child = tokio::process::Command::new(format!("docker-credential-{helper}"))
-        .arg("get")
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::null())
-        .kill_on_drop(true)
-        .spawn()
-        .ok()?;
-    let mut stdin = child.stdin.take()?;
-    stdin.write_all(key.as_bytes()).await.ok()?;
-    drop(stdin);
-    let output = child.wait_with_output().await.ok()?;
-    if !output.status.success() {
-        return None;
-    }
-    let answer: Value = serde_json::from_slice(&output.stdout).ok()?;
-    let username = answer["Username"].as_str()?.to_owned();
-    let secret = answer["Secret"].as_str()?.to_owned();
-    let mut found = Credentials { server_address: Some(key.to_owned()), ..Credentials::default() };
-    if username == "<token>" {
-        found.identity_token = Some(secret);
-    } else {
-        found.username = Some(username);
-        found.password = Some(secret);
-    }
-    Some(found)
 }
 
 #[cfg(test)]

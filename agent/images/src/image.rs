@@ -33,6 +33,8 @@ pub struct Image {
     /// The lock files that protect the image from removal while another process holds a shared
     /// `flock` on them. Keep this `Image` alive until that process has taken the locks.
     pub lock_files: Vec<PathBuf>,
+    /// A problem during the pull that the user should know about, such as a rejected login.
+    pub warning: Option<String>,
     pub(crate) _lock: Arc<File>,
 }
 

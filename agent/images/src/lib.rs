@@ -19,6 +19,7 @@ mod access;
 mod archive;
 mod blocking;
 pub mod codes;
+mod credential_helper;
 pub mod credentials;
 mod digest;
 mod engine;
@@ -35,6 +36,7 @@ mod registry;
 mod store;
 
 pub use access::PullRecords;
+pub use credential_helper::HelperError;
 pub use engine::Engine;
 pub use error::{Error, ErrorKind, Result};
 pub use helper::{HELPER_COMMAND, run_helper};
@@ -45,6 +47,7 @@ pub use options::{Limits, StoreOptions, parse_size, store_directory};
 pub use ownership::{IdRange, Ownership, SubordinateIds, UserNamespace};
 pub use progress::{Phase, Progress};
 pub use store::{ImageStore, ImageSummary, PruneFilter, PruneResult, PullPolicy};
+pub use tenon_registry::RegistrySettings;
 
 #[cfg(test)]
 #[path = "../../../tests/stored-formats/check.rs"]

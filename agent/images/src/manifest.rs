@@ -47,8 +47,20 @@ impl Platform {
     /// Returns whether an image has the operating system and architecture of this platform. Missing
     /// values match every platform.
     fn matches(&self, image: &Platform) -> bool {
-        (image.os.is_empty() || image.os == self.os)
-            && (image.architecture.is_empty() || image.architecture == self.architecture)
+        (image.os.is_empty() || image.os.eq_ignore_ascii_case(&self.os))
+            && (image.architecture.is_empty() || image.go_architecture() == self.architecture)
+    }
+
+    /// Returns Go's name for the architecture. Some images have the name that the kernel uses.
+    fn go_architecture(&self) -> String {
+        let name = self.architecture.to_ascii_lowercase();
+        match name.as_str() {
+            "x86_64" | "x86-64" => "amd64".to_owned(),
+            "aarch64" => "arm64".to_owned(),
+            "i386" => "386".to_owned(),
+            "armhf" | "armel" => "arm".to_owned(),
+            _ => name,
+        }
     }
 
     /// Returns whether this platform can run the image of an entry in an image index.
@@ -60,8 +72,7 @@ impl Platform {
     pub(crate) fn select<'a>(&self, entries: &'a [Descriptor]) -> Result<&'a Descriptor> {
         // `max_by_key` returns the last of several equal entries, but the first one must be used.
         let supported = entries.iter().rev().filter(|entry| self.supports(entry));
-        let best = supported
-            .max_by_key(|entry| (!entry.platform.architecture.is_empty(), &entry.platform.variant));
+        let best = supported.max_by_key(|entry| (entry.has_platform(), &entry.platform.variant));
         best.ok_or_else(|| self.mismatch(entries.iter().map(|entry| &entry.platform)))
     }
 
@@ -95,6 +106,13 @@ pub(crate) struct Descriptor {
     pub(crate) platform: Platform,
     #[serde(default, deserialize_with = "null_as_default")]
     pub(crate) annotations: BTreeMap<String, String>,
+}
+
+impl Descriptor {
+    /// Returns whether this entry of an image index names the architecture of its image.
+    pub(crate) fn has_platform(&self) -> bool {
+        !self.platform.architecture.is_empty()
+    }
 }
 
 /// The manifest of a single image, or an index of several images.
@@ -164,9 +182,16 @@ struct ProcessDocument {
 impl Configuration {
     /// Parses the configuration of an image whose manifest lists `layers` layers. Fails if the
     /// image cannot run on `platform`.
-    pub(crate) fn parse(bytes: &[u8], layers: usize, platform: &Platform) -> Result<Configuration> {
+    ///
+    /// `platform` is `None` if an image index has confirmed the platform. The index has precedence,
+    /// because cross-compiled images often have the wrong architecture in their configuration.
+    pub(crate) fn parse(
+        bytes: &[u8],
+        layers: usize,
+        platform: Option<&Platform>,
+    ) -> Result<Configuration> {
         let document: ConfigurationDocument = parse_json(bytes, "the image configuration")?;
-        if !platform.matches(&document.platform) {
+        if let Some(platform) = platform.filter(|platform| !platform.matches(&document.platform)) {
             return Err(platform.mismatch([&document.platform].into_iter()));
         }
         let Some(rootfs) = document.rootfs else {

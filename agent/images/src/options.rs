@@ -6,9 +6,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use tenon_backoff::Backoff;
 
-use crate::{Engine, Error, ErrorKind, HELPER_COMMAND, Platform, Result};
-
-const DOCKER_DAEMON_CONFIG: &str = "/etc/docker/daemon.json";
+use crate::{Engine, Error, ErrorKind, HELPER_COMMAND, Platform, RegistrySettings, Result};
 
 /// The options of an [`ImageStore`](crate::ImageStore).
 #[derive(Clone, Debug)]
@@ -18,6 +16,10 @@ pub struct StoreOptions {
     pub max_bytes: u64,
     /// The URLs of mirrors of Docker Hub. They are tried in this order, before Docker Hub itself.
     pub mirrors: Vec<String>,
+    /// Whether Podman's mirrors of Docker Hub are tried after `mirrors`.
+    pub uses_podman_hub_mirrors: bool,
+    /// The certificates, insecure registries and mirrors of Docker and Podman.
+    pub registries: RegistrySettings,
     /// The container engines that are searched for a missing image before it is pulled.
     pub engines: Vec<Engine>,
     /// The program and arguments of a command that calls [`run_helper`](crate::run_helper). Only a
@@ -66,6 +68,8 @@ impl Default for StoreOptions {
         StoreOptions {
             max_bytes: 20 << 30,
             mirrors: Vec::new(),
+            uses_podman_hub_mirrors: true,
+            registries: RegistrySettings::default(),
             engines: Vec::new(),
             // This path still refers to the running program after an update has replaced its file.
             helper: vec!["/proc/self/exe".into(), HELPER_COMMAND.into()],
@@ -89,7 +93,9 @@ impl StoreOptions {
             let check = |url: &str| crate::registry::mirror_url(url).map(|_| url.to_owned());
             split_list(text).map(check).collect()
         })?;
-        options.mirrors = mirrors.or_else(read_docker_mirrors).unwrap_or_default();
+        options.registries = RegistrySettings::from_environment();
+        options.uses_podman_hub_mirrors = mirrors.is_none();
+        options.mirrors = mirrors.unwrap_or_else(|| options.registries.docker_mirrors().to_vec());
         let engines = read_variable("TENON_IMAGE_ENGINES", |text| {
             split_list(text).map(str::parse).collect()
         })?;
@@ -108,13 +114,6 @@ fn read_variable<T>(name: &str, parse: impl Fn(&str) -> Result<T, String>) -> Re
 /// Splits a list at its commas. The word `none` stands for an empty list.
 fn split_list(text: &str) -> impl Iterator<Item = &str> {
     text.split(',').map(str::trim).filter(|item| !item.is_empty() && *item != "none")
-}
-
-/// Returns the mirrors in the configuration of the Docker daemon, or `None` if it has none.
-fn read_docker_mirrors() -> Option<Vec<String>> {
-    let text = std::fs::read(DOCKER_DAEMON_CONFIG).ok()?;
-    let config: serde_json::Value = serde_json::from_slice(&text).ok()?;
-    serde_json::from_value(config["registry-mirrors"].clone()).ok()
 }
 
 /// Returns the directory of the image store: `TENON_IMAGES_DIR` if this variable is set, otherwise

@@ -3,9 +3,11 @@
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
+/// The interval at which unchanged progress is reported again, because a display can miss a report.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The function that receives the progress of a pull.
 pub(crate) type ProgressCallback<'a> = &'a (dyn Fn(Progress) + Send + Sync + 'a);
@@ -89,7 +91,7 @@ impl ProgressTracker {
         self.activities().clear();
     }
 
-    /// Runs `work`, and calls `callback` at the start and whenever the progress has changed.
+    /// Runs `work`, and calls `callback` at the start, after each change, and every second.
     pub(crate) async fn report<T>(
         &self,
         callback: ProgressCallback<'_>,
@@ -97,12 +99,13 @@ impl ProgressTracker {
     ) -> T {
         let mut work = Box::pin(work);
         let mut reported = self.current();
+        let mut reported_at = Instant::now();
         callback(reported);
         loop {
             let result = tokio::time::timeout(REPORT_INTERVAL, &mut work).await;
             let current = self.current();
-            if current != reported {
-                reported = current;
+            if current != reported || reported_at.elapsed() >= REPEAT_INTERVAL {
+                (reported, reported_at) = (current, Instant::now());
                 callback(current);
             }
             if let Ok(result) = result {

@@ -7,5 +7,7 @@ mod bad_layers;
 mod eviction;
 mod layers;
 mod pulling;
+mod registries;
 mod server;
 mod support;
+mod tar_formats;

@@ -1,4 +1,4 @@
-//! Finds the URL of a container registry and authenticates with it.
+//! Authenticates the requests to a container registry.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -7,16 +7,21 @@ use serde_json::Value;
 use tenon_webclient::download::{
     Error, ErrorKind, basic, create_request, response_error, send_request,
 };
-use tenon_webclient::{Client, HttpResponse, Request, is_internal, is_localhost};
+use tenon_webclient::{Client, HttpResponse, Request, is_internal, server_of};
 use tokio::time::Instant;
 use url::{Url, form_urlencoded};
 
-use crate::Image;
+use crate::Endpoint;
 
 type Result<T> = std::result::Result<T, Error>;
 
 /// Maximum size of the response to a ping or to a request for a token, in bytes.
-const MAX_RESPONSE_SIZE: usize = 1 << 20;
+pub(crate) const MAX_RESPONSE_SIZE: usize = 1 << 20;
+/// Maximum number of challenges for one request: one from the registry, and one from the target of
+/// its redirect.
+const MAX_CHALLENGES: usize = 2;
+/// Maximum number of characters of a registry's explanation in an error message.
+const MAX_REASON_CHARS: usize = 300;
 /// The value of the header `accept` in requests for a manifest or an image index.
 pub const MANIFEST_MEDIA_TYPES: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.docker.distribution.manifest.v2+json";
 
@@ -33,67 +38,30 @@ pub enum RegistryCredentials {
 
 /// The URL and the access token for reading one repository of a registry.
 pub struct RegistrySession {
-    web: Client,
-    base: Url,
-    image: Image,
+    endpoint: Endpoint,
     login: Option<RegistryCredentials>,
     /// The value of the header `authorization` after a successful authentication.
     authorization: Mutex<Option<String>>,
 }
 
 impl RegistrySession {
-    /// Creates a session for the registry API at `base`, which must end with `/v2/`. Credentials
-    /// are only used over HTTPS or with a registry on the local machine.
-    pub fn new(
-        web: &Client,
-        base: Url,
-        image: &Image,
-        login: Option<RegistryCredentials>,
-    ) -> RegistrySession {
-        let is_loopback = match base.host() {
-            Some(url::Host::Domain(name)) => is_localhost(name),
-            Some(url::Host::Ipv4(address)) => address.is_loopback(),
-            Some(url::Host::Ipv6(address)) => address.is_loopback(),
-            None => false,
-        };
-        let login = login.filter(|_| base.scheme() == "https" || is_loopback);
-        RegistrySession {
-            web: web.clone(),
-            base,
-            image: image.clone(),
-            login,
-            authorization: Mutex::new(None),
-        }
+    /// Creates a session. It ignores `login` unless the endpoint accepts credentials.
+    pub fn new(endpoint: Endpoint, login: Option<RegistryCredentials>) -> RegistrySession {
+        let login = login.filter(|_| endpoint.accepts_credentials());
+        RegistrySession { endpoint, login, authorization: Mutex::new(None) }
     }
 
-    /// Creates a session for the registry of an image. Only registries on this machine or in a
-    /// private network can be used without TLS.
-    pub async fn connect(
-        web: &Client,
-        image: &Image,
-        login: Option<RegistryCredentials>,
-        deadline: Instant,
-    ) -> Result<RegistrySession> {
-        let address = |scheme: &str| {
-            Url::parse(&format!("{scheme}://{}/v2/", image.registry)).map_err(|error| {
-                Error::new(ErrorKind::Invalid, format!("invalid registry in {image}: {error}"))
-            })
-        };
-        let mut base = address("https")?;
-        if is_internal(&base) {
-            let ping = create_request(base.clone(), "*/*", MAX_RESPONSE_SIZE, deadline);
-            if send_request(web, ping).await.is_err() {
-                base = address("http")?;
-            }
-        }
-        Ok(RegistrySession::new(web, base, image, login))
+    /// Returns the client that has the TLS settings for the registry.
+    pub fn web(&self) -> &Client {
+        &self.endpoint.web
     }
 
     /// Returns the URL of a manifest or a blob. `kind` is `manifests` or `blobs`, and `reference`
     /// is a tag or a digest.
     pub fn url(&self, kind: &str, reference: &str) -> Result<Url> {
-        self.base.join(&format!("{}/{kind}/{reference}", self.image.repository)).map_err(|error| {
-            Error::new(ErrorKind::Invalid, format!("invalid image name {}: {error}", self.image))
+        let Endpoint { base, image, .. } = &self.endpoint;
+        base.join(&format!("{}/{kind}/{reference}", image.repository)).map_err(|error| {
+            Error::new(ErrorKind::Invalid, format!("invalid image name {image}: {error}"))
         })
     }
 
@@ -105,36 +73,57 @@ impl RegistrySession {
         }
     }
 
-    /// Authenticates if a response is a challenge of the registry. Returns `false` for other
-    /// responses, and if the session has no suitable credentials.
-    pub async fn sign_in(&self, response: &HttpResponse, deadline: Instant) -> Result<bool> {
-        // The target of a redirect must not choose the server that receives the credentials.
-        if response.status != 401 || response.url.origin() != self.base.origin() {
-            return Ok(false);
+    /// Authenticates if the response to `request` is a challenge, and returns the request to send
+    /// next. Returns `None` if the response is final. `challengers` collects the servers whose
+    /// challenges were answered, and must be empty for a new request.
+    pub async fn answer_challenge(
+        &self,
+        request: &Request,
+        response: &HttpResponse,
+        challengers: &mut Vec<Url>,
+        deadline: Instant,
+    ) -> Result<Option<Request>> {
+        let is_repeated = challengers.iter().any(|url| url.origin() == response.url.origin());
+        if response.status != 401 || is_repeated || challengers.len() == MAX_CHALLENGES {
+            return Ok(None);
         }
-        let challenges = response.headers.get_all("www-authenticate").iter();
-        let challenges: Vec<&str> = challenges.filter_map(|text| text.to_str().ok()).collect();
-        let Some(authorization) = self.authenticate(&challenges, deadline).await? else {
-            return Ok(false);
+        challengers.push(response.url.clone());
+        if response.url.origin() != self.endpoint.base.origin() {
+            // The target of a redirect must not choose the server that receives the credentials. It
+            // gets an anonymous token, which is sent nowhere else.
+            let Some(challenge) = find_challenge(response, "Bearer") else { return Ok(None) };
+            let scopes = scopes(repository_in(&response.url), &challenge);
+            if scopes.is_empty() {
+                return Ok(None);
+            }
+            let token = self.request_token(&response.url, &challenge, &scopes, None, deadline);
+            let direct = Request { url: response.url.clone(), ..request.clone() };
+            return Ok(Some(direct.header("authorization", token.await?)));
+        }
+        let Some(authorization) = self.authenticate(response, deadline).await? else {
+            return Ok(None);
         };
         *self.authorization.lock().unwrap_or_else(PoisonError::into_inner) = Some(authorization);
-        Ok(true)
+        Ok(Some(self.authorize(request.clone())))
     }
 
-    async fn authenticate(&self, challenges: &[&str], deadline: Instant) -> Result<Option<String>> {
+    /// Returns the value of the header `authorization` for a challenge of the registry.
+    async fn authenticate(
+        &self,
+        response: &HttpResponse,
+        deadline: Instant,
+    ) -> Result<Option<String>> {
         if let Some(RegistryCredentials::Registry(token)) = &self.login {
             return Ok(Some(format!("Bearer {token}")));
         }
-        let scheme = |name: &str| {
-            challenges.iter().find_map(|text| {
-                let (scheme, rest) = text.split_once(' ').unwrap_or((text, ""));
-                scheme.eq_ignore_ascii_case(name).then_some(rest)
-            })
-        };
-        if let Some(rest) = scheme("Bearer") {
-            return self.request_token(&parse_challenge(rest), deadline).await.map(Some);
+        if let Some(challenge) = find_challenge(response, "Bearer") {
+            let Endpoint { base, image, .. } = &self.endpoint;
+            let scopes = scopes(Some(&image.repository), &challenge);
+            let token =
+                self.request_token(base, &challenge, &scopes, self.login.as_ref(), deadline);
+            return token.await.map(Some);
         }
-        Ok(match (&self.login, scheme("Basic")) {
+        Ok(match (&self.login, find_challenge(response, "Basic")) {
             (Some(RegistryCredentials::Password(user, password)), Some(_)) => {
                 Some(basic(user, password))
             }
@@ -142,34 +131,35 @@ impl RegistrySession {
         })
     }
 
-    /// Requests an access token from the authentication server of the registry.
+    /// Requests an access token from the authentication server that the challenge of `server` names.
     async fn request_token(
         &self,
-        challenge: &BTreeMap<String, String>,
+        server: &Url,
+        challenge: &Challenge,
+        scopes: &[String],
+        login: Option<&RegistryCredentials>,
         deadline: Instant,
     ) -> Result<String> {
         let realm = challenge.get("realm").and_then(|realm| Url::parse(realm).ok());
         let unusable = |why: &str| {
             Error::new(
                 ErrorKind::Unusable,
-                format!("invalid authentication request of {}: {why}", self.image.registry),
+                format!("invalid authentication request of {}: {why}", server_of(server)),
             )
         };
         let Some(mut realm) = realm else {
             return Err(unusable("the URL of the authentication server is missing"));
         };
-        if realm.scheme() != "https" && self.base.scheme() == "https"
-            || is_internal(&realm) && !is_internal(&self.base)
+        if realm.scheme() != "https" && server.scheme() == "https"
+            || is_internal(&realm) && !is_internal(server) && !self.endpoint.is_insecure
         {
             return Err(unusable("the URL of the authentication server is not secure"));
         }
-        let scope = format!("repository:{}:pull", self.image.repository);
-        let mut query = vec![("scope", scope.as_str())];
-        query.extend(challenge.get("service").map(|service| ("service", service.as_str())));
+        let service = challenge.get("service").map(|service| ("service", service));
         let mut request = create_request(realm.clone(), "*/*", MAX_RESPONSE_SIZE, deadline);
-        if let Some(RegistryCredentials::Identity(token)) = &self.login {
+        if let Some(RegistryCredentials::Identity(token)) = login {
             let mut form = form_urlencoded::Serializer::new(String::new());
-            form.extend_pairs(&query).extend_pairs([
+            form.append_pair("scope", &scopes.join(" ")).extend_pairs(service).extend_pairs([
                 ("grant_type", "refresh_token"),
                 ("client_id", "tenon"),
                 ("refresh_token", token),
@@ -178,16 +168,20 @@ impl RegistrySession {
             request.body = form.finish().into_bytes();
             request = request.header("content-type", "application/x-www-form-urlencoded");
         } else {
-            realm.query_pairs_mut().extend_pairs(&query);
+            let scopes = scopes.iter().map(|scope| ("scope", scope));
+            realm.query_pairs_mut().extend_pairs(scopes.chain(service));
             request.url = realm.clone();
-            if let Some(RegistryCredentials::Password(user, password)) = &self.login {
+            if let Some(RegistryCredentials::Password(user, password)) = login {
                 request = request.header("authorization", basic(user, password));
             }
         }
-        let response = send_request(&self.web, request).await?;
+        let response = send_request(self.web(), request).await?;
         if response.status != 200 {
-            let missing = format!("could not find image {}: signing in failed", self.image);
-            return Err(response_error(&response, &missing, &realm));
+            let missing =
+                format!("could not find image {}: signing in failed", self.endpoint.image);
+            let mut error = response_error(&response, &missing, &realm);
+            error.message.push_str(&error_reason(&response));
+            return Err(error);
         }
         let found: Value = serde_json::from_slice(&response.body).unwrap_or_default();
         let token = ["token", "access_token"].iter().find_map(|key| found[*key].as_str());
@@ -197,8 +191,44 @@ impl RegistrySession {
     }
 }
 
+/// Returns the explanation in an error response, in the form ` (REASON)`, or an empty string.
+pub fn error_reason(response: &HttpResponse) -> String {
+    let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+    // The authentication server of Docker Hub uses the key `details`.
+    let reason = body["errors"][0]["message"].as_str().or(body["details"].as_str());
+    let Some(reason) = reason else { return String::new() };
+    let printable = reason.chars().filter(|character| !character.is_control());
+    format!(" ({})", printable.take(MAX_REASON_CHARS).collect::<String>())
+}
+
+/// The parameters of a header `www-authenticate`, such as `realm`.
+type Challenge = BTreeMap<String, String>;
+
+fn find_challenge(response: &HttpResponse, scheme: &str) -> Option<Challenge> {
+    response.headers.get_all("www-authenticate").iter().find_map(|header| {
+        let text = header.to_str().ok()?;
+        let (name, rest) = text.split_once(' ').unwrap_or((text, ""));
+        name.eq_ignore_ascii_case(scheme).then(|| parse_challenge(rest))
+    })
+}
+
+/// Returns the scopes of a token for reading a repository. The challenge names another repository
+/// if a proxy rewrites the path.
+fn scopes(repository: Option<&str>, challenge: &Challenge) -> Vec<String> {
+    let own = repository.map(|repository| format!("repository:{repository}:pull"));
+    let demanded = challenge.get("scope").into_iter().flat_map(|text| text.split_whitespace());
+    let others = demanded.filter(|scope| Some(*scope) != own.as_deref()).map(str::to_owned);
+    own.iter().cloned().chain(others).collect()
+}
+
+/// Returns the repository in the URL of a manifest or a blob.
+fn repository_in(url: &Url) -> Option<&str> {
+    let (path, _) = url.path().strip_prefix("/v2/")?.rsplit_once('/')?;
+    path.strip_suffix("/manifests").or(path.strip_suffix("/blobs"))
+}
+
 /// Parses parameters such as `realm="…",service="…"`. Values in quotation marks can contain commas.
-fn parse_challenge(text: &str) -> BTreeMap<String, String> {
+fn parse_challenge(text: &str) -> Challenge {
     let mut found = BTreeMap::new();
     let mut rest = text;
     while let Some((name, after)) = rest.split_once('=') {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use tenon_registry::RegistrySettings;
 use tenon_webclient::{AllowedHosts, Client};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
@@ -187,7 +188,11 @@ impl Resolver {
                     Some(login) => login(object.image.to_string(), self.pull_configs(object)).await,
                     None => None,
                 };
-                registry::fetch(self.web()?, object, login, deadline).await
+                let mut settings = RegistrySettings::from_environment();
+                if self.options.of_others.is_some() {
+                    settings = settings.without_client_certificates();
+                }
+                registry::fetch(self.web()?, &settings, object, login, deadline).await
             }
             FetchPlan::Cluster(_) | FetchPlan::Command(_) if self.options.of_others.is_some() => {
                 let message =

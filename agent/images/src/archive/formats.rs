@@ -76,7 +76,7 @@ fn read_docker_image(
 ) -> Result<ArchivedImage> {
     let layers = entry.layers.unwrap_or_default();
     let configuration =
-        Configuration::parse(&contents.read(&entry.config)?, layers.len(), platform)?;
+        Configuration::parse(&contents.read(&entry.config)?, layers.len(), Some(platform))?;
     // The name of the configuration file usually contains its digest.
     if let Some(expected) = entry.config.split(['/', '.', ':']).find_map(Digest::from_hex) {
         expected.verify(&configuration.id, "the image configuration")?;
@@ -107,16 +107,22 @@ fn read_oci_image(
     let name = NAME_ANNOTATIONS.iter().find_map(|key| entry.annotations.get(*key));
     let name = name.filter(|name| name.contains([':', '/'])).map(|name| ImageName::parse(name));
     let mut digest = entry.digest.clone();
+    let mut unconfirmed =
+        Some(platform).filter(|_| !(entry.has_platform() && platform.supports(entry)));
     for _ in 0..MAX_INDEX_DEPTH {
         match Manifest::parse(&read_blob(&digest, "the manifest")?)? {
-            Manifest::Index(entries) => digest = platform.select(&entries)?.digest.clone(),
+            Manifest::Index(entries) => {
+                let entry = platform.select(&entries)?;
+                unconfirmed = unconfirmed.filter(|_| !entry.has_platform());
+                digest = entry.digest.clone();
+            }
             Manifest::Image { config, layers } => {
                 let document = read_blob(&config, "the image configuration")?;
                 let sections =
                     layers.iter().map(|layer| contents.require(&blob_path(&layer.digest)));
                 return Ok(ArchivedImage {
                     names: name.into_iter().collect::<Result<_>>()?,
-                    configuration: Configuration::parse(&document, layers.len(), platform)?,
+                    configuration: Configuration::parse(&document, layers.len(), unconfirmed)?,
                     layers: sections.collect::<Result<_>>()?,
                 });
             }

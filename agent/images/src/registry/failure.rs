@@ -2,13 +2,16 @@
 
 use std::time::Duration;
 
-use serde_json::Value;
+use tenon_registry::error_reason;
 use tenon_webclient::{HttpResponse, download};
 
 use crate::{Error, ErrorKind};
 
-const CREDENTIALS_HELP: &str = "check the name of the image; if it is private, run `docker login` or add an image pull secret to the run";
+const CREDENTIALS_HELP: &str = "check the name of the image; if it is private, run `docker login` or `podman login`, or add an image pull secret to the run";
 const NETWORK_HELP: &str = "check the network and the variable HTTPS_PROXY; without a network, add the image with `tenon images load`";
+const CERTIFICATE_HELP: &str = "Tenon also reads the certificates of a registry from /etc/docker/certs.d/HOST:PORT/ and /etc/containers/certs.d/HOST:PORT/";
+const POLICY_HELP: &str =
+    "a rule of the registry or of a proxy blocks this image; ask its administrator";
 
 /// A failed request to a registry.
 pub(super) struct RequestFailure {
@@ -26,13 +29,8 @@ impl RequestFailure {
 
     /// Creates the failure for a response of `server` that has an unexpected status.
     pub(super) fn from_response(server: &str, response: &HttpResponse) -> RequestFailure {
-        let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
-        let reason = body["errors"][0]["message"].as_str().map(|text| format!(" ({text})"));
-        let message = format!(
-            "{server} responded with the status {}{}",
-            response.status,
-            reason.unwrap_or_default()
-        );
+        let reason = error_reason(response);
+        let message = format!("{server} responded with the status {}{reason}", response.status);
         match response.status {
             401 | 403 => Error::new(ErrorKind::Denied, format!("access denied: {message}"))
                 .with_help(CREDENTIALS_HELP)
@@ -43,8 +41,16 @@ impl RequestFailure {
                 let retry_after = Some(Duration::from_secs(seconds.unwrap_or(0)));
                 RequestFailure { retry_after, ..RequestFailure::temporary(message) }
             }
-            _ => Error::new(ErrorKind::NotFound, format!("not found: {message}"))
+            402 | 407 | 412 | 451 => {
+                Error::new(ErrorKind::Denied, format!("access denied: {message}"))
+                    .with_help(POLICY_HELP)
+                    .into()
+            }
+            404 | 410 => Error::new(ErrorKind::NotFound, format!("not found: {message}"))
                 .with_help("check the name and the tag of the image")
+                .into(),
+            _ => Error::invalid(format!("the request was rejected: {message}"))
+                .with_help("check the name of the image, and that the server is a registry")
                 .into(),
         }
     }
@@ -62,6 +68,9 @@ impl From<download::Error> for RequestFailure {
         let error = match cause.kind {
             Cause::Unreachable => {
                 Error::new(ErrorKind::Unavailable, &cause).with_help(NETWORK_HELP)
+            }
+            Cause::Certificate => {
+                Error::new(ErrorKind::Unavailable, &cause).with_help(CERTIFICATE_HELP)
             }
             Cause::Unusable => Error::invalid(&cause),
             _ => Error::new(ErrorKind::Denied, &cause).with_help(CREDENTIALS_HELP),

@@ -6,11 +6,11 @@ mod repository;
 
 use std::time::Duration;
 
-use tenon_registry::{RegistryCredentials, RegistrySession};
+use tenon_registry::{Endpoint, RegistryCredentials, RegistrySession};
 use tenon_webclient::Url;
 use tokio::time::Instant;
 
-use crate::credentials::{Credentials, all_credentials};
+use crate::credentials::find_credentials;
 use crate::digest::Digest;
 use crate::manifest::{Configuration, MAX_INDEX_DEPTH, Manifest, nesting_error};
 use crate::name::ImageName;
@@ -27,6 +27,7 @@ const MAX_RETRIES: u32 = 4;
 /// Maximum number of retries of a request to a mirror. It is low, because the pull can continue
 /// with the registry itself.
 const MAX_MIRROR_RETRIES: u32 = 1;
+const UNENCRYPTED_NOTE: &str = "no credentials were sent, because the registry uses HTTP and is not configured as insecure in Docker or Podman";
 const DOCKER_HUB_API: &str = "https://registry-1.docker.io";
 
 /// Converts the address of a mirror to the URL of its registry API.
@@ -60,80 +61,129 @@ impl ImageStore {
     }
 }
 
+/// A registry or a mirror from which an image can be pulled.
+struct Source {
+    /// The name of the image on this server. It also selects the credentials, so a mirror never
+    /// receives those for the original registry.
+    name: ImageName,
+    /// The URL of the registry API, or `None` if it follows from the name.
+    api: Option<Url>,
+}
+
+impl Source {
+    fn new(image: tenon_registry::Image) -> Result<Source> {
+        let name = ImageName(image);
+        let api = name.is_on_docker_hub().then(|| parse_api(DOCKER_HUB_API)).transpose()?;
+        Ok(Source { name, api })
+    }
+}
+
+fn parse_api(address: &str) -> Result<Url> {
+    mirror_url(address).map_err(|problem| Error::new(ErrorKind::Settings, problem))
+}
+
 impl Pull<'_> {
     async fn try_all_servers(&self) -> Result<Image> {
-        let full_name = self.name.full();
-        if !self.name.is_on_docker_hub() {
-            return self.try_all_credentials(None, &full_name, MAX_RETRIES).await;
-        }
-        let parse = |address: &str| {
-            mirror_url(address).map_err(|problem| Error::new(ErrorKind::Settings, problem))
-        };
         let mut mirror_errors = String::new();
-        for mirror in &self.store.options().mirrors {
-            let url = parse(mirror)?;
-            let server = tenon_webclient::server_of(&url);
-            // A mirror only receives its own credentials, never those for Docker Hub.
-            let mirrored_name = format!("{server}/{}", self.name.0.repository);
-            match self.try_all_credentials(Some(url), &mirrored_name, MAX_MIRROR_RETRIES).await {
+        for mirror in self.mirrors()? {
+            match self.try_all_credentials(&mirror, MAX_MIRROR_RETRIES).await {
                 Err(error) if !matches!(error.kind, ErrorKind::DiskFull | ErrorKind::Store) => {
+                    let server = &mirror.name.0.registry;
                     mirror_errors += &format!("; the mirror {server} also failed: {error}");
                 }
                 result => return result,
             }
         }
-        let result =
-            self.try_all_credentials(Some(parse(DOCKER_HUB_API)?), &full_name, MAX_RETRIES).await;
+        let result = match self.store.options().registries.location(&self.name.0) {
+            Some(image) => self.try_all_credentials(&Source::new(image)?, MAX_RETRIES).await,
+            None => Err(Error::new(ErrorKind::Denied, "registries.conf blocks this registry")
+                .with_help("use an image from another registry, or ask the machine's owner")),
+        };
         result.map_err(|error| Error { message: error.message + &mirror_errors, ..error })
     }
 
-    /// Pulls the image from one server, trying each set of credentials in turn. `api` is the URL of
-    /// the server's registry API, or `None` to use the registry in the image name.
-    /// `credential_name` is the image name used to look up credentials.
-    async fn try_all_credentials(
-        &self,
-        api: Option<Url>,
-        credential_name: &str,
-        max_retries: u32,
-    ) -> Result<Image> {
-        let found = all_credentials(credential_name, self.pull_configs).await;
-        let logins: Vec<RegistryCredentials> =
-            found.into_iter().filter_map(Credentials::into_login).collect();
-        let mut logins = logins.into_iter();
-        let (web, image) = (self.store.web(), &self.name.0);
-        loop {
-            let login = logins.next();
-            let is_anonymous = login.is_none();
-            let session = match &api {
-                Some(api) => RegistrySession::new(web, api.clone(), image, login.clone()),
-                None => RegistrySession::connect(
-                    web,
-                    image,
-                    login.clone(),
-                    Instant::now() + REQUEST_TIMEOUT,
-                )
+    fn mirrors(&self) -> Result<Vec<Source>> {
+        let (options, is_on_docker_hub) = (self.store.options(), self.name.is_on_docker_hub());
+        let mut mirrors = Vec::new();
+        for address in options.mirrors.iter().filter(|_| is_on_docker_hub) {
+            let (api, mut name) = (parse_api(address)?, self.name.clone());
+            name.0.registry = tenon_webclient::server_of(&api);
+            mirrors.push(Source { name, api: Some(api) });
+        }
+        if options.uses_podman_hub_mirrors || !is_on_docker_hub {
+            for image in options.registries.podman_mirrors(&self.name.0) {
+                mirrors.push(Source::new(image)?);
+            }
+        }
+        Ok(mirrors)
+    }
+
+    async fn connect(&self, source: &Source) -> Result<Endpoint> {
+        let (web, settings) = (self.store.web(), &self.store.options().registries);
+        match &source.api {
+            Some(api) => Ok(Endpoint::at(web, settings, api.clone(), &source.name.0).await),
+            None => Endpoint::find(web, settings, &source.name.0, Instant::now() + REQUEST_TIMEOUT)
                 .await
-                .map_err(|error| Error::new(ErrorKind::InvalidName, error))?,
-            };
-            let repository =
-                Repository { store: self.store, session, tracker: self.tracker, max_retries };
-            match self.pull_from(&repository, login.as_ref()).await {
-                // Some registries answer "not found" to hide a private repository. The last attempt
-                // uses no credentials, so that an expired login does not block public images.
-                Err(error) if error.kind == ErrorKind::Denied && !is_anonymous => {}
-                Err(error) if error.kind == ErrorKind::NotFound && logins.len() > 0 => {}
+                .map_err(|error| Error::new(ErrorKind::InvalidName, error)),
+        }
+    }
+
+    /// Pulls the image from one server, trying each set of credentials in turn. The last attempt
+    /// uses no credentials, so that an expired login does not block public images.
+    async fn try_all_credentials(&self, source: &Source, max_retries: u32) -> Result<Image> {
+        let mut found = find_credentials(&source.name.full(), self.pull_configs).await;
+        let mut notes: Vec<String> = found.failures.iter().map(ToString::to_string).collect();
+        let endpoint = self.connect(source).await?;
+        if !found.credentials.is_empty() && !endpoint.accepts_credentials() {
+            found.credentials.clear();
+            notes.push(UNENCRYPTED_NOTE.to_owned());
+        }
+        let repository = |login: Option<&RegistryCredentials>| {
+            let session = RegistrySession::new(endpoint.clone(), login.cloned());
+            Repository { store: self.store, session, tracker: self.tracker, max_retries }
+        };
+        let version = source.name.0.version();
+        // Some registries answer "not found" to hide a private repository.
+        let is_rejection =
+            |error: &Error| matches!(error.kind, ErrorKind::Denied | ErrorKind::NotFound);
+        // Only the response to a request with credentials can say what is wrong with them.
+        let mut first_rejection = None;
+        let mut tries_anonymously = true;
+        for credentials in found.credentials {
+            let origin = credentials.origin.clone();
+            let Some(login) = credentials.into_login() else { continue };
+            match self.pull_from(&repository(Some(&login)), version, Some(&login)).await {
+                Err(error) if is_rejection(&error) => {
+                    tries_anonymously = error.kind == ErrorKind::Denied;
+                    let message = format!("{error}; the credentials came from {origin}");
+                    first_rejection.get_or_insert(Error { message, ..error });
+                }
                 result => return result,
             }
         }
+        let mut error = match (first_rejection, tries_anonymously) {
+            (Some(first), false) => first,
+            (first, _) => match self.pull_from(&repository(None), version, None).await {
+                Err(error) if is_rejection(&error) => first.unwrap_or(error),
+                result => {
+                    let name = self.name.full();
+                    let warning = first
+                        .map(|first| format!("{name} was pulled without credentials: {first}"));
+                    return result.map(|image| Image { warning, ..image });
+                }
+            },
+        };
+        notes.iter().for_each(|note| error.message += &format!("; {note}"));
+        Err(error)
     }
 
     async fn pull_from(
         &self,
         repository: &Repository<'_>,
+        version: &str,
         login: Option<&RegistryCredentials>,
     ) -> Result<Image> {
         let (store, name) = (self.store, self.name);
-        let version = name.0.version();
         let record_pull =
             |id: &str| store.pull_records().record_pull(&name.full(), id, login, self.pull_configs);
         // Docker Hub does not count a HEAD request towards its rate limit.
@@ -147,17 +197,19 @@ impl Pull<'_> {
         let mut document = repository.manifest(version).await?;
         let manifest_digest = Digest::compute(&document);
         let platform = &store.options().platform;
+        let mut unconfirmed = Some(platform);
         for _ in 0..MAX_INDEX_DEPTH {
             let (config, layers) = match Manifest::parse(&document)? {
                 Manifest::Image { config, layers } => (config, layers),
                 Manifest::Index(entries) => {
-                    let digest = platform.select(&entries)?.digest.to_string();
-                    document = repository.manifest(&digest).await?;
+                    let entry = platform.select(&entries)?;
+                    unconfirmed = unconfirmed.filter(|_| !entry.has_platform());
+                    document = repository.manifest(&entry.digest.to_string()).await?;
                     continue;
                 }
             };
             let document = repository.configuration(&config).await?;
-            let configuration = Configuration::parse(&document, layers.len(), platform)?;
+            let configuration = Configuration::parse(&document, layers.len(), unconfirmed)?;
             let sources =
                 layers.into_iter().map(|blob| LayerSource::Registry(repository, blob)).collect();
             // A private image must never be complete without a record.

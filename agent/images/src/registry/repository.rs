@@ -74,11 +74,18 @@ impl Repository<'_> {
     /// Sends a request and returns a successful response. If the access token is missing or has
     /// expired, the session authenticates first.
     pub(super) async fn send(&self, request: Request) -> Result<StreamedResponse, RequestFailure> {
-        let web = self.store.web();
-        let mut response = web.stream(&self.session.authorize(request.clone())).await?;
-        if self.session.sign_in(&response.head, Instant::now() + REQUEST_TIMEOUT).await? {
-            response = web.stream(&self.session.authorize(request)).await?;
-        }
+        let mut next = self.session.authorize(request.clone());
+        let mut challengers = Vec::new();
+        let mut response = loop {
+            let response = self.session.web().stream(&next).await?;
+            let deadline = Instant::now() + REQUEST_TIMEOUT;
+            let answer =
+                self.session.answer_challenge(&request, &response.head, &mut challengers, deadline);
+            match answer.await? {
+                Some(request) => next = request,
+                None => break response,
+            }
+        };
         if response.head.is_success() {
             return Ok(response);
         }

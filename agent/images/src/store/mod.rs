@@ -148,6 +148,7 @@ impl ImageStore {
             layers_dir: self.0.files.layers.clone(),
             layers: record.layers,
             lock_files: vec![self.0.files.image_path(id)],
+            warning: None,
             _lock: Arc::new(lock),
         }
     }

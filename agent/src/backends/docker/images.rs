@@ -27,6 +27,9 @@ use crate::{ImageMap, codes};
 const PULL_BACKOFF: Backoff = Backoff::from_millis(1_000, 9_000).growing_by(200);
 /// The maximum number of retries of a pull after temporary errors of the registry.
 const MAX_PULL_RETRIES: u32 = 3;
+/// The advice for a registry whose CA the Docker daemon does not trust.
+const UNKNOWN_CA_HELP: &str =
+    "; copy the CA certificate to /etc/docker/certs.d/HOST:PORT/ca.crt on the daemon's machine";
 
 /// The maximum number of local images whose names the agent reports to the coordinators.
 const MAX_REPORTED_IMAGES: usize = 100;
@@ -214,7 +217,7 @@ impl Images {
         reference: &str,
         pull_configs: &[Vec<u8>],
     ) -> Result<Option<Credentials>, PullError> {
-        let all = registry::all_credentials(reference, pull_configs).await;
+        let all = registry::find_credentials(reference, pull_configs).await.credentials;
         let mut refusal = String::new();
         for credentials in all.into_iter().map(Some).chain([None]) {
             let converted = credentials.clone().map(registry::to_docker_credentials);
@@ -295,8 +298,8 @@ impl Images {
         pull_configs: &[Vec<u8>],
         sink: &dyn Sink,
     ) -> Result<Option<Credentials>, PullError> {
-        let mut all =
-            registry::all_credentials(reference, pull_configs).await.into_iter().map(Some);
+        let found = registry::find_credentials(reference, pull_configs).await;
+        let mut all = found.credentials.into_iter().map(Some);
         let mut credentials = all.next().flatten();
         let mut pauses = (0..MAX_PULL_RETRIES).map(|retries| PULL_BACKOFF.delay(retries));
         let mut refusals: Vec<String> = Vec::new();
@@ -328,7 +331,11 @@ impl Images {
             match all.next() {
                 Some(next) => credentials = next,
                 None => {
-                    let why = refusals.join("; with other credentials: ");
+                    let mut why = refusals.join("; with other credentials: ");
+                    found.failures.iter().for_each(|failure| why += &format!("; {failure}"));
+                    if why.contains("certificate signed by unknown authority") {
+                        why += UNKNOWN_CA_HELP;
+                    }
                     return Err(PullError::Refused(format!(
                         "failed to pull image \"{reference}\": {why}"
                     )));

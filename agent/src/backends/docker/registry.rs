@@ -2,13 +2,13 @@
 
 use bollard::BollardRequest;
 use bollard::auth::DockerCredentials;
-use tenon_images::credentials::{self, Credentials};
+use tenon_images::credentials::{self, Credentials, FoundCredentials};
 
 use crate::image_map::full_name;
 
-/// Returns all credentials for pulling an image, in the order in which they should be tried.
-pub async fn all_credentials(image: &str, pull_configs: &[Vec<u8>]) -> Vec<Credentials> {
-    credentials::all_credentials(&full_name(image), pull_configs).await
+/// Searches the image pull secrets and the user's logins for the credentials of an image.
+pub async fn find_credentials(image: &str, pull_configs: &[Vec<u8>]) -> FoundCredentials {
+    credentials::find_credentials(&full_name(image), pull_configs).await
 }
 
 /// Converts credentials to the form that the Docker daemon expects.

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use serde::Deserialize;
 use serde_json::Value;
 use tenon_registry::{
-    Image, MANIFEST_MEDIA_TYPES, RegistryCredentials, RegistrySession, sha256_of,
+    Endpoint, Image, MANIFEST_MEDIA_TYPES, RegistryCredentials, RegistrySession, RegistrySettings,
+    sha256_of,
 };
 use tenon_webclient::download::{self, create_request, response_error, send_request};
 use tenon_webclient::{Client, HttpResponse};
@@ -55,7 +56,6 @@ struct Descriptor {
 
 /// The connection to a registry for a single fetch.
 struct Registry<'a> {
-    web: &'a Client,
     image: &'a Image,
     session: RegistrySession,
     deadline: Instant,
@@ -63,13 +63,15 @@ struct Registry<'a> {
 
 pub(crate) async fn fetch(
     web: &Client,
+    settings: &RegistrySettings,
     object: &BundleObject,
     login: Option<RegistryCredentials>,
     deadline: Instant,
 ) -> Result<ResolvedObject> {
     let image = &object.image;
-    let session = RegistrySession::connect(web, image, login, deadline).await?;
-    let registry = Registry { web, image, session, deadline };
+    let session =
+        RegistrySession::new(Endpoint::find(web, settings, image, deadline).await?, login);
+    let registry = Registry { image, session, deadline };
     let (mut manifest, mut digest) = registry.manifest(image.version()).await?;
     if !manifest.manifests.is_empty() {
         // Bundles are not executed. For every platform, select the same image as Tekton.
@@ -178,11 +180,16 @@ impl Registry<'_> {
     /// retries.
     async fn send(&self, url: Url, accept: &str, largest: usize) -> Result<HttpResponse> {
         let request = create_request(url, accept, largest, self.deadline);
-        let response = send_request(self.web, self.session.authorize(request.clone())).await?;
-        let signed_in = self.session.sign_in(&response, self.deadline).await;
-        match signed_in.map_err(suggest_credentials)? {
-            true => Ok(send_request(self.web, self.session.authorize(request)).await?),
-            false => Ok(response),
+        let mut next = self.session.authorize(request.clone());
+        let mut challengers = Vec::new();
+        loop {
+            let response = send_request(self.session.web(), next).await?;
+            let answer =
+                self.session.answer_challenge(&request, &response, &mut challengers, self.deadline);
+            match answer.await.map_err(suggest_credentials)? {
+                Some(request) => next = request,
+                None => return Ok(response),
+            }
         }
     }
 }

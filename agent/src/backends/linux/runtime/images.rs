@@ -124,7 +124,11 @@ impl Runtime {
         };
         let pull = PullReport { reference, sink: attempt.sink, since_ms: OnceLock::new() };
         let progress = |progress| pull.report(progress);
-        match self.store.ensure(reference, policy, &pod.pull_configs, &progress).await {
+        let result = self.store.ensure(reference, policy, &pod.pull_configs, &progress).await;
+        if let Ok(Image { warning: Some(warning), .. }) = &result {
+            attempt.sink.note(&format!("warning: {warning}")).await;
+        }
+        match result {
             Ok(image) => ContainerImage::new(&plan.image, image).map_err(|error| {
                 pull_refusal(attempt, plan, &format!("cannot read the users of the image: {error}"))
             }),
@@ -170,6 +174,8 @@ impl Drop for PullReport<'_> {
     fn drop(&mut self) {
         if let Some(&since_ms) = self.since_ms.get() {
             self.sink.pulled(self.reference, since_ms);
+            // An empty text removes the pull from the display.
+            self.sink.progress("", 0, 0);
         }
     }
 }
