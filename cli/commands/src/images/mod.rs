@@ -16,7 +16,7 @@ use crate::args::{
 };
 use crate::exit::{Exit, Failure};
 use crate::run::backend::read_image_map;
-use crate::{remote, terminal};
+use crate::{log, remote, terminal};
 use progress::ProgressLine;
 
 /// How long an image must be unused before `tenon images prune` removes it by default.
@@ -24,6 +24,8 @@ const DEFAULT_UNUSED_MS: i64 = 7 * 24 * 3600 * 1000;
 
 /// Executes a subcommand of `tenon images`.
 pub fn images(command: &ImagesCommand, state_dir: &Path) -> Result<Exit, Failure> {
+    // Unusable certificates and settings of registries are reported as log messages.
+    log::start_logging(log::LogLevel::Warn);
     let options = StoreOptions::from_environment()?;
     let store = ImageStore::open(&store_directory(state_dir), Ownership::detect(), options)?;
     match command {
@@ -53,6 +55,9 @@ async fn pull(store: &ImageStore, args: &ImagesPullArgs) -> Result<(), Failure> 
             Some(engine) => store.import(engine, name, &report).await?,
             None => store.ensure(name, PullPolicy::Always, &[], &report).await?,
         });
+    }
+    for warning in images.iter().filter_map(|image| image.warning.as_ref()) {
+        terminal::note(&format!("warning: {warning}"));
     }
     output::print_added(args.output, "pulled", &images, &store.list()?)
 }
