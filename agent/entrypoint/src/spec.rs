@@ -98,6 +98,21 @@ pub struct Spec {
     /// Whether the command must not run as root (`runAsNonRoot`). Only the entrypoint knows the
     /// user for certain, because an image can give the ID 0 any name.
     pub non_root: bool,
+    /// The private CAs of the agent's machine, or `None` if it has none.
+    pub certificates: Option<Certificates>,
+}
+
+/// The CA certificates that the command trusts in addition to those of its image.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Certificates {
+    /// The additional certificates, each in PEM format.
+    pub added: Vec<String>,
+    /// The store of the machine in PEM format, for an image that has no store.
+    pub fallback: String,
+    /// A writable directory that belongs only to this container.
+    pub directory: String,
+    /// Whether the root directory is a private copy of an image, whose store may be changed.
+    pub may_change_image: bool,
 }
 
 /// The kind of container, which determines what the entrypoint does.
@@ -212,6 +227,12 @@ impl Spec {
         e.bool(self.breaks_before);
         e.bool(self.breaks_on_failure);
         e.bool(self.non_root);
+        e.option(self.certificates.as_ref(), |e, c| {
+            e.strings(&c.added);
+            e.str(&c.fallback);
+            e.str(&c.directory);
+            e.bool(c.may_change_image);
+        });
         e.bytes
     }
 
@@ -268,6 +289,14 @@ impl Spec {
             breaks_before: d.bool()?,
             breaks_on_failure: d.bool()?,
             non_root: d.bool()?,
+            certificates: d.option(|d| {
+                Ok(Certificates {
+                    added: d.strings()?,
+                    fallback: d.str()?,
+                    directory: d.str()?,
+                    may_change_image: d.bool()?,
+                })
+            })?,
         };
         d.end()?;
         Ok(spec)
@@ -316,6 +345,12 @@ mod tests {
             breaks_before: true,
             breaks_on_failure: true,
             non_root: true,
+            certificates: Some(Certificates {
+                added: vec!["added".into()],
+                fallback: "fallback".into(),
+                directory: "/tekton/.spec".into(),
+                may_change_image: true,
+            }),
         }
     }
 

@@ -34,7 +34,7 @@ pub struct Command {
 
 impl Command {
     /// Builds the command's environment from the container's variables and the variables in `spec`,
-    /// which take precedence.
+    /// which take precedence. Also adds the machine's private CAs to the container.
     pub fn environment(spec: &Spec) -> BTreeMap<OsString, OsString> {
         let mut env: BTreeMap<OsString, OsString> = std::env::vars_os().collect();
         for (name, value) in &spec.env {
@@ -44,6 +44,12 @@ impl Command {
             for (name, value) in TRUST_ALL_DIRECTORIES {
                 env.insert(name.into(), value.into());
             }
+        }
+        if let Some(certificates) = &spec.certificates
+            && let Err(error) = super::certificates::install(certificates, &mut env)
+        {
+            // Most steps do not need the certificates, so the command still runs.
+            eprintln!("tenon-entrypoint: cannot add the CA certificates: {error}");
         }
         env
     }

@@ -6,6 +6,7 @@
 
 mod artifacts;
 mod breakpoint;
+mod certificates;
 mod command;
 mod credentials;
 mod gate;
