@@ -22,8 +22,8 @@ use super::plan::{
     PullPolicy, Resources,
 };
 use super::{
-    Materials, PodDir, READY_FILE, RECORD_DIR, SPEC_DIR, VisibleFiles, breakpoints, path_error,
-    quantity, scripts,
+    Materials, PodDir, READY_FILE, RECORD_DIR, SPEC_DIR, VisibleFiles, breakpoints, certificates,
+    path_error, quantity, scripts,
 };
 use crate::directories::user;
 use crate::native::plan as native;
@@ -128,6 +128,7 @@ pub fn step_plan(
         script_has_artifacts: has_artifact(&step.script, "steps."),
         no_network: context.pod.hermetic,
         others_files: has_others_files(context.pod),
+        certificates: certificates::for_container(),
         credentials_dir: "/tekton/creds".to_owned(),
         credentials: if sees_credentials { context.credentials.to_vec() } else { Vec::new() },
         stdout_path: step.stdout_config.as_ref().map(|config| config.path.clone()),
@@ -212,6 +213,7 @@ pub fn sidecar_plan(
             env: env.0.clone(),
             record: format!("{RECORD_DIR}/record"),
             others_files: has_others_files(context.pod),
+            certificates: certificates::for_container(),
             ..Spec::default()
         },
         env,

@@ -7,6 +7,7 @@
 
 pub mod breakpoints;
 mod build;
+mod certificates;
 pub(crate) mod claims;
 mod container;
 pub mod credentials;

@@ -1,6 +1,7 @@
 //! Rules for the images of containers, which all backends that run images share.
 
 use tenon_entrypoint::signal;
+use tenon_tekton::pod::NATIVE_IMAGE;
 
 use crate::failure::Failure;
 use crate::pod::{ContainerPlan, PodPlan};
@@ -16,6 +17,10 @@ pub fn write_spec(
 ) -> Result<(), Failure> {
     let mut plan = plan.clone();
     plan.spec.stop_signal = signal::parse(stop_signal).unwrap_or_default();
+    if let Some(certificates) = &mut plan.spec.certificates {
+        // The image of native steps can consist of the machine's own files.
+        certificates.may_change_image = plan.image != NATIVE_IMAGE;
+    }
     let argv = plan.entry.resolve(entrypoint, cmd);
     if argv.is_empty() {
         return Err(Failure::Refused {
