@@ -7,15 +7,15 @@
 #![expect(clippy::disallowed_methods, reason = "runs inside of the container of a step")]
 
 use std::os::fd::{AsRawFd as _, OwnedFd};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use tenon_resolve::git::{GitConfig, ProgramOutput};
 use tenon_steps::config::{GitClone, GitCommit, GitPush, Texts};
 use tenon_steps::{Error, Outcome, Result, TaskDirectories};
-use tenon_tekton::pod::NATIVE_SECRET;
 
 use super::PRIVATE_DIR;
+use super::git_remote::remote_git;
 use super::submodules::Submodules;
 use crate::codes;
 
@@ -41,62 +41,6 @@ pub(super) fn local_git() -> GitConfig {
         settings: settings.map(|(key, value)| (key.to_owned(), value.to_owned())).to_vec(),
         ..GitConfig::default()
     }
-}
-
-/// Returns the settings for Git commands that access the remote repository at `url`. The
-/// credentials come from the Secret `secret`, or from the ServiceAccount if `secret` is empty.
-pub(super) fn remote_git(url: &str, secret: &str) -> Result<GitConfig> {
-    let protocols = match url.split_once("://") {
-        Some(("http" | "https", _)) => "http:https",
-        Some(("file", _)) => "file",
-        None if url.starts_with('/') => "file",
-        _ => "ssh",
-    };
-    let mut git = GitConfig { url: url.to_owned(), protocols: protocols.to_owned(), ..local_git() };
-    let home = Path::new(PRIVATE_DIR);
-    let mut ssh = "ssh -o BatchMode=yes -o StrictHostKeyChecking=accept-new".to_owned();
-    let mut known_hosts = home.join(".ssh/known_hosts");
-    if home.join(".ssh/config").exists() {
-        ssh += &format!(" -F {PRIVATE_DIR}/.ssh/config");
-    }
-    if !secret.is_empty() {
-        let value = |key: &str| std::env::var(format!("{NATIVE_SECRET}{key}")).ok();
-        let password = value("password").or_else(|| value("token"));
-        let key = value("ssh-privatekey");
-        match (password, &key) {
-            (Some(password), _) => {
-                git.login = Some((value("username").unwrap_or_else(|| "git".to_owned()), password));
-            }
-            (None, Some(_)) => {}
-            (None, None) => {
-                let message = format!(
-                    "the Secret {secret} contains neither password nor token nor ssh-privatekey"
-                );
-                return Err(Error::new(codes::STEP_SECRET, message));
-            }
-        }
-        if let Some(key) = key {
-            private_file("step-key", &(key.trim_end().to_owned() + "\n"))?;
-            ssh += &format!(" -i {PRIVATE_DIR}/step-key -o IdentitiesOnly=yes");
-        }
-        if let Some(hosts) = value("known_hosts") {
-            private_file("step-hosts", &hosts)?;
-            known_hosts = home.join("step-hosts");
-        }
-    }
-    ssh += &format!(" -o UserKnownHostsFile={}", known_hosts.display());
-    git.environment.push(("GIT_SSH_COMMAND".to_owned(), ssh));
-    git.environment.push(("HOME".to_owned(), PRIVATE_DIR.to_owned()));
-    Ok(git)
-}
-
-fn private_file(name: &str, contents: &str) -> Result<()> {
-    use std::io::Write as _;
-    let path = Path::new(PRIVATE_DIR).join(name);
-    let mut options = std::fs::OpenOptions::new();
-    let written = options.write(true).create(true).truncate(true).mode(0o600).open(&path);
-    let written = written.and_then(|mut file| file.write_all(contents.as_bytes()));
-    written.map_err(|error| Error::new(codes::STEP_FILE, format!("{}: {error}", path.display())))
 }
 
 pub(super) async fn run(git: &GitConfig, dir: &Path, args: &[&str]) -> Result<ProgramOutput> {
@@ -140,6 +84,9 @@ fn git_error(git: &GitConfig, what: &str, said: &ProgramOutput) -> Error {
     if said.has_no_revision() || said.has_no_repository() {
         return Error::new(codes::STEP_MISSING, format!("{url}: {why}"));
     }
+    if said.has_untrusted_certificate() {
+        return Error::new(codes::STEP_UNREACHABLE, format!("{url}: {why}"));
+    }
     Error::retryable(codes::STEP_UNREACHABLE, format!("{url}: {why}"))
 }
 
@@ -161,10 +108,10 @@ pub(super) async fn clone(
 ) -> Result<Outcome> {
     let GitClone { url, path: to, revision, depth, create, delete_existing, submodules, secret } =
         config;
+    let remote = remote_git(&url, &secret)?;
     let directory = place.empty_directory(&to, delete_existing.0 || is_again)?;
     set_umask(&directory);
     let dir = &directory_path(&directory);
-    let remote = remote_git(&url, &secret)?;
     let target = find(&remote, dir, &revision, create.0).await?;
     init_repository(dir, &url).await?;
     let depth = depth.map_or(1, |depth| depth.0);

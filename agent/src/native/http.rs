@@ -84,6 +84,9 @@ fn client_error(error: tenon_webclient::Error) -> Error {
     use tenon_webclient::Error as Failed;
     match error {
         Failed::Invalid(what) => Error::new(codes::STEP_CONFIG, what),
+        Failed::Unreachable { is_certificate: true, .. } => {
+            Error::new(codes::STEP_UNREACHABLE, error.to_string())
+        }
         Failed::Unreachable { host, why, .. } => {
             Error::retryable(codes::STEP_UNREACHABLE, format!("{host} does not respond: {why}"))
         }

@@ -4,6 +4,7 @@
 //! This module reads the params, executes the step with retries, and writes the results.
 
 mod git;
+mod git_remote;
 mod http;
 pub(crate) mod plan;
 pub(crate) mod programs;

@@ -10,7 +10,8 @@ use std::os::fd::OwnedFd;
 
 use tenon_steps::{Error, Result, TaskDirectories};
 
-use super::git::{directory_path, fetch_commit, local_git, remote_git, run, run_checked};
+use super::git::{directory_path, fetch_commit, local_git, run, run_checked};
+use super::git_remote::remote_git;
 use crate::codes;
 
 /// The maximum nesting depth of Git submodules that are fetched.
