@@ -6,8 +6,10 @@
 
 mod escape;
 mod event_lines;
+mod hints;
 mod partial_lines;
 mod progress;
+mod pull_lines;
 mod recent_output;
 mod style;
 mod summary;
@@ -28,6 +30,7 @@ pub use text::{duration, first_line, pad, remove_control_characters, truncate, w
 
 use partial_lines::{IncompleteLine, PartialLines};
 use progress::ProgressDisplay;
+use pull_lines::PullLines;
 use tasks::Tasks;
 
 /// Width in columns for terminals whose width is unknown.
@@ -71,6 +74,7 @@ pub struct Pretty {
     options: Options,
     tasks: Tasks,
     block: ProgressDisplay,
+    pulls: PullLines,
     name: String,
     note: String,
     started: Option<Time>,
@@ -87,6 +91,7 @@ impl Pretty {
             options,
             tasks: Tasks::default(),
             block: ProgressDisplay::default(),
+            pulls: PullLines::default(),
             name: String::new(),
             note: String::new(),
             started: None,
@@ -236,6 +241,9 @@ impl Pretty {
     /// Appends the new text and the progress display for the time `now` to `out`.
     pub fn frame(&mut self, now: Time, size: Size, out: &mut String) {
         if !self.options.live {
+            if !self.options.quiet && !self.options.logs_only && !self.ended {
+                self.pulls.write(&self.tasks, now, self.options.style, &mut self.pending);
+            }
             out.push_str(self.pending.as_str());
             self.pending.clear();
             return;

@@ -64,6 +64,12 @@ impl RecentOutput {
         &self.last_line
     }
 
+    /// Returns advice for a failed step, if its stored output shows a known problem.
+    pub fn hint(&self) -> Option<&'static str> {
+        let mut chunks = self.chunks.iter().filter_map(|chunk| unpack(chunk).ok());
+        chunks.find_map(|chunk| chunk.lines().find_map(|line| super::hints::find_hint(line.text)))
+    }
+
     /// Returns the lines that most likely show why the step has failed.
     pub fn excerpt(&self) -> Excerpt<String> {
         let is_marked = self.since_error.is_some();

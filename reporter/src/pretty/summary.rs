@@ -115,6 +115,9 @@ fn write_failure(row: &TaskRow, style: Style, out: &mut TerminalText) {
             out.push_log_line(&line);
         }
     }
+    if let Some(hint) = failure.hint {
+        out.push_str(&format!("{} {hint}\n", style.paint(Paint::WARN, "hint:")));
+    }
 }
 
 /// Appends the error message of a task that failed without a failed step, for example because an

@@ -73,6 +73,8 @@ pub struct Failure {
     pub message: Option<String>,
     /// The lines that most likely show why the step has failed.
     pub excerpt: Excerpt<String>,
+    /// Advice for a known problem in the output.
+    pub hint: Option<&'static str>,
 }
 
 /// All tasks of a run, in the order in which they appeared.
@@ -191,7 +193,8 @@ impl Tasks {
                     // If the command could not be started, the message is also the last line.
                     let is_new = |message: &String| message != output.last_line();
                     let message = event.message.clone().filter(is_new);
-                    row.failure = Some(Failure { step, how, message, excerpt: output.excerpt() });
+                    let (excerpt, hint) = (output.excerpt(), output.hint());
+                    row.failure = Some(Failure { step, how, message, excerpt, hint });
                 }
             }
             _ => {}

@@ -296,6 +296,20 @@ fn progress_block_shows_running_tasks_until_the_end() {
 }
 
 #[test]
+fn a_slow_pull_gets_a_few_lines_without_a_terminal() {
+    let mut pretty = pretty(false, false);
+    show(&mut pretty, &events_of_failed_run()[..3]);
+    let mut out = String::new();
+    for second in 0..20_u32 {
+        pretty.progress("p-run-t", "pulling app:1", u64::from(second) * 1_000_000, 20_000_000);
+        pretty.frame(Time(i64::from(second) * 1000), SIZE, &mut out);
+    }
+    pretty.progress("p-run-t", "", 0, 0);
+    pretty.frame(Time(60_000), SIZE, &mut out);
+    assert_eq!(out, "[t] pulling app:1 10% of 20.0 MB\n[t] pulling app:1 85% of 20.0 MB\n");
+}
+
+#[test]
 fn rejection_reason_can_be_omitted() {
     let refused = at(2, Kind::RunEnd, |e| {
         (e.task, e.task_run, e.attempt) = (None, None, None);

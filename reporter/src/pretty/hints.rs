@@ -1,0 +1,48 @@
+//! Recognises failures of steps that a setting of the machine can solve.
+
+/// Parts of the messages of common programs for a server certificate from an unknown CA, in lower
+/// case.
+const UNKNOWN_CA_MESSAGES: [&str; 12] = [
+    // OpenSSL, in curl, Git, Python, Ruby, Node.js and Cargo
+    "certificate verify failed",
+    "unable to get local issuer certificate",
+    ": self-signed certificate",
+    ": self signed certificate",
+    "self_signed_cert",
+    "unable to verify the first certificate",
+    "ssl peer certificate or ssh remote key was not ok",
+    // GnuTLS, in Git and apt
+    "certificate verification failed",
+    "certificate signer not trusted",
+    // Go, Java and rustls
+    "certificate signed by unknown authority",
+    "pkix path building failed",
+    "invalid peer certificate: unknownissuer",
+];
+const UNKNOWN_CA_HINT: &str = "the step does not trust a server's certificate; to add a private \
+    CA, set SSL_CERT_FILE for `tenon run` or the agent (for Java, see docs/operate/proxies.md)";
+
+/// Returns advice for a failed step that has printed this line.
+pub fn find_hint(line: &str) -> Option<&'static str> {
+    let line = line.to_ascii_lowercase();
+    UNKNOWN_CA_MESSAGES.iter().any(|message| line.contains(message)).then_some(UNKNOWN_CA_HINT)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_messages_about_an_unknown_ca_get_the_hint() {
+        for (line, expected) in [
+            ("curl: (60) SSL certificate problem: unable to get local issuer certificate", true),
+            ("npm error code SELF_SIGNED_CERT_IN_CHAIN", true),
+            ("  Certificate verification failed: The certificate is NOT trusted.", true),
+            ("tls: failed to verify: x509: certificate signed by unknown authority", true),
+            ("generating a self-signed certificate", false),
+            ("Setting up ca-certificates (20230311) ...", false),
+        ] {
+            assert_eq!(find_hint(line).is_some(), expected, "{line}");
+        }
+    }
+}
