@@ -17,6 +17,7 @@ mod clocks;
 mod cluster;
 mod cluster_access;
 mod clusters;
+mod company_networks;
 mod conformance;
 mod containers;
 mod credentials;

@@ -50,6 +50,8 @@ pub struct Registries {
     open: Registry,
     /// The registry that requires [`USER`] and [`PASSWORD`].
     protected: Registry,
+    /// The path of `docker-registry`, for tests that start their own registry.
+    program: String,
 }
 
 impl Registries {
@@ -63,7 +65,8 @@ impl Registries {
         };
         let open = start("open", false)?;
         let protected = start("guarded", true)?;
-        let registries = Registries { open, protected };
+        let program = find_program()?.display().to_string();
+        let registries = Registries { open, protected, program };
         registries.push_images()?;
         step.report(&format!(
             "{} without a password, {} with a password",
@@ -91,10 +94,11 @@ impl Registries {
 
     /// Returns the environment variables from which the tests read the addresses and the password
     /// of the registries.
-    pub fn variables(&self) -> [(&'static str, String); 4] {
+    pub fn variables(&self) -> [(&'static str, String); 5] {
         [
             ("TENON_TEST_REGISTRY", self.open.address.clone()),
             ("TENON_TEST_REGISTRY_GUARDED", self.protected.address.clone()),
+            ("TENON_TEST_REGISTRY_PROGRAM", self.program.clone()),
             ("TENON_TEST_REGISTRY_USER", USER.to_owned()),
             ("TENON_TEST_REGISTRY_PASSWORD", PASSWORD.to_owned()),
         ]
@@ -107,11 +111,15 @@ pub fn format_client_config(addresses: &[&str]) -> String {
     format!("{{\"auths\":{{{}}}}}", addresses.iter().map(login).collect::<Vec<_>>().join(","))
 }
 
+/// Returns the path of the registry's program, and downloads it if necessary.
+fn find_program() -> Result<PathBuf> {
+    debian_packages::unpack_program("docker-registry", "usr/bin/docker-registry")
+}
+
 impl Registry {
     /// Starts a registry on a free port. The registry removes the directory `dir` when it stops.
     pub fn start(dir: PathBuf, options: &RegistryOptions<'_>) -> Result<Registry> {
-        let program =
-            debian_packages::unpack_program("docker-registry", "usr/bin/docker-registry")?;
+        let program = find_program()?;
         let storage = options.storage.map_or_else(|| dir.join("data"), Path::to_owned);
         let mut config = format!(
             "version: 0.1\nlog: {{level: info}}\nstorage: {{filesystem: {{rootdirectory: {storage:?}}}}}\nhttp:\n  addr: 127.0.0.1:0\n"
