@@ -81,17 +81,27 @@ impl Attributes {
         Ok(fs::utimensat(&parent, name, &times, AtFlags::SYMLINK_NOFOLLOW)?)
     }
 
-    /// Sets the owner of an entry. If that owner does not exist in the current user namespace, the
-    /// entry belongs to root and `false` is returned.
+    /// Returns whether both have the same owner, group and mode.
+    pub(super) fn has_same_access(self, other: Attributes) -> bool {
+        (self.uid, self.gid, self.mode) == (other.uid, other.gid, other.mode)
+    }
+
+    /// Sets the owner and the group of an entry, and returns whether both exist in the current user
+    /// namespace. One that does not exist remains root.
     fn set_owner(self, parent: impl AsFd, name: &OsStr) -> io::Result<bool> {
         let valid = |id: u64| u32::try_from(id).ok().filter(|id| *id != u32::MAX);
-        let Some((uid, gid)) = valid(self.uid).zip(valid(self.gid)) else { return Ok(false) };
-        let (uid, gid) = (Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)));
-        match fs::chownat(parent, name, uid, gid, AtFlags::SYMLINK_NOFOLLOW) {
+        let (uid, gid) = (valid(self.uid).map(Uid::from_raw), valid(self.gid).map(Gid::from_raw));
+        let set = |uid, gid| match fs::chownat(&parent, name, uid, gid, AtFlags::SYMLINK_NOFOLLOW) {
             Ok(()) => Ok(true),
             Err(Errno::INVAL) => Ok(false),
-            Err(error) => Err(error.into()),
+            Err(error) => Err(io::Error::from(error)),
+        };
+        if set(uid, gid)? {
+            return Ok(uid.is_some() && gid.is_some());
         }
+        set(uid, None)?;
+        set(None, gid)?;
+        Ok(false)
     }
 }
 
@@ -108,7 +118,7 @@ pub(super) fn select_extended(records: &PaxRecords) -> ExtendedAttributes {
 /// control overlayfs or the security modules of the machine.
 fn is_allowed(name: &str) -> bool {
     let reserved = ["user.overlay.", "user.fuseoverlayfs.", "user.containers."];
-    name == "security.capability"
+    ["security.capability", "system.posix_acl_access"].contains(&name)
         || name.starts_with("user.") && !reserved.iter().any(|prefix| name.starts_with(prefix))
 }
 

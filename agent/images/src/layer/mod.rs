@@ -162,7 +162,7 @@ impl EntryWriter {
             EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
                 return self.write_file(&parent, name, content, layout, *attributes, extended);
             }
-            EntryType::Link => return self.write_hard_link(&parent, name, link_target),
+            EntryType::Link => return self.write_hard_link(&parent, name, entry),
             EntryType::Symlink if link_target.is_empty() || link_target.contains(&0) => {
                 return Err(Error::invalid("the symbolic link has no valid target"));
             }
@@ -230,10 +230,10 @@ impl EntryWriter {
             .map_err(Error::io("set the attributes of", &path))
     }
 
-    /// Creates a hard link. If its target is in a lower layer, the file is copied instead, because
-    /// layers must not share files.
-    fn write_hard_link(&mut self, parent: &Directory, name: &OsStr, target: &[u8]) -> Result<()> {
-        let path = parent.path.join(name);
+    /// Creates a hard link. As in Docker, the file gets the owner and mode of the link's entry. If
+    /// the target is in a lower layer, it is copied instead, because layers must not share files.
+    fn write_hard_link(&mut self, parent: &Directory, name: &OsStr, entry: &Entry) -> Result<()> {
+        let (path, target) = (parent.path.join(name), &entry.link_target);
         let invalid_target = || {
             let target = String::from_utf8_lossy(target);
             Error::invalid(format!(
@@ -247,21 +247,22 @@ impl EntryWriter {
                 if source.path.starts_with(&self.tree.layers[0]) && !source.metadata.is_dir() =>
             {
                 fs::linkat(fs::CWD, &source.path, &parent.fd, name, AtFlags::empty())
-                    .map_err(Error::io("create", &path))
+                    .map_err(Error::io("create", &path))?;
+                // Setting the same owner again would clear the file's capabilities.
+                let current = Attributes::from_metadata(&source.metadata);
+                if !source.metadata.is_file() || current.has_same_access(entry.attributes) {
+                    return Ok(());
+                }
+                let (attributes, keep_owners) = (entry.attributes, self.tree.keep_owners);
+                attributes
+                    .apply(&parent.fd, name, FileType::RegularFile, keep_owners)
+                    .map_err(Error::io("set the attributes of", &path))
             }
             Some(source) if source.metadata.is_file() => {
-                let (size, attributes) =
-                    (source.metadata.len(), Attributes::from_metadata(&source.metadata));
-                self.tree.count_entry(size)?;
-                let mut content = File::open(&source.path).map_err(Error::io("open", &target))?;
-                self.write_file(
-                    parent,
-                    name,
-                    &mut content,
-                    &Layout::dense(size),
-                    attributes,
-                    &Vec::new(),
-                )
+                let layout = Layout::dense(source.metadata.len());
+                self.tree.count_entry(layout.size)?;
+                let mut file = File::open(&source.path).map_err(Error::io("open", &target))?;
+                self.write_file(parent, name, &mut file, &layout, entry.attributes, &entry.extended)
             }
             None if self.devices.contains(&target) => Ok(()),
             _ => Err(invalid_target()),
