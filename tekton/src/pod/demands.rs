@@ -69,6 +69,9 @@ pub enum HostPermission {
     Capability(String),
     /// Mount a file or directory of the machine. The path is absolute, and contains no `.` or `..`.
     HostPath(String),
+    /// Run privileged and unconfined containers in a user namespace, in which they are not root on
+    /// the machine. Pods never demand this permission, and older coordinators ignore it.
+    UserNamespaces,
 }
 
 impl HostPermission {
@@ -82,6 +85,13 @@ impl HostPermission {
             ) => true,
             (HostPermission::Capability(own), HostPermission::Capability(_)) if own == "ALL" => {
                 true
+            }
+            (
+                HostPermission::UserNamespaces,
+                HostPermission::Privileged | HostPermission::Unconfined,
+            ) => true,
+            (HostPermission::UserNamespaces, HostPermission::Capability(name)) => {
+                name == "SYS_ADMIN"
             }
             (HostPermission::HostPath(own), HostPermission::HostPath(path)) => is_below(path, own),
             _ => self == other,
@@ -101,6 +111,7 @@ impl fmt::Display for HostPermission {
             HostPermission::Unconfined => f.write_str("unconfined"),
             HostPermission::HostNetwork => f.write_str("host-network"),
             HostPermission::ContainerSocket => f.write_str("docker-socket"),
+            HostPermission::UserNamespaces => f.write_str("user-namespaces"),
             HostPermission::Capability(name) => write!(f, "capability={name}"),
             HostPermission::HostPath(path) => write!(f, "host-path={path}"),
         }
@@ -131,8 +142,9 @@ impl FromStr for HostPermission {
                 "unconfined" => Ok(HostPermission::Unconfined),
                 "host-network" => Ok(HostPermission::HostNetwork),
                 "docker-socket" => Ok(HostPermission::ContainerSocket),
+                "user-namespaces" => Ok(HostPermission::UserNamespaces),
                 _ => Err(format!(
-                    "unknown permission {text:?}; use privileged, unconfined, host-network, docker-socket, capability=NAME or host-path=/PATH"
+                    "unknown permission {text:?}; use privileged, user-namespaces, unconfined, host-network, docker-socket, capability=NAME or host-path=/PATH"
                 )),
             },
             Some(("capability", name)) if !name.is_empty() => {
@@ -142,7 +154,7 @@ impl FromStr for HostPermission {
                 Ok(HostPermission::HostPath(normalize_path(path)))
             }
             Some(_) => Err(format!(
-                "unknown permission {text:?}; use privileged, unconfined, host-network, docker-socket, capability=NAME or host-path=/PATH"
+                "unknown permission {text:?}; use privileged, user-namespaces, unconfined, host-network, docker-socket, capability=NAME or host-path=/PATH"
             )),
         }
     }
@@ -359,6 +371,12 @@ mod tests {
             ("privileged", "unconfined", true),
             ("privileged", "host-path=/", false),
             ("privileged", "docker-socket", false),
+            ("user-namespaces", "privileged", true),
+            ("user-namespaces", "unconfined", true),
+            ("user-namespaces", "capability=SYS_ADMIN", true),
+            ("user-namespaces", "capability=NET_ADMIN", false),
+            ("user-namespaces", "host-network", false),
+            ("privileged", "user-namespaces", false),
             ("capability=ALL", "capability=BPF", true),
             ("capability=cap_net_raw", "capability=NET_RAW", true),
             ("capability=NET_RAW", "capability=ALL", false),

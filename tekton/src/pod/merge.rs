@@ -15,7 +15,7 @@ fn set_if_absent<T: Absent + Clone>(own: &mut T, base: &T) {
 }
 
 /// Adds the fields of the `stepTemplate` to every step that does not set them itself.
-pub(super) fn merge_template(template: &StepTemplate, steps: &mut [Step]) {
+pub fn merge_template(template: &StepTemplate, steps: &mut [Step]) {
     for step in steps {
         set_if_absent(&mut step.image, &template.image);
         // A script replaces the command, so the command of the template is not used.

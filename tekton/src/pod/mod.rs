@@ -42,6 +42,7 @@ pub use demands::{
     DIRECTORY_CLAIM, DIRECTORY_DRIVER, HostPermission, PermissionRequest, capability, path_demands,
 };
 pub use images::{image_is_allowed, image_matches, match_wildcards};
+pub use merge::merge_template;
 pub use native::{NATIVE_IMAGE, NATIVE_PROGRAM, NATIVE_SECRET, restore_native_params};
 pub use plan::{Plan, PlanError, PlanInput, claims, plan};
 pub(crate) use quantity::canonical_quantity;
