@@ -89,8 +89,7 @@ fn try_connector(data_dir: &Path, connector: &Connector) -> io::Result<()> {
         user_namespace: ownership == Ownership::SingleId,
         network_command: connector.command(),
         tap: connector.tap(),
-        memory_volumes: Vec::new(),
-        outlives: false,
+        ..Sandbox::default()
     };
     let mut command = Command::new(entrypoint_binary::place(data_dir)?.join("entrypoint"));
     if let Some(namespace) = &user_namespace {
