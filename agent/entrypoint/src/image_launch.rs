@@ -2,10 +2,34 @@
 //! and one [`ImageLaunch`] for each of its containers.
 
 use std::net::Ipv4Addr;
+use std::ops::Range;
 
 use crate::wire::{DecodeError, Decoder, Encoder};
 
-const SANDBOX_MAGIC: &[u8; 8] = b"TENSBOX1";
+const SANDBOX_MAGIC: &[u8; 8] = b"TENSBOX2";
+
+/// The user and group IDs of the machine to which [`TaskUsers::Shifted`] maps the IDs from 0
+/// upwards. Neither `useradd` nor systemd assigns them.
+pub const SHIFTED_IDS: Range<u32> = 0x7000_0000..0x7ff0_0000;
+
+/// The user namespace in which the containers of a task run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum TaskUsers {
+    /// The namespace in which the agent creates containers.
+    #[default]
+    OfAgent,
+    /// A namespace of the task with the same IDs, for an agent that is not root on the machine.
+    Nested,
+    /// A namespace of the task with the IDs [`SHIFTED_IDS`], for an agent that is root.
+    Shifted,
+}
+
+impl TaskUsers {
+    fn decode(d: &mut Decoder<'_>) -> Result<Self, DecodeError> {
+        let all = [TaskUsers::OfAgent, TaskUsers::Nested, TaskUsers::Shifted];
+        all.get(usize::from(d.u8()?)).copied().ok_or(DecodeError("unknown kind of user namespace"))
+    }
+}
 
 /// The settings of a container whose root file system comes from an image.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,7 +46,7 @@ pub struct ImageLaunch {
     pub changes: Option<String>,
     /// The files on which the launcher holds a shared lock, so that the image is not deleted.
     pub lock_files: Vec<String>,
-    /// The directories of the image that remain writable if the root file system is read-only.
+    /// The `VOLUME`s of the image. They are not part of the overlay, and are always writable.
     pub volumes: Vec<String>,
     /// Whether the root file system is read-only.
     pub read_only: bool,
@@ -41,6 +65,16 @@ pub struct ImageLaunch {
     pub control_groups: Vec<ControlGroup>,
     /// The file that the launcher creates if the container has run out of memory.
     pub oom_file: String,
+    /// The user namespace of the container. It must be the same as that of the sandbox.
+    pub task_users: TaskUsers,
+    /// Whether the container can create namespaces and mounts in the user namespace of its task.
+    pub may_nest: bool,
+    /// The directory on the host with the in-memory files of attempts, whose owners may be changed.
+    pub private_dir: String,
+    /// The directory on the host that becomes `/dev/shm`. With `None`, the container gets its own.
+    pub shared_memory: Option<String>,
+    /// Whether the processes keep the supplementary groups of the agent instead of getting others.
+    pub keeps_groups: bool,
 }
 
 /// The control group of a container in one cgroup hierarchy.
@@ -88,6 +122,11 @@ impl ImageLaunch {
             e.pairs(&group.settings);
         });
         e.str(&self.oom_file);
+        e.u8(self.task_users as u8);
+        e.bool(self.may_nest);
+        e.str(&self.private_dir);
+        e.option(self.shared_memory.as_deref(), Encoder::str);
+        e.bool(self.keeps_groups);
     }
 
     pub(crate) fn decode(d: &mut Decoder<'_>) -> Result<Self, DecodeError> {
@@ -108,6 +147,11 @@ impl ImageLaunch {
                 Ok(ControlGroup { path: d.str()?, controller: d.str()?, settings: d.pairs()? })
             })?,
             oom_file: d.str()?,
+            task_users: TaskUsers::decode(d)?,
+            may_nest: d.bool()?,
+            private_dir: d.str()?,
+            shared_memory: d.option(Decoder::str)?,
+            keeps_groups: d.bool()?,
         })
     }
 }
@@ -127,6 +171,14 @@ pub struct Sandbox {
     pub memory_volumes: Vec<(String, String)>,
     /// Whether the sandbox continues to exist when the agent ends.
     pub outlives: bool,
+    /// The user namespace of the containers.
+    pub task_users: TaskUsers,
+    /// Whether the network belongs to the task's user namespace. Only then do the capabilities
+    /// `NET_ADMIN` and `NET_RAW` have an effect in such a namespace.
+    pub task_owns_network: bool,
+    /// The TCP ports of the machine's loopback interface that the task reaches at
+    /// [`Sandbox::HOST_ADDRESS`].
+    pub host_ports: Vec<u16>,
 }
 
 /// A tap interface in a task's network namespace, with a /24 address.
@@ -141,6 +193,8 @@ impl Sandbox {
     /// The status that the sandbox process prints on its second output line once the network is
     /// connected. On failure, it prints the error message instead.
     pub const CONNECTED: &str = "connected";
+    /// The address in the network of a task at which [`Sandbox::host_ports`] are available.
+    pub const HOST_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 2, 1);
 
     /// Encodes the request for the launcher's standard input, preceded by its length.
     #[must_use]
@@ -156,6 +210,9 @@ impl Sandbox {
         });
         e.pairs(&self.memory_volumes);
         e.bool(self.outlives);
+        e.u8(self.task_users as u8);
+        e.bool(self.task_owns_network);
+        e.list(&self.host_ports, |e, port| e.u32((*port).into()));
         let mut framed = Encoder::default();
         framed.bytes(&e.bytes);
         framed.bytes
@@ -182,6 +239,9 @@ impl Sandbox {
             })?,
             memory_volumes: d.pairs()?,
             outlives: d.bool()?,
+            task_users: TaskUsers::decode(&mut d)?,
+            task_owns_network: d.bool()?,
+            host_ports: d.list(|d| u16::try_from(d.u32()?).map_err(|_| DecodeError("a port")))?,
         };
         d.end()?;
         Ok(sandbox)

@@ -7,7 +7,7 @@
 use crate::image_launch::ImageLaunch;
 use crate::wire::{DecodeError, Decoder, Encoder};
 
-const MAGIC: &[u8; 8] = b"TENLNCH3";
+const MAGIC: &[u8; 8] = b"TENLNCH4";
 
 /// The signal with which the agent tells the launcher to kill its container. The launcher exits
 /// when all processes of the container have ended. It forwards other signals to the container.
@@ -232,6 +232,8 @@ mod tests {
                 seccomp_filters: vec![vec![6, 0, 0, 0, 0, 0, 255, 127]],
                 control_groups: vec![crate::ControlGroup::default()],
                 maps_user: true,
+                task_users: crate::TaskUsers::Shifted,
+                shared_memory: Some("/data/shm".into()),
                 ..ImageLaunch::default()
             }),
         };

@@ -24,7 +24,7 @@ mod spec;
 mod typed;
 mod wire;
 
-pub use image_launch::{ControlGroup, ImageLaunch, Sandbox, TapInterface};
+pub use image_launch::{ControlGroup, ImageLaunch, SHIFTED_IDS, Sandbox, TapInterface, TaskUsers};
 pub use launch::{KILL_SIGNAL, Launch, Mount, OOM_SCORE_ADJUSTMENT, SOURCE_CHANGED, Source};
 pub use spec::{Certificates, CredentialFile, Mode, OnError, Spec, WaitFile, When, WhenOperator};
 pub use typed::{TerminalInput, TerminalSize, TypedReader};

@@ -7,6 +7,7 @@
 //! requires the permission of the machine's owner.
 
 mod capabilities;
+mod isolation;
 mod rights;
 
 use std::path::{Path, PathBuf};
@@ -14,6 +15,7 @@ use std::path::{Path, PathBuf};
 use tenon_tekton::pod::{HostPermission, Pod, image_is_allowed, path_demands};
 
 pub use capabilities::{Capabilities, is_capability};
+pub use isolation::UserIsolation;
 pub use rights::Rights;
 
 use crate::pod::PodRefusal;
@@ -22,6 +24,8 @@ use crate::pod::PodRefusal;
 pub const REJECTION_REASON: &str = "PodAdmissionFailed";
 /// The default limit for the number of processes and threads in a container.
 pub const DEFAULT_PIDS_LIMIT: u32 = 4096;
+/// The name under which steps reach the allowed ports of the machine's loopback interface.
+pub const HOST_NAME: &str = "host.tenon.internal";
 
 /// The permissions that the owner of this machine grants to Pods.
 #[derive(Clone, Debug)]
@@ -45,6 +49,8 @@ pub struct Policy {
     /// The path of the container engine's socket, if it is not a default path. Pods need a special
     /// permission to access it.
     pub socket: Option<PathBuf>,
+    /// The TCP ports of the machine's loopback interface that steps can reach at [`HOST_NAME`].
+    pub host_ports: Vec<u16>,
 }
 
 impl Default for Policy {
@@ -57,6 +63,7 @@ impl Default for Policy {
             step_memory: None,
             total_memory: None,
             socket: None,
+            host_ports: Vec::new(),
         }
     }
 }
@@ -70,7 +77,7 @@ impl Policy {
         for (kind, name, image) in steps.chain(sidecars) {
             if !image_is_allowed(&self.images, image) {
                 let asks = format!("the {kind} \"{name}\" asks for the image \"{image}\"");
-                return Err(self.refusal(&asks, &format!("image={image}")));
+                return Err(self.refusal(&asks, "", &format!("image={image}")));
             }
         }
         match pod
@@ -81,7 +88,16 @@ impl Policy {
             Some(asked) => {
                 let (who, field) = (asked.who, asked.field);
                 let asks = format!("{who} asks for {} ({field})", describe_demand(&asked.demand));
-                Err(self.refusal(&asks, &asked.demand.to_string()))
+                let alternative = if HostPermission::UserNamespaces.covers(&asked.demand) {
+                    format!(
+                        "run it in a user namespace with `{} --backend containers \
+                         --allow-user-namespaces`, or ",
+                        self.command
+                    )
+                } else {
+                    String::new()
+                };
+                Err(self.refusal(&asks, &alternative, &asked.demand.to_string()))
             }
             None => Ok(()),
         }
@@ -102,7 +118,7 @@ impl Policy {
         match demands.into_iter().find(|demand| !demand.is_granted(&grants)) {
             Some(demand) => {
                 let asks = format!("{who} leads to {}", describe_demand(&demand));
-                Err(self.refusal(&asks, &demand.to_string()))
+                Err(self.refusal(&asks, "", &demand.to_string()))
             }
             None => Ok(()),
         }
@@ -138,7 +154,7 @@ impl Policy {
         self.grants.iter().cloned().chain(real).collect()
     }
 
-    fn refusal(&self, asks: &str, flag: &str) -> PodRefusal {
+    fn refusal(&self, asks: &str, alternative: &str, flag: &str) -> PodRefusal {
         let machine = match self.command {
             "tenon agent" => "this agent does not allow",
             _ => "is not allowed here",
@@ -146,7 +162,7 @@ impl Policy {
         PodRefusal {
             reason: REJECTION_REASON,
             message: format!(
-                "{asks}, which {machine}; allow it with `{} --allow-{flag}`",
+                "{asks}, which {machine}; {alternative}allow it with `{} --allow-{flag}`",
                 self.command
             ),
         }
@@ -173,6 +189,7 @@ fn describe_demand(demand: &HostPermission) -> String {
         }
         HostPermission::HostNetwork => "the machine's network".to_owned(),
         HostPermission::ContainerSocket => "the container engine's socket".to_owned(),
+        HostPermission::UserNamespaces => "nested user namespaces".to_owned(),
         HostPermission::Capability(name) => format!("the capability {name}"),
         HostPermission::HostPath(path) => format!("\"{path}\" of the machine"),
     }
@@ -202,7 +219,9 @@ mod tests {
         assert_eq!(
             message,
             "the sidecar \"dind\" asks for a privileged container (securityContext.privileged), \
-             which this agent does not allow; allow it with `tenon agent --allow-privileged`"
+             which this agent does not allow; run it in a user namespace with `tenon agent \
+             --backend containers --allow-user-namespaces`, or allow it with `tenon agent \
+             --allow-privileged`"
         );
         let run = Policy { command: "tenon run", ..Policy::default() };
         let net = json!({"hostNetwork": true});

@@ -3,6 +3,7 @@
 
 use serde_json::Value;
 use tenon_tekton::k8s::{PodSecurityContext, SecurityContext};
+use tenon_tekton::pod::capability;
 
 use super::Capabilities;
 use crate::pod::PodRefusal;
@@ -11,8 +12,8 @@ use crate::pod::PodRefusal;
 /// that they are allowed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rights {
-    /// Whether the container has all permissions of the machine's root user. In this case, the
-    /// other fields have no effect.
+    /// Whether the container has all permissions of root. Without `has_own_users`, this is the
+    /// machine's root user, and the other fields have no effect.
     pub privileged: bool,
     /// Whether programs are prevented from gaining privileges when they are executed, for example
     /// with setuid.
@@ -30,6 +31,16 @@ pub struct Rights {
     /// Whether the root file system of the container is read-only, so that it can only write to
     /// mounts.
     pub read_only_root: bool,
+    /// Whether the security context adds `SETFCAP`, which containers have anyway. Tasks for buildah
+    /// do this to ask for permission to create user namespaces.
+    pub adds_setfcap: bool,
+    /// Whether the security context sets `allowPrivilegeEscalation: false`.
+    pub forbids_escalation: bool,
+    /// Whether the container runs in a user namespace of its task, so that its permissions do not
+    /// apply to the machine.
+    pub has_own_users: bool,
+    /// Whether the container can create namespaces and mounts in the user namespace of its task.
+    pub may_nest: bool,
 }
 
 impl Default for Rights {
@@ -43,6 +54,10 @@ impl Default for Rights {
             app_armor: None,
             proc_unmasked: false,
             read_only_root: false,
+            adds_setfcap: false,
+            forbids_escalation: false,
+            has_own_users: false,
+            may_nest: false,
         }
     }
 }
@@ -73,6 +88,7 @@ impl Rights {
         let capabilities = Capabilities::of(own.capabilities.as_ref());
         // As in Kubernetes, a container with all permissions is not restricted further.
         let has_all = privileged || capabilities.has("SYS_ADMIN");
+        let mut added = own.capabilities.iter().flat_map(|asked| &asked.add);
         Ok(Rights {
             privileged,
             no_new_privileges: own.allow_privilege_escalation != Some(true) && !has_all,
@@ -85,7 +101,37 @@ impl Rights {
             proc_unmasked: own.proc_mount.as_deref() == Some("Unmasked"),
             read_only_root: own.read_only_root_filesystem == Some(true),
             capabilities,
+            adds_setfcap: added.any(|name| capability(name) == "SETFCAP"),
+            forbids_escalation: own.allow_privilege_escalation == Some(false),
+            has_own_users: false,
+            may_nest: false,
         })
+    }
+
+    /// Adapts the permissions to the user namespace of a task. The parameters say whether the
+    /// machine's owner allows nested namespaces, and containers without a seccomp filter.
+    pub(super) fn move_to_user_namespace(&mut self, allows_nesting: bool, allows_unconfined: bool) {
+        let asks_for_no_filter = self.privileged || self.seccomp_unconfined;
+        let asks_for_nesting = asks_for_no_filter
+            || self.adds_setfcap
+            || self.capabilities.has("SYS_ADMIN")
+            || self.proc_unmasked
+            || self.app_armor.as_deref() == Some("unconfined");
+        self.has_own_users = true;
+        self.may_nest = allows_nesting && asks_for_nesting;
+        // A user namespace does not protect the kernel, so the filter stays unless it is waived.
+        self.seccomp_unconfined = asks_for_no_filter && allows_unconfined;
+        if self.may_nest {
+            // The kernel only mounts a new /proc if no part of the existing one is hidden.
+            self.proc_unmasked = true;
+            // Users other than root map IDs with the setuid program `newuidmap`.
+            self.no_new_privileges &= self.forbids_escalation;
+        }
+    }
+
+    /// Returns whether the container can use the devices of the machine and write to its `/sys`.
+    pub fn controls_machine(&self) -> bool {
+        self.privileged && !self.has_own_users
     }
 }
 
@@ -120,6 +166,25 @@ mod tests {
         ] {
             let rights = of(own.clone(), json!({})).unwrap();
             assert_eq!(rights.no_new_privileges, forbidden, "{own}");
+        }
+    }
+
+    #[test]
+    fn only_containers_that_ask_for_it_may_nest() {
+        for (own, may_nest) in [
+            (json!({}), false),
+            (json!({"capabilities": {"add": ["MKNOD"]}}), false),
+            (json!({"capabilities": {"add": ["CAP_SETFCAP"]}}), true),
+            (json!({"capabilities": {"add": ["SYS_ADMIN"]}}), true),
+            (json!({"seccompProfile": {"type": "Unconfined"}}), true),
+            (json!({"privileged": true}), true),
+        ] {
+            for allows_nesting in [false, true] {
+                let mut rights = of(own.clone(), json!({})).unwrap();
+                rights.move_to_user_namespace(allows_nesting, false);
+                assert_eq!(rights.may_nest, may_nest && allows_nesting, "{own}");
+                assert!(!rights.seccomp_unconfined && !rights.controls_machine(), "{own}");
+            }
         }
     }
 

@@ -39,6 +39,7 @@ pub fn create_policy(args: &PolicyArgs, command: &'static str) -> Result<Policy,
         pids_limit: args.pids_limit,
         step_memory: args.step_memory_mib.map(|mib| mib << 20),
         total_memory: None,
+        host_ports: Vec::new(),
         socket: match endpoint() {
             Ok(Endpoint::Unix(path)) => Some(path),
             // The Docker daemon runs on another machine, or its address is invalid.

@@ -6,12 +6,11 @@ use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd as _, FromRawFd as _};
 
-use super::mounts::{check, set_attributes};
+use super::mounts::{change_mount, check, set_attributes};
 
 // Constants of the kernel that the crate libc does not define for all targets.
 const OPEN_TREE_CLONE: libc::c_int = 0x1;
 const MOVE_MOUNT_F_EMPTY_PATH: libc::c_int = 0x4;
-const MOVE_MOUNT_T_SYMLINKS: libc::c_int = 0x10;
 
 /// A bind mount that is not attached to a path yet.
 pub struct DetachedMount(File);
@@ -35,16 +34,34 @@ impl DetachedMount {
         Ok(mount)
     }
 
+    /// Makes the files appear to have the same IDs in a user namespace as they have on the disk.
+    pub fn map_ids(&self, namespace: &File) -> io::Result<()> {
+        let attributes = libc::mount_attr {
+            attr_set: libc::MOUNT_ATTR_IDMAP,
+            attr_clr: 0,
+            propagation: 0,
+            userns_fd: namespace.as_raw_fd().cast_unsigned().into(),
+        };
+        let flags = libc::AT_EMPTY_PATH | libc::AT_RECURSIVE;
+        change_mount(self.0.as_raw_fd(), "", flags, &attributes)
+    }
+
+    /// Makes the root of the mount the working directory of this process.
+    pub fn enter(&self) -> io::Result<()> {
+        // SAFETY: fchdir does not access memory.
+        check(unsafe { libc::fchdir(self.0.as_raw_fd()) }.into())
+    }
+
     /// Returns whether the mount is a directory and not a single file.
     pub fn is_dir(&self) -> bool {
         self.0.metadata().is_ok_and(|found| found.is_dir())
     }
 
-    /// Attaches the mount to the existing path `target`. If `target` is a symbolic link, it is
-    /// followed only when `follows_link` is true.
-    pub fn attach(self, target: &str, follows_link: bool) -> io::Result<()> {
+    /// Attaches the mount to the existing path `target`. If `target` is a symbolic link, the mount
+    /// replaces the link.
+    pub fn attach(self, target: &str) -> io::Result<()> {
         let target = CString::new(target)?;
-        let flags = MOVE_MOUNT_F_EMPTY_PATH | if follows_link { MOVE_MOUNT_T_SYMLINKS } else { 0 };
+        let flags = MOVE_MOUNT_F_EMPTY_PATH;
         let (fd, here) = (self.0.as_raw_fd(), libc::AT_FDCWD);
         // SAFETY: both strings end with a null byte.
         check(unsafe {

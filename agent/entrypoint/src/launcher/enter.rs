@@ -11,7 +11,7 @@ use std::process::{Command, ExitCode};
 
 use tenon_entrypoint::Launch;
 
-use super::{identity, namespaces, read_request};
+use super::{identity, namespaces, read_request, subgroups};
 
 /// Runs a command in an existing container with the current environment, and returns its exit code.
 ///
@@ -39,9 +39,7 @@ fn run_in_container(launcher: &str, command: &mut Command) -> io::Result<u8> {
     let mut input = File::from(io::stdin().as_fd().try_clone_to_owned()?);
     let launch = read_request(&mut input, Launch::decode).map_err(io::Error::other)?;
     if let Some(image) = &launch.image {
-        for group in &image.control_groups {
-            std::fs::write(format!("{}/cgroup.procs", group.path), "0")?;
-        }
+        subgroups::join_running(image)?;
         let defaults = launch.env.iter().filter(|(name, _)| std::env::var_os(name).is_none());
         command.envs(defaults.cloned());
     }

@@ -19,6 +19,9 @@ fn drop_other_capabilities(bits: u64) {
 /// Makes this process run as the user of the container, and permanently drops its privileges. This
 /// is the last step before the entrypoint is executed.
 pub fn become_user(launch: &Launch) -> Result<(), String> {
+    if launch.image.is_some() {
+        super::inherited::reset();
+    }
     // Without `no_new_privs`, installing a filter requires a capability that is dropped below.
     for filter in launch.image.iter().flat_map(|image| &image.seccomp_filters) {
         install_seccomp_filter(filter)?;
@@ -42,9 +45,11 @@ pub fn become_user(launch: &Launch) -> Result<(), String> {
 fn set_ids(launch: &Launch) -> Result<(), String> {
     let groups = &launch.groups;
     let has_user = launch.uid.is_some() || launch.gid.is_some();
+    let keeps_groups = launch.image.as_ref().is_some_and(|image| image.keeps_groups);
     // SAFETY: the calls only use numbers, and a list of groups with its correct length.
     unsafe {
-        if (!groups.is_empty() || has_user && !launch.user_namespace)
+        if !keeps_groups
+            && (!groups.is_empty() || has_user && !launch.user_namespace)
             && libc::setgroups(groups.len(), groups.as_ptr()) < 0
         {
             return Err(fail("cannot set the groups"));

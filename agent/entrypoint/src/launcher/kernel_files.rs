@@ -1,15 +1,17 @@
 //! Creates `/dev`, `/sys` and `/proc` for a container with an image. The container sees the same
 //! files in them as in Docker.
 
+use std::ffi::CString;
 use std::fs;
 use std::io;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 
 use libc::{MOUNT_ATTR_RDONLY, MS_BIND, MS_NODEV, MS_NOEXEC, MS_NOSUID, MS_RDONLY, MS_REC};
-use tenon_entrypoint::ImageLaunch;
+use tenon_entrypoint::{ImageLaunch, SHIFTED_IDS, TaskUsers};
 
 use super::detached::DetachedMount;
-use super::mounts::{describe_failure, make_read_only, mount};
+use super::mounts::{check, describe_failure, make_read_only, mount};
+use super::subgroups;
 
 /// The devices of the host that every container can use.
 const DEVICES: [&str; 6] = ["null", "zero", "full", "random", "urandom", "tty"];
@@ -45,10 +47,10 @@ const READ_ONLY_PATHS: [&str; 5] =
 const DATA_ONLY: libc::c_ulong = MS_NOSUID | MS_NODEV | MS_NOEXEC;
 
 /// Creates the directories `dev`, `sys` and `proc` in the working directory, and mounts their file
-/// systems.
-pub fn create(image: &ImageLaunch) -> Result<(), String> {
+/// systems. `shared_memory` is the `/dev/shm` of the task.
+pub fn create(image: &ImageLaunch, shared_memory: Option<DetachedMount>) -> Result<(), String> {
     mount_new("proc", "proc", DATA_ONLY, None).map_err(describe_failure("mount /proc"))?;
-    create_dev(image).map_err(describe_failure("create /dev"))?;
+    create_dev(image, shared_memory).map_err(describe_failure("create /dev"))?;
     create_sys(image).map_err(describe_failure("mount /sys"))?;
     if image.masks_kernel_files {
         mask_paths().map_err(describe_failure("hide files in /proc and /sys"))?;
@@ -66,20 +68,27 @@ fn mount_new(
     mount(Some(kind), path, Some(kind), flags, options)
 }
 
-fn create_dev(image: &ImageLaunch) -> io::Result<()> {
+fn create_dev(image: &ImageLaunch, shared_memory: Option<DetachedMount>) -> io::Result<()> {
     // Because of MS_NODEV, a step with the capability MKNOD cannot use the devices that it creates.
-    let flags = if image.privileged { MS_NOSUID } else { MS_NOSUID | MS_NODEV };
+    // A nested container cannot create any, and buildah fails if it cannot remove the flag.
+    let flags = if image.privileged || image.may_nest { MS_NOSUID } else { MS_NOSUID | MS_NODEV };
     mount_new("tmpfs", "dev", flags, Some("mode=755,size=64m"))?;
     for name in DEVICES {
-        bind_device(name)?;
+        // Only root on the machine can create devices.
+        copy_device(name).or_else(|_| bind_device(name))?;
     }
     for (name, target) in DEVICE_LINKS {
         symlink(target, format!("dev/{name}"))?;
     }
-    mount_new("tmpfs", "dev/shm", DATA_ONLY, Some("mode=1777,size=64m"))?;
-    let terminals = |options| mount_new("devpts", "dev/pts", MS_NOSUID | MS_NOEXEC, Some(options));
+    match shared_memory {
+        Some(shared) => fs::create_dir("dev/shm").and_then(|()| shared.attach("dev/shm"))?,
+        None => mount_new("tmpfs", "dev/shm", DATA_ONLY, Some("mode=1777,size=64m"))?,
+    }
+    let first_id = if image.task_users == TaskUsers::Shifted { SHIFTED_IDS.start } else { 0 };
+    let terminals =
+        |options: &str| mount_new("devpts", "dev/pts", MS_NOSUID | MS_NOEXEC, Some(options));
     // The group `tty` (5) does not exist in a user namespace with a single group.
-    terminals("newinstance,ptmxmode=0666,mode=0620,gid=5")
+    terminals(&format!("newinstance,ptmxmode=0666,mode=0620,gid={}", first_id + 5))
         .or_else(|_| terminals("newinstance,ptmxmode=0666,mode=0620"))?;
     // Not every kernel has POSIX message queues.
     let _ = mount_new("mqueue", "dev/mqueue", DATA_ONLY, None);
@@ -95,13 +104,27 @@ fn create_dev(image: &ImageLaunch) -> io::Result<()> {
     Ok(())
 }
 
+/// Mounts a new file for a device of the host in `dev`. The container can change its timestamps and
+/// permissions without affecting the host.
+fn copy_device(name: &str) -> io::Result<()> {
+    let device = fs::metadata(format!("/dev/{name}"))?.rdev();
+    // The file is created outside of `dev`, whose file system disables devices.
+    let (source, target) = (format!("device-{name}"), format!("dev/{name}"));
+    let path = CString::new(source.as_str())?;
+    // SAFETY: `path` ends with a null byte.
+    check(unsafe { libc::mknod(path.as_ptr(), libc::S_IFCHR, device) }.into())?;
+    fs::set_permissions(&source, fs::Permissions::from_mode(0o666))?;
+    fs::write(&target, "")?;
+    mount(Some(&source), &target, None, MS_BIND, None)
+}
+
 /// Makes a device of the host available in `dev`. The mount is read-only, so that the container
 /// can use the device but cannot change its owner or permissions.
 fn bind_device(name: &str) -> io::Result<()> {
     let device = DetachedMount::copy(&format!("/dev/{name}"), MOUNT_ATTR_RDONLY)?;
     let target = format!("dev/{name}");
     if device.is_dir() { fs::create_dir(&target) } else { fs::write(&target, "") }?;
-    device.attach(&target, false)
+    device.attach(&target)
 }
 
 fn create_sys(image: &ImageLaunch) -> io::Result<()> {
@@ -109,7 +132,7 @@ fn create_sys(image: &ImageLaunch) -> io::Result<()> {
         if image.privileged { (DATA_ONLY, 0) } else { (DATA_ONLY | MS_RDONLY, MOUNT_ATTR_RDONLY) };
     // In a user namespace, only a container with its own network can mount a new sysfs.
     if mount_new("sysfs", "sys", flags, None).is_err() {
-        DetachedMount::copy("/sys", attributes)?.attach("sys", false)?;
+        DetachedMount::copy("/sys", attributes)?.attach("sys")?;
     }
     let directory = "sys/fs/cgroup";
     if !fs::exists(directory)? {
@@ -119,9 +142,29 @@ fn create_sys(image: &ImageLaunch) -> io::Result<()> {
     for group in &image.control_groups {
         let target = format!("{directory}/{}", group.controller);
         fs::create_dir_all(&target)?;
-        DetachedMount::copy(&group.path, attributes)?.attach(&target, false)?;
+        DetachedMount::copy(&subgroups::visible_path(image, group), attributes)?.attach(&target)?;
     }
-    if image.privileged { Ok(()) } else { make_read_only(directory) }
+    if image.privileged { mount_other_hierarchies(directory) } else { make_read_only(directory) }
+}
+
+/// Mounts the cgroup hierarchies in which the container has no group of its own. Container engines
+/// refuse to start without them.
+fn mount_other_hierarchies(directory: &str) -> io::Result<()> {
+    // The kernel can refuse these mounts in a user namespace, and most steps do not need them.
+    if fs::exists("/sys/fs/cgroup/cgroup.controllers")? {
+        if !fs::exists(format!("{directory}/cgroup.controllers"))? {
+            let _ = mount_new("cgroup2", directory, DATA_ONLY, None);
+        }
+        return Ok(());
+    }
+    let membership = fs::read_to_string("proc/self/cgroup")?;
+    for controllers in membership.lines().filter_map(|line| line.split(':').nth(1)) {
+        let target = format!("{directory}/{}", controllers.trim_start_matches("name="));
+        if !fs::exists(&target)? {
+            let _ = mount_new("cgroup", &target, DATA_ONLY, Some(controllers));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the paths of the counters for thermal throttling of all processors. The counters are a

@@ -10,16 +10,23 @@
 //! When the inner process ends, the kernel kills all processes of the container and removes its
 //! mounts. If the outer process is killed, the inner one is killed as well.
 
+mod attributes;
 mod control_groups;
 mod detached;
 mod enter;
+mod host_ports;
 mod identity;
 mod image_root;
+mod image_volumes;
+mod inherited;
 mod interfaces;
 mod kernel_files;
 mod mounts;
 mod namespaces;
 mod sandbox;
+mod shifted_files;
+mod subgroups;
+mod task_users;
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -33,6 +40,7 @@ use tenon_entrypoint::{DecodeError, ImageLaunch, KILL_SIGNAL, Launch, OOM_SCORE_
 
 use control_groups::ControlGroups;
 pub use enter::enter;
+use shifted_files::ExposedDirectories;
 
 use crate::sys::{self, Exit, PollEntry, Signals};
 
@@ -70,23 +78,27 @@ fn try_launch(sandbox: Option<&OsStr>) -> Result<u8, String> {
     let mut exit_code = launch.outlives.as_deref().map(create_exit_code_file).transpose()?;
     let _image_locks = launch.image.as_ref().map(lock_image).transpose()?;
     let control_groups = launch.image.as_ref().map(ControlGroups::create).transpose()?;
-    if let Some(sandbox) = sandbox {
-        namespaces::join_sandbox(&sandbox.to_string_lossy())
-            .map_err(|e| format!("cannot join the namespaces of the task: {e}"))?;
-    }
+    let joined = sandbox.map_or(Ok(0), |id| namespaces::join_sandbox(&id.to_string_lossy()));
+    let joined = joined.map_err(|e| format!("cannot join the namespaces of the task: {e}"))?;
+    let exposed = ExposedDirectories::open(&launch);
     if launch.user_namespace {
         namespaces::enter_user(0, 0)?;
     }
     namespaces::create(libc::CLONE_NEWPID)?;
     let Some(child) = fork()? else {
         // Only the outer process must notice that the agent closes its end.
-        drop(input);
-        let why = become_container(&launch, control_groups.as_ref());
+        drop((input, exposed));
+        let why = become_container(&launch, control_groups.as_ref(), joined);
         // The outer process removes the control groups.
         std::mem::forget(control_groups);
         return Err(why);
     };
     let code = supervise(child, exit_code.is_none().then_some(&input), &signals);
+    if let Err(error) = exposed.remove_privileges() {
+        // The agent may have ended, and `eprintln` would then panic.
+        let _ = writeln!(io::stderr(), "cannot remove the setuid bits of new files: {error}");
+    }
+    launch.image.iter().for_each(subgroups::remove);
     drop(control_groups);
     launch.image.iter().for_each(image_root::remove_work_directory);
     if let Some(file) = &mut exit_code {
@@ -146,21 +158,29 @@ fn read_request<T>(
 }
 
 /// Isolates the current process by switching to the container's namespaces, root file system and
-/// user.
-fn isolate(launch: &Launch, control_groups: Option<&ControlGroups<'_>>) -> Result<(), String> {
+/// user. `joined` has the `CLONE_*` flags of the namespaces that it shares with its sandbox.
+fn isolate(
+    launch: &Launch,
+    control_groups: Option<&ControlGroups<'_>>,
+    joined: libc::c_int,
+) -> Result<(), String> {
     identity::end_with_parent()?;
     control_groups.map_or(Ok(()), ControlGroups::join)?;
     // This is optional, because /proc is read-only in some containers.
     let _ = std::fs::write("/proc/self/oom_score_adj", OOM_SCORE_ADJUSTMENT.to_string());
-    namespaces::create(libc::CLONE_NEWNS | libc::CLONE_NEWIPC | libc::CLONE_NEWUTS)?;
+    namespaces::create(libc::CLONE_NEWNS | libc::CLONE_NEWUTS | (libc::CLONE_NEWIPC & !joined))?;
     namespaces::set_host_name(&launch.hostname)?;
     if let Some(image) = &launch.image {
         close_inherited_files();
         if image.no_network {
             namespaces::create_network()?;
         }
+        subgroups::create_and_join(image)
+            .map_err(|e| format!("cannot create a control group: {e}"))?;
         namespaces::create(libc::CLONE_NEWCGROUP)?;
-        image_root::make(launch, image)?;
+        let task_users = task_users::open(image)?;
+        image_root::make(launch, image, task_users.as_ref())?;
+        task_users.as_ref().map_or(Ok(()), task_users::enter)?;
         let ids = (launch.uid.unwrap_or(0), launch.gid.unwrap_or(0));
         if image.maps_user && ids != (0, 0) {
             namespaces::enter_user(ids.0, ids.1)?;
@@ -184,8 +204,12 @@ fn close_inherited_files() {
 
 /// Turns the current process into the container's init process. Never returns on success. On
 /// failure, returns the error message.
-fn become_container(launch: &Launch, control_groups: Option<&ControlGroups<'_>>) -> String {
-    if let Err(why) = isolate(launch, control_groups) {
+fn become_container(
+    launch: &Launch,
+    control_groups: Option<&ControlGroups<'_>>,
+    joined: libc::c_int,
+) -> String {
+    if let Err(why) = isolate(launch, control_groups, joined) {
         return why;
     }
     let Some((program, arguments)) = launch.argv.split_first() else {

@@ -281,9 +281,19 @@ pub fn set_attributes(
     flags: libc::c_int,
     attributes: u64,
 ) -> io::Result<()> {
-    let target = text(path)?;
     let attributes =
         libc::mount_attr { attr_set: attributes, attr_clr: 0, propagation: 0, userns_fd: 0 };
+    change_mount(directory, path, flags, &attributes)
+}
+
+/// Makes the system call `mount_setattr`.
+pub fn change_mount(
+    directory: libc::c_int,
+    path: &str,
+    flags: libc::c_int,
+    attributes: &libc::mount_attr,
+) -> io::Result<()> {
+    let target = text(path)?;
     // SAFETY: `target` ends with a null byte, and the size is that of `attributes`.
     check(unsafe {
         libc::syscall(
@@ -291,7 +301,7 @@ pub fn set_attributes(
             directory,
             target.as_ptr(),
             flags,
-            &raw const attributes,
+            std::ptr::from_ref(attributes),
             size_of::<libc::mount_attr>(),
         )
     })

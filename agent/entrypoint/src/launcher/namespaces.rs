@@ -19,7 +19,8 @@ const NAMESPACES: [(&str, libc::c_int); 7] = [
     ("cgroup", libc::CLONE_NEWCGROUP),
 ];
 
-fn unshare(flags: libc::c_int) -> io::Result<()> {
+/// Moves this process to new namespaces, and returns the error of the kernel unchanged.
+pub fn unshare(flags: libc::c_int) -> io::Result<()> {
     // SAFETY: unshare does not access memory, and there is only one thread.
     if unsafe { libc::unshare(flags) } < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
@@ -116,19 +117,37 @@ pub fn create(kinds: libc::c_int) -> Result<(), String> {
 /// Moves this process to a new network namespace that only has a loopback interface.
 pub fn create_network() -> Result<(), String> {
     create(libc::CLONE_NEWNET)?;
+    prepare_network()
+}
+
+/// Enables the loopback interface of a new network namespace, and applies the usual settings.
+pub fn prepare_network() -> Result<(), String> {
     enable_loopback().map_err(|e| format!("cannot enable the loopback interface: {e}"))?;
     // As in Docker, every user can listen on low ports and use `ping`. The settings are optional,
     // because /proc/sys is read-only in some containers.
     let set = |name: &str, value: &str| fs::write(format!("/proc/sys/net/ipv4/{name}"), value);
     let _ = set("ip_unprivileged_port_start", "0");
-    // The kernel only accepts groups that exist in the user namespace.
-    let _ = ["0 2147483647", "0 0"].iter().find(|range| set("ping_group_range", range).is_ok());
+    let groups = fs::read_to_string("/proc/self/gid_map").unwrap_or_default();
+    let _ = widest_group_range(&groups).map(|range| set("ping_group_range", &range));
     Ok(())
 }
 
+/// Returns the first and the last ID of the widest range of groups that the kernel accepts in a user
+/// namespace. Both must exist, and must also be in ascending order outside of the namespace.
+fn widest_group_range(gid_map: &str) -> Option<String> {
+    let parse = |line: &str| {
+        let mut numbers = line.split_whitespace().map(|number| number.parse::<u32>().ok());
+        Some((numbers.next()??, numbers.next()??, numbers.next()??))
+    };
+    let ranges = || gid_map.lines().filter_map(parse);
+    let (last_start, last_outside, count) = ranges().max()?;
+    let (first, ..) = ranges().filter(|(_, outside, _)| *outside <= last_outside).min()?;
+    Some(format!("{first} {}", (last_start + (count - 1)).min(i32::MAX.cast_unsigned())))
+}
+
 /// Joins the namespaces shared by a task's containers. `sandbox` identifies the process that holds
-/// them, in the form `PID:START_TIME`.
-pub fn join_sandbox(sandbox: &str) -> io::Result<()> {
+/// them, in the form `PID:START_TIME`. Returns the `CLONE_*` flags of these namespaces.
+pub fn join_sandbox(sandbox: &str) -> io::Result<libc::c_int> {
     let (pid, started) = sandbox.split_once(':').ok_or(io::ErrorKind::InvalidInput)?;
     join(pid, || has_start_time(pid, started))
 }
@@ -141,11 +160,19 @@ pub fn join_container(launcher: &str) -> io::Result<()> {
     let read_child = || fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"));
     let child = read_child()?;
     join(child.trim(), || has_start_time(pid, started) && read_child().is_ok_and(|it| it == child))
+        .map(drop)
+}
+
+/// Moves the current thread to an open namespace. `kind` is its `CLONE_*` flag.
+pub fn join_file(namespace: &fs::File, kind: libc::c_int) -> io::Result<()> {
+    // SAFETY: setns does not access memory.
+    check(unsafe { libc::setns(namespace.as_raw_fd(), kind) }.into())
 }
 
 /// Moves this process to all namespaces of another process. Process IDs can be reused, so
-/// `is_same_process` must confirm that the ID still belongs to the expected process.
-fn join(pid: &str, is_same_process: impl Fn() -> bool) -> io::Result<()> {
+/// `is_same_process` must confirm that the ID still belongs to the expected process. Returns the
+/// `CLONE_*` flags of the namespaces that have changed.
+fn join(pid: &str, is_same_process: impl Fn() -> bool) -> io::Result<libc::c_int> {
     let number: i32 = pid.parse().map_err(|_| io::ErrorKind::NotFound)?;
     // SAFETY: pidfd_open does not access memory, and the new descriptor has no other owner.
     let process = unsafe {
@@ -165,10 +192,10 @@ fn join(pid: &str, is_same_process: impl Fn() -> bool) -> io::Result<()> {
         return Err(io::ErrorKind::NotFound.into());
     }
     if kinds == 0 {
-        return Ok(());
+        return Ok(0);
     }
     // SAFETY: setns does not access memory, and there is only one thread.
-    check(unsafe { libc::setns(process.as_raw_fd(), kinds) }.into())
+    check(unsafe { libc::setns(process.as_raw_fd(), kinds) }.into()).map(|()| kinds)
 }
 
 /// Returns whether the process `pid` exists and has the given start time.
@@ -196,6 +223,18 @@ pub fn set_host_name(name: &str) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn as_many_groups_as_possible_may_use_ping() {
+        for (map, range) in [
+            ("0 0 4294967295", "0 2147483647"),
+            ("0 1000 1", "0 0"),
+            ("0 1000 1\n1 100000 65536", "0 65536"),
+            ("0 900000 1\n1 100000 65536", "1 65536"),
+        ] {
+            assert_eq!(widest_group_range(map).as_deref(), Some(range));
+        }
+    }
 
     #[test]
     fn missing_capabilities_are_detected() {

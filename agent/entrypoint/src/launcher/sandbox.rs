@@ -4,15 +4,19 @@
 //!
 //! The outer process is a member of these namespaces, and launchers join them through its process
 //! ID. The inner process starts the program that connects the network. It is process 1 of a PID
-//! namespace, so the kernel kills that program when the sandbox ends.
+//! namespace, so the kernel kills that program when the sandbox ends. It also forwards the allowed
+//! ports of the machine.
 
 use std::io::{self, Read as _, Write as _};
 use std::process::{Command, Stdio};
 
-use tenon_entrypoint::Sandbox;
+use tenon_entrypoint::{Sandbox, TaskUsers};
 
 use super::mounts::{describe_failure, mount};
-use super::{fork, identity, interfaces, namespaces, read_request, start_session, supervise};
+use super::task_users::{self, OwnedNamespaces};
+use super::{
+    fork, host_ports, identity, interfaces, namespaces, read_request, start_session, supervise,
+};
 use crate::sys::{self, Signals};
 
 /// Creates the sandbox (the namespaces shared by a task's containers) from the request on standard
@@ -24,16 +28,23 @@ pub fn run() -> Result<u8, String> {
     if sandbox.user_namespace {
         namespaces::enter_user(0, 0)?;
     }
+    let has_network = !sandbox.network_command.is_empty();
+    let owned = match sandbox.task_users {
+        TaskUsers::OfAgent => None,
+        users => Some(task_users::create(users, has_network && sandbox.task_owns_network)?),
+    };
     let namespace_path = format!("/proc/{}/ns/net", std::process::id());
     let (mut created, mut announce) = io::pipe().map_err(|e| format!("pipe: {e}"))?;
     namespaces::create(libc::CLONE_NEWPID)?;
     let Some(child) = fork()? else {
-        drop((input, announce));
+        drop((input, announce, owned));
         identity::end_with_parent()?;
         if created.read_exact(&mut [0]).is_err() {
             // The outer process has failed, and reports the reason.
             return Ok(0);
         }
+        host_ports::forward(&sandbox.host_ports, &namespace_path)
+            .map_err(|e| format!("cannot forward the ports of the machine: {e}"))?;
         // If the agent has ended in the meantime, nobody needs these lines.
         let _ = writeln!(io::stdout(), "created");
         let failure = connect_network(&sandbox.network_command, &namespace_path).err();
@@ -42,9 +53,7 @@ pub fn run() -> Result<u8, String> {
             sys::wait(&mut [], None);
         }
     };
-    if !sandbox.network_command.is_empty() {
-        namespaces::create_network()?;
-    }
+    enter_namespaces(owned.as_ref(), has_network)?;
     if let Some(tap) = &sandbox.tap {
         interfaces::create_tap(tap).map_err(|e| format!("cannot create a tap interface: {e}"))?;
     }
@@ -54,6 +63,24 @@ pub fn run() -> Result<u8, String> {
     identity::drop_all_capabilities()?;
     announce.write_all(&[0]).map_err(|e| format!("cannot start the sandbox: {e}"))?;
     Ok(supervise(child, (!sandbox.outlives).then_some(&input), &signals))
+}
+
+/// Moves this process to the IPC namespace of the task, and to its network if it has one.
+fn enter_namespaces(owned: Option<&OwnedNamespaces>, has_network: bool) -> Result<(), String> {
+    let join = |namespace, kind| {
+        namespaces::join_file(namespace, kind).map_err(describe_failure("enter a new namespace"))
+    };
+    match owned {
+        Some(owned) => join(&owned.ipc, libc::CLONE_NEWIPC)?,
+        None => namespaces::create(libc::CLONE_NEWIPC)?,
+    }
+    match owned.and_then(|owned| owned.network.as_ref()) {
+        Some(network) => {
+            join(network, libc::CLONE_NEWNET).and_then(|()| namespaces::prepare_network())
+        }
+        None if has_network => namespaces::create_network(),
+        None => Ok(()),
+    }
 }
 
 /// Mounts a tmpfs on each of the directories. Only the containers of the task see these mounts.

@@ -25,6 +25,7 @@ use super::{HostBackend, launch_request, launcher_files};
 use crate::backend::Backend as _;
 use crate::failure::Failure;
 use crate::pod::{self, DefaultEnv, PodPlan, SPEC_FILE, VisibleFiles};
+use crate::policy::HOST_NAME;
 use crate::probe::SidecarAccess;
 use crate::proxies::proxy_variables;
 use crate::record::ContainerDetails;
@@ -46,6 +47,8 @@ pub struct HostContainers<'a> {
     sandbox: OnceCell<Sandbox>,
     /// For a debug shell: the sandbox of the step being debugged, if it still exists.
     pub(super) step_sandbox: Option<Sandbox>,
+    /// For a debug shell: the directory that `step_sandbox` provides as `/dev/shm`.
+    pub(super) step_shared_memory: Option<String>,
     containers: Vec<HostContainer>,
     /// The exit events of containers that had already exited when the restarted agent found them.
     /// These events are reported first.
@@ -127,6 +130,7 @@ impl<'a> HostContainers<'a> {
             image_locks: ImageLocks::default(),
             sandbox: OnceCell::new(),
             step_sandbox: None,
+            step_shared_memory: None,
             containers: Vec::new(),
             recovered_events: Mutex::default(),
             exits: Mutex::default(),
@@ -243,7 +247,12 @@ impl Containers for HostContainers<'_> {
 
     fn default_env(&self) -> DefaultEnv {
         // Images get the same proxy settings as in Docker.
-        self.backend.runtime.as_ref().map(|_| proxy_variables("default")).unwrap_or_default()
+        let mut env =
+            self.backend.runtime.as_ref().map(|_| proxy_variables("default")).unwrap_or_default();
+        if !self.attempt.options.policy.host_ports.is_empty() {
+            exclude_from_proxy(&mut env, HOST_NAME);
+        }
+        env
     }
 
     async fn prepare(&mut self, plan: &PodPlan) -> Result<LaunchPlan, Failure> {
@@ -391,6 +400,19 @@ impl Containers for HostContainers<'_> {
             launcher_files::kill_all(self.attempt.dir.root()).await;
         }
         String::new()
+    }
+}
+
+/// Adds a host to the variables that list the hosts for which no proxy is used, if there is a proxy.
+fn exclude_from_proxy(env: &mut DefaultEnv, host: &str) {
+    if env.variables.is_empty() {
+        return;
+    }
+    for name in ["NO_PROXY", "no_proxy"] {
+        match env.variables.iter_mut().find(|(known, _)| known == name) {
+            Some((_, hosts)) => *hosts = format!("{hosts},{host}"),
+            None => env.variables.push((name.to_owned(), host.to_owned())),
+        }
     }
 }
 

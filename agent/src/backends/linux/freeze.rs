@@ -63,10 +63,7 @@ fn signal_all(spaces: &[PathBuf], signal: Signal, which: impl Fn(&ProcessState) 
             let Some(pid) = name.to_str().and_then(|name| name.parse::<u32>().ok()) else {
                 continue;
             };
-            let is_inside = || {
-                let space = fs::read_link(format!("/proc/{pid}/ns/pid"));
-                space.is_ok_and(|space| spaces.contains(&space))
-            };
+            let is_inside = || is_in_namespaces(pid, spaces);
             if is_inside()
                 && ProcessState::of(pid).is_some_and(|state| which(&state))
                 && let Some(process) = Process::open_if(pid, is_inside)
@@ -80,6 +77,23 @@ fn signal_all(spaces: &[PathBuf], signal: Signal, which: impl Fn(&ProcessState) 
             return count;
         }
     }
+}
+
+/// Returns whether a process is in one of the PID namespaces, or in a namespace that a builder or a
+/// container engine has created in them.
+fn is_in_namespaces(pid: u32, spaces: &[PathBuf]) -> bool {
+    std::iter::successors(Some(pid), |&pid| parent_if_nested(pid)).any(|pid| {
+        fs::read_link(format!("/proc/{pid}/ns/pid")).is_ok_and(|space| spaces.contains(&space))
+    })
+}
+
+/// Returns the parent of a process whose PID namespace is at least two levels below the agent's.
+fn parent_if_nested(pid: u32) -> Option<u32> {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    let field = |name| status.lines().find_map(|line| line.strip_prefix(name));
+    // The process has one ID in each namespace from the agent's downwards.
+    field("NSpid:")?.split_whitespace().nth(2)?;
+    field("PPid:")?.trim().parse().ok()
 }
 
 /// The state of a process, as read from `/proc/<pid>/status`.
@@ -128,6 +142,30 @@ mod tests {
     use rustix::process::{Pid, WaitOptions, set_parent_process_death_signal, waitpid};
 
     use super::*;
+
+    #[test]
+    fn processes_in_nested_namespaces_belong_to_the_container() {
+        let nest = ["--pid", "--kill-child", "unshare", "--pid", "--kill-child", "sleep", "600"];
+        let mut launcher = std::process::Command::new("unshare").args(nest).spawn().unwrap();
+        let child_of = |pid: u32| {
+            let began = std::time::Instant::now();
+            loop {
+                let children = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"));
+                if let Ok(child) = children.unwrap().trim().parse::<u32>() {
+                    return child;
+                }
+                assert!(began.elapsed().as_secs() < 20, "process {pid} has no child");
+                std::thread::yield_now();
+            }
+        };
+        let first = child_of(launcher.id());
+        let processes = [launcher.id(), first, child_of(first)];
+        let spaces = [fs::read_link(format!("/proc/{first}/ns/pid")).unwrap()];
+        let are_inside = processes.map(|pid| is_in_namespaces(pid, &spaces));
+        launcher.kill().unwrap();
+        launcher.wait().unwrap();
+        assert_eq!(are_inside, [false, true, true]);
+    }
 
     #[test]
     #[expect(unsafe_code, reason = "rustix has no `fork` or `clone`")]

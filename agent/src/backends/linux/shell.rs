@@ -5,12 +5,13 @@ use std::os::fd::{AsRawFd as _, OwnedFd, RawFd};
 use std::process::Stdio;
 
 use futures_util::stream::{self, StreamExt as _};
+use tenon_confined::ConfinedDir;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::unix::pipe;
 use tokio::process::Command;
 
 use super::attempt::HostContainers;
-use super::runtime::sandbox::Sandbox;
+use super::runtime::sandbox::{Sandbox, shared_memory_dir};
 use super::runtime::task::find_changes;
 use crate::failure::Failure;
 use crate::pod::{ENTRYPOINT, PodDir, PodPlan, SPEC_DIR, SPEC_FILE};
@@ -37,6 +38,11 @@ impl InteractiveContainers for HostContainers<'_> {
         self.backend.runtime.as_ref()?;
         let dir = PodDir::of(&self.attempt.options.data_dir, key).ok()?;
         self.step_sandbox = Sandbox::find(dir.root());
+        // The sandboxes of earlier releases have no shared memory.
+        let shared_memory = shared_memory_dir(&dir);
+        if self.step_sandbox.is_some() && ConfinedDir::open(&shared_memory).is_ok() {
+            self.step_shared_memory = shared_memory.to_str().map(str::to_owned);
+        }
         find_changes(&dir, container)
     }
 
@@ -58,6 +64,9 @@ impl InteractiveContainers for HostContainers<'_> {
             None => (self.host_requests(plan)?, None, None),
         };
         let Some(mut order) = requests.pop() else { return Err(Failure::Stopped) };
+        if let (Some(image), Some(path)) = (&mut order.image, &self.step_shared_memory) {
+            image.shared_memory = Some(path.clone());
+        }
         let (spec, typed) = (format!("{SPEC_DIR}/{SPEC_FILE}"), INPUT_DESCRIPTOR.to_string());
         order.argv = [ENTRYPOINT, "shell", &spec, &typed].map(str::to_owned).to_vec();
         order.argv.extend(terminal.map(|size| size.to_string()));

@@ -9,6 +9,7 @@ mod control_groups;
 mod images;
 #[allow(clippy::disallowed_methods, reason = "steps cannot replace the files for names")]
 mod network;
+mod other_hierarchies;
 mod request;
 pub(super) mod sandbox;
 mod seccomp;
@@ -24,6 +25,7 @@ use std::sync::atomic::AtomicBool;
 
 use control_groups::Hierarchies;
 use network::Connector;
+use tenon_entrypoint::TaskUsers;
 use tenon_images::{ImageStore, Ownership, StoreOptions, SubordinateIds, UserNamespace};
 
 use crate::backend::{BackendOptions, Sink};
@@ -88,6 +90,23 @@ impl Runtime {
     /// Returns whether steps can create files that belong to other users than the agent's.
     pub fn has_other_users(&self) -> bool {
         self.ownership != Ownership::SingleId
+    }
+
+    /// Returns the kind of user namespace for a task, depending on whether it needs its own.
+    #[expect(clippy::disallowed_methods, reason = "a file of the kernel")]
+    fn task_users(&self, has_own_users: bool) -> TaskUsers {
+        // Root in a container with a user namespace has only a part of the machine's IDs.
+        let has_few_ids = || {
+            let map = std::fs::read_to_string("/proc/self/uid_map").unwrap_or_default();
+            map.split_whitespace().nth(2).is_some_and(|count| count.parse() != Ok(u32::MAX))
+        };
+        if !has_own_users {
+            TaskUsers::OfAgent
+        } else if self.ownership != Ownership::Root || has_few_ids() {
+            TaskUsers::Nested
+        } else {
+            TaskUsers::Shifted
+        }
     }
 
     /// Returns a command that runs the entrypoint program as the root user of the containers.

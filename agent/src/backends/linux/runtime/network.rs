@@ -8,13 +8,14 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use tenon_entrypoint::TapInterface;
+use tenon_entrypoint::{Sandbox, TapInterface};
 use tenon_tekton::pod::Dns;
 
 use super::Limitation;
 use crate::directories::user;
 use crate::native::programs::in_path;
 use crate::pod::PodPlan;
+use crate::policy::HOST_NAME;
 
 /// The IPv4 address assigned to every task that uses `pasta` for networking.
 const TASK_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 0, 2, 100);
@@ -28,6 +29,9 @@ const INTERFACE: &str = "eth0";
 const TUN_DEVICE: &str = "/dev/net/tun";
 /// The files in `/etc` that are generated for each task, overriding the versions in its images.
 pub const FILE_NAMES: [&str; 3] = ["hostname", "hosts", "resolv.conf"];
+/// The first lines of `/etc/hosts`, which are the same in Docker.
+const STANDARD_HOSTS: &str = "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n\
+    fe00::0\tip6-localnet\nff00::0\tip6-mcastprefix\nff02::1\tip6-allnodes\nff02::2\tip6-allrouters\n";
 /// The number of bytes at the end of a container's output to scan for a "port already in use"
 /// error.
 const SEARCHED_OUTPUT_BYTES: u64 = 16 << 10;
@@ -73,23 +77,37 @@ fn can_use_veth() -> bool {
         && ["sh", "ip", "iptables", "nsenter"].into_iter().all(|name| in_path(name).is_some())
         // firewalld rejects the packets of interfaces that it does not know.
         && !Path::new("/run/firewalld").exists()
-        && !needs_dns_forwarding()
+        && direct_servers(&read_resolv_conf(true)).next().is_some()
 }
 
-/// Returns whether tasks can only reach a DNS server through [`DNS_ADDRESS`].
-fn needs_dns_forwarding() -> bool {
-    let resolv_conf = NameSettings::default().resolv_conf(&read_resolv_conf(true), true);
-    resolv_conf.lines().any(|line| line.strip_prefix("nameserver ") == Some(DNS_ADDRESS))
-}
-
-/// Returns the host's `resolv.conf`. If the task has its own network, systemd's local stub resolver
-/// is replaced by its upstream servers.
-fn read_resolv_conf(has_own_network: bool) -> String {
+/// Returns the machine's `resolv.conf`. For veth interfaces, which cannot reach systemd's local stub
+/// resolver, it returns the file with the upstream servers instead.
+fn read_resolv_conf(for_veth: bool) -> String {
     let own = fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
-    match has_own_network && own.contains("nameserver 127.0.0.53") {
-        true => fs::read_to_string("/run/systemd/resolve/resolv.conf").unwrap_or(own),
-        false => own,
+    if for_veth && setting(&own, "nameserver").any(|server| server == "127.0.0.53") {
+        return fs::read_to_string("/run/systemd/resolve/resolv.conf").unwrap_or(own);
     }
+    own
+}
+
+/// Returns the values of all lines in a `resolv.conf` that start with a keyword.
+fn setting<'a>(resolv_conf: &'a str, keyword: &'a str) -> impl Iterator<Item = &'a str> {
+    let lines = resolv_conf.lines().map(str::split_whitespace);
+    lines.filter_map(move |mut words| (words.next()? == keyword).then_some(words)).flatten()
+}
+
+/// Returns the DNS servers that a task with its own network reaches without help. Tasks have no
+/// IPv6, and their own loopback interface.
+fn direct_servers(resolv_conf: &str) -> impl Iterator<Item = &str> {
+    let is_reachable = |address: Ipv4Addr| !address.is_loopback();
+    setting(resolv_conf, "nameserver").filter(move |server| server.parse().is_ok_and(is_reachable))
+}
+
+/// Returns whether tasks must send their DNS queries to [`DNS_ADDRESS`]. A local resolver cannot be
+/// replaced by other servers, because it may be the only one that knows the names of a VPN.
+fn needs_dns_forwarding(resolv_conf: &str) -> bool {
+    let first = setting(resolv_conf, "nameserver").find_map(|server| server.parse().ok());
+    first.is_none_or(|address: Ipv4Addr| address.is_loopback())
 }
 
 /// Returns the path of the program `pasta`, or the reason why the current user cannot use it.
@@ -127,8 +145,11 @@ pub fn shared_network(reason: &str, remedy: &str) -> Limitation {
 fn pasta_command(pasta: &Path) -> Vec<String> {
     // With this option, older versions of pasta change the sender of every response of the
     // machine's DNS server to `DNS_ADDRESS`. A step that asks the server directly drops them.
-    let dns_forwarding =
-        if needs_dns_forwarding() { format!("--dns-forward {DNS_ADDRESS}") } else { String::new() };
+    let dns_forwarding = if needs_dns_forwarding(&read_resolv_conf(false)) {
+        format!("--dns-forward {DNS_ADDRESS}")
+    } else {
+        String::new()
+    };
     let arguments = format!(
         "--ipv4-only --quiet --runas 0 --no-netns-quit --no-map-gw --ns-ifname {INTERFACE} \
          --tcp-ports none --udp-ports none --tcp-ns none --udp-ns none --address {TASK_ADDRESS} \
@@ -144,23 +165,27 @@ pub struct NameSettings {
     hostname: String,
     host_aliases: Vec<(String, Vec<String>)>,
     dns: Dns,
+    /// Whether the machine's owner allows ports of its loopback interface.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_host_ports: bool,
 }
 
 impl NameSettings {
     /// Copies the settings from the plan of a Pod.
-    pub fn from_plan(plan: &PodPlan) -> NameSettings {
+    pub fn from_plan(plan: &PodPlan, has_host_ports: bool) -> NameSettings {
         let (hostname, host_aliases) = (plan.hostname.clone(), plan.host_aliases.clone());
-        NameSettings { hostname, host_aliases, dns: plan.dns.clone() }
+        NameSettings { hostname, host_aliases, dns: plan.dns.clone(), has_host_ports }
     }
 
     /// Writes the files [`FILE_NAMES`] to a directory. Existing files are kept, because running
     /// containers may have changed them.
     pub fn write_files(&self, directory: &Path, has_own_network: bool) -> io::Result<()> {
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
+        let uses_veth = has_own_network && find_pasta().is_err();
         let contents = [
             format!("{}\n", self.hostname),
-            self.hosts((!has_own_network).then(|| read("/etc/hosts")).as_deref()),
-            self.resolv_conf(&read_resolv_conf(has_own_network), has_own_network),
+            self.hosts((!has_own_network).then(|| read("/etc/hosts")).as_deref(), uses_veth),
+            self.resolv_conf(&read_resolv_conf(uses_veth), has_own_network, uses_veth),
         ];
         for (name, content) in FILE_NAMES.iter().zip(contents) {
             let path = directory.join(name);
@@ -174,34 +199,35 @@ impl NameSettings {
 
     /// Returns the content of `/etc/hosts`. `of_machine` is the content of the host's file, and is
     /// set if the task uses the host's network.
-    fn hosts(&self, of_machine: Option<&str>) -> String {
-        let mut hosts =
-            "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n".to_owned();
+    fn hosts(&self, of_machine: Option<&str>, uses_veth: bool) -> String {
+        let mut hosts = STANDARD_HOSTS.to_owned();
         for (address, names) in &self.host_aliases {
             hosts += &format!("{address}\t{}\n", names.join("\t"));
         }
-        hosts + &format!("127.0.1.1\t{}\n", self.hostname) + of_machine.unwrap_or_default()
+        if self.has_host_ports {
+            let address = of_machine.map_or(Sandbox::HOST_ADDRESS, |_| Ipv4Addr::LOCALHOST);
+            hosts += &format!("{address}\t{HOST_NAME}\n");
+        }
+        // Servers announce this address to their clients. Only that of pasta is known in advance.
+        let uses_pasta = of_machine.is_none() && !uses_veth;
+        let own = if uses_pasta { TASK_ADDRESS } else { Ipv4Addr::new(127, 0, 1, 1) };
+        hosts + &format!("{own}\t{}\n", self.hostname) + of_machine.unwrap_or_default()
     }
 
     /// Returns the content of `/etc/resolv.conf`. Each setting of the Pod replaces the same setting
     /// in the machine's file.
-    fn resolv_conf(&self, of_machine: &str, has_own_network: bool) -> String {
+    fn resolv_conf(&self, of_machine: &str, has_own_network: bool, uses_veth: bool) -> String {
         let values = |keyword: &str, of_pod: &[String]| -> Vec<String> {
             if !of_pod.is_empty() {
                 return of_pod.to_vec();
             }
-            let lines = of_machine.lines().map(str::split_whitespace);
-            let lines = lines.filter_map(|mut words| (words.next()? == keyword).then_some(words));
-            lines.flatten().map(str::to_owned).collect()
+            setting(of_machine, keyword).map(str::to_owned).collect()
         };
         let mut servers = values("nameserver", &self.dns.nameservers);
         if has_own_network && self.dns.nameservers.is_empty() {
-            // Tasks have no IPv6, and reach a resolver on the machine's loopback interface only
-            // through pasta.
-            servers.retain(|server| server.parse().is_ok_and(|it: Ipv4Addr| !it.is_loopback()));
-            if servers.is_empty() {
-                servers.push(DNS_ADDRESS.to_owned());
-            }
+            let forwarder = (!uses_veth && needs_dns_forwarding(of_machine)).then_some(DNS_ADDRESS);
+            let reachable = forwarder.into_iter().chain(direct_servers(of_machine));
+            servers = reachable.map(str::to_owned).collect();
         }
         let mut text: String = servers.iter().map(|it| format!("nameserver {it}\n")).collect();
         for (keyword, of_pod) in [("search", &self.dns.searches), ("options", &self.dns.options)] {
@@ -238,9 +264,26 @@ mod tests {
         let machine = "# comment\nnameserver 127.0.0.53\nsearch a.test b.test\noptions edns0\n";
         let mut settings = NameSettings::default();
         let rest = "search a.test b.test\noptions edns0\n";
-        assert_eq!(settings.resolv_conf(machine, true), format!("nameserver 10.0.2.3\n{rest}"));
-        assert_eq!(settings.resolv_conf(machine, false), format!("nameserver 127.0.0.53\n{rest}"));
+        assert_eq!(
+            settings.resolv_conf(machine, true, false),
+            format!("nameserver 10.0.2.3\n{rest}")
+        );
+        assert_eq!(
+            settings.resolv_conf(machine, false, false),
+            format!("nameserver 127.0.0.53\n{rest}")
+        );
         settings.dns.nameservers = vec!["192.0.2.9".to_owned()];
-        assert_eq!(settings.resolv_conf(machine, true), format!("nameserver 192.0.2.9\n{rest}"));
+        assert_eq!(
+            settings.resolv_conf(machine, true, false),
+            format!("nameserver 192.0.2.9\n{rest}")
+        );
+    }
+
+    #[test]
+    fn a_local_resolver_keeps_its_priority_over_other_servers() {
+        let machine = "nameserver 127.0.0.1\nnameserver 192.0.2.9\n";
+        let for_task = |uses_veth| NameSettings::default().resolv_conf(machine, true, uses_veth);
+        assert_eq!(for_task(false), "nameserver 10.0.2.3\nnameserver 192.0.2.9\n");
+        assert_eq!(for_task(true), "nameserver 192.0.2.9\n");
     }
 }

@@ -1,20 +1,24 @@
 //! Converts the plan of a container and its image to a request for the launcher.
 
 use std::io;
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use tenon_confined::ConfinedDir;
 use tenon_entrypoint::{ImageLaunch, Launch, Mount};
-use tenon_tekton::pod::NATIVE_PROGRAM;
+use tenon_images::Ownership;
+use tenon_tekton::pod::{HostPermission, NATIVE_PROGRAM};
 
 use super::images::{ContainerImage, NATIVE_PASSWD};
+use super::sandbox::shared_memory_dir;
 use super::users::User;
-use super::{Runtime, network, seccomp};
+use super::{Runtime, network, other_hierarchies, seccomp};
 use crate::backends::linux::launch_request::{
     DEFAULT_PATH, bind, mount_of, own_program, path_to_text, tmpfs,
 };
 use crate::directories::make_dir;
 use crate::pod::{ContainerPlan, ENTRYPOINT, PodDir, SPEC_DIR, SPEC_FILE};
+use crate::policy::{Policy, Rights};
 use crate::running_attempt::Attempt;
 
 /// The magic numbers of file systems that cannot be the upper layer of an overlay: overlayfs, NFS,
@@ -52,7 +56,7 @@ impl Runtime {
             changes: can_store_changes(dir.root()).then_some(changes),
             volumes: image.config.volumes.clone(),
             read_only: rights.read_only_root,
-            privileged: rights.privileged,
+            privileged: rights.controls_machine(),
             masks_kernel_files: !rights.privileged && !rights.proc_unmasked,
             no_network: plan.spec.no_network,
             maps_user: !user.exists_in(&self.ownership),
@@ -61,8 +65,18 @@ impl Runtime {
                 .control_groups
                 .groups(&plan.resources, attempt.options.policy.pids_limit),
             oom_file: path_to_text(&dir.private().join(format!("oom-{}", plan.container)))?,
+            task_users: self.task_users(rights.has_own_users),
+            may_nest: rights.may_nest || rights.has_own_users && seccomp::allows_mounts(rights),
+            // A shell also mounts the private files of the attempt that it examines.
+            private_dir: path_to_text(dir.private().parent().unwrap_or(dir.private()))?,
+            shared_memory: Some(path_to_text(&shared_memory_dir(dir))?),
+            keeps_groups: matches!(self.ownership, Ownership::Subordinate(_))
+                && mounts_group_socket(plan, &attempt.options.policy),
             ..ImageLaunch::default()
         };
+        if settings.privileged {
+            settings.control_groups.extend(other_hierarchies::groups(&settings.control_groups));
+        }
         if let Some(unpacked) = &image.unpacked {
             settings.layers_dir = path_to_text(&unpacked.layers_dir)?;
             settings.layers.clone_from(&unpacked.layers);
@@ -78,7 +92,7 @@ impl Runtime {
             uid: Some(user.uid),
             gid: Some(user.gid),
             groups: user.groups_in(&self.ownership),
-            capabilities: if rights.privileged { u64::MAX } else { rights.capabilities.bits() },
+            capabilities: capabilities(rights, user),
             no_new_privileges: rights.no_new_privileges,
             argv: vec![ENTRYPOINT.to_owned(), "run".to_owned(), format!("{SPEC_DIR}/{SPEC_FILE}")],
             env: environment(hostname, &user.home, &image.config.env),
@@ -88,11 +102,45 @@ impl Runtime {
     }
 }
 
+/// Returns the bit mask of the capabilities that the processes of a container can have.
+fn capabilities(rights: &Rights, user: &User) -> u64 {
+    const SYS_ADMIN: u64 = 1 << 21;
+    if rights.privileged {
+        return u64::MAX;
+    }
+    // Other users only get capabilities through setuid programs, and `newuidmap` needs this one.
+    let for_nesting = if rights.may_nest && user.uid != 0 { SYS_ADMIN } else { 0 };
+    rights.capabilities.bits() | for_nesting
+}
+
+/// Returns whether a container mounts a container engine's socket that the agent's user can only use
+/// through a supplementary group. Such a group has no ID in the user namespace, so a container can
+/// keep it but cannot be given it.
+#[expect(clippy::disallowed_methods, reason = "only examines paths, and opens nothing")]
+fn mounts_group_socket(plan: &ContainerPlan, policy: &Policy) -> bool {
+    if !policy.grants.contains(&HostPermission::ContainerSocket) {
+        return false;
+    }
+    let groups = rustix::process::getgroups().unwrap_or_default();
+    let needs_group = |path: &Path| {
+        path.metadata().is_ok_and(|found| {
+            found.file_type().is_socket()
+                && groups.iter().any(|group| group.as_raw() == found.gid())
+        })
+    };
+    let engine = policy.socket.as_deref().and_then(|socket| socket.canonicalize().ok());
+    plan.binds.iter().filter(|bind| bind.on_host).any(|bind| {
+        let contained = engine.as_deref().filter(|socket| socket.starts_with(&bind.source));
+        needs_group(contained.unwrap_or(&bind.source))
+    })
+}
+
 /// Returns a container's base environment, excluding variables set by the Task. Later entries
 /// override earlier ones.
 fn environment(hostname: &str, home: &str, of_image: &[String]) -> Vec<(String, String)> {
     let defaults = [("PATH", DEFAULT_PATH), ("HOSTNAME", hostname), ("HOME", home)];
-    let all = defaults.into_iter().chain(of_image.iter().filter_map(|it| it.split_once('=')));
+    let of_image = of_image.iter().filter(|variable| *variable != "HOME=");
+    let all = defaults.into_iter().chain(of_image.filter_map(|variable| variable.split_once('=')));
     all.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 

@@ -1,4 +1,4 @@
-//! The sandbox of an attempt: a process that holds the user namespace, the network namespace and
+//! The sandbox of an attempt: a process that holds the user, network and IPC namespaces and
 //! the memory volumes that the containers of the attempt share.
 
 use std::os::unix::fs::MetadataExt as _;
@@ -8,6 +8,7 @@ use std::{fs, io};
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tenon_images::Ownership;
+use tenon_tekton::pod::HostPermission;
 use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
 use tokio::net::unix::pipe;
 use tokio::process::Command;
@@ -19,13 +20,21 @@ use crate::backends::linux::launch_request::path_to_text;
 use crate::backends::linux::launcher::{Launcher, LauncherResult, RecoveredLauncher};
 use crate::backends::linux::launcher_files::SANDBOX_INDEX;
 use crate::codes;
+use crate::directories::make_dir;
 use crate::failure::Failure;
-use crate::pod::PodPlan;
+use crate::pod::{PodDir, PodPlan};
 use crate::running_attempt::Attempt;
 
 /// The name of a marker file in the agent's directory, which records that `pasta` networking worked
 /// for the previous task. If it exists, containers start without waiting for `pasta`.
 const PASTA_WORKS_FILE: &str = "pasta-works";
+/// The mount options of `/dev/shm`. Docker and Kubernetes use the same size.
+const SHARED_MEMORY_OPTIONS: &str = "mode=1777,size=64m";
+
+/// Returns the directory that all containers of an attempt mount at `/dev/shm`.
+pub fn shared_memory_dir(dir: &PodDir) -> PathBuf {
+    dir.private().join("shm")
+}
 
 /// Everything needed to start an attempt's sandbox (its shared namespaces), even after an agent
 /// restart.
@@ -35,14 +44,24 @@ pub struct SandboxPlan {
     names: NameSettings,
     /// The directories that are replaced by a tmpfs of limited size, each with its mount options.
     memory_volumes: Vec<(String, String)>,
+    /// Whether the containers run in a user namespace of the task.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_own_users: bool,
+    /// Whether the network belongs to that user namespace, so that the task can configure it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    owns_network: bool,
 }
 
 impl SandboxPlan {
-    /// Creates the plan for the sandbox of a Pod. If `keeps_files` is true, memory volumes remain
-    /// normal directories, so that their files still exist when the sandbox has ended.
+    /// Creates the plan for the sandbox of a Pod. If the attempt keeps its files, memory volumes
+    /// remain normal directories, so that their files still exist when the sandbox has ended.
     #[expect(clippy::disallowed_methods, reason = "steps cannot replace the root of a volume")]
-    pub fn new(plan: &PodPlan, ownership: &Ownership, keeps_files: bool) -> io::Result<Self> {
-        let mut memory_volumes = Vec::new();
+    pub fn new(plan: &PodPlan, ownership: &Ownership, attempt: &Attempt<'_>) -> io::Result<Self> {
+        let (keeps_files, policy) = (attempt.options.keep, &attempt.options.policy);
+        let shared_memory = shared_memory_dir(&attempt.dir);
+        make_dir(&shared_memory, 0o1777)?;
+        let mut memory_volumes =
+            vec![(path_to_text(&shared_memory)?, SHARED_MEMORY_OPTIONS.to_owned())];
         for bind in plan.containers().flat_map(|it| &it.binds).filter(|_| !keeps_files) {
             let Some(size) = bind.size_limit else { continue };
             let found = bind.open_source()?.metadata;
@@ -58,8 +77,19 @@ impl SandboxPlan {
         }
         memory_volumes.sort();
         memory_volumes.dedup();
-        let names = NameSettings::from_plan(plan);
-        Ok(SandboxPlan { uses_host_network: plan.host_network, names, memory_volumes })
+        // With control of its network, a task can forge packets. Older versions of pasta deliver
+        // those to the loopback interface of the machine.
+        let owns_network = policy
+            .grants_on_machine(&HostPermission::Capability("NET_ADMIN".into()))
+            || !plan.containers().any(|container| container.rights.may_nest);
+        let has_own_users = plan.containers().any(|container| container.rights.has_own_users);
+        Ok(SandboxPlan {
+            uses_host_network: plan.host_network,
+            names: NameSettings::from_plan(plan, !policy.host_ports.is_empty()),
+            memory_volumes,
+            has_own_users,
+            owns_network: has_own_users && owns_network,
+        })
     }
 }
 
@@ -128,10 +158,11 @@ impl Runtime {
     ) -> Result<Sandbox, Failure> {
         let mut request = tenon_entrypoint::Sandbox {
             user_namespace: self.ownership == Ownership::SingleId,
-            network_command: Vec::new(),
-            tap: None,
             memory_volumes: plan.memory_volumes.clone(),
             outlives,
+            task_users: self.task_users(plan.has_own_users),
+            task_owns_network: plan.owns_network,
+            ..tenon_entrypoint::Sandbox::default()
         };
         let mut limitation = None;
         match &self.connector {
@@ -139,6 +170,7 @@ impl Runtime {
             Ok(connector) => {
                 request.network_command = connector.command();
                 request.tap = connector.tap();
+                request.host_ports.clone_from(&attempt.options.policy.host_ports);
                 match self.try_connected_sandbox(attempt, &request).await? {
                     Ok(sandbox) => return Ok(sandbox),
                     Err(why) => {
@@ -146,6 +178,7 @@ impl Runtime {
                     }
                 }
                 (request.network_command, request.tap) = (Vec::new(), None);
+                request.host_ports.clear();
             }
             Err(missing) => limitation = Some(missing.clone()),
         }

@@ -9,7 +9,9 @@ use seccompiler::{
     SeccompFilter, SeccompRule,
 };
 
-use super::system_calls::{BY_CAPABILITY, COMMON, OF_ARCHITECTURE, RECENT};
+use super::system_calls::{
+    BY_CAPABILITY, COMMON, FOR_NESTING, KEYRINGS, NESTING_CAPABILITIES, OF_ARCHITECTURE, RECENT,
+};
 use crate::policy::Rights;
 
 /// The flags of `clone` that create namespaces.
@@ -35,9 +37,9 @@ const RECENT_NUMBERS: RangeInclusive<i64> = 451..=500;
 type Rules = BTreeMap<i64, Vec<SeccompRule>>;
 
 /// Returns the seccomp filters of a container in the kernel's format. The list is empty if the
-/// container is privileged or unconfined.
+/// container controls the machine or is unconfined.
 pub fn filters(rights: &Rights) -> io::Result<Vec<Vec<u8>>> {
-    if rights.privileged || rights.seccomp_unconfined {
+    if rights.controls_machine() || rights.seccomp_unconfined {
         return Ok(Vec::new());
     }
     build_filters(rights).map_err(|error| {
@@ -45,10 +47,18 @@ pub fn filters(rights: &Rights) -> io::Result<Vec<Vec<u8>>> {
     })
 }
 
+/// Returns whether the filters of a container let it create mounts.
+pub fn allows_mounts(rights: &Rights) -> bool {
+    rights.seccomp_unconfined || rights.capabilities.has("SYS_ADMIN")
+}
+
 fn build_filters(rights: &Rights) -> Result<Vec<Vec<u8>>, BackendError> {
     let mut allowed = allowed_calls(rights)?;
     // A filter cannot inspect the flags of `clone3`. With ENOSYS, programs use `clone` instead.
-    let missing = RECENT_NUMBERS.chain([libc::SYS_clone3]).filter(|it| !allowed.contains_key(it));
+    let missing = RECENT_NUMBERS.chain([libc::SYS_clone3]);
+    // Container runtimes work without keyrings only if the kernel seems to have none.
+    let missing = missing.chain(KEYRINGS.iter().copied().filter(|_| rights.may_nest));
+    let missing = missing.filter(|number| !allowed.contains_key(number));
     let missing: Rules = missing.map(|number| (number, Vec::new())).collect();
     // Each filter has only one error code, so the first filter leaves these calls to the second.
     allowed.extend(missing.clone());
@@ -77,8 +87,13 @@ fn allowed_calls(rights: &Rights) -> Result<Rules, BackendError> {
         (libc::SYS_personality, personalities.collect::<Result<_, _>>()?),
         (libc::SYS_socket, vec![other_families]),
     ]);
-    let granted = BY_CAPABILITY.iter().filter(|(name, _)| rights.capabilities.has(name));
+    let is_granted = |name: &str| {
+        (rights.privileged || rights.capabilities.has(name))
+            && (!rights.may_nest || NESTING_CAPABILITIES.contains(&name))
+    };
+    let granted = BY_CAPABILITY.iter().filter(|(name, _)| is_granted(name));
     let lists = [COMMON, OF_ARCHITECTURE, RECENT].into_iter().chain(granted.map(|it| it.1));
+    let lists = lists.chain(rights.may_nest.then_some(FOR_NESTING));
     rules.extend(lists.flatten().map(|&number| (number, Vec::new())));
     Ok(rules)
 }
@@ -130,6 +145,32 @@ mod tests {
             .map(|family| socket(family, SocketType::from_raw(u32::MAX), None).unwrap_err())
         });
         assert_eq!(filtered.join().unwrap(), [Errno::PERM, Errno::PERM, Errno::INVAL]);
+    }
+
+    #[test]
+    fn nesting_allows_namespaces_but_no_other_parts_of_the_kernel() {
+        let rights = Rights { privileged: true, may_nest: true, ..Rights::default() };
+        let allowed = allowed_calls(&rights).unwrap();
+        for number in [libc::SYS_mount, libc::SYS_clone, libc::SYS_pivot_root] {
+            assert!(allowed[&number].is_empty(), "{number}");
+        }
+        for number in [libc::SYS_bpf, libc::SYS_syslog, libc::SYS_keyctl, libc::SYS_init_module] {
+            assert!(!allowed.contains_key(&number), "{number}");
+        }
+        assert!(!allowed[&libc::SYS_socket].is_empty());
+    }
+
+    #[test]
+    #[cfg(target_arch = "x86_64")]
+    fn calls_that_libc_does_not_name_are_allowed_as_in_docker() {
+        let default = allowed_calls(&Rights::default()).unwrap();
+        let capabilities = Capabilities::AllBut(Default::default());
+        let all = allowed_calls(&Rights { capabilities, ..Rights::default() }).unwrap();
+        // `io_pgetevents`, `uretprobe`, `statmount` and `listmount`.
+        assert!([333, 335, 457, 458].iter().all(|number| default.contains_key(number)));
+        for number in [libc::SYS_iopl, libc::SYS_ioperm, 459, 460, 461] {
+            assert!(!default.contains_key(&number) && all.contains_key(&number), "{number}");
+        }
     }
 
     #[test]

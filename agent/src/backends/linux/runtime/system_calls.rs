@@ -1,9 +1,10 @@
 //! The system calls that containers can use. Docker's default seccomp profile allows the same
 //! calls.
 
-/// Converts names of constants in the crate libc to a list of system call numbers.
+/// Converts names of constants in the crate libc to a list of system call numbers. Numbers for which
+/// it has no name can follow after a semicolon.
 macro_rules! calls {
-    ($($name:ident)*) => { &[$(libc::$name),*] };
+    ($($name:ident)* $(; $($number:literal)*)?) => { &[$(libc::$name,)* $($($number,)*)?] };
 }
 
 /// The system calls that every container can use, on all architectures.
@@ -49,7 +50,8 @@ pub const COMMON: &[i64] = calls! {
     SYS_wait4 SYS_waitid SYS_write SYS_writev
 };
 
-/// The system calls that every container can use, but that only exist on this architecture.
+/// The system calls that every container can use, but that only exist on this architecture. The
+/// numbers are those of `io_pgetevents` and `uretprobe`.
 #[cfg(target_arch = "x86_64")]
 pub const OF_ARCHITECTURE: &[i64] = calls! {
     SYS_access SYS_alarm SYS_arch_prctl SYS_chmod SYS_chown SYS_creat SYS_dup2 SYS_epoll_create
@@ -57,19 +59,33 @@ pub const OF_ARCHITECTURE: &[i64] = calls! {
     SYS_getrlimit SYS_inotify_init SYS_lchown SYS_link SYS_lstat SYS_mkdir SYS_mknod SYS_modify_ldt
     SYS_open SYS_pause SYS_pipe SYS_poll SYS_readlink SYS_rename SYS_renameat SYS_rmdir SYS_select
     SYS_set_thread_area SYS_setrlimit SYS_signalfd SYS_stat SYS_symlink SYS_sync_file_range SYS_time
-    SYS_unlink SYS_utime SYS_utimes SYS_vfork
+    SYS_unlink SYS_utime SYS_utimes SYS_vfork; 333 335
 };
-/// The numbers of `renameat`, `sync_file_range`, `getrlimit` and `setrlimit`, which the crate libc
-/// does not define for all targets.
+/// The numbers of `renameat`, `sync_file_range`, `getrlimit`, `setrlimit` and `io_pgetevents`, which
+/// the crate libc does not define for all targets.
 #[cfg(not(target_arch = "x86_64"))]
-pub const OF_ARCHITECTURE: &[i64] = &[38, 84, 163, 164];
+pub const OF_ARCHITECTURE: &[i64] = &[38, 84, 163, 164, 292];
 
 /// The numbers of recent system calls that every container can use. The numbers are the same on all
 /// architectures: `cachestat`, `fchmodat2`, `map_shadow_stack`, `futex_wake`, `futex_wait`,
-/// `futex_requeue`, `mseal`, and the four `*xattrat` calls.
-pub const RECENT: &[i64] = &[451, 452, 453, 454, 455, 456, 462, 463, 464, 465, 466];
+/// `futex_requeue`, `statmount`, `listmount`, `mseal`, and the four `*xattrat` calls.
+pub const RECENT: &[i64] = &[451, 452, 453, 454, 455, 456, 457, 458, 462, 463, 464, 465, 466];
 
-/// The system calls that a container can only use if it has a Linux capability.
+/// The system calls with which a container creates namespaces and mounts in the user namespace of
+/// its task.
+pub const FOR_NESTING: &[i64] = calls! {
+    SYS_clone SYS_clone3 SYS_fsconfig SYS_fsmount SYS_fsopen SYS_fspick SYS_mount SYS_mount_setattr
+    SYS_move_mount SYS_open_tree SYS_pivot_root SYS_setdomainname SYS_sethostname SYS_setns
+    SYS_umount2 SYS_unshare
+};
+/// The capabilities that still allow their system calls in addition to [`FOR_NESTING`]. The calls
+/// of the others concern the whole machine.
+pub const NESTING_CAPABILITIES: [&str; 3] = ["SYS_CHROOT", "SYS_NICE", "SYS_PTRACE"];
+/// The system calls for keyrings. No filter allows them, because steps inherit the agent's keyring.
+pub const KEYRINGS: &[i64] = calls! { SYS_add_key SYS_keyctl SYS_request_key };
+
+/// The system calls that a container can only use if it has a Linux capability. The numbers are
+/// those of the three `lsm_*` calls.
 pub const BY_CAPABILITY: &[(&str, &[i64])] = &[
     ("BPF", calls! { SYS_bpf }),
     ("DAC_READ_SEARCH", calls! { SYS_open_by_handle_at }),
@@ -81,7 +97,7 @@ pub const BY_CAPABILITY: &[(&str, &[i64])] = &[
             SYS_bpf SYS_clone SYS_clone3 SYS_fanotify_init SYS_fsconfig SYS_fsmount SYS_fsopen
             SYS_fspick SYS_mount SYS_mount_setattr SYS_move_mount SYS_open_tree SYS_perf_event_open
             SYS_quotactl SYS_quotactl_fd SYS_setdomainname SYS_sethostname SYS_setns SYS_syslog
-            SYS_umount2 SYS_unshare
+            SYS_umount2 SYS_unshare; 459 460 461
         },
     ),
     ("SYS_BOOT", calls! { SYS_reboot }),
@@ -95,6 +111,8 @@ pub const BY_CAPABILITY: &[(&str, &[i64])] = &[
     ),
     ("SYS_PACCT", calls! { SYS_acct }),
     ("SYS_PTRACE", calls! { SYS_kcmp SYS_pidfd_getfd SYS_process_madvise }),
+    #[cfg(target_arch = "x86_64")]
+    ("SYS_RAWIO", calls! { SYS_ioperm SYS_iopl }),
     ("SYS_TIME", calls! { SYS_clock_settime SYS_settimeofday }),
     ("SYS_TTY_CONFIG", calls! { SYS_vhangup }),
 ];

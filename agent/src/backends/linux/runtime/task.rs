@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
 use serde::{Deserialize, Serialize};
-use tenon_entrypoint::{ControlGroup, Launch, lent};
+use tenon_entrypoint::{ControlGroup, Launch, SHIFTED_IDS, TaskUsers, lent};
 
 use super::checks::user_limitation;
 use super::images::ContainerImage;
@@ -126,6 +126,9 @@ impl Runtime {
             if let (Some(grouped), None) = (only_group, container.identity.group) {
                 user.gid = grouped.group;
             }
+            if self.task_users(container.rights.has_own_users) == TaskUsers::Shifted {
+                check_shifted_ids(container, &user)?;
+            }
             let config = &image.config;
             write_spec(container, &config.entrypoint, &config.cmd, &config.stop_signal)?;
             let is_other_user = user.uid != 0 && user.exists_in(&self.ownership);
@@ -133,6 +136,17 @@ impl Runtime {
                 user.groups.push(lent::GROUP);
             }
             let request = self.create_request(attempt, &plan.hostname, container, image, &user)?;
+            if request.image.as_ref().is_some_and(|image| image.keeps_groups)
+                && user.groups.iter().any(|group| *group != user.gid)
+                && (is_other_user || !container.identity.groups.is_empty())
+            {
+                let note = format!(
+                    "warning: {} has your groups instead of its own supplementary groups, because \
+                     it mounts a socket that needs them",
+                    container.container
+                );
+                attempt.sink.note(&note).await;
+            }
             containers.extend(request.image.as_ref().map(|settings| ContainerInfo {
                 image_id: image.image_id.clone(),
                 control_groups: settings.control_groups.iter().map(|it| it.path.clone()).collect(),
@@ -140,7 +154,7 @@ impl Runtime {
             }));
             requests.push(request);
         }
-        let sandbox = SandboxPlan::new(plan, &self.ownership, attempt.options.keep)?;
+        let sandbox = SandboxPlan::new(plan, &self.ownership, attempt)?;
         let images = ImageLocks { _images: images };
         Ok(PreparedTask { plan: ImagePlan { sandbox, containers }, requests, images })
     }
@@ -218,6 +232,22 @@ fn resolve_user(
         Err(root_refusal(attempt, plan))
     } else {
         Ok(user)
+    }
+}
+
+/// Fails if the user or a group of a container does not exist in a namespace with [`SHIFTED_IDS`].
+fn check_shifted_ids(plan: &ContainerPlan, user: &User) -> Result<(), PodRefusal> {
+    let count = SHIFTED_IDS.end - SHIFTED_IDS.start;
+    match user.groups.iter().chain([&user.uid]).find(|id| **id >= count) {
+        None => Ok(()),
+        Some(id) => Err(PodRefusal {
+            reason: "CreateContainerConfigError",
+            message: format!(
+                "{}: the ID {id} does not exist in the user namespace of the task; use user and \
+                 group IDs below {count}",
+                plan.container
+            ),
+        }),
     }
 }
 
