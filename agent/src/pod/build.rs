@@ -14,7 +14,7 @@ use super::{
     Claims, Materials, MemoryBudget, PodDir, PodPlan, PodRefusal, TEST_REPORTS_ANNOTATION,
     credentials, generated_files, volumes,
 };
-use crate::policy::{Policy, REJECTION_REASON};
+use crate::policy::{Policy, UserIsolation};
 
 /// The properties of this machine that determine how containers are created: paths, variables and
 /// permissions.
@@ -38,8 +38,8 @@ pub struct MachineContext {
     pub memory: MemoryBudget,
     /// Whether the user may want to see the files of the attempt after its containers have ended.
     pub keeps_files: bool,
-    /// Whether ordinary containers run in a user namespace whose IDs have no rights on the machine.
-    pub remaps_users: bool,
+    /// Which containers can run in a user namespace whose IDs have no rights on the machine.
+    pub user_isolation: UserIsolation,
 }
 
 impl MachineContext {
@@ -182,7 +182,7 @@ pub fn build(
         );
     }
     context.budget.check().map_err(PodRefusal::from)?;
-    check_isolation(pod, &plan, machine)?;
+    machine.policy.isolate(pod, &mut plan, machine.user_isolation)?;
     super::limits::apply(&mut plan, dir, machine, pod, &volumes);
     let secret_values = materials.secrets.values().flat_map(|s| s.values.values());
     plan.secrets = secret_values
@@ -192,25 +192,6 @@ pub fn build(
         .collect();
     plan.pull_configs = pull_configs(pod, &materials);
     Ok(plan)
-}
-
-/// Fails if a Pod asks for stronger isolation than its containers would get.
-fn check_isolation(pod: &Pod, plan: &PodPlan, machine: &MachineContext) -> Result<(), PodRefusal> {
-    let message = if !pod.runtime_class_name.is_empty() {
-        format!(
-            "the podTemplate asks for the runtimeClassName {:?}, which only Kubernetes can \
-             provide; remove the field, or use `--backend cluster`",
-            pod.runtime_class_name
-        )
-    } else if pod.own_users && (!machine.remaps_users || plan.needs_host_users()) {
-        "the podTemplate asks for a user namespace (hostUsers: false), which requires a Docker \
-         daemon with userns-remap, and a task without privileged containers and hostNetwork; \
-         remove the field, or use `--backend cluster`"
-            .to_owned()
-    } else {
-        return Ok(());
-    };
-    Err(PodRefusal { reason: REJECTION_REASON, message })
 }
 
 /// Prefixes a kubelet-style error message with the name of the failed step or sidecar, using

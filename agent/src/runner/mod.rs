@@ -98,10 +98,9 @@ pub trait Containers: Send + Sync {
     fn machine_memory(&self) -> Option<u64> {
         pod::machine_memory()
     }
-    /// Returns whether ordinary containers run in a user namespace whose IDs have no rights on the
-    /// machine.
-    fn remaps_users(&self) -> bool {
-        false
+    /// Returns which containers can run in a user namespace whose IDs have no rights on the machine.
+    fn user_isolation(&self) -> crate::policy::UserIsolation {
+        crate::policy::UserIsolation::None
     }
 
     /// Checks whether everything that the containers need is available, such as their images.
@@ -319,7 +318,7 @@ async fn machine_context<C: Containers>(
         policy: options.policy.clone(),
         memory: MemoryBudget::new(&options.policy, containers.machine_memory()),
         keeps_files: options.keep || options.on_failure.is_some(),
-        remaps_users: containers.remaps_users(),
+        user_isolation: containers.user_isolation(),
     }
 }
 

@@ -246,8 +246,10 @@ impl Containers for DockerContainers<'_> {
         bytes.filter(|&bytes| bytes > 0)
     }
 
-    fn remaps_users(&self) -> bool {
-        self.backend.user_mapping.is_remapped()
+    fn user_isolation(&self) -> crate::policy::UserIsolation {
+        use crate::policy::UserIsolation;
+        let is_remapped = self.backend.user_mapping.is_remapped();
+        if is_remapped { UserIsolation::OrdinaryContainers } else { UserIsolation::None }
     }
 
     async fn prepare(&mut self, plan: &PodPlan) -> Result<SavedImages, Failure> {

@@ -25,7 +25,7 @@ use super::{HostBackend, launch_request, launcher_files};
 use crate::backend::Backend as _;
 use crate::failure::Failure;
 use crate::pod::{self, DefaultEnv, PodPlan, SPEC_FILE, VisibleFiles};
-use crate::policy::HOST_NAME;
+use crate::policy::{HOST_NAME, UserIsolation};
 use crate::probe::SidecarAccess;
 use crate::proxies::proxy_variables;
 use crate::record::ContainerDetails;
@@ -253,6 +253,10 @@ impl Containers for HostContainers<'_> {
             exclude_from_proxy(&mut env, HOST_NAME);
         }
         env
+    }
+
+    fn user_isolation(&self) -> UserIsolation {
+        self.backend.runtime.as_ref().map_or(UserIsolation::None, |_| UserIsolation::PerTask)
     }
 
     async fn prepare(&mut self, plan: &PodPlan) -> Result<LaunchPlan, Failure> {
