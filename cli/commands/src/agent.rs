@@ -45,7 +45,7 @@ pub fn agent(args: &AgentArgs, server: Option<&str>, state_dir: &Path) -> Result
     let data_dir = create_data_dir(args, &name, state_dir)?;
     let spool_options = SpoolOptions { data_dir: data_dir.clone(), limit: args.spool_mib << 20 };
     let mut spool = open_spool(&spool_options)?;
-    let policy = create_policy(&args.policy, "tenon agent")?;
+    let policy = create_policy(&args.policy, args.backend, "tenon agent")?;
     let on_cluster = args.backend == BackendChoice::Cluster;
     let slots = || if on_cluster { kubernetes::DEFAULT_SLOTS } else { machine::slots() };
     // Steps run on the Kubernetes cluster, so the CPUs and memory of this machine do not matter.
@@ -203,7 +203,7 @@ async fn serve(
         kube: args.kube.clone(),
         policy: tenon_agent::policy::Policy {
             total_memory: args.memory_mib.map(|mib| mib << 20),
-            ..create_policy(&args.policy, "tenon agent")?
+            ..create_policy(&args.policy, args.backend, "tenon agent")?
         },
         house: parse_housekeeping(&args.house)?,
         tell: true,

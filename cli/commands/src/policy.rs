@@ -5,14 +5,32 @@ use tenon_agent::backends::docker::endpoint::{Endpoint, endpoint};
 use tenon_agent::policy::{Policy, is_capability};
 use tenon_tekton::pod::HostPermission;
 
-use crate::args::PolicyArgs;
+use crate::args::{BackendChoice, PolicyArgs};
 use crate::exit::{Exit, Failure};
 
 /// Creates the policy for what tasks may access on this machine. Error messages suggest flags of
 /// `command` for granting more access.
-pub fn create_policy(args: &PolicyArgs, command: &'static str) -> Result<Policy, Failure> {
+pub fn create_policy(
+    args: &PolicyArgs,
+    backend: BackendChoice,
+    command: &'static str,
+) -> Result<Policy, Failure> {
+    let uses_own_containers = matches!(backend, BackendChoice::Auto | BackendChoice::Containers);
+    if !args.allow_host_port.is_empty()
+        && matches!(backend, BackendChoice::Docker | BackendChoice::Host)
+    {
+        let message = "--allow-host-port only works with the backend `containers`";
+        return Err(Failure::new(Exit::Usage, message).hint(
+            "use --backend containers, or let the server listen on another address of this machine",
+        ));
+    }
+    let mut host_ports = args.allow_host_port.clone();
+    host_ports.sort_unstable();
+    host_ports.dedup();
     let flags = [
         (args.allow_privileged, HostPermission::Privileged),
+        // Other backends refuse these tasks, with a message that names the backend `containers`.
+        (args.allow_user_namespaces && uses_own_containers, HostPermission::UserNamespaces),
         (args.allow_unconfined, HostPermission::Unconfined),
         (args.allow_host_network, HostPermission::HostNetwork),
         (args.allow_docker_socket, HostPermission::ContainerSocket),
@@ -39,7 +57,7 @@ pub fn create_policy(args: &PolicyArgs, command: &'static str) -> Result<Policy,
         pids_limit: args.pids_limit,
         step_memory: args.step_memory_mib.map(|mib| mib << 20),
         total_memory: None,
-        host_ports: Vec::new(),
+        host_ports,
         socket: match endpoint() {
             Ok(Endpoint::Unix(path)) => Some(path),
             // The Docker daemon runs on another machine, or its address is invalid.

@@ -39,6 +39,8 @@ pub fn check_flags(args: &AgentArgs) -> Result<(), Failure> {
         ("--cpus", args.cpus.is_some()),
         ("--memory-mib", args.memory_mib.is_some()),
         ("--allow-privileged", policy.allow_privileged),
+        ("--allow-user-namespaces", policy.allow_user_namespaces),
+        ("--allow-host-port", !policy.allow_host_port.is_empty()),
         ("--allow-unconfined", policy.allow_unconfined),
         ("--allow-capability", !policy.allow_capability.is_empty()),
         ("--allow-host-network", policy.allow_host_network),

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::{BackendChoice, Output};
+use super::{BackendChoice, Output, PolicyArgs};
 
 /// Start a whole Tenon cluster on this machine, to try it out
 #[derive(Debug, Args)]
@@ -62,6 +62,10 @@ pub struct DevUpArgs {
     /// Format in which the addresses of the cluster are printed when it is ready
     #[arg(short, long, value_enum, default_value = "pretty", value_name = "FORMAT")]
     pub output: Output,
+
+    /// The permissions of tasks on all agents.
+    #[command(flatten)]
+    pub policy: PolicyArgs,
 }
 
 /// Stop the cluster that `tenon dev up` has started

@@ -252,12 +252,14 @@ pub struct CommandLineOptions {
 const KUBERNETES_OPTIONS: [(&str, &str); 2] =
     [("kube_context", "--kube-context"), ("kube_namespace", "--kube-namespace")];
 /// The options that only affect steps on this machine, each with its ID in clap.
-const LOCAL_STEP_OPTIONS: [(&str, &str); 13] = [
+const LOCAL_STEP_OPTIONS: [(&str, &str); 15] = [
     ("parallel", "--parallel"),
     ("image_map", "--image-map"),
     ("on_failure", "--on-failure"),
     ("protect", "--protect"),
     ("allow_privileged", "--allow-privileged"),
+    ("allow_user_namespaces", "--allow-user-namespaces"),
+    ("allow_host_port", "--allow-host-port"),
     ("allow_unconfined", "--allow-unconfined"),
     ("allow_capability", "--allow-capability"),
     ("allow_host_network", "--allow-host-network"),

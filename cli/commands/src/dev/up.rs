@@ -17,6 +17,7 @@ use super::process::Process;
 use super::{Fleet, FleetDirectory, FleetProcess};
 use crate::args::{BackendChoice, DevUpArgs, Output};
 use crate::exit::{Exit, Failure};
+use crate::policy::create_policy;
 use crate::secrets_key::load_or_create_key;
 use crate::signals::listen;
 use crate::terminal;
@@ -32,6 +33,8 @@ const STATUS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Executes `tenon dev up`.
 pub async fn up(args: &DevUpArgs, directory: &FleetDirectory) -> Result<Exit, Failure> {
+    // Invalid options must be reported before any data is deleted or created.
+    create_policy(&args.policy, args.backend, "tenon dev up")?;
     // Listens for signals before there are processes that must be stopped.
     let ended = listen_for_signals()?;
     let _lock = directory.lock()?;
@@ -294,6 +297,7 @@ async fn start_processes(
             backend,
         ];
         let mut arguments = arguments.map(str::to_owned).to_vec();
+        arguments.extend(args.policy.to_arguments());
         arguments.extend(image_options(std::env::var_os(IMAGE_GC_HIGH).is_some()));
         processes.push(Process::start(&part.name, &arguments, &part.log)?);
     }

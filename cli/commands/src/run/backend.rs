@@ -12,6 +12,7 @@ use tenon_agent::housekeeping::HousekeepingOptions;
 use tenon_agent::owner::Owner;
 use tenon_agent::policy::Policy;
 use tenon_agent::shell::OnFailure;
+use tenon_tekton::pod::HostPermission;
 
 use crate::args::{BackendChoice, KubeArgs};
 use crate::exit::{Exit, Failure, is_disk_full, state_directory_failure};
@@ -62,7 +63,10 @@ pub async fn open_backend_or(
         house: config.house.clone(),
         on_failure: config.on_failure.clone(),
     };
+    let needs_own_containers = !config.policy.host_ports.is_empty()
+        || config.policy.grants.contains(&HostPermission::UserNamespaces);
     let choice = match config.backend {
+        BackendChoice::Auto if needs_own_containers => detect::BackendChoice::Containers,
         BackendChoice::Auto => default,
         BackendChoice::Docker => detect::BackendChoice::Docker,
         BackendChoice::Containers => detect::BackendChoice::Containers,

@@ -26,6 +26,7 @@ use super::backend::{self, BackendConfig};
 use super::display::{ProgressSource, RunDisplay, start_display};
 use super::external_requests::ExternalRequests;
 use super::failure_hints::find_hints;
+use super::missing_rights::check_rights;
 use super::next_commands::{NextCommands, state_dir_flag};
 use super::{RunSettings, exit_code, open_store, otlp_logs, otlp_traces, watch, worktree};
 use crate::args::{BackendChoice, OnFailureChoice, Output};
@@ -68,6 +69,9 @@ async fn run_all(settings: &RunSettings, prepared: Vec<PreparedRun>) -> Result<E
     let is_looking = settings.args.on_failure.on_failure == OnFailureChoice::Shell;
     let failure_shells: Option<Arc<FailureShells>> = is_looking.then(Arc::default);
     let mut config = backend_config(settings, &prepared)?;
+    if settings.args.backend != BackendChoice::Cluster {
+        prepared.iter().try_for_each(|run| check_rights(&run.submission, &config.policy))?;
+    }
     config.on_failure =
         failure_shells.clone().map(|failure_shells| failure_shells as Arc<dyn OnFailure>);
     let backend = backend::open_backend(&config).await?;
@@ -400,7 +404,7 @@ fn backend_config<'a>(
     runs: &[PreparedRun],
 ) -> Result<BackendConfig<'a>, Failure> {
     let args = &settings.args;
-    let mut policy = create_policy(&args.policy, "tenon run")?;
+    let mut policy = create_policy(&args.policy, args.backend, "tenon run")?;
     policy.grants.extend(bound_directories(&args.workspace).map(HostPermission::HostPath));
     let copies =
         runs.iter().map(|run| copies_directory(&settings.state_dir, run.submission.run_id));

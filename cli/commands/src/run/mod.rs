@@ -8,6 +8,7 @@ mod execute;
 mod external_requests;
 mod failure_hints;
 mod kubernetes_flags;
+mod missing_rights;
 pub mod next_commands;
 mod otlp_logs;
 mod otlp_traces;

@@ -76,7 +76,7 @@ impl StoredRequest {
     /// Returns the configuration of the backend that executed the run, so that `tenon shell` can
     /// start the same environment.
     pub fn backend(&self, state_dir: &Path, run: RunId) -> Result<StoredBackend, Failure> {
-        let mut policy = create_policy(&self.policy, "tenon run")?;
+        let mut policy = create_policy(&self.policy, self.backend, "tenon run")?;
         policy
             .grants
             .push(HostPermission::HostPath(copies_directory(state_dir, run).display().to_string()));

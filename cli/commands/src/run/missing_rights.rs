@@ -1,0 +1,105 @@
+//! Reports the permissions that the tasks of a local pipeline lack, before its first task starts.
+//!
+//! It only examines what the files show. The agent checks each task again when all values are known.
+
+use tenon_agent::policy::{Policy, REJECTION_REASON};
+use tenon_engine::resolved::Reference;
+use tenon_engine::{RunObject, Submission};
+use tenon_tekton::pod::{Pod, merge_template};
+use tenon_tekton::taskrun::merge_pod_templates;
+use tenon_tekton::v1::{Param, PipelineRunSpec, PipelineTask};
+
+use crate::exit::{Exit, Failure};
+use crate::terminal;
+
+/// Fails if the run would fail because this machine refuses one of its tasks. Only warns about a
+/// task that may be skipped, or whose failure is ignored.
+pub fn check_rights(submission: &Submission, policy: &Policy) -> Result<(), Failure> {
+    // The agent refuses a single TaskRun before anything has run.
+    let RunObject::PipelineRun(run) = &submission.run else { return Ok(()) };
+    let key = submission.run_reference().map(|reference| reference.key());
+    let key = key.or_else(|| Some(run.spec.pipeline_ref.as_ref()?.name.clone()));
+    let referenced = key.and_then(|key| submission.pipelines.get(&key)).map(|found| &found.spec);
+    let Some(pipeline) = run.spec.pipeline_spec.as_ref().or(referenced) else { return Ok(()) };
+    let tasks = || pipeline.tasks.iter().chain(&pipeline.finally);
+    // The names of images often contain variables.
+    let policy = Policy { images: Vec::new(), ..policy.clone() };
+    let mut refusals = Vec::new();
+    for task in tasks() {
+        let Some(pod) = known_pod(submission, &run.spec, task) else { continue };
+        let Err(refusal) = policy.check(&pod) else { continue };
+        // Tekton also skips a task that needs a missing result, and the tasks that follow it.
+        let may_lack_results = tasks().any(is_optional) && tasks().any(uses_results);
+        if is_optional(task) || may_lack_results || submission.rerun.is_some() {
+            let (name, why) = (&task.name, refusal.message);
+            terminal::note(&format!("warning: the task {name:?} will fail if it runs: {why}"));
+        } else {
+            refusals.push(format!("the task {:?} cannot run: {}", task.name, refusal.message));
+        }
+    }
+    if refusals.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::new(Exit::TaskFailed, format!("{REJECTION_REASON}: {}", refusals.join("\n"))))
+}
+
+/// Returns whether a run can succeed although this task does not.
+fn is_optional(task: &PipelineTask) -> bool {
+    let may_fail = !matches!(task.on_error.as_str(), "" | "stopAndFail");
+    // A matrix over an empty array has no TaskRuns.
+    !task.when.is_empty() || task.matrix.is_some() || may_fail
+}
+
+fn uses_results(task: &PipelineTask) -> bool {
+    serde_json::to_string(task).is_ok_and(|text| text.contains("$(tasks."))
+}
+
+/// Returns the parts of a task's Pod that need permissions and depend on no variables. Returns
+/// `None` if the definition of the task is not known yet.
+fn known_pod(submission: &Submission, run: &PipelineRunSpec, task: &PipelineTask) -> Option<Pod> {
+    let spec = match (&task.task_spec, &task.task_ref) {
+        (Some(embedded), _) => &embedded.task_spec,
+        (None, Some(reference)) if reference.api_version.is_empty() || reference.kind == "Task" => {
+            let key = key_of("Task", &reference.name, &reference.resolver, &reference.params);
+            &submission.tasks.get(&key)?.spec
+        }
+        (None, _) => return None,
+    };
+    let mut steps = spec.steps.clone();
+    for (index, step) in steps.iter_mut().enumerate() {
+        if step.name.is_empty() {
+            step.name = format!("unnamed-{index}");
+        }
+        if let Some(reference) = &step.r#ref {
+            let key = key_of("StepAction", &reference.name, &reference.resolver, &reference.params);
+            step.security_context
+                .clone_from(&submission.step_actions.get(&key)?.spec.security_context);
+        }
+    }
+    if let Some(template) = &spec.step_template {
+        merge_template(template, &mut steps);
+    }
+    let own = run.task_run_specs.iter().find(|own| own.pipeline_task_name == task.name);
+    let own = own.and_then(|own| own.pod_template.clone());
+    let template =
+        merge_pod_templates(own, run.task_run_template.pod_template.clone()).unwrap_or_default();
+    let mut volumes = [spec.volumes.clone(), template.volumes].concat();
+    volumes
+        .retain(|volume| volume.host_path.as_ref().is_some_and(|host| !host.path.contains("$(")));
+    Some(Pod {
+        steps,
+        sidecars: spec.sidecars.clone(),
+        volumes,
+        security_context: template.security_context,
+        host_network: template.host_network,
+        ..Pod::default()
+    })
+}
+
+/// Returns the key of a referenced object in a submission.
+fn key_of(kind: &'static str, name: &str, resolver: &str, params: &[Param]) -> String {
+    if resolver.is_empty() {
+        return name.to_owned();
+    }
+    Reference { kind, resolver: resolver.to_owned(), params: params.to_vec(), task: None }.key()
+}
