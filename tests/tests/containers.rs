@@ -2,7 +2,9 @@
 //! root, as a user with subordinate IDs, and as a user with one ID.
 
 mod network;
+mod pod;
 mod rights;
+mod user_namespaces;
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;

@@ -97,3 +97,15 @@ fn what_a_killed_agent_left_ends_with_the_fleet() {
     signal(run.id(), Signal::KILL);
     finish(run);
 }
+
+#[test]
+fn the_agents_get_the_permissions_of_the_command() {
+    let tenon = Tenon::host();
+    let (child, fleet) = up(&tenon, &["--coordinators=1", "--agents=1", "--allow-capability=BPF"]);
+    let _guard = KillOnPanic(child.id());
+    let server = fleet["server"].as_str().unwrap();
+    let shown = tenon.tenon(&["agents", "show", "a1", "--server", server]).expect(0).stdout;
+    assert!(shown.contains("capability=BPF"), "{shown}");
+    tenon.tenon(&["dev", "down"]).expect(0);
+    finish(child).expect(0);
+}

@@ -115,3 +115,33 @@ spec:
     assert!(shown.contains("used 0.") && shown.contains("of memory at most"), "{shown}");
     assert!(shown.lines().all(|line| line.chars().count() <= 80), "{shown}");
 }
+
+#[test]
+fn missing_rights_are_reported_before_the_first_task() {
+    let yaml = r#"
+apiVersion: tekton.dev/v1
+kind: Task
+metadata: {name: build}
+spec:
+  stepTemplate: {securityContext: {privileged: true}}
+  steps: [{image: busybox, script: "true"}]
+---
+apiVersion: tekton.dev/v1
+kind: Pipeline
+metadata: {name: ship}
+spec:
+  tasks:
+  - {name: test, taskSpec: {steps: [{image: busybox, script: echo tested}]}}
+  - {name: image, runAfter: [test], taskRef: {name: build}, when: []}
+"#;
+    let tenon = Tenon::host();
+    let refused = tenon.run(yaml, &[]).expect(5);
+    assert!(!refused.stdout.contains("tested"), "{}", refused.stdout);
+    assert!(refused.stderr.contains("\"image\" cannot run"), "{}", refused.stderr);
+    assert!(refused.stderr.contains("--allow-privileged"), "{}", refused.stderr);
+
+    let skipped = yaml.replace("when: []", "when: [{input: a, operator: in, values: [b]}]");
+    let warned = tenon.run(&skipped, &[]).expect(0);
+    assert!(warned.stdout.contains("tested"), "{}", warned.stdout);
+    assert!(warned.stderr.contains("\"image\" will fail if it runs"), "{}", warned.stderr);
+}

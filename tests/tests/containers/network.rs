@@ -1,5 +1,6 @@
 //! The networks of tasks on the backend `containers`.
 
+use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 
@@ -90,6 +91,53 @@ fn root_needs_no_pasta_for_separate_networks() {
     assert_eq!(log, ["neighbour", "via 10.213.0.1"]);
 }
 
+#[test]
+fn veth_works_with_a_firewall_that_rejects_all_other_packets() {
+    let set_up = "mount -t tmpfs tmpfs /dev/net; iptables -A FORWARD -j REJECT";
+    assert_eq!(fetch_from_neighbour(Tenon::containers(), set_up), ["neighbour", "via 10.213.0.1"]);
+}
+
+#[test]
+fn steps_reach_only_the_allowed_ports_of_the_machine() {
+    let [allowed, other] = [0, 1].map(|_| TcpListener::bind("127.0.0.1:0").unwrap());
+    let [port, other_port] = [&allowed, &other].map(|one| one.local_addr().unwrap().port());
+    let script = format!(
+        "echo ping | nc host.tenon.internal {port}; nc host.tenon.internal {other_port} 2>/dev/null || echo refused"
+    );
+    let yaml = task_run(json!({"steps": [{"script": script}]}));
+    let server = std::thread::spawn(move || {
+        for mut client in allowed.incoming().take(Mode::ALL.len()).map(Result::unwrap) {
+            let mut request = String::new();
+            client.read_to_string(&mut request).unwrap();
+            client.write_all(request.to_uppercase().as_bytes()).unwrap();
+        }
+    });
+    let args = ["-o", "json", "--allow-host-port", &port.to_string()];
+    for mode in Mode::ALL {
+        let log = Tenon::containers_as(mode).run(&yaml, &args).expect(0).log();
+        assert_eq!(log, ["PING", "refused"], "{mode:?}");
+    }
+    server.join().unwrap();
+    let error = Tenon::docker().run(&yaml, &args).expect(2).stderr;
+    assert!(error.contains("--backend containers"), "{error}");
+}
+
+#[test]
+fn an_allowed_port_is_reached_with_veth() {
+    let machine = r#"set -e
+        mount -t tmpfs tmpfs /dev/net; mount --bind resolv.conf /etc/resolv.conf; ip link set lo up
+        busybox httpd -f -p 127.0.0.1:80 -h . & trap "kill $!" EXIT
+        for try in $(seq 600); do busybox wget -qO /dev/null 127.0.0.1 && break; sleep 0.1; done
+        "$@""#;
+    let tenon = Tenon::containers().wrapped_in(&["unshare", "-mn", "sh", "-c", machine, "sh"]);
+    tenon.file("index.html", "machine\n");
+    tenon.file("resolv.conf", "nameserver 198.51.100.2\n");
+    let script = "wget -qO- host.tenon.internal; ip route | grep -o 'via [0-9.]*'";
+    tenon.file("t.yaml", &task_run(json!({"steps": [{"script": script}]})));
+    let run = tenon.tenon(&["run", "-f", "t.yaml", "-o", "json", "--allow-host-port=80"]);
+    assert_eq!(run.expect(0).log(), ["machine", "via 10.213.0.1"]);
+}
+
 /// Runs its arguments in a network namespace of its own, whose DNS server has the address `$0` and
 /// resolves every name to 192.0.2.7.
 const MACHINE_WITH_DNS_SERVER: &str = r#"set -e
@@ -102,6 +150,12 @@ ip link set other up
 ip route add default via 198.51.100.2
 echo "nameserver $0" > resolv.conf
 mount --bind resolv.conf /etc/resolv.conf
+if [ $0 = 127.0.0.53 ]; then
+    # The stub of systemd-resolved knows names that its upstream servers do not.
+    mkdir -p run/systemd/resolve
+    echo "nameserver 198.51.100.2" > run/systemd/resolve/resolv.conf
+    touch run/docker.sock; mount --bind /run/docker.sock run/docker.sock; mount --rbind run /run
+fi
 python3 -c '
 import socket, sys
 server = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
@@ -118,7 +172,7 @@ for try in $(seq 600); do grep -q :0035 /proc/net/udp && break; sleep 0.1; done
 
 #[test]
 fn a_step_resolves_names_wherever_the_dns_server_is() {
-    for server in ["198.51.100.53", "127.0.0.1"] {
+    for server in ["198.51.100.53", "127.0.0.1", "127.0.0.53"] {
         let machine = ["unshare", "--mount", "--net", "sh", "-c", MACHINE_WITH_DNS_SERVER, server];
         let yaml = task_run(json!({"steps": [{"script": "nslookup -type=a packages.test"}]}));
         let tenon = Tenon::containers().wrapped_in(&machine);

@@ -18,7 +18,7 @@ try 'echo other > /proc/sys/kernel/domainname'
 try 'unshare -U true'
 try 'mount -t tmpfs none /dev/shm'
 try 'hostname other'
-try 'touch /dev/shm/file /workspace/file-$(id -u)'
+try 'touch /dev/shm/file-$(id -u) /workspace/file-$(id -u)'
 try 'touch /tekton/bin/file'
 try 'touch /tmp/file'
 "#;

@@ -66,6 +66,8 @@ fn keys_that_can_affect_the_machine_need_trust() {
         "server = 'http://127.0.0.1:1'",
         "proxy = 'http://127.0.0.1:1'",
         "run.allow-privileged = true",
+        "run.allow-user-namespaces = true",
+        "run.allow-host-port = 5000",
         "run.allow-image = []",
         "run.resolver = {own = 'touch ../outside/ran'}",
         "run.resolver-setting = {'cluster.context' = 'production'}",
