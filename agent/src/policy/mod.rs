@@ -103,6 +103,14 @@ impl Policy {
         }
     }
 
+    /// Returns the name under which the agent pulls an image that a step has pushed to an allowed
+    /// port of [`HOST_NAME`], or `None` for any other image.
+    pub fn image_on_machine(&self, image: &str) -> Option<String> {
+        let address = image.strip_prefix(HOST_NAME)?.strip_prefix(':')?;
+        let port = address.split_once('/')?.0.parse().ok()?;
+        self.host_ports.contains(&port).then(|| format!("localhost:{address}"))
+    }
+
     /// Checks whether a Pod may access a host path. `path` must have its symbolic links resolved;
     /// the policy's own paths need not.
     #[expect(clippy::disallowed_methods, reason = "only examines paths, and opens nothing")]
@@ -232,6 +240,15 @@ mod tests {
         );
         let allowed = Policy { grants: vec![HostPermission::Privileged], ..Policy::default() };
         assert_eq!(check(&allowed, pod), Ok(()));
+    }
+
+    #[test]
+    fn images_at_an_allowed_port_are_pulled_from_localhost() {
+        let policy = Policy { host_ports: vec![5000], ..Policy::default() };
+        let find = |image| policy.image_on_machine(image);
+        assert_eq!(find("host.tenon.internal:5000/app:1").unwrap(), "localhost:5000/app:1");
+        assert_eq!(find("host.tenon.internal:5001/app"), None);
+        assert_eq!(find("host.tenon.internal.example:5000/app"), None);
     }
 
     #[test]

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use tenon_tekton::pod::HostPermission;
+
 use super::fit::{self, PlacementObstacle};
 use super::{Agent, ClaimLocation, UnavailableReason};
 use crate::AttemptId;
@@ -188,7 +190,9 @@ fn refusal_message(
             format!("{} not allow image {image}", choose("does", "do"))
         }
         PlacementObstacle::Demand(demand) => {
-            format!("{} not allow {demand} (--allow-{demand})", choose("does", "do"))
+            let is_covered = HostPermission::UserNamespaces.covers(demand);
+            let alternative = if is_covered { "--allow-user-namespaces or " } else { "" };
+            format!("{} not allow {demand} ({alternative}--allow-{demand})", choose("does", "do"))
         }
         PlacementObstacle::Volume if requirements.apart.is_some() => {
             format!("{} not have all of the run's volumes", choose("does", "do"))

@@ -117,11 +117,12 @@ impl Testbed {
     }
 
     fn write_settings(&self) -> Result {
-        // Agents pull from the machine, where the registry has another name than in steps.
-        let own_images = format!("{HOST_NAME_IN_STEPS}:* 127.0.0.1:*\n127.0.0.1:* 127.0.0.1:*\n");
+        let own_images = format!("{HOST_NAME_IN_STEPS}:* {HOST_NAME_IN_STEPS}:*\n");
+        let own_images = own_images + "127.0.0.1:* 127.0.0.1:*\n";
         let public_images = images::format_image_map(&self.registry.address);
         write_file(&self.path("image-map"), &(own_images + &public_images))?;
-        let addresses = [&self.registry.address, &address_in_steps(&self.registry)];
+        let localhost = format!("localhost:{}", port(&self.registry));
+        let addresses = [&self.registry.address, &localhost, &address_in_steps(&self.registry)];
         write_file(&self.login_file(), &format_client_config(&addresses.map(String::as_str)))?;
         let mut certificates = read_file(&self.path("ca.crt"))?;
         if let Some(file) = std::env::var_os("SSL_CERT_FILE") {

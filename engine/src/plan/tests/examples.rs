@@ -217,7 +217,7 @@ fn messages_explain_why_an_attempt_waits() {
     choosy.grants = vec!["host-path=/".parse().unwrap()];
     assert_eq!(
         why(vec![choosy.clone()], rights),
-        "1 agent: 1 does not allow privileged (--allow-privileged)"
+        "1 agent: 1 does not allow privileged (--allow-user-namespaces or --allow-privileged)"
     );
     choosy.used.memory_bytes = 768 << 20;
     let message = why(vec![choosy], Requirements { memory_bytes: 3 << 28, ..needs() });

@@ -117,6 +117,8 @@ impl Runtime {
         }
         let reference = attempt.options.image_map.replace(&plan.image);
         let reference = reference.as_deref().unwrap_or(&plan.image);
+        let on_machine = attempt.options.policy.image_on_machine(reference);
+        let reference = on_machine.as_deref().unwrap_or(reference);
         let policy = match plan.pull_policy {
             PullPolicy::Always => tenon_images::PullPolicy::Always,
             PullPolicy::IfNotPresent => tenon_images::PullPolicy::IfNotPresent,
