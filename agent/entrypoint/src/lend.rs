@@ -4,17 +4,27 @@
 //! `lend` adds an entry to the access control list (ACL) of each file. The entry gives the user's
 //! permissions to a group that only the steps have. The original permissions can be derived from
 //! the ACL, so they do not need to be stored.
+//!
+//! The command `share` gives a claim to the user, and makes its files accessible to all steps.
 
+mod access_list;
+
+use std::cell::Cell;
 use std::collections::HashMap;
-use std::fs::{self, File, Metadata, OpenOptions};
+use std::ffi::{CStr, CString, OsStr};
+use std::fs::{self, File, Metadata, OpenOptions, Permissions};
 use std::io;
-use std::os::fd::AsRawFd;
-use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
+use std::os::fd::{AsFd as _, AsRawFd as _};
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt, PermissionsExt as _};
+use std::path::Path;
 use std::process::ExitCode;
+use std::sync::{Mutex, OnceLock, PoisonError};
 
-use tenon_entrypoint::lent::{GROUP, GROUP_VARIABLE, LentDirectory, is_owned_by, walk};
+use tenon_confined::descriptor_path;
+use tenon_entrypoint::lent::{FoundFile, LentDirectory, is_owned_by, walk};
 
+use self::access_list::AccessList;
 use crate::sys;
 
 /// Lets steps that run as other users work in a directory, by granting their group the owner's
@@ -30,16 +40,17 @@ pub fn take_back(directory: &Path, note: &Path) -> ExitCode {
     report_result(directory, taken)
 }
 
+/// Makes the owner of the file `note` the owner of all files in a directory, and gives all other
+/// users the same permissions.
+pub fn share(directory: &Path, note: &Path) -> ExitCode {
+    report_result(directory, fs::metadata(note).and_then(|user| share_all(directory, &user)))
+}
+
 /// Reads the recorded state of a shared directory from the file `note`. Also returns the file's
 /// metadata, whose owner is the host user's ID as seen in this container.
 fn read(note: &Path) -> io::Result<(LentDirectory, Metadata)> {
     let lent = LentDirectory::decode(&fs::read(note)?).map_err(io::Error::other)?;
     Ok((lent, fs::metadata(note)?))
-}
-
-/// Returns the ID of the steps' shared group, as seen in this container.
-fn steps_group() -> u32 {
-    std::env::var(GROUP_VARIABLE).ok().and_then(|id| id.parse().ok()).unwrap_or(GROUP)
 }
 
 fn report_result(directory: &Path, result: io::Result<()>) -> ExitCode {
@@ -52,32 +63,129 @@ fn report_result(directory: &Path, result: io::Result<()>) -> ExitCode {
     }
 }
 
-fn grant_all(directory: &Path, lent: &LentDirectory, user: &Metadata) -> io::Result<()> {
-    let top = fs::metadata(directory)?;
-    grant_access(directory)?;
-    let mut first_error = None;
-    walk(directory, &mut |path, meta, _| {
-        if lent.others.has(meta) || !is_owned_by(meta, &top, user.uid()) {
+fn is_root() -> bool {
+    // SAFETY: geteuid always succeeds and does not access memory.
+    unsafe { libc::geteuid() == 0 }
+}
+
+/// Calls `change` for each file below a directory, with a path that is valid during the call.
+/// `change` returns whether a subdirectory is searched. The result is the first error.
+///
+/// Root continues after an error. Other users stop, because the agent then repeats the command as
+/// root.
+fn change_files(
+    directory: &Path,
+    change: &(dyn Fn(&FoundFile<'_>, &CStr) -> io::Result<bool> + Sync),
+) -> io::Result<()> {
+    let (first_error, is_root) = (OnceLock::new(), is_root());
+    walk(directory, &|file| {
+        if !is_root && first_error.get().is_some() {
             return false;
         }
-        // A file with several names can also have a name outside of the directory.
-        if (meta.is_dir() || meta.is_file() && meta.nlink() == 1)
-            && let Err(error) = grant_access(path)
-        {
-            first_error.get_or_insert(error);
+        match short_path(file).and_then(|path| change(file, &path)) {
+            Ok(true) if file.is_closed => {
+                drop(first_error.set(io::ErrorKind::PermissionDenied.into()))
+            }
+            Ok(is_searched) => return is_searched,
+            Err(error) => drop(first_error.set(error)),
         }
         true
     })?;
-    first_error.map_or(Ok(()), Err)
+    first_error.into_inner().map_or(Ok(()), Err)
 }
 
-fn grant_access(path: &Path) -> io::Result<()> {
-    let Some(entry) = OpenFile::open(path)? else { return Ok(()) };
-    match entry.list()? {
-        None => entry.set_list(&AccessList::lent(entry.meta.mode())),
-        // The file already has an ACL, either from an earlier call or from the user. Keep it.
-        Some(_) => Ok(()),
+/// Returns a path of a file that contains no links of steps. If possible, the current thread changes
+/// to the file's directory, because a path through `/proc` makes each change much slower.
+fn short_path(file: &FoundFile<'_>) -> io::Result<CString> {
+    thread_local! {
+        // SAFETY: unshare does not access memory. Docker's seccomp profile refuses the call.
+        static HAS_OWN_DIRECTORY: bool = unsafe { libc::unshare(libc::CLONE_FS) == 0 };
+        static CURRENT_INODE: Cell<Option<u64>> = const { Cell::new(None) };
     }
+    if !HAS_OWN_DIRECTORY.with(bool::clone) {
+        return to_c_path(&descriptor_path(file.parent).join(file.name));
+    }
+    if CURRENT_INODE.get() != Some(file.parent_inode) {
+        // SAFETY: the descriptor is open, and fchdir does not access memory.
+        if unsafe { libc::fchdir(file.parent.as_fd().as_raw_fd()) } < 0 {
+            return Err(io::Error::last_os_error());
+        }
+        CURRENT_INODE.set(Some(file.parent_inode));
+    }
+    to_c_path(Path::new(file.name))
+}
+
+fn to_c_path(path: &Path) -> io::Result<CString> {
+    Ok(CString::new(path.as_os_str().as_bytes())?)
+}
+
+fn grant_all(directory: &Path, lent: &LentDirectory, user: &Metadata) -> io::Result<()> {
+    let top = fs::metadata(directory)?;
+    grant_access(&to_c_path(directory)?, &top)?;
+    change_files(directory, &|file, path| {
+        let meta = file.metadata;
+        if lent.others.has(meta) || !is_owned_by(meta, &top, user.uid()) {
+            return Ok(false);
+        }
+        // A file with several names can also have a name outside of the directory.
+        if meta.is_dir() || meta.is_file() && meta.nlink() == 1 {
+            grant_access(path, meta)?;
+        }
+        Ok(true)
+    })
+}
+
+fn grant_access(path: &CStr, meta: &Metadata) -> io::Result<()> {
+    // An existing ACL is from an earlier call or from the user, and is kept.
+    if shared_mode(meta.mode()) == meta.mode() || AccessList::read(path)?.is_some() {
+        return Ok(());
+    }
+    set_list(path, meta, &AccessList::lent(meta.mode()))
+}
+
+fn revoke_access(path: &CStr, meta: &Metadata) -> io::Result<()> {
+    let original = AccessList::read(path)?.and_then(|list| list.original());
+    original.map_or(Ok(()), |original| set_list(path, meta, &original))
+}
+
+fn set_list(path: &CStr, meta: &Metadata, list: &AccessList) -> io::Result<()> {
+    // The kernel clears this bit if the user is neither root nor a member of the file's group.
+    if meta.mode() & libc::S_ISGID != 0 && !is_root() {
+        return Err(io::ErrorKind::PermissionDenied.into());
+    }
+    list.write(path)
+}
+
+/// Returns a file mode in which the group and others also have the permissions of the owner.
+fn shared_mode(mode: u32) -> u32 {
+    let owner = mode & 0o700;
+    mode | owner >> 3 | owner >> 6
+}
+
+fn share_all(directory: &Path, user: &Metadata) -> io::Result<()> {
+    share_file(&to_c_path(directory)?, user)?;
+    change_files(directory, &|_, path| share_file(path, user).map(|()| true))
+}
+
+fn share_file(path: &CStr, user: &Metadata) -> io::Result<()> {
+    let Some(OpenFile { file, meta }) = OpenFile::open(path)? else { return Ok(()) };
+    if is_device(&meta) {
+        return Ok(());
+    }
+    if (meta.uid(), meta.gid()) != (user.uid(), user.gid()) {
+        sys::chown(&file, user.uid(), user.gid())?;
+    }
+    if meta.is_symlink() {
+        return Ok(());
+    }
+    // A program of a step must not run with the IDs of the user.
+    let mode = shared_mode(meta.mode()) & 0o1777;
+    fs::set_permissions(descriptor_path(&file), Permissions::from_mode(mode))
+}
+
+/// Returns whether a file is a device. Devices belong to the host, whoever created them.
+fn is_device(meta: &Metadata) -> bool {
+    meta.file_type().is_block_device() || meta.file_type().is_char_device()
 }
 
 struct TakeBack<'a> {
@@ -87,46 +195,38 @@ struct TakeBack<'a> {
     user: &'a Metadata,
     /// Hard-linked files that need a new owner, each with the number of links not found yet. The
     /// owner is changed only if all links are inside the directory.
-    linked: HashMap<u64, u64>,
-    first_error: Option<io::Error>,
+    linked: Mutex<HashMap<u64, u64>>,
 }
 
 impl<'a> TakeBack<'a> {
     fn new(directory: &'a Path, lent: &'a LentDirectory, user: &'a Metadata) -> io::Result<Self> {
         let top = fs::metadata(directory)?;
-        Ok(Self { directory, lent, top, user, linked: HashMap::new(), first_error: None })
+        Ok(Self { directory, lent, top, user, linked: Mutex::default() })
     }
 
-    fn run(mut self) -> io::Result<()> {
-        walk(self.directory, &mut |path, meta, _| {
-            if self.lent.others.has(meta) {
-                return false;
+    fn run(self) -> io::Result<()> {
+        let restored = change_files(self.directory, &|file, path| {
+            if self.lent.others.has(file.metadata) {
+                return Ok(false);
             }
-            if let Err(error) = self.restore(path, meta) {
-                self.first_error.get_or_insert(error);
-            }
-            true
-        })?;
+            self.restore(path, file.metadata).map(|()| true)
+        });
         if self.lent.open {
-            revoke_access(self.directory)?;
+            revoke_access(&to_c_path(self.directory)?, &self.top)?;
         }
-        self.first_error.map_or(Ok(()), Err)
+        restored
     }
 
-    fn restore(&mut self, path: &Path, meta: &Metadata) -> io::Result<()> {
+    fn restore(&self, path: &CStr, meta: &Metadata) -> io::Result<()> {
         if self.lent.open && !meta.is_symlink() {
-            revoke_access(path)?;
+            revoke_access(path, meta)?;
         }
-        let kind = meta.file_type();
-        // Device files belong to the host, whoever created them.
-        if is_owned_by(meta, &self.top, self.user.uid())
-            || kind.is_block_device()
-            || kind.is_char_device()
-        {
+        if is_owned_by(meta, &self.top, self.user.uid()) || is_device(meta) {
             return Ok(());
         }
         if !meta.is_dir() && meta.nlink() > 1 {
-            let missing_names = self.linked.entry(meta.ino()).or_insert(meta.nlink());
+            let mut linked = self.linked.lock().unwrap_or_else(PoisonError::into_inner);
+            let missing_names = linked.entry(meta.ino()).or_insert(meta.nlink());
             *missing_names = missing_names.saturating_sub(1);
             if *missing_names > 0 {
                 return Ok(());
@@ -137,19 +237,11 @@ impl<'a> TakeBack<'a> {
 
     /// Transfers ownership of a file to the host user. The top-level directory keeps its group,
     /// because the user chose that group.
-    fn change_owner(&self, path: &Path) -> io::Result<()> {
+    fn change_owner(&self, path: &CStr) -> io::Result<()> {
         let Some(entry) = OpenFile::open(path)? else { return Ok(()) };
         let group = entry.meta.gid();
         let group = if group == self.top.gid() { group } else { self.user.gid() };
         sys::chown(&entry.file, self.user.uid(), group)
-    }
-}
-
-fn revoke_access(path: &Path) -> io::Result<()> {
-    let Some(entry) = OpenFile::open(path)? else { return Ok(()) };
-    match entry.list()?.and_then(|list| list.original()) {
-        Some(before) => entry.set_list(&before),
-        None => Ok(()),
     }
 }
 
@@ -162,7 +254,8 @@ struct OpenFile {
 
 impl OpenFile {
     /// Opens a file. Returns `None` if the file does not exist any more.
-    fn open(path: &Path) -> io::Result<Option<Self>> {
+    fn open(path: &CStr) -> io::Result<Option<Self>> {
+        let path = OsStr::from_bytes(path.to_bytes());
         let flags = libc::O_PATH | libc::O_NOFOLLOW;
         match OpenOptions::new().read(true).custom_flags(flags).open(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -173,122 +266,17 @@ impl OpenFile {
             }
         }
     }
-
-    fn path(&self) -> PathBuf {
-        PathBuf::from(format!("/proc/self/fd/{}", self.file.as_raw_fd()))
-    }
-
-    /// Returns the file's access control list, or `None` if the file has only ordinary mode bits.
-    fn list(&self) -> io::Result<Option<AccessList>> {
-        let bytes = sys::access_list(&self.path())?;
-        Ok(bytes.map(|bytes| AccessList::decode(&bytes).unwrap_or(AccessList(Vec::new()))))
-    }
-
-    fn set_list(&self, list: &AccessList) -> io::Result<()> {
-        sys::set_access_list(&self.path(), &list.encode())
-    }
-}
-
-/// A POSIX access control list (ACL). Each entry consists of the type, the permissions, and the ID
-/// of the user or group.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct AccessList(Vec<(u16, u16, u32)>);
-
-const ACL_VERSION: u32 = 2;
-const TYPE_OWNER: u16 = 0x01;
-const TYPE_OWNING_GROUP: u16 = 0x04;
-const TYPE_GROUP: u16 = 0x08;
-const TYPE_MASK: u16 = 0x10;
-const TYPE_OTHERS: u16 = 0x20;
-const NO_ID: u32 = u32::MAX;
-
-impl AccessList {
-    /// Builds an access control list from a file mode, with an extra entry that grants [`GROUP`]
-    /// the owner's permissions.
-    fn lent(mode: u32) -> Self {
-        let [owner, group, others] = [6, 3, 0].map(|shift| (mode >> shift & 7) as u16);
-        Self(vec![
-            (TYPE_OWNER, owner, NO_ID),
-            (TYPE_OWNING_GROUP, group, NO_ID),
-            (TYPE_GROUP, owner, steps_group()),
-            (TYPE_MASK, owner | group, NO_ID),
-            (TYPE_OTHERS, others, NO_ID),
-        ])
-    }
-
-    fn permissions(&self, whom: u16) -> u16 {
-        self.0.iter().find(|entry| entry.0 == whom).map_or(0, |entry| entry.1)
-    }
-
-    fn has_group(&self) -> bool {
-        self.0.iter().any(|entry| entry.0 == TYPE_GROUP && entry.2 == steps_group())
-    }
-
-    /// Reverses [`AccessList::lent`], returning the file's original permissions. Returns `None` if
-    /// the list was not created by that function.
-    ///
-    /// Note that a `chmod` in the meantime changes the ACL mask, not the owning group's entry.
-    fn original(&self) -> Option<Self> {
-        if !self.has_group() {
-            return None;
-        }
-        let (group, mask) = (self.permissions(TYPE_OWNING_GROUP), self.permissions(TYPE_MASK));
-        let is_changed = mask != group | self.permissions(TYPE_GROUP);
-        let group = if is_changed { mask } else { group };
-        Some(Self(vec![
-            (TYPE_OWNER, self.permissions(TYPE_OWNER), NO_ID),
-            (TYPE_OWNING_GROUP, group, NO_ID),
-            (TYPE_OTHERS, self.permissions(TYPE_OTHERS), NO_ID),
-        ]))
-    }
-
-    fn encode(&self) -> Vec<u8> {
-        let mut bytes = ACL_VERSION.to_le_bytes().to_vec();
-        for (whom, may, id) in &self.0 {
-            bytes.extend(whom.to_le_bytes());
-            bytes.extend(may.to_le_bytes());
-            bytes.extend(id.to_le_bytes());
-        }
-        bytes
-    }
-
-    fn decode(bytes: &[u8]) -> Option<Self> {
-        let (version, rest) = bytes.split_first_chunk::<4>()?;
-        let entry = |it: &[u8]| {
-            let [a, b, c, d, e, f, g, h] = *it.first_chunk::<8>()?;
-            Some((
-                u16::from_le_bytes([a, b]),
-                u16::from_le_bytes([c, d]),
-                u32::from_le_bytes([e, f, g, h]),
-            ))
-        };
-        let entries = rest.chunks(8).map(entry).collect::<Option<_>>()?;
-        (u32::from_le_bytes(*version) == ACL_VERSION).then_some(Self(entries))
-    }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::{PermissionsExt, chown, lchown, symlink};
+    use std::os::unix::fs::{chown, lchown, symlink};
 
     use super::*;
 
     fn is(path: &Path) -> (u32, u32, u32) {
         let meta = path.symlink_metadata().unwrap();
         (meta.uid(), meta.gid(), meta.mode() & 0o7777)
-    }
-
-    #[test]
-    fn the_original_permissions_can_be_restored() {
-        for mode in [0o755, 0o644, 0o600, 0o444, 0o2770, 0o7] {
-            let lent = AccessList::lent(mode);
-            assert_eq!(AccessList::decode(&lent.encode()), Some(lent.clone()));
-            let before = lent.original().unwrap();
-            let bits = [TYPE_OWNER, TYPE_OWNING_GROUP, TYPE_OTHERS]
-                .map(|whom| u32::from(before.permissions(whom)));
-            assert_eq!(bits[0] << 6 | bits[1] << 3 | bits[2], mode & 0o777);
-        }
-        assert_eq!(AccessList(vec![(TYPE_GROUP, 7, 5)]).original(), None);
     }
 
     #[test]
@@ -341,5 +329,25 @@ mod tests {
         }
         assert_eq!(is(Path::new("/etc/passwd")).0, 0);
         assert_eq!(is(&outside).0, 0);
+    }
+
+    #[test]
+    fn a_shared_claim_belongs_to_the_user_and_has_no_set_id_programs() {
+        let base = tempfile::tempdir().unwrap();
+        let path = |name: &str| base.path().join(name);
+        fs::create_dir_all(path("claim/closed")).unwrap();
+        for (name, mode) in [("note", 0o600), ("outside", 0o600), ("claim/closed/program", 0o4700)]
+        {
+            fs::write(path(name), "").unwrap();
+            fs::set_permissions(path(name), Permissions::from_mode(mode)).unwrap();
+        }
+        fs::set_permissions(path("claim/closed"), Permissions::from_mode(0o700)).unwrap();
+        symlink(path("outside"), path("claim/link")).unwrap();
+        chown(path("note"), Some(1000), Some(100)).unwrap();
+        share_all(&path("claim"), &fs::metadata(path("note")).unwrap()).unwrap();
+        for name in ["claim", "claim/closed", "claim/closed/program", "claim/link"] {
+            assert_eq!(is(&path(name)), (1000, 100, 0o777), "{name}");
+        }
+        assert_eq!(is(&path("outside")), (0, 0, 0o600));
     }
 }

@@ -5,22 +5,21 @@
 //! their contents are excluded as well. User IDs are not stored, because they can be different in a
 //! container.
 
+mod walk;
+
 use std::collections::HashMap;
-use std::ffi::OsString;
 use std::fs::{self, Metadata};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
 use std::time::UNIX_EPOCH;
 
-use tenon_confined::{ConfinedDir, descriptor_path};
-
+pub use self::walk::{FoundFile, walk};
 use crate::wire::{DecodeError, Decoder, Encoder};
 
 const MAGIC: &[u8; 8] = b"TENLENT1";
-/// Maximum depth of subdirectories that are searched for files. All parent directories remain open
-/// during the search.
-const MAX_DEPTH: usize = 250;
 /// The group ID used to give steps that run as other users access to the host user's directories.
 /// Debian and systemd never assign this ID, and it is available in unprivileged user namespaces.
 pub const GROUP: u32 = 65_530;
@@ -54,15 +53,17 @@ impl LentDirectory {
     /// # Errors
     /// Fails if the directory itself cannot be listed.
     pub fn look(path: &Path, borrower: &str, user: u32) -> io::Result<Self> {
-        let mut others = FilesOfOthers::default();
+        let others = Mutex::new(HashMap::new());
         let top = fs::metadata(path)?;
-        walk(path, &mut |_, meta, is_closed| {
-            let is_others = is_closed || !is_owned_by(meta, &top, user);
+        walk(path, &|file| {
+            let is_others = file.is_closed || !is_owned_by(file.metadata, &top, user);
             if is_others {
-                others.0.insert(meta.ino(), creation_time(meta));
+                let mut others = others.lock().unwrap_or_else(PoisonError::into_inner);
+                others.insert(file.metadata.ino(), creation_time(file.metadata));
             }
             !is_others
         })?;
+        let others = FilesOfOthers(others.into_inner().unwrap_or_else(PoisonError::into_inner));
         Ok(Self { borrower: borrower.to_owned(), path: path.to_owned(), open: false, others })
     }
 
@@ -72,14 +73,19 @@ impl LentDirectory {
     /// # Errors
     /// Fails if the directory itself cannot be listed.
     pub fn has_left(&self, user: u32) -> io::Result<bool> {
-        let mut found = self.open;
         let top = fs::metadata(&self.path)?;
-        walk(&self.path, &mut |_, meta, is_closed| {
-            let is_others = self.others.has(meta);
-            found |= !is_others && (is_closed || !is_owned_by(meta, &top, user));
-            !found && !is_others
+        if self.open {
+            return Ok(true);
+        }
+        let found = AtomicBool::new(false);
+        walk(&self.path, &|file| {
+            let is_others = self.others.has(file.metadata);
+            if !is_others && (file.is_closed || !is_owned_by(file.metadata, &top, user)) {
+                found.store(true, Ordering::Relaxed);
+            }
+            !is_others && !found.load(Ordering::Relaxed)
         })?;
-        Ok(found)
+        Ok(found.into_inner())
     }
 
     /// Encodes the description of the directory for storing it in a file.
@@ -143,50 +149,6 @@ pub fn is_owned_by(meta: &Metadata, top: &Metadata, user: u32) -> bool {
 fn creation_time(meta: &Metadata) -> u64 {
     let creation_time = meta.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
     creation_time.and_then(|since| u64::try_from(since.as_nanos()).ok()).unwrap_or(0)
-}
-
-/// Calls `visit` for each file below a directory. The last argument says whether the file is a
-/// directory that cannot be opened. A directory is only searched if `visit` returns true. Symbolic
-/// links are not followed, and other file systems are skipped. Files that are deleted during the
-/// search are ignored. The path that `visit` receives starts at an open directory, and is only valid
-/// during the call.
-///
-/// # Errors
-/// Fails if the directory itself cannot be listed.
-pub fn walk(root: &Path, visit: &mut dyn FnMut(&Path, &Metadata, bool) -> bool) -> io::Result<()> {
-    let root = ConfinedDir::open(root)?;
-    walk_entries(&root, root.entries()?, root.find(".")?.metadata.dev(), 1, visit);
-    Ok(())
-}
-
-fn walk_entries(
-    directory: &ConfinedDir,
-    entries: impl Iterator<Item = (OsString, Metadata)>,
-    device: u64,
-    depth: usize,
-    visit: &mut dyn FnMut(&Path, &Metadata, bool) -> bool,
-) {
-    for (name, meta) in entries {
-        let path = descriptor_path(directory).join(&name);
-        if !meta.is_dir() {
-            visit(&path, &meta, false);
-            continue;
-        }
-        if meta.dev() != device || depth == MAX_DEPTH {
-            continue;
-        }
-        match directory.subdirectory(&name).and_then(|inner| Ok((inner.entries()?, inner))) {
-            Ok((entries, inner)) => {
-                if visit(&path, &meta, false) {
-                    walk_entries(&inner, entries, device, depth + 1, visit);
-                }
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(_) => {
-                visit(&path, &meta, true);
-            }
-        }
-    }
 }
 
 #[cfg(test)]
