@@ -7,7 +7,7 @@
 //!   command in it. `sandbox` creates the namespaces that several containers share.
 //! - `purge` deletes the content of directories in which steps of another user worked.
 //! - `lend` gives steps of other users access to a directory. `take-back` makes the user the owner
-//!   of the new files.
+//!   of the new files. `share` makes a claim usable for another backend.
 //! - `fs-group` gives the files of a volume to a group.
 //! - `kill-all` kills all processes of a container.
 //! - `relay`, `ask` and `connect` act for an agent that shares neither files nor a network with the
@@ -75,6 +75,9 @@ fn main() -> ExitCode {
         (Some("take-back"), Some(directory), Some(note)) => {
             lend::take_back(directory.as_ref(), note.as_ref())
         }
+        (Some("share"), Some(directory), Some(note)) => {
+            lend::share(directory.as_ref(), note.as_ref())
+        }
         (Some("fs-group"), Some(group), Some(directory)) => match group.to_string_lossy().parse() {
             Ok(group) => fs_group(directory.as_ref(), group, arguments.any(|it| it == "read-only")),
             Err(_) => usage(),
@@ -89,7 +92,7 @@ fn usage() -> ExitCode {
         "usage: tenon-entrypoint run SPEC | shell SPEC INPUT [COLUMNSxROWS] | pause [SECONDS] | \
          pin PATH... | launch [PID:START] | sandbox | enter PID:START COMMAND... | purge DIR... | \
          lend DIR NOTE | take-back DIR NOTE | fs-group GID DIR [read-only] | kill-all | relay | \
-         ask HOST PORT | connect HOST PORT"
+         ask HOST PORT | connect HOST PORT | share DIR NOTE"
     );
     ExitCode::from(2)
 }

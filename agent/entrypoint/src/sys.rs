@@ -22,40 +22,6 @@ pub fn chown(file: &File, user: u32, group: u32) -> io::Result<()> {
     Ok(())
 }
 
-/// The name of the extended attribute that contains the access control list of a file.
-const ACCESS_LIST: &std::ffi::CStr = c"system.posix_acl_access";
-
-/// Reads a file's access control list (ACL) in the kernel's format. Returns `None` if the file has
-/// no ACL or the file system does not support ACLs. Returns an empty list if the ACL is too long to
-/// have been created by `lend`.
-pub fn access_list(path: &Path) -> io::Result<Option<Vec<u8>>> {
-    let path = CString::new(path.as_os_str().as_bytes())?;
-    let mut value = [0u8; 256];
-    // SAFETY: both strings end with a null byte, and the length is that of the buffer.
-    let length = unsafe {
-        libc::getxattr(path.as_ptr(), ACCESS_LIST.as_ptr(), value.as_mut_ptr().cast(), value.len())
-    };
-    let Ok(length) = usize::try_from(length) else {
-        let error = io::Error::last_os_error();
-        return match error.raw_os_error() {
-            Some(libc::ENODATA | libc::EOPNOTSUPP) => Ok(None),
-            Some(libc::ERANGE) => Ok(Some(Vec::new())),
-            _ => Err(error),
-        };
-    };
-    Ok(Some(value[..length].to_vec()))
-}
-
-/// Sets the access control list of a file. `list` must have the kernel's format.
-pub fn set_access_list(path: &Path, list: &[u8]) -> io::Result<()> {
-    let path = CString::new(path.as_os_str().as_bytes())?;
-    // SAFETY: both strings end with a null byte, and the length is that of the list.
-    check(unsafe {
-        libc::setxattr(path.as_ptr(), ACCESS_LIST.as_ptr(), list.as_ptr().cast(), list.len(), 0)
-    })?;
-    Ok(())
-}
-
 /// Returns the current time in milliseconds since the Unix epoch.
 pub fn now_ms() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
