@@ -703,3 +703,14 @@ fn a_step_at_a_breakpoint_can_be_stopped() {
     signal(&child, "TERM");
     assert_eq!(container.finish(child).ended.ending, Ending::Error);
 }
+
+#[test]
+fn a_low_soft_limit_of_open_files_is_raised() {
+    let container = Container::new();
+    let spec = container.path("spec");
+    fs::write(&spec, container.step("ulimit -Sn").encode()).unwrap();
+    let mut command = Command::new("prlimit");
+    command.args(["--nofile=256:1000", env!("CARGO_BIN_EXE_tenon-entrypoint"), "run"]).arg(spec);
+    let child = command.env("HOME", container.path("home")).stdin(Stdio::null()).spawn().unwrap();
+    assert_eq!(container.finish(child).stdout, "1000\n");
+}
