@@ -13,6 +13,7 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 
 use tenon_entrypoint::lent::LentDirectory;
 use tokio::sync::Mutex;
@@ -43,6 +44,14 @@ pub trait OwnershipHelper: Sync {
         path: &Path,
         record: &Path,
     ) -> impl Future<Output = Result<bool, String>> + Send;
+}
+
+/// Runs the helper subcommand `what` with a command for the entrypoint program, outside of any
+/// container. Returns whether it has succeeded.
+pub async fn run_directly(entrypoint: Command, what: &str, path: &Path, record: &Path) -> bool {
+    let mut command = tokio::process::Command::from(entrypoint);
+    let output = command.arg(what).arg(path).arg(record).stdin(Stdio::null()).output().await;
+    output.is_ok_and(|output| output.status.success())
 }
 
 /// The directories of the user that steps can currently write to.
@@ -175,7 +184,7 @@ impl LentDirectories {
 
 /// Returns whether the path of a directory now contains a link. It had none when it was recorded, so
 /// a step may have created the link through a parent directory.
-fn is_replaced_by_link(path: &Path) -> bool {
+pub fn is_replaced_by_link(path: &Path) -> bool {
     path.canonicalize().is_ok_and(|target| target != path)
 }
 
@@ -184,7 +193,7 @@ fn failed<H: OwnershipHelper>(path: &Path, error: &dyn std::fmt::Display) -> Bac
 }
 
 /// Runs file operations on a separate thread, because they can take long if there are many files.
-async fn blocking<T: Send + 'static>(
+pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, BackendError> {
     let done = spawn_blocking(work).await.unwrap_or_else(|error| Err(io::Error::other(error)));

@@ -207,7 +207,7 @@ impl Drop for ProbeFile {
 async fn can_mount_all(
     docker: &Docker,
     probes: &[ProbeFile],
-    map: &dyn Fn(&Path) -> PathBuf,
+    map: &(dyn Fn(&Path) -> PathBuf + Sync),
 ) -> Result<bool, BackendError> {
     for probe in probes {
         if !can_mount(docker, &map(&probe.0)).await? {

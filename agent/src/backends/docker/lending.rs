@@ -1,22 +1,25 @@
-//! Gives Docker containers write access to directories of the user. A helper container that runs
-//! as root changes the permissions and owners (see [`crate::lending`]).
+//! Gives Docker containers write access to directories of the user (see [`crate::lending`]). If the
+//! agent's user may not change the permissions and owners, a helper container does it as root.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
-use bollard::models::{ContainerCreateBody, MountBindOptions};
+use bollard::models::{ContainerCreateBody, Mount, MountBindOptions};
 use tenon_entrypoint::lent::{GROUP, GROUP_VARIABLE};
 
+use super::file_access::{self, FileAccess};
 use super::helper::{self, HelperTask};
 use super::images::Image;
 use super::remote::image;
 use super::user_mapping::UserMapping;
 use super::{DockerBackend, error};
 use crate::backend::Sink;
-use crate::codes;
 use crate::directories::user;
 use crate::error::BackendError;
-use crate::lending::OwnershipHelper;
+use crate::lending::{OwnershipHelper, run_directly};
+use crate::owner::Owner;
 use crate::pod::{ContainerPlan, PodPlan};
+use crate::{codes, entrypoint_binary};
 
 /// The mount point, inside the helper container, of the directory whose ownership is being changed.
 const DIRECTORY_MOUNT: &str = "/tekton/lent";
@@ -75,16 +78,19 @@ impl OwnershipHelper for DockerBackend {
         path: &Path,
         record_path: &Path,
     ) -> Result<bool, String> {
+        // Starting a container often takes longer than the work itself.
+        let has_same_view =
+            self.user_mapping == UserMapping::Identical && self.file_access == FileAccess::Same;
+        let entrypoint = Command::new(self.entrypoint_dir.join("entrypoint"));
+        if has_same_view && run_directly(entrypoint, what, path, record_path).await {
+            return Ok(true);
+        }
         let image = match self.tree_remover.image() {
             Some(image) => image,
             None => image::ensure(&self.docker).await.map_err(|error| error.message)?,
         };
-        let mut directory = helper::bind(&self.file_access.map(path), DIRECTORY_MOUNT, false);
-        // Do not change file systems that are mounted below the directory.
-        directory.bind_options =
-            Some(MountBindOptions { non_recursive: Some(true), ..MountBindOptions::default() });
-        let record = helper::bind(&self.file_access.map(record_path), RECORD_MOUNT, true);
-        let (args, mounts) = ([what, DIRECTORY_MOUNT, RECORD_MOUNT], vec![directory, record]);
+        let args = [what, DIRECTORY_MOUNT, RECORD_MOUNT];
+        let mounts = helper_mounts(&self.file_access, path, record_path);
         let env = vec![format!("{GROUP_VARIABLE}={}", self.user_mapping.daemon_group(GROUP))];
         let helper_task = HelperTask { image, args: &args, env, mounts, inside: None };
         let entrypoint_dir = self.file_access.map(&self.entrypoint_dir);
@@ -92,6 +98,42 @@ impl OwnershipHelper for DockerBackend {
             helper::run(&self.docker, &entrypoint_dir, &self.options.owner, helper_task).await;
         done.map(|code| code == 0).map_err(|error| error::error_message(&error))
     }
+}
+
+/// Runs the helper subcommand `share` in a container, even if steps use another backend. `data_dir`
+/// is the canonical path of the agent's directory, which contains the entrypoint program. Returns
+/// whether the subcommand has succeeded.
+pub(crate) async fn share_directory(
+    data_dir: &Path,
+    path: &Path,
+    note: &Path,
+) -> Result<bool, BackendError> {
+    let docker = super::connect().await?;
+    let file_access = file_access::detect(&docker, data_dir).await?;
+    if file_access == FileAccess::Apart {
+        return Ok(false);
+    }
+    let helper_task = HelperTask {
+        image: image::ensure(&docker).await?,
+        args: &["share", DIRECTORY_MOUNT, RECORD_MOUNT],
+        mounts: helper_mounts(&file_access, path, note),
+        ..HelperTask::default()
+    };
+    let entrypoint_dir = file_access.map(&entrypoint_binary::directory(data_dir));
+    let done = helper::run(&docker, &entrypoint_dir, &Owner::Process, helper_task).await;
+    done.map(|code| code == 0).map_err(|error| BackendError {
+        code: codes::DOCKER_LENT_DIRECTORY,
+        message: error::error_message(&error),
+    })
+}
+
+/// Returns the mounts of a helper container that changes the directory `path`.
+fn helper_mounts(file_access: &FileAccess, path: &Path, record_path: &Path) -> Vec<Mount> {
+    let mut directory = helper::bind(&file_access.map(path), DIRECTORY_MOUNT, false);
+    // Do not change file systems that are mounted below the directory.
+    directory.bind_options =
+        Some(MountBindOptions { non_recursive: Some(true), ..MountBindOptions::default() });
+    vec![directory, helper::bind(&file_access.map(record_path), RECORD_MOUNT, true)]
 }
 
 /// Returns the ID of the user that runs a container, or `None` if the image specifies the user by

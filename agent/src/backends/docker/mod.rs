@@ -63,6 +63,7 @@ use file_access::{FileAccess, UserDirectories};
 pub use freeze::freeze_all;
 use helper::HelperTask;
 use images::Images;
+pub(crate) use lending::share_directory;
 use monitor::DaemonMonitor;
 use remote::RemoteFiles;
 use user_mapping::UserMapping;
@@ -88,7 +89,7 @@ pub struct DockerBackend {
     /// access the original files.
     remote_files: Option<Arc<RemoteFiles>>,
     /// Whether the Docker API is implemented by Podman. With Podman, the container that owns a
-    /// network must be created first and removed last.
+    /// network must be removed last.
     is_podman: bool,
     user_mapping: UserMapping,
     orphans: Mutex<Orphans>,
