@@ -58,6 +58,7 @@ pub(crate) async fn run(
         match ready {
             Ok(ready) => {
                 used = ready;
+                crate::local_claims::prepare(backend, task, sink).await;
                 backend.run_task(task, sink, cancel).await
             }
             Err(outcome) => outcome,

@@ -33,6 +33,7 @@ pub mod housekeeping;
 mod image_map;
 pub mod lease;
 mod lending;
+pub mod local_claims;
 mod main_loop;
 pub mod native;
 mod outgoing;
