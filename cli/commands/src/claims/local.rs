@@ -11,12 +11,13 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;
+use tenon_agent::local_claims;
 use tenon_tekton::names::is_subdomain;
 
 use crate::args::ClaimsCommand;
 use crate::exit::{Exit, Failure};
 use crate::inspect::{format_table, print_output};
-use crate::terminal;
+use crate::{remote, terminal};
 
 /// A PersistentVolumeClaim of this machine, which is a directory that several runs can use.
 #[derive(Serialize)]
@@ -67,9 +68,11 @@ pub(super) fn claims(command: &ClaimsCommand, state_dir: &Path) -> Result<Exit, 
                 }
                 Err(TryLockError::Error(error)) => return Err(io_failure("lock", &root, &error)),
             }
-            fs::remove_dir_all(&claim.path).map_err(|error| {
-                io_failure("remove", &claim.path, &error)
-                    .hint("containers may have left files that only root can remove")
+            let data_dir = state_dir.join("agent");
+            let removal = local_claims::remove(&data_dir, &claim.path);
+            remote::runtime()?.block_on(removal).map_err(|error| {
+                let message = format!("cannot remove the claim {name}: {}", error.message);
+                Failure::new(Exit::Environment, message).code(error.code)
             })?;
             terminal::remark(&format!("claim {name} is removed"));
         }
