@@ -74,9 +74,12 @@ pub struct DockerContainers<'a> {
     /// The tmpfs Docker volumes that back the attempt's size-limited in-memory directories.
     memory_volumes: MemoryVolumes,
     pinned: PinnedMounts,
-    /// The index of the container that keeps the in-memory volumes mounted, so that their content
-    /// survives between steps. Only used if no container owns the network.
-    volume_holder: Option<usize>,
+    /// The index of the step that holds the IPC namespace and keeps the in-memory volumes mounted.
+    /// `None` if the pause container does this.
+    holder: Option<usize>,
+    /// The container whose IPC namespace a debug shell joins. Only set if the shell is for a step
+    /// paused at a breakpoint.
+    joined_ipc: Option<String>,
     /// The container whose network a debug shell joins. Only set if the shell is for a step paused
     /// at a breakpoint.
     joined_network: Option<String>,
@@ -134,7 +137,8 @@ impl<'a> DockerContainers<'a> {
             memory_volumes: MemoryVolumes::default(),
             pinned: PinnedMounts::default(),
             saved_user: String::new(),
-            volume_holder: None,
+            holder: None,
+            joined_ipc: None,
             joined_network: None,
             ended_before_restart: Vec::new(),
             relay: None,
@@ -159,24 +163,21 @@ impl<'a> DockerContainers<'a> {
         self.pinned = PinnedMounts::find(plan, name, self.attempt.dir.root());
     }
 
-    /// Chooses the container that owns the attempt's shared network namespace. Without sidecars,
+    /// Chooses the container that owns the attempt's shared namespaces. Without sidecars,
     /// this is the last step, which exits last. With sidecars, it is a pause container, because
-    /// sidecars outlive the steps.
+    /// sidecars outlive the steps. On the machine's network, it is always the last step.
     fn choose_network(&mut self, plan: &PodPlan) {
         let options = self.attempt.options;
         // The user may want to look at the files after the containers have ended.
         if !options.keep && options.on_failure.is_none() && self.interactive.is_none() {
             self.memory_volumes = MemoryVolumes::find(plan, &self.attempt.key);
         }
-        let last_step = plan.steps.len().checked_sub(1);
-        if plan.host_network {
-            self.volume_holder = last_step.filter(|_| !self.memory_volumes.is_empty());
+        if !plan.host_network && !plan.sidecars.is_empty() {
+            self.pause = Some(self.name(PAUSE_CONTAINER));
             return;
         }
-        match plan.sidecars.is_empty() {
-            true => self.network = last_step,
-            false => self.pause = Some(self.name(PAUSE_CONTAINER)),
-        }
+        self.holder = plan.steps.len().checked_sub(1);
+        self.network = self.holder.filter(|_| !plan.host_network);
     }
 
     /// Sends a file operation to the relay, the helper on a remote Docker host. Only applies if the
@@ -315,10 +316,10 @@ impl Containers for DockerContainers<'_> {
         Ok(started)
     }
 
-    /// Returns the container that must start first, because it holds the shared network or the
+    /// Returns the container that must start first, because it holds the shared namespaces and the
     /// in-memory volumes. This is the last step, since it exits last.
     fn first_container(&self) -> Option<usize> {
-        self.network.or(self.volume_holder)
+        self.holder
     }
 
     async fn start(&self, index: usize) -> Result<(), Failure> {

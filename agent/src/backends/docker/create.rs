@@ -69,7 +69,7 @@ pub fn step_container(
 }
 
 /// Returns the Docker request that creates the pause container. This container only holds the
-/// network namespace of an attempt with sidecars.
+/// network and IPC namespaces of an attempt with sidecars.
 pub fn pause_container(
     pod: &PodPlan,
     image: &str,
@@ -84,6 +84,13 @@ pub fn pause_container(
     apply_permissions(host, &no_permissions());
     host.mounts = Some(vec![bind(entrypoint_dir, "/tekton/bin", true)]);
     body
+}
+
+/// Makes a container join the IPC namespace and `/dev/shm` of the container `owner`. Without an
+/// owner, the container gets its own, which others can join.
+pub fn share_ipc(body: &mut ContainerCreateBody, owner: Option<&str>) {
+    let mode = owner.map_or_else(|| "shareable".to_owned(), |owner| format!("container:{owner}"));
+    body.host_config.get_or_insert_default().ipc_mode = Some(mode);
 }
 
 /// Limits the number of processes and threads in a container. 0 stands for no limit.
@@ -252,7 +259,8 @@ fn bind(source: &str, target: &str, read_only: bool) -> Mount {
 
 fn tmpfs(plan: &ContainerPlan) -> HashMap<String, String> {
     let one = |tmpfs: &crate::pod::Tmpfs| {
-        let mut options = format!("mode={:o}", tmpfs.mode);
+        // Docker's default is `noexec`, but a volume of a Pod allows programs.
+        let mut options = format!("exec,mode={:o}", tmpfs.mode);
         if let Some(size) = tmpfs.size {
             options.push_str(&format!(",size={size}"));
         }

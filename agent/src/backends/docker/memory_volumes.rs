@@ -36,11 +36,6 @@ impl MemoryVolumes {
         MemoryVolumes(limited.map(|bind| (bind.source.clone(), name(&bind.source))).collect())
     }
 
-    /// Returns whether the attempt needs no volumes in memory.
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     /// Returns the names of the Docker volumes.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.0.values().map(String::as_str)

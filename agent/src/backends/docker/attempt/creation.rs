@@ -1,5 +1,5 @@
 //! Creates the containers of an attempt: resolves the images, writes the spec files, copies files
-//! to a remote daemon, and creates all containers in parallel.
+//! to a remote daemon, and creates the containers, in parallel where possible.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -186,22 +186,23 @@ impl DockerContainers<'_> {
                 self.labels(PAUSE_CONTAINER),
             );
             self.memory_volumes.names().for_each(|name| create::hold_volume(&mut body, name));
+            create::share_ipc(&mut body, None);
             if uses_host_users {
                 create::use_host_users(&mut body);
             }
             self.create_one(pause, body).await?;
         }
-        let owner = match self.network {
-            Some(owner) => plan.containers().nth(owner).map(|it| self.name(&it.container)),
+        let owner = match self.holder {
+            Some(owner) => plan.containers().nth(owner).map(|step| self.name(&step.container)),
             None => self.pause.clone(),
         };
         let mut bodies = Vec::new();
         for (index, (one, image)) in plan.containers().zip(images).enumerate() {
-            let network = match (&owner, &self.joined_network) {
-                (None, _) => Network::Host,
-                (_, Some(held)) => Network::Join(held.clone()),
-                (Some(_), None) if self.network == Some(index) => Network::Own,
-                (Some(owner), None) => Network::Join(owner.clone()),
+            let other_owner = owner.as_ref().filter(|_| self.holder != Some(index));
+            let network = match self.joined_network.as_ref().or(other_owner) {
+                _ if plan.host_network => Network::Host,
+                Some(owner) => Network::Join(owner.clone()),
+                None => Network::Own,
             };
             let mounts = one.binds.iter().map(|bind| self.mount_of(helper, bind)).collect();
             let labels = self.labels(&one.container);
@@ -211,6 +212,10 @@ impl DockerContainers<'_> {
             {
                 create::limit_memory(&mut body, bytes);
             }
+            create::share_ipc(
+                &mut body,
+                self.joined_ipc.as_ref().or(other_owner).map(String::as_str),
+            );
             create::limit_processes(&mut body, self.attempt.options.policy.pids_limit);
             if uses_host_users {
                 create::use_host_users(&mut body);
@@ -229,17 +234,16 @@ impl DockerContainers<'_> {
         let to_make = bodies.iter_mut().map(|(_, body)| body);
         self.backend.grant_access(plan, images, to_make, self.attempt.sink).await;
         let mut made = Vec::new();
-        // Podman requires that the container which owns the network is created first.
-        let first = self.network.filter(|_| self.backend.is_podman);
-        if let Some(owner) = first {
+        // The daemon only creates a container if the owner of its namespaces exists.
+        if let Some(owner) = self.holder {
             let (name, body) = bodies.remove(owner);
-            made.push(self.create_one(&name, body).await);
+            made.push(Ok(self.create_one(&name, body).await?));
         }
         let this = &*self;
         let rest = bodies.into_iter();
         let rest = rest.map(|(name, body)| async move { this.create_one(&name, body).await });
         made.extend(join_all(rest).await);
-        if let Some(owner) = first {
+        if let Some(owner) = self.holder {
             made[..=owner].rotate_left(1);
         }
         for ((id, one), image) in made.into_iter().zip(plan.containers()).zip(images) {

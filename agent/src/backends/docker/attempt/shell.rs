@@ -44,6 +44,13 @@ impl InteractiveContainers for DockerContainers<'_> {
         // Docker can still report a container as running after its step has ended, so its state is
         // not used here.
         self.joined_network = is_held.then(|| owner.to_owned());
+        // Containers of earlier releases have an IPC namespace that cannot be joined.
+        let ipc_mode = found.host_config.as_ref().and_then(|host| host.ipc_mode.as_deref());
+        let ipc_owner = match ipc_mode {
+            Some("shareable") => Some(name.as_str()),
+            mode => mode.and_then(|mode| mode.strip_prefix("container:")),
+        };
+        self.joined_ipc = ipc_owner.filter(|_| is_held).map(str::to_owned);
         self.saved_user = found.config.and_then(|config| config.user).unwrap_or_default();
         found.image.iter().for_each(|image| self.backend.tree_remover.use_image(image));
         self.attempt.sink.progress("saving the file system of the step", 0, 0);
