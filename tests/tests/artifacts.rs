@@ -137,3 +137,16 @@ fn a_missing_or_invalid_artifact_is_explained() {
     assert!(invalid.stderr.contains("unknown key \"paths\""), "{}", invalid.stderr);
     assert!(list(&|args| tenon.tenon(args))[0]["problem"].to_string().contains("unknown key"));
 }
+
+#[test]
+fn symbolic_links_that_are_left_out_are_named() {
+    let tenon = Tenon::host();
+    let script = "mkdir lib; touch lib/a.so.1; ln -s a.so.1 lib/a.so; ln -s lib current";
+    for (paths, link) in
+        [("lib", "link a.so is"), ("lib/*.so", "link a.so is"), ("c*", "link current is")]
+    {
+        let yaml = task_run(paths).replace("head -c 2000 /dev/zero > file", script);
+        let output = tenon.run(&yaml, &[]).expect(0);
+        assert!(output.stderr.contains(&format!("symbolic {link} left out")), "{}", output.stderr);
+    }
+}

@@ -10,7 +10,7 @@ use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use select::{SelectedFiles, select_files};
+use select::{SelectedFiles, SkippedLinks, select_files};
 use tenon_blobs::{ChunkStore, Filter, LocalStore, Options};
 use tenon_confined::descriptor_path;
 use tenon_journal::output::format_size;
@@ -72,8 +72,12 @@ pub async fn save_artifacts(attempt: &Attempt<'_>, plan: &PodPlan) -> Result<(),
 
 /// Creates the report for an artifact whose files were not saved.
 fn unsaved(plan: &PodPlan, problem: &str) -> SavedArtifact {
-    let masker = Masker::new(plan.secrets.iter().map(Vec::as_slice));
-    SavedArtifact { problem: masker.mask(problem), ..SavedArtifact::default() }
+    SavedArtifact { problem: mask(plan, problem), ..SavedArtifact::default() }
+}
+
+/// Masks the Secrets of an attempt in a text that can contain file names.
+fn mask(plan: &PodPlan, text: &str) -> String {
+    Masker::new(plan.secrets.iter().map(Vec::as_slice)).mask(text)
 }
 
 /// Saves one artifact. Returns `None` if no file matches its paths.
@@ -86,8 +90,17 @@ async fn save_artifact(
         return Err(request.problem.clone());
     }
     let (mounts, wanted) = (WritableMounts::from_plan(plan), request.clone());
-    let selected = tokio::task::spawn_blocking(move || select_files(&wanted, &mounts)).await;
-    let Some(selected) = selected.map_err(|error| error.to_string())?? else { return Ok(None) };
+    let select = move || {
+        let mut links = SkippedLinks::default();
+        select_files(&wanted, &mounts, &mut links).map(|selected| (selected, links))
+    };
+    let selected = tokio::task::spawn_blocking(select).await;
+    let (selected, links) = selected.map_err(|error| error.to_string())??;
+    if let Some(links) = links.describe() {
+        let warning = format!("warning: artifact {}: {}", request.name, mask(plan, &links));
+        attempt.sink.note(&warning).await;
+    }
+    let Some(selected) = selected else { return Ok(None) };
     let bytes = selected.files.values().fold(0, |sum: u64, size| sum.saturating_add(*size));
     if bytes > request.max_bytes {
         return Err(format!(

@@ -1,7 +1,8 @@
 //! Selects the files of an artifact by glob patterns.
 //!
 //! As in `actions/upload-artifact`, the root of an artifact is the deepest directory that contains
-//! all patterns. The search never leaves the mount of this directory, and skips symbolic links.
+//! all patterns. The search never leaves the mount of this directory. Symbolic links are only
+//! listed, so that the user can be told that they are missing.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -18,6 +19,40 @@ const MAX_FILES: usize = 100_000;
 /// The maximum number of files and directories that are examined for one artifact.
 const MAX_ENTRIES: usize = 2_000_000;
 
+/// The number of symbolic links that a message lists by name.
+const MAX_LISTED_LINKS: usize = 3;
+
+/// The symbolic links that match the paths of an artifact. They are not saved.
+#[derive(Default)]
+pub struct SkippedLinks {
+    count: usize,
+    /// The paths of the first links, relative to the root of the artifact.
+    first: Vec<PathBuf>,
+}
+
+impl SkippedLinks {
+    fn add(&mut self, path: PathBuf) {
+        self.count += 1;
+        if self.first.len() < MAX_LISTED_LINKS {
+            self.first.push(path);
+        }
+    }
+
+    /// Names the links, and says how to save them. Returns `None` if there are no links.
+    pub fn describe(&self) -> Option<String> {
+        let names = self.first.iter().map(|path| path.to_string_lossy());
+        let names: Vec<_> = names.map(|name| name.replace(char::is_control, "?")).collect();
+        let (names, advice) = (names.join(", "), "use `cp -L` or pack the files with `tar`");
+        match self.count {
+            0 => None,
+            1 => Some(format!("the symbolic link {names} is left out; {advice}")),
+            count => {
+                Some(format!("{count} symbolic links are left out, such as {names}; {advice}"))
+            }
+        }
+    }
+}
+
 /// The files that belong to an artifact.
 pub struct SelectedFiles {
     /// The root directory of the artifact.
@@ -29,10 +64,12 @@ pub struct SelectedFiles {
 /// Returns the files that match the paths of an artifact, or `None` if no file matches.
 ///
 /// Relative paths are searched in the working directories of the steps, then in the workspaces, and
-/// then in the results. Only the first directory with a match is used.
+/// then in the results. Only the first directory with a match is used. `links` receives the
+/// matching links.
 pub fn select_files(
     request: &ArtifactRequest,
     mounts: &WritableMounts,
+    links: &mut SkippedLinks,
 ) -> Result<Option<SelectedFiles>, String> {
     let mut is_in_a_mount = false;
     for base in &mounts.bases {
@@ -41,7 +78,12 @@ pub fn select_files(
             continue;
         };
         is_in_a_mount = true;
-        if let Some(selected) = search(&patterns, mount, &below)? {
+        let mut own_links = SkippedLinks::default();
+        let selected = search(&patterns, mount, &below, &mut own_links)?;
+        if selected.is_some() || links.count == 0 {
+            *links = own_links;
+        }
+        if let Some(selected) = selected {
             return Ok(Some(selected));
         }
     }
@@ -56,7 +98,12 @@ pub fn select_files(
 }
 
 /// Searches the directory `below` in a mount. If `below` is a file, searches its parent.
-fn search(patterns: &Patterns, mount: &Bind, below: &str) -> Result<Option<SelectedFiles>, String> {
+fn search(
+    patterns: &Patterns,
+    mount: &Bind,
+    below: &str,
+    links: &mut SkippedLinks,
+) -> Result<Option<SelectedFiles>, String> {
     let Ok(mount) = mount.open_directory() else { return Ok(None) };
     let mut container_root: PathBuf = patterns.root.iter().collect();
     let mut root = mount.subdirectory(below);
@@ -66,8 +113,14 @@ fn search(patterns: &Patterns, mount: &Bind, below: &str) -> Result<Option<Selec
         container_root.pop();
     }
     let Ok(root) = root else { return Ok(None) };
-    let mut search =
-        FileSearch { patterns, root: &root, container_root, files: BTreeMap::new(), entries: 0 };
+    let mut search = FileSearch {
+        patterns,
+        root: &root,
+        container_root,
+        files: BTreeMap::new(),
+        links,
+        entries: 0,
+    };
     let is_included = matches(&patterns.included, &search.container_root, true);
     let mut pending = vec![(PathBuf::new(), is_included)];
     while let Some((directory, is_included)) = pending.pop() {
@@ -146,6 +199,7 @@ struct FileSearch<'a> {
     /// The path of the root directory in the containers, without the leading slash.
     container_root: PathBuf,
     files: BTreeMap<PathBuf, u64>,
+    links: &'a mut SkippedLinks,
     /// The number of examined files and directories.
     entries: usize,
 }
@@ -177,6 +231,8 @@ impl FileSearch<'_> {
                 subdirectories.push((directory.join(name), is_included));
             } else if is_included && metadata.is_file() {
                 self.files.insert(directory.join(name), metadata.len());
+            } else if is_included && metadata.is_symlink() {
+                self.links.add(directory.join(name));
             }
         }
         Ok(subdirectories)
@@ -213,7 +269,8 @@ mod tests {
             bases: vec!["/elsewhere".to_owned(), "/workspace/source".to_owned()],
         };
         let paths = paths.split(' ').map(str::to_owned).collect();
-        let selected = select_files(&ArtifactRequest { paths, ..Default::default() }, &mounts)?;
+        let request = ArtifactRequest { paths, ..Default::default() };
+        let selected = select_files(&request, &mounts, &mut SkippedLinks::default())?;
         let files = selected.iter().flat_map(|it| it.files.keys());
         Ok(files.map(|path| path.to_str().unwrap()).collect::<Vec<_>>().join(" "))
     }
