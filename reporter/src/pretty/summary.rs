@@ -1,11 +1,11 @@
 //! The summary at the end of a run: a table of all tasks, the results, a line with the status, and
-//! the error of each failed step.
+//! the error of each failed step and sidecar.
 
 use tenon_engine::event::{Event, Status};
 
 use super::escape::TerminalText;
 use super::style::{Paint, Style, status_words};
-use super::tasks::{TaskRow, Tasks};
+use super::tasks::{Failure, TaskRow, Tasks};
 use super::text::{duration, first_line, pad, remove_control_characters, truncate, width, wrap};
 
 /// Widths of the table columns between the name of the task and the reason.
@@ -86,10 +86,18 @@ fn write_failure(row: &TaskRow, style: Style, out: &mut TerminalText) {
     if !row.is_bad() {
         return;
     }
-    let Some(failure) = &row.failure else {
-        write_message(row, style, out);
-        return;
-    };
+    match &row.failure {
+        Some(failure) => write_excerpt(row, failure, style, out),
+        None => write_message(row, style, out),
+    }
+    // A failed sidecar is usually the reason why a step has failed, so it comes last.
+    for failure in &row.failed_sidecars {
+        write_excerpt(row, failure, style, out);
+    }
+}
+
+/// Appends how a step or sidecar has failed, and the relevant part of its output.
+fn write_excerpt(row: &TaskRow, failure: &Failure, style: Style, out: &mut TerminalText) {
     let message = failure
         .message
         .as_ref()

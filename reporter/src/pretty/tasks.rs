@@ -45,7 +45,10 @@ pub struct TaskRow {
     pub progress: Option<String>,
     /// The step that has failed last.
     pub failure: Option<Failure>,
+    /// The sidecars that have failed in the latest attempt.
+    pub failed_sidecars: Vec<Failure>,
     outputs: BTreeMap<String, RecentOutput>,
+    sidecar_outputs: BTreeMap<String, RecentOutput>,
 }
 
 impl TaskRow {
@@ -60,12 +63,39 @@ impl TaskRow {
     pub fn explains_itself(&self) -> bool {
         self.is_bad() && self.failure.is_none() && self.reason.is_some() && self.message.is_some()
     }
+
+    /// Updates the list of failed sidecars with the next event of the task.
+    fn observe_sidecars(&mut self, event: &Event) {
+        match event.kind {
+            Kind::TaskRetry | Kind::TaskLost | Kind::TaskEnd => {
+                self.sidecar_outputs.clear();
+                // If the infrastructure has failed, a sidecar that it has stopped is not the cause.
+                if event.kind != Kind::TaskEnd || event.status == Some(Status::InfraFailed) {
+                    self.failed_sidecars.clear();
+                }
+            }
+            Kind::SidecarEnd => {
+                let name = event.step.as_deref().unwrap_or_default();
+                let output = self.sidecar_outputs.remove(name).unwrap_or_default();
+                if event.status == Some(Status::Failed) {
+                    self.failed_sidecars.push(Failure {
+                        step: format!("sidecar {name}"),
+                        how: format!("ended with exit code {}", event.exit_code.unwrap_or(0)),
+                        message: event.reason.clone(),
+                        excerpt: output.excerpt(),
+                        hint: output.hint(),
+                    });
+                }
+            }
+            _ => {}
+        }
+    }
 }
 
-/// A failed step with the relevant part of its output.
+/// A failed step or sidecar with the relevant part of its output.
 #[derive(Clone, Debug)]
 pub struct Failure {
-    /// The name of the step.
+    /// The name of the step, or `sidecar NAME`.
     pub step: String,
     /// How the step has ended, such as `ended with exit code 1`.
     pub how: String,
@@ -109,15 +139,16 @@ impl Tasks {
         }
     }
 
-    /// Remembers the output of a step, so that an excerpt can be shown if the step fails. `packed`
-    /// is the compressed form of `chunk`.
+    /// Remembers the output of a step or sidecar, so that an excerpt can be shown if it fails.
+    /// `packed` is the compressed form of `chunk`.
     pub fn output(&mut self, event: &Event, packed: &[u8], chunk: &Chunk) {
-        if event.kind != Kind::StepLog {
-            return;
-        }
-        if let (Some(step), Some(row)) = (event.step.clone(), self.row_mut(event)) {
-            row.outputs.entry(step).or_default().add(packed, chunk);
-        }
+        let (Some(name), Some(row)) = (event.step.clone(), self.row_mut(event)) else { return };
+        let outputs = match event.kind {
+            Kind::StepLog => &mut row.outputs,
+            Kind::SidecarLog => &mut row.sidecar_outputs,
+            _ => return,
+        };
+        outputs.entry(name).or_default().add(packed, chunk);
     }
 
     /// Updates the tasks with the next event of the run.
@@ -140,6 +171,7 @@ impl Tasks {
         if has_infra_failed || event.kind == Kind::TaskLost {
             row.failure = None;
         }
+        row.observe_sidecars(event);
         match event.kind {
             Kind::TaskQueued => {
                 let is_quota = event.reason.as_ref().is_some_and(|it| it.starts_with("quota/"));
@@ -222,7 +254,9 @@ impl Tasks {
                     step: None,
                     progress: None,
                     failure: None,
+                    failed_sidecars: Vec::new(),
                     outputs: BTreeMap::new(),
+                    sidecar_outputs: BTreeMap::new(),
                 });
                 self.rows.len() - 1
             }

@@ -226,6 +226,28 @@ fn step_that_an_infrastructure_failure_has_stopped_is_not_the_cause() {
 }
 
 #[test]
+fn summary_shows_the_output_of_a_sidecar_that_failed_in_the_last_attempt() {
+    let container = |name: &str, kinds: [Kind; 2], line: &str, status| {
+        let log = at(2, kinds[0], |e| e.output = Some(chunk(&[(0, Stdout, false, line)])));
+        let end = at(3, kinds[1], |e| (e.status, e.exit_code) = (Some(status), Some(1)));
+        [log, end].map(|event| Event { step: Some(name.into()), ..event })
+    };
+    let sidecar = [Kind::SidecarLog, Kind::SidecarEnd];
+    let mut events = vec![at(1, Kind::TaskStart, |_| ())];
+    events.extend(container("db", sidecar, "first attempt", Status::Failed));
+    events.extend([Kind::TaskRetry, Kind::TaskStart].map(|kind| at(4, kind, |_| ())));
+    events.extend(container("db", sidecar, "no password", Status::Failed));
+    events.extend(container("cache", sidecar, "stopped", Status::Succeeded));
+    events.extend(container("db", [Kind::StepLog, Kind::StepEnd], "refused", Status::Failed));
+    events.push(at(5, Kind::TaskEnd, |e| e.status = Some(Status::Failed)));
+    events.extend(events_of_failed_run().pop());
+    let out = show(&mut pretty(false, false), &events);
+    let expected = "t : db ended with exit code 1, last line:\n  refused\n\n\
+        t : sidecar db ended with exit code 1, last line:\n  no password\n";
+    assert!(out.ends_with(expected), "{out}");
+}
+
+#[test]
 fn standalone_taskrun_failure_is_shown_once() {
     let failed = |seq, kind| {
         at(seq, kind, |e| {
