@@ -86,6 +86,43 @@ fn saves_start_runs_and_ignored_files_do_not() {
 }
 
 #[test]
+fn a_replaced_project_directory_is_used_for_the_next_run() {
+    let tenon = Tenon::host();
+    let path = |name: &str| tenon.dir().join(name);
+    let create_clone = |input: &str| {
+        create_project(&tenon, PRINT_INPUT);
+        tenon.file("app/input", input);
+        fs::create_dir(path("new")).unwrap();
+        fs::rename(path("app"), path("new/app")).unwrap();
+    };
+    create_clone("first");
+    fs::create_dir(path("home")).unwrap();
+    fs::rename(path("new"), path("home/work")).unwrap();
+    let mut command = tenon.command(&["run", "--watch"]);
+    command.current_dir(path("home/work/app"));
+    let mut terminal = Terminal::start(command);
+    terminal.until(IDLE);
+
+    fs::rename(path("home/work/app"), path("old-project")).unwrap();
+    terminal.until("no run starts");
+    create_clone("second");
+    fs::rename(path("new/app"), path("home/work/app")).unwrap();
+    terminal.until("saw second");
+    terminal.until(IDLE);
+
+    fs::remove_dir(path("new")).unwrap();
+    create_clone("third");
+    fs::rename(path("home/work"), path("old-parent")).unwrap();
+    fs::rename(path("new"), path("home/work")).unwrap();
+    terminal.until("saw third");
+    terminal.until(IDLE);
+    tenon.file("home/work/app/input", "fourth");
+    terminal.until("saw fourth");
+    assert_eq!(terminal.seen().matches("saw first").count(), 1);
+    exit(terminal);
+}
+
+#[test]
 fn a_save_cancels_the_run_and_ctrl_c_leaves_no_containers() {
     let tenon = Tenon::docker();
     create_project(&tenon, PRINT_INPUT);

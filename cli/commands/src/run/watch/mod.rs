@@ -53,6 +53,7 @@ pub fn watch_files(
         terminal::note(&format!("watching {count} {}", if count == 1 { "file" } else { "files" }));
         let mut session = WatchSession {
             bound: resolve_directories(args),
+            working_dir: std::env::current_dir().ok(),
             files,
             classifier: ChangeClassifier::default(),
             history: HistoryLimit::new(state_dir),
@@ -101,6 +102,8 @@ enum Trigger {
 struct WatchSession {
     /// The real paths that the bound directories had when the user started the command.
     bound: Vec<PathBuf>,
+    /// The path that the working directory had when the user started the command.
+    working_dir: Option<PathBuf>,
     files: FileWatcher,
     classifier: ChangeClassifier,
     history: HistoryLimit,
@@ -123,7 +126,9 @@ impl WatchSession {
                 trigger = self.wait_for_change().await?;
             }
             let text = match trigger {
-                Some(Trigger::Files(paths)) => format!("changed: {}; running again", list(&paths)),
+                Some(Trigger::Files(paths)) => {
+                    format!("changed: {}; running again", self.list(&paths))
+                }
                 Some(Trigger::EnterKey) => "running again".to_owned(),
                 None => return Ok(()),
             };
@@ -136,6 +141,9 @@ impl WatchSession {
     /// run if one must start immediately.
     async fn run_once(&mut self) -> Result<Option<Trigger>, Failure> {
         self.bound.iter().try_for_each(|path| crate::protect::check_bound_directory(path))?;
+        if !self.enter_working_directory()? {
+            return Ok(None);
+        }
         let mut process = RunProcess::start()?;
         self.classifier.begin_run();
         self.files.reload_ignore_rules();
@@ -172,7 +180,7 @@ impl WatchSession {
             terminal::note(&format!(
                 "the steps seem to write {}; from now on, changes of such files during a run start no new run; \
                  list them in .gitignore to avoid additional runs",
-                list(&summary.new_outputs)
+                self.list(&summary.new_outputs)
             ));
         }
         if is_requested {
@@ -182,11 +190,25 @@ impl WatchSession {
             terminal::note(&format!(
                 "files have changed during many consecutive runs, most recently {}; no new run starts, \
                  because the steps may write these files; if so, list them in .gitignore",
-                list(&summary.changed)
+                self.list(&summary.changed)
             ));
             return Ok(None);
         }
         Ok((!summary.changed.is_empty()).then_some(Trigger::Files(summary.changed)))
+    }
+
+    /// Changes to the directory that now has the path of the original working directory. The user
+    /// may have replaced it, for example with a new clone. Returns false if it cannot be entered.
+    fn enter_working_directory(&self) -> Result<bool, Failure> {
+        let Some(path) = &self.working_dir else { return Ok(true) };
+        crate::protect::check_bound_directory(path)?;
+        let Err(error) = std::env::set_current_dir(path) else { return Ok(true) };
+        // A user can work in a directory without having access to its parents.
+        let is_unchanged = std::env::current_dir().is_ok_and(|current| current == *path);
+        if !is_unchanged {
+            terminal::note(&format!("no run starts: cannot enter {}: {error}", path.display()));
+        }
+        Ok(is_unchanged)
     }
 
     /// Records the changes that happen during a run. Returns whether they make the run outdated.
@@ -206,6 +228,11 @@ impl WatchSession {
             }
         }
         Ok(self.classifier.record(changes, process.elapsed()))
+    }
+
+    /// Lists the first few files for a note. The paths are relative to the working directory.
+    fn list(&self, paths: &BTreeSet<PathBuf>) -> String {
+        list(paths, self.working_dir.as_deref().unwrap_or(Path::new("")))
     }
 
     /// Waits until the user changes a file or presses Enter. Returns `None` after a signal.
@@ -255,9 +282,8 @@ fn resolve_directories(args: &RunArgs) -> Vec<PathBuf> {
     directories.filter_map(real_path).collect()
 }
 
-/// Lists the first few files for a note. The paths are relative to the working directory.
-fn list(paths: &BTreeSet<PathBuf>) -> String {
-    let here = std::env::current_dir().unwrap_or_default();
+/// Lists the first few files for a note. The paths are relative to `here`.
+fn list(paths: &BTreeSet<PathBuf>, here: &Path) -> String {
     let name = |path: &PathBuf| {
         let relative = here.ancestors().enumerate().find_map(|(level, parent)| {
             Some(Path::new(&"../".repeat(level)).join(path.strip_prefix(parent).ok()?))

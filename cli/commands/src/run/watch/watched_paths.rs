@@ -88,14 +88,9 @@ impl WatchedPaths {
     }
 
     /// Returns the directories to watch in order to detect when an input is created or replaced.
-    /// These are each input's parent and any further ancestors inside the working directory.
+    /// These are all ancestors of the inputs, because each of them can be moved.
     pub fn parents(&self) -> BTreeSet<PathBuf> {
-        let here = std::env::current_dir().unwrap_or_default();
-        let parents = self.roots.iter().flat_map(|root| {
-            let parents = root.ancestors().skip(1).enumerate();
-            parents.take_while(|(level, dir)| *level == 0 || dir.starts_with(&here))
-        });
-        parents.map(|(_, dir)| dir.to_owned()).collect()
+        self.roots.iter().flat_map(|root| root.ancestors().skip(1)).map(Path::to_owned).collect()
     }
 
     /// Reads the `.gitignore` files and the list of tracked files again.
