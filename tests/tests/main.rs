@@ -44,6 +44,7 @@ mod monitoring;
 mod operators;
 mod output_limit;
 mod packages;
+mod parity;
 mod project_directory;
 mod protect;
 mod proxies;
