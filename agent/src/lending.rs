@@ -98,6 +98,13 @@ impl LentDirectories {
         Ok(())
     }
 
+    /// Returns whether a container mounts a writable part of one of the user's directories.
+    pub async fn is_mounted_by(&self, plan: &ContainerPlan) -> bool {
+        let all = self.lent.lock().await;
+        let mut writable = plan.binds.iter().filter(|bind| !bind.read_only);
+        writable.any(|bind| all.iter().any(|(_, lent)| bind.source.starts_with(&lent.path)))
+    }
+
     /// Grants a container that runs as another user write access to the user directories it mounts.
     /// Returns true if it mounts any. The container must then be added to the group
     /// [`tenon_entrypoint::lent::GROUP`].

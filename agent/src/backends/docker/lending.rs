@@ -40,16 +40,16 @@ impl DockerBackend {
         self.lending.record_directories(self, directories).await
     }
 
-    /// Grants containers write access to the user's directories where they would otherwise lack it.
-    /// Call this before creating the containers. `bodies` holds each container's creation request,
-    /// in plan order.
-    pub(super) async fn grant_access<'a>(
+    /// Finds the containers that lack write access to the user's directories, and adds them to the
+    /// group that [`Self::grant_access`] gives access. `bodies` holds each container's creation
+    /// request, in plan order.
+    pub(super) async fn add_borrowers<'a, 'p>(
         &self,
-        plan: &PodPlan,
+        plan: &'p PodPlan,
         images: &[Image],
         bodies: impl Iterator<Item = &'a mut ContainerCreateBody>,
-        sink: &dyn Sink,
-    ) {
+    ) -> Vec<&'p ContainerPlan> {
+        let mut borrowers = Vec::new();
         let uses_host_users = self.must_use_host_users(plan);
         let is_remapped = self.user_mapping.is_remapped() && !uses_host_users;
         let has_same_ids = self.user_mapping == UserMapping::Identical || uses_host_users;
@@ -61,10 +61,19 @@ impl DockerBackend {
             {
                 continue;
             }
-            if self.lending.grant_access(self, plan, sink).await {
+            if self.lending.is_mounted_by(plan).await {
                 let host = body.host_config.get_or_insert_default();
                 host.group_add.get_or_insert_default().push(group.to_string());
+                borrowers.push(plan);
             }
+        }
+        borrowers
+    }
+
+    /// Grants containers write access to the user's directories. Must end before they start.
+    pub(super) async fn grant_access(&self, borrowers: &[&ContainerPlan], sink: &dyn Sink) {
+        for plan in borrowers {
+            self.lending.grant_access(self, plan, sink).await;
         }
     }
 }

@@ -232,24 +232,33 @@ impl DockerContainers<'_> {
             bodies.push((self.name(&one.container), body));
         }
         let to_make = bodies.iter_mut().map(|(_, body)| body);
-        self.backend.grant_access(plan, images, to_make, self.attempt.sink).await;
-        let mut made = Vec::new();
-        // The daemon only creates a container if the owner of its namespaces exists.
-        if let Some(owner) = self.holder {
-            let (name, body) = bodies.remove(owner);
-            made.push(Ok(self.create_one(&name, body).await?));
-        }
-        let this = &*self;
-        let rest = bodies.into_iter();
-        let rest = rest.map(|(name, body)| async move { this.create_one(&name, body).await });
-        made.extend(join_all(rest).await);
-        if let Some(owner) = self.holder {
-            made[..=owner].rotate_left(1);
-        }
-        for ((id, one), image) in made.into_iter().zip(plan.containers()).zip(images) {
-            self.containers.push(DockerContainer::new(id?, one, image));
+        let borrowers = self.backend.add_borrowers(plan, images, to_make).await;
+        let granted = self.backend.grant_access(&borrowers, self.attempt.sink);
+        let (ids, ()) = tokio::join!(self.create_containers(bodies), granted);
+        for ((id, one), image) in ids?.into_iter().zip(plan.containers()).zip(images) {
+            self.containers.push(DockerContainer::new(id, one, image));
         }
         Ok(())
+    }
+
+    /// Creates containers from their names and requests. Returns their IDs in the same order.
+    async fn create_containers(
+        &self,
+        mut bodies: Vec<(String, ContainerCreateBody)>,
+    ) -> Result<Vec<String>, Failure> {
+        // The daemon only creates a container if the owner of its namespaces exists.
+        let mut owner = None;
+        if let Some(index) = self.holder {
+            let (name, body) = bodies.remove(index);
+            owner = Some((index, self.create_one(&name, body).await?));
+        }
+        let rest = bodies.into_iter();
+        let rest = rest.map(|(name, body)| async move { self.create_one(&name, body).await });
+        let mut ids = join_all(rest).await.into_iter().collect::<Result<Vec<_>, _>>()?;
+        if let Some((index, id)) = owner {
+            ids.insert(index, id);
+        }
+        Ok(ids)
     }
 
     async fn create_one(&self, name: &str, body: ContainerCreateBody) -> Result<String, Failure> {
