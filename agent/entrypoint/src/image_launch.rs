@@ -84,20 +84,35 @@ pub struct ControlGroup {
     pub path: String,
     /// The name of the controller for cgroup v1, such as `memory`. Empty for cgroup v2.
     pub controller: String,
-    /// The cgroup settings to write, as pairs of file name and value. Files that the kernel does
-    /// not provide are skipped.
+    /// The cgroup settings to write, as pairs of file name and value.
     pub settings: Vec<(String, String)>,
 }
 
 impl ControlGroup {
+    /// The extended attribute of a cgroup v2 group that lists its settings as lines `FILE=VALUE`.
+    pub const SETTINGS_ATTRIBUTE: &str = "user.tenon.settings";
+
+    /// Returns whether a container may run if the kernel lacks the file of a setting. The files
+    /// that limit swap are missing if the kernel does not account for swap.
+    #[must_use]
+    pub fn is_optional_setting(name: &str) -> bool {
+        matches!(name, "memory.swap.max" | "memory.memsw.limit_in_bytes")
+    }
+
     /// Returns whether the kernel has killed a process in the control group at `path`, because the
     /// group ran out of memory. Returns false if the group does not exist.
     #[must_use]
     pub fn has_oom_kill(path: &str) -> bool {
-        ["memory.events", "memory.oom_control"].iter().any(|name| {
-            let events = std::fs::read_to_string(format!("{path}/{name}")).unwrap_or_default();
-            let mut counts = events.lines().filter_map(|line| line.strip_prefix("oom_kill "));
-            counts.any(|count| count != "0")
+        Self::count_oom_kills(path).is_some_and(|count| count > 0)
+    }
+
+    /// Returns how many processes of the control group at `path` the kernel has killed for lack of
+    /// memory, or `None` if the group does not count them.
+    #[must_use]
+    pub fn count_oom_kills(path: &str) -> Option<u64> {
+        ["memory.events", "memory.oom_control"].iter().find_map(|name| {
+            let events = std::fs::read_to_string(format!("{path}/{name}")).ok()?;
+            events.lines().find_map(|line| line.strip_prefix("oom_kill ")?.parse().ok())
         })
     }
 }
