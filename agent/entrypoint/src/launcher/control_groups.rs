@@ -1,7 +1,9 @@
 //! Creates the control groups of a container, moves the container into them, and removes them.
 
+use std::ffi::CString;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
 
 use tenon_entrypoint::{ControlGroup, ImageLaunch};
 
@@ -47,17 +49,42 @@ impl Drop for ControlGroups<'_> {
 }
 
 fn create_group(group: &ControlGroup) -> io::Result<File> {
-    fs::create_dir_all(&group.path)?;
+    match fs::create_dir(&group.path) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
+        _ => {}
+    }
+    // Runtimes such as Java read their limits from the group, whatever the umask of the agent is.
+    fs::set_permissions(&group.path, fs::Permissions::from_mode(0o755))?;
     let open = |name: &str| File::options().write(true).open(format!("{}/{name}", group.path));
     for (name, value) in &group.settings {
-        match open(name) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            file => file?.write_all(value.as_bytes()).map_err(|error| {
-                io::Error::new(error.kind(), format!("cannot set {name} to {value}: {error}"))
-            })?,
+        match open(name).and_then(|mut file| file.write_all(value.as_bytes())) {
+            Ok(()) => {}
+            Err(error)
+                if error.kind() == io::ErrorKind::NotFound
+                    && ControlGroup::is_optional_setting(name) => {}
+            Err(error) => {
+                let message = format!("cannot set {name} to {value}: {error}");
+                return Err(io::Error::new(error.kind(), message));
+            }
         }
+    }
+    if group.controller.is_empty() {
+        save_settings(group)?;
     }
     // In cgroup v1, `tasks` moves a single thread. This avoids a global lock of the kernel, which
     // takes several milliseconds.
     open(if group.controller.is_empty() { "cgroup.procs" } else { "tasks" })
+}
+
+/// Stores the settings of a group in its extended attribute, where a restarted agent finds them.
+fn save_settings(group: &ControlGroup) -> io::Result<()> {
+    let lines: Vec<String> =
+        group.settings.iter().map(|(name, value)| format!("{name}={value}")).collect();
+    let text = lines.join("\n");
+    let path = CString::new(group.path.as_str())?;
+    let name = CString::new(ControlGroup::SETTINGS_ATTRIBUTE)?;
+    // The result is ignored, because the limits also work on kernels that lack such attributes.
+    // SAFETY: both strings end with a null byte, and `text` has the given length.
+    unsafe { libc::setxattr(path.as_ptr(), name.as_ptr(), text.as_ptr().cast(), text.len(), 0) };
+    Ok(())
 }
