@@ -21,6 +21,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use rustix::fs::{Mode, OFlags};
 use tenon_blobs::{ChunkId, Error, LocalStore, SnapshotId, chunks_of, shared_bytes};
 use tenon_engine::{RunId, Time};
 use tenon_history::{RunStatus, Store};
@@ -331,12 +332,13 @@ pub fn disk_usage(path: &Path) -> u64 {
         let inside = fs::read_dir(path).into_iter().flatten().flatten();
         return own + inside.map(|entry| disk_usage(&entry.path())).sum::<u64>();
     }
-    match File::open(path) {
-        Ok(file) if meta.is_file() && own >= MIN_SHARED_BYTES => {
-            own.saturating_sub(shared_bytes(&file))
-        }
-        _ => own,
+    if !meta.is_file() || own < MIN_SHARED_BYTES {
+        return own;
     }
+    // A running step can replace the file with a link, or with a named pipe that blocks its reader.
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let file = rustix::fs::open(path, flags, Mode::empty()).map(File::from);
+    file.map_or(own, |file| own.saturating_sub(shared_bytes(&file)))
 }
 
 /// Creates a directory that only its owner can access, and flushes it to the disk.
