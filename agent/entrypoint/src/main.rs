@@ -9,6 +9,7 @@
 //! - `lend` gives steps of other users access to a directory. `take-back` makes the user the owner
 //!   of the new files. `share` makes a claim usable for another backend.
 //! - `fs-group` gives the files of a volume to a group.
+//! - `resolve` tests whether a host name can be resolved.
 //! - `kill-all` kills all processes of a container.
 //! - `relay`, `ask` and `connect` act for an agent that shares neither files nor a network with the
 //!   Docker daemon.
@@ -23,6 +24,7 @@ mod lend;
 mod pause;
 mod purge;
 mod relay_server;
+mod resolve;
 mod run;
 mod sys;
 mod tty;
@@ -82,6 +84,7 @@ fn main() -> ExitCode {
             Ok(group) => fs_group(directory.as_ref(), group, arguments.any(|it| it == "read-only")),
             Err(_) => usage(),
         },
+        (Some("resolve"), Some(name), None) => resolve::resolve(&name.to_string_lossy()),
         (Some("kill-all"), None, None) => kill_all(),
         _ => usage(),
     }
@@ -92,7 +95,7 @@ fn usage() -> ExitCode {
         "usage: tenon-entrypoint run SPEC | shell SPEC INPUT [COLUMNSxROWS] | pause [SECONDS] | \
          pin PATH... | launch [PID:START] | sandbox | enter PID:START COMMAND... | purge DIR... | \
          lend DIR NOTE | take-back DIR NOTE | fs-group GID DIR [read-only] | kill-all | relay | \
-         ask HOST PORT | connect HOST PORT | share DIR NOTE"
+         ask HOST PORT | connect HOST PORT | share DIR NOTE | resolve NAME"
     );
     ExitCode::from(2)
 }

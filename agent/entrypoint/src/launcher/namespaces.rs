@@ -94,8 +94,8 @@ pub fn describe_solution(error: &io::Error) -> &'static str {
              user.max_mnt_namespaces=15000 user.max_pid_namespaces=15000`, or use Docker"
         }
         Some(libc::EPERM | libc::EACCES) => {
-            ": the kernel does not allow this user to create namespaces. Allow it (sysctl \
-             kernel.unprivileged_userns_clone=1, kernel.apparmor_restrict_unprivileged_userns=0), \
+            ": the kernel does not allow this user to create namespaces. Allow it (on Ubuntu with \
+             Tenon's AppArmor profile, elsewhere with sysctl kernel.unprivileged_userns_clone=1), \
              run as root, or use Docker"
         }
         Some(libc::ENOSPC) => {
