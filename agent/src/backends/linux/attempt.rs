@@ -18,6 +18,7 @@ use tokio::sync::OnceCell;
 use tokio::task::JoinSet;
 
 use super::launcher::{Launcher, LauncherResult, RecoveredLauncher};
+use super::oom_kills::OomBaseline;
 use super::runtime::sandbox::Sandbox;
 use super::runtime::task::{ContainerInfo, ImageLocks, ImagePlan};
 use super::sidecar::HostSidecar;
@@ -56,8 +57,8 @@ pub struct HostContainers<'a> {
     exits: Mutex<JoinSet<Result<ContainerEvent, Failure>>>,
 }
 
-#[derive(Default)]
 struct HostContainer {
+    oom_baseline: OomBaseline,
     files: ContainerFiles,
     /// The launcher process of the container, or `None` if the container was not started yet.
     running: Mutex<Option<Launcher>>,
@@ -221,6 +222,7 @@ impl<'a> HostContainers<'a> {
                 name: plan.container.clone(),
                 spec: plan.spec_dir.join(SPEC_FILE),
             },
+            oom_baseline: OomBaseline::now(),
             running: Mutex::default(),
         };
         self.containers = plan.containers().map(container).collect();
@@ -377,10 +379,11 @@ impl Containers for HostContainers<'_> {
     async fn exit_details(&self, index: usize, may_be_oom: bool) -> ContainerDetails {
         let pid = self.containers[index].running().as_ref().map_or(0, Launcher::pid);
         let info = self.launch_plan.images.as_ref().and_then(|plan| plan.containers.get(index));
+        let claim_kill = || self.containers[index].oom_baseline.claim_kill();
         ContainerDetails {
             container_id: format!("{}://{pid}", self.backend.name()),
             image_id: info.map(|info| info.image_id.clone()).unwrap_or_default(),
-            oom_killed: may_be_oom && info.is_some_and(ContainerInfo::is_oom_killed),
+            oom_killed: may_be_oom && info.map_or_else(claim_kill, ContainerInfo::is_oom_killed),
             ..ContainerDetails::default()
         }
     }

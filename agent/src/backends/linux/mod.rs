@@ -22,6 +22,7 @@ mod freeze;
 mod launch_request;
 mod launcher;
 mod launcher_files;
+mod oom_kills;
 mod runtime;
 mod shell;
 mod sidecar;

@@ -3,20 +3,22 @@
 
 #![expect(clippy::disallowed_methods, reason = "files of the kernel")]
 
-use std::fs;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 use std::time::Duration;
+use std::{fs, io};
 
 use tenon_entrypoint::ControlGroup;
 
-use super::Limitation;
+use super::{Limitation, delegation};
 use crate::directories::{entries, unique_number, user};
 use crate::pod::Resources;
 
-const CGROUP_ROOT: &str = "/sys/fs/cgroup";
+/// The directory in which the cgroup hierarchies are mounted.
+pub const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 /// The controllers that enforce the limits of containers.
-const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
+pub const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 /// The prefix of the names of the control groups that launchers create.
 const NAME_PREFIX: &str = "tenon-container-";
 /// The length of the kernel's CPU quota period, in microseconds.
@@ -26,10 +28,20 @@ const MIN_CPU_QUOTA: i64 = 1_000;
 /// The minimum age at which an empty control group is removed. A younger group may belong to a
 /// container that is about to start.
 const MIN_REMOVAL_AGE: Duration = Duration::from_secs(60);
+/// The files that contain the limits of a container on cgroup v2.
+const V2_LIMIT_FILES: [&str; 5] =
+    ["cpu.max", "cpu.weight", "memory.max", "memory.swap.max", "pids.max"];
+
+/// Tenon's own group on cgroup v2. A process belongs to one group, so it is acquired only once.
+static OWN_V2_GROUP: LazyLock<io::Result<PathBuf>> = LazyLock::new(delegation::acquire_group);
 
 /// The cgroup hierarchies in which the agent can create control groups.
 #[derive(Debug, Default)]
-pub struct Hierarchies(Vec<Hierarchy>);
+pub struct Hierarchies {
+    usable: Vec<Hierarchy>,
+    /// The reason why Tenon has no control group of its own on a machine with cgroup v2.
+    failure: Option<String>,
+}
 
 #[derive(Debug)]
 struct Hierarchy {
@@ -40,18 +52,26 @@ struct Hierarchy {
 }
 
 impl Hierarchies {
-    /// Finds the hierarchies of this machine that the current user can write to.
+    /// Finds the hierarchies of this machine in which Tenon may create control groups. On cgroup
+    /// v2, this can move the current process to another group.
     pub fn detect() -> Hierarchies {
-        let membership = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-        let root = Path::new(CGROUP_ROOT);
-        Hierarchies(match root.join("cgroup.controllers").exists() {
-            true => find_v2(root, &membership).into_iter().collect(),
-            false => CONTROLLERS.iter().filter_map(|it| find_v1(root, &membership, it)).collect(),
-        })
+        if !is_v2() {
+            let membership = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+            let find = |controller| find_v1(Path::new(CGROUP_ROOT), &membership, controller);
+            let usable = CONTROLLERS.into_iter().filter_map(find).collect();
+            return Hierarchies { usable, failure: None };
+        }
+        match &*OWN_V2_GROUP {
+            Ok(parent) => {
+                restore_limits(parent);
+                Hierarchies { usable: vec![describe_v2(parent)], failure: None }
+            }
+            Err(error) => Hierarchies { usable: Vec::new(), failure: Some(error.to_string()) },
+        }
     }
 
     fn has(&self, controller: &str) -> bool {
-        self.0.iter().any(|hierarchy| hierarchy.controllers.contains(&controller))
+        self.usable.iter().any(|hierarchy| hierarchy.controllers.contains(&controller))
     }
 
     /// Returns whether the machine can enforce the CPU and memory limits of a container.
@@ -62,24 +82,25 @@ impl Hierarchies {
 
     /// Returns a description of the limitation if this machine cannot enforce all kinds of resource
     /// limits.
-    pub fn limitation(&self) -> Option<Limitation> {
+    pub(super) fn limitation(&self) -> Option<Limitation> {
         let missing: Vec<&str> = CONTROLLERS.into_iter().filter(|it| !self.has(it)).collect();
-        let remedy = match (user(), Path::new(CGROUP_ROOT).join("cgroup.controllers").exists()) {
-            (0, _) => "make /sys/fs/cgroup writable, for example with a privileged container",
-            (_, true) => {
-                "start Tenon with `systemd-run --user --scope`, and set `Delegate=cpu memory pids` \
-                 for user@.service"
-            }
-            (_, false) => "run Tenon as root, or boot the machine with cgroup v2",
+        if missing.is_empty() {
+            return None;
+        }
+        let (reason, remedy) = if is_v2() {
+            let reason = self.failure.as_deref();
+            let remedy = delegation::remedy(reason.is_none());
+            (reason.unwrap_or("Tenon's control group lacks these controllers"), remedy)
+        } else {
+            let remedy = match user() {
+                0 => "make /sys/fs/cgroup writable, for example with a privileged container",
+                _ => "run Tenon as root, or boot the machine with cgroup v2",
+            };
+            ("Tenon cannot create control groups", remedy.to_owned())
         };
-        (!missing.is_empty()).then(|| Limitation {
-            feature: "limits",
-            problem: format!(
-                "steps run without limits for {}, because Tenon cannot create control groups",
-                missing.join(", ")
-            ),
-            remedy: remedy.to_owned(),
-        })
+        let problem =
+            format!("steps run without limits for {}, because {reason}", missing.join(", "));
+        Some(Limitation { feature: "limits", problem, remedy })
     }
 
     /// Returns new control groups with the limits of one container. `pids_limit` is the maximum
@@ -96,7 +117,7 @@ impl Hierarchies {
                 settings: all.map(|(file, value)| (file.to_owned(), value)).collect(),
             }
         };
-        self.0.iter().map(group).collect()
+        self.usable.iter().map(group).collect()
     }
 
     /// Removes the empty control groups that killed launchers have left behind. Returns their
@@ -106,8 +127,7 @@ impl Hierarchies {
             let modified = entry.metadata().and_then(|found| found.modified());
             modified.is_ok_and(|time| time.elapsed().is_ok_and(|age| age > MIN_REMOVAL_AGE))
         };
-        let all = self.0.iter().flat_map(|it| entries(&it.parent).unwrap_or_default());
-        let ours = all.filter(|it| it.file_name().as_bytes().starts_with(NAME_PREFIX.as_bytes()));
+        let ours = self.usable.iter().flat_map(|hierarchy| container_groups(&hierarchy.parent));
         // The kernel refuses to remove a control group that contains processes.
         ours.filter(is_old).filter(|entry| fs::remove_dir(entry.path()).is_ok()).count()
     }
@@ -115,7 +135,7 @@ impl Hierarchies {
 
 /// Returns the path of the agent's own control group, relative to the root of its hierarchy.
 /// `membership` is the content of `/proc/self/cgroup`. An empty `controller` selects cgroup v2.
-fn own_group<'a>(membership: &'a str, controller: &str) -> Option<&'a str> {
+pub fn own_group<'a>(membership: &'a str, controller: &str) -> Option<&'a str> {
     membership.lines().find_map(|line| {
         let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
         controllers.split(',').any(|it| it == controller).then(|| path.trim_start_matches('/'))
@@ -132,29 +152,64 @@ fn find_v1(root: &Path, membership: &str, controller: &'static str) -> Option<Hi
     is_writable(&parent).then(|| Hierarchy { parent, controllers: vec![controller], is_v2: false })
 }
 
-/// Finds the cgroup v2 hierarchy. Container groups are created under the nearest ancestor that can
-/// enable the controllers, because a group with processes cannot have children with limits.
-fn find_v2(root: &Path, membership: &str) -> Option<Hierarchy> {
-    let own = root.join(own_group(membership, "")?);
-    let ancestors = own.ancestors().skip(usize::from(own != root));
-    ancestors.take_while(|it| it.starts_with(root) && is_writable(it)).find_map(|parent| {
-        let file = parent.join("cgroup.subtree_control");
-        let enabled = fs::read_to_string(&file).ok()?;
-        let enable = |name: &&str| {
-            enabled.split_whitespace().any(|it| it == *name)
-                || fs::write(&file, format!("+{name}")).is_ok()
-        };
-        // The kernel refuses `memory` if the group has processes. It would accept the others, but
-        // the children of the group could then not contain processes.
-        enable(&"memory").then(|| Hierarchy {
-            parent: parent.to_owned(),
-            controllers: CONTROLLERS.into_iter().filter(enable).collect(),
-            is_v2: true,
-        })
-    })
+fn is_v2() -> bool {
+    Path::new(CGROUP_ROOT).join("cgroup.controllers").exists()
 }
 
-fn is_writable(directory: &Path) -> bool {
+/// Returns the cgroup v2 hierarchy with the controllers that are enabled for the children of
+/// `parent`.
+fn describe_v2(parent: &Path) -> Hierarchy {
+    let enabled = fs::read_to_string(parent.join("cgroup.subtree_control")).unwrap_or_default();
+    let is_enabled = |name: &&str| enabled.split_whitespace().any(|other| other == *name);
+    let controllers = CONTROLLERS.into_iter().filter(is_enabled).collect();
+    Hierarchy { parent: parent.to_owned(), controllers, is_v2: true }
+}
+
+/// Sets the limits of the containers that an earlier agent has started below `parent` again.
+///
+/// Before version 254, systemd cannot restart a service while controllers are enabled in its group.
+/// `tenon-agent.service` then disables them when the agent exits, and the kernel forgets the limits.
+fn restore_limits(parent: &Path) {
+    for group in container_groups(parent).map(|entry| entry.path()) {
+        let mut buffer = [0; 1024];
+        let Ok(length) =
+            rustix::fs::getxattr(&group, ControlGroup::SETTINGS_ATTRIBUTE, &mut buffer)
+        else {
+            continue;
+        };
+        let saved = String::from_utf8_lossy(&buffer[..length]);
+        let is_unlimited = fs::read_to_string(group.join("memory.max")).is_ok_and(|v| v == "max\n");
+        if is_unlimited && saved.contains("memory.max=") {
+            tracing::warn!(
+                group = %group.display(),
+                "a step had no limits while the agent restarted, and its memory limit now counts \
+                 only new allocations; this does not happen with systemd 254 or later"
+            );
+        }
+        // A privileged step can change the attribute, so it must not select arbitrary files.
+        let settings = saved.lines().filter_map(|line| line.split_once('='));
+        for (name, value) in settings.filter(|(name, _)| V2_LIMIT_FILES.contains(name)) {
+            let written = fs::write(group.join(name), value);
+            // The group disappears when its container ends.
+            if let Err(error) = written
+                && !ControlGroup::is_optional_setting(name)
+                && group.exists()
+            {
+                let group = group.display();
+                tracing::warn!(%group, %error, "a running step has lost its limit {name}");
+            }
+        }
+    }
+}
+
+/// Returns the control groups of containers in a directory.
+fn container_groups(parent: &Path) -> impl Iterator<Item = fs::DirEntry> + use<> {
+    let all = entries(parent).unwrap_or_default().into_iter();
+    all.filter(|entry| entry.file_name().as_bytes().starts_with(NAME_PREFIX.as_bytes()))
+}
+
+/// Returns whether the current user can create control groups in a directory.
+pub fn is_writable(directory: &Path) -> bool {
     rustix::fs::access(directory, rustix::fs::Access::WRITE_OK).is_ok()
 }
 
@@ -169,8 +224,7 @@ fn settings(
     let quota = resources
         .nano_cpus
         .map(|nanos| (nanos.saturating_mul(CPU_PERIOD / 1_000) / 1_000_000).max(MIN_CPU_QUOTA));
-    // Kubernetes maps the shares of cgroup v1 (2 to 262144) to weights (1 to 10000) in this way.
-    let weight = resources.cpu_shares.map(|shares| 1 + (shares - 2) * 9_999 / 262_142);
+    let weight = resources.cpu_shares.map(cpu_weight);
     let memory = resources.memory;
     let any_memory = memory.or(resources.default_memory);
     let all = match (controller, is_v2) {
@@ -194,29 +248,42 @@ fn settings(
     all.into_iter().filter_map(|(file, value)| Some((file, value?))).collect()
 }
 
+/// Converts the CPU shares of cgroup v1 to a weight of cgroup v2, as container runtimes do. The curve
+/// maps the minimum (2 to 1), the default (1024 to 100) and the maximum (262144 to 10000).
+fn cpu_weight(shares: i64) -> i64 {
+    let bits = (shares.clamp(2, 262_144) as f64).log2();
+    10_f64.powf((bits * bits + 125.0 * bits - 126.0) / 612.0).ceil() as i64
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn cgroup_v2_uses_the_parent_of_the_agents_group() {
-        let root = tempfile::tempdir().unwrap();
-        let parent = root.path().join("app.slice");
-        fs::create_dir_all(parent.join("terminal.scope")).unwrap();
-        fs::write(parent.join("cgroup.subtree_control"), "cpu memory pids\n").unwrap();
-        let found = find_v2(root.path(), "0::/app.slice/terminal.scope\n").unwrap();
-        assert_eq!(found.parent, parent);
+    fn a_request_of_one_cpu_has_the_default_weight() {
+        let weights = [0, 2, 512, 1024, 2048, 262_144, i64::MAX].map(cpu_weight);
+        assert_eq!(weights, [1, 1, 59, 100, 174, 10_000, 10_000]);
+    }
+
+    #[test]
+    fn limits_are_converted_to_the_files_of_cgroup_v2() {
+        let parent = tempfile::tempdir().unwrap();
+        fs::write(parent.path().join("cgroup.subtree_control"), "cpu memory pids\n").unwrap();
+        let usable = vec![describe_v2(parent.path())];
         let resources = Resources {
             nano_cpus: Some(500_000_000),
             memory: Some(1024),
             cpu_shares: Some(1024),
             default_memory: None,
         };
-        let groups = Hierarchies(vec![found]).groups(&resources, 100);
+        let groups = Hierarchies { usable, failure: None }.groups(&resources, 100);
+        assert_eq!(Path::new(&groups[0].path).parent(), Some(parent.path()));
+        let files: Vec<&str> = groups[0].settings.iter().map(|(file, _)| file.as_str()).collect();
+        assert_eq!(files, V2_LIMIT_FILES);
         let settings = groups[0].settings.iter().map(|(file, value)| format!("{file}={value}"));
         assert_eq!(
             settings.collect::<Vec<_>>().join(", "),
-            "cpu.max=50000 100000, cpu.weight=39, memory.max=1024, memory.swap.max=0, pids.max=100"
+            "cpu.max=50000 100000, cpu.weight=100, memory.max=1024, memory.swap.max=0, pids.max=100"
         );
     }
 

@@ -5,7 +5,8 @@
 //! The root file system of each container is an overlay of layers from the image store.
 
 pub(super) mod checks;
-mod control_groups;
+pub(super) mod control_groups;
+mod delegation;
 mod images;
 #[allow(clippy::disallowed_methods, reason = "steps cannot replace the files for names")]
 mod network;
@@ -74,13 +75,17 @@ impl Runtime {
                 code: error.code(),
                 message: images::describe_error(&error),
             })?;
+        let control_groups = Hierarchies::detect();
+        if let Some(limits) = control_groups.limitation().filter(|_| options.owner.is_agent()) {
+            tracing::warn!("{}; {}", limits.problem, limits.remedy);
+        }
         Ok(Runtime {
             data_dir: options.data_dir.clone(),
             launcher,
             store,
             ownership,
             user_namespace,
-            control_groups: Hierarchies::detect(),
+            control_groups,
             connector: Connector::detect(),
             has_warned_of_limits: AtomicBool::new(false),
             lending: LentDirectories::new(options),
