@@ -1,16 +1,23 @@
 //! Checks whether this machine meets the requirements of the agent, and suggests fixes for
 //! problems.
 
+use std::fmt::Display;
 use std::fs;
 use std::path::Path;
 
 use bollard::Docker;
+use rustix::fs::inotify;
 use tenon_journal::disk::Space;
 
-use crate::backends::docker::endpoint;
 use crate::backends::docker::file_access::{self, FileAccess};
+use crate::backends::docker::{endpoint, name_test};
 use crate::codes;
 use crate::housekeeping::disk::images_below;
+
+/// The host name that test containers resolve. Tenon pulls the images of Docker Hub from this host.
+pub(crate) const TEST_NAME: &str = "registry-1.docker.io";
+/// The resolver options of test containers, which limit the wait for each DNS server to 4 seconds.
+pub(crate) const RESOLVER_OPTIONS: &str = "timeout:2 attempts:2";
 
 /// The result of checking one requirement of the agent on this machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,9 +40,21 @@ pub struct Check {
 pub async fn checks(data_dir: &Path) -> Vec<Check> {
     let mut checks = check_daemon(data_dir).await;
     checks.push(check_data_directory(data_dir));
-    checks.push(check_memory_file_system());
+    checks.push(check_memory_file_system(data_dir));
     checks.push(check_file_events());
     checks
+}
+
+/// Returns the check called `name` for a test container that has tried to resolve [`TEST_NAME`].
+pub(crate) fn name_resolution(name: &'static str, result: Result<(), impl Display>) -> Check {
+    let ok = result.is_ok();
+    let detail = match result {
+        Ok(()) => format!("a test container resolved {TEST_NAME}"),
+        Err(error) => format!("a test container cannot resolve {TEST_NAME}: {error}"),
+    };
+    let remedy = "check the DNS servers in /etc/resolv.conf and the firewall; ignore this if steps \
+                  use a proxy, or need no public hosts";
+    Check { name, ok, required: false, detail, hint: hint(ok, remedy) }
 }
 
 async fn check_daemon(data_dir: &Path) -> Vec<Check> {
@@ -88,6 +107,7 @@ async fn check_daemon(data_dir: &Path) -> Vec<Check> {
     let site = check_file_access(&docker, data_dir).await;
     let is_here = site.1 == Some(FileAccess::Same);
     checks.push(site.0);
+    checks.push(name_test::check(&docker).await);
     let containerd = info.containerd.and_then(|containerd| containerd.address);
     let driver = info.driver_status.unwrap_or_default();
     let root = text(info.docker_root_dir);
@@ -151,35 +171,32 @@ fn check_data_directory(data_dir: &Path) -> Check {
     }
 }
 
-fn check_memory_file_system() -> Check {
-    let ok = Path::new("/dev/shm").is_dir() || std::env::var_os("XDG_RUNTIME_DIR").is_some();
+fn check_memory_file_system(data_dir: &Path) -> Check {
+    /// The magic numbers of tmpfs and ramfs.
+    const MEMORY_FILE_SYSTEMS: [i128; 2] = [0x0102_1994, 0x8584_58f6];
+    let (directory, is_separate) = crate::directories::private_base(data_dir);
+    let file_system = rustix::fs::statfs(&directory).map(|found| i128::from(found.f_type));
+    let ok = is_separate && file_system.is_ok_and(|kind| MEMORY_FILE_SYSTEMS.contains(&kind));
+    let place = if ok { "in memory" } else { "on the disk" };
     Check {
         name: "secrets in memory",
         ok,
         required: false,
-        detail: if ok {
-            "values of Secrets are not written to the disk".to_owned()
-        } else {
-            "neither /dev/shm nor $XDG_RUNTIME_DIR exists".to_owned()
-        },
-        hint: hint(ok, "mount a tmpfs at /dev/shm"),
+        detail: format!("values of Secrets are stored {place}, in {}", directory.display()),
+        hint: hint(ok, "mount a writable tmpfs at /dev/shm"),
     }
 }
 
 fn check_file_events() -> Check {
     let path = "/proc/sys/fs/inotify/max_user_instances";
     let limit = fs::read_to_string(path).ok().and_then(|text| text.trim().parse::<u64>().ok());
-    let ok = limit.is_some_and(|limit| limit >= 128);
-    Check {
-        name: "file events",
-        ok,
-        required: false,
-        detail: match limit {
-            Some(limit) => format!("{limit} inotify instances per user"),
-            None => "the kernel does not support inotify".to_owned(),
-        },
-        hint: hint(ok, "run `sysctl fs.inotify.max_user_instances=512`"),
-    }
+    let (ok, detail) = match (inotify::init(inotify::CreateFlags::CLOEXEC), limit) {
+        (Err(error), _) => (false, format!("cannot create an inotify instance: {error}")),
+        (Ok(_), Some(limit)) => (limit >= 128, format!("{limit} inotify instances per user")),
+        (Ok(_), None) => (true, "inotify works".to_owned()),
+    };
+    let hint = hint(ok, "run `sysctl fs.inotify.max_user_instances=512`");
+    Check { name: "file events", ok, required: false, detail, hint }
 }
 
 fn hint(ok: bool, text: &str) -> String {

@@ -24,6 +24,7 @@ mod credentials;
 mod deploy;
 mod dev;
 mod docker_setups;
+mod doctor;
 mod events;
 mod everyday_runs;
 mod executors;

@@ -183,23 +183,32 @@ fn a_step_resolves_names_wherever_the_dns_server_is() {
 }
 
 #[test]
-fn doctor_starts_pasta_and_says_what_it_has_not_tested() {
-    let check_network = |tenon: &Tenon| {
+fn doctor_starts_pasta_and_resolves_a_name_in_a_container() {
+    let find_check = |tenon: &Tenon, name: &str| {
         let report = tenon.tenon(&["doctor", "-o", "json"]).stdout;
         let report: serde_json::Value = serde_json::from_str(&report).unwrap();
         let mut checks = report["checks"].as_array().unwrap().iter();
-        let check = checks.find(|check| check["name"] == "container network").unwrap();
+        let check = checks.find(|check| check["name"] == name).unwrap();
         (check["ok"] == true, check["message"].as_str().unwrap().to_owned())
     };
-    let script = MACHINE_WITH_DNS_SERVER;
-    let machine = ["unshare", "--mount", "--net", "sh", "-c", script, "127.0.0.1"];
-    let tenon = Tenon::containers().wrapped_in(&machine);
-    let (is_ok, message) = check_network(&tenon);
-    assert!(is_ok && message.contains("name resolution were not tested"), "{message}");
+    let on_machine = |mode: Mode, script: &str| {
+        let machine = ["unshare", "--mount", "--net", "sh", "-c", script, "198.51.100.53"];
+        // The containers of Docker would ask the DNS server of the real machine.
+        Tenon::containers_as(mode).with_env("DOCKER_HOST", "unix:///absent").wrapped_in(&machine)
+    };
+    for mode in Mode::ALL {
+        let tenon = on_machine(mode, MACHINE_WITH_DNS_SERVER);
+        let (is_ok, message) = find_check(&tenon, "container DNS");
+        assert!(is_ok && message.contains("resolved registry-1.docker.io"), "{mode:?}: {message}");
+    }
+    let knows_no_name = MACHINE_WITH_DNS_SERVER.replace("8180 0001 0001", "8183 0001 0000");
+    let tenon = on_machine(Mode::Root, &knows_no_name);
+    let (is_ok, message) = find_check(&tenon, "container DNS");
+    assert!(!is_ok && message.contains("cannot resolve"), "{message}");
 
     let pasta = tenon.file("bin/pasta", "#!/bin/sh\necho damaged >&2; exit 1\n");
     std::fs::set_permissions(pasta, PermissionsExt::from_mode(0o755)).unwrap();
     let path = format!("{}/bin:{}", tenon.dir().display(), std::env::var("PATH").unwrap());
-    let (is_ok, message) = check_network(&tenon.with_env("PATH", &path));
+    let (is_ok, message) = find_check(&tenon.with_env("PATH", &path), "container network");
     assert!(!is_ok && message.contains("pasta failed: damaged"), "{message}");
 }

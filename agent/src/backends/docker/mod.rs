@@ -20,6 +20,7 @@ mod labels;
 mod lending;
 mod memory_volumes;
 mod monitor;
+pub(crate) mod name_test;
 mod native;
 mod pinned_mounts;
 mod processes;

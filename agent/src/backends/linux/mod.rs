@@ -140,15 +140,17 @@ impl HostBackend {
 /// Checks whether the current user can run steps without a container engine, by starting an empty
 /// container. The error contains the reason and a suggestion.
 pub fn probe(data_dir: &Path) -> Result<(), BackendError> {
-    try_container(data_dir, codes::HOST_FORBIDDEN, |_| Ok(()))
+    try_container(data_dir, codes::HOST_FORBIDDEN, None, |_| Ok(()))
 }
 
 /// Starts a container that does nothing. `configure` can change its request. If the container
-/// fails, the error has the given code and the message of the launcher.
+/// fails, the error has the given code and the message of the launcher. The container joins the
+/// namespaces of `sandbox`, which has the form `PID:START_TIME`.
 #[expect(clippy::disallowed_methods, reason = "a directory of the agent")]
 fn try_container(
     data_dir: &Path,
     code: &'static str,
+    sandbox: Option<&str>,
     configure: impl FnOnce(&mut Launch) -> io::Result<()>,
 ) -> Result<(), BackendError> {
     let fail = |message: String| BackendError { code, message };
@@ -158,7 +160,7 @@ fn try_container(
     let root =
         fs::canonicalize(data_dir).map_err(io)?.join(format!("probe-{}", std::process::id()));
     make_dir(&root, 0o700).map_err(io)?;
-    let result = try_launch(&entrypoint_dir, &root.join("root"), configure);
+    let result = try_launch(&entrypoint_dir, &root.join("root"), sandbox, configure);
     let _ = remove_tree(&root);
     let output = result.map_err(io)?;
     if output.status.success() {
@@ -170,6 +172,7 @@ fn try_container(
 fn try_launch(
     entrypoint_dir: &Path,
     root: &Path,
+    sandbox: Option<&str>,
     configure: impl FnOnce(&mut Launch) -> io::Result<()>,
 ) -> io::Result<std::process::Output> {
     make_dir(root, 0o700)?;
@@ -184,6 +187,7 @@ fn try_launch(
     configure(&mut launch)?;
     let mut child = Command::new(entrypoint_dir.join("entrypoint"))
         .arg("launch")
+        .args(sandbox)
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
