@@ -32,6 +32,7 @@ fn works(prefix: &Path, zsh: &str) {
     for file in [
         "lib/systemd/system/tenon-coordinator.service",
         "lib/systemd/system/tenon-agent.service",
+        "share/tenon/apparmor/tenon",
         "share/man/man1/tenon.1.gz",
         "share/man/man1/tenon-runs-list.1.gz",
         "share/bash-completion/completions/tenon",
@@ -140,7 +141,11 @@ fn what_is_installed_from_the_archive_or_the_package_runs_a_pipeline() {
         run(dpkg.args(["--force-depends", "--force-script-chrootless"]).args(args))
     };
     let package = only(&path("made"), ".deb").display().to_string();
+    fs::create_dir_all(root.join("etc/apparmor.d/abi")).unwrap();
+    fs::write(root.join("etc/apparmor.d/abi/4.0"), "").unwrap();
+    let profile = root.join("etc/apparmor.d/tenon");
     dpkg(&["--install", &package]);
+    assert_eq!(fs::read_link(&profile).unwrap(), Path::new("/usr/share/tenon/apparmor/tenon"));
     works(&root.join("usr"), "share/zsh/vendor-completions/_tenon");
 
     let settings = root.join("etc/tenon/agent.env");
@@ -152,7 +157,7 @@ fn what_is_installed_from_the_archive_or_the_package_runs_a_pipeline() {
     dpkg(&["--install", &package]);
     dpkg(&["--remove", "tenon"]);
     assert_eq!(fs::read_to_string(&settings).unwrap(), "TENON_AGENT_SLOTS=3\n");
-    assert!(data.exists() && !root.join("usr/bin/tenon").exists());
+    assert!(data.exists() && !root.join("usr/bin/tenon").exists() && !profile.is_symlink());
     dpkg(&["--purge", "tenon"]);
     assert!(!settings.exists() && !data.exists());
 }

@@ -149,6 +149,7 @@ fn install_files(binary: &Path, prefix: &Path) -> Result {
         let installed = prefix.join("lib/systemd/system").join(&unit);
         copy_file(&format!("deploy/systemd/{unit}"), &installed, 0o644)?;
     }
+    copy_file("deploy/apparmor/tenon", &prefix.join("share/tenon/apparmor/tenon"), 0o644)?;
     for (shell, path) in [
         ("bash", "share/bash-completion/completions/tenon"),
         ("zsh", "share/zsh/site-functions/_tenon"),
