@@ -3,6 +3,7 @@
 
 use std::fmt::Display;
 use std::fs;
+use std::net::IpAddr;
 use std::path::Path;
 
 use bollard::Docker;
@@ -14,8 +15,6 @@ use crate::backends::docker::{endpoint, name_test};
 use crate::codes;
 use crate::housekeeping::disk::images_below;
 
-/// The host name that test containers resolve. Tenon pulls the images of Docker Hub from this host.
-pub(crate) const TEST_NAME: &str = "registry-1.docker.io";
 /// The resolver options of test containers, which limit the wait for each DNS server to 4 seconds.
 pub(crate) const RESOLVER_OPTIONS: &str = "timeout:2 attempts:2";
 
@@ -37,27 +36,38 @@ pub struct Check {
 
 /// Checks whether this machine meets the requirements of the agent. `data_dir` is the directory of
 /// the agent.
-pub async fn checks(data_dir: &Path) -> Vec<Check> {
-    let mut checks = check_daemon(data_dir).await;
+pub async fn checks(data_dir: &Path, host: &str) -> Vec<Check> {
+    let mut checks = check_daemon(data_dir, host).await;
     checks.push(check_data_directory(data_dir));
     checks.push(check_memory_file_system(data_dir));
     checks.push(check_file_events());
     checks
 }
 
-/// Returns the check called `name` for a test container that has tried to resolve [`TEST_NAME`].
-pub(crate) fn name_resolution(name: &'static str, result: Result<(), impl Display>) -> Check {
+/// Returns the arguments with which the entrypoint resolves `host`. The final dot of a name keeps
+/// the resolver from trying each search domain.
+pub(crate) fn resolve_arguments(host: &str) -> [String; 2] {
+    let is_absolute = host.ends_with('.') || host.parse::<IpAddr>().is_ok();
+    ["resolve".to_owned(), if is_absolute { host.to_owned() } else { format!("{host}.") }]
+}
+
+/// Returns the check called `name` for a test container that has tried to resolve `host`.
+pub(crate) fn name_resolution(
+    name: &'static str,
+    host: &str,
+    result: Result<(), impl Display>,
+) -> Check {
     let ok = result.is_ok();
     let detail = match result {
-        Ok(()) => format!("a test container resolved {TEST_NAME}"),
-        Err(error) => format!("a test container cannot resolve {TEST_NAME}: {error}"),
+        Ok(()) => format!("a test container resolved {host}"),
+        Err(error) => format!("a test container cannot resolve {host}: {error}"),
     };
-    let remedy = "check the DNS servers in /etc/resolv.conf and the firewall; ignore this if steps \
-                  use a proxy, or need no public hosts";
+    let remedy = "check the DNS servers in /etc/resolv.conf and the firewall; if steps need no \
+                  public hosts, test another name with --resolve";
     Check { name, ok, required: false, detail, hint: hint(ok, remedy) }
 }
 
-async fn check_daemon(data_dir: &Path) -> Vec<Check> {
+async fn check_daemon(data_dir: &Path, host: &str) -> Vec<Check> {
     let check = |ok, detail, hint: &str| Check {
         name: "docker",
         ok,
@@ -107,7 +117,7 @@ async fn check_daemon(data_dir: &Path) -> Vec<Check> {
     let site = check_file_access(&docker, data_dir).await;
     let is_here = site.1 == Some(FileAccess::Same);
     checks.push(site.0);
-    checks.push(name_test::check(&docker).await);
+    checks.push(name_test::check(&docker, host).await);
     let containerd = info.containerd.and_then(|containerd| containerd.address);
     let driver = info.driver_status.unwrap_or_default();
     let root = text(info.docker_root_dir);

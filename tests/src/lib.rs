@@ -205,6 +205,7 @@ impl Tenon {
             .env("TENON_OFFLINE", "true")
             .env("TENON_VALIDATE_OFFLINE", "true")
             // Tests must not use the Kubernetes cluster of the developer.
+            .env("TENON_DOCTOR_RESOLVE", "127.0.0.1")
             .env("KUBECONFIG", "/dev/null")
             .env("XDG_CONFIG_HOME", self.dir().join("config"))
             .env_remove("FORCE_COLOR")

@@ -156,7 +156,7 @@ fn an_agent_in_a_container_finds_its_directory_and_goes_on_after_it_was_killed()
         let mut run = vec!["run", "--rm", "-v", "/var/run/docker.sock:/var/run/docker.sock"];
         run.extend(more);
         let state_dir = format!("TENON_STATE_DIR={data}");
-        run.extend(["-e", &state_dir, &made.image, "doctor"]);
+        run.extend(["-e", &state_dir, &made.image, "doctor", "--resolve", "127.0.0.1"]);
         docker(&run)
     };
     let seen = doctor(&shared);

@@ -40,11 +40,11 @@ pub fn doctor(args: &DoctorArgs, server: Option<&str>, state_dir: &Path) -> Resu
     let state = check_state_directory(state_dir);
     let mut docker_works = true;
     let mut findings = Vec::new();
-    for check in check_docker(&data_dir)? {
+    for check in check_docker(&data_dir, &args.resolve)? {
         docker_works &= check.ok || !check.required;
         findings.push(CheckResult::from(check));
     }
-    let containers = tenon_agent::backends::linux::check_containers(&data_dir);
+    let containers = tenon_agent::backends::linux::check_containers(&data_dir, &args.resolve);
     let runs_images = containers.iter().all(|check| check.ok || !check.required);
     findings.extend(containers.into_iter().map(CheckResult::from));
     let host = check_host(&data_dir);
@@ -85,8 +85,8 @@ pub fn doctor(args: &DoctorArgs, server: Option<&str>, state_dir: &Path) -> Resu
 }
 
 /// Checks whether steps can run in Docker containers on this machine.
-fn check_docker(data_dir: &Path) -> Result<Vec<tenon_agent::doctor::Check>, Failure> {
-    Ok(runtime()?.block_on(tenon_agent::doctor::checks(data_dir)))
+fn check_docker(data_dir: &Path, host: &str) -> Result<Vec<tenon_agent::doctor::Check>, Failure> {
+    Ok(runtime()?.block_on(tenon_agent::doctor::checks(data_dir, host)))
 }
 
 /// Checks whether steps can run on the Kubernetes cluster that `--backend cluster` would use.

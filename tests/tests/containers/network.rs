@@ -185,7 +185,7 @@ fn a_step_resolves_names_wherever_the_dns_server_is() {
 #[test]
 fn doctor_starts_pasta_and_resolves_a_name_in_a_container() {
     let find_check = |tenon: &Tenon, name: &str| {
-        let report = tenon.tenon(&["doctor", "-o", "json"]).stdout;
+        let report = tenon.tenon(&["doctor", "--resolve", "packages.test", "-o", "json"]).stdout;
         let report: serde_json::Value = serde_json::from_str(&report).unwrap();
         let mut checks = report["checks"].as_array().unwrap().iter();
         let check = checks.find(|check| check["name"] == name).unwrap();
@@ -199,7 +199,7 @@ fn doctor_starts_pasta_and_resolves_a_name_in_a_container() {
     for mode in Mode::ALL {
         let tenon = on_machine(mode, MACHINE_WITH_DNS_SERVER);
         let (is_ok, message) = find_check(&tenon, "container DNS");
-        assert!(is_ok && message.contains("resolved registry-1.docker.io"), "{mode:?}: {message}");
+        assert!(is_ok && message.contains("resolved packages.test"), "{mode:?}: {message}");
     }
     let knows_no_name = MACHINE_WITH_DNS_SERVER.replace("8180 0001 0001", "8183 0001 0000");
     let tenon = on_machine(Mode::Root, &knows_no_name);

@@ -5,6 +5,7 @@
 
 pub mod cases;
 mod images;
+mod machine;
 mod process;
 mod session;
 pub mod testbed;
@@ -24,7 +25,7 @@ use crate::docker_daemon;
 type MachineCheck = fn(&Path, &Path, bool) -> Result;
 
 /// The journeys in virtual machines, with their names.
-const MACHINES: &[(&str, MachineCheck)] = &[];
+const MACHINES: &[(&str, MachineCheck)] = &[("systemd", machine::check)];
 
 enum Outcome {
     Passed,

@@ -13,7 +13,7 @@ use futures_util::StreamExt as _;
 
 use super::error::error_message;
 use super::remote::image;
-use crate::doctor::{Check, RESOLVER_OPTIONS, TEST_NAME, name_resolution};
+use crate::doctor::{Check, RESOLVER_OPTIONS, name_resolution, resolve_arguments};
 use crate::pod::ENTRYPOINT;
 
 /// The name of the check in the output of `tenon doctor`.
@@ -21,25 +21,25 @@ const CHECK_NAME: &str = "docker DNS";
 /// The maximum time for the test container to start and end.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Resolves [`TEST_NAME`] in a container that contains only the entrypoint program.
-pub async fn check(docker: &Docker) -> Check {
+/// Resolves `host` in a container that contains only the entrypoint program.
+pub async fn check(docker: &Docker, host: &str) -> Check {
     let image = match image::ensure(docker).await {
         Ok(image) => image,
-        Err(error) => return name_resolution(CHECK_NAME, Err(error.message)),
+        Err(error) => return name_resolution(CHECK_NAME, host, Err(error.message)),
     };
-    let result = run_container(docker, image).await.map_err(|error| match error {
+    let result = run_container(docker, image, host).await.map_err(|error| match error {
         Error::DockerContainerWaitError { .. } => "the lookup failed".to_owned(),
         error => error_message(&error),
     });
-    name_resolution(CHECK_NAME, result)
+    name_resolution(CHECK_NAME, host, result)
 }
 
-async fn run_container(docker: &Docker, image: String) -> Result<(), Error> {
+async fn run_container(docker: &Docker, image: String, host: &str) -> Result<(), Error> {
     let cap_drop = Some(vec!["ALL".to_owned()]);
     let body = ContainerCreateBody {
         image: Some(image),
         entrypoint: Some(vec![ENTRYPOINT.to_owned()]),
-        cmd: Some(vec!["resolve".to_owned(), format!("{TEST_NAME}.")]),
+        cmd: Some(resolve_arguments(host).into()),
         env: Some(vec![format!("RES_OPTIONS={RESOLVER_OPTIONS}")]),
         host_config: Some(HostConfig { cap_drop, ..HostConfig::default() }),
         ..ContainerCreateBody::default()

@@ -87,6 +87,15 @@ pub struct DoctorArgs {
     #[command(flatten)]
     pub kube: KubeArgs,
 
+    /// Host name that test containers resolve, e.g. that of your package mirror
+    #[arg(
+        long,
+        env = "TENON_DOCTOR_RESOLVE",
+        default_value = "registry-1.docker.io",
+        value_name = "NAME"
+    )]
+    pub resolve: String,
+
     /// Output format
     #[arg(short, long, value_enum, default_value = "pretty", value_name = "FORMAT")]
     pub output: Output,

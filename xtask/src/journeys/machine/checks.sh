@@ -211,6 +211,7 @@ for user in root ci; do
 done
 check the_host_backend_recognises_a_lack_of_memory
 systemctl stop tenon-agent tenon-coordinator
+check a_step_removes_a_directory_of_its_image
 check a_login_shell_has_limits root
 check a_login_shell_has_limits ci
 check a_service_without_delegation_is_told_a_command_that_works

@@ -13,7 +13,7 @@ use super::{Limitation, detect_ownership, open_subordinate_ids, request, seccomp
 use crate::backends::linux::launch_request::{bind, path_to_text, tmpfs};
 use crate::backends::linux::try_container;
 use crate::directories::user;
-use crate::doctor::{Check, RESOLVER_OPTIONS, TEST_NAME, name_resolution};
+use crate::doctor::{Check, RESOLVER_OPTIONS, name_resolution, resolve_arguments};
 use crate::error::BackendError;
 use crate::owner::start_time;
 use crate::pod::{ENTRYPOINT, Resources};
@@ -52,7 +52,7 @@ fn try_image(
 
 /// Returns the results for `tenon doctor`: the mode in which this machine runs images, and whether
 /// resource limits, separate networks and name resolution work in test containers.
-pub fn checks(data_dir: &Path) -> Vec<Check> {
+pub fn checks(data_dir: &Path, host: &str) -> Vec<Check> {
     let check =
         |name, ok, detail: String, hint: String| Check { name, ok, required: false, detail, hint };
     if let Err(error) = probe(data_dir) {
@@ -75,17 +75,17 @@ pub fn checks(data_dir: &Path) -> Vec<Check> {
         Err(limitation) => check(name, false, limitation.problem, limitation.remedy),
     };
     let mut checks = vec![mode, feature("container limits", check_limits(data_dir))];
-    let resolve = |sandbox: &str| resolve_name(data_dir, Some(sandbox));
+    let resolve = |sandbox: &str| resolve_name(data_dir, host, Some(sandbox));
     let (network, resolved) = match Connector::detect() {
         Ok(Connector::Veth) if !has_veth_rules() => (Err(untested_veth()), None),
         connector => match connector.and_then(|c| check_network(data_dir, &c, resolve)) {
             Ok(resolved) => (Ok("a test container got its own network".to_owned()), Some(resolved)),
-            Err(limitation) => (Err(limitation), Some(resolve_name(data_dir, None))),
+            Err(limitation) => (Err(limitation), Some(resolve_name(data_dir, host, None))),
         },
     };
     checks.push(feature("container network", network));
     let resolved = resolved.map(|resolved| resolved.map_err(|error| error.message));
-    checks.extend(resolved.map(|resolved| name_resolution("container DNS", resolved)));
+    checks.extend(resolved.map(|resolved| name_resolution("container DNS", host, resolved)));
     checks
 }
 
@@ -137,9 +137,9 @@ fn check_network<T>(
         .map_err(|error| shared_network(&error.to_string(), CONNECTOR_REMEDY))
 }
 
-/// Resolves [`TEST_NAME`] in a container that has the same `resolv.conf` as a step. Without a
+/// Resolves `host` in a container that has the same `resolv.conf` as a step. Without a
 /// sandbox, the container uses the network of the machine.
-fn resolve_name(data_dir: &Path, sandbox: Option<&str>) -> Result<(), BackendError> {
+fn resolve_name(data_dir: &Path, host: &str, sandbox: Option<&str>) -> Result<(), BackendError> {
     try_image(data_dir, sandbox, |launch| {
         // The parent of the root directory is removed together with the test container.
         let root = Path::new(&launch.root);
@@ -149,7 +149,8 @@ fn resolve_name(data_dir: &Path, sandbox: Option<&str>) -> Result<(), BackendErr
         launch.mounts.push(bind("/etc/resolv.conf", file, true));
         launch.user_namespace &= sandbox.is_none();
         launch.env = vec![("RES_OPTIONS".to_owned(), RESOLVER_OPTIONS.to_owned())];
-        launch.argv = vec![ENTRYPOINT.to_owned(), "resolve".to_owned(), format!("{TEST_NAME}.")];
+        launch.argv = vec![ENTRYPOINT.to_owned()];
+        launch.argv.extend(resolve_arguments(host));
         Ok(())
     })
 }
