@@ -29,7 +29,7 @@ impl Endpoint {
     ) -> Endpoint {
         let tls = settings.tls(&base, &image.repository).await;
         let is_insecure = tls.skips_verification;
-        let web = if tls.is_default() { web.clone() } else { web.with_tls(tls) };
+        let web = if tls.is_default() { web.clone() } else { web.with_tls(&base, tls) };
         Endpoint { web, base, image: image.clone(), is_insecure }
     }
 

@@ -49,6 +49,8 @@ pub struct Client {
     /// A client that only connects to public addresses. It is used for hosts that are not on the
     /// allowlist.
     restricted: Option<RestrictedClient>,
+    /// A host with its own TLS settings, and the client for that host.
+    special_host: Option<(String, Box<Client>)>,
 }
 
 #[derive(Clone)]
@@ -70,9 +72,13 @@ impl Client {
         Ok(Client::create(options.inside.clone(), tls))
     }
 
-    /// Creates a client that can reach the same hosts as this one, but has other TLS settings.
-    pub fn with_tls(&self, tls: TlsSettings) -> Client {
-        Client::create(self.inside.clone(), tls)
+    /// Creates a client that can reach the same hosts as this one, and uses `tls` for the host of
+    /// `server`. For other hosts, such as the target of a redirect, only the CAs in `tls` apply.
+    pub fn with_tls(&self, server: &Url, tls: TlsSettings) -> Client {
+        let others = Client::create(self.inside.clone(), tls.only_authorities());
+        let host = server.host_str().unwrap_or_default().to_owned();
+        let special_host = Some((host, Box::new(Client::create(self.inside.clone(), tls))));
+        Client { special_host, ..others }
     }
 
     fn create(inside: AllowedHosts, tls: TlsSettings) -> Client {
@@ -82,7 +88,8 @@ impl Client {
             let client = lazy_client(tls.clone(), |builder| builder.dns_resolver(dns_resolver));
             RestrictedClient { client, resolver }
         });
-        Client { inside, unrestricted: lazy_client(tls, |builder| builder), restricted }
+        let unrestricted = lazy_client(tls, |builder| builder);
+        Client { inside, unrestricted, restricted, special_host: None }
     }
 
     /// Sends a request and waits for the response.
@@ -158,6 +165,11 @@ impl Client {
             return Err(invalid(
                 "the URL must use https or http, for example https://example.com/hook",
             ));
+        }
+        if let Some((host, client)) = &self.special_host
+            && url.host_str() == Some(host)
+        {
+            return client.client_for(url);
         }
         let client = match &self.restricted {
             Some(restricted) if !self.inside.allow(url) => match restricted.resolver.rejects(url) {

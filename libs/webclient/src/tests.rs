@@ -183,6 +183,19 @@ async fn additional_ca_certificates_are_accepted() {
 }
 
 #[tokio::test]
+async fn verification_is_only_skipped_for_the_host_of_the_settings() {
+    let (url, _) = tls_server(&rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap());
+    let mut tls = crate::TlsSettings::default();
+    tls.skips_verification = true;
+    let client = Client::new(&Options::default()).unwrap();
+    let trusting = client.with_tls(&url, tls.clone());
+    assert_eq!(trusting.send(Request::get(url.clone())).await.unwrap().status, 200);
+    let for_other_host = client.with_tls(&Url::parse("https://registry.test/").unwrap(), tls);
+    let error = for_other_host.send(Request::get(url)).await.unwrap_err();
+    assert!(matches!(error, Error::Unreachable { is_certificate: true, .. }), "{error:?}");
+}
+
+#[tokio::test]
 async fn a_trusted_self_signed_certificate_must_be_valid_for_the_host_and_the_date() {
     for (host, last_year, problem) in
         [("other.example", 4000, "not valid for name"), ("127.0.0.1", 2000, "expired")]

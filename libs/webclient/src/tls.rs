@@ -52,6 +52,11 @@ impl TlsSettings {
         self.authorities.is_empty() && self.identity.is_none() && !self.skips_verification
     }
 
+    /// Returns these settings without the client certificate, and with verification of servers.
+    pub(crate) fn only_authorities(&self) -> TlsSettings {
+        TlsSettings { authorities: self.authorities.clone(), ..TlsSettings::default() }
+    }
+
     pub(crate) fn client_config(&self) -> Result<ClientConfig> {
         let provider = Arc::new(default_provider());
         let trusted = [MachineCertificates::current().all(), &self.authorities].concat();
