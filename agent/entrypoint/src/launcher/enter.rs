@@ -11,7 +11,7 @@ use std::process::{Command, ExitCode};
 
 use tenon_entrypoint::Launch;
 
-use super::{identity, namespaces, read_request, subgroups};
+use super::{identity, namespaces, read_request, sealed, subgroups};
 
 /// Runs a command in an existing container with the current environment, and returns its exit code.
 ///
@@ -35,6 +35,7 @@ pub fn enter(
 }
 
 fn run_in_container(launcher: &str, command: &mut Command) -> io::Result<u8> {
+    sealed::restart_from_copy()?;
     // The input is read without a buffer, so that the command receives all following bytes.
     let mut input = File::from(io::stdin().as_fd().try_clone_to_owned()?);
     let launch = read_request(&mut input, Launch::decode).map_err(io::Error::other)?;

@@ -24,6 +24,7 @@ mod kernel_files;
 mod mounts;
 mod namespaces;
 mod sandbox;
+mod sealed;
 mod shifted_files;
 mod subgroups;
 mod task_users;
@@ -71,6 +72,7 @@ fn exit_code(result: Result<u8, String>) -> ExitCode {
 }
 
 fn try_launch(sandbox: Option<&OsStr>) -> Result<u8, String> {
+    sealed::restart_from_copy().map_err(|e| format!("cannot run the launcher from memory: {e}"))?;
     let mut input = start_session();
     let launch = read_request(&mut input, Launch::decode)?;
     let signals = Signals::take_over().map_err(|e| format!("cannot take over signals: {e}"))?;
