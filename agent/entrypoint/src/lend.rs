@@ -84,7 +84,7 @@ fn change_files(
         }
         match short_path(file).and_then(|path| change(file, &path)) {
             Ok(true) if file.is_closed => {
-                drop(first_error.set(io::ErrorKind::PermissionDenied.into()))
+                drop(first_error.set(io::ErrorKind::PermissionDenied.into()));
             }
             Ok(is_searched) => return is_searched,
             Err(error) => drop(first_error.set(error)),

@@ -27,7 +27,7 @@ fn containers_of_a_task_share_memory_and_may_open_many_files() {
 #[test]
 fn a_volume_of_the_image_is_a_real_directory_with_its_content() {
     let docker = |args: &[&str]| {
-        assert!(Command::new("docker").args(args).output().unwrap().status.success())
+        assert!(Command::new("docker").args(args).output().unwrap().status.success());
     };
     let name = format!("tenon-test-volume-{}", std::process::id());
     let fill =

@@ -51,6 +51,43 @@ fn a_privileged_step_creates_mounts_but_has_no_rights_on_the_machine() {
 }
 
 #[test]
+fn a_task_never_gets_the_id_of_the_machines_root() {
+    // In this namespace, Tenon is the machine's root user, and has no other IDs for the task.
+    let tenon = Tenon::containers().wrapped_in(&["unshare", "--map-root-user", "--mount"]);
+    let yaml = task_run(json!({"steps": [privileged("echo started")]}));
+    let output = tenon.run(&yaml, &ALLOWED);
+    assert!(output.log().is_empty(), "{}", output.stdout);
+    assert!(output.stdout.contains("run it as an ordinary user"), "{}", output.stdout);
+}
+
+#[test]
+fn a_probe_does_not_expose_the_program_of_the_launcher() {
+    // The probe runs the launcher's own program, whose file the sidecar then tries to change.
+    let script = "until [ -e /shared/changed ]; do
+        for process in /proc/[0-9]*; do
+          tr '\\0' ' ' < $process/cmdline | grep -q '^/proc/self/exe pause' && chmod 600 $process/exe && touch /shared/changed
+        done 2>/dev/null
+        sleep 0.05
+      done";
+    let mounts = json!([{"name": "shared", "mountPath": "/shared"}]);
+    let spec = json!({
+        "volumes": [{"name": "shared", "emptyDir": {}}],
+        "sidecars": [{
+            "name": "changer", "image": "busybox", "script": script, "volumeMounts": mounts,
+            "readinessProbe": {
+                "exec": {"command": ["/proc/self/exe", "pause"]}, "timeoutSeconds": 60,
+            },
+        }],
+        "steps": [{"script": "ls /shared", "volumeMounts": mounts}],
+    });
+    let tenon = Tenon::containers();
+    let log = tenon.run(&task_run(spec), &["-o", "json"]).expect(0).log();
+    assert_eq!(log, ["changed"]);
+    let next = task_run(json!({"steps": [{"script": "echo works"}]}));
+    assert_eq!(tenon.run(&next, &["-o", "json"]).expect(0).log(), ["works"]);
+}
+
+#[test]
 fn only_the_option_lets_a_step_create_namespaces() {
     let script =
         format!("{TRY}\ntry nest 'unshare -Urm true'; awk '{{print $2}}' /proc/self/uid_map");

@@ -63,7 +63,14 @@ fn map_and_open(pid: i32, users: TaskUsers, with_network: bool) -> io::Result<Ow
             TaskUsers::Shifted => format!("0 {} {}\n", SHIFTED_IDS.start, SHIFTED_IDS.len()),
             _ => identity_map(&fs::read_to_string(format!("/proc/self/{name}"))?),
         };
-        fs::write(format!("/proc/{pid}/{name}"), map)?;
+        fs::write(format!("/proc/{pid}/{name}"), map).map_err(|error| match users {
+            TaskUsers::Shifted => io::Error::other(format!(
+                "Tenon cannot use the IDs from {} ({error}); run it as an ordinary user, or as \
+                 root outside of a user namespace",
+                SHIFTED_IDS.start
+            )),
+            TaskUsers::OfAgent | TaskUsers::Nested => error,
+        })?;
     }
     let open = |kind: &str| File::open(format!("/proc/{pid}/ns/{kind}"));
     let network = with_network.then(|| open("net")).transpose()?;

@@ -282,7 +282,7 @@ mod tests {
     fn a_group_that_another_program_has_created_in_a_delegated_unit_is_not_left() {
         let situation = with_systemd("system.slice/ci.service/jobs/7");
         let situation = Situation { is_unit_delegated: true, ..situation };
-        assert_eq!(situation.choose(), Choice::Use(situation.group.clone()));
+        assert_eq!(situation.choose(), Choice::Use(situation.group));
     }
 
     #[test]

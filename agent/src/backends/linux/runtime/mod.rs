@@ -20,6 +20,7 @@ mod users;
 
 use std::fs::File;
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::AtomicBool;
@@ -35,6 +36,9 @@ use crate::directories::{make_dir, user};
 use crate::error::BackendError;
 use crate::lending::{LentDirectories, OwnershipHelper};
 use crate::pod::GroupedVolumes;
+
+/// The ID that the kernel shows for a user who does not exist in the current user namespace.
+const NOBODY: u32 = 65_534;
 
 /// The state that all attempts of the backend `containers` share.
 pub struct Runtime {
@@ -100,17 +104,19 @@ impl Runtime {
     /// Returns the kind of user namespace for a task, depending on whether it needs its own.
     #[expect(clippy::disallowed_methods, reason = "a file of the kernel")]
     fn task_users(&self, has_own_users: bool) -> TaskUsers {
-        // Root in a container with a user namespace has only a part of the machine's IDs.
-        let has_few_ids = || {
-            let map = std::fs::read_to_string("/proc/self/uid_map").unwrap_or_default();
-            map.split_whitespace().nth(2).is_some_and(|count| count.parse() != Ok(u32::MAX))
+        // This directory belongs to the machine's root user. If the agent's user namespace lacks
+        // that user, the owner appears as `nobody`.
+        let is_machine_root = || match std::fs::metadata("/proc/sys/kernel") {
+            Ok(directory) => directory.uid() == user() && directory.uid() != NOBODY,
+            Err(_) => user() == 0,
         };
         if !has_own_users {
             TaskUsers::OfAgent
-        } else if self.ownership != Ownership::Root || has_few_ids() {
-            TaskUsers::Nested
-        } else {
+        } else if is_machine_root() {
+            // Root in a nested namespace has the agent's ID, with which it could write to /proc/sys.
             TaskUsers::Shifted
+        } else {
+            TaskUsers::Nested
         }
     }
 
