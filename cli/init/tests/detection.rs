@@ -155,6 +155,18 @@ fn a_project_without_tests_is_reported_and_has_no_test_step() {
 }
 
 #[test]
+fn meson_is_only_trusted_with_tests_if_it_declares_some() {
+    let (source, program) = (("x.c", ""), ("meson.build", "executable('x', 'x.c')"));
+    create(&[source, program]).assert_note("meson.build", "no tests were found");
+    assert_eq!(
+        create(&[source, program, ("configure.ac", "")]).script("c", "test"),
+        "make check\n"
+    );
+    let tested = create(&[source, program, ("tests/meson.build", "test('x', x)")]);
+    assert!(tested.script("c", "test").contains("meson test"));
+}
+
+#[test]
 fn a_makefile_alone_defines_the_tests() {
     let shell = create(&[("Makefile", "test:\n\t./run-tests.sh\n")]);
     assert_eq!(shell.script("make", "test"), "make test\n");

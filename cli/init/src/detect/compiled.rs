@@ -85,6 +85,12 @@ pub(super) fn detect_java(project: &Project<'_>, _: &mut Vec<Note>) -> Option<Re
     Some(recipe)
 }
 
+/// Returns whether a project declares a test for Meson. `meson test` succeeds if there is none.
+fn has_meson_tests(project: &Project<'_>) -> bool {
+    let mut files = project.paths().filter(|path| path.rsplit('/').next() == Some("meson.build"));
+    files.any(|path| project.text(path).replace(' ', "").contains("test("))
+}
+
 pub(super) fn detect_c(project: &Project<'_>, _: &mut Vec<Note>) -> Option<Recipe> {
     let is_source = |path: &str| [".c", ".cc", ".cpp", ".cxx"].iter().any(|it| path.ends_with(it));
     let (file, build, test): (_, &[&str], &[&str]) = if project.has("CMakeLists.txt") {
@@ -95,9 +101,12 @@ pub(super) fn detect_c(project: &Project<'_>, _: &mut Vec<Note>) -> Option<Recip
         ("CMakeLists.txt", build, if has_tests { ctest } else { &[] })
     } else if !project.paths().any(is_source) {
         return None;
-    } else if project.has("meson.build") {
+    } else if project.has("meson.build")
+        && (has_meson_tests(project) || !project.has("configure.ac"))
+    {
         let build = &["meson setup /workspace/build", "meson compile -C /workspace/build"];
-        ("meson.build", build, &["meson test -C /workspace/build --print-errorlogs"])
+        let test = &["meson test -C /workspace/build --print-errorlogs"];
+        ("meson.build", build, if has_meson_tests(project) { test } else { &[] })
     } else if project.has("configure.ac") {
         let build = &["[ -x configure ] || autoreconf --install", "./configure", "make"];
         ("configure.ac", build, &["make check"])
