@@ -20,12 +20,14 @@ const WORDS: [&str; 10] = [
 
 /// Commands that modify external systems, as pairs of a program and its modifying arguments. An
 /// empty argument list matches every invocation.
-const COMMANDS: [(&str, &[&str]); 34] = [
+const COMMANDS: [(&str, &[&str]); 36] = [
     ("ansible-playbook", &[]),
     ("aws", &[]),
     ("az", &[]),
     ("buildah", &["push"]),
     ("cap", &[]),
+    ("codecov", &[]),
+    ("coveralls", &[]),
     ("crane", &["push", "copy", "cp", "delete"]),
     ("curl", &["-T", "--upload-file", "POST", "PUT", "DELETE", "-XPOST", "-XPUT", "-XDELETE"]),
     ("docker", &["push", "--push", "login"]),
@@ -98,6 +100,8 @@ fn is_deployment(words: &[String]) -> bool {
         _ => (program == *name || program != "echo" && has(&[name])) && has(arguments),
     });
     let is_remote_copy = program == "rsync" && words.iter().any(|word| word.contains(':'));
+    // The uploader of Codecov is usually downloaded and run in one command.
+    let is_coverage_upload = words.iter().any(|word| word.contains("codecov.io/"));
     let is_named = |word: &String| {
         // Gradle joins the words of a task name, as in `publishToSonatype`.
         let is_gradle_task = word.starts_with("publish") && word != "publishToMavenLocal";
@@ -111,7 +115,10 @@ fn is_deployment(words: &[String]) -> bool {
     };
     let has_name =
         words.iter().enumerate().any(|(at, word)| is_named(word) && !is_option_value(at));
-    is_listed || is_remote_copy || has_name && !HARMLESS_PROGRAMS.contains(&program.as_str())
+    is_listed
+        || is_remote_copy
+        || is_coverage_upload
+        || has_name && !HARMLESS_PROGRAMS.contains(&program.as_str())
 }
 
 #[cfg(test)]
@@ -130,6 +137,8 @@ mod tests {
             "TOKEN=x npx semantic-release",
             "rsync -a site/ web:/srv",
             "if true; then git push; fi",
+            "coveralls --service=github",
+            "bash <(curl -s https://codecov.io/bash)",
         ] {
             assert!(find_deployment_command(script).is_some(), "{script}");
         }
