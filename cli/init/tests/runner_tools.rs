@@ -37,3 +37,20 @@ fn the_cache_action_for_rust_keeps_the_build_output() {
     assert!(position("restore_cache \"cargo job") < position("cargo test"));
     assert!(position("cargo test") < position("--version)\" target"));
 }
+
+#[test]
+fn a_cache_key_changes_with_the_files_that_it_hashes() {
+    for (inputs, expected) in [
+        (r#"key: "k-${{ hashFiles('**/a.lock', 'b') }}""#, Some("checksum_files '*a.lock' b)")),
+        (r#"key: "${{ hashFiles(format('{0}/a', 'x')) }}""#, Some("checksum_files '*')")),
+        (r#"key: "k-${{ hashFiles('a') }}", restore-keys: k-"#, None),
+    ] {
+        let cache = format!("{{uses: actions/cache@v4, with: {{path: out, {inputs}}}}}");
+        let created = import(&format!("{{steps: [{cache}, {{run: make}}]}}"));
+        let script = created.script("job", "run");
+        match expected {
+            Some(call) => assert_eq!(script.matches(call).count(), 2, "{script}"),
+            None => assert!(!script.contains("checksum_files"), "{script}"),
+        }
+    }
+}

@@ -37,12 +37,13 @@ const PREDEFINED_VARIABLES: [(&[&str], &str); 9] = [
 
 /// Helper shell functions as `(name, definition)` pairs. A generated script includes only the
 /// helpers it calls.
-const FUNCTIONS: [(&str, &str); 6] = [
+const FUNCTIONS: [(&str, &str); 7] = [
     (
         "sudo",
         "# The step already runs as root.\nsudo() { while [ \"${1#-}\" != \"$1\" ]; do shift; done; env \"$@\"; }",
     ),
     ("load_variables", include_str!("functions/load_variables.sh")),
+    ("checksum_files", include_str!("functions/checksum_files.sh")),
     ("restore_cache", include_str!("functions/restore_cache.sh")),
     ("save_cache", include_str!("functions/save_cache.sh")),
     ("upload_artifact", include_str!("functions/upload_artifact.sh")),
@@ -271,6 +272,21 @@ fn checkout_step(directory: &str) -> Step {
         "if [ -d .git ] && command -v git >/dev/null; then git clean -fdqX; fi".to_owned(),
     ]);
     Step::new("checkout", &lines)
+}
+
+/// Returns the shell word that ends a cache key, so that the key changes with the files that match
+/// `patterns`. A pattern may match more files than in the CI file, which only causes more misses.
+pub fn checksum_suffix(patterns: &[&str]) -> String {
+    let to_find_pattern = |pattern: &&str| {
+        let has_unknown_syntax = pattern.starts_with(['/', '~']) || pattern.contains(['$', '{']);
+        let pattern = pattern.trim_start_matches("./").trim_end_matches('/').replace("**/", "*");
+        if has_unknown_syntax { "*".to_owned() } else { pattern }
+    };
+    let included = patterns.iter().filter(|pattern| !pattern.starts_with('!'));
+    let patterns: Vec<String> = included.map(to_find_pattern).collect();
+    let words: Vec<String> = patterns.iter().map(|pattern| shell::quote(pattern)).collect();
+    let name = shell::escape(&patterns.join(" "));
+    format!("\" {name}#$(checksum_files {})\"", words.join(" "))
 }
 
 /// Converts a path from a CI file to a shell word in which only wildcards and `~` are expanded.

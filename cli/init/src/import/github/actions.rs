@@ -3,7 +3,7 @@
 use super::context::{JobContext, Target, UnknownExpression};
 use super::expression::split_template;
 use super::{artifacts, setup};
-use crate::import::script::path_pattern;
+use crate::import::script::{checksum_suffix, path_pattern};
 use crate::import::yaml::Node;
 use crate::project::is_inside;
 use crate::{codes, shell};
@@ -130,8 +130,7 @@ fn cache_cargo_target(context: &mut JobContext<'_>) -> Action {
 }
 
 fn cache(context: &mut JobContext<'_>, step: &Node, inputs: &Node, action: &str) -> Translation {
-    // The output `cache-hit` stays empty. Steps that update the files therefore always run, and the
-    // key does not need the checksums of `hashFiles`.
+    // The output `cache-hit` stays empty, so steps that update the files always run.
     context.steps.extend(step.text_of("id").map(str::to_owned));
     let mut paths = paths(context, inputs)?;
     if let Some(node) = inputs.get("path")
@@ -145,9 +144,12 @@ fn cache(context: &mut JobContext<'_>, step: &Node, inputs: &Node, action: &str)
         return Ok(Action::Setup(Vec::new()));
     }
     let (mut key, mut rest) = (String::new(), inputs.text_of("key").unwrap_or_default().trim());
+    let mut hashed = Vec::new();
     while let Some((before, expression, after)) = split_template(rest) {
         key.push_str(&shell::escape(before));
-        if !expression.contains("github.") {
+        if expression.to_ascii_lowercase().contains("hashfiles") {
+            hashed.extend(hashed_patterns(expression));
+        } else if !expression.contains("github.") {
             key.push_str(
                 &context
                     .expand(&format!("${{{{{expression}}}}}"), Target::Quoted)
@@ -156,7 +158,11 @@ fn cache(context: &mut JobContext<'_>, step: &Node, inputs: &Node, action: &str)
         }
         rest = after;
     }
-    let key = format!("\"{key}{}\"", shell::escape(rest)).replace('\n', " ");
+    let mut key = format!("\"{key}{}\"", shell::escape(rest)).replace('\n', " ");
+    // With `restore-keys`, the workflow accepts files that were saved for another checksum.
+    if !hashed.is_empty() && !inputs.has("restore-keys") {
+        key.push_str(&checksum_suffix(&hashed));
+    }
     let patterns: Vec<String> = paths.iter().map(|path| path_pattern(path)).collect();
     let save = format!("save_cache {key} {}", patterns.join(" "));
     Ok(Action::Setup(vec![match action {
@@ -166,6 +172,19 @@ fn cache(context: &mut JobContext<'_>, step: &Node, inputs: &Node, action: &str)
             format!("restore_cache {key}")
         }
     }]))
+}
+
+/// Returns the arguments of a call of `hashFiles`, or a pattern for all files if they are computed.
+fn hashed_patterns(expression: &str) -> Vec<&str> {
+    let call = expression.trim().strip_prefix("hashFiles(").and_then(|call| call.strip_suffix(')'));
+    let literals = call.and_then(|arguments| {
+        let unquoted = arguments.split(',').map(|argument| {
+            let text = argument.trim().strip_prefix('\'')?.strip_suffix('\'')?;
+            (!text.contains(['\'', '\n'])).then_some(text)
+        });
+        unquoted.collect()
+    });
+    literals.unwrap_or_else(|| vec!["*"])
 }
 
 /// Returns the command that copies the files of an artifact to the directory from which later tasks

@@ -12,7 +12,7 @@ use tenon_tekton::budget::Budget;
 use super::MAX_COMBINATIONS;
 use super::jobs::{Job, Variant, to_param};
 use super::limits::{charge_job, limit_note};
-use super::script::{JobScript, PROJECT_DIRECTORY, path_pattern};
+use super::script::{JobScript, PROJECT_DIRECTORY, checksum_suffix, path_pattern};
 use super::services::{add_sidecar, host_aliases};
 use super::yaml::Node;
 use crate::deployment::{find_deployment_command, is_deployment_name};
@@ -316,7 +316,12 @@ fn add_commands(
     for cache in job.items_of("cache").into_iter().filter(|it| it.has("paths")) {
         let key =
             cache.get("key").and_then(|it| it.text().or(it.text_of("prefix"))).unwrap_or("default");
-        let key = to_shell_word(key);
+        let mut key = to_shell_word(key);
+        let hashed = cache.get("key").map(|key| key.texts_of("files")).unwrap_or_default();
+        // With `fallback_keys`, the job accepts files that were saved for another checksum.
+        if !hashed.is_empty() && !cache.has("fallback_keys") {
+            key.push_str(&checksum_suffix(&hashed));
+        }
         let pattern =
             |path: &str| replace_references(path, path_pattern, |name| format!("\"${name}\""));
         let paths: Vec<String> = cache.texts_of("paths").into_iter().map(pattern).collect();
