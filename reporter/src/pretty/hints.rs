@@ -21,16 +21,34 @@ const UNKNOWN_CA_MESSAGES: [&str; 12] = [
 ];
 const UNKNOWN_CA_HINT: &str = "the step does not trust a server's certificate; to add a private \
     CA, set SSL_CERT_FILE for `tenon run` or the agent (for Java, see docs/operate/proxies.md)";
+/// Parts of the messages of shells and of Docker's client if a step has no Docker, in lower case.
+const NO_DOCKER_MESSAGES: [&str; 4] = [
+    "docker: not found",
+    "docker: command not found",
+    "docker: no such file or directory",
+    "cannot connect to the docker daemon",
+];
+const NO_DOCKER_HINT: &str =
+    "steps have no Docker daemon; to build images, see docs/pipelines/building-images.md";
 
 /// Returns advice for a failed step that has printed this line.
 pub fn find_hint(line: &str) -> Option<&'static str> {
     let line = line.to_ascii_lowercase();
-    UNKNOWN_CA_MESSAGES.iter().any(|message| line.contains(message)).then_some(UNKNOWN_CA_HINT)
+    let has_any = |messages: &[&str]| messages.iter().any(|message| line.contains(message));
+    if has_any(&UNKNOWN_CA_MESSAGES) {
+        return Some(UNKNOWN_CA_HINT);
+    }
+    has_any(&NO_DOCKER_MESSAGES).then_some(NO_DOCKER_HINT)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_step_without_docker_gets_a_hint() {
+        assert_eq!(find_hint("/bin/sh: 1: docker: not found"), Some(NO_DOCKER_HINT));
+    }
 
     #[test]
     fn only_messages_about_an_unknown_ca_get_the_hint() {
