@@ -294,6 +294,13 @@ describe('single sign-on', { concurrency: false }, () => {
     assert.match(await cluster.admin.output('audit', '--what', 'emergency admin token', '-o', 'json'), /Control\/ListRuns/);
   });
 
+  browserTest('offers the provider after a failed request for the list of providers', async () => {
+    const page = await (await browser.newContext({ ignoreHTTPSErrors: true })).newPage();
+    await page.route('**/v1/sign-in/providers', (route) => route.abort(), { times: 1 });
+    await page.goto(cluster.url);
+    await page.getByRole('button', { name: 'Continue with Acme' }).waitFor({ timeout: TIMEOUT });
+  });
+
   browserTest('tolerates a provider whose clock is 60 seconds off, but not 5 minutes', async () => {
     await cluster.setGroups('gus', ['readers']);
     for (const clockOffsetSeconds of [60, -60]) {

@@ -8,6 +8,9 @@ import { currentRoute, navigate } from './route.js';
 /** @typedef {import('./api.js').ApiError} ApiError */
 /** @typedef {import('api').components['schemas']} Schemas */
 
+/** The delay before the list of identity providers is requested again. */
+const RETRY_DELAY_MS = 2000;
+
 export function SignInPage() {
   const route = currentRoute.use();
   const signedOut = isSignedOut.use();
@@ -38,7 +41,12 @@ function SignInForm() {
   const [providers, setProviders] = useState(/** @type {Schemas['SignInProvider'][]} */ ([]));
   const [error, setError] = useState(/** @type {ApiError | undefined} */ (undefined));
   const [isBusy, setBusy] = useState(false);
-  useEffect(() => { get('/v1/sign-in/providers').then((list) => setProviders(list.providers), () => {}); }, []);
+  const [failedLoads, setFailedLoads] = useState(0);
+  useEffect(() => {
+    // Without a retry, one failed request would hide single sign-on until the page is reloaded.
+    const retry = () => setTimeout(() => setFailedLoads(failedLoads + 1), RETRY_DELAY_MS);
+    get('/v1/sign-in/providers').then((list) => setProviders(list.providers), retry);
+  }, [failedLoads]);
   const isSignInPath = location.pathname === '/signin' && !location.search;
   const openProvider = (/** @type {string} */ url) => {
     const returnPath = isSignInPath ? '/' : location.pathname + location.search + location.hash;
