@@ -241,7 +241,7 @@ fn the_disk_is_full() {
     for (tenon, number) in [(Tenon::host(), "86398.25"), (Tenon::docker(), "86398.5")] {
         let state = tenon.state_dir();
         fs::create_dir_all(&state).unwrap();
-        let mount = tenon_tests::mount::Tmpfs::on(&state, "2m");
+        let mount = tenon_tests::mount::Tmpfs::on(&state, "4m");
         let script = format!("sleep {number} & head -c 50000000 /dev/urandom | od -x; wait");
         let said = tenon.run(&step(&script), &["-o", "json"]).expect(3);
         // Either the journal of the run or the Raft log fails first.

@@ -160,7 +160,7 @@ fn names_of_tasks_are_complete_and_on_one_line_in_a_pipe() {
 fn a_full_state_disk_leads_to_the_advice_to_prune_runs() {
     let tenon = Tenon::host();
     fs::create_dir(tenon.state_dir()).unwrap();
-    let _mount = Tmpfs::on(&tenon.state_dir(), "2m");
+    let _mount = Tmpfs::on(&tenon.state_dir(), "4m");
     let run = script_run("noisy", "head -c 20000000 /dev/urandom | base64");
     let errors = tenon.run(&run, &[]).expect(3).stderr;
     assert!(errors.contains("runs prune") && !errors.contains("nobody reads"), "{errors}");

@@ -402,7 +402,7 @@ fn a_disk_without_room_is_told_before_the_run() {
     let before = look(&dir);
     let state = tenon.dir().join("small");
     fs::create_dir(&state).unwrap();
-    let _disk = Tmpfs::on(&state, "2m");
+    let _disk = Tmpfs::on(&state, "3m");
     let tenon = tenon.with_env("TENON_STATE_DIR", state.to_str().unwrap());
     let strict = ["-w", "source=project", "--protect", "strict"];
     let said = tenon.run(&task(CLONE), &strict).expect(3);
