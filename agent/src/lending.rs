@@ -46,8 +46,8 @@ pub trait OwnershipHelper: Sync {
     ) -> impl Future<Output = Result<bool, String>> + Send;
 }
 
-/// Runs the helper subcommand `what` with a command for the entrypoint program, outside of any
-/// container. Returns whether it has succeeded.
+/// Runs the helper subcommand `what` outside of any container. `entrypoint` is the command that
+/// starts the entrypoint program. Returns whether the subcommand has succeeded.
 pub async fn run_directly(entrypoint: Command, what: &str, path: &Path, record: &Path) -> bool {
     let mut command = tokio::process::Command::from(entrypoint);
     let output = command.arg(what).arg(path).arg(record).stdin(Stdio::null()).output().await;

@@ -69,7 +69,8 @@ pub struct ImageLaunch {
     pub task_users: TaskUsers,
     /// Whether the container can create namespaces and mounts in the user namespace of its task.
     pub may_nest: bool,
-    /// The directory on the host with the in-memory files of attempts, whose owners may be changed.
+    /// The directory on the host with the in-memory files of attempts. The launcher may change the
+    /// owners of these files.
     pub private_dir: String,
     /// The directory on the host that becomes `/dev/shm`. With `None`, the container gets its own.
     pub shared_memory: Option<String>,

@@ -94,8 +94,9 @@ fn change_files(
     first_error.into_inner().map_or(Ok(()), Err)
 }
 
-/// Returns a path of a file that contains no links of steps. If possible, the current thread changes
-/// to the file's directory, because a path through `/proc` makes each change much slower.
+/// Returns a path to `file` that does not lead through symbolic links created by steps. If
+/// possible, the current thread changes to the file's directory, because the alternative, a path
+/// through `/proc`, makes each operation on the file much slower.
 fn short_path(file: &FoundFile<'_>) -> io::Result<CString> {
     thread_local! {
         // SAFETY: unshare does not access memory. Docker's seccomp profile refuses the call.

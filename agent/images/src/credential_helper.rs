@@ -24,8 +24,8 @@ pub struct HelperError {
     reason: String,
 }
 
-/// Asks the program `docker-credential-<helper>` for the credentials of the registry `key`, like the
-/// Docker client. Returns `None` if it has none.
+/// Asks the program `docker-credential-<helper>` for the credentials of the registry `key`, like
+/// the Docker client. Returns `None` if it has none.
 pub(crate) async fn ask_helper(
     helper: &str,
     key: &str,
@@ -40,7 +40,8 @@ pub(crate) async fn ask_helper(
     let output = output.map_err(|error| failed(&error.to_string()))?;
     let response: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
     if !output.status.success() {
-        // Helpers print errors to stdout, unless it contains a response with a secret.
+        // Helpers print errors to stdout. If stdout looks like a JSON response, it is left out of
+        // the message, because it may contain a secret.
         let has_response = output.stdout.contains(&b'{');
         let stdout = if has_response { &[] } else { &output.stdout[..] };
         let message = String::from_utf8_lossy(&[stdout, &output.stderr].join(&b' ')).into_owned();

@@ -40,7 +40,8 @@ pub struct Credentials {
 /// The result of a search for credentials.
 #[derive(Default)]
 pub struct FoundCredentials {
-    /// The credentials, in the order in which they should be tried. The kubelet uses the same order.
+    /// The credentials, in the order in which they should be tried. The kubelet uses the same
+    /// order.
     pub credentials: Vec<Credentials>,
     /// The credential helpers that have failed. They may explain why a registry denies access.
     pub failures: Vec<HelperError>,

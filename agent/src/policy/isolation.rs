@@ -1,4 +1,5 @@
-//! Decides whether a task runs in a user namespace of its own, and what its containers may do in it.
+//! Decides whether a task runs in a user namespace of its own, and what its containers may do in
+//! it.
 //!
 //! A task gets such a namespace if it sets `hostUsers: false`. With the permission
 //! [`HostPermission::UserNamespaces`], it also gets one for rights that it would be refused on the

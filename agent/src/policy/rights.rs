@@ -108,8 +108,9 @@ impl Rights {
         })
     }
 
-    /// Adapts the permissions to the user namespace of a task. The parameters say whether the
-    /// machine's owner allows nested namespaces, and containers without a seccomp filter.
+    /// Adapts the permissions to the user namespace of a task. `allows_nesting` says whether the
+    /// machine's owner allows nested namespaces, and `allows_unconfined` whether the owner allows
+    /// containers without a seccomp filter.
     pub(super) fn move_to_user_namespace(&mut self, allows_nesting: bool, allows_unconfined: bool) {
         let asks_for_no_filter = self.privileged || self.seccomp_unconfined;
         let asks_for_nesting = asks_for_no_filter

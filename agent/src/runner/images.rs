@@ -18,7 +18,8 @@ pub fn write_spec(
     let mut plan = plan.clone();
     plan.spec.stop_signal = signal::parse(stop_signal).unwrap_or_default();
     if let Some(certificates) = &mut plan.spec.certificates {
-        // The image of native steps can consist of the machine's own files.
+        // The image of native steps must not be changed, because it can consist of the machine's
+        // own files.
         certificates.may_change_image = plan.image != NATIVE_IMAGE;
     }
     let argv = plan.entry.resolve(entrypoint, cmd);

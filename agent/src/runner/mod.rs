@@ -98,7 +98,8 @@ pub trait Containers: Send + Sync {
     fn machine_memory(&self) -> Option<u64> {
         pod::machine_memory()
     }
-    /// Returns which containers can run in a user namespace whose IDs have no rights on the machine.
+    /// Returns which containers can run in a user namespace whose IDs have no rights on the
+    /// machine.
     fn user_isolation(&self) -> crate::policy::UserIsolation {
         crate::policy::UserIsolation::None
     }

@@ -1,4 +1,5 @@
-//! Extended attributes of files, and the kind of them in which an overlay stores its own data.
+//! Copies extended attributes of files, and selects whether an overlay stores its own data in
+//! `user.*` or `trusted.*` attributes.
 
 use std::ffi::{CStr, CString};
 use std::fs;
@@ -37,7 +38,8 @@ pub fn option_for_memory(work: &Path, image: &ImageLaunch) -> Result<&'static st
     })
 }
 
-/// Adds [`TRUSTED_OPAQUE`] to the directories that hide something. The top layer comes first.
+/// Adds [`TRUSTED_OPAQUE`] to the opaque directories that hide a path of a lower layer. `layers`
+/// starts with the top layer.
 fn mark_opaque_as_trusted(layers: &[PathBuf]) -> io::Result<()> {
     for (index, layer) in layers.iter().enumerate() {
         let exists_below = |path: &Path| {

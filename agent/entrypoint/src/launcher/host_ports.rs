@@ -1,5 +1,6 @@
 //! Forwards TCP connections from the network of a task to ports on the machine's loopback
-//! interface. It works with every way of connecting the task's network, and needs no firewall rules.
+//! interface. It works with every way of connecting the task's network, and needs no firewall
+//! rules.
 
 use std::fs::File;
 use std::io;

@@ -34,7 +34,8 @@ const MAX_LINKS: usize = 40;
 const WORK_SUFFIX: &str = ".work";
 
 /// Creates the root file system of the container, makes it the root of this process, and changes to
-/// the container's working directory. `task_users` is the user namespace of the task, if it has one.
+/// the container's working directory. `task_users` is the user namespace of the task, if it has
+/// one.
 pub fn make(launch: &Launch, image: &ImageLaunch, task_users: Option<&File>) -> Result<(), String> {
     // SAFETY: umask does not access memory.
     unsafe { libc::umask(0o022) };
@@ -196,7 +197,7 @@ fn attach(one: &Mount, source: Option<DetachedMount>) -> io::Result<()> {
 pub fn resolve_links(path: &Path) -> io::Result<PathBuf> {
     let mut path = path.to_owned();
     for _ in 0..=MAX_LINKS {
-        // The ancestors start with the path itself, so the last link is the outermost one.
+        // `ancestors` starts with the path itself, so the last link is the closest to the root.
         let links = path.ancestors().filter_map(|part| Some((part, fs::read_link(part).ok()?)));
         let Some((link, target)) = links.last() else { return Ok(path) };
         let rest = path.strip_prefix(link).map_err(io::Error::other)?;

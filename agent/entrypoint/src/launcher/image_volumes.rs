@@ -84,7 +84,8 @@ impl ImageVolume {
     }
 }
 
-/// Copies the content of a directory. `linked` has the first copy of each file with several names.
+/// Copies the content of a directory. `linked` records the first copy of each file that has several
+/// hard links.
 fn copy_directory(
     source: &Path,
     target: &Path,

@@ -70,7 +70,8 @@ fn mount_new(
 
 fn create_dev(image: &ImageLaunch, shared_memory: Option<DetachedMount>) -> io::Result<()> {
     // Because of MS_NODEV, a step with the capability MKNOD cannot use the devices that it creates.
-    // A nested container cannot create any, and buildah fails if it cannot remove the flag.
+    // A container with `may_nest` cannot create devices, so it does not need `MS_NODEV`. The flag
+    // is omitted there, because buildah fails if it cannot remove the flag.
     let flags = if image.privileged || image.may_nest { MS_NOSUID } else { MS_NOSUID | MS_NODEV };
     mount_new("tmpfs", "dev", flags, Some("mode=755,size=64m"))?;
     for name in DEVICES {

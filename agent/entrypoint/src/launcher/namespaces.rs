@@ -132,8 +132,9 @@ pub fn prepare_network() -> Result<(), String> {
     Ok(())
 }
 
-/// Returns the first and the last ID of the widest range of groups that the kernel accepts in a user
-/// namespace. Both must exist, and must also be in ascending order outside of the namespace.
+/// Returns the first and the last ID of the widest range of groups that the kernel accepts in a
+/// user namespace. Both IDs must be mapped, and the IDs to which they map outside of the namespace
+/// must also be in ascending order.
 fn widest_group_range(gid_map: &str) -> Option<String> {
     let parse = |line: &str| {
         let mut numbers = line.split_whitespace().map(|number| number.parse::<u32>().ok());

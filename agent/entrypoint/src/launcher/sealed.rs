@@ -2,7 +2,8 @@
 //!
 //! A process that enters a container still refers to its program through `/proc/self/exe`, on the
 //! writable mount of the host. A command or script of the task can execute this path, and other
-//! processes of the task can then change the file. A sealed copy in memory takes its place.
+//! processes of the task can then change the file. The process therefore restarts from a sealed
+//! copy of the program in memory.
 
 use std::fs::File;
 use std::io;

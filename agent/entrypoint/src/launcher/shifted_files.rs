@@ -37,7 +37,8 @@ pub fn map_owners(
         return visit_tree(&open_path(path, 0)?, |found| shifted_owner(found).is_some(), shift);
     }
     if read_only {
-        // The files appear to belong to `nobody`, and the task can read the public ones.
+        // Without the mapping, the files appear to belong to `nobody`. The task can still read
+        // those that are world-readable.
         return Ok(());
     }
     Err(describe_unsupported(&real_path, &error))
@@ -53,7 +54,8 @@ pub fn describe_unsupported(path: &Path, error: &io::Error) -> io::Error {
     ))
 }
 
-/// Returns the user and the group that a file needs on the machine, or `None` if it has them.
+/// Returns the user and the group that a file needs on the machine, or `None` if the file already
+/// has these IDs.
 fn shifted_owner(found: &Metadata) -> Option<(u32, u32)> {
     let shift = |id: u32| {
         SHIFTED_IDS.start.checked_add(id).filter(|id| SHIFTED_IDS.contains(id)).unwrap_or(id)

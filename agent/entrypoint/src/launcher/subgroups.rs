@@ -56,7 +56,8 @@ pub fn join_running(image: &ImageLaunch) -> io::Result<()> {
     Ok(())
 }
 
-/// Removes the subgroups of a container that has ended. They would keep its groups alive.
+/// Removes the subgroups of a container that has ended, because a control group cannot be removed
+/// while it has subgroups.
 pub fn remove(image: &ImageLaunch) {
     for group in image.control_groups.iter().filter(|_| image.privileged || image.may_nest) {
         remove_below(Path::new(&group.path));
@@ -67,7 +68,7 @@ fn remove_below(group: &Path) {
     for entry in fs::read_dir(group).into_iter().flatten().flatten() {
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
             remove_below(&entry.path());
-            // An empty group that remains uses no CPU time and very little memory.
+            // Errors are ignored, because an empty group uses no CPU time and very little memory.
             let _ = fs::remove_dir(entry.path());
         }
     }

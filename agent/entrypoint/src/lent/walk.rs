@@ -30,9 +30,9 @@ pub struct FoundFile<'a> {
     pub is_closed: bool,
 }
 
-/// Calls `visit` for each file below a directory, from threads that end with the search. A directory
-/// is only searched if `visit` returns true. Symbolic links are not followed, and other file systems
-/// are skipped. Files that are deleted during the search are ignored.
+/// Calls `visit` for each file below a directory, from threads that end with the search. A
+/// directory is only searched if `visit` returns true. Symbolic links are not followed, and other
+/// file systems are skipped. Files that are deleted during the search are ignored.
 ///
 /// # Errors
 /// Fails if the directory itself cannot be listed, or if no thread can be started.
@@ -54,7 +54,7 @@ pub fn walk(root: &Path, visit: &(dyn Fn(&FoundFile<'_>) -> bool + Sync)) -> io:
             search.work();
         })?;
         for _ in 1..threads {
-            // Without further threads, the search is only slower.
+            // If a further thread cannot be started, the search is slower but still complete.
             let _ = thread::Builder::new().spawn_scoped(scope, || search.work());
         }
         Ok(())

@@ -21,7 +21,8 @@ const STORES: [&str; 5] = [
     "/etc/ssl/ca-bundle.pem",
     "/etc/ssl/cert.pem",
 ];
-/// The directories from which distributions rebuild their store. The first part must exist.
+/// The directories from which distributions rebuild their store, as pairs of parent and
+/// subdirectory. The first pair whose parent exists is used.
 const ANCHOR_DIRECTORIES: [(&str, &str); 4] = [
     ("/etc/pki/ca-trust/source", "anchors"),
     ("/etc/pki/trust", "anchors"),
@@ -43,7 +44,8 @@ pub fn install(certificates: &Certificates, env: &mut Environment) -> io::Result
     let missing: String = missing.map(String::as_str).collect();
     let extended = [content, "\n", &missing].concat();
     if let Some(image) = &image {
-        // The anchors only matter if the step rebuilds the store, for which it needs the same rights.
+        // The anchors only matter if the step rebuilds the store, for which it needs the same
+        // rights.
         let _ = image.add_anchors(&certificates.added);
     }
     let is_extended = |path: &&Path| {
@@ -53,7 +55,7 @@ pub fn install(certificates: &Certificates, env: &mut Environment) -> io::Result
         Some(store) => store.to_owned(),
         None => {
             let copy = write(&directory.join("ca-certificates.crt"), &extended)?;
-            // These programs read the image's store, but not always `SSL_CERT_FILE`.
+            // APT, Git and Cargo read the image's store, but do not always use `SSL_CERT_FILE`.
             let setting = format!("Acquire::https::CaInfo \"{}\";\n", copy.display());
             set_default(env, "APT_CONFIG", &write(&directory.join("apt.conf"), &setting)?);
             set_default(env, "GIT_SSL_CAINFO", &copy);
@@ -63,7 +65,7 @@ pub fn install(certificates: &Certificates, env: &mut Environment) -> io::Result
     };
     // Python's requests, pip, uv and Node.js have their own lists of CAs.
     set_default(env, "SSL_CERT_FILE", &bundle);
-    // In requests, this variable would override a `CURL_CA_BUNDLE` of the task.
+    // In Python's requests, `REQUESTS_CA_BUNDLE` would override a `CURL_CA_BUNDLE` of the task.
     if !env.contains_key(OsStr::new("CURL_CA_BUNDLE")) {
         set_default(env, "REQUESTS_CA_BUNDLE", &bundle);
     }

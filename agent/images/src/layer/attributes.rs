@@ -81,13 +81,13 @@ impl Attributes {
         Ok(fs::utimensat(&parent, name, &times, AtFlags::SYMLINK_NOFOLLOW)?)
     }
 
-    /// Returns whether both have the same owner, group and mode.
+    /// Returns whether `self` and `other` have the same owner, group and mode.
     pub(super) fn has_same_access(self, other: Attributes) -> bool {
         (self.uid, self.gid, self.mode) == (other.uid, other.gid, other.mode)
     }
 
     /// Sets the owner and the group of an entry, and returns whether both exist in the current user
-    /// namespace. One that does not exist remains root.
+    /// namespace. If the owner or the group does not exist, the entry keeps root in its place.
     fn set_owner(self, parent: impl AsFd, name: &OsStr) -> io::Result<bool> {
         let valid = |id: u64| u32::try_from(id).ok().filter(|id| *id != u32::MAX);
         let (uid, gid) = (valid(self.uid).map(Uid::from_raw), valid(self.gid).map(Gid::from_raw));

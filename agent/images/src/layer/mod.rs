@@ -116,7 +116,8 @@ impl OmittedDevices {
         self.hashes.insert(self.hasher.hash_one(path));
     }
 
-    /// Returns whether a missing file was a device. Those of lower layers are usually in `dev`.
+    /// Returns whether a missing file was an omitted device. Any path below a directory named `dev`
+    /// also counts, because the devices of lower layers are not recorded and are usually there.
     fn contains(&self, path: &Path) -> bool {
         self.hashes.contains(&self.hasher.hash_one(path))
             || path.parent().is_some_and(|parent| parent.iter().any(|name| name == "dev"))

@@ -49,8 +49,9 @@ impl Layout {
         Layout::checked(header.real_size().map_err(read_error)?, &numbers, stored_size)
     }
 
-    /// Reads the layout of any other file. `content` is limited to the entry's content, at whose
-    /// start version 1.0 of the sparse format stores the layout.
+    /// Reads the layout of a file that is not in the old GNU sparse format. `content` is limited to
+    /// the entry's content. Version 1.0 of the sparse format stores the layout at the start of
+    /// `content`.
     pub(super) fn from_pax(
         records: &PaxRecords,
         content: &mut io::Take<impl Read>,

@@ -87,7 +87,8 @@ impl OwnershipHelper for DockerBackend {
         path: &Path,
         record_path: &Path,
     ) -> Result<bool, String> {
-        // Starting a container often takes longer than the work itself.
+        // If possible, run the subcommand directly, because starting a container often takes longer
+        // than the subcommand itself.
         let has_same_view =
             self.user_mapping == UserMapping::Identical && self.file_access == FileAccess::Same;
         let entrypoint = Command::new(self.entrypoint_dir.join("entrypoint"));

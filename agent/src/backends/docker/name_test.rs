@@ -1,4 +1,5 @@
-//! Tests for `tenon doctor` whether a container in Docker's default network can resolve a host name.
+//! Tests for `tenon doctor` whether a container in Docker's default network can resolve a host
+//! name.
 
 use std::time::Duration;
 
@@ -53,7 +54,7 @@ async fn run_container(docker: &Docker, image: String, host: &str) -> Result<(),
     };
     let result = tokio::time::timeout(TIMEOUT, run).await;
     let options = RemoveContainerOptionsBuilder::default().force(true).build();
-    // A container that cannot be removed has no mounts and ends by itself.
+    // A failed removal is ignored, because the container has no mounts and exits by itself.
     let _ = docker.remove_container(&id, Some(options)).await;
     result.unwrap_or(Err(Error::RequestTimeoutError))
 }

@@ -410,7 +410,8 @@ impl Containers for HostContainers<'_> {
     }
 }
 
-/// Adds a host to the variables that list the hosts for which no proxy is used, if there is a proxy.
+/// Adds a host to the variables that list the hosts for which no proxy is used, if there is a
+/// proxy.
 fn exclude_from_proxy(env: &mut DefaultEnv, host: &str) {
     if env.variables.is_empty() {
         return;

@@ -34,8 +34,8 @@ impl DockerContainers<'_> {
         let removed = async {
             let mut all = true;
             if backend.is_podman {
-                // Podman requires that the container which owns the namespaces is removed last. This
-                // can be the last step, so the sidecars come first.
+                // Podman requires that the container which owns the namespaces is removed last.
+                // This can be the last step, so the sidecars come first.
                 if let Some(containers) = names.get_mut(..plan.containers().count()) {
                     containers.rotate_left(plan.steps.len());
                 }

@@ -165,10 +165,11 @@ fn describe_v2(parent: &Path) -> Hierarchy {
     Hierarchy { parent: parent.to_owned(), controllers, is_v2: true }
 }
 
-/// Sets the limits of the containers that an earlier agent has started below `parent` again.
+/// Restores the limits of the containers that an earlier agent has started below `parent`.
 ///
 /// Before version 254, systemd cannot restart a service while controllers are enabled in its group.
-/// `tenon-agent.service` then disables them when the agent exits, and the kernel forgets the limits.
+/// `tenon-agent.service` then disables them when the agent exits, and the kernel forgets the
+/// limits.
 fn restore_limits(parent: &Path) {
     for group in container_groups(parent).map(|entry| entry.path()) {
         let mut buffer = [0; 1024];
@@ -186,7 +187,7 @@ fn restore_limits(parent: &Path) {
                  only new allocations; this does not happen with systemd 254 or later"
             );
         }
-        // A privileged step can change the attribute, so it must not select arbitrary files.
+        // A privileged step can change the attribute, so only known limit files are written.
         let settings = saved.lines().filter_map(|line| line.split_once('='));
         for (name, value) in settings.filter(|(name, _)| V2_LIMIT_FILES.contains(name)) {
             let written = fs::write(group.join(name), value);
@@ -248,8 +249,8 @@ fn settings(
     all.into_iter().filter_map(|(file, value)| Some((file, value?))).collect()
 }
 
-/// Converts the CPU shares of cgroup v1 to a weight of cgroup v2, as container runtimes do. The curve
-/// maps the minimum (2 to 1), the default (1024 to 100) and the maximum (262144 to 10000).
+/// Converts the CPU shares of cgroup v1 to a weight of cgroup v2, as container runtimes do. The
+/// curve maps the minimum (2 to 1), the default (1024 to 100) and the maximum (262144 to 10000).
 fn cpu_weight(shares: i64) -> i64 {
     let bits = (shares.clamp(2, 262_144) as f64).log2();
     10_f64.powf((bits * bits + 125.0 * bits - 126.0) / 612.0).ceil() as i64

@@ -153,8 +153,8 @@ fn is_delegated(unit: &Path) -> bool {
         let mut value = [0; 1];
         rustix::fs::getxattr(unit, attribute, &mut value).is_ok() && value == *b"1"
     };
-    // Before version 251, systemd sets only the attribute that root can read. An ordinary user
-    // recognises a delegated group by its owner.
+    // Before version 251, systemd sets only `trusted.delegate`, which only root can read. Other
+    // users recognise a delegated group because they can write to it, but not to its parent.
     let is_handed_over = is_writable(unit) && !unit.parent().is_some_and(is_writable);
     is_marked("user.delegate") || is_marked("trusted.delegate") || is_handed_over
 }

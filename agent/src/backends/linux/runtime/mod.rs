@@ -113,7 +113,8 @@ impl Runtime {
         if !has_own_users {
             TaskUsers::OfAgent
         } else if is_machine_root() {
-            // Root in a nested namespace has the agent's ID, with which it could write to /proc/sys.
+            // With `TaskUsers::Nested`, root in the task would be the machine's root user, and
+            // could write to `/proc/sys`.
             TaskUsers::Shifted
         } else {
             TaskUsers::Nested

@@ -80,8 +80,8 @@ fn can_use_veth() -> bool {
         && direct_servers(&read_resolv_conf(true)).next().is_some()
 }
 
-/// Returns the machine's `resolv.conf`. For veth interfaces, which cannot reach systemd's local stub
-/// resolver, it returns the file with the upstream servers instead.
+/// Returns the machine's `resolv.conf`. For veth interfaces, which cannot reach systemd's local
+/// stub resolver, it returns the file with the upstream servers instead.
 fn read_resolv_conf(for_veth: bool) -> String {
     let own = fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
     if for_veth && setting(&own, "nameserver").any(|server| server == "127.0.0.53") {
@@ -208,7 +208,8 @@ impl NameSettings {
             let address = of_machine.map_or(Sandbox::HOST_ADDRESS, |_| Ipv4Addr::LOCALHOST);
             hosts += &format!("{address}\t{HOST_NAME}\n");
         }
-        // Servers announce this address to their clients. Only that of pasta is known in advance.
+        // Servers in a task announce the address of their host name to clients. The task's address
+        // is only known in advance with pasta, so other networks use a loopback address.
         let uses_pasta = of_machine.is_none() && !uses_veth;
         let own = if uses_pasta { TASK_ADDRESS } else { Ipv4Addr::new(127, 0, 1, 1) };
         hosts + &format!("{own}\t{}\n", self.hostname) + of_machine.unwrap_or_default()

@@ -12,7 +12,8 @@ const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 /// The settings that a new group must copy from its parent before it accepts processes.
 const INHERITED_SETTINGS: [&str; 2] = ["cpuset.cpus", "cpuset.mems"];
 
-/// Returns a group in each writable cgroup v1 hierarchy that contains none of the `limiting` groups.
+/// Returns a group in each writable cgroup v1 hierarchy that contains none of the `limiting`
+/// groups.
 pub fn groups(limiting: &[ControlGroup]) -> Vec<ControlGroup> {
     let Some(name) = limiting.first().and_then(|group| Path::new(&group.path).file_name()) else {
         return Vec::new();

@@ -108,14 +108,15 @@ fn capabilities(rights: &Rights, user: &User) -> u64 {
     if rights.privileged {
         return u64::MAX;
     }
-    // Other users only get capabilities through setuid programs, and `newuidmap` needs this one.
+    // Users other than root only get capabilities through setuid programs. The setuid program
+    // `newuidmap` needs `SYS_ADMIN`.
     let for_nesting = if rights.may_nest && user.uid != 0 { SYS_ADMIN } else { 0 };
     rights.capabilities.bits() | for_nesting
 }
 
-/// Returns whether a container mounts a container engine's socket that the agent's user can only use
-/// through a supplementary group. Such a group has no ID in the user namespace, so a container can
-/// keep it but cannot be given it.
+/// Returns whether a container mounts a container engine's socket that the agent's user can only
+/// use through a supplementary group. Such a group has no ID in the user namespace, so a container
+/// can keep it but cannot be given it.
 #[expect(clippy::disallowed_methods, reason = "only examines paths, and opens nothing")]
 fn mounts_group_socket(plan: &ContainerPlan, policy: &Policy) -> bool {
     if !policy.grants.contains(&HostPermission::ContainerSocket) {

@@ -1,8 +1,8 @@
 //! The system calls that containers can use. Docker's default seccomp profile allows the same
 //! calls.
 
-/// Converts names of constants in the crate libc to a list of system call numbers. Numbers for which
-/// it has no name can follow after a semicolon.
+/// Converts names of constants in the crate libc to a list of system call numbers. Numbers for
+/// which it has no name can follow after a semicolon.
 macro_rules! calls {
     ($($name:ident)* $(; $($number:literal)*)?) => { &[$(libc::$name,)* $($($number,)*)?] };
 }
@@ -61,8 +61,8 @@ pub const OF_ARCHITECTURE: &[i64] = calls! {
     SYS_set_thread_area SYS_setrlimit SYS_signalfd SYS_stat SYS_symlink SYS_sync_file_range SYS_time
     SYS_unlink SYS_utime SYS_utimes SYS_vfork; 333 335
 };
-/// The numbers of `renameat`, `sync_file_range`, `getrlimit`, `setrlimit` and `io_pgetevents`, which
-/// the crate libc does not define for all targets.
+/// The numbers of `renameat`, `sync_file_range`, `getrlimit`, `setrlimit` and `io_pgetevents`,
+/// which the crate libc does not define for all targets.
 #[cfg(not(target_arch = "x86_64"))]
 pub const OF_ARCHITECTURE: &[i64] = &[38, 84, 163, 164, 292];
 
@@ -78,8 +78,8 @@ pub const FOR_NESTING: &[i64] = calls! {
     SYS_move_mount SYS_open_tree SYS_pivot_root SYS_setdomainname SYS_sethostname SYS_setns
     SYS_umount2 SYS_unshare
 };
-/// The capabilities that still allow their system calls in addition to [`FOR_NESTING`]. The calls
-/// of the others concern the whole machine.
+/// The capabilities whose system calls a container with `may_nest` can use in addition to
+/// [`FOR_NESTING`]. The system calls of the other capabilities affect the whole machine.
 pub const NESTING_CAPABILITIES: [&str; 3] = ["SYS_CHROOT", "SYS_NICE", "SYS_PTRACE"];
 /// The system calls for keyrings. No filter allows them, because steps inherit the agent's keyring.
 pub const KEYRINGS: &[i64] = calls! { SYS_add_key SYS_keyctl SYS_request_key };
