@@ -133,7 +133,7 @@ fn git_clone_refuses_other_transports_at_once() {
 #[test]
 fn a_registry_is_reached_with_the_certificates_in_certs_d() {
     let tenon = Tenon::host();
-    // As in the manual of the registry, each certificate is self-signed and marked as a CA.
+    // As in the registry's manual, the server's certificate is self-signed and marked as a CA.
     for (name, is_ca) in [("server", true), ("client", false)] {
         let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
         if is_ca {

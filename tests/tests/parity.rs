@@ -19,7 +19,8 @@ type Report = BTreeMap<String, String>;
 const UNUSUAL_SHELL: &str = r#"trap '' HUP QUIT; umask 077; ulimit -Sn 1024; ulimit -Ss 4096
 exec prlimit --nproc=3000: "$@""#;
 
-/// The values of a Pod that a plain Docker container does not have. All backends must report them.
+/// The observations in which a Pod differs from a plain Docker container, with the Pod's values.
+/// All backends must report these values.
 const AS_IN_A_POD: [(&str, &str); 7] = [
     ("run status exit code", "0"),
     ("root shared memory", "from-sidecar"),

@@ -29,7 +29,8 @@ pub fn create_policy(
     host_ports.dedup();
     let flags = [
         (args.allow_privileged, HostPermission::Privileged),
-        // Other backends refuse these tasks, with a message that names the backend `containers`.
+        // Only the backend `containers` supports user namespaces. Other backends refuse tasks that
+        // need one, with a message that names that backend.
         (args.allow_user_namespaces && uses_own_containers, HostPermission::UserNamespaces),
         (args.allow_unconfined, HostPermission::Unconfined),
         (args.allow_host_network, HostPermission::HostNetwork),

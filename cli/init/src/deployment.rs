@@ -100,7 +100,8 @@ fn is_deployment(words: &[String]) -> bool {
         _ => (program == *name || program != "echo" && has(&[name])) && has(arguments),
     });
     let is_remote_copy = program == "rsync" && words.iter().any(|word| word.contains(':'));
-    // The uploader of Codecov is usually downloaded and run in one command.
+    // Codecov's uploader is recognised by its URL, because it is usually downloaded and run in one
+    // command.
     let is_coverage_upload = words.iter().any(|word| word.contains("codecov.io/"));
     let is_named = |word: &String| {
         // Gradle joins the words of a task name, as in `publishToSonatype`.

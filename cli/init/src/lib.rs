@@ -52,7 +52,8 @@ pub struct Plan {
     pub programs: Vec<&'static str>,
     /// True if the pipeline has the workspace `cache`.
     pub uses_cache: bool,
-    /// The options with which `tenon run` builds the project's Dockerfiles, or `None` if it has none.
+    /// The options with which `tenon run` builds the project's Dockerfiles, or `None` if it has
+    /// none.
     pub image_build_options: Option<String>,
 }
 

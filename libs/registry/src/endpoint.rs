@@ -49,7 +49,7 @@ impl Endpoint {
         let mut endpoint = Endpoint::at(web, settings, address("https")?, image).await;
         if endpoint.is_insecure || is_internal(&endpoint.base) {
             let ping = create_request(endpoint.base.clone(), "*/*", MAX_RESPONSE_SIZE, deadline);
-            // After a certificate error, the next request reports the same error.
+            // A certificate error causes no fallback to HTTP. The next request reports that error.
             let response = send_request(&endpoint.web, ping).await;
             if response.is_err_and(|error| error.kind != ErrorKind::Certificate) {
                 endpoint.base = address("http")?;
@@ -58,8 +58,8 @@ impl Endpoint {
         Ok(endpoint)
     }
 
-    /// Returns whether the registry may receive credentials. Over HTTP, this requires that it is on
-    /// this machine or is configured as insecure.
+    /// Returns whether the registry may receive credentials. Over HTTP, the registry must be on
+    /// this machine or be configured as insecure.
     pub fn accepts_credentials(&self) -> bool {
         let is_loopback = match self.base.host() {
             Some(Host::Domain(name)) => is_localhost(name),

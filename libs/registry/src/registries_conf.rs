@@ -84,7 +84,8 @@ impl RegistriesConf {
         }
     }
 
-    /// Returns whether the repository `name` is in a location or a mirror that is marked as insecure.
+    /// Returns whether the repository `name` is in a location or a mirror that is marked as
+    /// insecure.
     pub(crate) fn is_insecure(&self, name: &str) -> bool {
         let locations = self.registry.iter().flat_map(|rule| {
             let own = if rule.location.is_empty() { &rule.prefix } else { &rule.location };

@@ -89,8 +89,9 @@ impl RegistrySession {
         }
         challengers.push(response.url.clone());
         if response.url.origin() != self.endpoint.base.origin() {
-            // The target of a redirect must not choose the server that receives the credentials. It
-            // gets an anonymous token, which is sent nowhere else.
+            // The challenge comes from the target of a redirect, which must not choose the server
+            // that receives the credentials. The token is therefore requested without credentials,
+            // and is only sent to that target.
             let Some(challenge) = find_challenge(response, "Bearer") else { return Ok(None) };
             let scopes = scopes(repository_in(&response.url), &challenge);
             if scopes.is_empty() {
@@ -131,7 +132,8 @@ impl RegistrySession {
         })
     }
 
-    /// Requests an access token from the authentication server that the challenge of `server` names.
+    /// Requests an access token from the authentication server that the challenge of `server`
+    /// names.
     async fn request_token(
         &self,
         server: &Url,
@@ -212,8 +214,8 @@ fn find_challenge(response: &HttpResponse, scheme: &str) -> Option<Challenge> {
     })
 }
 
-/// Returns the scopes of a token for reading a repository. The challenge names another repository
-/// if a proxy rewrites the path.
+/// Returns the token scopes for reading a repository, plus the scopes in the challenge. The
+/// challenge can name a different repository if a proxy rewrites the path.
 fn scopes(repository: Option<&str>, challenge: &Challenge) -> Vec<String> {
     let own = repository.map(|repository| format!("repository:{repository}:pull"));
     let demanded = challenge.get("scope").into_iter().flat_map(|text| text.split_whitespace());

@@ -106,7 +106,8 @@ impl RegistrySettings {
         let mut tls = TlsSettings::default();
         // A host such as `..` must not select another directory.
         for name in names.iter().filter(|name| !name.starts_with('.')) {
-            // The user's directories come last, so that their client certificate is used.
+            // The user's directories are read last, so that a client certificate in them replaces
+            // the system's.
             for directory in self.certificate_dirs.iter().rev() {
                 self.add_certificates(&directory.join(name), &mut tls);
             }

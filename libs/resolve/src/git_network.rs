@@ -19,8 +19,8 @@ const CA_FILE_VARIABLE: &str = "GIT_SSL_CAINFO";
 const MAX_PATH_BYTES: usize = 4096;
 
 impl GitConfig {
-    /// Sets the variables for proxies and certificates of a command that runs in `dir`. The returned
-    /// file must stay open until the command has ended.
+    /// Sets the variables for proxies and certificates of a command that runs in `dir`. The
+    /// returned file must stay open until the command has ended.
     pub(crate) async fn configure_network(
         &self,
         command: &mut Command,
@@ -51,7 +51,7 @@ impl GitConfig {
         if let Some(path) = std::env::var_os(CA_FILE_VARIABLE) {
             return File::open(path).ok();
         }
-        // Other users can read the arguments of a process.
+        // The URL becomes an argument, which other users can read, so its credentials are removed.
         url.set_password(None).and(url.set_username("")).ok()?;
         let mut command = Command::new("git");
         command.args(["config", "--path", "--get-urlmatch", "http.sslCAInfo", url.as_str()]);

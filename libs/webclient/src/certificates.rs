@@ -16,7 +16,7 @@ use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 
-/// The paths of the system's store on the common distributions. The first usable file counts.
+/// The paths of the system's store on common distributions. Only the first usable file is used.
 const SYSTEM_BUNDLES: [&str; 5] = [
     "etc/ssl/certs/ca-certificates.crt",
     "etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
@@ -39,7 +39,7 @@ const ANCHOR_DIRECTORIES: [&str; 7] = [
 ];
 /// The subdirectories of `/usr/share/ca-certificates` with a distribution's public CAs.
 const PUBLIC_DIRECTORIES: [&str; 2] = ["mozilla", "trust-source"];
-/// Maximum depth of the search for certificates in a directory of anchors.
+/// Maximum depth of the search for certificates in each of the `ANCHOR_DIRECTORIES`.
 const MAX_ANCHOR_DEPTH: usize = 4;
 /// Maximum number of bytes that are read from one file.
 const MAX_FILE_BYTES: u64 = 4 << 20;
@@ -83,7 +83,8 @@ impl MachineCertificates {
         for directory in directories.iter().filter(|directory| !is_system(directory)) {
             configured.extend(read_directory(directory, 1));
         }
-        // The variables often name the system's store, or a copy of it with further certificates.
+        // `SSL_CERT_FILE` and `SSL_CERT_DIR` often name the system's store, or a copy of it with
+        // further certificates. In that case, only the further certificates count as configured.
         let listed: HashSet<&Certificate> = configured.iter().collect();
         if system.iter().all(|certificate| listed.contains(certificate)) {
             let known: HashSet<&Certificate> = system.iter().collect();
@@ -117,12 +118,13 @@ impl MachineCertificates {
         !self.configured.is_empty()
     }
 
-    /// Returns the certificates that a new installation would not have, each in PEM format: those
-    /// from the variables, and those that an administrator has added to the system's store.
+    /// Returns the certificates that a newly installed system would not have, each in PEM format:
+    /// those from `SSL_CERT_FILE` and `SSL_CERT_DIR`, and those that an administrator has added to
+    /// the system's store.
     pub fn private_authorities(&self) -> Vec<String> {
         let directories = ANCHOR_DIRECTORIES.iter().map(|path| self.root.join(path));
         let anchors = directories.flat_map(|path| read_directory(&path, MAX_ANCHOR_DEPTH));
-        // An anchor is not trusted until the administrator has updated the store.
+        // A certificate in these directories is only trusted once it is also in the system's store.
         let installed = anchors.filter(|anchor| self.system.contains(anchor));
         keep_usable(installed.chain(self.configured.clone())).iter().map(encode_pem).collect()
     }

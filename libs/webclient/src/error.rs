@@ -71,8 +71,8 @@ impl Error {
     }
 }
 
-/// Returns the text to append to the message of a TLS error, or `None` if the error does not concern
-/// a certificate.
+/// Returns the text to append to the message of a TLS error, or `None` if the error does not
+/// concern a certificate.
 fn certificate_advice(error: &rustls::Error) -> Option<&'static str> {
     match error {
         // `BadSignature` also occurs if another trusted CA has the same name as the issuer.

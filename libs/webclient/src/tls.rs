@@ -89,7 +89,7 @@ fn parse_certificates(pem: &[u8]) -> Option<Vec<Certificate>> {
 }
 
 /// Verifies server certificates. Like Go and OpenSSL, it also accepts a server certificate that is
-/// itself trusted and is marked as a CA, as `openssl req -x509` creates it.
+/// itself trusted and is marked as a CA. `openssl req -x509` creates such certificates.
 #[derive(Debug)]
 struct Verifier {
     roots: RootCertStore,
@@ -119,7 +119,8 @@ impl ServerCertVerifier for Verifier {
             now,
             algorithms,
         ) {
-            // This error only occurs after the period of validity has been checked.
+            // The verifier checks the period of validity before it reports this error, so an
+            // expired certificate is still rejected.
             Err(error) if is_marked_as_ca(&error) => {
                 if !self.trusted.iter().any(|trusted| trusted[..] == certificate[..]) {
                     return Err(CertificateError::UnknownIssuer.into());

@@ -1,7 +1,7 @@
-//! Recognises failures of steps that a setting of the machine can solve.
+//! Recognises step failures that the user can fix by changing a setting of the machine.
 
-/// Parts of the messages of common programs for a server certificate from an unknown CA, in lower
-/// case.
+/// Lower-case parts of the errors that common programs print if a server certificate is from an
+/// unknown CA.
 const UNKNOWN_CA_MESSAGES: [&str; 12] = [
     // OpenSSL, in curl, Git, Python, Ruby, Node.js and Cargo
     "certificate verify failed",
@@ -21,7 +21,7 @@ const UNKNOWN_CA_MESSAGES: [&str; 12] = [
 ];
 const UNKNOWN_CA_HINT: &str = "the step does not trust a server's certificate; to add a private \
     CA, set SSL_CERT_FILE for `tenon run` or the agent (for Java, see docs/operate/proxies.md)";
-/// Parts of the messages of shells and of Docker's client if a step has no Docker, in lower case.
+/// Lower-case parts of the errors that shells and Docker's client print if a step has no Docker.
 const NO_DOCKER_MESSAGES: [&str; 4] = [
     "docker: not found",
     "docker: command not found",

@@ -90,7 +90,8 @@ fn write_failure(row: &TaskRow, style: Style, out: &mut TerminalText) {
         Some(failure) => write_excerpt(row, failure, style, out),
         None => write_message(row, style, out),
     }
-    // A failed sidecar is usually the reason why a step has failed, so it comes last.
+    // A failed sidecar is usually the reason why a step has failed, so it is printed last, where
+    // the user looks first.
     for failure in &row.failed_sidecars {
         write_excerpt(row, failure, style, out);
     }

@@ -69,7 +69,8 @@ impl TaskRow {
         match event.kind {
             Kind::TaskRetry | Kind::TaskLost | Kind::TaskEnd => {
                 self.sidecar_outputs.clear();
-                // If the infrastructure has failed, a sidecar that it has stopped is not the cause.
+                // A new attempt starts without failed sidecars. After an infrastructure failure,
+                // the sidecars are not reported either, because they did not cause the failure.
                 if event.kind != Kind::TaskEnd || event.status == Some(Status::InfraFailed) {
                     self.failed_sidecars.clear();
                 }

@@ -193,7 +193,7 @@ fn doctor_starts_pasta_and_resolves_a_name_in_a_container() {
     };
     let on_machine = |mode: Mode, script: &str| {
         let machine = ["unshare", "--mount", "--net", "sh", "-c", script, "198.51.100.53"];
-        // The containers of Docker would ask the DNS server of the real machine.
+        // Docker is disabled, because its containers would query the real machine's DNS server.
         Tenon::containers_as(mode).with_env("DOCKER_HOST", "unix:///absent").wrapped_in(&machine)
     };
     for mode in Mode::ALL {

@@ -1,4 +1,5 @@
-//! The volumes, control groups, limits and shared memory that steps get on the backend `containers`.
+//! The volumes, control groups, limits and shared memory that steps get on the backend
+//! `containers`.
 
 use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::os::unix::net::UnixListener;

@@ -18,7 +18,8 @@ const SCRIPTS: &str = "xtask/src/journeys/machine";
 const SUCCESS: &str = "all checks passed";
 /// The time after which the machine is stopped, in the syntax of `timeout`.
 const TIMEOUT: &str = "40m";
-/// The command line of the kernel. Protections against CPU flaws would slow down the emulation.
+/// The command line of the kernel. It disables the mitigations for CPU flaws, because they would
+/// slow down the emulation.
 const KERNEL_OPTIONS: &str = "root=/dev/nvme0n1 rootwait rw console=ttyS0 quiet panic=-1 \
     mitigations=off init=/lib/systemd/systemd systemd.unit=journey.service \
     systemd.mask=getty.target systemd.mask=serial-getty@ttyS0.service";
@@ -90,7 +91,8 @@ fn pack_files(tenon: &Path, directory: &Path) -> Result<PathBuf> {
 fn qemu_command(directory: &Path) -> Command {
     let mut qemu = command("timeout", ["--foreground", TIMEOUT, "qemu-system-x86_64"]);
     qemu.current_dir(directory);
-    // Without hardware support, /dev/kvm can belong to a hypervisor that only runs its own kernels.
+    // KVM is only used if the CPU supports virtualisation. Otherwise, `/dev/kvm` can belong to a
+    // hypervisor that only runs its own kernels.
     let cpu = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     if cpu.split_whitespace().any(|flag| flag == "vmx" || flag == "svm") {
         qemu.args(["-accel", "kvm"]);

@@ -20,8 +20,8 @@ use self::testbed::{Testbed, address_in_steps, port};
 use crate::command::{Result, read_output};
 use crate::docker_daemon;
 
-/// A journey that brings its own machine. Its arguments are the program, the cache directory, and
-/// whether to ask before installing packages.
+/// A journey that runs in its own virtual machine. Its arguments are the path of `tenon`, the cache
+/// directory, and whether to ask before installing packages.
 type MachineCheck = fn(&Path, &Path, bool) -> Result;
 
 /// The journeys in virtual machines, with their names.

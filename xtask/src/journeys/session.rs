@@ -16,7 +16,8 @@ const CLUSTER_START_TIMEOUT: Duration = Duration::from_secs(180);
 const RUN_TIMEOUT: Duration = Duration::from_secs(900);
 /// The exit code of `tenon run` if a task has failed.
 const TASK_FAILED: i32 = 5;
-/// Added to an expected value of a test. Test runners print it when they report the difference.
+/// The suffix that is added to a test's expected value to break the test. Test runners print the
+/// suffix when they report the difference.
 const BROKEN_MARK: &str = "-broken-on-purpose";
 /// The options that a refusal of a privileged task must name.
 const ALTERNATIVES: [&str; 2] = ["--allow-privileged", "--allow-user-namespaces"];

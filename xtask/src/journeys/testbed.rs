@@ -24,7 +24,8 @@ const HOST_NAME_IN_STEPS: &str = "host.tenon.internal";
 /// The user ID and the group ID of `nobody`.
 const USER_ID: &str = "65534";
 const SUBORDINATE_IDS: &str = "nobody:1000000:65536\n";
-/// The variables that Tenon inherits. All others could change the result of a journey.
+/// The environment variables that Tenon inherits. Others are removed, because they could change the
+/// result of a journey.
 const INHERITED_VARIABLES: [&str; 8] = [
     "PATH",
     "DOCKER_HOST",
@@ -35,8 +36,9 @@ const INHERITED_VARIABLES: [&str; 8] = [
     "https_proxy",
     "no_proxy",
 ];
-/// Prepares the mount namespace of the ordinary user, who may be unable to enter the cache.
-/// Arguments: the file with the subordinate IDs, the image store, its mount point, and a command.
+/// Prepares the mount namespace of the ordinary user. The image store is bind-mounted, because that
+/// user may have no access to the cache directory. Arguments: the file with the subordinate IDs,
+/// the image store, its mount point, and a command.
 const MOUNT_SCRIPT: &str = r#"set -e
 mount --bind "$1" /etc/subuid; mount --bind "$1" /etc/subgid; mount --bind "$2" "$3"
 shift 3; exec "$@""#;
@@ -64,7 +66,8 @@ struct TemporaryDirectory(PathBuf);
 impl TemporaryDirectory {
     fn create(parent: &Path) -> Result<TemporaryDirectory> {
         let path = parent.join(format!("tenon-journeys-{}", std::process::id()));
-        // An existing directory could belong to another user.
+        // `create_dir` fails if the directory exists. That is intended, because an existing
+        // directory could belong to another user.
         fs::create_dir(&path)
             .map_err(|error| format!("cannot create {}: {error}", path.display()))?;
         Ok(TemporaryDirectory(path))
@@ -187,7 +190,8 @@ impl Testbed {
         for account in Account::ALL {
             create_dir(&self.home(account).join("images"))?;
             change_owner(&self.home(account), account)?;
-            // Files in the store belong to many users, so only a new store gets its owner.
+            // Files in an existing store belong to many users and must keep their owners, so the
+            // owner is only set for a new store.
             if !self.image_store(account).exists() {
                 create_dir(&self.image_store(account))?;
                 change_owner(&self.image_store(account), account)?;
@@ -243,7 +247,8 @@ impl Testbed {
 }
 
 impl Drop for Testbed {
-    /// Removes the tags that pulls have added to Docker. They contain the registry's random port.
+    /// Removes the tags that pulls have added to Docker. The tags contain the registry's random
+    /// port, so later runs cannot reuse them.
     fn drop(&mut self) {
         let list = command("docker", ["images", "--format", "{{.Repository}}:{{.Tag}}"]);
         // Without a Docker daemon, there is nothing to remove.

@@ -24,7 +24,7 @@ const DEFAULT_UNUSED_MS: i64 = 7 * 24 * 3600 * 1000;
 
 /// Executes a subcommand of `tenon images`.
 pub fn images(command: &ImagesCommand, state_dir: &Path) -> Result<Exit, Failure> {
-    // Unusable certificates and settings of registries are reported as log messages.
+    // Logging is needed to show the warnings about unusable certificates and registry settings.
     log::start_logging(log::LogLevel::Warn);
     let options = StoreOptions::from_environment()?;
     let store = ImageStore::open(&store_directory(state_dir), Ownership::detect(), options)?;

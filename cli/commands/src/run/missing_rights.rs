@@ -1,6 +1,7 @@
 //! Reports the permissions that the tasks of a local pipeline lack, before its first task starts.
 //!
-//! It only examines what the files show. The agent checks each task again when all values are known.
+//! This check only uses the values in the pipeline's files. The agent checks each task again when
+//! all values are known.
 
 use tenon_agent::policy::{Policy, REJECTION_REASON};
 use tenon_engine::resolved::Reference;
@@ -15,14 +16,14 @@ use crate::terminal;
 /// Fails if the run would fail because this machine refuses one of its tasks. Only warns about a
 /// task that may be skipped, or whose failure is ignored.
 pub fn check_rights(submission: &Submission, policy: &Policy) -> Result<(), Failure> {
-    // The agent refuses a single TaskRun before anything has run.
+    // A single TaskRun needs no early check, because the agent refuses it before anything runs.
     let RunObject::PipelineRun(run) = &submission.run else { return Ok(()) };
     let key = submission.run_reference().map(|reference| reference.key());
     let key = key.or_else(|| Some(run.spec.pipeline_ref.as_ref()?.name.clone()));
     let referenced = key.and_then(|key| submission.pipelines.get(&key)).map(|found| &found.spec);
     let Some(pipeline) = run.spec.pipeline_spec.as_ref().or(referenced) else { return Ok(()) };
     let tasks = || pipeline.tasks.iter().chain(&pipeline.finally);
-    // The names of images often contain variables.
+    // Images are not checked here, because their names often contain unresolved variables.
     let policy = Policy { images: Vec::new(), ..policy.clone() };
     let mut refusals = Vec::new();
     for task in tasks() {
@@ -43,7 +44,7 @@ pub fn check_rights(submission: &Submission, policy: &Policy) -> Result<(), Fail
     Err(Failure::new(Exit::TaskFailed, format!("{REJECTION_REASON}: {}", refusals.join("\n"))))
 }
 
-/// Returns whether a run can succeed although this task does not.
+/// Returns whether a run can succeed even if this task is skipped or fails.
 fn is_optional(task: &PipelineTask) -> bool {
     let may_fail = !matches!(task.on_error.as_str(), "" | "stopAndFail");
     // A matrix over an empty array has no TaskRuns.

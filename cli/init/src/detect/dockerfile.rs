@@ -1,7 +1,7 @@
 //! Creates the tasks that build the Dockerfiles of a project with Buildah. They push nothing.
 //!
-//! Buildah needs rights that `tenon run` does not grant by default. If the pipeline has other tasks,
-//! the builds are therefore disabled, so that the project's tests run without any options.
+//! Buildah needs rights that `tenon run` does not grant by default. If the pipeline has other
+//! tasks, the builds are therefore disabled, so that the project's tests run without any options.
 
 use super::working_directory;
 use crate::pipeline::{EnvValue, Pipeline, Step, Task, reserve_name, to_name};
@@ -12,7 +12,8 @@ const IMAGE: &str = "quay.io/buildah/stable:v1";
 /// The options of `tenon run` that give Buildah its rights, without root access to the machine.
 const RIGHTS: &str = "--backend containers --allow-user-namespaces";
 
-/// Returns the options with which `tenon run` builds all images, or `None` if there are none.
+/// Returns the options with which `tenon run` builds all images, or `None` if the pipeline builds
+/// no image.
 pub fn run_options(pipeline: &Pipeline) -> Option<String> {
     let builds: Vec<&Task> = pipeline.tasks.iter().filter(|task| task.is_privileged).collect();
     let disabled = builds.iter().filter(|task| task.is_disabled);
@@ -20,7 +21,8 @@ pub fn run_options(pipeline: &Pipeline) -> Option<String> {
     (!builds.is_empty()).then(|| format!("{RIGHTS}{enable}"))
 }
 
-/// Adds a task for the Dockerfile in each of these directories. An empty name is the project's root.
+/// Adds a task for the Dockerfile in each of these directories. An empty name is the project's
+/// root.
 pub fn add_tasks(
     project: &Project<'_>,
     directories: &[&str],
@@ -28,7 +30,7 @@ pub fn add_tasks(
     notes: &mut Vec<Note>,
 ) {
     let enabled = pipeline.tasks.iter().filter(|task| !task.is_disabled);
-    // A Dockerfile may copy the output of other tasks.
+    // The builds run last, because a Dockerfile may copy the output of other tasks.
     let run_after: Vec<String> = enabled.map(|task| task.name.clone()).collect();
     let is_disabled = !run_after.is_empty();
     let mut used = pipeline.tasks.iter().map(|task| task.name.clone()).collect();

@@ -18,7 +18,7 @@ const UNAVAILABLE_PROGRAMS: [&str; 7] =
 /// The usual names of the target that runs the tests.
 const TEST_TARGETS: [&str; 3] = ["test", "tests", "check"];
 
-/// Detects a project that has no other build file than a Makefile or a justfile with tests.
+/// Detects a project whose only build file is a Makefile or a justfile with a test target.
 pub(super) fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Recipe> {
     let runner = TaskRunner::find(project)?;
     let script = runner.commands(&TEST_TARGETS);

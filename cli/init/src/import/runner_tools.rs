@@ -1,6 +1,6 @@
-//! Finds what a job expects from a hosted CI runner but the official images lack, apart from the
-//! programs that `toolchain` installs: compilers that are named in variables, a locale, and programs
-//! without a Debian package.
+//! Finds tools that a job expects from a hosted CI runner but that the official images lack:
+//! compilers that are named in variables, a locale, and programs without a Debian package. The
+//! module `toolchain` installs the other missing programs.
 
 use crate::shell;
 use crate::toolchain::{install_if_missing, install_missing_programs, install_packages};
@@ -56,7 +56,7 @@ fn find_compilers(text: &str) -> Vec<&str> {
     compilers.map(|(_, value)| value.trim_matches(['"', '\''])).collect()
 }
 
-/// Returns whether a program is a certain release of a compiler, such as `gcc-13`.
+/// Returns whether a program name is a compiler with a version suffix, such as `gcc-13`.
 fn is_compiler_release(program: &str) -> bool {
     program.rsplit_once('-').is_some_and(|(name, release)| {
         ["gcc", "g++", "gfortran", "clang", "clang++"].contains(&name)

@@ -275,7 +275,8 @@ fn checkout_step(directory: &str) -> Step {
 }
 
 /// Returns the shell word that ends a cache key, so that the key changes with the files that match
-/// `patterns`. A pattern may match more files than in the CI file, which only causes more misses.
+/// `patterns`. A pattern may match more files here than in the original CI system, which only
+/// causes more cache misses.
 pub fn checksum_suffix(patterns: &[&str]) -> String {
     let to_find_pattern = |pattern: &&str| {
         let has_unknown_syntax = pattern.starts_with(['/', '~']) || pattern.contains(['$', '{']);

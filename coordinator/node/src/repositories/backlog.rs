@@ -20,8 +20,9 @@ const MAX_DELIVERIES: usize = 1000;
 /// The size of the unfinished deliveries, in bytes, at which a backlog is full.
 const MAX_BYTES: usize = 64 << 20;
 
-/// A group of a repository's unfinished deliveries with its own limit. Anybody can write comments
-/// and open pull requests, so these must not take the place of pushes.
+/// A group of a repository's unfinished deliveries with its own limit. The limits are separate
+/// because anybody can write comments and open pull requests, and a flood of those events must not
+/// cause pushes to be refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Backlog {
     Pushes,
@@ -75,7 +76,7 @@ impl Handle {
 }
 
 impl RepositoryWorker {
-    /// Creates the markers of the backlogs that are full, and deletes all others.
+    /// Creates a marker object for each full backlog, and deletes the markers of other backlogs.
     pub(super) async fn mark_full_backlogs(&self, cache: &LeaderCache) -> Result<()> {
         let full = find_full_backlogs(cache);
         let handle = self.handle.clone();

@@ -20,8 +20,8 @@ const MAX_STORED_BYTES: usize = 16 << 20;
 pub(super) const MAX_DELIVERY_AGE_MS: i64 = 14 * 24 * 3_600_000;
 
 impl Handle {
-    /// Calls `visit` for each stored delivery of a repository. A payload can have 1 MiB, so callers
-    /// must not collect whole deliveries. Blocks the thread.
+    /// Calls `visit` for each stored delivery of a repository. A payload can be as large as 1 MiB,
+    /// so callers must not keep all payloads in memory. Blocks the thread.
     pub fn visit_deliveries(
         &self,
         repository: &str,
@@ -53,12 +53,14 @@ impl RepositoryWorker {
         .await
     }
 
-    /// Deletes processed deliveries of a repository that are too old, too many or too large. Keeps
-    /// the deliveries of pull requests that wait for an approval, and the newest one of the main
-    /// branch, which protects the statuses of its commit.
+    /// Deletes a repository's oldest processed deliveries that exceed the limits on age, number or
+    /// total size. Keeps the deliveries of pull requests that wait for an approval. Also keeps the
+    /// newest delivery of the main branch, which is needed to stop a pull request for the same
+    /// commit from overwriting the commit's statuses.
     pub(super) async fn delete_old_deliveries(&self, name: &str) -> Result<()> {
-        // The order of these reads matters: an approval first changes the stage of a delivery, and
-        // then removes its pull request from the list.
+        // The waiting pull requests must be read before the deliveries. An approval first changes
+        // the stage of a delivery, and then removes its pull request from the waiting list. If the
+        // reads were swapped, a newly approved delivery could look finished and be deleted.
         let held = self.prune_held_requests(name).await?;
         let mut all = self.deliveries_of(name).await?;
         all.retain(|delivery| !held.contains(&delivery.id));

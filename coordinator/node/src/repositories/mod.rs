@@ -91,7 +91,7 @@ struct OpenDelivery {
     stage: Stage,
     next_ms: i64,
     backlog: Backlog,
-    /// The stored size of the delivery.
+    /// The size of the delivery's JSON, in bytes.
     bytes: usize,
     runs: BTreeSet<String>,
     /// Whether the delivery has commit statuses to send.

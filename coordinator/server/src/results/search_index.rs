@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 /// The interval between background updates of the search index. The coordinator keeps only a
 /// limited change history, so a longer gap would force a full rebuild.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(5);
-/// The size of the labels, in bytes, that an update reads before it adds them to the search index.
+/// The total size of labels, in bytes, above which a batch of runs is added to the search index.
 const MAX_BATCH_LABEL_BYTES: usize = 8 << 20;
 
 /// The search index of all runs, shared by all requests.
@@ -121,8 +121,8 @@ impl SearchIndex {
         Ok(())
     }
 
-    /// Updates runs in the search index, and removes those without facts. The last batch of an
-    /// update has the `version` that the index has reached.
+    /// Updates runs in the search index, and removes those whose facts are `None`. `version` is the
+    /// new version of the index, and is only set for the last batch of an update.
     fn apply(&self, batch: Vec<(RunId, Option<RunFacts>)>, version: Option<u64>) {
         let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
         let Some(known) = &mut *known else { return };

@@ -9,7 +9,7 @@ use object_store::{Certificate, ClientOptions, ObjectStore, ObjectStoreScheme, R
 use tenon_webclient::MachineCertificates;
 use url::{Position, Url};
 
-/// Returns the store at a URL, and the path in it. Unknown options are ignored.
+/// Returns the store at a URL, and the path within the store. Unknown options are ignored.
 ///
 /// `object_store::parse_url_opts` has no option for certificates, and would trust only
 /// `SSL_CERT_FILE` if this variable is set.

@@ -60,7 +60,7 @@ pub fn format_image_map(registry: &str) -> String {
     for Image { name, patterns, .. } in &IMAGES {
         rules.extend(patterns.iter().map(|pattern| format!("{pattern} {registry}/{name}\n")));
     }
-    // An unknown image is not found, instead of being pulled from the internet.
+    // The last rule makes the pull of any other image fail, so that none comes from the internet.
     rules + &format!("* {registry}/not-built:latest\n")
 }
 
@@ -92,7 +92,7 @@ pub fn prepare(cache: &Path, ask: bool) -> Result<PathBuf> {
     Ok(storage)
 }
 
-/// Creates the build context. It keeps the archive of Debian, so that Docker can reuse its layers.
+/// Creates the build context. Keeps an existing `debian.tar`, so that Docker can reuse its layers.
 fn create_context(cache: &Path, ask: bool) -> Result<PathBuf> {
     let context = cache.join("context");
     for (name, content) in CONTEXT_FILES {
@@ -124,7 +124,8 @@ fn create_context(cache: &Path, ask: bool) -> Result<PathBuf> {
 }
 
 fn build_and_push(image: &Image, context: &Path, registry: &Registry) -> Result {
-    // Docker reads the whole context for each image, so the large archives are added late.
+    // Docker reads the whole context for each image, so each large archive is only added when the
+    // first image needs it.
     match image.stage {
         "node" => archive_node(&context.join("node.tar"))?,
         "rust" => {
@@ -152,12 +153,14 @@ fn archive_node(archive: &Path) -> Result {
     let prefix = program.as_ref().and_then(|program| Path::new(program.trim()).ancestors().nth(2));
     match prefix.filter(|prefix| FILES.iter().all(|file| prefix.join(file).exists())) {
         Some(prefix) => create_archive(archive, prefix, &FILES),
-        // tar refuses to create an empty archive, and Docker would not recognise it.
+        // The archive gets one empty directory, because `tar` refuses to create an archive without
+        // entries, and Docker would not recognise one.
         None => create_archive(archive, Path::new("/usr"), &["--no-recursion", "bin"]),
     }
 }
 
-/// Runs `tar --create` with `arguments` in a directory. The archive only appears when it is complete.
+/// Runs `tar --create` with `arguments` in a directory. The archive only appears when it is
+/// complete.
 fn create_archive(archive: &Path, directory: &Path, arguments: &[&str]) -> Result {
     let partial = archive.with_extension("partial");
     let mut tar = command("tar", ["--create", "--file"]);
@@ -169,7 +172,7 @@ fn create_archive(archive: &Path, directory: &Path, arguments: &[&str]) -> Resul
 
 fn remove_toolchain_archives(context: &Path) {
     for name in ["node.tar", "rust.tar"] {
-        // The file is missing unless a build has reached its image.
+        // Errors are ignored, because the archive only exists if a build of its image has started.
         let _ = fs::remove_file(context.join(name));
     }
 }

@@ -197,13 +197,14 @@ impl WatchSession {
         Ok((!summary.changed.is_empty()).then_some(Trigger::Files(summary.changed)))
     }
 
-    /// Changes to the directory that now has the path of the original working directory. The user
-    /// may have replaced it, for example with a new clone. Returns false if it cannot be entered.
+    /// Enters the working directory again by its original path, because the user may have replaced
+    /// the directory, for example with a new clone. Returns false if it cannot be entered.
     fn enter_working_directory(&self) -> Result<bool, Failure> {
         let Some(path) = &self.working_dir else { return Ok(true) };
         crate::protect::check_bound_directory(path)?;
         let Err(error) = std::env::set_current_dir(path) else { return Ok(true) };
-        // A user can work in a directory without having access to its parents.
+        // Entering by path fails if the user has no access to a parent directory. The failure is
+        // harmless if the process is still in the directory with that path.
         let is_unchanged = std::env::current_dir().is_ok_and(|current| current == *path);
         if !is_unchanged {
             terminal::note(&format!("no run starts: cannot enter {}: {error}", path.display()));

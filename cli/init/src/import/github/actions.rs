@@ -174,7 +174,8 @@ fn cache(context: &mut JobContext<'_>, step: &Node, inputs: &Node, action: &str)
     }]))
 }
 
-/// Returns the arguments of a call of `hashFiles`, or a pattern for all files if they are computed.
+/// Returns the file patterns in a call of `hashFiles`. If the patterns are computed, returns a
+/// pattern that matches all files.
 fn hashed_patterns(expression: &str) -> Vec<&str> {
     let call = expression.trim().strip_prefix("hashFiles(").and_then(|call| call.strip_suffix(')'));
     let literals = call.and_then(|arguments| {
