@@ -49,8 +49,8 @@ pub struct Client {
     /// A client that only connects to public addresses. It is used for hosts that are not on the
     /// allowlist.
     restricted: Option<RestrictedClient>,
-    /// A host with its own TLS settings, and the client for that host.
-    special_host: Option<(String, Box<Client>)>,
+    /// The host and port of a server with its own TLS settings, and the client for that server.
+    special_server: Option<(String, Box<Client>)>,
 }
 
 #[derive(Clone)]
@@ -72,13 +72,14 @@ impl Client {
         Ok(Client::create(options.inside.clone(), tls))
     }
 
-    /// Creates a client that can reach the same hosts as this one, and uses `tls` for the host of
-    /// `server`. For other hosts, such as the target of a redirect, only the CAs in `tls` apply.
+    /// Creates a client that can reach the same hosts as this one, and uses `tls` for the host and
+    /// port of `server`. For other servers, such as the target of a redirect, only the CAs in `tls`
+    /// apply.
     pub fn with_tls(&self, server: &Url, tls: TlsSettings) -> Client {
         let others = Client::create(self.inside.clone(), tls.only_authorities());
-        let host = server.host_str().unwrap_or_default().to_owned();
-        let special_host = Some((host, Box::new(Client::create(self.inside.clone(), tls))));
-        Client { special_host, ..others }
+        let client = Box::new(Client::create(self.inside.clone(), tls));
+        let special_server = Some((server_of(server), client));
+        Client { special_server, ..others }
     }
 
     fn create(inside: AllowedHosts, tls: TlsSettings) -> Client {
@@ -89,7 +90,7 @@ impl Client {
             RestrictedClient { client, resolver }
         });
         let unrestricted = lazy_client(tls, |builder| builder);
-        Client { inside, unrestricted, restricted, special_host: None }
+        Client { inside, unrestricted, restricted, special_server: None }
     }
 
     /// Sends a request and waits for the response.
@@ -166,8 +167,8 @@ impl Client {
                 "the URL must use https or http, for example https://example.com/hook",
             ));
         }
-        if let Some((host, client)) = &self.special_host
-            && url.host_str() == Some(host)
+        if let Some((server, client)) = &self.special_server
+            && server_of(url) == *server
         {
             return client.client_for(url);
         }

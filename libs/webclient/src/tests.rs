@@ -183,16 +183,18 @@ async fn additional_ca_certificates_are_accepted() {
 }
 
 #[tokio::test]
-async fn verification_is_only_skipped_for_the_host_of_the_settings() {
+async fn verification_is_only_skipped_for_the_server_of_the_settings() {
     let (url, _) = tls_server(&rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap());
     let mut tls = crate::TlsSettings::default();
     tls.skips_verification = true;
     let client = Client::new(&Options::default()).unwrap();
     let trusting = client.with_tls(&url, tls.clone());
     assert_eq!(trusting.send(Request::get(url.clone())).await.unwrap().status, 200);
-    let for_other_host = client.with_tls(&Url::parse("https://registry.test/").unwrap(), tls);
-    let error = for_other_host.send(Request::get(url)).await.unwrap_err();
-    assert!(matches!(error, Error::Unreachable { is_certificate: true, .. }), "{error:?}");
+    for other in ["https://registry.test/", "https://127.0.0.1:1/"] {
+        let for_other_server = client.with_tls(&Url::parse(other).unwrap(), tls.clone());
+        let error = for_other_server.send(Request::get(url.clone())).await.unwrap_err();
+        assert!(matches!(error, Error::Unreachable { is_certificate: true, .. }), "{error:?}");
+    }
 }
 
 #[tokio::test]
