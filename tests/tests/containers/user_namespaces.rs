@@ -52,12 +52,14 @@ fn a_privileged_step_creates_mounts_but_has_no_rights_on_the_machine() {
 
 #[test]
 fn a_task_never_gets_the_id_of_the_machines_root() {
-    // In this namespace, Tenon is the machine's root user, and has no other IDs for the task.
-    let tenon = Tenon::containers().wrapped_in(&["unshare", "--map-root-user", "--mount"]);
     let yaml = task_run(json!({"steps": [privileged("echo started")]}));
-    let output = tenon.run(&yaml, &ALLOWED);
-    assert!(output.log().is_empty(), "{}", output.stdout);
-    assert!(output.stdout.contains("run it as an ordinary user"), "{}", output.stdout);
+    for id in ["0", "65534"] {
+        // In this namespace, Tenon is the machine's root user, and has no other IDs for the task.
+        let namespace = ["unshare", "--map-user", id, "--map-group", id];
+        let output = Tenon::containers().wrapped_in(&namespace).run(&yaml, &ALLOWED);
+        assert!(output.log().is_empty(), "{id}: {}", output.stdout);
+        assert!(output.stdout.contains("run it as an ordinary user"), "{id}: {}", output.stdout);
+    }
 }
 
 #[test]

@@ -37,9 +37,6 @@ use crate::error::BackendError;
 use crate::lending::{LentDirectories, OwnershipHelper};
 use crate::pod::GroupedVolumes;
 
-/// The ID that the kernel shows for a user who does not exist in the current user namespace.
-const NOBODY: u32 = 65_534;
-
 /// The state that all attempts of the backend `containers` share.
 pub struct Runtime {
     data_dir: PathBuf,
@@ -104,15 +101,12 @@ impl Runtime {
     /// Returns the kind of user namespace for a task, depending on whether it needs its own.
     #[expect(clippy::disallowed_methods, reason = "a file of the kernel")]
     fn task_users(&self, has_own_users: bool) -> TaskUsers {
-        // This directory belongs to the machine's root user. If the agent's user namespace lacks
-        // that user, the owner appears as `nobody`.
-        let is_machine_root = || match std::fs::metadata("/proc/sys/kernel") {
-            Ok(directory) => directory.uid() == user() && directory.uid() != NOBODY,
-            Err(_) => user() == 0,
-        };
+        // This directory belongs to the machine's root user, whatever ID that user has in the
+        // agent's user namespace.
+        let root_id = || std::fs::metadata("/proc/sys/kernel").map_or(0, |found| found.uid());
         if !has_own_users {
             TaskUsers::OfAgent
-        } else if is_machine_root() {
+        } else if root_id() == user() {
             // With `TaskUsers::Nested`, root in the task would be the machine's root user, and
             // could write to `/proc/sys`.
             TaskUsers::Shifted
