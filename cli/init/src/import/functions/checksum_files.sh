@@ -1,3 +1,4 @@
+# shellcheck shell=sh
 # checksum_files PATTERN...: prints a checksum of the matching files, as they were at the first call.
 checksum_files() (
   known=/tmp/checksum-$(echo "$*" | md5sum | cut -c 1-32)
