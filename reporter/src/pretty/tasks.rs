@@ -96,7 +96,7 @@ impl TaskRow {
 /// A failed step or sidecar with the relevant part of its output.
 #[derive(Clone, Debug)]
 pub struct Failure {
-    /// The name of the step, or `sidecar NAME`.
+    /// The name of the failed step. For a failed sidecar, the word `sidecar` precedes its name.
     pub step: String,
     /// How the step has ended, such as `ended with exit code 1`.
     pub how: String,

@@ -11,7 +11,8 @@ use tenon_tests::{KillOnPanic, Tenon, finish, wait_until};
 use super::task_run;
 
 const ALLOWED: [&str; 3] = ["-o", "json", "--allow-user-namespaces"];
-/// A shell function that prints whether a command works.
+/// Defines the shell function `try LABEL COMMAND`, which prints `can LABEL` if the command succeeds,
+/// and `cannot LABEL` if it fails.
 const TRY: &str =
     r#"try() { if sh -c "$2" >/dev/null 2>&1; then echo "can $1"; else echo "cannot $1"; fi; }"#;
 

@@ -114,7 +114,8 @@ fn judge(case: &Case, Progress { output, status }: &Progress) -> Result {
     }
 }
 
-/// Returns the URL of the cluster from the output of `tenon dev up`, as soon as it is ready.
+/// Finds the cluster's URL in the output of `tenon dev up`. Returns `None` while the cluster is
+/// still starting.
 fn find_server(output: &str) -> Option<String> {
     let mut objects = output.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
     objects.find_map(|object| object["server"].as_str().map(str::to_owned))

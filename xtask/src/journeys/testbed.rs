@@ -50,7 +50,8 @@ pub fn cache_dir() -> Result<PathBuf> {
         .map_err(|error| format!("invalid TENON_JOURNEYS_CACHE: {error}"))
 }
 
-/// Returns the program in the variable `TENON`, or else builds it with a profile of Cargo.
+/// Returns the path of the `tenon` executable from the environment variable `TENON`. If the variable
+/// is not set, builds the executable with the Cargo profile `profile`.
 pub fn find_or_build_tenon(profile: &str) -> Result<PathBuf> {
     if let Some(program) = std::env::var_os("TENON") {
         return fs::canonicalize(&program)

@@ -71,7 +71,8 @@ fn shift(path: &Path, found: &Metadata) -> io::Result<()> {
 /// The directories that a container can change, and that other users of the machine can reach.
 pub struct ExposedDirectories {
     roots: Vec<File>,
-    /// The start of the container, in seconds since the Unix epoch.
+    /// The time when the container started, in seconds since the Unix epoch. Files that have not
+    /// changed since then keep their setuid bits and capabilities.
     started: i64,
 }
 

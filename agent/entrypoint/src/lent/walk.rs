@@ -18,7 +18,7 @@ const MAX_DEPTH: usize = 250;
 /// Maximum number of threads for one search.
 const MAX_THREADS: usize = 4;
 
-/// A file, directory or link that [`walk`] has found.
+/// An entry of a directory tree: a file, directory or link. [`walk`] passes it to its callback.
 pub struct FoundFile<'a> {
     /// The directory that contains the file.
     pub parent: &'a ConfinedDir,

@@ -231,7 +231,7 @@ impl WatchSession {
         Ok(self.classifier.record(changes, process.elapsed()))
     }
 
-    /// Lists the first few files for a note. The paths are relative to the working directory.
+    /// Formats the first few paths for a message to the user, relative to the working directory.
     fn list(&self, paths: &BTreeSet<PathBuf>) -> String {
         list(paths, self.working_dir.as_deref().unwrap_or(Path::new("")))
     }
@@ -283,7 +283,7 @@ fn resolve_directories(args: &RunArgs) -> Vec<PathBuf> {
     directories.filter_map(real_path).collect()
 }
 
-/// Lists the first few files for a note. The paths are relative to `here`.
+/// Formats the first few paths for a message to the user, relative to the directory `here`.
 fn list(paths: &BTreeSet<PathBuf>, here: &Path) -> String {
     let name = |path: &PathBuf| {
         let relative = here.ancestors().enumerate().find_map(|(level, parent)| {
