@@ -25,6 +25,7 @@ mod pause;
 mod purge;
 mod relay_server;
 mod resolve;
+mod resource_limits;
 mod run;
 mod sys;
 mod tty;

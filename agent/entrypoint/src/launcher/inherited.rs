@@ -1,9 +1,8 @@
 //! Resets the settings that a container would otherwise inherit from the shell or service that has
 //! started the agent. Container engines start their containers with the same values.
 
-/// The highest limit of open files that a container starts with. Some programs need time or memory
-/// for each possible descriptor.
-const MAX_OPEN_FILES: libc::rlim_t = 1 << 20;
+use crate::resource_limits;
+
 /// The usual limit of the stack in bytes. Many programs derive the stack size of threads from it.
 const STACK_BYTES: libc::rlim_t = 8 << 20;
 /// The number of the last signal.
@@ -11,20 +10,9 @@ const LAST_SIGNAL: libc::c_int = 64;
 
 /// Resets the soft resource limits, and stops ignoring signals.
 pub fn reset() {
-    for (resource, wanted) in [
-        (libc::RLIMIT_NOFILE, MAX_OPEN_FILES),
-        (libc::RLIMIT_NPROC, libc::RLIM_INFINITY),
-        (libc::RLIMIT_STACK, STACK_BYTES),
-    ] {
-        let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-        // SAFETY: `limit` is a valid location for both calls. If they fail, the old limit remains.
-        unsafe {
-            if libc::getrlimit(resource, &raw mut limit) == 0 {
-                limit.rlim_cur = limit.rlim_max.min(wanted);
-                libc::setrlimit(resource, &raw const limit);
-            }
-        }
-    }
+    resource_limits::raise_open_files();
+    resource_limits::set_soft_limit(libc::RLIMIT_NPROC, libc::RLIM_INFINITY);
+    resource_limits::set_soft_limit(libc::RLIMIT_STACK, STACK_BYTES);
     let default_action = [0_u64; 4];
     for signal in 1..=LAST_SIGNAL {
         // SAFETY: the array has the size of the kernel's `sigaction`, and zeros select the default

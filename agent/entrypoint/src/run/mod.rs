@@ -59,25 +59,11 @@ pub fn run(spec_file: &Path) -> ExitCode {
 fn start(spec_file: &Path) -> Result<(Spec, Context), String> {
     let signals = Signals::take_over().map_err(|e| format!("cannot take over signals: {e}"))?;
     let spec = read(spec_file)?;
-    raise_open_files_limit();
+    // Some Docker daemons start containers with a soft limit of 1024 open files.
+    crate::resource_limits::raise_open_files();
     let record = Record::open(spec.record.as_ref())
         .map_err(|e| format!("cannot open {}: {e}", spec.record))?;
     Ok((spec, Context { signals, record }))
-}
-
-/// Raises the soft limit of open files towards the hard limit. Some Docker daemons start containers
-/// with a soft limit of 1024, which is too low for many builds.
-fn raise_open_files_limit() {
-    // Some programs try to close every possible descriptor, and become slow with a higher limit.
-    const MAX_OPEN_FILES: libc::rlim_t = 1 << 20;
-    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: `limit` is a valid location for both calls. If they fail, the old limit remains.
-    unsafe {
-        if libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) == 0 {
-            limit.rlim_cur = limit.rlim_max.min(MAX_OPEN_FILES);
-            libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit);
-        }
-    }
 }
 
 /// Reads the instructions in a spec file, and deletes the file because it can contain secrets.
