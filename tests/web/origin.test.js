@@ -54,6 +54,16 @@ describe('the origin of a run', { concurrency: false }, () => {
     await waitForList(page, [runs.request]);
   });
 
+  browserTest('keeps the search text if the page is redrawn before the search starts', async () => {
+    const page = await world.open('/');
+    await page.getByLabel('Search runs').evaluate((input) => {
+      input.value = 'chen';
+      input.dispatchEvent(new Event('input', { bubbles: true }));
+      input.form.querySelector('button').click();
+    });
+    await waitForList(page, [runs.blog]);
+  });
+
   browserTest('can be searched and filtered', async () => {
     const page = await world.open('/');
     for (const [words, found] of [['blog', [runs.forged, runs.blog]], [shortCommit, [runs.request]], ['chen POST', [runs.blog]], ['', [runs.request, runs.forged, runs.blog]]]) {

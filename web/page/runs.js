@@ -219,15 +219,20 @@ function Filters({ params }) {
     for (const [name, value] of [...next]) if (!value) next.delete(name);
     navigate(next.size ? `/?${next}` : '/', { replace: true });
   };
-  /** @type {ReturnType<typeof setTimeout> | undefined} */
-  let debounceTimer;
+  // The URL gets the search text only after a delay. Until then, a redraw must not reset the field to the URL's text.
+  const [typedText, setTypedText] = useState(/** @type {string | undefined} */ (undefined));
+  const debounceTimer = useRef(/** @type {ReturnType<typeof setTimeout> | undefined} */ (undefined));
   const applyFilterDebounced = (/** @type {any} */ event) => {
-    clearTimeout(debounceTimer);
-    debounceTimer = setTimeout(() => applyFilter(event), 250);
+    setTypedText(event.target.value);
+    clearTimeout(debounceTimer.current);
+    debounceTimer.current = setTimeout(() => {
+      applyFilter(event);
+      setTypedText(undefined);
+    }, 250);
   };
   const statuses = [['', 'Any status'], ['failed,timeout,infrafailed', 'Failed'], ['running', 'Running'], ['pending', 'Waiting'], ['succeeded', 'Succeeded'], ['cancelled', 'Cancelled']];
   return html`<form class="filters" role="search" onSubmit=${(/** @type {Event} */ event) => event.preventDefault()}>
-    <input name="q" type="search" placeholder="Search name, branch, commit, author" aria-label="Search runs" value=${params.get('q') ?? ''} onInput=${applyFilterDebounced} />
+    <input name="q" type="search" placeholder="Search name, branch, commit, author" aria-label="Search runs" value=${typedText ?? params.get('q') ?? ''} onInput=${applyFilterDebounced} />
     <select name="status" aria-label="Status" value=${params.get('status') ?? ''} onChange=${applyFilter}>
       ${statuses.map(([value, label]) => html`<option value=${value}>${label}</option>`)}</select>
     ${!hasMoreFilters && html`<button type="button" aria-expanded=${isExpanded} onClick=${() => setExpanded(!isExpanded)}>More filters</button>`}
