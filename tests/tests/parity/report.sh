@@ -10,10 +10,14 @@ show() {
 }
 succeeds() { if sh -c "$1" > /dev/null 2>&1; then echo yes; else echo no; fi; }
 try() { show "$1" succeeds "$2"; }
+# Prints a mask of /proc/self/status without the signals 32 and 33, which the C library reserves. Docker's containers
+# ignore signal 32 if the daemon was started with `posix_spawn`.
+signals() { printf '%x\n' $((0x$(grep "^$1:" /proc/self/status | cut -f 2) & ~0x180000000)); }
 
 show "process directory" pwd
 show "process umask" umask
-show "process signals" grep -E '^Sig(Blk|Ign)' /proc/self/status
+show "process blocked signals" signals SigBlk
+show "process ignored signals" signals SigIgn
 show "process environment" sh -c "env | grep -E '^(HOME|HOSTNAME|PATH|TWICE|EMPTY)=' | sort"
 show "user IDs" id
 show "user file capability" /u/programs/grep CapEff /proc/self/status
