@@ -94,7 +94,8 @@ fn decide_request(event: &Event, users: UserTrust, history: &PullRequestHistory)
 
 /// Decides about a push or a comment of a trusted user.
 fn decide_command(event: &Event, received_ms: i64, history: &PullRequestHistory) -> Admission {
-    let help = format!("review it, and comment /ok-to-test {}", event.commit);
+    let always = if CommentCommand::approves_contributor(&event.comment) { " always" } else { "" };
+    let help = format!("review it, and comment /ok-to-test {}{always}", event.commit);
     match CommentCommand::parse(&event.comment) {
         Some(CommentCommand::Cancel(name)) => Admission::Cancel(name),
         Some(CommentCommand::OkToTest(named)) if event.kind == EventKind::Comment => {

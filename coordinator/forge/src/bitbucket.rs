@@ -54,6 +54,7 @@ pub fn parse_cloud_webhook(name: &str, body: &Value) -> WebhookContent {
         source_url,
         target_url,
         comment: text(body, "comment.content.raw"),
+        is_opening: name == "pullrequest:created",
         anew: is_comment,
         ..Event::default()
     }])
@@ -132,6 +133,7 @@ pub fn parse_server_webhook(name: &str, body: &Value) -> WebhookContent {
         source_url,
         target_url,
         comment: text(body, "comment.text"),
+        is_opening: name == "pr:opened",
         anew: is_comment,
         ..Event::default()
     }])

@@ -100,6 +100,9 @@ pub struct Event {
     /// Whether the event changes a pull request without pushing to it, for example by marking it as
     /// ready for review. `false` if the forge does not tell.
     pub is_edit: bool,
+    /// Whether the event opens a pull request. Its author may not have pushed the commits.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_opening: bool,
     /// Whether new runs start even if there are already runs for the same commit.
     pub anew: bool,
     /// Restricts the event to the PipelineRun with this name, which starts even if its triggers do
@@ -160,6 +163,21 @@ impl Event {
     /// user who is responsible for the commit.
     pub(crate) fn reports_push(&self) -> bool {
         self.kind == EventKind::Request && !self.anew && !self.is_edit && !self.adds_label()
+    }
+
+    /// Returns whether the event opens a pull request from a fork that belongs to another user or
+    /// to an organisation. Nothing then shows who has pushed the commit.
+    pub(crate) fn opens_fork_of_others(&self) -> bool {
+        let is_owned_by_author = || {
+            let (owner_url, _name) = self.source_url.trim_end_matches('/').rsplit_once('/')?;
+            let (server, owner) = owner_url.rsplit_once('/')?;
+            // Bitbucket Data Center writes `~` before the name of a user.
+            let is_author = owner.trim_start_matches('~').eq_ignore_ascii_case(&self.author_name);
+            // On GitLab, a subgroup can have the name of a user.
+            Some(is_author && self.target_url.strip_prefix(server)?.starts_with('/'))
+        };
+        let is_same_repository = !self.source_url.is_empty() && !self.is_from_fork();
+        self.is_opening && !is_same_repository && is_owned_by_author() != Some(true)
     }
 
     /// Returns the user who opened the pull request or wrote the comment.

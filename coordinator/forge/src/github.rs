@@ -93,7 +93,8 @@ fn parse_pull_request_event(body: &Value) -> Result<Event, String> {
     }
     "pull_request".clone_into(&mut event.event_type);
     match &*action {
-        "opened" | "synchronize" | "synchronized" => {}
+        "opened" => event.is_opening = true,
+        "synchronize" | "synchronized" => {}
         "ready_for_review" => event.is_edit = true,
         // When the pull request was closed, its runs were cancelled. They have to start again.
         "reopened" => event.anew = true,

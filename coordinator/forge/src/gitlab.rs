@@ -76,7 +76,7 @@ fn parse_merge_request_event(body: &Value) -> Result<Event, String> {
     let (now, before) =
         (labels(body, "changes.labels.current"), labels(body, "changes.labels.previous"));
     match &*action {
-        "open" => {}
+        "open" => event.is_opening = true,
         "reopen" => event.anew = true,
         "update" if has_commits => {}
         "update" if now.iter().any(|label| !before.contains(label)) => {

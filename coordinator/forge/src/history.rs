@@ -9,6 +9,8 @@ use crate::review::MIN_COMMIT_CHARS;
 
 /// The maximum number of commits that are remembered for one pull request.
 const MAX_COMMITS: usize = 100;
+/// The pusher of a commit that somebody else has proposed. No forge allows this text as a user's ID.
+const UNKNOWN_PUSHER: &str = "(unknown user)";
 
 /// The commits that the forge has reported as the head of one pull request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,7 +45,8 @@ impl PullRequestHistory {
         if let Some(commit) = self.add_commit(&event.commit, received_ms)
             && event.reports_push()
         {
-            commit.pusher.get_or_insert_with(|| event.pusher.clone());
+            let pusher = if event.opens_fork_of_others() { UNKNOWN_PUSHER } else { &event.pusher };
+            commit.pusher.get_or_insert_with(|| pusher.to_owned());
         }
     }
 

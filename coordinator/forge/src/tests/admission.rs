@@ -130,6 +130,25 @@ fn a_trusted_author_does_not_approve_the_commit_of_a_stranger_by_accident() {
 }
 
 #[test]
+fn opening_a_pull_request_from_the_fork_of_somebody_else_is_no_approval() {
+    let opening = |fork: &str| {
+        let mut body = github_request("opened", fork, "MEMBER");
+        body["sender"]["login"] = "author".into();
+        body["pull_request"]["head"]["sha"] = FIRST.into();
+        event(("x-github-event", "pull_request"), &body)
+    };
+    assert!(Fork::default().starts(&opening("Author/r"), UserTrust::Trusted));
+    for path in ["eve/r", "eve/author", "eve/author/r"] {
+        let mut fork = Fork::default();
+        assert!(!fork.starts(&opening(path), UserTrust::Trusted), "{path}");
+        // Bitbucket reports an edit of the title in the same way as a push.
+        assert!(!fork.starts(&push(FIRST), UserTrust::Trusted), "{path}");
+        assert!(fork.comment(FIRST, "/ok-to-test"), "{path}");
+        assert!(fork.starts(&push(SECOND), UserTrust::Trusted), "the author has pushed: {path}");
+    }
+}
+
+#[test]
 fn a_review_applies_to_its_own_commit() {
     let review = Review { approved: true, commit: FIRST.to_owned(), ..Review::default() };
     let reviewed = |commit| Event { review: Some(review.clone()), ..push(commit) };
