@@ -129,9 +129,10 @@ impl RepositoryWorker {
                 report.refused.clone_from(&refused);
             }
             if report.refused.is_empty() {
+                let status_name = self.current_status_name(&repository, report).await?;
                 let status = CommitStatus {
                     commit: &report.commit,
-                    name: &report.name,
+                    name: &status_name,
                     verdict: expected.verdict,
                     text: &expected.text,
                     page: &expected.page,

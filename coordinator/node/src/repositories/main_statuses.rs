@@ -1,6 +1,9 @@
-//! Keeps pull requests from changing the commit statuses of a main branch.
+//! Keeps pull requests, tags and other branches from changing the commit statuses of a main branch.
 //!
 //! Statuses belong to commits, and anybody can open a pull request for a commit of the main branch.
+//! A fast-forward merge also moves the commit of a pull request to the main branch.
+
+use std::collections::BTreeSet;
 
 use tenon_fault::Result;
 use tenon_forge::{Repository, StatusReport};
@@ -24,12 +27,46 @@ impl RepositoryWorker {
             earlier.any(|report| report.is_of_main_branch && report.commit == commit)
         };
         reports.retain_mut(|report| {
-            let Some(number) = report.request.filter(|_| is_on_main_branch(&report.commit)) else {
+            if report.request.is_none() || !is_on_main_branch(&report.commit) {
                 return true;
-            };
-            report.name = format!("{} (pull request {number})", report.name);
+            }
+            report.name = name_with_source(report);
             report.run.is_some()
         });
         Ok(())
+    }
+
+    /// Returns the name under which a status is sent now. If the main branch has a status with the
+    /// report's name on the same commit, the status of any other source gets a name of its own.
+    pub(super) async fn current_status_name(
+        &self,
+        repository: &Repository,
+        report: &StatusReport,
+    ) -> Result<String> {
+        if report.is_of_main_branch {
+            return Ok(report.name.clone());
+        }
+        let deliveries = self.deliveries_of(&repository.name).await?;
+        let all = || deliveries.iter().flat_map(|delivery| &delivery.reports);
+        // Only the statuses of started runs are marked, so the others are recognised by the branch.
+        let main_branches: BTreeSet<&str> =
+            all().filter(|other| other.is_of_main_branch).map(|other| &*other.branch).collect();
+        let is_of_main_branch = |other: &StatusReport| {
+            other.request.is_none() && main_branches.contains(&*other.branch)
+        };
+        let is_same_status =
+            |other: &&StatusReport| other.commit == report.commit && other.name == report.name;
+        let is_taken =
+            !is_of_main_branch(report) && all().filter(is_same_status).any(is_of_main_branch);
+        Ok(if is_taken { name_with_source(report) } else { report.name.clone() })
+    }
+}
+
+/// Returns the name of a status together with its pull request, tag or branch.
+fn name_with_source(report: &StatusReport) -> String {
+    match (report.request, report.branch.strip_prefix("refs/tags/")) {
+        (Some(number), _) => format!("{} (pull request {number})", report.name),
+        (None, Some(tag)) => format!("{} (tag {tag})", report.name),
+        (None, None) => format!("{} (branch {})", report.name, report.branch),
     }
 }

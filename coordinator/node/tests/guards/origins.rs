@@ -183,6 +183,43 @@ async fn a_pull_request_for_a_commit_of_the_main_branch_leaves_its_statuses_alon
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn after_a_fast_forward_only_the_main_branch_changes_its_statuses() {
+    const NAME: &str = "Pipelines as Code CI / build";
+    let team = Team::start().await;
+    let proposed = team.propose(&build("", "")).await;
+    let commit = text(&team.get(&proposed).await["commit"]);
+    let wait_for_status = async |name: &str, state: &str| {
+        let status = (name.to_owned(), state.to_owned());
+        let is_sent = async || team.forge.statuses(&commit).contains(&status).then_some(());
+        wait_until(&format!("the status {status:?}"), is_sent).await;
+    };
+    wait_for_status(NAME, "running").await;
+    team.repository.git(&["merge", "--quiet", "--ff-only", "topic"]);
+    team.repository.git(&["tag", "v1"]);
+    let mut others = vec![(proposed, "pull request 7")];
+    for (id, name, source) in [
+        ("main", "refs/heads/main", None),
+        ("tag", "refs/tags/v1", Some("tag v1")),
+        ("branch", "refs/heads/topic", Some("branch topic")),
+    ] {
+        tell(&team.node().url, "app", id, &push(name, "", &commit)).await;
+        let run = started(&outcome(team.node(), "app", id).await).remove("build").unwrap();
+        others.extend(source.map(|source| (run, source)));
+    }
+
+    for (run, source) in others {
+        team.node().post(&format!("/v1/runs/{run}/cancel"), json!({})).await;
+        wait_for_status(&format!("{NAME} ({source})"), "canceled").await;
+    }
+    let statuses = team.forge.statuses(&commit);
+    assert!(
+        statuses.iter().all(|(name, state)| name != NAME || state == "running"),
+        "{statuses:?}"
+    );
+    team.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_rerun_keeps_its_origin_unless_it_has_other_files() {
     let mut team = Team::start().await;
     team.start_agent().await;
