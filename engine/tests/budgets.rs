@@ -97,6 +97,28 @@ fn defaults_that_refer_to_other_params() {
 }
 
 #[test]
+fn thousands_of_workspaces() {
+    let workspaces: Vec<Value> =
+        (0..2_500).map(|number| json!({"name": format!("w{number}"), "emptyDir": {}})).collect();
+    let submission = task_run(json!({"workspaces": workspaces, "taskSpec": script("true")}));
+    assert_eq!(submission.check_expansion(), Err(Exceeded::Operations));
+    fails_alone(Sim::new(submission), "million operations");
+}
+
+/// If each beginning were followed to the `)`, this test would not end within its timeout.
+#[test]
+fn many_beginnings_of_variables_with_one_end_are_read_once() {
+    for start in ["$(workspaces", "$(workspaces[", "$(params", "$(params[", "$(params.a "] {
+        let text = start.repeat(200_000) + ")";
+        let params = [param("a", &*text)];
+        let tasks = [json!({"name": "t", "params": params, "taskSpec": script(&text)})];
+        let mut sim = Sim::new(pipeline(json!({"tasks": tasks})));
+        let expected = if start.contains('.') { Status::Failed } else { Status::Succeeded };
+        assert_eq!(sim.finish().status, expected, "{start}");
+    }
+}
+
+#[test]
 fn a_template_for_many_steps() {
     let env = [param("A", text(500))];
     let spec =

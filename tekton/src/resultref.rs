@@ -80,6 +80,22 @@ pub fn expressions(text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
+/// Returns the remainder of each variable that begins with `start`, such as `.a` for `$(params.a)`
+/// and the start `$(params`. Reads each part of the text only once.
+pub(crate) fn variables_after<'t>(text: &'t str, start: &'t str) -> impl Iterator<Item = &'t str> {
+    let mut rest = text;
+    std::iter::from_fn(move || {
+        loop {
+            rest = rest.split_once(start)?.1;
+            if rest.starts_with(['.', '[']) {
+                let (inner, after) = std::mem::take(&mut rest).split_once(')')?;
+                rest = after;
+                return Some(inner);
+            }
+        }
+    })
+}
+
 /// Returns the name of the variable, without `$(` and `)`, if the text consists only of one
 /// variable.
 pub fn exact_expression(text: &str) -> Option<&str> {

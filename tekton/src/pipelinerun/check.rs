@@ -8,7 +8,7 @@ use crate::budget::Budget;
 use crate::flags::FeatureFlags;
 use crate::params::check;
 use crate::rejection::{Rejection, go_list};
-use crate::resultref::{ResultRef, in_value, result_refs};
+use crate::resultref::{ResultRef, in_value, result_refs, variables_after};
 use crate::v1::{Param, ParamSpec, ParamValue, PipelineRun, PipelineSpec, PipelineTask};
 
 /// Checks that the tasks of a Pipeline get valid params, results and workspaces.
@@ -119,8 +119,8 @@ fn check_enum_subset(
 ) -> Result<(), String> {
     for param in given {
         let text = param.value.as_str().unwrap_or_default();
-        let references = text.match_indices("$(params").map(|(at, _)| &text[at + 2..]);
-        let names: BTreeSet<&str> = references.filter_map(param_name).collect();
+        let names: BTreeSet<&str> =
+            variables_after(text, "$(params").filter_map(param_name).collect();
         let [name] = names.iter().collect::<Vec<_>>()[..] else {
             continue;
         };
@@ -149,17 +149,15 @@ fn check_enum_subset(
     Ok(())
 }
 
-/// Extracts the param name from a reference whose leading `$(` was removed, such as `params.x)` or
-/// `params["x"])`.
-fn param_name(text: &str) -> Option<&str> {
-    let rest = text.strip_prefix("params")?;
+/// Extracts the param name from the part of a reference after `$(params`, such as `.x` or `["x"]`.
+fn param_name(rest: &str) -> Option<&str> {
     for quote in ["\"", "'"] {
         let quoted = rest.strip_prefix('[').and_then(|rest| rest.strip_prefix(quote));
         if let Some(quoted) = quoted {
             return quoted.split_once(quote).map(|(name, _)| name);
         }
     }
-    let (name, _) = rest.strip_prefix('.')?.split_once(')')?;
+    let name = rest.strip_prefix('.')?;
     Some(name.split_once('[').map_or(name, |(name, _)| name))
 }
 

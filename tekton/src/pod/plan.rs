@@ -77,6 +77,7 @@ pub fn plan(input: &PlanInput<'_>) -> Result<Plan, PlanError> {
 fn create_plan(input: &PlanInput<'_>) -> Result<Plan, PlanError> {
     let budget = input.budget;
     let mut spec = budget.copy(input.task_spec)?;
+    workspaces::charge(&spec, &input.task_run.spec.workspaces, budget)?;
     let bound = workspaces::with_defaults(input.task_run, &spec, &input.flags.defaults, budget)?;
     let input = &PlanInput { task_run: &bound, ..*input };
     let task_run = input.task_run;

@@ -3,26 +3,24 @@
 //! An embedded `taskSpec` can use the params of its Pipeline without declaring them, so this check
 //! cannot run earlier. Other unknown variables are not errors, because they can belong to a shell.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::resultref::variables_after;
 use crate::v1::{Step, TaskSpec};
 
 /// Returns an error message for each variable in a Task that refers to a missing param, on separate
 /// lines. Returns `None` if there are none.
 pub(super) fn unknown_params(spec: &TaskSpec) -> Option<String> {
-    let declared = |name: &str| spec.params.iter().any(|param| param.name == name);
-    let mut errors: Vec<(String, Vec<String>)> = Vec::new();
+    let declared: BTreeSet<&str> = spec.params.iter().map(|param| &*param.name).collect();
+    let mut errors: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (i, step) in spec.steps.iter().enumerate() {
         for (field, text) in fields(step) {
             let Some(message) = check_text(text, &declared) else {
                 continue;
             };
-            let path = format!("steps[{i}].{field}");
-            match errors.iter_mut().find(|(known, _)| *known == message) {
-                Some((_, paths)) => paths.push(path),
-                None => errors.push((message, vec![path])),
-            }
+            errors.entry(message).or_default().push(format!("steps[{i}].{field}"));
         }
     }
-    errors.sort();
     let lines: Vec<String> = errors
         .into_iter()
         .map(|(message, paths)| format!("{message}: {}", paths.join(", ")))
@@ -56,12 +54,8 @@ fn fields(step: &Step) -> Vec<(String, &str)> {
     fields
 }
 
-fn check_text(text: &str, declared: &impl Fn(&str) -> bool) -> Option<String> {
-    let mut rest = text;
-    while let Some(start) = rest.find("$(params") {
-        rest = &rest[start + "$(params".len()..];
-        let end = rest.find(')')?;
-        let inner = &rest[..end];
+fn check_text(text: &str, declared: &BTreeSet<&str>) -> Option<String> {
+    for inner in variables_after(text, "$(params") {
         let name = if let Some(dotted) = inner.strip_prefix('.') {
             let mut parts = dotted.split('.');
             let name = parts.next().unwrap_or_default();
@@ -79,7 +73,7 @@ fn check_text(text: &str, declared: &impl Fn(&str) -> bool) -> Option<String> {
             }
         };
         let name = name.split('[').next().unwrap_or_default();
-        if !declared(name) {
+        if !declared.contains(name) {
             return Some(format!("non-existent variable in {text:?}"));
         }
     }

@@ -13,6 +13,20 @@ use crate::settings::Defaults;
 use crate::substitute::{Replacements, apply_to_sidecar, apply_to_step, apply_to_task_spec};
 use crate::v1::{TaskRun, TaskSpec, WorkspaceBinding, WorkspaceDeclaration, WorkspaceUsage};
 
+/// The number of operations to process one workspace for one other workspace, volume or container.
+const OPERATIONS_PER_PAIR: usize = 128;
+
+/// Charges the functions of this module, which go through the whole Task for each workspace.
+pub(super) fn charge(
+    spec: &TaskSpec,
+    bindings: &[WorkspaceBinding],
+    budget: &Budget,
+) -> Result<(), Exceeded> {
+    let workspaces = spec.workspaces.len().max(bindings.len());
+    let parts = workspaces + spec.volumes.len() + spec.steps.len() + spec.sidecars.len();
+    budget.charge_operations(workspaces.saturating_mul(parts).saturating_mul(OPERATIONS_PER_PAIR))
+}
+
 /// Replaces each `volumeClaimTemplate` of a workspace with a reference to the PersistentVolumeClaim
 /// that is created from it. `owner_uid` is the UID of the run that owns the claim.
 pub fn claim_templates(bindings: &mut [WorkspaceBinding], owner_uid: &str) {

@@ -10,7 +10,7 @@ use crate::k8s::PersistentVolumeClaimVolumeSource;
 use crate::names::claim_name;
 use crate::pipelinerun::context_replacements;
 use crate::rejection::Rejection;
-use crate::resultref::visit_value;
+use crate::resultref::{variables_after, visit_value};
 use crate::v1::{TaskSpec, WorkspaceBinding, WorkspacePipelineTaskBinding};
 
 /// Joins two paths, and removes `.`, `..` and duplicate slashes from the result.
@@ -45,11 +45,7 @@ fn combined_sub_path(of_run: &str, of_task: &str) -> String {
 /// Adds the names of all workspaces that a text refers to, for example in
 /// `$(workspaces.NAME.path)`. The error message is the same as in Tekton.
 fn workspace_names<'a>(text: &'a str, to: &mut BTreeSet<&'a str>) -> Result<(), String> {
-    let mut rest = text;
-    while let Some(start) = rest.find("$(workspaces") {
-        rest = &rest[start + "$(workspaces".len()..];
-        let Some(end) = rest.find(')') else { break };
-        let inner = &rest[..end];
+    for inner in variables_after(text, "$(workspaces") {
         if let Some(dotted) = inner.strip_prefix('.') {
             let mut parts = dotted.split('.');
             let name = parts.next().unwrap_or_default();
