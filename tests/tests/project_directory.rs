@@ -71,3 +71,23 @@ fn files_in_a_parent_that_everyone_can_write_are_not_used() {
     let run = run_in(&tenon, "a/src", &["run"]).expect(2);
     assert!(run.stderr.contains("there is a pipeline in a parent directory"), "{}", run.stderr);
 }
+
+#[test]
+fn the_configuration_of_git_cannot_expose_files_outside_the_project() {
+    let tenon = Tenon::host();
+    let run = "apiVersion: tekton.dev/v1\nkind: PipelineRun\nmetadata:\n  name: p\n  annotations:\n    \
+               pipelinesascode.tekton.dev/on-event: '[push]'\n    \
+               pipelinesascode.tekton.dev/on-target-branch: '[*]'\n    \
+               pipelinesascode.tekton.dev/task: outside/task.yaml\n\
+               spec: {pipelineSpec: {tasks: [{name: show, taskRef: {name: show}}]}}\n";
+    tenon.file("projects/clone/.tekton/run.yaml", run);
+    tenon.file("projects/outside/task.yaml", TASK);
+    // A step that has the project as its workspace can make this change.
+    for args in [&["init", "--quiet"][..], &["config", "core.worktree", "../.."]] {
+        let mut git = std::process::Command::new("git");
+        git.current_dir(tenon.dir().join("projects/clone")).args(args);
+        assert!(git.status().unwrap().success());
+    }
+    let refused = run_in(&tenon, "projects/clone", &["run", "--offline"]);
+    assert!(refused.stderr.contains("the file does not exist below"), "{refused:?}");
+}

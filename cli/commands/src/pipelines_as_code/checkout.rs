@@ -14,6 +14,7 @@ use tenon_tekton::load::Source;
 
 use super::assumed_payload::{Commit, UNKNOWN_NUMBER, create_payload, known_values};
 use super::ci_environment::{CiJob, find_job};
+use crate::input::ProjectDirectory;
 use crate::{machine, terminal};
 
 /// The assumed target branch of pull requests, if the default branch of the repository is unknown.
@@ -65,6 +66,10 @@ impl Checkout {
             _ => Path::new("."),
         };
         let root = run_git(dir, &["rev-parse", "--show-toplevel"]).map(PathBuf::from);
+        // A step can move the working tree with `core.worktree`, and the home directory can be a
+        // repository. Neither may expose files outside the project.
+        let project = ProjectDirectory::containing(dir).ok();
+        let root = root.filter(|root| project.is_some_and(|project| project.contains(root)));
         // Without Git, the root is the parent directory of `.tekton`.
         let above = || dir.ancestors().find(|it| it.ends_with(".tekton")).and_then(Path::parent);
         let root = root.or_else(|| above().map(Path::to_owned)).unwrap_or_else(|| dir.to_owned());
