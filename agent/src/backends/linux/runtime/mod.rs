@@ -37,6 +37,9 @@ use crate::error::BackendError;
 use crate::lending::{LentDirectories, OwnershipHelper};
 use crate::pod::GroupedVolumes;
 
+/// The ID that the kernel shows for a user who has no ID in the current user namespace.
+const UNMAPPED_ID: u32 = 65_534;
+
 /// The state that all attempts of the backend `containers` share.
 pub struct Runtime {
     data_dir: PathBuf,
@@ -104,11 +107,13 @@ impl Runtime {
         // This directory belongs to the machine's root user, whatever ID that user has in the
         // agent's user namespace.
         let root_id = || std::fs::metadata("/proc/sys/kernel").map_or(0, |found| found.uid());
+        // The root user of a namespace can switch to each ID that the namespace maps.
+        let can_become = |id: u32| id == user() || user() == 0 && id != UNMAPPED_ID;
         if !has_own_users {
             TaskUsers::OfAgent
-        } else if root_id() == user() {
-            // With `TaskUsers::Nested`, root in the task would be the machine's root user, and
-            // could write to `/proc/sys`.
+        } else if can_become(root_id()) {
+            // With `TaskUsers::Nested`, root in the task could become the machine's root user, and
+            // write to `/proc/sys`.
             TaskUsers::Shifted
         } else {
             TaskUsers::Nested
