@@ -8,6 +8,9 @@ use sha2::Sha256;
 
 use crate::k8s::PersistentVolumeClaim;
 
+/// The number of times that a volume name in use is hashed again, as in Tekton. Further rounds hash
+/// a counter, because repeated hashing can lead back to the same name.
+const ROUNDS_OF_TEKTON: usize = 8;
 /// Maximum length in bytes of the names of runs and of all generated names.
 pub const MAX_NAME_LENGTH: usize = 63;
 /// Number of hexadecimal digits of an MD5 digest, which replaces a part of long names.
@@ -148,8 +151,15 @@ pub fn hashed_name(prefix: &str, name: &str, length: usize) -> String {
 /// `used`.
 pub fn workspace_volume_name(workspace: &str, used: &[String]) -> String {
     let mut name = hashed_name("ws", workspace, 5);
+    let mut round = 0;
     while used.contains(&name) {
-        name = hashed_name("ws", &format!("{name}$"), 5);
+        let text = if round < ROUNDS_OF_TEKTON {
+            format!("{name}$")
+        } else {
+            format!("{}${round}", used.len())
+        };
+        name = hashed_name("ws", &text, 5);
+        round += 1;
     }
     name
 }
@@ -258,5 +268,12 @@ mod tests {
         assert_eq!(name, generated_name("build-", 12_345_678_901));
         assert!(generated_name(&"x".repeat(80), 7).len() == 63);
         assert_eq!(restrict_length("abc-"), "abc");
+    }
+
+    #[test]
+    fn a_volume_name_that_is_its_own_hash_is_replaced() {
+        let first = workspace_volume_name("w56576", &[]);
+        assert_eq!(hashed_name("ws", &format!("{first}$"), 5), first);
+        assert_ne!(workspace_volume_name("w533376", std::slice::from_ref(&first)), first);
     }
 }
