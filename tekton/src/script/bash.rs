@@ -14,6 +14,8 @@ pub struct Bashism {
 
 /// Maximum nesting depth of command substitutions `$(…)`. The scanner stops if a script exceeds it.
 const MAX_DEPTH: usize = 50;
+/// Maximum number of bytes that are searched for the `))` of a command or the `://` of a word.
+const MAX_SEARCH: usize = 256;
 /// Shell keywords and commands that are followed by another command, such as `if`.
 const COMMAND_PREFIXES: [&str; 11] =
     ["if", "then", "elif", "else", "while", "until", "do", "{", "!", "time", "exec"];
@@ -36,8 +38,14 @@ const BASH_COMMANDS: [(&str, &str); 12] = [
 
 /// Returns all Bash syntax in a script, in the order in which it occurs.
 pub fn find(script: &str) -> Vec<Bashism> {
-    let mut scanner =
-        Scanner { script, at: 0, depth: 0, here_documents: Vec::new(), found: Vec::new() };
+    let mut scanner = Scanner {
+        script,
+        at: 0,
+        depth: 0,
+        expansions: 0,
+        here_documents: Vec::new(),
+        found: Vec::new(),
+    };
     scanner.read_commands();
     scanner.found
 }
@@ -46,6 +54,8 @@ struct Scanner<'s> {
     script: &'s str,
     at: usize,
     depth: usize,
+    /// The number of unfinished expansions, such as `${`, around the current position.
+    expansions: usize,
     /// The pending here-documents (`<<END`) that start after the current line, as (delimiter,
     /// whether leading tabs are allowed).
     here_documents: Vec<(String, bool)>,
@@ -221,7 +231,12 @@ impl<'s> Scanner<'s> {
                 }
                 self.at = (self.at + 1).min(self.script.len());
             }
-            Some(b'$') => self.read_expansion(is_quoted),
+            Some(b'$') if self.expansions >= MAX_DEPTH => self.at = self.script.len(),
+            Some(b'$') => {
+                self.expansions += 1;
+                self.read_expansion(is_quoted);
+                self.expansions -= 1;
+            }
             _ => self.at += 1,
         }
     }
@@ -267,7 +282,8 @@ impl<'s> Scanner<'s> {
         let inside = &rest[..rest.find(|c| !is_plain(c)).unwrap_or(rest.len())];
         let is_list = inside.contains(',') || inside.contains("..");
         // Programs such as curl expand braces in URLs themselves.
-        let is_address = self.script[word..start].contains("://");
+        let before = &self.script[word..start];
+        let is_address = before[..before.floor_char_boundary(MAX_SEARCH)].contains("://");
         if is_list && rest[inside.len()..].starts_with('}') && !is_address {
             let is_range = !inside.contains(',');
             self.add(start, if is_range { "`{1..3}`" } else { "`{a,b}`" });
@@ -330,7 +346,8 @@ impl<'s> Scanner<'s> {
 
     /// Returns true if `((` starts an arithmetic command, and not two nested subshells.
     fn is_arithmetic(&self) -> bool {
-        let line = self.script[self.at..].lines().next().unwrap_or_default();
+        let rest = &self.script[self.at..];
+        let line = rest[..rest.floor_char_boundary(MAX_SEARCH)].lines().next().unwrap_or_default();
         line.starts_with("((") && line.find("))").is_some_and(|end| !line[..end].contains(';'))
     }
 
@@ -483,6 +500,13 @@ mod tests {
         fn any_script_can_be_scanned(script in "[\\[\\](){}$'\"`\\\\<>&|;# \na=é]{0,40}") {
             let places = find(&script);
             proptest::prop_assert!(places.iter().all(|it| script.is_char_boundary(it.at)));
+        }
+    }
+
+    #[test]
+    fn deep_nesting_does_not_overflow_the_stack() {
+        for start in ["${", "$((", "\"${a:-", "("] {
+            assert!(find(&start.repeat(50_000)).is_empty(), "{start}");
         }
     }
 }
