@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use tenon_tekton::budget::Budget;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Diagnostic, Document, Severity, Source, load, nearest};
 use tenon_tekton::object::Object;
@@ -20,6 +21,11 @@ const KINDS: [&str; 3] = ["Approval", "Run", "Wait"];
 
 /// Returns the errors in all built-in tasks of the documents.
 pub fn check(documents: &[Document], flags: &FeatureFlags) -> Vec<Diagnostic> {
+    check_within(documents, flags, &Budget::new())
+}
+
+/// Checks documents with one budget for the validation of all `Run` tasks.
+fn check_within(documents: &[Document], flags: &FeatureFlags, budget: &Budget) -> Vec<Diagnostic> {
     let mut found = Vec::new();
     for document in documents {
         let (spec, path) = match &document.object {
@@ -36,7 +42,7 @@ pub fn check(documents: &[Document], flags: &FeatureFlags) -> Vec<Diagnostic> {
             diagnostic.help = error.help;
             found.push(diagnostic);
         };
-        check_spec(spec, path, flags, &mut report);
+        check_spec(spec, path, flags, budget, &mut report);
     }
     found
 }
@@ -52,14 +58,15 @@ fn check_spec(
     spec: &PipelineSpec,
     path: &str,
     flags: &FeatureFlags,
+    budget: &Budget,
     report: &mut dyn FnMut(LocatedError),
 ) {
     for (field, tasks) in [("tasks", &spec.tasks), ("finally", &spec.finally)] {
         for (index, task) in tasks.iter().enumerate() {
             let path = format!("{path}.{field}[{index}]");
-            check_task(task, &path, flags, report);
+            check_task(task, &path, flags, budget, report);
             if let Some(spec) = &task.pipeline_spec {
-                check_spec(spec, &format!("{path}.pipelineSpec"), flags, report);
+                check_spec(spec, &format!("{path}.pipelineSpec"), flags, budget, report);
             }
         }
     }
@@ -69,6 +76,7 @@ fn check_task(
     task: &PipelineTask,
     path: &str,
     flags: &FeatureFlags,
+    budget: &Budget,
     report: &mut dyn FnMut(LocatedError),
 ) {
     let reference =
@@ -95,7 +103,16 @@ fn check_task(
     let errors = match kind.as_str() {
         "Approval" => ApprovalConditions::parse(&task_fields(task, embedded)).err(),
         "Wait" => WaitOptions::parse(&task_fields(task, embedded)).err(),
-        "Run" => return check_run_task(name, embedded, &format!("{path}.{field}"), flags, report),
+        "Run" => {
+            return check_run_task(
+                name,
+                embedded,
+                &format!("{path}.{field}"),
+                flags,
+                budget,
+                report,
+            );
+        }
         _ => {
             let help = match nearest(kind, KINDS.into_iter()) {
                 Some(suggestion) => format!("did you mean {suggestion}?"),
@@ -146,6 +163,7 @@ fn check_run_task(
     embedded: Option<&Value>,
     path: &str,
     flags: &FeatureFlags,
+    budget: &Budget,
     report: &mut dyn FnMut(LocatedError),
 ) {
     let Some(spec) = embedded else {
@@ -173,7 +191,8 @@ fn check_run_task(
     let source = Source { name: String::new(), text: run.to_string().into() };
     let loaded = load(&[source], flags);
     let documents = &loaded.bundle.documents;
-    let more = validate::check(documents, flags).into_iter().chain(check(documents, flags));
+    let more = validate::check_within(documents, flags, budget).into_iter();
+    let more = more.chain(check_within(documents, flags, budget));
     for found in loaded.diagnostics.into_iter().chain(more) {
         if found.severity != Severity::Error {
             continue;

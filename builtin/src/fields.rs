@@ -6,6 +6,8 @@ use serde_json::Value;
 use tenon_tekton::budget::ELEMENT_SIZE;
 use tenon_tekton::load::nearest;
 
+/// Maximum number of unknown fields that are reported for one task.
+const MAX_UNKNOWN: usize = 20;
 /// Maximum total size of the params that are inserted into the fields of a task, in bytes.
 const MAX_INSERTED_BYTES: usize = 1 << 20;
 
@@ -189,8 +191,9 @@ impl FieldReader<'_> {
     /// Finishes reading and returns all field errors. Any field that was never read is reported as
     /// unknown.
     pub(crate) fn end(mut self) -> Result<(), Vec<FieldError>> {
-        for name in self.fields.values.keys().filter(|name| !self.expected.contains(&name.as_str()))
-        {
+        let unknown =
+            self.fields.values.keys().filter(|name| !self.expected.contains(&name.as_str()));
+        for name in unknown.take(MAX_UNKNOWN) {
             let help = match nearest(name, self.expected.iter().copied()) {
                 Some(suggestion) => format!("did you mean {suggestion}?"),
                 None => format!("use one of {}", self.expected.join(", ")),

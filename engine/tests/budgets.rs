@@ -303,3 +303,23 @@ fn secrets_and_config_maps_count_towards_the_shared_limit_even_while_a_run_waits
         assert_eq!(number, 35);
     }
 }
+
+#[test]
+fn retries_of_a_task_with_a_long_description() {
+    let spec = json!({"steps": [{"name": "s", "ref": {"name": "missing"}}]});
+    let tasks = [json!({"name": "t", "description": text(500), "retries": 200, "taskSpec": spec})];
+    let mut sim = Sim::new(pipeline(json!({"tasks": tasks})));
+    assert_eq!(sim.finish().reason, "LimitExceeded");
+}
+
+#[test]
+fn many_settings_for_one_task() {
+    let env: Vec<Value> = numbers(1_000).iter().map(|name| json!({"name": name})).collect();
+    let entry = json!({"pipelineTaskName": "t", "podTemplate": {"env": [{"name": "x"}]}});
+    let submission = pipeline_run(json!({
+    "taskRunTemplate": {"podTemplate": {"env": env}},
+    "taskRunSpecs": vec![entry; 500],
+    "pipelineSpec": {"tasks": [{"name": "t", "taskSpec": script("true")}]},
+    }));
+    fails_alone(Sim::new(submission), "million operations");
+}

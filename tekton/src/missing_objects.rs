@@ -8,25 +8,31 @@ use crate::object::Object;
 
 /// The name of the source of an object that a cluster is assumed to have. Its keys are unknown.
 pub const ASSUMED_SOURCE: &str = "<cluster>";
+/// Maximum number of names and bytes to compare. The check only creates warnings, so it may stop.
+const MAX_WORK: usize = 5_000_000;
+/// The work to find a similar name for a warning.
+const WARNING_WORK: usize = 10_000;
 
 /// Returns a warning for each Secret, ConfigMap, key or volume that the documents refer to, but do
 /// not contain.
 pub fn check(bundle: &Bundle) -> Vec<Diagnostic> {
     // A run can define volumes for all of its tasks in a podTemplate. Undeclared volumes are then
     // not an error.
-    let has_pod_template = bundle.documents.iter().any(|it| {
-        let text = &it.source.text;
+    let has_pod_template = bundle.documents.chunk_by(|a, b| a.source == b.source).any(|same| {
+        let text = &same[0].source.text;
         text.contains("podTemplate") || text.contains("PodTemplate")
     });
     let mut found = Vec::new();
+    let mut work = 0;
     for document in &bundle.documents {
         if matches!(
             document.object,
             Object::Task(_) | Object::Pipeline(_) | Object::TaskRun(_) | Object::PipelineRun(_)
         ) {
             let mut check =
-                MissingObjectCheck { bundle, document, has_pod_template, found: Vec::new() };
+                MissingObjectCheck { bundle, document, has_pod_template, work, found: Vec::new() };
             check.visit(&document.root);
+            work = check.work;
             found.append(&mut check.found);
         }
     }
@@ -37,11 +43,16 @@ struct MissingObjectCheck<'b> {
     bundle: &'b Bundle,
     document: &'b Document,
     has_pod_template: bool,
+    /// The work for all documents so far. The check ends at [`MAX_WORK`].
+    work: usize,
     found: Vec<Diagnostic>,
 }
 
 impl MissingObjectCheck<'_> {
     fn visit(&mut self, node: &Node) {
+        if self.work > MAX_WORK {
+            return;
+        }
         node.as_seq().unwrap_or_default().iter().for_each(|item| self.visit(item));
         if let Some(steps) = node.get("steps")
             && !self.has_pod_template
@@ -97,6 +108,7 @@ impl MissingObjectCheck<'_> {
             return;
         };
         let keys = data_keys(&there.object);
+        self.work += keys.iter().map(|key| key.len() + 1).sum::<usize>();
         let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
         if !keys.contains(&key) && there.source.name != ASSUMED_SOURCE {
             let help = match nearest(key, keys.iter().copied()) {
@@ -122,6 +134,10 @@ impl MissingObjectCheck<'_> {
         for mount in containers.flat_map(|container| items(container.get("volumeMounts"))) {
             let Some(named) = mount.get("name") else { continue };
             let Some(name) = named.as_str().filter(|name| is_literal_name(name)) else { continue };
+            self.work += declared.len();
+            if self.work > MAX_WORK {
+                return;
+            }
             if !declared.contains(&name) {
                 let help = match nearest(name, declared.iter().copied()) {
                     Some(near) => format!("did you mean {near:?}?"),
@@ -140,6 +156,7 @@ impl MissingObjectCheck<'_> {
     }
 
     fn add_warning(&mut self, code: &'static str, message: String, span: Span, help: String) {
+        self.work += WARNING_WORK;
         if self.found.iter().all(|it| it.message != message) {
             self.found.push(Diagnostic {
                 severity: Severity::Warning,

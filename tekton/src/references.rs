@@ -6,6 +6,7 @@
 mod params;
 
 use std::borrow::Cow;
+use std::collections::HashMap;
 
 use crate::codes;
 use crate::load::{
@@ -17,6 +18,11 @@ use crate::pipelinerun::TENON_API_VERSION;
 use crate::v1::{
     EmbeddedTask, PipelineRef, PipelineRunSpec, PipelineSpec, PipelineTask, Step, TaskRef,
 };
+
+/// Maximum number of warnings about missing objects that suggest a similar name.
+const MAX_SUGGESTIONS: usize = 100;
+/// Maximum number of warnings for the runs of one request.
+const MAX_WARNINGS: usize = 1_000;
 
 /// A reference by name to a Task, Pipeline or StepAction.
 #[derive(Clone, Debug, PartialEq)]
@@ -134,9 +140,10 @@ fn is_unresolved(name: &str) -> bool {
 pub fn check(bundle: &Bundle) -> Vec<Diagnostic> {
     let mut found = params::check(bundle);
     for (document, is_annotated) in with_annotations(&bundle.documents) {
-        let references = find_references(&document.object).into_iter();
-        let check = |to| check_reference(bundle, document, &to, is_annotated);
-        found.extend(references.filter_map(check));
+        for to in find_references(&document.object) {
+            let suggests = found.len() < MAX_SUGGESTIONS;
+            found.extend(check_reference(bundle, document, &to, is_annotated, suggests));
+        }
     }
     found
 }
@@ -146,6 +153,7 @@ fn check_reference(
     document: &Document,
     to: &Reference<'_>,
     is_annotated: bool,
+    suggests: bool,
 ) -> Option<Diagnostic> {
     let Reference { kind, name, path } = to;
     // References with variables or resolvers are only known at run time. For references with a
@@ -155,7 +163,7 @@ fn check_reference(
         return None;
     }
     let known = bundle.of_kind(kind).map(Document::name);
-    let help = match nearest(name, known) {
+    let help = match suggests.then(|| nearest(name, known)).flatten() {
         Some(near) => format!("did you mean {near:?}?"),
         None if is_annotated => {
             format!(
@@ -221,7 +229,10 @@ pub fn select_relevant(
         if is_error {
             found.severity = Severity::Error;
             relevant.errors.push(found);
-        } else if found.code != codes::DECODE_PLACEHOLDER && !relevant.warnings.contains(&found) {
+        } else if found.code != codes::DECODE_PLACEHOLDER
+            && relevant.warnings.len() < MAX_WARNINGS
+            && !relevant.warnings.contains(&found)
+        {
             relevant.warnings.push(found);
         }
     }
@@ -239,32 +250,35 @@ fn source_text(found: &Diagnostic) -> &str {
 fn used_documents(bundle: &Bundle, runs: &[Object], texts: &[String]) -> Vec<bool> {
     let documents = &bundle.documents;
     let mut used = vec![false; documents.len()];
-    let mut next: Vec<usize> = (0..documents.len())
-        .filter(|at| {
-            let document = &documents[*at];
-            let name = serde_json::Value::from(document.name()).to_string();
-            runs.contains(&document.object)
-                || !needs_explicit_reference(document)
-                    && texts.iter().any(|text| text.contains(&name))
-        })
-        .collect();
+    // Entries are removed when they are found, so each document is added only once.
+    let mut by_reference: HashMap<(&str, String), Vec<usize>> = HashMap::new();
+    let mut by_name: HashMap<&str, Vec<usize>> = HashMap::new();
+    let mut next = Vec::new();
+    for (at, document) in documents.iter().enumerate() {
+        let (kind, name) = (document.object.kind(), document.name());
+        if needs_explicit_reference(document) {
+            by_reference.entry((kind, name.to_owned())).or_default().push(at);
+        } else {
+            by_name.entry(name).or_default().push(at);
+        }
+        if runs.contains(&document.object) {
+            next.push(at);
+        }
+    }
+    for text in texts.iter().flat_map(|text| text.split('"')) {
+        next.extend(by_name.remove(text).unwrap_or_default());
+    }
     while let Some(at) = next.pop() {
         if std::mem::replace(&mut used[at], true) {
             continue;
         }
         let document = &documents[at];
-        let references = find_references(&document.object);
-        next.extend((0..documents.len()).filter(|other| {
-            let other_document = &documents[*other];
-            let name = other_document.name();
-            !used[*other]
-                && match needs_explicit_reference(other_document) {
-                    true => references
-                        .iter()
-                        .any(|to| to.kind == other_document.object.kind() && to.name == name),
-                    false => contains_string(&document.root, name),
-                }
-        }));
+        for to in find_references(&document.object) {
+            next.extend(by_reference.remove(&(to.kind, to.name.into_owned())).unwrap_or_default());
+        }
+        visit_strings(&document.root, &mut |text| {
+            next.extend(by_name.remove(text).unwrap_or_default());
+        });
     }
     used
 }
@@ -278,12 +292,12 @@ fn needs_explicit_reference(document: &Document) -> bool {
     )
 }
 
-fn contains_string(node: &Node, name: &str) -> bool {
+fn visit_strings(node: &Node, visit: &mut dyn FnMut(&str)) {
     match &node.value {
-        Value::String(text) => **text == *name,
-        Value::Seq(items) => items.iter().any(|item| contains_string(item, name)),
-        Value::Map(entries) => entries.iter().any(|entry| contains_string(&entry.value, name)),
-        _ => false,
+        Value::String(text) => visit(text),
+        Value::Seq(items) => items.iter().for_each(|item| visit_strings(item, visit)),
+        Value::Map(entries) => entries.iter().for_each(|entry| visit_strings(&entry.value, visit)),
+        _ => {}
     }
 }
 

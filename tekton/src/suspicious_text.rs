@@ -11,6 +11,8 @@ use crate::{codes, script};
 /// Maximum length in bytes of the text between the brackets of a variable. Longer texts in brackets
 /// are not treated as variables.
 const MAX_VARIABLE_LENGTH: usize = 80;
+/// Maximum number of warnings. The position of each one is searched in the text.
+const MAX_WARNINGS: usize = 100;
 
 /// Returns a warning for each text that is valid, but probably does not do what the author expects.
 pub fn check(documents: &[Document]) -> Vec<Diagnostic> {
@@ -249,7 +251,7 @@ fn add_warning(
 ) {
     let source = &document.source;
     let is_known = |it: &Diagnostic| it.message == message && it.source == *source;
-    if found.iter().any(is_known) {
+    if found.len() >= MAX_WARNINGS || found.iter().any(is_known) {
         return;
     }
     let Span { start, end, .. } = node.span;

@@ -46,6 +46,25 @@ pub struct ChildInput<'a> {
 }
 
 impl ChildInput<'_> {
+    /// Returns the settings of the task, and charges the merging of their Pod templates.
+    fn settings(&self) -> Result<PipelineTaskRunSpec, Rejection> {
+        let spec = &self.run.spec;
+        let (mut merges, mut items) = (0_usize, 0_usize);
+        let length =
+            |template: &crate::k8s::PodTemplate| template.env.len() + template.volumes.len();
+        for entry in
+            spec.task_run_specs.iter().filter(|entry| entry.pipeline_task_name == self.task.name)
+        {
+            self.budget.charge_reading(entry)?;
+            merges += 1;
+            items += entry.pod_template.as_ref().map_or(0, length);
+        }
+        items += spec.task_run_template.pod_template.as_ref().map_or(0, length);
+        let comparisons = merges.saturating_mul(items).saturating_mul(items);
+        self.budget.charge_operations(comparisons.saturating_add(spec.task_run_specs.len()))?;
+        Ok(task_run_settings(self.run, &self.task.name))
+    }
+
     fn params(&self) -> Vec<crate::v1::Param> {
         let combination = self.combination.iter().flat_map(|c| &c.params);
         combination.chain(&self.task.params).cloned().collect()
@@ -126,7 +145,7 @@ fn service_account(settings: &PipelineTaskRunSpec, flags: &FeatureFlags) -> Stri
 /// Possible reasons of the error: `CreateRunFailed` (for example if a required workspace is
 /// missing), `InvalidParamValue` and `LimitExceeded`.
 pub fn build(input: &ChildInput<'_>) -> Result<TaskRun, Rejection> {
-    let settings = task_run_settings(input.run, &input.task.name);
+    let settings = input.settings()?;
     let params = input.params();
     if let Some(resolved) = input.resolved.filter(|_| input.flags.enable_param_enum) {
         crate::params::check::enums(&resolved.spec.params, &params).map_err(|error| {
@@ -192,7 +211,7 @@ fn validate_task_run(task_run: TaskRun, input: &ChildInput<'_>) -> Result<TaskRu
 /// Creates the CustomRun for a custom task of a Pipeline. The caller adds the UID and the creation
 /// time.
 pub fn build_custom_run(input: &ChildInput<'_>) -> Result<CustomRun, Rejection> {
-    let settings = task_run_settings(input.run, &input.task.name);
+    let settings = input.settings()?;
     let mut custom_run = CustomRun {
         api_version: "tekton.dev/v1beta1".into(),
         kind: "CustomRun".into(),

@@ -10,6 +10,10 @@ use super::documents::{LoadedDocuments, check};
 use super::single_task::pipeline_tasks;
 use super::{RunRequest, as_code};
 
+/// Maximum number of errors for which unused objects are omitted. Each error causes a search of the
+/// files.
+const MAX_ERRORS: usize = 500;
+
 /// A request's documents after dropping the invalid ones that the selected object does not need.
 pub(super) struct NarrowedRequest {
     pub request: RunRequest,
@@ -30,6 +34,9 @@ pub(super) fn omit_unused_documents(
     }
     let errors: Vec<&Diagnostic> =
         input.diagnostics.iter().filter(|found| found.severity == Severity::Error).collect();
+    if errors.len() > MAX_ERRORS {
+        return None;
+    }
     let valid_part = |source: &Source| {
         let own = errors.iter().filter(|found| *found.source == *source);
         remove_objects(source, &own.map(|found| found.span).collect::<Vec<Span>>())

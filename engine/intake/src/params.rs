@@ -10,6 +10,9 @@ use super::error::{Error, Result};
 use super::{RequestOrigin, RunRequest};
 use crate::codes;
 
+/// Maximum number of params in one request. Each name is searched in the whole run.
+const MAX_PARAMS: usize = 1_000;
+
 /// Adds the request's params to a run, replacing any with the same name. `declared` is `None` for
 /// an embedded Pipeline or Task, which also accepts undeclared params.
 pub(super) fn apply(
@@ -28,6 +31,9 @@ pub(super) fn apply(
             order.push(key);
         }
         texts.push(value);
+    }
+    if order.len() > MAX_PARAMS {
+        return Err(param_error(format!("the request exceeds the limit of {MAX_PARAMS} params")));
     }
     for key in order {
         let declaration = declared.and_then(|specs| specs.iter().find(|spec| spec.name == key));

@@ -75,6 +75,9 @@ impl TaskInPipeline<'_> {
         let mut task = self.task.clone();
         task.when.clear();
         task.run_after.clear();
+        // The whole task is searched for each param and workspace of the Pipeline.
+        let names = self.spec.params.len() + self.spec.workspaces.len();
+        budget.charge_operations(budget.charge_reading(&task)?.saturating_mul(8 * names))?;
         let selected = self.read_selected_values(request, &task)?;
         if let Some(matrix) = &mut task.matrix
             && !selected.is_empty()

@@ -262,3 +262,32 @@ fn an_annotation_or_an_option_selects_the_kubernetes_cluster() {
     let whole = submission.as_one_object().unwrap();
     assert!(whole.contains("directory.tenon.dev") && !whole.contains("abc"), "{whole}");
 }
+
+#[test]
+fn diagnostics_do_not_multiply_the_input() {
+    use serde_json::json;
+    let (long, names) = ("x".repeat(10_000), || (0..500).map(|number| format!("k{number}")));
+    let data: BTreeMap<String, &str> = names().map(|name| (name, "!")).collect();
+    let script: Vec<String> = names().map(|name| format!("$(result.r.{name})")).collect();
+    let spec =
+        json!({"results": [{"name": "r"}], "steps": [{"image": "a", "script": script.join(" ")}]});
+    for object in [
+        json!({"apiVersion": long, "kind": "TaskList", "items": vec![json!({}); 500]}),
+        json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": long}, "binaryData": data}),
+        json!({"apiVersion": "tekton.dev/v1", "kind": "Task", "metadata": {"name": "a"}, "spec": spec}),
+    ] {
+        let request = request(&object.to_string());
+        assert!(check(&request.sources, &request.flags).diagnostics.len() <= 100);
+    }
+}
+
+#[test]
+fn many_runs_cannot_copy_large_objects() {
+    let run = "apiVersion: tekton.dev/v1\nkind: TaskRun\nmetadata: {generateName: r-}\nspec: {taskRef: {name: a}}\n---\n";
+    let map = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: c}\ndata:\n  a: ";
+    let text = format!("{}{map}{}\n", run.repeat(200), "x".repeat(500_000));
+    assert_eq!(
+        prepared(&request(&text)).0.err().map(|error| error.code()),
+        Some(codes::TOO_LARGE_EXPANSION)
+    );
+}

@@ -2,6 +2,7 @@
 //! reach the next task.
 
 use tenon_engine::command::RunObject;
+use tenon_tekton::budget::Budget;
 use tenon_tekton::v1::PipelineTask;
 
 use super::single_task::uses_workspace;
@@ -15,6 +16,12 @@ pub(super) fn find(request: &RunRequest, prepared: &PreparedRun, is_new_run: boo
     let RunObject::PipelineRun(run) = &prepared.submission.run else { return Vec::new() };
     let Some(pipeline) = pipeline_of(&prepared.submission) else { return Vec::new() };
     let tasks = || pipeline.tasks.iter().chain(&pipeline.finally);
+    // All tasks are searched for each workspace. A huge run gets no hints.
+    let budget = Budget::new();
+    let size = budget.charge_reading(pipeline).unwrap_or(usize::MAX);
+    if budget.charge_operations(size.saturating_mul(4 * run.spec.workspaces.len())).is_err() {
+        return Vec::new();
+    }
     let mut hints = Vec::new();
     for binding in run.spec.workspaces.iter().filter(|binding| binding.empty_dir.is_some()) {
         let users = tasks().filter(|task| uses_workspace(task, &binding.name));

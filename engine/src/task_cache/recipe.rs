@@ -108,6 +108,11 @@ impl Run {
         let annotations = &task_run.object.metadata.annotations;
         let ignored = ignored_names(annotations);
         let spec = &task_run.resolved.spec;
+        let given = &task_run.object.spec;
+        let names = spec.params.len() + given.params.len() + given.workspaces.len();
+        let charged =
+            self.materials.budget.charge_operations(ignored.len().saturating_mul(8 * names));
+        charged.map_err(|exceeded| exceeded.to_string())?;
         let object = replace_ignored_values(&task_run.object, spec, &ignored);
         let retries = task_run.retries_status.len();
         let plan = plan_of(&object, &task_run.resolved, retries, &self.materials);

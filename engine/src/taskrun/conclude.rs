@@ -271,9 +271,14 @@ impl TaskRunState {
         let status = verdict.kind.event_status();
         self.close_steps_if_announced(ctx, time, status, &verdict.reason);
         self.push_task_start(ctx, began);
-        // The status of each earlier attempt stays in the run.
+        // The status of each earlier attempt stays in the run, and its events repeat these fields.
+        let repeated = (&self.description, &self.display_name, &self.matrix);
         let retry = self.may_retry(&verdict)
-            && ctx.materials.budget.charge(&(self.attempt_status(), &verdict)).is_ok();
+            && ctx
+                .materials
+                .budget
+                .charge(&(self.attempt_status(), &verdict, repeated, repeated))
+                .is_ok();
         self.remember(ctx, &verdict);
         let kind = if retry { Kind::TaskRetry } else { Kind::TaskEnd };
         let mut event = self.task_event(ctx.header, kind, time);

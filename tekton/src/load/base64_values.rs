@@ -7,6 +7,11 @@ use crate::codes;
 use crate::object::Object;
 use crate::secrets::{InvalidBase64, decode_base64};
 
+/// Maximum number of errors, and of warnings, for one object.
+const MAX_FINDINGS: usize = 20;
+/// Maximum number of bytes of the object's name that each message repeats.
+const MAX_NAME_LENGTH: usize = 253;
+
 /// Checks the base64 values of a Secret or ConfigMap. Invalid base64 is an error, and a value that
 /// looks like plain text is a warning. Messages never include the value.
 pub fn check(object: &Object, root: &Node) -> Vec<Finding> {
@@ -15,7 +20,8 @@ pub fn check(object: &Object, root: &Node) -> Vec<Finding> {
         Object::ConfigMap(map) => ("binaryData", &map.binary_data),
         _ => return Vec::new(),
     };
-    let name = object.metadata().map(|metadata| metadata.name.clone()).unwrap_or_default();
+    let name = object.metadata().map_or("", |metadata| metadata.name.as_str());
+    let name = name[..name.floor_char_boundary(MAX_NAME_LENGTH)].to_owned();
     let fault = |key: &str, text: &str| {
         match (decode_base64(text), object) {
         (Ok(value), Object::Secret(_)) => is_probably_text(text, &value).then(|| {
@@ -39,9 +45,12 @@ pub fn check(object: &Object, root: &Node) -> Vec<Finding> {
         }
     }
     };
-    let mut found = Vec::new();
+    let mut found: Vec<Finding> = Vec::new();
     for (key, text) in values {
         let Some((message, warning)) = fault(key, text) else { continue };
+        if found.iter().filter(|known| known.warning == warning).count() >= MAX_FINDINGS {
+            continue;
+        }
         let entry = root.get(field).and_then(|data| data.entry(key));
         found.push(Finding {
             code: codes::DECODE_BASE64,

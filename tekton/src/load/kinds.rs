@@ -8,6 +8,9 @@ use super::v1beta1;
 use crate::object::{KINDS, Object};
 use crate::{codes, v1};
 
+/// Maximum length in bytes of the `apiVersion` of a list, which is copied into each item.
+const MAX_VERSION_LENGTH: usize = 64;
+
 /// An object that was decoded from a YAML document, with the errors and warnings about it.
 pub struct DecodedObject {
     pub object: Object,
@@ -102,6 +105,7 @@ pub fn list_items(mut root: Node) -> Vec<Node> {
 fn typed_list_entries(root: &Node) -> Option<Vec<Entry>> {
     let kind = text(root, "kind")?.strip_suffix("List")?;
     versions(kind)?;
+    text(root, "apiVersion").filter(|version| version.len() <= MAX_VERSION_LENGTH)?;
     let mut of = vec![root.entry("kind")?.clone(), root.entry("apiVersion")?.clone()];
     of[0].value.value = Value::String(kind.into());
     Some(of)

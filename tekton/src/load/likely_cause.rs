@@ -6,6 +6,9 @@ use super::node::Span;
 use super::{other_systems, syntax_hints};
 use crate::codes;
 
+/// Maximum number of lookalike characters that are examined in one line.
+const MAX_CHECKED: usize = 32;
+
 /// The likely cause of an error in a YAML file, and how to fix it.
 pub struct LikelyCause {
     /// An error message that is clearer than that of the parser. If it is empty, the original
@@ -75,8 +78,10 @@ fn find_lookalike(text: &str, line: &str) -> Option<LikelyCause> {
     if line.trim_start().starts_with('#') {
         return None;
     }
-    let (at, (c, name, fix)) = line.char_indices().find_map(|(at, c)| {
-        let known = LOOKALIKE_CHARACTERS.iter().find(|(known, ..)| *known == c)?;
+    let all = line.char_indices().filter_map(|(at, c)| {
+        Some((at, LOOKALIKE_CHARACTERS.iter().find(|(known, ..)| *known == c)?))
+    });
+    let (at, (c, name, fix)) = all.take(MAX_CHECKED).find_map(|(at, known)| {
         let (before, after) = (line[..at].trim(), line[at..].trim());
         // Such characters are harmless between words.
         let has_meaning = before.is_empty()

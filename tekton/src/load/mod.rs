@@ -58,12 +58,19 @@ use crate::object::Object;
 use crate::{codes, trusted};
 
 /// The name and content of a file.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Eq)]
 pub struct Source {
     /// The path of the file as the user wrote it, or `<stdin>` for the standard input.
     pub name: String,
     /// The content of the file.
     pub text: Arc<str>,
+}
+
+impl PartialEq for Source {
+    /// Does not read the text of a copy, because sources are compared for each diagnostic.
+    fn eq(&self, other: &Source) -> bool {
+        self.name == other.name && (Arc::ptr_eq(&self.text, &other.text) || self.text == other.text)
+    }
 }
 
 /// A YAML document that was loaded as a Kubernetes object. A file can contain several documents.

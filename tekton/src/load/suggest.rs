@@ -1,5 +1,7 @@
 //! Suggests the name that a user probably meant.
 
+/// Maximum number of pairs of characters that are compared for one word.
+const MAX_COMPARISONS: usize = 100_000;
 /// Maximum number of known names that are compared with a misspelled name. Without this limit, a
 /// file with thousands of wrong names would take too long.
 const MAX_CANDIDATES: usize = 500;
@@ -17,6 +19,7 @@ pub fn nearest<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) -> Opt
     candidates
         .take(MAX_CANDIDATES)
         .filter(|candidate| candidate.len().abs_diff(word.len()) <= 4 * allowed)
+        .take(MAX_COMPARISONS / word.len().pow(2))
         .map(|candidate| (distance(&word, &candidate.to_lowercase()), candidate))
         .filter(|(distance, _)| *distance <= allowed)
         .min_by_key(|(distance, _)| *distance)

@@ -14,6 +14,8 @@ use super::match_scope::{MIN_LENGTH, MatchScope};
 use crate::load::{Node, Value, parse_values};
 use crate::secrets::decode_base64;
 
+/// Maximum number of bytes of a key that are read. The key of a list is read again for each item.
+const MAX_KEY_LENGTH: usize = 256;
 /// Maximum nesting depth of files inside a secret value, such as a base64 text in a JSON file.
 /// Deeper files are not searched for secrets.
 const MAX_NESTED_FILES: usize = 4;
@@ -68,6 +70,7 @@ impl SecretCollector<'_> {
     /// Adds a value from a configuration file to the strings to mask, unless it is unlikely to be
     /// secret.
     fn add_value(&mut self, key: &str, text: &str) {
+        let key = &key[..key.floor_char_boundary(MAX_KEY_LENGTH)];
         let (key, text) = (key.to_ascii_lowercase(), text.trim());
         let space = key.split(':').next().unwrap_or_default();
         if FORMAT_KEYS.contains(&space) || space == "xsi" {

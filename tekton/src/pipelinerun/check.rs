@@ -50,8 +50,13 @@ pub fn check_tasks(
     }
     let by_name: HashMap<&str, &PipelineTask> =
         all.iter().map(|task| (task.name.as_str(), *task)).collect();
+    let charge_search = |reference: &ResultRef| {
+        let producer = tasks.get(&reference.pipeline_task);
+        budget.charge_operations(producer.map_or(0, |task| 4 * task.spec.results.len()))
+    };
     for task in &all {
         for reference in result_refs(task) {
+            charge_search(&reference)?;
             check_reference(&reference, &by_name, tasks).map_err(|error| {
                 Rejection::new(
                     "InvalidTaskResultReference",
@@ -62,6 +67,7 @@ pub fn check_tasks(
     }
     for result in &spec.results {
         for reference in in_value(&result.value) {
+            charge_search(&reference)?;
             check_reference(&reference, &by_name, tasks).map_err(|error| {
                 Rejection::new(
                     "InvalidPipelineResultReference",
@@ -139,7 +145,8 @@ fn check_enum_subset(
                 "pipeline param \"{name}\" has no enum, but referenced in \"{task}\" task has enums: {enums}"
             ));
         }
-        if of_pipeline.r#enum.iter().any(|value| !of_task.r#enum.contains(value)) {
+        let allowed: BTreeSet<&String> = of_task.r#enum.iter().collect();
+        if of_pipeline.r#enum.iter().any(|value| !allowed.contains(&value)) {
             return Err(format!(
                 "pipeline param \"{name}\" enum: {} is not a subset of the referenced in \"{task}\" task param enum: {enums}",
                 go_list(&of_pipeline.r#enum)

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::budget::Budget;
+use crate::budget::{Budget, ELEMENT_SIZE};
 use crate::resultref;
 use crate::substitute::{Kinds, Replacements};
 use crate::v1::{Param, PipelineTask, TaskSpec};
@@ -179,8 +179,10 @@ pub fn display_name(task: &PipelineTask, params: &[Param], budget: &Budget) -> S
     let fits = |include: &&crate::v1::IncludeParams| {
         !include.name.is_empty()
             && include.params.iter().all(|wanted| {
-                with.get(&format!("params.{}", wanted.name))
-                    .is_some_and(|value| wanted.value.as_str().is_none_or(|text| text == value))
+                budget.charge_operations(ELEMENT_SIZE + wanted.name.len()).is_ok()
+                    && with
+                        .get(&format!("params.{}", wanted.name))
+                        .is_some_and(|value| wanted.value.as_str().is_none_or(|text| text == value))
             })
     };
     let named: Vec<String> = task

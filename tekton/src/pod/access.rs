@@ -1,6 +1,6 @@
 //! Determines how the containers of a Pod use its PersistentVolumeClaims.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Pod;
 
@@ -16,13 +16,14 @@ impl Pod {
     /// Returns the PersistentVolumeClaims that the Pod uses. The key is the name of the claim.
     pub fn claims(&self) -> BTreeMap<&str, ClaimAccess> {
         let mut claims: BTreeMap<&str, ClaimAccess> = BTreeMap::new();
+        let steps = self.steps.iter().flat_map(|step| &step.volume_mounts);
+        let sidecars = self.sidecars.iter().flat_map(|sidecar| &sidecar.volume_mounts);
+        let writable = steps.chain(sidecars).filter(|mount| !mount.read_only);
+        let writable: BTreeSet<&str> = writable.map(|mount| mount.name.as_str()).collect();
         for volume in &self.volumes {
             let Some(claim) = &volume.persistent_volume_claim else { continue };
             let access = claims.entry(claim.claim_name.as_str()).or_default();
-            let steps = self.steps.iter().flat_map(|step| &step.volume_mounts);
-            let sidecars = self.sidecars.iter().flat_map(|sidecar| &sidecar.volume_mounts);
-            let mut mounts = steps.chain(sidecars).filter(|mount| mount.name == volume.name);
-            access.writes |= !claim.read_only && mounts.any(|mount| !mount.read_only);
+            access.writes |= !claim.read_only && writable.contains(volume.name.as_str());
         }
         claims
     }

@@ -7,6 +7,9 @@ use crate::load::{Bundle, Diagnostic, Document, Severity};
 use crate::object::Object;
 use crate::v1::{ParamSpec, PipelineSpec, PipelineTask};
 
+/// Maximum number of warnings, and of params in one warning.
+const MAX_LISTED: usize = 20;
+
 /// Returns a warning for each task of a Pipeline that does not set a required param of the Task or
 /// Pipeline that it refers to.
 pub fn check(bundle: &Bundle) -> Vec<Diagnostic> {
@@ -34,6 +37,9 @@ fn check_pipeline(
 ) {
     for (field, tasks) in [("tasks", &spec.tasks), ("finally", &spec.finally)] {
         for (index, task) in tasks.iter().enumerate() {
+            if found.len() >= MAX_LISTED {
+                return;
+            }
             let path = format!("{path}.{field}[{index}]");
             found.extend(check_task(bundle, document, task, &path));
             if let Some(spec) = &task.pipeline_spec {
@@ -65,6 +71,7 @@ fn check_task(
         .iter()
         .filter(|param| param.default.is_none() && !sets_param(task, &param.name))
         .map(|param| &*param.name)
+        .take(MAX_LISTED)
         .collect();
     let first = missing.first()?;
     let message = format!(

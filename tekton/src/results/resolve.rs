@@ -4,9 +4,12 @@ use std::collections::BTreeSet;
 
 use crate::budget::{Budget, ELEMENT_SIZE, Exceeded};
 use crate::codes;
-use crate::resultref::{ResultRef, result_refs};
+use crate::resultref::{ResultRef, result_refs, visit_task};
 use crate::substitute::Replacements;
 use crate::v1::{ParamValue, PipelineTask, TaskRunResult};
+
+/// The number of operations to parse one possible reference to a result.
+const OPERATIONS_PER_VARIABLE: usize = 256;
 
 /// The state of a task whose results another task refers to.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -107,6 +110,12 @@ pub fn resolve<'a>(
     producer: impl Fn(&str) -> Option<Producer<'a>>,
     budget: &Budget,
 ) -> Result<Result<Vec<ResolvedRef>, MissingResult>, Exceeded> {
+    // The search is repeated for each change of the run while the task waits for a result.
+    let mut search = 0;
+    visit_task(task, &mut |text: &str| {
+        search += ELEMENT_SIZE + text.len() + OPERATIONS_PER_VARIABLE * text.matches('$').count();
+    });
+    budget.charge_operations(search)?;
     let mut resolved = Vec::new();
     let mut seen = BTreeSet::new();
     let mut size = 0;

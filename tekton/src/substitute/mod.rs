@@ -162,7 +162,7 @@ impl<'b> Replacements<'b> {
         if self.strings.is_empty() {
             return Ok(Cow::Borrowed(text));
         }
-        self.budget.charge_operations(text.len() + 1)?;
+        self.budget.charge_operations(text.len() + ELEMENT_SIZE / 2)?;
         let mut replaced: Option<String> = None;
         // The text before the offset `copied` is already in `replaced`. The search continues at
         // `at`.

@@ -20,11 +20,19 @@ pub fn check<'a>(
     documents: impl IntoIterator<Item = &'a Document>,
     flags: &FeatureFlags,
 ) -> Vec<Diagnostic> {
+    check_within(documents, flags, &Budget::new())
+}
+
+/// Like [`check`], for callers that validate many parts of one request.
+pub fn check_within<'a>(
+    documents: impl IntoIterator<Item = &'a Document>,
+    flags: &FeatureFlags,
+    budget: &Budget,
+) -> Vec<Diagnostic> {
     let mut found = Vec::new();
     let documents: Vec<&Document> = documents.into_iter().collect();
-    let budget = Budget::new();
     for document in &documents {
-        let errors = match validate_document_within(document, flags, &budget) {
+        let errors = match validate_document_within(document, flags, budget) {
             Ok(errors) => errors,
             Err(exceeded) => {
                 found.push(document.diagnostic(

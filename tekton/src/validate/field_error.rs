@@ -9,6 +9,9 @@ use std::fmt;
 
 use crate::codes;
 
+/// Maximum number of bytes of a name or key that are copied into each error.
+pub(super) const MAX_KEY_LENGTH: usize = 253;
+
 /// A validation error about one or more fields of a document.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct FieldError {
@@ -202,6 +205,7 @@ impl FieldErrors {
 
     /// Puts the key of a map in front of the paths of all errors, such as `[url]`.
     pub(crate) fn via_key(self, key: &str) -> Self {
+        let key = &key[..key.floor_char_boundary(MAX_KEY_LENGTH)];
         if self.is_empty() { self } else { self.via_field(&format!("[{key}]")) }
     }
 
@@ -276,5 +280,11 @@ mod tests {
         errors.also(FieldError::about("a", []));
         let shown: Vec<_> = errors.into_merged().iter().map(ToString::to_string).collect();
         assert_eq!(shown, ["a: ", "a: q\nwhy", "b: spec.a, spec.z"]);
+    }
+
+    #[test]
+    fn long_keys_are_shortened() {
+        let errors = FieldErrors::from(FieldError::new("a", "")).via_key(&"k".repeat(10_000));
+        assert!(errors.into_merged()[0].paths[0].len() < 300);
     }
 }

@@ -7,6 +7,8 @@ use crate::budget::{Budget, Exceeded};
 use crate::object::Object;
 use crate::v1::{PipelineSpec, TaskSpec, WhenExpression};
 
+/// The number of operations to create one error.
+const OPERATIONS_PER_ERROR: usize = 512;
 /// The number of operations to validate one byte of a `stepTemplate` for one step.
 const TEMPLATE_READS: usize = 8;
 
@@ -36,11 +38,19 @@ pub(super) fn charge(object: &Object, budget: &Budget) -> Result<(), Exceeded> {
 }
 
 fn charge_pipeline(spec: &PipelineSpec, budget: &Budget) -> Result<(), Exceeded> {
+    // Each task gets an error for each object param without properties.
+    let without_properties = spec
+        .params
+        .iter()
+        .filter(|param| param.r#type == "object" && param.properties.is_empty())
+        .count();
     for task in spec.tasks.iter().chain(&spec.finally) {
+        budget.charge_operations(without_properties * OPERATIONS_PER_ERROR)?;
         charge_conditions(&task.when, budget)?;
         if let Some(matrix) = &task.matrix {
             let size = budget.charge_reading(&matrix.params)?;
-            budget.charge_operations(size.saturating_mul(matrix.include.len()))?;
+            let rows = matrix.include.iter().map(|include| include.params.len().max(1));
+            budget.charge_operations(size.saturating_mul(rows.sum()))?;
         }
         if let Some(embedded) = &task.task_spec {
             charge_task(&embedded.task_spec, budget)?;

@@ -32,7 +32,7 @@ mod variables;
 mod when;
 mod workspaces;
 
-pub use diagnose::check;
+pub use diagnose::{check, check_within};
 pub use dns::label_faults;
 pub use field_error::FieldError;
 pub use step::has_artifact;

@@ -9,6 +9,9 @@ use super::text::list;
 use super::variables::{PARAMS, VariablePrefix, find_prohibited_whole, find_unknown, references};
 use crate::v1::{Param, ParamSpec, ParamValue, PropertySpec};
 
+/// Maximum number of object params that get an error for one text. Each error quotes the text.
+const MAX_OBJECTS: usize = 10;
+
 const TYPES: [&str; 3] = ["string", "array", "object"];
 
 /// The declared params that are in scope for variable references.
@@ -74,7 +77,7 @@ impl<'a> ParamScope<'a> {
         only_with_keys: bool,
     ) -> FieldErrors {
         let mut errors = FieldErrors::default();
-        for object in self.objects_in(text) {
+        for object in self.objects_with_unknown_keys(text).into_iter().take(MAX_OBJECTS) {
             let keys = &self.objects[object];
             if only_with_keys && keys.is_empty() {
                 continue;
@@ -92,9 +95,9 @@ impl<'a> ParamScope<'a> {
         find_prohibited_whole(text, PARAMS, |name| self.has_object(name))
     }
 
-    /// Returns the object params whose keys the text might reference. The result can include false
-    /// positives, because names can contain dots and `params.a.b.c` is ambiguous.
-    fn objects_in(&self, text: &str) -> BTreeSet<&'a str> {
+    /// Returns the object params for which the text references a key that they do not declare.
+    /// Names can contain dots, so `params.a.b.c` is tried with both `a` and `a.b`.
+    fn objects_with_unknown_keys(&self, text: &str) -> BTreeSet<&'a str> {
         let mut found = BTreeSet::new();
         if self.objects.is_empty() {
             return found;
@@ -102,8 +105,14 @@ impl<'a> ParamScope<'a> {
         for reference in references(text, PARAMS) {
             let ends = reference.name.match_indices(['.', '[']).map(|(end, _)| end).take(8);
             for end in ends {
-                if let Some((&object, _)) = self.objects.get_key_value(&reference.name[..end]) {
-                    found.insert(object);
+                if let Some((&object, keys)) = self.objects.get_key_value(&reference.name[..end]) {
+                    let prefix = format!("params.{object}");
+                    let is_key = |key: &str| keys.contains(key);
+                    if find_unknown(reference.whole, VariablePrefix(&prefix), false, is_key)
+                        .is_some()
+                    {
+                        found.insert(object);
+                    }
                 }
             }
         }

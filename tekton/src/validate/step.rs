@@ -1,5 +1,7 @@
 //! Validates a single step and the results that it declares.
 
+use std::collections::HashSet;
+
 use super::dns::{has_qualified_form, is_label};
 use super::field_error::{FieldError, FieldErrors};
 use super::params::keys_of_other_type;
@@ -235,9 +237,9 @@ fn check_step_references(step: &Step) -> FieldErrors {
 /// Returns an error for each `$(step.results.R.path)` in the script that names an undeclared
 /// result.
 pub(crate) fn check_result_paths(results: &[StepResult], script: &str) -> FieldErrors {
-    let error = find_unknown(script, VariablePrefix("step.results"), false, |name| {
-        results.iter().any(|result| result.name == name)
-    });
+    let names: HashSet<&str> = results.iter().map(|result| result.name.as_str()).collect();
+    let error =
+        find_unknown(script, VariablePrefix("step.results"), false, |name| names.contains(name));
     FieldErrors::from(error).via_field("script")
 }
 

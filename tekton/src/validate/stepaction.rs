@@ -43,7 +43,8 @@ fn check_spec(context: Context<'_>, spec: &StepActionSpec) -> FieldErrors {
     errors.also(check_declared_once(&spec.params));
     errors.also(check_name_formats(&spec.params));
     errors.also(check_result_paths(&spec.results, &spec.script));
-    let is_result = |name: &str| spec.results.iter().any(|result| result.name == name);
+    let results: HashSet<&str> = spec.results.iter().map(|result| result.name.as_str()).collect();
+    let is_result = |name: &str| results.contains(name);
     let error = find_unknown(&spec.script, VariablePrefix("results"), false, is_result);
     errors.also(FieldErrors::from(error).via_field("script"));
     errors.also(check_results(&spec.results).via_field("results"));

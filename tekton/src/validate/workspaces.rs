@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 
 use super::Context;
-use super::field_error::{FieldError, FieldErrors};
+use super::field_error::{FieldError, FieldErrors, MAX_KEY_LENGTH};
 use super::text::{clean_path, quote};
 use crate::flags::ApiFields;
 use crate::v1::{
@@ -118,7 +118,9 @@ pub(crate) fn check_task_usage(task: &PipelineTask, known: &HashSet<&str>) -> Fi
         }
         let wanted = if binding.workspace.is_empty() { &binding.name } else { &binding.workspace };
         if !known.contains(wanted.as_str()) {
-            let (task, wanted) = (quote(&task.name), quote(wanted));
+            // Longer names are invalid, and would be copied into each error.
+            let task = &task.name[..task.name.floor_char_boundary(MAX_KEY_LENGTH)];
+            let (task, wanted) = (quote(task), quote(wanted));
             let what = format!(
                 "pipeline task {task} expects workspace with name {wanted} but none exists in pipeline spec"
             );

@@ -8,6 +8,8 @@ use tenon_tekton::load::{Diagnostic, Document, PIPELINES_AS_CODE_PREFIX, Severit
 use super::{decide, expression, named, pattern::AnnotationPattern};
 use crate::codes;
 
+/// Maximum number of warnings of one kind. Each one is searched among all annotations.
+const MAX_WARNINGS: usize = 100;
 /// The annotations of Pipelines-as-Code that users write, without their common prefix.
 const USER_ANNOTATIONS: [&str; 13] = [
     "on-event",
@@ -166,7 +168,9 @@ pub fn check(documents: &[Document]) -> Vec<Diagnostic> {
         let names = annotation_names(document).filter(|name| check_name(name).is_none());
         let faults =
             names.filter_map(|name| check_value(&metadata.annotations, name, &budget.meter()));
-        found.extend(faults.map(|fault| fault.locate(document, Severity::Warning)));
+        found.extend(
+            faults.take(MAX_WARNINGS).map(|fault| fault.locate(document, Severity::Warning)),
+        );
     }
     found
 }
@@ -179,7 +183,7 @@ pub fn find_unknown(documents: &[Document]) -> Vec<Diagnostic> {
     };
     let in_document =
         |document| annotation_names(document).filter_map(move |name| warn(document, name));
-    documents.iter().flat_map(in_document).collect()
+    documents.iter().flat_map(in_document).take(MAX_WARNINGS).collect()
 }
 
 /// The names of all Pipelines-as-Code annotations in a document, without their common prefix.
