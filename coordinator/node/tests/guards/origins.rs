@@ -186,7 +186,7 @@ async fn a_pull_request_for_a_commit_of_the_main_branch_leaves_its_statuses_alon
 async fn after_a_fast_forward_only_the_main_branch_changes_its_statuses() {
     const NAME: &str = "Pipelines as Code CI / build";
     let team = Team::start().await;
-    let proposed = team.propose(&build("", "")).await;
+    let proposed = team.propose(&build("", "").replace("[*]", "[*, refs/tags/*]")).await;
     let commit = text(&team.get(&proposed).await["commit"]);
     let wait_for_status = async |name: &str, state: &str| {
         let status = (name.to_owned(), state.to_owned());
