@@ -17,6 +17,9 @@ use crate::taskrun::{AttemptPhase, TaskRunState};
 use crate::work::Requirements;
 use crate::{RunId, Time};
 
+/// Maximum number of tasks that are listed for each `finally` task, which waits for all of them.
+const MAX_AWAITED_TASKS: usize = 100;
+
 /// A description of a run's current state, which tells users why the run is waiting.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -388,7 +391,7 @@ fn unfinished_predecessors(pipeline: &PipelineState, index: usize) -> Vec<String
     let undone = |task: &&PipelineTaskState| !task.is_done();
     let name = |task: &PipelineTaskState| task.task.name.clone();
     if index >= pipeline.dag_len {
-        return pipeline.dag().iter().filter(undone).map(name).collect();
+        return pipeline.dag().iter().filter(undone).take(MAX_AWAITED_TASKS).map(name).collect();
     }
     let before = pipeline.graph.predecessors(index).iter();
     before.map(|task| &pipeline.tasks[*task]).filter(undone).map(name).collect()

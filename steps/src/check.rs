@@ -10,12 +10,18 @@ use crate::action::{RESOLVER, param_type, resolve_native_step};
 use crate::definition::{Definition, definition};
 use crate::{codes, values};
 
+/// Maximum number of errors that are reported for all native steps.
+const MAX_ERRORS: usize = 1_000;
+
 /// Validates the built-in (native) steps in `documents`. Returns one diagnostic per error, with its
 /// source location.
 pub fn check(documents: &[Document]) -> Vec<Diagnostic> {
     let mut found = Vec::new();
     for document in documents {
         visit_native_steps(&document.root, &mut |step, reference| {
+            if found.len() >= MAX_ERRORS {
+                return;
+            }
             for error in check_step(step, reference) {
                 found.push(Diagnostic {
                     code: codes::VALIDATE_NATIVE_STEP,
@@ -93,6 +99,9 @@ fn check_params(definition: &Definition, given: Option<&Node>, step: Span) -> Ve
     let names = || properties.keys().map(String::as_str);
     let step_name = definition.name;
     for (name, value) in params(given) {
+        if found.len() >= MAX_ERRORS {
+            break;
+        }
         let text = name.as_str().unwrap_or_default();
         let Some(property) = properties.get(text) else {
             let message = format!("the native step {step_name} has no param \"{text}\"");

@@ -1,5 +1,7 @@
 //! Webhook events of GitLab.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
 use crate::comment::CommentCommand;
@@ -75,6 +77,7 @@ fn parse_merge_request_event(body: &Value) -> Result<Event, String> {
     let has_commits = !event.before.is_empty();
     let (now, before) =
         (labels(body, "changes.labels.current"), labels(body, "changes.labels.previous"));
+    let before: BTreeSet<String> = before.into_iter().collect();
     match &*action {
         "open" => event.is_opening = true,
         "reopen" => event.anew = true,

@@ -18,6 +18,9 @@ use crate::{cloud_event, webhook};
 
 /// The maximum number of events in one message.
 const MAX_BATCH_EVENTS: usize = 100;
+/// The bytes of CloudEvents after which no further event is converted until they are sent. Each
+/// message contains a whole object.
+const MAX_QUEUED_BYTES: usize = 8 << 20;
 /// The number of times a sink may reject an event before the event is skipped. Skipping keeps it
 /// from blocking later events.
 const MAX_REJECTIONS: u32 = 3;
@@ -150,7 +153,7 @@ impl Delivery {
 
     /// Queues messages for the events that were read, up to the record index `read` (exclusive).
     /// Each event is paired with its record index.
-    pub fn fill(&mut self, read: u64, mut events: Vec<(u64, Event)>, runs: &mut dyn RunLookup) {
+    pub fn fill(&mut self, mut read: u64, mut events: Vec<(u64, Event)>, runs: &mut dyn RunLookup) {
         events.retain(|(_, event)| {
             !matches!(event.kind, Kind::StepLog | Kind::SidecarLog | Kind::Debug)
                 && self.sink.matches_event(event, runs)
@@ -165,8 +168,15 @@ impl Delivery {
             }
             Format::CloudEvents => {
                 let mut messages = Vec::new();
+                let mut bytes = 0;
                 for (index, event) in &events {
+                    if bytes > MAX_QUEUED_BYTES {
+                        // The remaining events are read again.
+                        read = *index;
+                        break;
+                    }
                     let of_it = cloud_event::create_messages(event, self.sink.structured, runs);
+                    bytes += of_it.iter().map(|message| message.body.len()).sum::<usize>();
                     let last = of_it.len();
                     // One event can become several messages. It is only done after the last of
                     // them.

@@ -100,7 +100,10 @@ fn json_array(text: &str) -> Option<ParamValue> {
 fn json_object(text: &str) -> Option<ParamValue> {
     let entries: serde_json::Map<String, serde_json::Value> = serde_json::from_str(text).ok()?;
     let positions = parse_with_positions(text);
-    let node = |key: &str| positions.as_ref()?.get(key);
+    let written = positions.as_ref().and_then(Node::as_map).unwrap_or_default();
+    let nodes: BTreeMap<&str, &Node> =
+        written.iter().map(|entry| (&*entry.key, &entry.value)).collect();
+    let node = |key: &str| nodes.get(key).copied();
     let plain = |(key, value): (&String, _)| (key.clone(), to_text(value, node(key), text));
     Some(ParamValue::Object(entries.iter().map(plain).collect()))
 }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tenon_engine::resolved::{Reference, ResolvedReference};
 use tenon_engine::{RunObject, Submission, Time};
+use tenon_tekton::budget::Budget;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Severity, Source};
 use tenon_tekton::object::Object;
@@ -14,9 +15,13 @@ use tenon_tekton::object::Object;
 use super::documents::check;
 use super::error::Result;
 use super::{
-    PreparedRun, RequestNotice, RunRequest, RunSeed, StoredObjects, cluster, native, params,
-    prepare_documents, stored,
+    PreparedRun, RequestNotice, RequestOrigin, RunRequest, RunSeed, StoredObjects, cluster, native,
+    params, prepare_documents, stored,
 };
+
+/// How often the text of a stored object counts for the budget. Copying and parsing cost more
+/// than its length.
+const STORED_TEXT_COPIES: usize = 8;
 
 /// A Task, Pipeline or StepAction that was fetched from a remote source, or the error.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -49,19 +54,25 @@ pub fn prepare_with(
     let mut shelf = shelf;
     let shelf_for_documents = shelf.as_mut().map(|shelf| &mut **shelf as &mut dyn StoredObjects);
     let mut prepared = prepare_documents(request, answers, shelf_for_documents, chance, remark)?;
+    if request.front == RequestOrigin::Api && prepared.len() > 1 {
+        // The caller refuses several runs. Each of them could use up a whole budget.
+        return Ok(prepared);
+    }
     for run in &mut prepared {
+        let budget = Budget::new();
         let submission = &mut run.submission;
-        let mut add_all = |submission: &mut Submission| {
+        let mut add_all = |submission: &mut Submission| -> Result<()> {
             add_answers(submission, answers);
-            if let Some(shelf) = &mut shelf {
-                add_stored(submission, answers, &mut **shelf);
+            match &mut shelf {
+                Some(shelf) => add_stored(submission, answers, &mut **shelf, &budget),
+                None => Ok(()),
             }
         };
-        add_all(submission);
+        add_all(submission)?;
         apply_declared_types(request, submission)?;
         // The declared types can change the values of params, and thereby the references that
         // contain them.
-        add_all(submission);
+        add_all(submission)?;
         submission.check_expansion()?;
         cluster::mark_for_cluster(request, submission, remark)?;
     }
@@ -93,21 +104,30 @@ fn add_stored(
     submission: &mut Submission,
     answers: &FetchedReferencesByKey,
     shelf: &mut dyn StoredObjects,
-) {
+    budget: &Budget,
+) -> Result<()> {
     let namespace = submission.run.metadata().namespace.clone();
     loop {
-        let references = submission.unresolved();
-        let found = references.iter().filter_map(|reference| {
-            Some((
-                reference.key(),
-                stored::resolve_cluster_reference(reference, &namespace, shelf)?,
-            ))
-        });
-        let found: FetchedReferencesByKey = found.collect();
-        if found.is_empty() {
-            return;
+        let mut has_added = false;
+        for reference in submission.unresolved() {
+            let Some(found) = stored::resolve_cluster_reference(&reference, &namespace, shelf)
+            else {
+                continue;
+            };
+            // References that differ in any param get their own copy of the same object.
+            budget.charge_size(found.text.as_ref().map_or(0, String::len) * STORED_TEXT_COPIES)?;
+            add_answer(submission, &reference, &found);
+            let key = reference.key();
+            budget.charge(&(
+                submission.tasks.get(&key),
+                submission.pipelines.get(&key),
+                submission.step_actions.get(&key),
+            ))?;
+            has_added = true;
         }
-        add_answers(submission, &found);
+        if !has_added {
+            return Ok(());
+        }
         add_answers(submission, answers);
     }
 }

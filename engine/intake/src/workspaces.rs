@@ -22,6 +22,8 @@ use super::error::{Error, Result};
 use super::{RequestOrigin, RunRequest};
 use crate::codes;
 
+/// Maximum number of workspaces in one request. Each name is searched in the whole run.
+const MAX_WORKSPACES: usize = 1_000;
 const EMPTY_DIR: &str = "emptyDir";
 pub(super) const CONFIG_MAP: &str = "configmap:";
 pub(super) const SECRET: &str = "secret:";
@@ -55,6 +57,10 @@ pub(super) fn apply(
     bundle: &Bundle,
     workspaces: &mut Vec<WorkspaceBinding>,
 ) -> Result<()> {
+    if request.workspaces.len() > MAX_WORKSPACES {
+        let message = format!("the request exceeds the limit of {MAX_WORKSPACES} workspaces");
+        return Err(Error::request("workspaces", codes::INVALID_WORKSPACE, message));
+    }
     if request.front == RequestOrigin::CommandLine {
         check_directories_in_files(request, workspaces)?;
     }

@@ -22,6 +22,9 @@ use crate::event_buffer::{EventBuffer, non_empty};
 use crate::run::{Run, is_pipeline};
 use crate::taskrun::TaskRunState;
 
+/// The number of operations to parse and merge one byte of the artifacts of a step.
+const OPERATIONS_PER_ARTIFACT_BYTE: usize = 16;
+
 /// The properties that all TaskRuns or CustomRuns of a PipelineTask have in common.
 pub(super) struct ChildTemplate {
     pub(super) combinations: Vec<Combination>,
@@ -252,6 +255,10 @@ fn artifacts<'b>(
         let mut all = Artifacts::default();
         for child in &state.children {
             if let Child::TaskRun(index) = child {
+                let length = task_runs[*index].artifacts_length();
+                if budget.charge_operations(length * OPERATIONS_PER_ARTIFACT_BYTE).is_err() {
+                    return variables;
+                }
                 all.merge(task_runs[*index].artifacts());
             }
         }

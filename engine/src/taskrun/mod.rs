@@ -311,6 +311,13 @@ impl TaskRunState {
         results::artifacts(&self.attempt.steps)
     }
 
+    /// Returns the number of bytes that [`Self::artifacts`] parses.
+    pub(crate) fn artifacts_length(&self) -> usize {
+        let ends = self.attempt.steps.iter().filter_map(|step| step.end.as_ref());
+        let files = ends.filter_map(|(_, end)| end.artifacts.as_ref());
+        files.map(|files| files.task.len() + files.step.len()).sum()
+    }
+
     pub(crate) fn requirements(&self) -> &Arc<Requirements> {
         &self.attempt.requirements
     }

@@ -136,7 +136,10 @@ impl Resolver {
         let mut params = reference.params.clone();
         params.remove("cache");
         let pull = match plan {
-            FetchPlan::Bundle(object) => self.pull_configs(object),
+            // A coordinator caches nothing, so it does not hash the Secrets for each reference.
+            FetchPlan::Bundle(object) if self.options.of_others.is_none() => {
+                self.pull_configs(object)
+            }
             _ => Vec::new(),
         };
         let plan = format!("{plan:?}");

@@ -1,6 +1,6 @@
 //! The Secrets of a run that resolvers can use.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::error::{Error, ErrorKind, Result};
 
@@ -59,10 +59,27 @@ impl Secrets {
     /// comes first, followed by the service account's pull secrets.
     pub(crate) fn pull_configs(&self, secret: Option<&str>, account: &str) -> Vec<Vec<u8>> {
         let of_account = self.pull_secrets.get(account).into_iter().flatten().map(String::as_str);
-        let values = secret.into_iter().chain(of_account).filter_map(|name| self.values.get(name));
+        let mut seen = BTreeSet::new();
+        let names = secret.into_iter().chain(of_account).filter(|name| seen.insert(*name));
+        let values = names.filter_map(|name| self.values.get(name));
         let config = |values: &BTreeMap<String, Vec<u8>>| {
             values.get(".dockerconfigjson").or_else(|| values.get(".dockercfg")).cloned()
         };
         values.filter_map(config).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repeated_pull_secret_is_copied_once() {
+        let config = BTreeMap::from([(".dockercfg".to_owned(), b"{}".to_vec())]);
+        let secrets = Secrets {
+            values: BTreeMap::from([("s".to_owned(), config)]),
+            pull_secrets: BTreeMap::from([("a".to_owned(), vec!["s".to_owned(); 3])]),
+        };
+        assert_eq!(secrets.pull_configs(Some("s"), "a").len(), 1);
     }
 }

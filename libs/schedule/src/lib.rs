@@ -78,6 +78,9 @@ pub enum ScheduleAction {
     Wait(Option<i64>),
 }
 
+/// Maximum length of a cron expression with its time zone in bytes. It is parsed for each check.
+const MAX_CRON_LENGTH: usize = 1 << 10;
+
 /// How late a run may start without counting as missed, in milliseconds. This leaves the cluster
 /// enough time to elect a new leader.
 const MAX_DELAY_MS: i64 = 60_000;
@@ -148,6 +151,11 @@ impl Schedule {
     }
 
     fn parse_crontab(&self, zone: &str) -> Result<Crontab, String> {
+        if self.cron.len() + zone.len() > MAX_CRON_LENGTH {
+            return Err(format!(
+                "the cron expression and time zone exceed the limit of {MAX_CRON_LENGTH} bytes"
+            ));
+        }
         let mut options = ParseOptions::default();
         options.fallback_timezone_option = FallbackTimezoneOption::UTC;
         let fields = self.cron.split_whitespace().count();

@@ -1,7 +1,7 @@
 //! Artifacts: the files and images that steps used and created, as they report them in
 //! `provenance.json`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::object::object;
 use crate::substitute::{Replacements, escape_markup};
@@ -41,19 +41,8 @@ impl Artifacts {
     /// Adds the artifacts of another step or TaskRun. Artifacts with the same name are combined,
     /// without duplicates.
     pub fn merge(&mut self, other: Artifacts) {
-        let both = [(&mut self.inputs, other.inputs), (&mut self.outputs, other.outputs)];
-        for (own, others) in both {
-            for artifact in others {
-                let Some(known) = own.iter_mut().find(|known| known.name == artifact.name) else {
-                    own.push(artifact);
-                    continue;
-                };
-                known.build_output |= artifact.build_output;
-                let new = artifact.values.into_iter().filter(|value| !known.values.contains(value));
-                let new: Vec<ArtifactValue> = new.collect();
-                known.values.extend(new);
-            }
-        }
+        merge_list(&mut self.inputs, other.inputs);
+        merge_list(&mut self.outputs, other.outputs);
     }
 
     /// Adds substitutions for references to these artifacts, such as `$(tasks.T.outputs.A)`, where
@@ -69,6 +58,31 @@ impl Artifacts {
                 to.set(format!("tasks.{task}.{kind}.{}", artifact.name), values);
             }
         }
+    }
+}
+
+fn merge_list(own: &mut Vec<Artifact>, others: Vec<Artifact>) {
+    if others.is_empty() {
+        return;
+    }
+    let key = |value: &ArtifactValue| (value.uri.clone(), value.digest.clone());
+    // In reverse order, the first artifact with a name replaces later ones.
+    let names = own.iter().enumerate().rev().map(|(at, artifact)| (artifact.name.clone(), at));
+    let mut positions: BTreeMap<String, usize> = BTreeMap::new();
+    positions.extend(names);
+    let mut values: BTreeMap<usize, BTreeSet<_>> = BTreeMap::new();
+    for artifact in others {
+        let at = *positions.entry(artifact.name.clone()).or_insert(own.len());
+        let Some(known) = own.get_mut(at) else {
+            own.push(artifact);
+            continue;
+        };
+        known.build_output |= artifact.build_output;
+        let seen = values.entry(at).or_insert_with(|| known.values.iter().map(key).collect());
+        let mut new = artifact.values;
+        new.retain(|value| !seen.contains(&key(value)));
+        seen.extend(new.iter().map(key));
+        known.values.extend(new);
     }
 }
 

@@ -74,14 +74,29 @@ fn declared_type(r#type: &str) -> &str {
 pub fn task_results(spec: &TaskSpec, steps: &[StepOutput]) -> TaskResults {
     let mut all: Vec<TaskRunResult> = Vec::new();
     let mut step_results = Vec::with_capacity(steps.len());
-    let mut add = |result: TaskRunResult| match all.iter_mut().find(|r| r.name == result.name) {
-        Some(existing) => *existing = result,
-        None => all.push(result),
+    let mut positions: BTreeMap<String, usize> = BTreeMap::new();
+    let mut add = |result: TaskRunResult| {
+        let at = *positions.entry(result.name.clone()).or_insert(all.len());
+        match all.get_mut(at) {
+            Some(existing) => *existing = result,
+            None => all.push(result),
+        }
     };
+    let mut types: BTreeMap<&str, &str> = BTreeMap::new();
+    let mut receivers: BTreeMap<(String, String), &String> = BTreeMap::new();
+    for result in &spec.results {
+        types.insert(&result.name, declared_type(&result.r#type));
+        let expression =
+            result.value.as_ref().and_then(ParamValue::as_str).and_then(exact_expression);
+        // As in Tekton, if several task results refer to the same step result, only the last one
+        // gets the value.
+        if let Some(reference) = expression.and_then(parse_step) {
+            receivers.insert((reference.pipeline_task, reference.result), &result.name);
+        }
+    }
     for (i, output) in steps.iter().enumerate() {
         for (name, raw) in &output.task_results {
-            let declared = spec.results.iter().rfind(|result| result.name == *name);
-            add(typed(name, raw, declared.map(|r| declared_type(&r.r#type))));
+            add(typed(name, raw, types.get(name.as_str()).copied()));
         }
         let own = spec.steps.get(i);
         let own_results: Vec<TaskRunResult> = output
@@ -94,20 +109,8 @@ pub fn task_results(spec: &TaskSpec, steps: &[StepOutput]) -> TaskResults {
             .collect();
         if !output.step.is_empty() {
             for result in &own_results {
-                // As in Tekton, if several task results refer to the same step result, only the
-                // last one gets the value.
-                let wanted = spec.results.iter().rfind(|task_result| {
-                    let expression = task_result
-                        .value
-                        .as_ref()
-                        .and_then(ParamValue::as_str)
-                        .and_then(exact_expression);
-                    expression.and_then(parse_step).is_some_and(|reference| {
-                        reference.pipeline_task == output.step && reference.result == result.name
-                    })
-                });
-                if let Some(task_result) = wanted {
-                    add(TaskRunResult { name: task_result.name.clone(), ..result.clone() });
+                if let Some(&name) = receivers.get(&(output.step.clone(), result.name.clone())) {
+                    add(TaskRunResult { name: name.clone(), ..result.clone() });
                 }
             }
         }

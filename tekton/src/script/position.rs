@@ -31,7 +31,8 @@ fn visible_offsets<'w>(written: &'w str, text: &str) -> impl Iterator<Item = usi
     std::iter::from_fn(move || {
         loop {
             let start = at;
-            let c = written[start..].chars().next()?;
+            // A block scalar that is mistaken for a quoted string can have invalid escapes.
+            let c = written.get(start..)?.chars().next()?;
             at += c.len_utf8();
             if is_double && c == '\\' {
                 let escaped = written[at..].chars().next()?;
@@ -80,5 +81,14 @@ mod tests {
             assert_eq!((span.line, span.column), (line, column), "{yaml}");
             assert_eq!(&yaml[span.start as usize..span.end as usize], "[[");
         }
+    }
+
+    #[test]
+    fn an_invalid_escape_in_a_block_does_not_split_a_character() {
+        let yaml = "a: |\n\n  \"\\xaé\" [[ b ]]\n";
+        let documents = parse_values(yaml).unwrap();
+        let node = documents[0].get("a").unwrap();
+        let text = node.as_str().unwrap();
+        assert_eq!(locate(yaml, node, text, text.find("[[").unwrap(), 2).line, node.span.line);
     }
 }

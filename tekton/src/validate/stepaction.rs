@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::dns::check_metadata;
-use super::field_error::{FieldError, FieldErrors};
+use super::field_error::{FieldError, FieldErrors, MAX_KEY_LENGTH};
 use super::params::{ParamScope, check_declared_once, check_name_formats, check_types};
 use super::step::{check_result_paths, check_results, check_script_and_command};
 use super::step_texts::StepTexts;
@@ -91,6 +91,8 @@ pub(crate) fn check_default_references(params: &[ParamSpec]) -> FieldErrors {
         let mut is_known = true;
         for other in wanted.iter().filter(|other| !names.contains(*other)) {
             is_known = false;
+            // The name is copied into each error.
+            let name = &name[..name.floor_char_boundary(MAX_KEY_LENGTH)];
             let (name, other) = (quote(name), quote(other));
             let message =
                 format!("param {name} default value references param {other} which is not defined");
@@ -180,5 +182,12 @@ mod tests {
             let params: Vec<ParamSpec> = parsed(params);
             assert_eq!(shown(check_default_references(&params)), errors);
         }
+    }
+
+    #[test]
+    fn errors_do_not_repeat_a_long_name() {
+        let json = serde_json::json!([{"name": "a".repeat(10_000), "default": "$(params.z)"}]);
+        let params: Vec<ParamSpec> = parsed(&json.to_string());
+        assert!(shown(check_default_references(&params)).len() < 1_000);
     }
 }

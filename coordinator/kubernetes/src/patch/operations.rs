@@ -14,6 +14,9 @@ const MAX_LIST_ITEMS: usize = 10_000;
 /// Maximum number of bytes that the operations of one patch may copy or move. Without this limit,
 /// each copy could double the size of the object.
 const MAX_COPIED_BYTES: usize = 3 << 20;
+/// The bytes that each copied object counts in addition to its text, because it needs far more
+/// memory.
+const BYTES_PER_OBJECT: usize = 32;
 /// Maximum nesting depth of the patched object. It is the same as for parsed objects.
 const MAX_DEPTH: usize = 128;
 
@@ -165,7 +168,8 @@ fn transfer(
     copied: &mut usize,
 ) -> OperationResult {
     let value = object.pointer(from).ok_or(PATH_NOT_FOUND)?;
-    *copied += value.to_string().len();
+    let text = value.to_string();
+    *copied += text.len() + BYTES_PER_OBJECT * text.matches('{').count();
     if *copied > MAX_COPIED_BYTES {
         return Err("the operations copy too much data");
     }

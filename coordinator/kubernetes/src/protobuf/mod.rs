@@ -22,6 +22,8 @@ pub const CONTENT_TYPE: &str = "application/vnd.kubernetes.protobuf";
 
 /// The magic bytes at the start of every Kubernetes protobuf body.
 const MAGIC: &[u8] = b"k8s\0";
+/// Maximum number of fields and list items in a body. Two bytes can become a JSON object.
+const MAX_FIELDS: usize = 100_000;
 
 /// Converts a protobuf body to the equivalent JSON object.
 pub fn read(body: &[u8]) -> Result<Value, Status> {
@@ -36,6 +38,10 @@ pub fn read(body: &[u8]) -> Result<Value, Status> {
     }
     let identity = envelope.type_meta.unwrap_or_default();
     let raw = envelope.raw.as_slice();
+    if count_fields(raw, true) > MAX_FIELDS {
+        let message = format!("the request body exceeds the limit of {MAX_FIELDS} fields");
+        return Err(Status::bad_request(message));
+    }
     let mut object = match identity.kind.as_str() {
         "Namespace" => decode::<Namespace>(raw)?.into_json(),
         "Secret" => decode::<Secret>(raw)?.into_json(),
@@ -51,6 +57,29 @@ pub fn read(body: &[u8]) -> Result<Value, Status> {
     object["kind"] = identity.kind.into();
     object["apiVersion"] = identity.api_version.into();
     Ok(object)
+}
+
+/// Counts the fields of a message without decoding them. If `with_inner` is set, the fields of its
+/// direct parts also count; no supported kind has lists below those.
+fn count_fields(mut bytes: &[u8], with_inner: bool) -> usize {
+    let number = |bytes: &mut &[u8]| prost::decode_length_delimiter(bytes).ok();
+    let mut count = 0;
+    while let Some(key) = number(&mut bytes) {
+        // The lowest three bits of a key are the wire type.
+        let length = match key & 7 {
+            0 => number(&mut bytes).map(|_| 0),
+            1 => Some(8),
+            2 => number(&mut bytes),
+            5 => Some(4),
+            _ => Some(0),
+        };
+        let Some((inner, rest)) = length.and_then(|length| bytes.split_at_checked(length)) else {
+            break;
+        };
+        count += 1 + if with_inner { count_fields(inner, false) } else { 0 };
+        bytes = rest;
+    }
+    count
 }
 
 fn decode<M: Message + Default>(bytes: &[u8]) -> Result<M, Status> {
@@ -166,5 +195,11 @@ mod tests {
                 let _ = read(&body("v1", &kind, &raw));
             }
         }
+    }
+
+    #[test]
+    fn fields_are_counted_without_decoding() {
+        let message = b"\x0a\x04\x6a\x00\x6a\x00\x12\x00\x20\x01";
+        assert_eq!((count_fields(message, false), count_fields(message, true)), (3, 5));
     }
 }

@@ -14,8 +14,8 @@ use crate::filter::{Expression, Filter, FilterResult, evaluate};
 use crate::run_facts::{RecordRole, created};
 use crate::summary::{REPOSITORY, RecordStatistics, StatisticsSample};
 
-/// Number of rows between two checks of the timeout.
-const ROWS_PER_TIMEOUT_CHECK: usize = 4096;
+/// Number of rows between two checks of the timeout. One row can have thousands of TaskRuns.
+const ROWS_PER_TIMEOUT_CHECK: usize = 16;
 
 /// The timeout expired before all rows of the index were searched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -60,6 +60,7 @@ pub(crate) async fn fetch(
 }
 
 fn json(bytes: &[u8]) -> Result<Value> {
+    super::check_json_memory(bytes)?;
     serde_json::from_slice(bytes).map_err(|error| {
         Error::new(
             ErrorKind::Unusable,

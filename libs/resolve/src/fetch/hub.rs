@@ -91,6 +91,7 @@ async fn fetch_json(web: &Client, url: &Url, deadline: Instant) -> Result<Value>
         let missing = format!("requested resource '{shown}' not found on hub");
         return Err(response_error(&got, &missing, url).into());
     }
+    super::check_json_memory(&got.body)?;
     serde_json::from_slice(&got.body).map_err(|error| {
         Error::new(
             ErrorKind::Unusable,

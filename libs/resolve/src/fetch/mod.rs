@@ -15,6 +15,28 @@ use crate::error::{Error, ErrorKind, Result};
 
 /// Maximum size of a fetched object in bytes. It is the same as in Tekton's HTTP resolver.
 pub(crate) const MAX_OBJECT_SIZE: usize = 1 << 20;
+/// Maximum estimated memory of a parsed JSON response in bytes.
+const MAX_JSON_MEMORY: usize = 64 << 20;
+/// The estimated memory of a parsed JSON object in bytes.
+const OBJECT_MEMORY: usize = 640;
+/// The estimated memory of any other parsed JSON value in bytes.
+const VALUE_MEMORY: usize = 128;
+
+/// Returns an error if a JSON response would need too much memory after parsing.
+fn check_json_memory(json: &[u8]) -> Result<()> {
+    let memory = json.iter().map(|byte| match *byte {
+        b'{' => OBJECT_MEMORY,
+        b'[' | b',' => VALUE_MEMORY,
+        _ => 0,
+    });
+    if memory.sum::<usize>() <= MAX_JSON_MEMORY {
+        return Ok(());
+    }
+    let limit = MAX_JSON_MEMORY >> 20;
+    let message =
+        format!("the values in the response of the server exceed the limit of {limit} MiB");
+    Err(Error::new(ErrorKind::Unusable, message))
+}
 
 pub(crate) fn too_large(what: &str) -> Error {
     Error::new(
@@ -34,4 +56,15 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
 
 pub(crate) fn sha256(bytes: &[u8]) -> String {
     hex(&Sha256::digest(bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn responses_with_too_many_objects_are_refused() {
+        assert!(check_json_memory("{},".repeat(1_000).as_bytes()).is_ok());
+        assert!(check_json_memory("{},".repeat(100_000).as_bytes()).is_err());
+    }
 }

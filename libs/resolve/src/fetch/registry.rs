@@ -143,6 +143,7 @@ impl Registry<'_> {
         if let Some(expected) = sha256_of(version) {
             check_digest(expected, &digest)?;
         }
+        super::check_json_memory(&response.body)?;
         let manifest = serde_json::from_slice(&response.body).map_err(|error| {
             Error::new(
                 ErrorKind::Unusable,

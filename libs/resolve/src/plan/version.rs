@@ -3,6 +3,10 @@
 
 use std::cmp::Ordering;
 
+/// Maximum length of a version or constraint in bytes. Each part of a constraint is compared with
+/// each version that a hub lists.
+const MAX_LENGTH: usize = 128;
+
 /// The numbers of a version, and its pre-release identifier, such as `rc.1`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Version {
@@ -41,6 +45,9 @@ const OPERATORS: [(&str, Operator); 7] = [
 
 impl Version {
     fn parse(text: &str) -> Option<Version> {
+        if text.len() > MAX_LENGTH {
+            return None;
+        }
         let text = text.strip_prefix('v').unwrap_or(text);
         // Build metadata after a plus sign is ignored.
         let text = text.split('+').next()?;
@@ -99,6 +106,9 @@ fn compare_pre(one: &str, other: &str) -> Ordering {
 impl Constraint {
     /// Parses a constraint. Returns `None` if the text is not a constraint, for example `latest`.
     pub fn parse(text: &str) -> Option<Constraint> {
+        if text.len() > MAX_LENGTH {
+            return None;
+        }
         let part = |part: &str| {
             let part = part.trim();
             let found = OPERATORS.iter().find_map(|(sign, operator)| {
@@ -181,5 +191,11 @@ mod tests {
             |versions: &[&str]| Constraint::parse("!= 0").unwrap().best(versions.iter().copied());
         assert_eq!(best(&["1.0.0-rc.2", "1.0.0-rc.10", "1.0.0-beta"]).unwrap(), "1.0.0-rc.10");
         assert_eq!(best(&["1.0.0-rc.2", "1.0.0"]).unwrap(), "1.0.0");
+    }
+
+    #[test]
+    fn long_versions_and_constraints_are_ignored() {
+        assert_eq!(Constraint::parse(&["1"; MAX_LENGTH].join(",")), None);
+        assert_eq!(Version::parse(&["1"; MAX_LENGTH].join(".")), None);
     }
 }
