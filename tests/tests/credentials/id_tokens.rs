@@ -165,7 +165,8 @@ fn the_subject_names_the_verified_event_and_forks_need_permission() {
 
     app.commit("topic-2", &[], "Change in a fork");
     let mut from_fork = app.request(2, "main", &[]);
-    from_fork["head"]["repo"] = json!({"id": 2, "html_url": format!("{}/x/app", world.forge.url)});
+    let authors_fork = format!("{}/octocat/app", world.forge.url);
+    from_fork["head"]["repo"] = json!({"id": 2, "html_url": authors_fork});
     assert_eq!(claims_after(app.changed("opened", &from_fork)), None);
     world.fleet.ask(&["id-tokens", "set", "--allow-forks", "app"]).expect(0);
     let allowed = claims_after(app.changed("reopened", &from_fork)).unwrap();
