@@ -75,6 +75,29 @@ pub fn is_deployment_name(name: &str) -> bool {
     words.iter().any(|word| WORDS.contains(word) && !(is_build && *word == "release"))
 }
 
+/// Returns whether the name of a job suggests that it builds or checks the project.
+pub fn may_be_check(name: &str) -> bool {
+    let words = ["test", "lint", "check", "build", "verify", "validate", "e2e", "integration"];
+    words.iter().any(|word| name.to_ascii_lowercase().contains(word))
+}
+
+/// Returns whether a script does nothing but convert a coverage report and upload it.
+pub fn is_coverage_upload(script: &str) -> bool {
+    let mentions = |words: &[String], parts: &[&str]| {
+        words.iter().any(|word| parts.iter().any(|part| word.contains(part)))
+    };
+    let is_harmless = |words: &Vec<String>| {
+        let is_helper = ["cat", "cd", "chmod", "curl", "echo", "pip"].contains(&words[0].as_str());
+        let is_check = mentions(words, &["test", "run", "check", "fail", "tox", "make"]);
+        is_helper
+            || words[0] == "bash" && words[1..].iter().all(|word| word == "<")
+            || mentions(words, &["cov"]) && !is_check
+    };
+    let commands = shell::commands(script);
+    commands.iter().any(|words| mentions(words, &["codecov", "coveralls"]))
+        && commands.iter().all(is_harmless)
+}
+
 /// Returns the start of the first command in a script that deploys or publishes.
 pub fn find_deployment_command(script: &str) -> Option<String> {
     let words = shell::commands(script).into_iter().find(|words| is_deployment(words))?;

@@ -9,6 +9,7 @@
 pub mod codes;
 mod deployment;
 mod detect;
+mod gaps;
 mod import;
 mod pipeline;
 mod project;
@@ -46,6 +47,8 @@ pub struct Plan {
     /// Notes about anything in the project's files that the generated pipeline omits or handles
     /// differently.
     pub notes: Vec<Note>,
+    /// The notes that make the pipeline fail until the user has deleted the steps that list them.
+    pub gaps: Vec<Note>,
     /// The keys of the Secret `ci` that the tasks read.
     pub secrets: Vec<String>,
     /// The programs that must be installed if the tasks run without containers.
@@ -92,15 +95,22 @@ impl fmt::Display for Note {
 /// no job that can be translated.
 pub fn plan(project: &Project<'_>, origin: Origin<'_>) -> Result<Plan, Vec<Note>> {
     let mut notes = Vec::new();
+    let mut gaps = Vec::new();
     let pipeline = match origin {
-        Origin::CiFiles(files) => Some(import::import_files(project, files, &mut notes)?),
-        Origin::Automatic => import::import_project(project, &mut notes).map(|mut pipeline| {
-            dockerfile::add_tasks(project, &[""], &mut pipeline, &mut notes);
-            pipeline
-        }),
+        Origin::CiFiles(files) => {
+            Some(import::import_files(project, files, &mut notes, &mut gaps)?)
+        }
+        Origin::Automatic => {
+            import::import_project(project, &mut notes, &mut gaps).map(|mut pipeline| {
+                dockerfile::add_tasks(project, &[""], &mut pipeline, &mut notes);
+                pipeline
+            })
+        }
         Origin::BuildFiles => None,
     };
-    let pipeline = pipeline.unwrap_or_else(|| detect::detect(project, &mut notes));
+    let mut pipeline = pipeline.unwrap_or_else(|| detect::detect(project, &mut notes));
+    pipeline.gaps = gaps;
+    let gaps = gaps::add_failing_steps(&mut pipeline, &mut notes);
     notes.sort();
     notes.dedup();
     let (text, secrets) = (render::render(&pipeline, &notes), pipeline.secrets());
@@ -109,7 +119,16 @@ pub fn plan(project: &Project<'_>, origin: Origin<'_>) -> Result<Plan, Vec<Note>
     let Pipeline { found, mut programs, .. } = pipeline;
     programs.sort_unstable();
     programs.dedup();
-    Ok(Plan { pipeline: text, found, notes, secrets, programs, uses_cache, image_build_options })
+    Ok(Plan {
+        pipeline: text,
+        found,
+        notes,
+        gaps,
+        secrets,
+        programs,
+        uses_cache,
+        image_build_options,
+    })
 }
 
 /// Returns the name of the volume claim used as the package cache of the project in

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::TaskOrigin;
+use crate::{Note, TaskOrigin};
 
 /// A placeholder for the `$` in generated Tekton variables, replaced when the pipeline is rendered.
 ///
@@ -11,6 +11,8 @@ use crate::TaskOrigin;
 pub const VARIABLE_MARK: char = '\0';
 /// The path of the workspace with the project directory.
 pub const SOURCE: &str = "\0(workspaces.source.path)";
+/// The unique ID of the run.
+pub const RUN_ID: &str = "\0(context.pipelineRun.uid)";
 /// The mount path of the workspace `cache`. If a run does not bind the workspace, this path is an
 /// ordinary directory of the container.
 pub const CACHE: &str = "/cache";
@@ -23,6 +25,8 @@ pub struct Pipeline {
     pub tasks: Vec<Task>,
     pub found: Vec<TaskOrigin>,
     pub programs: Vec<&'static str>,
+    /// The untranslated parts of the CI files that belong to no task.
+    pub gaps: Vec<Note>,
 }
 
 /// The values of the params in one combination of a matrix.
@@ -52,6 +56,8 @@ pub struct Task {
     pub artifacts: Vec<Artifact>,
     /// The glob patterns of the test reports that the task writes.
     pub test_reports: Vec<String>,
+    /// The untranslated parts of the job that can affect its result.
+    pub gaps: Vec<Note>,
 }
 
 /// Files that Tenon saves at the end of a task, so that users can download them.
@@ -78,13 +84,15 @@ pub struct Step {
     pub name: &'static str,
     /// The step's image, or `None` to use the task's image.
     pub image: Option<&'static str>,
+    /// True if the step runs as root, whichever user its image selects.
+    pub is_root: bool,
     pub script: String,
 }
 
 impl Step {
     pub fn new(name: &'static str, lines: &[impl AsRef<str>]) -> Step {
         let script = lines.iter().flat_map(|line| [line.as_ref(), "\n"]).collect();
-        Step { name, image: None, script }
+        Step { name, image: None, is_root: false, script }
     }
 }
 
@@ -142,9 +150,13 @@ impl Task {
             || self.steps.iter().any(|step| step.script.contains(&path))
     }
 
+    pub fn has_env(&self, name: &str) -> bool {
+        self.env.iter().any(|(other, _)| other == name)
+    }
+
     /// Sets an environment variable, unless the task already has one with this name.
     pub fn set_default_env(&mut self, name: &str, value: EnvValue) {
-        if self.env.iter().all(|(other, _)| other != name) {
+        if !self.has_env(name) {
             self.env.push((name.to_owned(), value));
         }
     }

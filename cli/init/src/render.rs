@@ -183,6 +183,9 @@ impl Writer {
             if let Some(image) = step.image {
                 self.field(8, "image", image);
             }
+            if step.is_root {
+                self.line(8, "securityContext: {runAsUser: 0}");
+            }
             self.script(&step.script);
         }
     }

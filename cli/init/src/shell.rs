@@ -20,6 +20,11 @@ pub fn escape(text: &str) -> String {
     if has_tekton_variable(text) { escaped.replace("$(", "$\"\"(") } else { escaped }
 }
 
+/// Turns shell code for use between double quotes into a word. Omits the quotes if possible.
+pub fn to_word(quoted: &str) -> String {
+    if quote(quoted) == quoted { quoted.to_owned() } else { format!("\"{quoted}\"") }
+}
+
 /// Turns each line of a text into a shell comment.
 pub fn comment(text: &str) -> String {
     let lines: Vec<String> =
@@ -69,21 +74,4 @@ pub fn commands(script: &str) -> Vec<Vec<String>> {
 /// Returns whether a script starts one of these programs.
 pub fn runs(script: &str, programs: &[&str]) -> bool {
     commands(script).iter().any(|words| programs.contains(&words[0].as_str()))
-}
-
-/// Returns whether the script ends inside an unclosed single-quoted string.
-pub fn ends_in_single_quotes(script: &str) -> bool {
-    let (mut open, mut previous) = (None, '\n');
-    let mut characters = script.chars();
-    while let Some(c) = characters.next() {
-        match (open, c) {
-            (None | Some('"'), '\\') => drop(characters.next()),
-            (None, '#') if previous.is_whitespace() => open = Some('\n'),
-            (None, '\'' | '"') => open = Some(c),
-            (Some(end), _) if c == end => open = None,
-            _ => {}
-        }
-        previous = c;
-    }
-    open == Some('\'')
 }

@@ -54,7 +54,7 @@ fn combinations_with_different_steps_become_separate_tasks() {
   windows: {runs-on: windows-latest, needs: test, steps: [{run: dir}]}
   report: {needs: windows, steps: [{run: echo done}]}",
     );
-    assert_eq!(created.names(), ["test", "test-full", "report"]);
+    assert_eq!(created.names(), ["test", "test-full", "report", "not-imported"]);
     assert_eq!(created.task("test")["matrix"]["params"][0]["value"], json!(["fast", "normal"]));
     assert_eq!(created.execute("test-full", &[]).1, ["full", "more"]);
     assert_eq!(created.task("report")["runAfter"], json!(["test", "test-full"]));
@@ -141,7 +141,7 @@ fn deployments_do_not_run_by_default() {
   on-main: {if: \"github.ref == 'refs/heads/main'\", steps: [{run: ./ship}]}
   smoke: {needs: production, steps: [{run: ./smoke}]}",
     );
-    assert_eq!((created.enabled(), created.names().len()), (vec!["test"], 5));
+    assert_eq!((created.enabled(), created.names().len()), (vec!["test", "not-imported"], 6));
     assert_eq!(created.execute("test", &[]), (0, vec!["tested".to_owned()]));
     created.assert_note(&format!("{FILE}:6:"), "`npm publish` may deploy");
     created.assert_note(&format!("{FILE}:8:"), "-p enable=production");
@@ -190,18 +190,18 @@ fn invalid_workflows_are_rejected_with_the_cause() {
         ("on: push\njobs:\n\ta: b".to_owned(), ":3: the file is not valid YAML"),
         (String::new(), "does not contain a YAML mapping"),
         ("on: push\njobs: 1".to_owned(), "no mapping `jobs`"),
-        ("jobs: {a: {needs: b}, b: {needs: a}}".to_owned(), "form a cycle"),
+        ("on: push\njobs: {a: {needs: b}, b: {needs: a}}".to_owned(), "form a cycle"),
         ("jobs: &a {b: *a}".to_owned(), "alias"),
         (format!("a0: &a0 x\n{aliases}"), "too many values"),
         ("[".repeat(10_000), ":1:"),
         (
-            format!("jobs: {{a: {{strategy: {{matrix: {{{dimensions}}}}}}}}}"),
+            format!("on: push\njobs: {{a: {{strategy: {{matrix: {{{dimensions}}}}}}}}}"),
             "more than 256 combinations",
         ),
     ] {
         let error = import_error(FILE, &text);
         assert!(error.contains(expected), "{error}");
-        assert_eq!(create(&[(FILE, &text), ("go.mod", "")]).names(), ["go"]);
+        assert_eq!(create(&[(FILE, &text), ("go.mod", "")]).names(), ["go", "not-imported"]);
     }
 }
 

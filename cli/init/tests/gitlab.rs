@@ -44,8 +44,8 @@ lint: {needs: [], script: [make lint]}",
     assert_eq!(created.task("unit")["runAfter"], json!(["compile"]));
     assert_eq!(created.task("lint")["runAfter"], json!(null));
     assert_eq!(created.task("summary")["runAfter"], json!(["lint", "unit"]));
-    assert!(created.script("unit", "run").contains("download_artifact 'compile.*' ."));
-    assert!(!created.script("lint", "run").contains("download_artifact"));
+    assert!(created.script("unit", "run").contains("\nreceive_artifacts compile\n"));
+    assert!(!created.script("lint", "run").contains("receive_artifacts"));
 }
 
 #[test]
@@ -67,7 +67,8 @@ test:
     );
     assert_eq!(task["taskSpec"]["sidecars"][0]["env"][0]["name"], "POSTGRES_PASSWORD");
     assert_eq!(task["timeout"], "90m");
-    assert!(created.script("test", "run").contains("127.0.0.1 db postgres"));
+    assert!(created.script("test", "name-services").contains("127.0.0.1 db postgres"));
+    assert_eq!(task["taskSpec"]["steps"][0]["securityContext"]["runAsUser"], 0);
     assert_eq!(created.plan.secrets, ["API_TOKEN"]);
 }
 
@@ -92,7 +93,10 @@ image: busybox
 upload: {variables: {TOOL: kubectl}, script: [$TOOL apply -f .]}
 pages: {script: [ls]}"#,
     );
-    assert_eq!((created.enabled(), created.names().len()), (vec!["branch", "review"], 8));
+    assert_eq!(
+        (created.enabled(), created.names().len()),
+        (vec!["branch", "review", "not-imported"], 9)
+    );
 }
 
 #[test]

@@ -19,8 +19,15 @@ fn exceeds_a_limit(file: &str, text: &str) {
 fn workflow_variables_that_double_each_other() {
     let env = lines(60, |n| format!("  V{}: ${{{{ env.V{n} }}}}${{{{ env.V{n} }}}}\n", n + 1));
     let text = format!("on: push\nenv:\n  V0: x\n{env}jobs: {{a: {{steps: [{{run: make}}]}}}}");
+    // As on GitHub, these variables cannot refer to each other.
+    let created = create(&[(WORKFLOW, &text)]);
+    assert_eq!(created.plan.gaps.len(), 60);
+    assert!(created.plan.pipeline.len() < 1 << 20);
+    let (large, uses) = ("x".repeat(100_000), "${{ env.A }}".repeat(1_000));
+    let text =
+        format!("on: push\nenv: {{A: {large}}}\njobs: {{a: {{steps: [{{run: '{uses}'}}]}}}}");
     exceeds_a_limit(WORKFLOW, &text);
-    assert_eq!(create(&[(WORKFLOW, &text), ("go.mod", "")]).names(), ["go"]);
+    assert_eq!(create(&[(WORKFLOW, &text), ("go.mod", "")]).names(), ["go", "not-imported"]);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod detection;
+mod gaps;
 mod github;
 mod gitlab;
 mod limits;

@@ -49,7 +49,7 @@ fn a_cache_key_changes_with_the_files_that_it_hashes() {
         let created = import(&format!("{{steps: [{cache}, {{run: make}}]}}"));
         let script = created.script("job", "run");
         match expected {
-            Some(call) => assert_eq!(script.matches(call).count(), 2, "{script}"),
+            Some(call) => assert_eq!(script.matches(call).count(), 1, "{script}"),
             None => assert!(!script.contains("checksum_files"), "{script}"),
         }
     }

@@ -26,6 +26,8 @@ struct InitReport<'a> {
     /// Notes about the parts of the project that the generated pipeline omits or handles
     /// differently.
     notes: &'a [Note],
+    /// The notes that make the pipeline fail until the user accepts them.
+    gaps: &'a [Note],
     /// The keys of the Secret `ci` that the tasks read.
     secrets: &'a [String],
     /// The files that the command has written, or would write without `--dry-run`.
@@ -77,6 +79,7 @@ pub fn init(args: &InitProjectArgs) -> Result<Exit, Failure> {
     let report = InitReport {
         found: &plan.found,
         notes: &plan.notes,
+        gaps: &plan.gaps,
         secrets: &plan.secrets,
         files: contents.iter().map(|(path, _)| *path).collect(),
         pipeline: args.dry_run.then_some(plan.pipeline.as_str()),
@@ -148,9 +151,19 @@ fn format_report(report: &InitReport<'_>) -> String {
         text.push_str("found no known build tool: created a task that lists the files\n");
     }
     text.push_str(&format!("wrote {}\n", report.files.join(", ")));
-    if !report.notes.is_empty() {
+    let is_gap = |note: &&Note| report.gaps.binary_search(note).is_ok();
+    let notes: Vec<&Note> = report.notes.iter().filter(|note| !is_gap(note)).collect();
+    if !notes.is_empty() {
         text.push_str("\nOmitted or changed:\n");
-        text.extend(report.notes.iter().map(|note| format!("  {note}\n")));
+        text.extend(notes.iter().map(|note| format!("  {note}\n")));
+    }
+    if !report.gaps.is_empty() {
+        text.push_str("\nThe pipeline fails, because these parts can affect the result and are not translated:\n");
+        text.extend(report.gaps.iter().map(|gap| format!("  {gap}\n")));
+        text.push_str(&format!(
+            "Add what you need of them to {PIPELINE_PATH}.\n\
+             Then, or to accept the difference, delete the steps and the task named not-imported.\n"
+        ));
     }
     if !report.secrets.is_empty() {
         text.push_str(

@@ -42,12 +42,18 @@ pub fn add_tasks(
         let name = reserve_name(&name, &mut used);
         let options =
             if is_disabled { format!("{RIGHTS} -p enable={name}") } else { RIGHTS.into() };
+        // The build waits for the other tasks, and does not start if one of them fails.
+        let alone = if is_disabled {
+            format!("; add `--task {name}` to build only the image")
+        } else {
+            String::new()
+        };
         notes.push(Note {
             file: path(file),
             line: 1,
             code: codes::INIT_RIGHTS,
             message: format!(
-                "task {name} builds the image only with `{options}`, because Buildah needs a user namespace"
+                "task {name} builds the image only with `{options}`, because Buildah needs a user namespace{alone}"
             ),
         });
         let what = "a container image".to_owned();

@@ -86,6 +86,11 @@ pub fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Pipeline {
         let (name, what) = (recipe.program, format!("a project for {}", recipe.program));
         add_task(project, "", (name, &what), recipe, &mut pipeline, notes);
     }
+    if pipeline.tasks.is_empty() {
+        let message = "no tests were found, so the pipeline succeeds without running any".into();
+        let file = ".tekton/pipeline.yaml".to_owned();
+        notes.push(Note { file, line: 1, code: codes::INIT_NO_TESTS, message });
+    }
     dockerfile::add_tasks(project, &searched, &mut pipeline, notes);
     if pipeline.tasks.is_empty() {
         pipeline.tasks.push(example_task());

@@ -7,6 +7,7 @@ use tenon_tekton::budget::{Budget, Exceeded};
 
 use super::Location;
 use super::limits::limit_note;
+use crate::deployment::may_be_check;
 use crate::pipeline::{Params, Pipeline, Task, param_reference, reserve_name, to_name};
 use crate::{Note, TaskOrigin, codes};
 
@@ -23,10 +24,38 @@ pub struct Job {
     pub needs: Vec<String>,
     /// The jobs that must finish before this one, unless they are not run.
     pub after: Vec<String>,
-    /// Why the job is disabled by default, phrased to follow the word "because".
-    pub disabled: Option<String>,
+    pub disabled: Option<Disabled>,
+    /// The gaps that belong to none of the job's tasks, such as omitted combinations.
+    pub gaps: Vec<Note>,
     /// One entry for each combination of the matrix. Empty if the job cannot be translated.
     pub variants: Vec<Variant>,
+}
+
+/// Why a job does not run by default. Each reason is phrased to follow the word "because".
+#[derive(Clone, Debug, PartialEq)]
+pub enum Disabled {
+    /// The CI system would not run the job for an ordinary change either.
+    Skipped(String),
+    /// The job deploys or publishes, and checks nothing.
+    Deployment(String),
+    /// The job may check the project, so its absence is a gap.
+    Uncertain(String),
+}
+
+impl Disabled {
+    /// Disables a job that deploys. If its ID suggests that it also checks the project, that is a gap.
+    pub fn deployment(id: &str, reason: &str) -> Disabled {
+        if may_be_check(id) {
+            Self::Uncertain(reason.into())
+        } else {
+            Self::Deployment(reason.into())
+        }
+    }
+
+    fn reason(&self) -> &str {
+        let (Self::Skipped(reason) | Self::Deployment(reason) | Self::Uncertain(reason)) = self;
+        reason
+    }
 }
 
 /// The translation of a job for one combination of its matrix.
@@ -78,13 +107,21 @@ pub fn check_job_count(count: usize, location: &Location) -> Result<(), Note> {
 }
 
 /// Sorts jobs so that each follows its dependencies. Fails if the dependencies form a cycle.
-pub fn sort_by_dependencies(mut jobs: Vec<Job>, notes: &mut Vec<Note>) -> Result<Vec<Job>, Note> {
+pub fn sort_by_dependencies(
+    mut jobs: Vec<Job>,
+    file: &Location,
+    budget: &Budget,
+) -> Result<Vec<Job>, Note> {
+    // Each dependency is searched among all jobs.
+    let needs: usize = jobs.iter().map(|job| job.needs.len()).sum();
+    let charged = budget.charge_operations(needs.saturating_mul(8 * jobs.len()));
+    charged.map_err(|exceeded| limit_note(exceeded, file))?;
     let mut pending: BTreeSet<String> = jobs.iter().map(|job| job.id.clone()).collect();
-    for job in &jobs {
+    for job in &mut jobs {
         for id in job.needs.iter().filter(|id| !pending.contains(*id)) {
             let message =
                 format!("job {} needs the unknown job {id}; the dependency is ignored", job.id);
-            notes.push(job.location.note(codes::INIT_NEEDS, message));
+            job.gaps.push(job.location.note(codes::INIT_NEEDS, message));
         }
     }
     let mut sorted = Vec::new();
@@ -110,7 +147,7 @@ struct AddedJob<'a> {
     tasks: Vec<String>,
     /// All tasks that end before the job starts.
     ancestors: BTreeSet<String>,
-    is_disabled: bool,
+    disabled: Option<Disabled>,
 }
 
 /// Creates a pipeline from the sorted jobs of several files.
@@ -130,10 +167,10 @@ pub fn create_pipeline(
             let exceeded = |exceeded| limit_note(exceeded, &job.location);
             let ancestors = collect_ancestors(earlier, budget).map_err(exceeded)?;
             let run_after = direct_ancestors(&ancestors, &added);
-            let disabled = job.disabled.clone().or_else(|| {
-                let other = added.iter().find(|it| it.is_disabled && is_needed(it))?;
-                Some(format!("it needs the job {}, which does not run by default", other.id))
-            });
+            let disabled = find_disabled(job, added.iter().filter(|other| is_needed(other)));
+            let is_checked = matches!(disabled, None | Some(Disabled::Uncertain(_)));
+            if is_checked { &mut pipeline.gaps } else { &mut *notes }
+                .extend(job.gaps.iter().cloned());
             let mut tasks = merge_variants(&base_name(job, files), &job.variants);
             budget.charge_copies(&run_after, tasks.len()).map_err(exceeded)?;
             for task in &mut tasks {
@@ -141,19 +178,31 @@ pub fn create_pipeline(
                 budget.charge_operations(64 * names.len()).map_err(exceeded)?;
                 task.name = reserve_name(&task.name, &mut names);
                 task.run_after.clone_from(&run_after);
-                describe_task(task, job, disabled.as_deref(), &mut pipeline, notes);
+                describe_task(task, job, disabled.as_ref(), &mut pipeline, notes);
             }
             let names = tasks.iter().map(|task| task.name.clone()).collect();
-            added.push(AddedJob {
-                id: &job.id,
-                tasks: names,
-                ancestors,
-                is_disabled: disabled.is_some(),
-            });
+            added.push(AddedJob { id: &job.id, tasks: names, ancestors, disabled });
             pipeline.tasks.extend(tasks);
         }
     }
     Ok(pipeline)
+}
+
+/// Returns why a job is disabled, either itself or through one of the jobs that it needs.
+fn find_disabled<'a>(
+    job: &Job,
+    needed: impl Iterator<Item = &'a AddedJob<'a>>,
+) -> Option<Disabled> {
+    let is_skipped = |other: &&AddedJob<'_>| matches!(other.disabled, Some(Disabled::Skipped(_)));
+    let cause = needed.filter(|other| other.disabled.is_some()).max_by_key(is_skipped);
+    let inherited = cause.map(|other| {
+        let reason = format!("it needs the job {}, which does not run by default", other.id);
+        if is_skipped(&other) { Disabled::Skipped(reason) } else { Disabled::Uncertain(reason) }
+    });
+    match (&job.disabled, inherited) {
+        (Some(Disabled::Deployment(_)), skipped @ Some(Disabled::Skipped(_))) => skipped,
+        (own, inherited) => own.clone().or(inherited),
+    }
 }
 
 /// Returns the tasks of the given jobs, and all tasks that end before them.
@@ -182,18 +231,20 @@ fn direct_ancestors(ancestors: &BTreeSet<String>, added: &[AddedJob<'_>]) -> Vec
 fn describe_task(
     task: &mut Task,
     job: &Job,
-    disabled: Option<&str>,
+    disabled: Option<&Disabled>,
     pipeline: &mut Pipeline,
     notes: &mut Vec<Note>,
 ) {
     let Location { file, line } = &job.location;
     task.comments.push(format!("The job {} in {file}:{line}", job.id));
-    if let Some(reason) = disabled {
+    if let Some(reason) = disabled.map(Disabled::reason) {
         task.is_disabled = true;
         task.comments.push(format!("This task is disabled, because {reason}."));
         let message =
             format!("task {0} runs only with `-p enable={0}`, because {reason}", task.name);
-        notes.push(job.location.note(codes::INIT_DISABLED, message));
+        let is_gap = matches!(disabled, Some(Disabled::Uncertain(_))) && !task.may_fail;
+        if is_gap { &mut pipeline.gaps } else { notes }
+            .push(job.location.note(codes::INIT_DISABLED, message));
     }
     pipeline.found.push(TaskOrigin {
         what: format!("job {}", job.id.replace(char::is_control, " ")),

@@ -3,11 +3,17 @@
 //! Each job becomes a task that runs all its commands in one container, because only the workspaces
 //! of a Tekton task outlive a step, and jobs rely on the programs that their earlier commands have
 //! installed. The task works on its own copy of the project, as jobs do.
+//!
+//! The importers list what they translate exactly, and what cannot affect a result. Everything else
+//! is a gap, which makes the pipeline fail (see `crate::gaps`). An ordinary note is only enough for
+//! a difference that cannot make a failing job succeed.
 
+mod exchange;
 mod github;
 mod gitlab;
 mod jobs;
 mod limits;
+mod predefined;
 mod runner_tools;
 mod script;
 mod services;
@@ -52,8 +58,12 @@ impl Location {
 /// Translates the CI files of a project into a pipeline. Returns `None` if no job runs by default.
 ///
 /// GitHub Actions workflows take precedence. The GitLab file is only used if they have no job that
-/// runs by default.
-pub fn import_project(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Pipeline> {
+/// runs by default. `gaps` receives the gaps that belong to no task.
+pub fn import_project(
+    project: &Project<'_>,
+    notes: &mut Vec<Note>,
+    gaps: &mut Vec<Note>,
+) -> Option<Pipeline> {
     let is_workflow = |path: &&str| {
         let is_yaml = path.ends_with(".yml") || path.ends_with(".yaml");
         is_yaml && path.rsplit_once('/').is_some_and(|(parent, _)| parent == GITHUB_DIRECTORY)
@@ -63,27 +73,30 @@ pub fn import_project(project: &Project<'_>, notes: &mut Vec<Note>) -> Option<Pi
     for files in [&workflows, &gitlab] {
         let mut translated = Vec::new();
         for file in files {
-            match translate_file(project, file, false, notes) {
+            match translate_file(project, file, false, notes, gaps) {
                 Ok(jobs) => translated.push(jobs),
-                Err(error) => notes.push(error),
+                Err(error) => gaps.push(error),
             }
         }
         let mut task_notes = Vec::new();
-        let pipeline = match jobs::create_pipeline(&translated, &mut task_notes, &project.budget) {
-            Ok(pipeline) => pipeline,
-            Err(error) => {
-                notes.push(error);
-                return None;
-            }
-        };
+        let mut pipeline =
+            match jobs::create_pipeline(&translated, &mut task_notes, &project.budget) {
+                Ok(pipeline) => pipeline,
+                Err(error) => {
+                    gaps.push(error);
+                    return None;
+                }
+            };
+        gaps.append(&mut pipeline.gaps);
         if pipeline.tasks.iter().any(|task| !task.is_disabled) {
             notes.extend(task_notes);
             if files == &workflows && !gitlab.is_empty() {
                 let message = "the file is not imported, because the project also uses GitHub Actions; select it with --from";
-                notes.push(Location::start_of(GITLAB_FILE).note(codes::INIT_FILE, message));
+                gaps.push(Location::start_of(GITLAB_FILE).note(codes::INIT_FILE, message));
             }
             return Some(pipeline);
         }
+        notes.extend(translated.iter().flatten().flat_map(|job| job.gaps.iter().cloned()));
         for job in translated.iter().flatten().filter(|job| !job.variants.is_empty()) {
             let message = format!(
                 "job {} is omitted, because no imported job would run by default; import the file with --from",
@@ -100,12 +113,15 @@ pub fn import_files(
     project: &Project<'_>,
     files: &[String],
     notes: &mut Vec<Note>,
+    gaps: &mut Vec<Note>,
 ) -> Result<Pipeline, Vec<Note>> {
-    let translated = files.iter().map(|file| translate_file(project, file, true, notes));
+    let translated = files.iter().map(|file| translate_file(project, file, true, notes, gaps));
     let translated: Vec<_> = translated.collect::<Result<_, _>>().map_err(|error| vec![error])?;
-    let pipeline =
+    let mut pipeline =
         jobs::create_pipeline(&translated, notes, &project.budget).map_err(|error| vec![error])?;
+    gaps.append(&mut pipeline.gaps);
     if pipeline.tasks.is_empty() {
+        notes.append(gaps);
         let message = "the file contains no job that can be translated";
         notes.extend(
             files.iter().map(|file| Location::start_of(file).note(codes::INIT_NO_JOBS, message)),
@@ -123,23 +139,22 @@ fn translate_file(
     file: &str,
     is_selected: bool,
     notes: &mut Vec<Note>,
+    gaps: &mut Vec<Note>,
 ) -> Result<Vec<Job>, Note> {
     let root = yaml::read(project, file)?;
     let is_github = file.contains(GITHUB_DIRECTORY) || root.has("on") && root.has("jobs");
     let location = root.location.clone();
-    let earlier_notes = notes.len();
+    let (earlier_notes, earlier_gaps) = (notes.len(), gaps.len());
     let jobs = if is_github {
         github::translate(project, &root, is_selected, notes)
     } else {
-        gitlab::translate(project, root, notes)
+        gitlab::translate(project, root, notes, gaps)
     };
-    // Each dependency is searched among all jobs.
-    let needs: usize = jobs.iter().flatten().map(|job| job.needs.len()).sum();
-    let count = jobs.as_ref().map_or(0, Vec::len);
-    if let Err(exceeded) = project.budget.charge_operations(needs.saturating_mul(8 * count)) {
+    if let Err(exceeded) = project.budget.charge_operations(1) {
         // The translation has ended early, so its notes can be wrong.
         notes.truncate(earlier_notes);
+        gaps.truncate(earlier_gaps);
         return Err(limit_note(exceeded, &location));
     }
-    jobs::sort_by_dependencies(jobs?, notes)
+    jobs
 }

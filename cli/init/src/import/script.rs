@@ -1,8 +1,14 @@
 //! Completes the task of a translated job: selects its image, and adds the variables, functions and
 //! programs that the job expects from its CI system.
 
-use super::{Location, runner_tools};
-use crate::pipeline::{EnvValue, Params, SOURCE, Step, Task, param_reference};
+use std::collections::BTreeSet;
+
+use super::jobs::to_param;
+use super::predefined::Predefined;
+use super::yaml::Node;
+use super::{exchange, runner_tools};
+use crate::pipeline::{EnvValue, Params, RUN_ID, SOURCE, Step, Task, param_reference};
+use crate::project::Project;
 use crate::render::has_tekton_variable;
 use crate::shell;
 use crate::toolchain::{
@@ -13,41 +19,35 @@ use crate::{Note, codes};
 
 /// The directory in which a job runs. It is not shared with other tasks.
 pub const PROJECT_DIRECTORY: &str = "/workspace/project";
-/// The project subdirectory that tasks use to exchange artifacts.
-const ARTIFACTS_DIRECTORY: &str = ".tenon-artifacts";
 /// The official images that contain Bash, except for their Alpine variants.
 const IMAGES_WITH_BASH: &str =
     "buildpack-deps debian fedora gcc golang gradle maven node php pypy python ruby rust ubuntu";
-/// The prefixes of the variables that CI systems define.
-const PREDEFINED_PREFIXES: [&str; 4] = ["GITHUB_", "RUNNER_", "CI_", "GITLAB_"];
+/// The definition of a shell function that replaces `sudo`.
+pub const SUDO: &str = "# The step already runs as root.\nsudo() { while [ \"${1#-}\" != \"$1\" ]; do shift; done; env \"$@\"; }";
 
-/// Local substitutes for predefined CI variables such as `GITHUB_SHA`. Each entry maps variable
-/// names to a shell expression. Only variables that are meaningful on any machine are listed.
-const PREDEFINED_VARIABLES: [(&[&str], &str); 9] = [
-    (&["GITHUB_WORKSPACE", "CI_PROJECT_DIR"], PROJECT_DIRECTORY),
-    (&["GITHUB_SHA", "CI_COMMIT_SHA"], "$(git rev-parse HEAD 2>/dev/null || echo unknown)"),
-    (&["CI_COMMIT_SHORT_SHA"], "$(git rev-parse --short=8 HEAD 2>/dev/null || echo unknown)"),
-    (&["GITHUB_REF"], "refs/heads/local"),
-    (&["GITHUB_REF_NAME", "CI_COMMIT_BRANCH", "CI_COMMIT_REF_NAME", "CI_COMMIT_REF_SLUG"], "local"),
-    (&["GITHUB_STEP_SUMMARY"], "/tmp/summary.md"),
-    (&["GITHUB_RUN_ID", "GITHUB_RUN_NUMBER", "CI_JOB_ID", "CI_PIPELINE_ID"], "1"),
-    (&["RUNNER_TEMP"], "/tmp"),
-    (&["RUNNER_OS"], "Linux"),
-];
-
-/// Helper shell functions as `(name, definition)` pairs. A generated script includes only the
-/// helpers it calls.
-const FUNCTIONS: [(&str, &str); 7] = [
+/// The definitions of shell functions. A generated script includes a definition only if it calls one
+/// of the names next to it.
+const FUNCTIONS: [(&[&str], &str); 17] = [
+    (&["sudo"], SUDO),
     (
-        "sudo",
-        "# The step already runs as root.\nsudo() { while [ \"${1#-}\" != \"$1\" ]; do shift; done; env \"$@\"; }",
+        &["upload_artifact", "save_artifacts", "save_dotenv"],
+        include_str!("functions/find_artifact_files.sh"),
     ),
-    ("load_variables", include_str!("functions/load_variables.sh")),
-    ("checksum_files", include_str!("functions/checksum_files.sh")),
-    ("restore_cache", include_str!("functions/restore_cache.sh")),
-    ("save_cache", include_str!("functions/save_cache.sh")),
-    ("upload_artifact", include_str!("functions/upload_artifact.sh")),
-    ("download_artifact", include_str!("functions/download_artifact.sh")),
+    (&["end_step"], include_str!("functions/load_variables.sh")),
+    (&["compare_text"], include_str!("functions/compare_text.sh")),
+    (&["compare_numbers"], include_str!("functions/compare_numbers.sh")),
+    (&["checksum_files"], include_str!("functions/checksum_files.sh")),
+    (&["has_cache"], include_str!("functions/has_cache.sh")),
+    (&["restore_cache"], include_str!("functions/restore_cache.sh")),
+    (&["save_cache"], include_str!("functions/save_cache.sh")),
+    (&["upload_artifact"], include_str!("functions/upload_artifact.sh")),
+    (&["download_artifact"], include_str!("functions/download_artifact.sh")),
+    (&["save_output"], include_str!("functions/save_output.sh")),
+    (&["read_output"], include_str!("functions/read_output.sh")),
+    (&["save_artifacts"], include_str!("functions/save_artifacts.sh")),
+    (&["receive_artifacts"], include_str!("functions/receive_artifacts.sh")),
+    (&["save_dotenv"], include_str!("functions/save_dotenv.sh")),
+    (&["load_dotenv"], include_str!("functions/load_dotenv.sh")),
 ];
 
 /// The translated parts of a job, from which [`JobScript::into_task`] creates the task.
@@ -64,6 +64,9 @@ pub struct JobScript {
     /// The directory to copy the project into, or `None` if the job does not need the project's
     /// files.
     pub checkout: Option<String>,
+    pub predefined: Predefined,
+    /// The position of this combination in the job's matrix, counted from 0.
+    pub instance: usize,
     pub lines: Vec<String>,
 }
 
@@ -80,8 +83,14 @@ impl JobScript {
         self.params.iter().fold(text.to_owned(), replace)
     }
 
-    /// Creates the task. Problems are reported at `location`.
-    pub fn into_task(mut self, location: &Location, notes: &mut Vec<Note>) -> (Task, Params) {
+    /// Creates the task for a job. `root` is the content of the main CI file.
+    pub fn into_task(
+        mut self,
+        (project, root): (&Project<'_>, &Node),
+        (id, job): (&str, &Node),
+        notes: &mut Vec<Note>,
+    ) -> (Task, Params) {
+        let location = &job.location;
         let body = self.lines.join("\n");
         let resolved = self.resolve(&body);
         let mut languages: Vec<Language> = self.toolchains.iter().map(|(it, _)| *it).collect();
@@ -94,14 +103,21 @@ impl JobScript {
         }
         let image = self.select_image(&languages, &resolved);
         let mut head = shebang(&image);
-        head.extend(self.predefined_variables(&resolved, location, notes));
-        if shell::runs(&resolved, &["upload_artifact", "download_artifact"]) {
-            head.push(format!("ARTIFACTS=\"{SOURCE}/{ARTIFACTS_DIRECTORY}\""));
+        head.extend(self.predefined.export_commands(&self.task));
+        let gaps = self.predefined.find_gaps(&resolved, &self.task, job, project);
+        self.task.gaps.extend(gaps);
+        let words: BTreeSet<&str> = resolved.split(|c| !shell::is_name_character(c)).collect();
+        let calls_any = |names: &[&str]| names.iter().any(|name| words.contains(name));
+        let functions = FUNCTIONS.iter().filter(|(names, _)| calls_any(names));
+        head.extend(functions.map(|(_, code)| function_text(code)));
+        let is_source_read_only = !calls_any(&exchange::WRITERS);
+        if !is_source_read_only || calls_any(&exchange::READERS) {
+            head.push(exchange::select_file(&root.location));
         }
-        let is_called =
-            |name: &str| resolved.split(|c| !shell::is_name_character(c)).any(|it| it == name);
-        let functions = FUNCTIONS.iter().filter(|(name, _)| is_called(name));
-        head.extend(functions.map(|(_, code)| code.trim_end().to_owned()));
+        if !is_source_read_only {
+            let instance = to_param("job-index", &self.instance.to_string(), &mut self.params);
+            head.extend(exchange::create_directory(id, &instance));
+        }
         if let Some(directory) = &self.checkout {
             self.task.steps.push(checkout_step(directory));
         }
@@ -147,7 +163,6 @@ impl JobScript {
         head.push(body);
         self.task.steps.push(Step::new("run", &head));
         self.task.set_default_env("CI", EnvValue::Text("true".to_owned()));
-        let is_source_read_only = !is_called("upload_artifact");
         let working_dir = PROJECT_DIRECTORY.to_owned();
         (Task { image, working_dir, is_source_read_only, ..self.task }, self.params)
     }
@@ -173,33 +188,6 @@ impl JobScript {
             }
             (None, image) => image.unwrap_or_else(|| GENERAL_IMAGE.to_owned()),
         }
-    }
-
-    /// Returns shell commands that define the predefined CI variables used by the script.
-    fn predefined_variables(
-        &self,
-        script: &str,
-        location: &Location,
-        notes: &mut Vec<Note>,
-    ) -> Vec<String> {
-        let mut names: Vec<&str> = shell::variables(script).collect();
-        names.retain(|name| PREDEFINED_PREFIXES.iter().any(|prefix| name.starts_with(prefix)));
-        names.retain(|name| {
-            !script.contains(&format!("{name}=")) && self.task.env.iter().all(|it| it.0 != *name)
-        });
-        names.sort_unstable();
-        names.dedup();
-        let mut commands = Vec::new();
-        for name in names {
-            match PREDEFINED_VARIABLES.iter().find(|(names, _)| names.contains(&name)) {
-                Some((_, value)) => commands.push(format!("export {name}=\"{value}\"")),
-                None => notes.push(location.note(
-                    codes::INIT_VARIABLE,
-                    format!("the job reads ${name}, which is not set"),
-                )),
-            }
-        }
-        commands
     }
 
     /// Returns shell commands that install tools which hosted CI runners provide but the official
@@ -257,21 +245,25 @@ fn shebang(image: &str) -> Vec<String> {
     lines.iter().map(|line| (*line).to_owned()).collect()
 }
 
+/// Returns the definition of a shell function, without the directives for ShellCheck.
+fn function_text(code: &str) -> String {
+    let lines = code.lines().filter(|line| !line.trim_start().starts_with("# shellcheck "));
+    lines.collect::<Vec<_>>().join("\n")
+}
+
 /// Returns a step that copies the project, so that tasks do not change each other's files.
 fn checkout_step(directory: &str) -> Step {
-    let mut lines =
-        vec!["# Copies the project without build output and files that Git ignores.".to_owned()];
+    let mut lines = vec![function_text(include_str!("functions/copy_project.sh"))];
     if directory != "." {
         lines.push(format!("mkdir -p {0}; cd {0}", shell::quote(directory)));
     }
-    lines.extend([
-        format!("for path in \"{SOURCE}\"/* \"{SOURCE}\"/.[!.]*; do"),
-        format!("  case ${{path##*/}} in node_modules | target | .venv | {ARTIFACTS_DIRECTORY}) continue ;; esac"),
-        "  [ ! -e \"$path\" ] || cp -RP \"$path\" .".to_owned(),
-        "done".to_owned(),
-        "if [ -d .git ] && command -v git >/dev/null; then git clean -fdqX; fi".to_owned(),
-    ]);
+    lines.push(format!("copy_project \"{SOURCE}\""));
     Step::new("checkout", &lines)
+}
+
+/// Returns the shell word that ends a cache key, so that only the current run finds the files.
+pub fn run_suffix() -> String {
+    format!("\"#{RUN_ID}\"")
 }
 
 /// Returns the shell word that ends a cache key, so that the key changes with the files that match

@@ -1,6 +1,6 @@
 //! Helps to translate the services of a job into sidecars, which share the network of the steps.
 
-use crate::pipeline::{Probe, Sidecar, Task, reserve_name, to_name};
+use crate::pipeline::{Probe, Sidecar, Step, Task, reserve_name, to_name};
 use crate::shell;
 
 /// The default ports of common services, keyed by a word in the service's image name.
@@ -28,10 +28,14 @@ pub fn add_sidecar(task: &mut Task, mut sidecar: Sidecar) {
     task.sidecars.push(sidecar);
 }
 
-/// Returns commands that make the sidecars reachable under these host names.
-pub fn host_aliases(names: &[String]) -> String {
+/// Adds a step that makes the sidecars reachable under these host names. It runs as root, because the
+/// user of the task's image may not be allowed to change `/etc/hosts`.
+pub fn add_host_names(task: &mut Task, names: &[String]) {
+    if names.is_empty() {
+        return;
+    }
     let entry = shell::quote(&format!("127.0.0.1 {}", names.join(" ")));
-    format!(
-        "# The services listen on localhost.\n[ ! -w /etc/hosts ] || echo {entry} >> /etc/hosts"
-    )
+    let warning = "'The services can only be reached as localhost.'";
+    let command = format!("echo {entry} >> /etc/hosts || echo {warning} >&2");
+    task.steps.push(Step { is_root: true, ..Step::new("name-services", &[command]) });
 }

@@ -107,6 +107,24 @@ impl Node {
         self.items_of(key).into_iter().filter_map(Node::text).collect()
     }
 
+    /// Returns a gap for each key of this mapping that is not in the list `known`.
+    pub fn unknown_keys(&self, known: &str) -> Vec<Note> {
+        let is_known = |key: &str| known.split_whitespace().any(|name| name == key);
+        let unknown = self.entries().iter().filter(|(key, _)| !is_known(key));
+        let gaps = unknown.map(|(key, node)| {
+            node.location.note(codes::INIT_FIELD, format!("the key `{key}` is not translated"))
+        });
+        gaps.collect()
+    }
+
+    /// Returns the first scalar in this tree that contains `part`.
+    pub fn find_text(&self, part: &str) -> Option<&Node> {
+        match self.text() {
+            Some(text) => text.contains(part).then_some(self),
+            None => self.children().into_iter().find_map(|child| child.find_text(part)),
+        }
+    }
+
     fn children(&self) -> Vec<&Node> {
         match &self.value {
             Value::List(items) | Value::Reference(items) => items.iter().collect(),

@@ -1,15 +1,21 @@
-# upload_artifact NAME DIRECTORY PATTERN...: copies the matching files of a directory to $ARTIFACTS.
+# upload_artifact NAME OPTIONS DIRECTORY PATTERN...: passes the matching files on to later jobs.
 upload_artifact() (
-  case $1 in '' | . | .. | */*) echo "invalid artifact name: $1" >&2; exit 1 ;; esac
-  target=$ARTIFACTS/$1
-  rm -rf "$target" && mkdir -p "$target" && echo '*' > "$ARTIFACTS/.gitignore"
-  # This standard file marks the directory as build output, which backups skip.
-  echo 'Signature: 8a477f597d28d172789f06886806bc55' > "$ARTIFACTS/CACHEDIR.TAG"
-  cd "$2" 2>/dev/null || exit 0
-  shift 2
-  eval 'shopt -s globstar' 2>/dev/null || true
-  IFS=
-  for pattern; do
-    for path in $pattern; do [ ! -e "$path" ] || cp -R --parents "./$path" "$target"; done
+  name=$1 options=$2 directory=$3 list=$(mktemp)
+  shift 3
+  case $name in '' | *[\"\<\>:\|*?/\\]*) echo "invalid artifact name: $name" >&2; exit 1 ;; esac
+  if cd "$directory" 2>/dev/null; then find_artifact_files github "$@" > "$list"; fi
+  if [ ! -s "$list" ]; then
+    echo "no files were found for the artifact $name" >&2
+    case $options in *required*) exit 1 ;; *) exit 0 ;; esac
+  fi
+  target=$_own/artifact-$name
+  case $options in *overwrite*) rm -rf "$_jobs"/*/"artifact-$name" ;; esac
+  duplicate=
+  mkdir "$target" 2>/dev/null || duplicate=1
+  for other in "$_jobs"/*/"artifact-$name"; do
+    [ "$other" = "$target" ] || [ "$(cat "$other/../run" 2>/dev/null)" != "$(cat "$_own/run")" ] || duplicate=1
   done
+  case $duplicate$options in *merge*) ;; 1*) echo "the artifact $name already exists" >&2; exit 1 ;; esac
+  tr '\n' '\0' < "$list" | xargs -0 sh -c 'cp -L --parents "$@" "$0"' "$target" || exit
+  find "$target" -type f -exec chmod 644 {} +
 )

@@ -1,6 +1,6 @@
 //! Translates `actions/upload-artifact` into an artifact that users can download.
 
-use super::context::{JobContext, Target};
+use super::context::{JobContext, Status, Target};
 use crate::codes;
 use crate::import::script::PROJECT_DIRECTORY;
 use crate::import::yaml::Node;
@@ -35,7 +35,8 @@ fn options(
     inputs: &Node,
 ) -> Vec<(&'static str, String)> {
     let condition = step.text_of("if").unwrap_or("true");
-    let runs = [false, true].map(|has_failed| context.condition(condition, has_failed).truth());
+    let runs = [Status::Success, Status::Failure]
+        .map(|status| context.condition(condition, status).truth());
     let when = match runs {
         [_, Some(false)] => Some("on-success"),
         [Some(false), _] => Some("on-failure"),

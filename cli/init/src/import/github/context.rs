@@ -1,14 +1,15 @@
-//! The state of the translation of one job, and the values that its expressions can read.
+//! The state of the translation of one job, and the expansion of its expressions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value as Json;
 
 use super::Workflow;
-use super::expression::{Value, evaluate, select, split_template, to_text};
-use super::matrix::to_json;
+use super::expression::{evaluate, split_template};
+use super::value::{Value, to_text};
 use crate::import::jobs::to_param;
-use crate::import::script::{JobScript, PROJECT_DIRECTORY};
+use crate::import::predefined::BRANCH;
+use crate::import::script::JobScript;
 use crate::import::yaml::Node;
 use crate::pipeline::EnvValue;
 use crate::{Note, codes, shell};
@@ -20,10 +21,42 @@ pub enum Target {
     Constant,
     /// A text that can refer to params, but not to shell variables.
     Text,
-    /// Shell code.
-    Script,
     /// The text between the double quotes of a shell word.
     Quoted,
+}
+
+/// The assumed result of the earlier steps or jobs, for which a condition is evaluated.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Status {
+    Success,
+    Failure,
+    /// A job that this job needs was skipped.
+    Skipped,
+}
+
+/// The event for which expressions are evaluated.
+#[derive(Clone, Copy)]
+pub struct Event<'a> {
+    pub name: &'a str,
+    pub branch: &'a str,
+}
+
+impl<'a> Event<'a> {
+    pub fn on_feature_branch(name: &'a str) -> Event<'a> {
+        Event { name, branch: BRANCH }
+    }
+}
+
+/// What later expressions can read of a step.
+#[derive(Clone, Copy, PartialEq)]
+pub enum StepState {
+    /// The condition of the step is always false.
+    Skipped,
+    /// The step is not translated.
+    Omitted,
+    /// The step has an outcome, but its outputs are not translated.
+    WithoutOutputs,
+    WithOutputs,
 }
 
 /// An expression that cannot be translated.
@@ -41,57 +74,113 @@ impl UnknownExpression {
 /// The state for translating a GitHub Actions job for one matrix combination.
 pub struct JobContext<'a> {
     pub workflow: &'a Workflow<'a>,
+    pub event: Event<'a>,
     pub id: &'a str,
     pub job: &'a Node,
     pub matrix: Json,
+    /// The number of combinations in the matrix.
+    pub instances: usize,
     pub script: JobScript,
     pub notes: Vec<Note>,
-    /// The environment variables whose values are known at import time. All others are read when
-    /// the script runs.
-    pub env: BTreeMap<String, String>,
-    /// The IDs of the translated steps whose outputs are available as shell variables.
-    pub steps: Vec<String>,
-    /// Commands that run after the last step.
+    /// The variables of the workflow and the job. `None` while they are being defined, because
+    /// GitHub does not let them refer to each other.
+    pub env: Option<BTreeMap<String, Value>>,
+    /// The variables of the current step.
+    pub step_env: BTreeMap<String, Value>,
+    /// True after the first `run` step, which may change variables through `$GITHUB_ENV`.
+    pub has_run_script: bool,
+    /// The earlier steps, by the result of [`step_name`].
+    pub steps: BTreeMap<String, StepState>,
+    /// The steps whose outcome is read by an expression.
+    pub observed_steps: BTreeSet<String>,
+    /// Commands that run after the last step, if the job succeeds.
     pub final_commands: Vec<String>,
-    /// Whether to assume that an earlier step failed. Only set while an `if` condition is being
-    /// evaluated.
-    has_failed: Option<bool>,
+    /// Only set while an `if` condition is being evaluated.
+    pub status: Option<Status>,
+    /// True if the current condition has called a function such as `always()`.
+    pub has_read_status: bool,
+    /// True while variables are read when the task runs, even if their first value is known.
+    pub is_env_dynamic: bool,
 }
 
 impl<'a> JobContext<'a> {
     pub fn new(workflow: &'a Workflow<'a>, id: &'a str, job: &'a Node, matrix: Json) -> Self {
         JobContext {
             workflow,
+            event: workflow.event,
             id,
             job,
             matrix,
+            instances: 1,
             script: JobScript::default(),
             notes: Vec::new(),
-            env: BTreeMap::new(),
-            steps: Vec::new(),
+            env: None,
+            step_env: BTreeMap::new(),
+            has_run_script: false,
+            steps: BTreeMap::new(),
+            observed_steps: BTreeSet::new(),
             final_commands: Vec::new(),
-            has_failed: None,
+            status: None,
+            has_read_status: false,
+            is_env_dynamic: false,
         }
     }
 
+    /// Reports a difference that cannot make a failing job succeed.
     pub fn note(&mut self, node: &Node, code: &'static str, message: impl AsRef<str>) {
         self.notes.push(node.location.note(code, message));
     }
 
-    /// Evaluates an `if` condition. `has_failed` is whether to assume that an earlier step failed.
-    pub fn condition(&mut self, condition: &str, has_failed: bool) -> Value {
-        let expression = match split_template(condition.trim()) {
-            Some(("", expression, "")) => expression,
-            _ => condition,
+    /// Reports a difference that can affect the result, and thereby makes the task fail.
+    pub fn gap(&mut self, node: &Node, code: &'static str, message: impl AsRef<str>) {
+        self.script.task.gaps.push(node.location.note(code, message));
+    }
+
+    /// Adds a gap for each key of a mapping that is not in the list `known`.
+    pub fn check_keys(&mut self, node: Option<&Node>, known: &str) {
+        self.script.task.gaps.extend(node.into_iter().flat_map(|node| node.unknown_keys(known)));
+    }
+
+    /// Evaluates an `if` condition.
+    pub fn condition(&mut self, condition: &str, status: Status) -> Value {
+        self.status = Some(status);
+        self.has_read_status = false;
+        let value = match split_template(condition) {
+            None => self.evaluate(condition, Target::Quoted),
+            Some(("", expression, "")) => self.evaluate(expression, Target::Quoted),
+            // With text around an expression, the condition is a string that is never empty.
+            Some(_) => match self.expand(condition, Target::Quoted) {
+                Ok(text) if !text.is_empty() => Value::Known(true.into()),
+                _ => Value::Unknown,
+            },
         };
-        let functions = ["always()", "failure()", "cancelled()", "success()"];
-        if has_failed && !functions.iter().any(|name| expression.contains(name)) {
-            return Value::Known(false.into());
+        self.status = None;
+        if status == Status::Success || self.has_read_status {
+            value
+        } else {
+            Value::Known(false.into())
         }
-        self.has_failed = Some(has_failed);
-        let value = evaluate(expression, &mut |path| self.lookup(path));
-        self.has_failed = None;
-        value
+    }
+
+    /// Returns whether a condition can be true for the workflow's other ordinary event.
+    pub fn holds_for_other_event(&mut self, condition: &str) -> bool {
+        let Some(other) = self.workflow.other_event else { return false };
+        self.event = other;
+        let truth = self.condition(condition, Status::Success).truth();
+        self.event = self.workflow.event;
+        truth != Some(false)
+    }
+
+    fn evaluate(&mut self, expression: &str, target: Target) -> Value {
+        if target == Target::Quoted && self.has_run_script {
+            self.is_env_dynamic = true;
+            let value = evaluate(expression, &mut |path| self.lookup(path));
+            self.is_env_dynamic = false;
+            if value != Value::Unknown {
+                return value;
+            }
+        }
+        evaluate(expression, &mut |path| self.lookup(path))
     }
 
     /// Returns the value of `key` with its expressions expanded, or `None` if any of them is not
@@ -100,14 +189,41 @@ impl<'a> JobContext<'a> {
         self.expand(node.text_of(key)?, Target::Constant).ok()
     }
 
+    /// Like [`Self::constant`], but adds a gap if the key has a value that is not constant.
+    pub fn setting(&mut self, node: &Node, key: &str) -> Option<String> {
+        let value = self.constant(node, key);
+        if let (Some(node), None) = (node.get(key), &value) {
+            let message = format!("`{key}` is ignored, because its value is not constant");
+            self.gap(node, codes::INIT_EXPRESSION, message);
+        }
+        value
+    }
+
+    /// Returns whether the [`Self::setting`] `key` is true.
+    pub fn is_enabled(&mut self, node: &Node, key: &str) -> bool {
+        self.setting(node, key).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    }
+
+    /// Returns whether a text has an expression whose value is only known when the task runs.
+    pub fn is_dynamic(&mut self, mut text: &str) -> bool {
+        while let Some((_, expression, after)) = split_template(text) {
+            if matches!(self.evaluate(expression, Target::Quoted), Value::Dynamic { .. }) {
+                return true;
+            }
+            text = after;
+        }
+        false
+    }
+
     /// Replaces the expressions in a text.
     pub fn expand(&mut self, text: &str, target: Target) -> Result<String, UnknownExpression> {
-        let literal =
-            |it: &str| if target == Target::Quoted { shell::escape(it) } else { it.to_owned() };
+        let literal = |text: &str| {
+            if target == Target::Quoted { shell::escape(text) } else { text.to_owned() }
+        };
         let (mut result, mut rest) = (String::new(), text);
         while let Some((before, expression, after)) = split_template(rest) {
             result.push_str(&literal(before));
-            let part = match (evaluate(expression, &mut |path| self.lookup(path)), target) {
+            let part = match (self.evaluate(expression, target), target) {
                 (Value::Known(value), _)
                     if target != Target::Constant && expression.contains("matrix") =>
                 {
@@ -118,12 +234,7 @@ impl<'a> JobContext<'a> {
                     literal(&to_param(&name, &to_text(&value), &mut self.script.params))
                 }
                 (Value::Known(value), _) => literal(&to_text(&value)),
-                (Value::Variable(name), Target::Script)
-                    if shell::ends_in_single_quotes(&result) =>
-                {
-                    format!("'\"${{{name}}}\"'")
-                }
-                (Value::Variable(name), Target::Script | Target::Quoted) => format!("${{{name}}}"),
+                (Value::Dynamic { text, .. }, Target::Quoted) => text,
                 _ => return Err(UnknownExpression(expression.to_owned())),
             };
             if self.workflow.project.budget.charge_size(part.len()).is_err() {
@@ -132,156 +243,88 @@ impl<'a> JobContext<'a> {
             result.push_str(&part);
             rest = after;
         }
+        if rest.contains("${{") {
+            return Err(UnknownExpression(rest.to_owned()));
+        }
         Ok(result + &literal(rest))
     }
 
     /// Converts text with `${{ … }}` expressions to a single shell word.
     pub fn word(&mut self, text: &str) -> Result<String, UnknownExpression> {
-        let escaped = self.expand(text, Target::Quoted)?;
-        Ok(if shell::quote(&escaped) == escaped { escaped } else { format!("\"{escaped}\"") })
+        Ok(shell::to_word(&self.expand(text, Target::Quoted)?))
     }
 
-    /// Returns shell commands that export the `env` variables of a workflow, job or step. If
-    /// `is_global` is true, variables with simple values are set on the task instead.
-    pub fn export_env(&mut self, owner: &Node, is_global: bool) -> Vec<String> {
-        let mut commands = Vec::new();
+    /// Evaluates the `env` mapping of a workflow, job or step. No entry sees the other entries.
+    pub fn evaluate_env(&mut self, owner: &Node) -> Vec<Definition> {
         if let Some(node) = owner.get("env").filter(|node| node.text().is_some()) {
-            self.note(
-                node,
-                codes::INIT_EXPRESSION,
-                "`env` is ignored, because it is not a mapping",
-            );
+            self.gap(node, codes::INIT_EXPRESSION, "`env` is ignored, because it is not a mapping");
         }
+        let mut definitions = Vec::new();
         for (name, node) in owner.entries_of("env") {
             let text = node.text().unwrap_or_default();
-            let (constant, simple) =
-                (self.expand(text, Target::Constant), self.expand(text, Target::Text));
-            match (simple, self.word(text)) {
-                _ if !shell::is_variable_name(name) => {
-                    self.note(
-                        node,
-                        codes::INIT_VARIABLE,
-                        format!("{name} is not set, because it is not a valid name in a shell"),
-                    );
+            let quoted = match self.expand(text, Target::Quoted) {
+                Ok(quoted) if shell::is_variable_name(name) => quoted,
+                Ok(_) => {
+                    let message = format!("{name} is not set, because a shell rejects this name");
+                    self.gap(node, codes::INIT_VARIABLE, message);
+                    continue;
                 }
-                (Ok(value), _) if is_global && !value.contains('$') && !self.is_exported(name) => {
-                    self.script.task.env.retain(|(other, _)| other != name);
-                    self.script.task.env.push((name.clone(), EnvValue::Text(value)));
+                Err(error) => {
+                    let message = format!("{name} is not set, because {}", error.reason());
+                    self.gap(node, codes::INIT_EXPRESSION, message);
+                    continue;
                 }
-                (_, Ok(word)) => commands.push(format!("export {name}={word}")),
-                (_, Err(error)) => {
-                    self.note(
-                        node,
-                        codes::INIT_EXPRESSION,
-                        format!("{name} is not set, because {}", error.reason()),
-                    );
-                }
-            }
-            match constant {
-                Ok(value) => self.env.insert(name.clone(), value),
-                Err(_) => self.env.remove(name),
             };
+            let constant = self.expand(text, Target::Constant).ok();
+            let plain = self.expand(text, Target::Text).ok().filter(|_| !self.is_dynamic(text));
+            definitions.push(Definition { name: name.clone(), quoted, plain, constant });
         }
-        commands
+        definitions
     }
 
-    /// Returns whether the script already exports the variable `name`, which overrides the task's
-    /// value.
-    fn is_exported(&self, name: &str) -> bool {
-        self.script.lines.iter().any(|line| line.starts_with(&format!("export {name}=")))
-    }
-
-    /// Returns a copy of the value of a variable, or `Unknown` if the budget is exceeded.
-    fn lookup(&mut self, path: &[String]) -> Value {
-        let budget = &self.workflow.project.budget;
-        if budget.is_exceeded() {
-            return Value::Unknown;
-        }
-        match self.find_variable(path) {
-            Value::Known(value) if budget.charge(&value).is_err() => Value::Unknown,
-            value => value,
-        }
-    }
-
-    fn find_variable(&mut self, path: &[String]) -> Value {
-        let names: Vec<&str> = path.iter().map(String::as_str).collect();
-        match (&names[..], self.has_failed) {
-            (["matrix", ..], _) => select(&self.matrix, &path[1..]),
-            (["env", name], _) => match self.env.get(*name) {
-                Some(value) => Value::text(value),
-                None if shell::is_variable_name(name) => Value::Variable((*name).to_owned()),
-                None => Value::Unknown,
-            },
-            (["secrets", name], _) => self.import_variable("SECRET", name, EnvValue::Secret),
-            (["github", "token"], _) => {
-                self.import_variable("SECRET", "GITHUB_TOKEN", EnvValue::Secret)
+    /// Sets the variables of the workflow, the job and its container, in this order.
+    pub fn define_job_env(&mut self, container: Option<&Node>) {
+        let mut definitions = self.evaluate_env(self.workflow.root);
+        definitions.extend(self.evaluate_env(self.job));
+        let values = definitions.iter().map(|definition| {
+            let value = definition.constant.as_deref().map(Value::text);
+            (definition.name.clone(), value.unwrap_or_else(|| Value::variable(&definition.name)))
+        });
+        self.env = Some(values.collect());
+        // The variables of the container have the lowest precedence.
+        let mut all = container.map(|container| self.evaluate_env(container)).unwrap_or_default();
+        all.extend(definitions);
+        let last: BTreeMap<&String, usize> =
+            all.iter().enumerate().map(|(index, definition)| (&definition.name, index)).collect();
+        for (index, Definition { name, quoted, plain, .. }) in all.iter().enumerate() {
+            match plain {
+                _ if last.get(name) != Some(&index) => {}
+                Some(text) if !text.contains('$') => {
+                    self.script.task.env.push((name.clone(), EnvValue::Text(text.clone())));
+                }
+                _ => self.script.push(format!("export {name}={}", shell::to_word(quoted))),
             }
-            (["vars", name], _) => self.import_variable("VARS", name, EnvValue::Param),
-            (["inputs", name] | ["github", "event", "inputs", name], _) => self.input(name),
-            (["steps", id, "outputs", name], _) if self.steps.iter().any(|it| it == id) => {
-                Value::Variable(output_prefix(id) + &shell::to_variable_name(name))
-            }
-            // Sidecars have no port mapping.
-            (["job", "services", _, "ports", port], _) => Value::text(port),
-            (["runner", "os"], _) => Value::text("Linux"),
-            (["runner", "arch"], _) => Value::text("X64"),
-            (["runner", "temp"], _) => Value::text("/tmp"),
-            (["runner", "debug"], _) => Value::Known(Json::Null),
-            (["github", "workspace"], _) => Value::text(PROJECT_DIRECTORY),
-            (["github", "sha"], _) => Value::Variable("GITHUB_SHA".to_owned()),
-            (["github", "job"], _) => Value::text(self.id),
-            (["github", "workflow"], _) => {
-                Value::text(self.workflow.root.text_of("name").unwrap_or("ci"))
-            }
-            (["github", "event_name"], _) => Value::text(self.workflow.event),
-            (["github", "ref"], _) => Value::text("refs/heads/local"),
-            (["github", "ref_name" | "head_ref"], _) => Value::text("local"),
-            (["github", "ref_type"], _) => Value::text("branch"),
-            (["github", "run_id" | "run_number" | "run_attempt"], _) => Value::text("1"),
-            // For conditions, the event has no details such as labels or a commit message.
-            (["github", "event", ..], Some(_)) => Value::Known(Json::Null),
-            (["needs", _, "result"], _) => Value::text("success"),
-            (["always()"], Some(_)) => Value::Known(true.into()),
-            (["cancelled()"], Some(_)) => Value::Known(false.into()),
-            (["failure()"], Some(has_failed)) => Value::Known(has_failed.into()),
-            (["success()"], Some(has_failed)) => Value::Known((!has_failed).into()),
-            _ => Value::Unknown,
-        }
-    }
-
-    /// Adds an environment variable for a secret or a configuration variable to the task.
-    fn import_variable(
-        &mut self,
-        prefix: &str,
-        name: &str,
-        source: fn(String) -> EnvValue,
-    ) -> Value {
-        if !shell::is_variable_name(name) {
-            return Value::Unknown;
-        }
-        let name = name.to_ascii_uppercase();
-        let variable = format!("{prefix}_{name}");
-        self.script.task.set_default_env(&variable, source(name));
-        Value::Variable(variable)
-    }
-
-    /// Returns the default value of an input of the workflow's event.
-    fn input(&self, name: &str) -> Value {
-        let event = self.workflow.root.get("on").and_then(|on| on.get(self.workflow.event));
-        match event.and_then(|event| event.get("inputs")?.get(name)) {
-            Some(input) if input.text_of("required") == Some("true") && !input.has("default") => {
-                Value::Unknown
-            }
-            Some(input) => input
-                .get("default")
-                .map_or(Some(Json::Null), |default| to_json(default, &self.workflow.project.budget))
-                .map_or(Value::Unknown, Value::Known),
-            None => Value::Known(Json::Null),
         }
     }
 }
 
-/// Returns the prefix of the shell variables that contain the outputs of a step.
-pub fn output_prefix(step_id: &str) -> String {
-    format!("OUTPUT_{}_", shell::to_variable_name(step_id))
+/// An entry of an `env` mapping.
+pub struct Definition {
+    pub name: String,
+    /// The value as shell code for use between double quotes.
+    pub quoted: String,
+    /// The value with references to params, or `None` if it is only known when the task runs.
+    pub plain: Option<String>,
+    /// The value, if it is known at import time.
+    pub constant: Option<String>,
+}
+
+/// Converts the ID of a step, or the name of an output, for use in the name of a shell variable.
+pub fn step_name(id: &str) -> String {
+    shell::to_variable_name(&id.to_ascii_lowercase())
+}
+
+/// Returns the name of the shell variable that contains an output of a step.
+pub fn output_variable(step_id: &str, name: &str) -> String {
+    format!("_output_{}__{}", step_name(step_id), step_name(name))
 }

@@ -4,60 +4,13 @@ use std::cmp::Ordering;
 
 use serde_json::Value as Json;
 
+use super::value::{
+    MAX_TEXT_LENGTH, Value, combine, compare, compare_text, negate, order, to_text,
+};
 use crate::shell;
 
 /// Maximum number of tokens in an expression. The limit also bounds the depth of the recursion.
 const MAX_TOKENS: usize = 400;
-/// Maximum length in bytes of the result of `format`, whose nested calls can grow exponentially.
-const MAX_TEXT_LENGTH: usize = 1 << 16;
-
-/// The result of an expression.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Value {
-    Known(Json),
-    /// A value that is read from the named shell variable at run time.
-    Variable(String),
-    /// A boolean that is true if the given shell command succeeds at run time.
-    Condition(String),
-    /// The value exists only on GitHub, or the expression is invalid.
-    Unknown,
-}
-
-impl Value {
-    pub fn text(text: &str) -> Value {
-        Value::Known(text.into())
-    }
-
-    /// Returns whether the value is truthy, or `None` if this cannot be determined at import time.
-    pub fn truth(&self) -> Option<bool> {
-        let Value::Known(value) = self else { return None };
-        Some(match value {
-            Json::Null => false,
-            Json::Bool(value) => *value,
-            Json::Number(_) => to_number(value) != 0.0,
-            Json::String(text) => !text.is_empty(),
-            _ => true,
-        })
-    }
-
-    /// Returns a shell command that succeeds if the value counts as true.
-    pub fn to_condition(&self) -> Option<String> {
-        match self {
-            Value::Known(_) => self.truth().map(|truth| truth.to_string()),
-            Value::Variable(name) => Some(format!("[ -n \"${name}\" ]")),
-            Value::Condition(command) => Some(command.clone()),
-            Value::Unknown => None,
-        }
-    }
-
-    fn to_shell_word(&self) -> Option<String> {
-        match self {
-            Value::Known(value) => Some(shell::quote(&to_text(value))),
-            Value::Variable(name) => Some(format!("\"${name}\"")),
-            _ => None,
-        }
-    }
-}
 
 /// A callback that resolves property paths such as `matrix.os`. A call without arguments, such as
 /// `success()`, is looked up as a one-element path.
@@ -67,15 +20,6 @@ pub fn evaluate(expression: &str, lookup: Lookup<'_>) -> Value {
     let Some(tokens) = tokenize(expression) else { return Value::Unknown };
     let mut parser = Parser { tokens: &tokens, lookup };
     parser.parse_logic("||").filter(|_| parser.tokens.is_empty()).unwrap_or(Value::Unknown)
-}
-
-/// Converts a value to the text that GitHub inserts for it.
-pub fn to_text(value: &Json) -> String {
-    match value {
-        Json::Null => String::new(),
-        Json::String(text) => text.clone(),
-        other => other.to_string(),
-    }
 }
 
 /// Returns the value at a path of keys, or null. As on GitHub, the case of keys is ignored.
@@ -148,7 +92,7 @@ impl<'a> Parser<'a, '_> {
     fn parse_logic(&mut self, operator: &str) -> Option<Value> {
         let operand = |parser: &mut Self| match operator {
             "||" => parser.parse_logic("&&"),
-            _ => parser.parse_comparison(),
+            _ => parser.parse_comparison(&["==", "!="]),
         };
         let mut left = operand(self)?;
         while self.accept(&[operator]).is_some() {
@@ -157,10 +101,14 @@ impl<'a> Parser<'a, '_> {
         Some(left)
     }
 
-    fn parse_comparison(&mut self) -> Option<Value> {
-        let mut left = self.parse_operand()?;
-        while let Some(operator) = self.accept(&["==", "!=", "<", "<=", ">", ">="]) {
-            left = compare(&left, operator, &self.parse_operand()?).unwrap_or(Value::Unknown);
+    fn parse_comparison(&mut self, operators: &[&str]) -> Option<Value> {
+        let operand = |parser: &mut Self| match operators {
+            ["==", ..] => parser.parse_comparison(&["<", "<=", ">", ">="]),
+            _ => parser.parse_operand(),
+        };
+        let mut left = operand(self)?;
+        while let Some(operator) = self.accept(operators) {
+            left = compare(&left, operator, &operand(self)?).unwrap_or(Value::Unknown);
         }
         Some(left)
     }
@@ -216,78 +164,32 @@ impl<'a> Parser<'a, '_> {
         if arguments.is_empty() || name == "hashfiles" {
             return Some((self.lookup)(&[format!("{name}()")]));
         }
-        let known =
-            arguments.into_iter().map(|it| if let Value::Known(it) = it { Some(it) } else { None });
-        let result = known.collect::<Option<Vec<_>>>().and_then(|arguments| call(name, &arguments));
-        Some(result.map_or(Value::Unknown, Value::Known))
+        let known = arguments.iter().map(|argument| match argument {
+            Value::Known(value) => Some(value.clone()),
+            _ => None,
+        });
+        let result = match known.collect::<Option<Vec<_>>>() {
+            Some(arguments) => call(name, &arguments).map(Value::Known),
+            None => call_at_run_time(name, &arguments),
+        };
+        Some(result.unwrap_or(Value::Unknown))
     }
 }
 
-fn negate(value: &Value) -> Value {
-    match (value.truth(), value.to_condition()) {
-        (Some(truth), _) => Value::Known((!truth).into()),
-        (None, Some(command)) => Value::Condition(format!("! {{ {command}; }}")),
-        (None, None) => Value::Unknown,
-    }
-}
-
-/// Evaluates `&&` or `||`, which return one of their operands.
-fn combine(left: Value, operator: &str, right: Value) -> Value {
-    let deciding = operator == "||";
-    match (left.truth(), right.truth()) {
-        (Some(truth), _) => {
-            if truth == deciding {
-                left
-            } else {
-                right
-            }
+/// Translates a call with arguments that are only known when the task runs.
+fn call_at_run_time(name: &str, arguments: &[Value]) -> Option<Value> {
+    match (name, arguments) {
+        ("contains", [Value::Known(Json::Array(items)), item]) => {
+            items.iter().try_fold(Value::Known(false.into()), |found, listed| {
+                Some(combine(found, "||", compare(&Value::Known(listed.clone()), "==", item)?))
+            })
         }
-        (None, Some(false)) if !deciding => right,
-        _ => match (left.to_condition(), right.to_condition()) {
-            (Some(left), Some(right)) => {
-                Value::Condition(format!("{{ {left} {operator} {right}; }}"))
-            }
-            _ if deciding && right == Value::Known(true.into()) => right,
-            _ => Value::Unknown,
-        },
-    }
-}
-
-fn compare(left: &Value, operator: &str, right: &Value) -> Option<Value> {
-    if let (Value::Known(left), Value::Known(right)) = (left, right) {
-        let order = order(left, right);
-        return Some(Value::Known(Json::Bool(match operator {
-            "==" => order.is_some_and(Ordering::is_eq),
-            "!=" => order.is_none_or(Ordering::is_ne),
-            "<" => order.is_some_and(Ordering::is_lt),
-            "<=" => order.is_some_and(Ordering::is_le),
-            ">" => order.is_some_and(Ordering::is_gt),
-            _ => order.is_some_and(Ordering::is_ge),
-        })));
-    }
-    let operator = [("==", "="), ("!=", "!=")].iter().find(|it| it.0 == operator)?.1;
-    Some(Value::Condition(format!(
-        "[ {} {operator} {} ]",
-        left.to_shell_word()?,
-        right.to_shell_word()?
-    )))
-}
-
-/// Compares two strings regardless of case, and all other values as numbers.
-fn order(left: &Json, right: &Json) -> Option<Ordering> {
-    match (left, right) {
-        (Json::String(left), Json::String(right)) => {
-            Some(left.to_lowercase().cmp(&right.to_lowercase()))
+        ("contains" | "startswith" | "endswith", [text, part]) => compare_text(text, name, part),
+        ("format", [Value::Known(pattern), values @ ..]) => {
+            let values: Vec<String> = values.iter().map(Value::to_quoted).collect::<Option<_>>()?;
+            Some(Value::dynamic_text(format(&shell::escape(&to_text(pattern)), &values)?))
         }
-        _ => to_number(left).partial_cmp(&to_number(right)),
-    }
-}
-
-fn to_number(value: &Json) -> f64 {
-    match value {
-        Json::Bool(value) => f64::from(*value),
-        _ if to_text(value).is_empty() => 0.0,
-        _ => to_text(value).trim().parse().unwrap_or(f64::NAN),
+        _ => None,
     }
 }
 
@@ -314,12 +216,14 @@ fn call(name: &str, arguments: &[Json]) -> Option<Json> {
             let text = items.iter().map(to_text).collect::<Vec<_>>().join(&separator);
             Some(text).filter(|it| it.len() <= MAX_TEXT_LENGTH)?.into()
         }
-        ("format", [pattern, values @ ..]) => format(&to_text(pattern), values)?.into(),
+        ("format", [pattern, values @ ..]) => {
+            format(&to_text(pattern), &values.iter().map(to_text).collect::<Vec<_>>())?.into()
+        }
         _ => return None,
     })
 }
 
-fn format(pattern: &str, values: &[Json]) -> Option<String> {
+fn format(pattern: &str, values: &[String]) -> Option<String> {
     let (mut text, mut rest) = (String::new(), pattern);
     while let Some(at) = rest.find(['{', '}']).filter(|_| text.len() <= MAX_TEXT_LENGTH) {
         text.push_str(&rest[..at]);
@@ -329,7 +233,7 @@ fn format(pattern: &str, values: &[Json]) -> Option<String> {
             rest = &rest[2..];
         } else {
             let (index, after) = rest[1..].split_once('}')?;
-            text.push_str(&to_text(values.get(index.parse::<usize>().ok()?)?));
+            text.push_str(values.get(index.parse::<usize>().ok()?)?);
             rest = after;
         }
     }
@@ -345,7 +249,7 @@ mod tests {
     fn evaluate_example(expression: &str) -> Value {
         evaluate(expression, &mut |path| match path[0].as_str() {
             "matrix" => select(&json!({"os": "Ubuntu", "node": 20}), &path[1..]),
-            "env" => Value::Variable(path[1].clone()),
+            "env" => Value::variable(&path[1]),
             _ => Value::Unknown,
         })
     }
@@ -365,8 +269,8 @@ mod tests {
 
     #[test]
     fn variables_become_shell_conditions() {
-        let condition = Value::Condition("[ \"$MODE\" != 'a b' ]".to_owned());
-        assert_eq!(evaluate_example("matrix.node && env.MODE != 'a b'"), condition);
+        let condition = evaluate_example("matrix.node && env.MODE != 'a b'").to_condition();
+        assert_eq!(condition.unwrap(), "{ ! compare_text \"${MODE-}\" equals \"a b\"; }");
     }
 
     #[test]

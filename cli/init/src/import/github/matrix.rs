@@ -3,7 +3,8 @@
 use serde_json::{Map, Value as Json};
 use tenon_tekton::budget::{Budget, Exceeded};
 
-use super::expression::{Value, evaluate, split_template};
+use super::expression::{evaluate, split_template};
+use super::value::{Value, to_text};
 use crate::import::MAX_COMBINATIONS;
 use crate::import::yaml::{self, Node};
 
@@ -74,7 +75,7 @@ pub fn combinations(matrix: &Node, budget: &Budget) -> Result<Vec<Combination>, 
 fn is_subset(pattern: &Combination, combination: &Combination) -> bool {
     pattern.iter().all(|(key, wanted)| match (wanted, combination.get(key)) {
         (Json::Object(wanted), Some(Json::Object(value))) => is_subset(wanted, value),
-        (_, value) => value.is_some_and(|it| super::to_text(it) == super::to_text(wanted)),
+        (_, value) => value.is_some_and(|it| to_text(it) == to_text(wanted)),
     })
 }
 
@@ -99,8 +100,7 @@ pub fn to_json(node: &Node, budget: &Budget) -> Option<Json> {
             Some(_) => return None,
             None => {
                 // A version such as 3.10 stays a string, because the number would be 3.1.
-                let is_exact =
-                    |it: &Json| !is_quoted && !it.is_string() && super::to_text(it) == *text;
+                let is_exact = |it: &Json| !is_quoted && !it.is_string() && to_text(it) == *text;
                 serde_json::from_str(text)
                     .ok()
                     .filter(is_exact)

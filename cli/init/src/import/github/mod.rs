@@ -5,71 +5,125 @@
 
 mod actions;
 mod artifacts;
+mod caches;
 mod context;
 mod expression;
+mod known;
+mod lookup;
 mod matrix;
+mod sections;
+mod services;
 mod setup;
+mod shells;
 mod steps;
+mod transfer;
+mod value;
+
+use std::collections::BTreeSet;
 
 use serde_json::Value as Json;
 
-use super::jobs::{Job, Variant, check_job_count};
+use super::jobs::{Disabled, Job, Variant, check_job_count, sort_by_dependencies};
 use super::limits::charge_job;
-use super::services::{add_sidecar, host_aliases};
+use super::services::add_host_names;
 use super::yaml::Node;
 use crate::deployment::is_deployment_name;
-use crate::pipeline::{EnvValue, Probe, Sidecar};
 use crate::project::Project;
-use crate::{Note, codes, shell};
-use context::{JobContext, Target};
-use expression::{Value, to_text};
+use crate::{Note, codes};
+use context::{Event, JobContext, Status, Target};
+use value::{Value, to_text};
+
+/// The reason for not running a job or step whose condition only holds for [`Workflow::other_event`].
+const ONLY_FOR_PUSHES: &str = "it runs only for some of the pushes that start the workflow";
 
 struct Workflow<'a> {
     project: &'a Project<'a>,
     root: &'a Node,
     /// The event for which conditions are evaluated.
-    event: &'a str,
+    event: Event<'a>,
+    /// A push that is as ordinary for this workflow as `event`, but may run other jobs or steps.
+    other_event: Option<Event<'a>>,
+    /// The jobs that other jobs need.
+    needed: BTreeSet<&'a str>,
+    /// The jobs that GitHub skips for `event`, among those that have been translated so far.
+    skipped: BTreeSet<String>,
+    /// True if a job downloads artifacts.
+    has_downloads: bool,
 }
 
 impl Workflow<'_> {
     /// Returns the reason why a job or step with a false condition does not run.
     fn false_condition_reason(&self) -> String {
-        match self.event {
+        match self.event.name {
             "pull_request" => "its condition is false for a pull request".to_owned(),
             "push" => "its condition is false for a push to a feature branch".to_owned(),
             other => format!("its condition is false for the event {other}"),
         }
     }
+
+    fn is_needed(&self, id: &str) -> bool {
+        self.needed.contains(id)
+    }
 }
 
-/// Translates a GitHub Actions workflow into jobs. A workflow that is not triggered by branch
-/// pushes or pull requests yields no jobs, unless the user selected it explicitly.
+/// Translates a GitHub Actions workflow into jobs, in dependency order. A workflow that is not
+/// triggered by branch pushes or pull requests yields no jobs, unless the user selected it
+/// explicitly.
 pub fn translate(
     project: &Project<'_>,
     root: &Node,
     is_selected: bool,
     notes: &mut Vec<Note>,
 ) -> Result<Vec<Job>, Note> {
-    let jobs = root.entries_of("jobs");
-    if jobs.is_empty() {
+    let nodes = root.entries_of("jobs");
+    if nodes.is_empty() {
         return Err(root
             .location
             .note(codes::INIT_INVALID_FILE, "the workflow has no mapping `jobs`"));
     }
-    check_job_count(jobs.len(), &root.location)?;
+    check_job_count(nodes.len(), &root.location)?;
     let mut events = root.texts_of("on");
     events.extend(root.entries_of("on").iter().map(|(name, _)| name.as_str()));
     let check_event =
-        ["pull_request", "push"].into_iter().find(|it| checks_changes(root, it, &events));
+        ["pull_request", "push"].into_iter().find(|event| checks_changes(root, event, &events));
     if check_event.is_none() && !is_selected {
         let message = "the workflow is not imported, because pushes to branches and pull requests do not start it; select it with --from";
         notes.push(root.get("on").unwrap_or(root).location.note(codes::INIT_TRIGGER, message));
         return Ok(Vec::new());
     }
     let event = check_event.or(events.first().copied()).unwrap_or("push");
-    let workflow = Workflow { project, root, event };
-    let jobs = jobs.iter().take_while(|_| !project.budget.is_exceeded());
-    Ok(jobs.map(|(id, job)| translate_job(&workflow, id, job, notes)).collect())
+    let mut workflow = Workflow {
+        project,
+        root,
+        event: Event::on_feature_branch(event),
+        other_event: other_event(root, event, &events),
+        needed: nodes.iter().flat_map(|(_, node)| node.texts_of("needs")).collect(),
+        skipped: BTreeSet::new(),
+        has_downloads: (nodes.iter())
+            .any(|(_, node)| known::uses_action(node, "actions/download-artifact")),
+    };
+    let jobs = nodes.iter().map(|(id, node)| Job {
+        id: id.clone(),
+        location: node.location.clone(),
+        needs: node.texts_of("needs").into_iter().map(str::to_owned).collect(),
+        ..Job::default()
+    });
+    let mut jobs = sort_by_dependencies(jobs.collect(), &root.location, &project.budget)?;
+    for job in jobs.iter_mut().take_while(|_| !project.budget.is_exceeded()) {
+        let Some((id, node)) = nodes.iter().find(|(id, _)| *id == job.id) else { continue };
+        let deployment = deployment_reason(&workflow, id, node);
+        let mut condition_notes = Vec::new();
+        if !check_condition(&workflow, job, node, deployment.is_some(), &mut condition_notes) {
+            workflow.skipped.insert(id.clone());
+        }
+        let is_deployment = deployment.is_some();
+        job.disabled = job.disabled.take().or(deployment);
+        add_variants(&workflow, job, (id, node), is_deployment, notes);
+        if !job.variants.is_empty() {
+            notes.extend(condition_notes);
+        }
+    }
+    Ok(jobs)
 }
 
 /// Returns whether `event` triggers the workflow for ordinary code changes, rather than only for
@@ -80,56 +134,125 @@ fn checks_changes(root: &Node, event: &str, events: &[&str]) -> bool {
     };
     let types = filter.texts_of("types");
     let has_branches = filter.has("branches") || filter.has("branches-ignore");
-    (has_branches || !filter.has("tags")) && (types.is_empty() || types.contains(&"synchronize"))
+    let is_for_commits =
+        types.is_empty() || types.contains(&"synchronize") || types.contains(&"opened");
+    (has_branches || !filter.has("tags")) && is_for_commits
 }
 
-fn translate_job(workflow: &Workflow<'_>, id: &str, node: &Node, notes: &mut Vec<Note>) -> Job {
-    let mut job = Job {
-        id: id.to_owned(),
-        location: node.location.clone(),
-        needs: node.texts_of("needs").into_iter().map(str::to_owned).collect(),
-        disabled: deployment_reason(workflow, id, node),
-        ..Job::default()
-    };
+/// Returns a push to a feature branch if it starts the workflow in addition to the pull request. If
+/// only pushes to named branches start the workflow, returns a push to the first of them.
+fn other_event<'a>(root: &'a Node, event: &str, events: &[&str]) -> Option<Event<'a>> {
+    let filter = root.get("on").and_then(|on| on.get("push"));
+    let branches = filter.map(|filter| filter.texts_of("branches")).unwrap_or_default();
+    let has_any_branch = branches.is_empty() || branches.iter().any(|name| name.starts_with('*'));
+    match (event, has_any_branch) {
+        _ if !checks_changes(root, "push", events) => None,
+        ("pull_request", true) => Some(Event::on_feature_branch("push")),
+        ("push", false) => Some(Event { name: "push", branch: branches.first()? }),
+        _ => None,
+    }
+}
+
+/// Evaluates a job's `if` condition, and disables the job if necessary. Returns false if GitHub
+/// skips the job.
+///
+/// If the condition cannot be evaluated, the job runs. That can only reveal more failures.
+fn check_condition(
+    workflow: &Workflow<'_>,
+    job: &mut Job,
+    node: &Node,
+    is_deployment: bool,
+    notes: &mut Vec<Note>,
+) -> bool {
+    let id = job.id.clone();
+    let mut context = JobContext::new(workflow, &id, node, Json::Null);
+    let condition = node.text_of("if").unwrap_or("true");
+    let status = needs_status(&context);
+    let value = context.condition(condition, status);
+    if value.truth() == Some(false) {
+        job.disabled = Some(if status == Status::Skipped {
+            Disabled::Skipped("it needs a job that does not run by default".to_owned())
+        } else if !is_deployment && context.holds_for_other_event(condition) {
+            Disabled::Uncertain(ONLY_FOR_PUSHES.to_owned())
+        } else {
+            Disabled::Skipped(workflow.false_condition_reason())
+        });
+        return false;
+    }
+    let needs = std::mem::take(&mut job.needs).into_iter();
+    (job.after, job.needs) = needs.partition(|need| workflow.skipped.contains(need));
+    let location = &node.get("if").unwrap_or(node).location;
+    if value == Value::Unknown || value.truth().is_none() && workflow.is_needed(&id) {
+        let message = "the condition cannot be evaluated, so the task always runs";
+        notes.push(location.note(codes::INIT_CONDITION, message));
+    } else if node.has("needs")
+        && context.condition(condition, Status::Failure).truth() == Some(true)
+    {
+        let message = "the task does not run after a failure of an earlier task";
+        notes.push(location.note(codes::INIT_CONDITION, message));
+    }
+    true
+}
+
+/// Returns the combined result of the jobs that a job needs.
+fn needs_status(context: &JobContext<'_>) -> Status {
+    let needs = context.job.texts_of("needs");
+    let has_skipped = needs.into_iter().any(|need| context.workflow.skipped.contains(need));
+    if has_skipped { Status::Skipped } else { Status::Success }
+}
+
+/// Translates a job for each combination of its matrix.
+fn add_variants(
+    workflow: &Workflow<'_>,
+    job: &mut Job,
+    (id, node): (&str, &Node),
+    is_deployment: bool,
+    notes: &mut Vec<Note>,
+) {
     let omit = |reason: &str| {
         node.location.note(codes::INIT_JOB, format!("job {id} is omitted, because {reason}"))
     };
+    let has_script = node.items_of("steps").iter().any(|step| step.has("run"));
+    // CodeQL reports its findings to GitHub, instead of failing the job.
+    if known::uses_action(node, "github/codeql-action/init") && !has_script {
+        return notes.push(omit("it runs CodeQL"));
+    }
     let budget = &workflow.project.budget;
     let matrix = node.get("strategy").and_then(|strategy| strategy.get("matrix"));
-    let is_codeql = |step: &&Node| {
-        step.text_of("uses").is_some_and(|it| it.starts_with("github/codeql-action/init"))
-    };
     let combinations = match (node.text_of("uses"), matrix) {
-        _ if node.items_of("steps").iter().any(is_codeql) => Err("it runs CodeQL".to_owned()),
         (Some(other), _) => Err(format!("it calls the workflow {other}")),
         (None, Some(matrix)) => matrix::combinations(matrix, budget),
+        _ if node.text_of("strategy").is_some() => Err("its strategy is computed".to_owned()),
         (None, None) => Ok(vec![matrix::Combination::new()]),
     };
-    let combinations = combinations.unwrap_or_else(|reason| {
-        notes.push(omit(&reason));
-        Vec::new()
-    });
-    let is_deployment = job.disabled.is_some();
-    let mut job_notes = Vec::new();
-    let mut context = JobContext::new(workflow, id, node, Json::Null);
-    job.disabled = job.disabled.or(check_condition(&mut context));
+    let combinations = match combinations {
+        Ok(combinations) => combinations,
+        Err(reason) => return job.gaps.push(omit(&reason)),
+    };
     let mut reasons = Vec::new();
     let shared = ["env", "defaults"].map(|key| workflow.root.get(key).map_or(0, Node::size));
     let size = id.len() + node.size() - matrix.map_or(0, Node::size) + shared.iter().sum::<usize>();
-    for combination in &combinations {
+    for (index, combination) in combinations.iter().enumerate() {
         if charge_job(size, budget).and_then(|()| budget.charge(combination)).is_err() {
             break;
         }
-        let values = combination.values().filter(|it| !it.is_object()).map(to_text).collect();
+        let values = combination.values().filter(|value| !value.is_object()).map(to_text).collect();
         let mut context = JobContext::new(workflow, id, node, Json::Object(combination.clone()));
+        context.instances = combinations.len();
+        context.script.instance = index;
         match translate_combination(&mut context, is_deployment) {
             Ok(()) => {
-                let (task, params) = context.script.into_task(&node.location, &mut job_notes);
+                let source = (workflow.project, workflow.root);
+                let (task, params) = context.script.into_task(source, (id, node), notes);
                 job.variants.push(Variant { values, params, task });
-                job_notes.extend(context.notes);
+                notes.extend(context.notes);
             }
             Err(reason) if reason == steps::NO_COMMANDS => {
-                job_notes.extend(context.notes);
+                if !context.script.task.may_fail {
+                    job.gaps.append(&mut context.script.task.gaps);
+                }
+                notes.append(&mut context.script.task.gaps);
+                notes.extend(context.notes);
                 reasons.push(reason);
             }
             Err(reason) => reasons.push(reason),
@@ -139,179 +262,117 @@ fn translate_job(workflow: &Workflow<'_>, id: &str, node: &Node, notes: &mut Vec
     reasons.sort();
     reasons.dedup();
     let reason = reasons.join(", or ");
-    if !job.variants.is_empty() {
-        notes.extend(context.notes);
+    let note = if job.variants.is_empty() {
+        omit(&reason)
+    } else {
+        let total = combinations.len();
+        let message =
+            format!("job {id} is omitted for {omitted} of {total} combinations, because {reason}");
+        matrix.unwrap_or(node).location.note(codes::INIT_MATRIX, message)
+    };
+    // The steps of a job without commands have their own gaps.
+    if omitted > 0 {
+        if reason == steps::NO_COMMANDS { notes } else { &mut job.gaps }.push(note);
     }
-    if omitted > 0 && job.variants.is_empty() {
-        notes.push(omit(&reason));
-    } else if omitted > 0 {
-        let message = format!(
-            "job {id} is omitted for {omitted} of {} combinations, because {reason}",
-            combinations.len()
-        );
-        notes.push(matrix.unwrap_or(node).location.note(codes::INIT_MATRIX, message));
-    }
-    notes.extend(job_notes);
-    job
 }
 
 /// Returns why the whole job is considered a deployment, or `None` if it is not one.
-fn deployment_reason(workflow: &Workflow<'_>, id: &str, job: &Node) -> Option<String> {
+fn deployment_reason(workflow: &Workflow<'_>, id: &str, job: &Node) -> Option<Disabled> {
     let file = job.location.file.rsplit('/').next().unwrap_or_default();
-    let is_job_name =
-        [id, job.text_of("name").unwrap_or_default()].into_iter().any(is_deployment_name);
+    let names = [id, job.text_of("name").unwrap_or_default()];
     let is_workflow_name = [file, workflow.root.text_of("name").unwrap_or_default()]
         .into_iter()
         .any(is_deployment_name);
     let permissions = job.get("permissions").or(workflow.root.get("permissions"));
-    let may_publish = |name: &&str| permissions.and_then(|it| it.text_of(name)) == Some("write");
+    let may_publish = |name: &&str| permissions.and_then(|all| all.text_of(name)) == Some("write");
     let is_check =
         ["test", "lint", "check"].iter().any(|word| id.to_ascii_lowercase().contains(word));
+    let event = workflow.event.name;
     if job.has("environment") {
-        Some("it deploys to an environment".to_owned())
-    } else if is_job_name {
-        Some("its name suggests that it deploys or publishes".to_owned())
-    } else if is_check || workflow.event == "pull_request" {
+        Some(Disabled::deployment(id, "it deploys to an environment"))
+    } else if names.into_iter().any(is_deployment_name) {
+        Some(Disabled::deployment(id, "its name suggests that it deploys or publishes"))
+    } else if is_check || event == "pull_request" {
         None
     } else if is_workflow_name {
-        Some("the name of its workflow suggests that it deploys or publishes".to_owned())
-    } else if !["push", "workflow_call"].contains(&workflow.event)
-        || !checks_changes(workflow.root, workflow.event, &[workflow.event])
+        let reason = "the name of its workflow suggests that it deploys or publishes";
+        Some(Disabled::Uncertain(reason.to_owned()))
+    } else if !["push", "workflow_call"].contains(&event)
+        || !checks_changes(workflow.root, event, &[event])
     {
-        Some("its workflow does not run for ordinary changes".to_owned())
+        Some(Disabled::Skipped("its workflow does not run for ordinary changes".to_owned()))
     } else {
         let name = ["packages", "pages", "deployments", "id-token", "contents"]
             .into_iter()
             .find(may_publish)?;
-        Some(format!("its permission `{name}: write` suggests that it publishes"))
+        let reason = format!("its permission `{name}: write` suggests that it publishes");
+        Some(Disabled::Uncertain(reason))
     }
-}
-
-/// Evaluates a job's `if` condition. Returns the reason if it disables the job.
-fn check_condition(context: &mut JobContext<'_>) -> Option<String> {
-    let node = context.job.get("if")?;
-    let condition = node.text()?;
-    let value = context.condition(condition, false);
-    if value.truth() == Some(false) {
-        return Some(context.workflow.false_condition_reason());
-    }
-    if !matches!(value, Value::Known(_)) {
-        context.note(
-            node,
-            codes::INIT_CONDITION,
-            "the condition cannot be evaluated, so the task ignores it",
-        );
-    } else if context.condition(condition, true).truth() == Some(true) && context.job.has("needs") {
-        context.note(
-            node,
-            codes::INIT_CONDITION,
-            "the task does not run after a failure of an earlier task",
-        );
-    }
-    None
 }
 
 /// Translates a job for one matrix combination, writing the script into `context`. The error is the
 /// reason why it cannot be translated.
 fn translate_combination(context: &mut JobContext<'_>, is_deployment: bool) -> Result<(), String> {
-    let job = context.job;
-    let runner = job
-        .get("runs-on")
-        .map(|it| if it.has("labels") { it.texts_of("labels") } else { job.texts_of("runs-on") });
-    let runner = context
-        .expand(&runner.unwrap_or_default().join(" "), Target::Constant)
-        .unwrap_or_default()
-        .to_lowercase();
-    if runner.contains("windows") || runner.contains("macos") {
-        return Err("it needs Windows or macOS".to_owned());
+    let (root, job) = (context.workflow.root, context.job);
+    check_runner(context)?;
+    context.check_keys(Some(root), known::WORKFLOW_KEYS);
+    context.check_keys(Some(job), known::JOB_KEYS);
+    context.check_keys(job.get("strategy"), known::STRATEGY_KEYS);
+    for defaults in [root, job].into_iter().filter_map(|owner| owner.get("defaults")) {
+        context.check_keys(Some(defaults), known::DEFAULTS_KEYS);
+        context.check_keys(defaults.get("run"), known::RUN_DEFAULTS_KEYS);
     }
     let container = job.get("container");
-    if let Some(image) = container.and_then(|it| it.text().or(it.text_of("image"))) {
+    if let Some(image) = container.and_then(|node| node.text().or(node.text_of("image"))) {
         let image = context.expand(image, Target::Constant).map_err(|error| error.reason())?;
         context.script.own_image = Some(image).filter(|image| !image.is_empty());
     }
-    for owner in [Some(context.workflow.root), container, Some(job)].into_iter().flatten() {
-        let commands = context.export_env(owner, true);
-        context.script.lines.extend(commands);
+    context.check_keys(container, known::CONTAINER_KEYS);
+    context.script.predefined = context.predefined_variables();
+    // Jobs that need this one could not tell that it has ended early.
+    if let Some(text) = job.text_of("if").filter(|_| !context.workflow.is_needed(context.id))
+        && let Value::Dynamic { condition, .. } = context.condition(text, needs_status(context))
+    {
+        let skip = "echo 'The condition of the job is false.'; exit 0";
+        context.script.push(format!("{condition} || {{ {skip}; }}"));
+    }
+    context.define_job_env(container);
+    if let Some(node) = job.get("services").filter(|node| node.text().is_some()) {
+        context.gap(node, codes::INIT_SERVICE, "`services` is ignored, because it is computed");
     }
     let services = job.entries_of("services");
     for (name, service) in services {
-        translate_service(context, name, service)?;
+        services::translate(context, name, service)?;
     }
-    if context.script.own_image.is_some() && !services.is_empty() {
-        context
-            .script
-            .push(host_aliases(&services.iter().map(|it| it.0.clone()).collect::<Vec<_>>()));
+    if context.script.own_image.is_some() {
+        let names: Vec<String> = services.iter().map(|(name, _)| name.clone()).collect();
+        add_host_names(&mut context.script.task, &names);
     }
     for owner in services.iter().map(|(_, service)| service).chain(container) {
-        for key in ["volumes", "credentials"] {
-            owner.get(key).inspect(|node| {
-                context.note(node, codes::INIT_FIELD, format!("`{key}` is ignored"));
-            });
+        if let Some(node) = owner.get("credentials") {
+            context.note(node, codes::INIT_FIELD, "`credentials` is ignored");
         }
     }
-    context.script.task.may_fail =
-        context.constant(job, "continue-on-error").is_some_and(|it| it == "true");
-    let minutes = context.constant(job, "timeout-minutes").and_then(|it| it.parse().ok());
-    context.script.task.timeout_minutes = minutes.filter(|minutes| (1..100_000).contains(minutes));
+    context.script.task.may_fail = context.is_enabled(job, "continue-on-error");
+    let seconds = shells::timeout_seconds(context, job);
+    context.script.task.timeout_minutes = seconds.map(|seconds| seconds.div_ceil(60));
     steps::translate(context, is_deployment)
 }
 
-fn translate_service(
-    context: &mut JobContext<'_>,
-    name: &str,
-    service: &Node,
-) -> Result<(), String> {
-    let image = service.text().or(service.text_of("image")).unwrap_or_default();
-    let image = context.expand(image, Target::Text).map_err(|error| error.reason())?;
-    // GitHub does not start a service whose image is empty.
-    if context.script.resolve(&image).is_empty() {
-        return Ok(());
+/// Checks the labels in `runs-on`. The error is the reason why the job cannot run on Linux.
+fn check_runner(context: &mut JobContext<'_>) -> Result<(), String> {
+    let job = context.job;
+    let Some(node) = job.get("runs-on") else { return Ok(()) };
+    let labels = if node.has("labels") { node.texts_of("labels") } else { job.texts_of("runs-on") };
+    let text = context.expand(&labels.join(" "), Target::Constant).map(|text| text.to_lowercase());
+    let text = text.unwrap_or_else(|error| error.0);
+    if text.contains("windows") || text.contains("macos") {
+        return Err("it needs Windows or macOS".to_owned());
     }
-    let mut sidecar = Sidecar { name: name.to_owned(), image, ..Sidecar::default() };
-    for (name, node) in service.entries_of("env") {
-        let text = node.text().unwrap_or_default();
-        let secret = expression::split_template(text).and_then(|parts| match parts {
-            ("", expression, "") => {
-                expression.strip_prefix("secrets.").filter(|it| shell::is_variable_name(it))
-            }
-            _ => None,
-        });
-        match (secret, context.expand(text, Target::Text)) {
-            (Some(key), _) => {
-                sidecar.env.push((name.clone(), EnvValue::Secret(key.to_ascii_uppercase())));
-            }
-            (None, Ok(value)) => sidecar.env.push((name.clone(), EnvValue::Text(value))),
-            (None, Err(error)) => context.note(
-                node,
-                codes::INIT_EXPRESSION,
-                format!("{name} is not set, because {}", error.reason()),
-            ),
-        }
+    let mut labels = text.split([' ', ',', '"', '[', ']']).filter(|label| !label.is_empty());
+    if let Some(label) = labels.find(|label| !known::is_linux_label(label)) {
+        let message = format!("the task does not select a machine like the runner `{label}`");
+        context.gap(node, codes::INIT_FIELD, message);
     }
-    for node in service.items_of("ports") {
-        let mapping = node.text().unwrap_or_default().split('/').next().unwrap_or_default();
-        let (outer, inner) = mapping.rsplit_once(':').unwrap_or((mapping, mapping));
-        if outer.rsplit(':').next() != Some(inner) {
-            context.note(node, codes::INIT_SERVICE, format!("the service listens on port {inner} instead of {outer}, because sidecars have no port mapping"));
-        }
-        sidecar.probe =
-            sidecar.probe.or(inner.parse().ok().filter(|port| *port > 0).map(Probe::Port));
-    }
-    let options = context.constant(service, "options").unwrap_or_default();
-    sidecar.probe = health_command(&options).map(Probe::Command).or(sidecar.probe);
-    add_sidecar(&mut context.script.task, sidecar);
     Ok(())
-}
-
-/// Returns the value of `--health-cmd` in the options of `docker create`.
-fn health_command(options: &str) -> Option<String> {
-    let rest = options.split_once("--health-cmd")?.1.trim_start_matches([' ', '=']);
-    let command = match rest.chars().next()? {
-        quote @ ('"' | '\'') => {
-            rest[1..].replace("\\\"", "\0").split(quote).next()?.replace('\0', "\"")
-        }
-        _ => rest.split_whitespace().next()?.to_owned(),
-    };
-    Some(command)
 }

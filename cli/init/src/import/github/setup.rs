@@ -3,6 +3,7 @@
 
 use super::actions::Action;
 use super::context::{JobContext, Target, UnknownExpression};
+use super::steps::Omission;
 use crate::import::yaml::Node;
 use crate::toolchain::{Language, USE_NPM_TOOLS, install_npm_tool, package_manager_package};
 use crate::{codes, shell, versions};
@@ -21,20 +22,25 @@ const LANGUAGE_ACTIONS: [(&str, Language, &str); 10] = [
     ("actions-rust-lang/setup-rust-toolchain", Language::Rust, "toolchain"),
 ];
 
-/// Translates an action that installs a tool. Returns `None` for all other actions.
+/// Translates an action that installs a tool. All other actions are omitted.
 pub fn translate(
     context: &mut JobContext<'_>,
     name: &str,
     reference: &str,
     inputs: &Node,
-) -> Result<Option<Action>, UnknownExpression> {
+) -> Result<Action, Omission> {
     let Some(&(_, language, key)) = LANGUAGE_ACTIONS.iter().find(|(it, ..)| *it == name) else {
-        return Ok(
-            package_manager(context, name, inputs).map(|command| Action::Setup(vec![command]))
-        );
+        let commands = package_manager(context, name, inputs);
+        let reason = || format!("Tenon has no equivalent of the action {name}");
+        return commands
+            .map(Action::Setup)
+            .ok_or_else(|| Omission::gap(codes::INIT_ACTION, reason()));
     };
     let version = context.expand(inputs.text_of(key).unwrap_or_default(), Target::Constant)?;
     // If several versions are listed, the last one becomes the default.
+    if let Some(node) = inputs.get(key).filter(|_| version.trim().contains('\n')) {
+        context.gap(node, codes::INIT_IMAGE, "only the last of these versions is installed");
+    }
     let mut version = version.trim().lines().last().unwrap_or_default().trim().to_owned();
     // The name of the branch selects the toolchain, unless it is `master`, `v1` or a commit.
     if name == "dtolnay/rust-toolchain"
@@ -48,40 +54,53 @@ pub fn translate(
         version = version_from_file(context, language, inputs.text_of(&format!("{key}-file")));
     }
     let Some(image) = select_image(language, &version) else {
-        return Ok(Some(Action::NoImage(format!(
-            "there is no official image for {key} {version}"
-        ))));
+        return Err(Omission::Job(format!("there is no official image for {key} {version}")));
     };
+    let major = versions::numbers(&version).into_iter().find(|number| *number > 1);
+    if let (Language::Java, Some(major), Some(node)) = (language, major, inputs.get(key))
+        && !image.ends_with(&format!("-{major}"))
+    {
+        context.gap(node, codes::INIT_VERSION, format!("the task uses {image} instead"));
+    }
+    let default_image = language.image(None);
     let toolchains = &mut context.script.toolchains;
+    let mut is_replaced = false;
     match toolchains.iter_mut().find(|(other, _)| *other == language) {
-        Some(entry) if !version.is_empty() => entry.1 = image,
+        Some(entry) if !version.is_empty() => {
+            is_replaced = entry.1 != image && (context.has_run_script || entry.1 != default_image);
+            entry.1 = image;
+        }
         Some(_) => {}
         None => toolchains.push((language, image)),
     }
     let is_used = context.script.own_image.is_none() && context.script.toolchains[0].0 == language;
-    if let Some(node) = inputs.get(key).filter(|_| !is_used) {
-        context.note(
-            node,
-            codes::INIT_IMAGE,
-            format!("`{key}` is ignored, because the task already has another image"),
-        );
+    let node = inputs.get(key).or(inputs.get(&format!("{key}-file")));
+    if let Some(node) = node.filter(|_| !is_used || is_replaced) {
+        let message = format!("`{key}` is not applied exactly, because a task has only one image");
+        context.gap(node, codes::INIT_IMAGE, message);
     }
     let mut commands = Vec::new();
     match language {
-        Language::Rust => commands = rustup_commands(context, &version, inputs)?,
+        Language::Rust => {
+            commands = rustup_commands(context, &version, inputs)?;
+            // This action turns warnings into errors by default.
+            if name == "actions-rust-lang/setup-rust-toolchain" {
+                let flags = context.word(inputs.text_of("rustflags").unwrap_or("-D warnings"))?;
+                commands.push(format!("[ -n \"${{RUSTFLAGS+set}}\" ] || export RUSTFLAGS={flags}"));
+            }
+        }
         Language::Go => commands.push("export PATH=\"$(go env GOPATH)/bin:$PATH\"".to_owned()),
         Language::Python if name == "astral-sh/setup-uv" => {
-            commands.push("pip install --quiet uv".to_owned());
+            let package = pinned(context, "uv==", inputs, "version");
+            commands.push(format!("pip install --quiet {package}"));
             // Version 5 of the action activates an environment whenever it selects a Python version.
             if inputs.text_of("activate-environment") == Some("true")
                 || reference.starts_with("v5") && inputs.has(key)
             {
-                commands.push("uv venv --quiet; . .venv/bin/activate".to_owned());
+                commands.extend(["uv venv --quiet", ". .venv/bin/activate"].map(str::to_owned));
             }
         }
-        Language::Ruby
-            if context.constant(inputs, "bundler-cache").is_some_and(|it| it == "true") =>
-        {
+        Language::Ruby if context.is_enabled(inputs, "bundler-cache") => {
             commands.push("bundle install".to_owned());
         }
         Language::Php => {
@@ -90,7 +109,7 @@ pub fn translate(
                     node.text().is_some_and(|it| !["composer", "composer:v2", "none"].contains(&it))
                 };
                 if let Some(node) = inputs.get(key).filter(is_needed) {
-                    context.note(
+                    context.gap(
                         node,
                         codes::INIT_FIELD,
                         format!(
@@ -102,29 +121,47 @@ pub fn translate(
         }
         _ => {}
     }
-    Ok(Some(Action::Setup(commands)))
+    Ok(Action::Setup(commands))
 }
 
-/// Returns the command that replaces an action which installs a package manager or a task runner.
-fn package_manager(context: &mut JobContext<'_>, name: &str, inputs: &Node) -> Option<String> {
-    let version = context.constant(inputs, "version");
+/// Returns the commands that replace an action which installs a package manager.
+fn package_manager(context: &mut JobContext<'_>, name: &str, inputs: &Node) -> Option<Vec<String>> {
+    let mut pipx = |prefix: &str, key: &str| {
+        Some(vec![format!("pipx install {}", pinned(context, prefix, inputs, key))])
+    };
     let package = match name {
-        "snok/install-poetry" | "abatilo/actions-poetry" => {
-            return Some("pipx install poetry".to_owned());
-        }
-        "pdm-project/setup-pdm" => return Some("pipx install pdm".to_owned()),
-
-        "pnpm/action-setup" => match version {
+        "snok/install-poetry" => return pipx("poetry==", "version"),
+        "abatilo/actions-poetry" => return pipx("poetry==", "poetry-version"),
+        "pdm-project/setup-pdm" => return pipx("pdm==", "version"),
+        "pnpm/action-setup" => match context.setting(inputs, "version") {
             Some(version) => format!("pnpm@{version}"),
             None => package_manager_package(context.workflow.project, "pnpm"),
         },
-        "oven-sh/setup-bun" => "bun".to_owned(),
+        "oven-sh/setup-bun" => pinned(context, "bun@", inputs, "bun-version"),
         _ => return None,
     };
-    let install = install_npm_tool(&package);
-    let installs_packages = inputs.get("run_install").is_some_and(|it| it.text() != Some("false"));
-    let then = if installs_packages { "; pnpm install" } else { "" };
-    Some(format!("{USE_NPM_TOOLS}; {install}{then}"))
+    let mut commands = vec![USE_NPM_TOOLS.to_owned(), install_npm_tool(&package)];
+    if inputs.get("run_install").is_some_and(|node| node.text() != Some("false")) {
+        commands.push("pnpm install".to_owned());
+    }
+    Some(commands)
+}
+
+/// Appends the version in the input `key` to a prefix such as `uv==`. Without a version, returns
+/// only the name of the package. A range of versions is a gap.
+fn pinned(context: &mut JobContext<'_>, prefix: &str, inputs: &Node, key: &str) -> String {
+    let version =
+        context.setting(inputs, key).filter(|version| !["", "latest"].contains(&version.as_str()));
+    match (version, inputs.get(key)) {
+        (Some(version), _) if version.chars().all(|c| c.is_ascii_digit() || c == '.') => {
+            return format!("{prefix}{version}");
+        }
+        (Some(_), Some(node)) => {
+            context.gap(node, codes::INIT_VERSION, "the newest version is installed instead");
+        }
+        _ => {}
+    }
+    prefix.trim_end_matches(['=', '@']).to_owned()
 }
 
 /// Returns the version that the project's files select, or an empty string.

@@ -13,7 +13,9 @@ use crate::{Note, codes};
 /// The keys at the top of the file that are not jobs.
 const GLOBAL_KEYS: [&str; 6] = ["default", "include", "stages", "variables", "workflow", "spec"];
 /// The keys that jobs inherit from `default`. Older GitLab CI files define them at the top level.
-const DEFAULT_KEYS: [&str; 9] = [
+const DEFAULT_KEYS: [&str; 11] = [
+    "hooks",
+    "id_tokens",
     "image",
     "services",
     "cache",
@@ -29,6 +31,14 @@ const MAX_INCLUDES: usize = 150;
 /// Maximum length of a chain of `extends`, as on GitLab.
 const MAX_INHERITANCE: usize = 11;
 
+/// A job with its inherited values.
+pub struct Definition {
+    pub id: String,
+    pub node: Node,
+    /// The templates and references that could not be resolved.
+    pub gaps: Vec<Note>,
+}
+
 /// A configuration with all included files.
 pub struct Config {
     pub root: Node,
@@ -38,17 +48,17 @@ pub struct Config {
 }
 
 impl Config {
-    pub fn load(project: &Project<'_>, root: Node, notes: &mut Vec<Note>) -> Result<Config, Note> {
+    pub fn load(project: &Project<'_>, root: Node, gaps: &mut Vec<Note>) -> Result<Config, Note> {
         let mut included = vec![root.location.file.to_string()];
         Ok(Config {
-            root: add_includes(project, root, &mut included, notes)?,
+            root: add_includes(project, root, &mut included, gaps)?,
             copied_size: 0,
             budget: Rc::clone(&project.budget),
         })
     }
 
     /// Returns all jobs with their inherited values.
-    pub fn jobs(&mut self, notes: &mut Vec<Note>) -> Result<Vec<(String, Node)>, Note> {
+    pub fn jobs(&mut self) -> Result<Vec<Definition>, Note> {
         let is_job = |name: &&String| {
             !name.starts_with('.')
                 && !GLOBAL_KEYS.contains(&name.as_str())
@@ -59,11 +69,12 @@ impl Config {
         check_job_count(names.len(), &self.root.location)?;
         let mut jobs = Vec::new();
         for name in names {
-            let Some(mut job) = self.inherit(&name, 0, notes)? else { continue };
+            let mut gaps = Vec::new();
+            let Some(mut job) = self.inherit(&name, 0, &mut gaps)? else { continue };
             self.add_defaults(&mut job);
             self.count_copy(&job)?;
-            self.replace_references(&mut job, 0, notes)?;
-            jobs.push((name, job));
+            self.replace_references(&mut job, 0, &mut gaps)?;
+            jobs.push(Definition { id: name, node: job, gaps });
         }
         Ok(jobs)
     }
@@ -83,7 +94,7 @@ impl Config {
         &mut self,
         name: &str,
         depth: usize,
-        notes: &mut Vec<Note>,
+        gaps: &mut Vec<Note>,
     ) -> Result<Option<Node>, Note> {
         let searched = self.budget.charge_operations(self.root.entries().len());
         searched.map_err(|exceeded| limit_note(exceeded, &self.root.location))?;
@@ -98,9 +109,9 @@ impl Config {
         let mut merged = Node::default();
         for parent in job.items_of("extends") {
             let name = parent.text().unwrap_or_default();
-            match self.inherit(name, depth + 1, notes)? {
+            match self.inherit(name, depth + 1, gaps)? {
                 Some(template) => merge(&mut merged, template, &self.budget)?,
-                None => notes.push(parent.location.note(
+                None => gaps.push(parent.location.note(
                     codes::INIT_INCLUDE,
                     format!("the template {name} is ignored, because no imported file defines it"),
                 )),
@@ -125,7 +136,7 @@ impl Config {
         &mut self,
         node: &mut Node,
         depth: usize,
-        notes: &mut Vec<Note>,
+        gaps: &mut Vec<Note>,
     ) -> Result<(), Note> {
         if depth > MAX_DEPTH {
             return Err(node.location.note(
@@ -136,7 +147,7 @@ impl Config {
         match &mut node.value {
             Value::Reference(path) => {
                 let keys: Vec<&str> = path.iter().filter_map(Node::text).collect();
-                let start = self.inherit(keys.first().unwrap_or(&""), 0, notes)?;
+                let start = self.inherit(keys.first().unwrap_or(&""), 0, gaps)?;
                 let target = start
                     .as_ref()
                     .and_then(|it| keys.iter().skip(1).try_fold(it, |it, key| it.get(key)));
@@ -145,17 +156,17 @@ impl Config {
                         "the reference to {} is ignored, because no imported file defines it",
                         keys.join(".")
                     );
-                    notes.push(node.location.note(codes::INIT_INCLUDE, message));
+                    gaps.push(node.location.note(codes::INIT_INCLUDE, message));
                 }
                 node.value = target.map(|it| it.value.clone()).unwrap_or_default();
-                self.replace_references(node, depth + 1, notes)
+                self.replace_references(node, depth + 1, gaps)
             }
             Value::List(items) => {
-                items.iter_mut().try_for_each(|it| self.replace_references(it, depth + 1, notes))
+                items.iter_mut().try_for_each(|it| self.replace_references(it, depth + 1, gaps))
             }
             Value::Map(entries) => entries
                 .iter_mut()
-                .try_for_each(|it| self.replace_references(&mut it.1, depth + 1, notes)),
+                .try_for_each(|it| self.replace_references(&mut it.1, depth + 1, gaps)),
             _ => Ok(()),
         }
     }
@@ -193,7 +204,7 @@ fn add_includes(
     project: &Project<'_>,
     root: Node,
     included: &mut Vec<String>,
-    notes: &mut Vec<Note>,
+    gaps: &mut Vec<Note>,
 ) -> Result<Node, Note> {
     let mut merged = Node::default();
     for entry in root.items_of("include") {
@@ -204,7 +215,7 @@ fn add_includes(
         });
         let Some(path) = path else {
             let message = "the include is ignored; only local files without wildcards, inputs and rules are imported";
-            notes.push(entry.location.note(codes::INIT_INCLUDE, message));
+            gaps.push(entry.location.note(codes::INIT_INCLUDE, message));
             continue;
         };
         if included.iter().any(|other| other == path) {
@@ -219,7 +230,7 @@ fn add_includes(
         included.push(path.to_owned());
         merge(
             &mut merged,
-            add_includes(project, yaml::read(project, path)?, included, notes)?,
+            add_includes(project, yaml::read(project, path)?, included, gaps)?,
             &project.budget,
         )?;
     }

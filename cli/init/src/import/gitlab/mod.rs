@@ -1,237 +1,388 @@
 //! Translates the jobs of a GitLab CI file.
 
 mod artifacts;
+mod commands;
+mod conditions;
 mod config;
+mod known;
 mod rules;
 mod variables;
 
-use std::rc::Rc;
+use std::collections::BTreeSet;
 
-use tenon_tekton::budget::Budget;
+use tenon_tekton::budget::{Budget, Exceeded};
 
 use super::MAX_COMBINATIONS;
-use super::jobs::{Job, Variant, to_param};
+use super::exchange::directory_name;
+use super::jobs::{Disabled, Job, Variant, sort_by_dependencies, to_param};
 use super::limits::{charge_job, limit_note};
-use super::script::{JobScript, PROJECT_DIRECTORY, checksum_suffix, path_pattern};
-use super::services::{add_sidecar, host_aliases};
+use super::script::JobScript;
+use super::services::{add_host_names, add_sidecar};
 use super::yaml::Node;
 use crate::deployment::{find_deployment_command, is_deployment_name};
-use crate::pipeline::{EnvValue, Sidecar, to_name};
-use crate::project::{Project, is_inside};
+use crate::pipeline::{EnvValue, Sidecar};
+use crate::project::Project;
 use crate::{Note, codes, shell};
-use config::Config;
-use variables::{Combination, Variables, replace_references, to_shell_word};
+use commands::{artifact_paths, commands, dotenv_paths};
+use config::{Config, Definition};
+use rules::{Decision, Scenario};
+use variables::{Combination, Variables};
 
 const DEFAULT_STAGES: [&str; 3] = ["build", "test", "deploy"];
-/// GitLab job keywords that cannot be translated, although ignoring them can change the result.
-const IGNORED_KEYS: [&str; 5] = ["secrets", "id_tokens", "hooks", "resource_group", "start_in"];
 /// Words in a variable name that suggest that it is a secret from the GitLab project settings.
 const SECRET_WORDS: [&str; 6] = ["TOKEN", "PASSWORD", "PASS", "SECRET", "KEY", "CREDENTIALS"];
+const SCRIPT_KEYS: [&str; 3] = ["before_script", "script", "after_script"];
 
+/// A job together with the decisions about its instances.
+struct PlannedJob<'a> {
+    definition: &'a Definition,
+    /// The position of the job's stage, or `None` if the stage is not defined.
+    stage: Option<usize>,
+    /// Empty if `parallel` is invalid.
+    instances: Vec<Instance<'a>>,
+    /// The number of instances, including those that the rules exclude.
+    total: usize,
+    disabled: Option<Disabled>,
+}
+
+/// One of the jobs that `parallel` creates, or the only instance of another job.
+struct Instance<'a> {
+    index: usize,
+    combination: Combination,
+    decision: Decision<'a>,
+}
+
+/// The values that the translations of all jobs of a file need.
+struct File<'a> {
+    project: &'a Project<'a>,
+    root: &'a Node,
+    jobs: Vec<PlannedJob<'a>>,
+}
+
+/// Translates a GitLab CI file into jobs, in dependency order. Gaps that belong to no job are added
+/// to `gaps`.
 pub fn translate(
     project: &Project<'_>,
     root: Node,
     notes: &mut Vec<Note>,
+    gaps: &mut Vec<Note>,
 ) -> Result<Vec<Job>, Note> {
-    let mut config = Config::load(project, root, notes)?;
-    let nodes = config.jobs(notes)?;
-    let mut stages = config.root.texts_of("stages");
+    let mut config = Config::load(project, root, gaps)?;
+    let definitions = config.jobs()?;
+    let root = &config.root;
+    let mut stages = root.texts_of("stages");
     if stages.is_empty() {
         stages.extend(DEFAULT_STAGES);
     }
-    let stage_of = |job: &Node| match job.text_of("stage").unwrap_or("test") {
-        ".pre" => 0,
-        name => 1 + stages.iter().position(|stage| *stage == name).unwrap_or(stages.len()),
-    };
-    let budget = &project.budget;
-    let job_stages: Vec<usize> = nodes.iter().map(|(_, node)| stage_of(node)).collect();
+    stages.retain(|stage| ![".pre", ".post"].contains(stage));
+    let stages = [&[".pre"], &stages[..], &[".post"]].concat();
+    charge_job(shared_size(root), &project.budget)
+        .map_err(|exceeded| limit_note(exceeded, &root.location))?;
+    let scenarios = rules::scenarios(root, project, gaps);
+    let mut file = File { project, root, jobs: Vec::new() };
+    for definition in &definitions {
+        let planned = plan_job(&file, definition, &stages, &scenarios);
+        file.jobs
+            .push(planned.map_err(|exceeded| limit_note(exceeded, &definition.node.location))?);
+    }
     let mut jobs = Vec::new();
-    for ((id, node), stage) in nodes.iter().zip(&job_stages) {
-        let exceeded = |exceeded| limit_note(exceeded, &node.location);
-        charge_job(job_size(id, node, &config.root), budget).map_err(exceeded)?;
-        let mut job = Job { id: id.clone(), location: node.location.clone(), ..Job::default() };
-        if !node.has("needs") {
-            let earlier = nodes.iter().zip(&job_stages).filter(|(_, other)| *other < stage);
-            job.after = earlier.map(|((id, _), _)| id.clone()).collect();
-            budget.charge(&job.after).map_err(exceeded)?;
-        }
-        let mut sources = job.after.clone();
-        for need in node.items_of("needs") {
-            let name = need.text().or(need.text_of("job")).unwrap_or_default();
-            // A job that needs one instance, such as `build: [arm]`, waits for all instances.
-            let name = name.split(": [").next().unwrap_or_default().to_owned();
-            sources.extend((need.text_of("artifacts") != Some("false")).then(|| name.clone()));
-            if need.text_of("optional") == Some("true") { &mut job.after } else { &mut job.needs }
-                .push(name);
-        }
-        if node.has("dependencies") {
-            sources = node
-                .texts_of("dependencies")
-                .into_iter()
-                .filter_map(|it| it.split(": [").next())
-                .map(str::to_owned)
-                .collect();
-        }
-        sources.retain(|name| {
-            nodes.iter().any(|(id, other)| id == name && !artifact_paths(other).is_empty())
-        });
-        if let Err(reason) = add_variants(&mut job, node, &config.root, &sources, notes, budget) {
-            job.variants.clear();
-            notes.push(
-                node.location
-                    .note(codes::INIT_JOB, format!("job {id} is omitted, because {reason}")),
-            );
-        }
-        jobs.push(job);
+    for planned in &file.jobs {
+        let job = translate_job(&file, planned, notes);
+        jobs.push(job.map_err(|exceeded| limit_note(exceeded, &planned.definition.node.location))?);
     }
-    Ok(jobs)
+    sort_by_dependencies(jobs, &root.location, &project.budget)
 }
 
-/// Returns the size of the values from which a job is translated, in bytes.
-fn job_size(id: &str, job: &Node, root: &Node) -> usize {
-    id.len() + job.size() + root.get("variables").map_or(0, Node::size)
+/// Returns the size of the global values that the translation of each job reads, in bytes.
+fn shared_size(root: &Node) -> usize {
+    ["variables", "workflow"].iter().filter_map(|key| root.get(key)).map(Node::size).sum()
 }
 
-fn artifact_paths(job: &Node) -> Vec<&Node> {
-    job.get("artifacts").map(|it| it.items_of("paths")).unwrap_or_default()
+/// Decides which instances of a job run.
+fn plan_job<'a>(
+    file: &File<'a>,
+    definition: &'a Definition,
+    stages: &[&str],
+    scenarios: &[Scenario<'a>],
+) -> Result<PlannedJob<'a>, Exceeded> {
+    let Definition { id, node, .. } = definition;
+    let budget = &file.project.budget;
+    let size = id.len() + node.size() + shared_size(file.root);
+    budget.charge_operations(size / 16 + stages.len())?;
+    let mut instances = Vec::new();
+    let combinations = variables::combinations(node, budget).unwrap_or_default();
+    for (index, combination) in combinations.into_iter().enumerate() {
+        charge_job(size, budget)?;
+        let decision = rules::decide((node, file.root), &combination, scenarios, file.project);
+        instances.push(Instance { index, combination, decision });
+    }
+    let total = instances.len();
+    if instances.iter().any(|instance| instance.decision.inactive.is_none()) {
+        instances.retain(|instance| instance.decision.inactive.is_none());
+    }
+    let inactive = instances.first().and_then(|instance| instance.decision.inactive);
+    let disabled = inactive.map(|reason| Disabled::Skipped(reason.to_owned())).or_else(|| {
+        instances
+            .iter()
+            .find_map(|instance| deployment_reason(id, node, &instance.constants(node, file)))
+    });
+    let stage = stages.iter().position(|stage| *stage == node.text_of("stage").unwrap_or("test"));
+    Ok(PlannedJob { definition, stage, instances, total, disabled })
 }
 
-/// Returns the commands in a field such as `script`.
-fn commands(job: &Node, keys: &[&str]) -> String {
-    let lines = keys.iter().flat_map(|key| job.texts_of(key));
-    lines.map(str::trim_end).collect::<Vec<_>>().join("\n")
+impl Instance<'_> {
+    /// Returns the variables of this instance, including the values of its matrix.
+    fn constants(&self, job: &Node, file: &File<'_>) -> Variables {
+        let mut variables = rules::variables(job, file.root, &self.decision, file.project);
+        self.combination.iter().for_each(|(name, value)| variables.set(name, value));
+        variables
+    }
 }
 
-/// Translates each parallel or matrix instance of a GitLab job. `sources` are the jobs whose
-/// artifacts it receives.
-fn add_variants(
-    job: &mut Job,
-    node: &Node,
-    root: &Node,
-    sources: &[String],
+fn translate_job(
+    file: &File<'_>,
+    planned: &PlannedJob<'_>,
     notes: &mut Vec<Note>,
-    budget: &Rc<Budget>,
-) -> Result<(), String> {
-    let mut variables = Variables::new(budget);
-    let global =
-        root.entries_of("variables").iter().filter(|it| config::inherits(node, "variables", &it.0));
-    global.chain(node.entries_of("variables")).for_each(|entry| variables.add(entry));
-    let rule = rules::find_active_rule(node, &variables.to_map(), budget);
-    job.disabled = deployment_reason(&job.id, node, &variables).or(rule.err().map(str::to_owned));
-    let rule = rule.unwrap_or(node);
-    rule.entries_of("variables").iter().for_each(|entry| variables.add(entry));
-    check_supported(node)?;
-    let combinations = variables::combinations(node, budget)
-        .ok_or_else(|| format!("`parallel` must result in 1 to {MAX_COMBINATIONS} jobs"))?;
-    let size = job_size(&job.id, node, root);
-    for (index, combination) in combinations.iter().enumerate() {
-        // The caller has charged the first instance.
-        let charged = charge_job(if index == 0 { 0 } else { size }, budget)
-            .and_then(|()| budget.charge(&sources));
-        charged.map_err(|exceeded| exceeded.to_string())?;
-        let mut script = JobScript::default();
-        let own = create_variables(job, node, &variables, combination, &mut script);
-        job.disabled =
-            job.disabled.take().or_else(|| deployment_reason(&job.id, node, &own.constants));
-        set_image(node, &own.constants, &mut script)?;
-        own.with_params.apply(&mut script);
-        add_services(node, &own.with_params, &mut script, notes, budget);
-        let instance = instance_id(combination);
-        add_commands(node, &artifact_name(&job.id, &instance), sources, &mut script, notes);
-        artifacts::declare(&job.id, node, &own.with_params, &mut script.task, notes);
-        add_secrets(&mut script);
-        let task = &mut script.task;
-        task.may_fail =
-            rule.text_of("allow_failure").or(node.text_of("allow_failure")) == Some("true");
-        let retries = node
-            .get("retry")
-            .and_then(|it| it.text().or(it.text_of("max").filter(|_| !it.has("when"))));
-        task.retries = retries.and_then(|it| it.parse().ok()).unwrap_or(0).min(2);
-        task.timeout_minutes = node.text_of("timeout").and_then(parse_minutes);
-        let (task, params) = script.into_task(&node.location, notes);
-        let values = combination.iter().map(|(_, value)| value.clone()).collect();
-        job.variants.push(Variant { values, params, task });
+) -> Result<Job, Exceeded> {
+    let Definition { id, node, gaps } = planned.definition;
+    let budget = &file.project.budget;
+    let mut job = Job {
+        id: id.clone(),
+        location: node.location.clone(),
+        disabled: planned.disabled.clone(),
+        ..Job::default()
+    };
+    let mut gaps = [gaps.clone(), known::find_gaps(node, file.root)].concat();
+    let sources = add_dependencies(file, planned, &mut job, &mut gaps)?;
+    let mut result = check_supported(planned);
+    for instance in &planned.instances {
+        budget.charge(&job.after)?;
+        budget.charge_size(gaps.iter().map(|gap| gap.message.len()).sum())?;
+        result = result.and_then(|()| {
+            let mut variant = translate_instance(file, planned, instance, &sources, notes)?;
+            variant.task.gaps.extend(gaps.iter().cloned());
+            job.variants.push(variant);
+            Ok(())
+        });
     }
-    note_ignored_fields(node, rule, notes);
-    Ok(())
+    if let Err(reason) = result {
+        job.variants.clear();
+        job.gaps.extend(gaps);
+        let message = format!("job {id} is omitted, because {reason}");
+        job.gaps.push(node.location.note(codes::INIT_JOB, message));
+    } else if planned.instances.len() < planned.total {
+        let (omitted, total) = (planned.total - planned.instances.len(), planned.total);
+        let message =
+            format!("the rules of job {id} do not start {omitted} of {total} combinations");
+        notes.push(node.location.note(codes::INIT_MATRIX, message));
+    }
+    Ok(job)
+}
+
+/// Sets the jobs for which a job waits. Returns the jobs whose artifacts it receives.
+fn add_dependencies<'a>(
+    file: &'a File<'a>,
+    planned: &PlannedJob<'_>,
+    job: &mut Job,
+    gaps: &mut Vec<Note>,
+) -> Result<Vec<&'a Definition>, Exceeded> {
+    let node = &planned.definition.node;
+    if planned.stage.is_none() {
+        let location = &node.get("stage").unwrap_or(node).location;
+        gaps.push(location.note(codes::INIT_FIELD, "the job's stage is not listed in `stages`"));
+    }
+    if !node.has("needs") {
+        let position = |job: &PlannedJob<'_>| job.stage.unwrap_or(usize::MAX);
+        let earlier = file.jobs.iter().filter(|other| position(other) < position(planned));
+        job.after = earlier.map(|other| other.definition.id.clone()).collect();
+        file.project.budget.charge(&job.after)?;
+    }
+    let mut sources: BTreeSet<String> = job.after.iter().cloned().collect();
+    for need in node.items_of("needs") {
+        file.project.budget.charge_operations(file.jobs.len())?;
+        let name = referenced_job(need, gaps);
+        sources.extend((need.text_of("artifacts") != Some("false")).then(|| name.clone()));
+        if need.text_of("optional") == Some("true") {
+            job.after.push(name);
+            continue;
+        }
+        let needed = file.jobs.iter().find(|other| other.definition.id == name);
+        let excluded = Some(Disabled::Skipped(rules::EXCLUDED.to_owned()));
+        // GitLab refuses to create such a pipeline.
+        if planned.disabled.is_none() && needed.is_some_and(|other| other.disabled == excluded) {
+            job.disabled = Some(Disabled::Uncertain(format!(
+                "the rules exclude the job {name}, which it needs"
+            )));
+        }
+        job.needs.push(name);
+    }
+    if node.has("dependencies") {
+        let names = node.items_of("dependencies").into_iter();
+        sources = names.map(|name| referenced_job(name, gaps)).collect();
+    }
+    // A disabled job leaves the files of an earlier run in its directory.
+    let is_source = |other: &&PlannedJob<'_>| {
+        sources.contains(&other.definition.id)
+            && (other.disabled.is_none()
+                || job.disabled.is_some()
+                || job.needs.contains(&other.definition.id))
+    };
+    let mut found: Vec<&PlannedJob<'_>> = file.jobs.iter().filter(is_source).collect();
+    // The files of later stages replace those of earlier stages.
+    found.sort_by_key(|other| other.stage);
+    Ok(found.into_iter().map(|other| other.definition).collect())
+}
+
+/// Returns the name of the job in an entry of `needs` or `dependencies`. A reference to a single
+/// instance, such as `build: [arm]`, is a gap.
+fn referenced_job(entry: &Node, gaps: &mut Vec<Note>) -> String {
+    let name = entry.text().or(entry.text_of("job")).unwrap_or_default();
+    let Some((job, _)) = name.split_once(": [") else { return name.to_owned() };
+    let message = format!("the job receives the artifacts of all combinations of {job}");
+    gaps.push(entry.location.note(codes::INIT_NEEDS, message));
+    job.to_owned()
+}
+
+/// Translates an instance of a job. The error is the reason why this is not possible.
+fn translate_instance(
+    file: &File<'_>,
+    planned: &PlannedJob<'_>,
+    instance: &Instance<'_>,
+    sources: &[&Definition],
+    notes: &mut Vec<Note>,
+) -> Result<Variant, String> {
+    let Definition { id, node, .. } = planned.definition;
+    let Instance { index, combination, decision } = instance;
+    let predefined = known::predefined_variables(decision.scenario.is_merge_request);
+    let mut script = JobScript { instance: *index, predefined, ..JobScript::default() };
+    define_job_variables(planned, instance, &mut script);
+    let constants = instance.constants(node, file);
+    let mut with_params = constants.clone();
+    for (name, value) in combination {
+        with_params.set(name, &to_param(name, value, &mut script.params));
+    }
+    set_image(node, &constants, &mut script)?;
+    let receive = |function: &str, paths: fn(&Node) -> Vec<&Node>| -> Vec<String> {
+        let offering = sources.iter().filter(|source| !paths(&source.node).is_empty());
+        offering.map(|source| format!("{function} {}", directory_name(&source.id))).collect()
+    };
+    // The job's variables can refer to those of a dotenv report, but cannot replace them.
+    script.lines.extend(receive("load_dotenv", dotenv_paths));
+    let length = script.lines.len();
+    with_params.apply(node, &mut script);
+    if script.lines.len() > length {
+        script.lines.extend(receive("load_dotenv", dotenv_paths));
+    }
+    add_services(node, &with_params, &mut script, &file.project.budget);
+    let save_caches = commands::restore_caches(node, &constants, &mut script);
+    script.lines.extend(receive("receive_artifacts", artifact_paths));
+    let allow_failure =
+        decision.rule.and_then(|rule| rule.get("allow_failure")).or(node.get("allow_failure"));
+    commands::add_scripts(node, allow_failure, save_caches, &mut script);
+    artifacts::declare(id, node, &with_params, &mut script.task, notes);
+    add_secrets(&mut script);
+    script.task.may_fail =
+        allow_failure.and_then(Node::text).is_some_and(|text| text.eq_ignore_ascii_case("true"));
+    set_limits(node, &mut script);
+    report_decision(node, decision, &mut script, notes);
+    let (task, params) = script.into_task((file.project, file.root), (id, node), notes);
+    let values = combination.iter().map(|(_, value)| value.clone()).collect();
+    Ok(Variant { values, params, task })
+}
+
+/// Adds the predefined variables that describe the job and its instance.
+fn define_job_variables(planned: &PlannedJob<'_>, instance: &Instance<'_>, script: &mut JobScript) {
+    let Definition { id, node, .. } = planned.definition;
+    let mut name = shell::escape(id);
+    if let Some(parallel) = node.get("parallel") {
+        let number = to_param("node-index", &(instance.index + 1).to_string(), &mut script.params);
+        if parallel.has("matrix") {
+            let values = instance.combination.iter();
+            let values: Vec<String> = values
+                .map(|(name, value)| shell::escape(&to_param(name, value, &mut script.params)))
+                .collect();
+            name.push_str(&format!(": [{}]", values.join(", ")));
+        } else {
+            name.push_str(&format!(" {number}/{}", planned.total));
+        }
+        script.predefined.values.push(("CI_NODE_INDEX", number));
+    }
+    script.predefined.values.extend([
+        ("CI_JOB_NAME", name),
+        ("CI_JOB_STAGE", shell::escape(node.text_of("stage").unwrap_or("test"))),
+        ("CI_JOB_STATUS", "running".to_owned()),
+        ("CI_NODE_TOTAL", planned.total.to_string()),
+    ]);
+}
+
+/// Translates `retry` and `timeout`. A job that is only retried after certain failures is not retried.
+fn set_limits(job: &Node, script: &mut JobScript) {
+    let retries = job.get("retry").and_then(|retry| {
+        retry.text().or(retry.text_of("max").filter(|_| retry.entries().len() == 1))
+    });
+    script.task.retries = retries.and_then(|count| count.parse().ok()).unwrap_or(0).min(2);
+    script.task.timeout_minutes = job.text_of("timeout").and_then(parse_minutes);
+    if let Some(node) = job.get("timeout").filter(|_| script.task.timeout_minutes.is_none()) {
+        let message = "`timeout` is ignored, because its format is unknown";
+        script.task.gaps.push(node.location.note(codes::INIT_FIELD, message));
+    }
+}
+
+/// Reports where a task may run in other situations than its job.
+fn report_decision(
+    job: &Node,
+    decision: &Decision<'_>,
+    script: &mut JobScript,
+    notes: &mut Vec<Note>,
+) {
+    if decision.is_ambiguous {
+        let location = &decision.unknown.or(job.get("rules")).unwrap_or(job).location;
+        let message = "several rules may apply, and they differ in `variables` or `allow_failure`";
+        script.task.gaps.push(location.note(codes::INIT_CONDITION, message));
+    } else if let Some(node) = decision.unknown.filter(|_| decision.inactive.is_none()) {
+        let message = "the condition cannot be evaluated, so the task always runs";
+        notes.push(node.location.note(codes::INIT_CONDITION, message));
+    }
+    if let Some(node) = job.get("when").filter(|node| node.text() == Some("always")) {
+        let message = "the task does not run after a failure of an earlier task";
+        notes.push(node.location.note(codes::INIT_CONDITION, message));
+    }
 }
 
 /// Checks whether a GitLab job can be converted to a task. The error is the reason why not.
-fn check_supported(job: &Node) -> Result<(), &'static str> {
+fn check_supported(planned: &PlannedJob<'_>) -> Result<(), String> {
+    let job = &planned.definition.node;
     let tags = job.texts_of("tags").join(" ").to_lowercase();
-    let lines = ["before_script", "script", "after_script"].map(|key| job.items_of(key)).concat();
-    if job.has("trigger") {
-        Err("it starts another pipeline")
+    let lines = SCRIPT_KEYS.map(|key| job.items_of(key)).concat();
+    let reason = if job.has("trigger") {
+        "it starts another pipeline"
     } else if job.items_of("script").is_empty() {
-        Err("it has no script")
+        "it has no script"
     } else if lines.iter().any(|line| line.text().is_none()) {
-        Err("a line of its script is not a string; a line that contains `: ` needs quotes")
+        "a line of its script is not a string; a line that contains `: ` needs quotes"
     } else if lines.iter().filter_map(|line| line.text()).any(|line| line.contains("$[[")) {
-        Err("its script uses the inputs of a component")
-    } else if ["windows", "win32", "win64", "macos", "osx"].iter().any(|it| tags.contains(it)) {
-        Err("it needs Windows or macOS")
+        "its script uses the inputs of a component"
+    } else if ["windows", "win32", "win64", "macos", "osx"].iter().any(|name| tags.contains(name)) {
+        "it needs Windows or macOS"
+    } else if planned.instances.is_empty() {
+        return Err(format!("`parallel` must result in 1 to {MAX_COMBINATIONS} jobs"));
     } else {
-        Ok(())
-    }
+        return Ok(());
+    };
+    Err(reason.to_owned())
 }
 
-fn note_ignored_fields(job: &Node, rule: &Node, notes: &mut Vec<Note>) {
-    let artifacts = job.get("artifacts");
-    let nested = [
-        ("untracked", artifacts.and_then(|it| it.get("untracked"))),
-        ("dotenv", artifacts.and_then(|it| it.get("reports")?.get("dotenv"))),
-        ("exit_codes", job.get("allow_failure").and_then(|it| it.get("exit_codes"))),
-        ("changes", rule.get("changes")),
-        ("exists", rule.get("exists")),
-        ("when: always", job.get("when").filter(|it| it.text() == Some("always"))),
-    ];
-    for (key, node) in IGNORED_KEYS.map(|key| (key, job.get(key))).into_iter().chain(nested) {
-        notes.extend(
-            node.map(|it| it.location.note(codes::INIT_FIELD, format!("`{key}` is ignored"))),
-        );
-    }
-}
-
-fn deployment_reason(id: &str, job: &Node, variables: &Variables) -> Option<String> {
+fn deployment_reason(id: &str, job: &Node, variables: &Variables) -> Option<Disabled> {
     if ["environment", "release", "pages"].iter().any(|key| job.has(key)) || id == "pages" {
-        return Some("it deploys to an environment, or creates a release or a site".to_owned());
+        let reason = "it deploys to an environment, or creates a release or a site";
+        return Some(Disabled::deployment(id, reason));
     }
     if is_deployment_name(id) || job.text_of("stage").is_some_and(is_deployment_name) {
-        return Some("its name or stage suggests that it deploys or publishes".to_owned());
+        let reason = "its name or stage suggests that it deploys or publishes";
+        return Some(Disabled::deployment(id, reason));
     }
-    let script = variables.expand(&commands(job, &["before_script", "script", "after_script"]));
-    Some(format!("`{}` may deploy or publish", find_deployment_command(&script)?))
-}
-
-/// The variables of one instance of a job.
-struct InstanceVariables {
-    constants: Variables,
-    /// The job instance's variables, with matrix values replaced by references to Tekton params.
-    with_params: Variables,
-}
-
-fn create_variables(
-    job: &Job,
-    node: &Node,
-    shared: &Variables,
-    combination: &Combination,
-    script: &mut JobScript,
-) -> InstanceVariables {
-    let mut constants = shared.clone();
-    let values: Vec<&str> = shared.to_map().into_values().collect();
-    let text = values.join(" ") + &commands(node, &["before_script", "script", "after_script"]);
-    let stage = node.text_of("stage").unwrap_or("test");
-    for (name, value) in [("CI_JOB_NAME", job.id.as_str()), ("CI_JOB_STAGE", stage)] {
-        if shell::variables(&text).any(|it| it == name) {
-            constants.set(name, value);
-        }
-    }
-    let mut with_params = constants.clone();
-    for (name, value) in combination {
-        constants.set(name, value);
-        with_params.set(name, &to_param(name, value, &mut script.params));
-    }
-    InstanceVariables { constants, with_params }
+    let command = find_deployment_command(&variables.expand(&commands(job, &SCRIPT_KEYS)))?;
+    Some(Disabled::Uncertain(format!("`{command}` may deploy or publish")))
 }
 
 fn set_image(job: &Node, variables: &Variables, script: &mut JobScript) -> Result<(), String> {
@@ -241,18 +392,13 @@ fn set_image(job: &Node, variables: &Variables, script: &mut JobScript) -> Resul
         return Err(format!("its image {image} contains a variable that only GitLab defines"));
     }
     script.own_image = image;
-    let needs_files = variables.to_map().get("GIT_STRATEGY").is_none_or(|it| *it != "none");
+    let needs_files =
+        variables.to_map().get("GIT_STRATEGY").is_none_or(|name| !["none", "empty"].contains(name));
     script.checkout = needs_files.then(|| ".".to_owned());
     Ok(())
 }
 
-fn add_services(
-    job: &Node,
-    variables: &Variables,
-    script: &mut JobScript,
-    notes: &mut Vec<Note>,
-    budget: &Budget,
-) {
+fn add_services(job: &Node, variables: &Variables, script: &mut JobScript, budget: &Budget) {
     let mut hosts = Vec::new();
     for service in job.items_of("services").into_iter().take_while(|_| !budget.is_exceeded()) {
         let image =
@@ -261,7 +407,7 @@ fn add_services(
             let message = format!(
                 "the service {image} is omitted, because it needs privileges or a variable that only GitLab defines"
             );
-            notes.push(service.location.note(codes::INIT_SERVICE, message));
+            script.task.gaps.push(service.location.note(codes::INIT_SERVICE, message));
             continue;
         }
         let repository =
@@ -284,87 +430,7 @@ fn add_services(
         };
         add_sidecar(&mut script.task, sidecar);
     }
-    if !hosts.is_empty() {
-        script.push(host_aliases(&hosts));
-    }
-}
-
-/// Returns shell code that identifies a job instance by its matrix variables.
-fn instance_id(combination: &Combination) -> String {
-    let names =
-        combination.iter().map(|(name, _)| name).filter(|name| shell::is_variable_name(name));
-    let values: Vec<String> = names.map(|name| format!("${name}")).collect();
-    match values.is_empty() {
-        true => "all".to_owned(),
-        false => format!("$(echo \"{}\" | md5sum | cut -c 1-8)", values.join(" ")),
-    }
-}
-
-/// Returns the name of the directory with the artifacts of one instance of a job.
-fn artifact_name(job_id: &str, instance: &str) -> String {
-    format!("{}.{instance}", to_name(job_id, "job"))
-}
-
-fn add_commands(
-    job: &Node,
-    artifact: &str,
-    sources: &[String],
-    script: &mut JobScript,
-    notes: &mut Vec<Note>,
-) {
-    let mut epilogue = Vec::new();
-    for cache in job.items_of("cache").into_iter().filter(|it| it.has("paths")) {
-        let key =
-            cache.get("key").and_then(|it| it.text().or(it.text_of("prefix"))).unwrap_or("default");
-        let mut key = to_shell_word(key);
-        let hashed = cache.get("key").map(|key| key.texts_of("files")).unwrap_or_default();
-        // With `fallback_keys`, the job accepts files that were saved for another checksum.
-        if !hashed.is_empty() && !cache.has("fallback_keys") {
-            key.push_str(&checksum_suffix(&hashed));
-        }
-        let pattern =
-            |path: &str| replace_references(path, path_pattern, |name| format!("\"${name}\""));
-        let paths: Vec<String> = cache.texts_of("paths").into_iter().map(pattern).collect();
-        let policy = cache.text_of("policy");
-        script.lines.extend((policy != Some("push")).then(|| format!("restore_cache {key}")));
-        epilogue.extend(
-            (policy != Some("pull")).then(|| format!("save_cache {key} {}", paths.join(" "))),
-        );
-    }
-    for source in sources {
-        script.push(format!("download_artifact '{}' .", artifact_name(source, "*")));
-    }
-    let mut patterns = Vec::new();
-    for node in artifact_paths(job) {
-        let path = node.text().unwrap_or_default();
-        let path = ["$CI_PROJECT_DIR/", "${CI_PROJECT_DIR}/"]
-            .iter()
-            .find_map(|it| path.strip_prefix(it))
-            .unwrap_or(path);
-        match is_inside(path) {
-            true => patterns.push(to_shell_word(path)),
-            false => notes.push(node.location.note(
-                codes::INIT_FIELD,
-                "the artifact is ignored, because it is outside of the project",
-            )),
-        }
-    }
-    if !patterns.is_empty() {
-        epilogue.push(format!("upload_artifact {artifact} . {}", patterns.join(" ")));
-    }
-    let main = commands(job, &["before_script", "script"]);
-    let after = commands(job, &["after_script"]);
-    script.push("if (set -o pipefail) 2>/dev/null; then set -o pipefail; fi\n");
-    if after.is_empty() && epilogue.is_empty() {
-        return script.push(main);
-    }
-    // The subshell keeps `cd` and `exit` in the script from affecting the commands after it.
-    script.push(format!("set +e\n(\nset -e\n{main}\n)\n_status=$?"));
-    if !after.is_empty() {
-        script.push(format!("\n# after_script\n(\nset -e\n{after}\n)"));
-    }
-    script.push(format!("\n[ $_status = 0 ] || exit $_status\nset -e; cd {PROJECT_DIRECTORY}"));
-    script.lines.extend(epilogue);
+    add_host_names(&mut script.task, &hosts);
 }
 
 /// Binds variables to the Secret `ci` if their names look like secrets and the job uses them

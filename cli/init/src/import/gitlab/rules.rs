@@ -1,165 +1,161 @@
 //! Decides whether GitLab would run a job for a merge request, or for a push to a branch other than
 //! the default one.
+//!
+//! If a rule cannot be evaluated, the job runs whenever GitLab might run it. That can only reveal
+//! more failures, unless the rules also select variables or allow the job to fail.
 
-use std::collections::BTreeMap;
-
-use regex_lite::RegexBuilder;
-use tenon_tekton::budget::Budget;
-
+use super::conditions::Evaluator;
+use super::config::inherits;
+use super::variables::{Combination, Variables};
 use crate::import::yaml::Node;
+use crate::project::Project;
+use crate::{Note, codes};
 
-/// Maximum nesting depth of the parentheses in a condition.
-const MAX_NESTING: usize = 32;
-/// Maximum size of a compiled regular expression, in bytes.
-const MAX_PATTERN_SIZE: usize = 64 << 10;
-const BRANCH: &str = "local";
+/// The reason for disabling a job that is not part of the pipeline.
+pub const EXCLUDED: &str =
+    "its rules exclude merge requests and pushes to branches other than the default one";
+/// The keys of a rule that affect the result of a job.
+const SETTINGS: [&str; 2] = ["variables", "allow_failure"];
 
-/// The predefined variables of a branch pipeline and of a merge request pipeline.
-const PIPELINES: [&[(&str, &str)]; 2] = [
-    &[("CI_PIPELINE_SOURCE", "push"), ("CI_COMMIT_BRANCH", BRANCH)],
-    &[
-        ("CI_PIPELINE_SOURCE", "merge_request_event"),
-        ("CI_MERGE_REQUEST_ID", "1"),
-        ("CI_MERGE_REQUEST_IID", "1"),
-        ("CI_MERGE_REQUEST_SOURCE_BRANCH_NAME", BRANCH),
-        ("CI_MERGE_REQUEST_TARGET_BRANCH_NAME", "main"),
-    ],
-];
+/// A pipeline that GitLab creates for an ordinary change.
+#[derive(Clone, Copy, Default)]
+pub struct Scenario<'a> {
+    pub is_merge_request: bool,
+    /// The entry of `workflow:rules` that creates the pipeline.
+    workflow_rule: Option<&'a Node>,
+}
 
-type Variables<'a> = BTreeMap<&'a str, &'a str>;
+/// How an instance of a job runs.
+#[derive(Default)]
+pub struct Decision<'a> {
+    pub scenario: Scenario<'a>,
+    /// The entry of the job's `rules` that applies.
+    pub rule: Option<&'a Node>,
+    /// Why the instance does not start automatically, or `None` if it does.
+    pub inactive: Option<&'static str>,
+    /// The first rule or filter that could not be evaluated.
+    pub unknown: Option<&'a Node>,
+    /// True if another rule with other settings may apply as well.
+    pub is_ambiguous: bool,
+}
 
-/// Returns the rule that triggers a GitLab job, or the job itself if it has no rules. The error
-/// explains why the job does not start automatically.
-pub fn find_active_rule<'a>(
-    job: &'a Node,
-    own: &Variables<'_>,
-    budget: &Budget,
-) -> Result<&'a Node, &'static str> {
-    let mut reason =
-        "its rules exclude merge requests and pushes to branches other than the default one";
-    for predefined in PIPELINES {
-        let mut variables = own.clone();
-        variables.extend(predefined.iter().copied());
-        variables.extend([
-            ("CI", "true"),
-            ("CI_COMMIT_REF_NAME", BRANCH),
-            ("CI_DEFAULT_BRANCH", "main"),
-        ]);
-        let is_match =
-            |rule: &&Node| rule.text_of("if").is_none_or(|it| evaluate(it, &variables, 0, budget));
-        let rule = match job.get("rules") {
-            Some(_) => job.items_of("rules").into_iter().find(is_match),
-            None => Some(job).filter(|_| is_selected_by_refs(job, &variables, budget)),
+/// Returns the pipelines that `workflow:rules` allows. If it allows none, all are returned, so that
+/// the jobs can still be tried.
+pub fn scenarios<'a>(
+    root: &'a Node,
+    project: &Project<'_>,
+    gaps: &mut Vec<Note>,
+) -> Vec<Scenario<'a>> {
+    let all =
+        [false, true].map(|is_merge_request| Scenario { is_merge_request, workflow_rule: None });
+    let Some(workflow) = root.get("workflow").filter(|workflow| workflow.has("rules")) else {
+        return all.to_vec();
+    };
+    let mut variables = Variables::new(&project.budget);
+    root.entries_of("variables").iter().for_each(|entry| variables.add(entry));
+    let mut allowed = Vec::new();
+    let mut is_certain = true;
+    for scenario in all {
+        let evaluator = Evaluator::new(project, variables.to_map(), scenario.is_merge_request);
+        let (rule, unknown) = find_rule(workflow, &evaluator);
+        is_certain &= unknown.is_none();
+        if let Some(rule) = rule.filter(|rule| rule.text_of("when") != Some("never")) {
+            allowed.push(Scenario { workflow_rule: Some(rule), ..scenario });
+        }
+    }
+    if (!is_certain || allowed.is_empty()) && has_settings(workflow) {
+        let message = "it is not known which variables of `workflow:rules` apply";
+        gaps.push(workflow.location.note(codes::INIT_CONDITION, message));
+    }
+    if allowed.is_empty() { all.to_vec() } else { allowed }
+}
+
+/// Returns the variables of an instance of a job, without those of its matrix. Later definitions
+/// take precedence.
+pub fn variables(
+    job: &Node,
+    root: &Node,
+    decision: &Decision<'_>,
+    project: &Project<'_>,
+) -> Variables {
+    let mut variables = Variables::new(&project.budget);
+    let global = [Some(root), decision.scenario.workflow_rule].into_iter().flatten();
+    let inherited = (global.flat_map(|owner| owner.entries_of("variables")))
+        .filter(|(name, _)| inherits(job, "variables", name));
+    let own = [Some(job), decision.rule].into_iter().flatten();
+    let entries = inherited.chain(own.flat_map(|owner| owner.entries_of("variables")));
+    entries.for_each(|entry| variables.add(entry));
+    variables
+}
+
+/// Decides how an instance of a job runs. It uses the first pipeline in which it starts.
+pub fn decide<'a>(
+    (job, root): (&'a Node, &Node),
+    combination: &Combination,
+    scenarios: &[Scenario<'a>],
+    project: &Project<'_>,
+) -> Decision<'a> {
+    let mut decisions = Vec::new();
+    for scenario in scenarios {
+        let mut decision = Decision { scenario: *scenario, ..Decision::default() };
+        let mut variables = variables(job, root, &decision, project);
+        combination.iter().for_each(|(name, value)| variables.set(name, value));
+        let evaluator = Evaluator::new(project, variables.to_map(), scenario.is_merge_request);
+        let is_included = if job.get("rules").is_some() {
+            (decision.rule, decision.unknown) = find_rule(job, &evaluator);
+            decision.rule.is_some()
+        } else {
+            let result = evaluator.matches_filters(job);
+            decision.unknown = result.is_none().then_some(job);
+            // Without `workflow:rules`, a job only runs for merge requests if it asks for that.
+            let is_offered =
+                !scenario.is_merge_request || job.has("only") || scenario.workflow_rule.is_some();
+            is_offered && result != Some(false)
         };
-        let Some(rule) = rule else { continue };
-        match rule.text_of("when").or(job.text_of("when")) {
-            Some("never") => {}
-            Some("manual") => reason = "it is started manually",
-            Some("on_failure") => reason = "it runs only after a failure",
-            _ => return Ok(rule),
-        }
+        let when = decision.rule.and_then(|rule| rule.text_of("when")).or(job.text_of("when"));
+        decision.inactive = if is_included { inactive_reason(when) } else { Some(EXCLUDED) };
+        decision.is_ambiguous = decision.unknown.is_some() && has_settings(job);
+        decisions.push(decision);
     }
-    Err(reason)
+    decisions
+        .sort_by_key(|decision| (decision.inactive.is_some(), decision.inactive == Some(EXCLUDED)));
+    let mut decisions = decisions.into_iter();
+    let mut first = decisions.next().unwrap_or_default();
+    let settings = |decision: &Decision<'a>| SETTINGS.map(|key| decision.rule?.get(key));
+    if decisions.any(|other| other.inactive.is_none() && settings(&other) != settings(&first)) {
+        first.is_ambiguous = true;
+    }
+    first
 }
 
-/// Evaluates the older keywords `only` and `except`.
-fn is_selected_by_refs(job: &Node, variables: &Variables<'_>, budget: &Budget) -> bool {
-    let is_push = variables.contains_key("CI_COMMIT_BRANCH");
-    let matches_ref = |name: &&str| match *name {
-        "branches" | "pushes" => is_push,
-        "merge_requests" => !is_push,
-        _ => matches_pattern(BRANCH, name, budget),
-    };
-    let results = |key: &str| {
-        let Some(filter) = job.get(key) else { return Vec::new() };
-        let refs = [job.texts_of(key), filter.texts_of("refs")].concat();
-        let conditions = filter.texts_of("variables");
-        let by_ref = (!refs.is_empty()).then(|| refs.iter().any(matches_ref));
-        let by_variable = (!conditions.is_empty())
-            .then(|| conditions.iter().any(|it| evaluate(it, variables, 0, budget)));
-        by_ref.into_iter().chain(by_variable).collect()
-    };
-    (is_push || job.has("only"))
-        && !results("only").contains(&false)
-        && !results("except").contains(&true)
+fn inactive_reason(when: Option<&str>) -> Option<&'static str> {
+    match when? {
+        "never" => Some(EXCLUDED),
+        "manual" => Some("it is started manually"),
+        "on_failure" => Some("it runs only after a failure"),
+        _ => None,
+    }
 }
 
-/// Evaluates a condition such as `$A == "b" && ($C || $D =~ /e/)`. Invalid syntax counts as false.
-fn evaluate(condition: &str, variables: &Variables<'_>, depth: usize, budget: &Budget) -> bool {
-    let condition = condition.trim();
-    if depth > MAX_NESTING || budget.charge_operations(condition.len()).is_err() {
-        return false;
-    }
-    let is_true = |part: &&str| evaluate(part, variables, depth + 1, budget);
-    let (alternatives, requirements) = (split(condition, "||"), split(condition, "&&"));
-    if alternatives.len() > 1 {
-        return alternatives.iter().any(is_true);
-    }
-    if requirements.len() > 1 {
-        return requirements.iter().all(is_true);
-    }
-    if let Some(inner) = condition.strip_prefix('(').and_then(|it| it.strip_suffix(')')) {
-        return is_true(&inner);
-    }
-    let value = |operand: &str| match operand.trim() {
-        "null" => None,
-        text => match text.strip_prefix('$') {
-            Some(name) => variables
-                .get(name.trim_matches(['{', '}']))
-                .copied()
-                .filter(|value| budget.charge_operations(value.len()).is_ok())
-                .map(str::to_owned),
-            None => Some(text.trim_matches(['"', '\'']).to_owned()),
-        },
-    };
-    for operator in ["==", "!=", "=~", "!~"] {
-        if let [left, right] = split(condition, operator)[..] {
-            let (left, right) = (value(left), value(right));
-            let is_match = match operator.ends_with('~') {
-                true => {
-                    matches_pattern(&left.unwrap_or_default(), &right.unwrap_or_default(), budget)
-                }
-                false => left == right,
-            };
-            return is_match != operator.starts_with('!');
-        }
-    }
-    condition.starts_with('$') && value(condition).is_some_and(|it| !it.is_empty())
+/// Returns the first entry of `rules` that applies, and the first one that could not be evaluated.
+/// Such an entry only applies if it starts the job.
+fn find_rule<'a>(
+    owner: &'a Node,
+    evaluator: &Evaluator<'_>,
+) -> (Option<&'a Node>, Option<&'a Node>) {
+    let mut unknown = None;
+    let rule = owner.items_of("rules").into_iter().find(|rule| {
+        evaluator.matches_rule(rule).unwrap_or_else(|| {
+            unknown.get_or_insert(*rule);
+            inactive_reason(rule.text_of("when").or(owner.text_of("when"))).is_none()
+        })
+    });
+    (rule, unknown)
 }
 
-/// Splits a condition at an operator, except inside parentheses, strings and regular expressions.
-fn split<'a>(condition: &'a str, operator: &str) -> Vec<&'a str> {
-    let (mut parts, mut start, mut depth, mut quote) = (Vec::new(), 0, 0, None);
-    let mut characters = condition.char_indices();
-    while let Some((at, c)) = characters.next() {
-        match (quote, c) {
-            (Some('/'), '\\') => drop(characters.next()),
-            (Some(end), _) => quote = quote.filter(|_| c != end),
-            (None, '"' | '\'' | '/') => quote = Some(c),
-            (None, '(') => depth += 1,
-            (None, ')') => depth -= 1,
-            _ if depth == 0 && at >= start && condition[at..].starts_with(operator) => {
-                parts.push(&condition[start..at]);
-                start = at + operator.len();
-            }
-            _ => {}
-        }
-    }
-    parts.push(&condition[start..]);
-    parts
-}
-
-/// Returns whether a text matches a regular expression in the notation `/pattern/flags`.
-fn matches_pattern(text: &str, pattern: &str, budget: &Budget) -> bool {
-    let Some((pattern, flags)) = pattern.strip_prefix('/').and_then(|it| it.rsplit_once('/'))
-    else {
-        return false;
-    };
-    let prefix = if flags.contains('i') { "(?i)" } else { "" };
-    // Only a counted repetition creates more states than the pattern has characters.
-    let states = if pattern.contains('{') { MAX_PATTERN_SIZE / 32 } else { pattern.len() };
-    let groups = pattern.matches('(').count();
-    let mut builder = RegexBuilder::new(&format!("{prefix}{pattern}"));
-    budget.charge_operations((8 * states).saturating_mul(text.len() + groups + 16)).is_ok()
-        && builder.size_limit(MAX_PATTERN_SIZE).build().is_ok_and(|regex| regex.is_match(text))
+/// Returns whether an entry of `rules` that starts a job automatically has one of the [`SETTINGS`].
+fn has_settings(owner: &Node) -> bool {
+    let rules = owner.items_of("rules");
+    let mut starting = rules.iter().filter(|rule| inactive_reason(rule.text_of("when")).is_none());
+    starting.any(|rule| SETTINGS.iter().any(|key| rule.has(key)))
 }

@@ -10,7 +10,7 @@ use crate::import::MAX_COMBINATIONS;
 use crate::import::script::JobScript;
 use crate::import::yaml::Node;
 use crate::pipeline::EnvValue;
-use crate::shell;
+use crate::{codes, shell};
 
 /// The maximum depth of nested variable references.
 const MAX_INDIRECTION: usize = 8;
@@ -105,7 +105,13 @@ impl Variables {
 
     /// Adds the variables to a task. Variables that refer to other variables are exported in the
     /// script instead, in dependency order.
-    pub fn apply(&self, script: &mut JobScript) {
+    pub fn apply(&self, job: &Node, script: &mut JobScript) {
+        for Variable { name, .. } in
+            self.all.iter().filter(|variable| !shell::is_variable_name(&variable.name))
+        {
+            let message = format!("{name} is not set, because a shell rejects this name");
+            script.task.gaps.push(job.location.note(codes::INIT_VARIABLE, message));
+        }
         let valid = self.all.iter().filter(|it| shell::is_variable_name(&it.name));
         let (mut pending, simple): (Vec<_>, Vec<_>) = valid.partition(|it| it.value.contains('$'));
         script

@@ -1,0 +1,250 @@
+//! The values of the contexts that expressions can read, such as `github.ref`, and the predefined
+//! variables of scripts. Every value that is not listed here is unknown.
+
+use serde_json::{Value as Json, json};
+
+use super::context::{JobContext, Status, StepState, output_variable, step_name};
+use super::expression::select;
+use super::matrix::to_json;
+use super::value::{Value, to_text};
+use crate::import::exchange::directory_name;
+use crate::import::predefined::{COMMIT, Predefined};
+use crate::import::script::PROJECT_DIRECTORY;
+use crate::pipeline::EnvValue;
+use crate::{codes, shell};
+
+/// The predefined variables that have the same value as a property of a context.
+const VARIABLES: [(&str, [&str; 2]); 15] = [
+    ("GITHUB_WORKSPACE", ["github", "workspace"]),
+    ("GITHUB_EVENT_NAME", ["github", "event_name"]),
+    ("GITHUB_WORKFLOW", ["github", "workflow"]),
+    ("GITHUB_JOB", ["github", "job"]),
+    ("GITHUB_REF", ["github", "ref"]),
+    ("GITHUB_REF_NAME", ["github", "ref_name"]),
+    ("GITHUB_REF_TYPE", ["github", "ref_type"]),
+    ("GITHUB_HEAD_REF", ["github", "head_ref"]),
+    ("GITHUB_BASE_REF", ["github", "base_ref"]),
+    ("GITHUB_RUN_ID", ["github", "run_id"]),
+    ("GITHUB_RUN_NUMBER", ["github", "run_number"]),
+    ("GITHUB_RUN_ATTEMPT", ["github", "run_attempt"]),
+    ("RUNNER_OS", ["runner", "os"]),
+    ("RUNNER_ARCH", ["runner", "arch"]),
+    ("RUNNER_TEMP", ["runner", "temp"]),
+];
+/// The predefined variables that name a file to which steps write.
+const FILE_VARIABLES: [&str; 4] =
+    ["GITHUB_ENV", "GITHUB_PATH", "GITHUB_OUTPUT", "GITHUB_STEP_SUMMARY"];
+
+impl JobContext<'_> {
+    /// Returns the variables that GitHub sets for every step.
+    pub fn predefined_variables(&mut self) -> Predefined {
+        let mut values = vec![("GITHUB_ACTIONS", "true".to_owned()), ("GITHUB_SHA", COMMIT.into())];
+        for (name, path) in VARIABLES {
+            if let Value::Known(value) = self.lookup(&path.map(str::to_owned)) {
+                values.push((name, shell::escape(&to_text(&value))));
+            }
+        }
+        values.extend(FILE_VARIABLES.map(|name| (name, "$(mktemp)".to_owned())));
+        let unset = vec!["GITHUB_TOKEN", "RUNNER_DEBUG"];
+        Predefined { prefixes: &["GITHUB_", "RUNNER_"], values, unset }
+    }
+
+    /// Returns a copy of the value of a property, or `Unknown` if the budget is exceeded.
+    pub fn lookup(&mut self, path: &[String]) -> Value {
+        let budget = &self.workflow.project.budget;
+        if budget.is_exceeded() {
+            return Value::Unknown;
+        }
+        let value = self.find_property(path);
+        let charged = match &value {
+            Value::Known(value) => budget.charge(value).is_ok(),
+            Value::Dynamic { text, .. } => budget.charge_size(text.len()).is_ok(),
+            Value::Unknown => true,
+        };
+        if charged { value } else { Value::Unknown }
+    }
+
+    fn find_property(&mut self, path: &[String]) -> Value {
+        let lowercase: Vec<String> = path.iter().map(|key| key.to_ascii_lowercase()).collect();
+        let names: Vec<&str> = lowercase.iter().map(String::as_str).collect();
+        match names[..] {
+            ["matrix", ..] => select(&self.matrix, &path[1..]),
+            ["strategy", "job-index"] => Value::Known(self.script.instance.into()),
+            ["strategy", "job-total"] => Value::Known(self.instances.into()),
+            ["env", _] => self.env_variable(&path[1]),
+            ["secrets", name] => self.import_variable("SECRET", name, EnvValue::Secret),
+            ["github", "token"] => self.import_variable("SECRET", "GITHUB_TOKEN", EnvValue::Secret),
+            ["vars", name] => {
+                let name = name.to_ascii_uppercase();
+                let message = format!("`vars.{name}` is empty unless you pass `-p {name}=VALUE`");
+                self.note(self.job, codes::INIT_VARIABLE, message);
+                self.import_variable("VARS", &name, EnvValue::Param)
+            }
+            ["inputs", _] | ["github", "event", "inputs", _] => self.input(&path[path.len() - 1]),
+            ["steps", id, ref property @ ..] if id != "*" => self.step_property(id, property),
+            ["needs", id, ref property @ ..] => self.needed_job_property(id, property),
+            // Sidecars have no port mapping.
+            ["job", "services", _, "ports", port] => Value::text(port),
+            ["runner", "os"] => Value::text("Linux"),
+            ["runner", "arch"] => Value::text("X64"),
+            ["runner", "temp"] => Value::text("/tmp"),
+            ["runner", "debug"] => Value::Known(Json::Null),
+            ["github", "event", ref property @ ..] => self.event_property(property),
+            ["github", name] => self.github_property(name),
+            ["job", "status"] if self.status == Some(Status::Success) => Value::text("success"),
+            ["job", "status"] if self.status == Some(Status::Failure) => Value::text("failure"),
+            [function] => self.status_function(function),
+            _ => Value::Unknown,
+        }
+    }
+
+    fn status_function(&mut self, function: &str) -> Value {
+        let result = match (function, self.status) {
+            ("always()", Some(_)) => true,
+            ("cancelled()", Some(_)) => false,
+            ("failure()", Some(status)) => status == Status::Failure,
+            ("success()", Some(status)) => status == Status::Success,
+            _ => return Value::Unknown,
+        };
+        self.has_read_status = true;
+        Value::Known(result.into())
+    }
+
+    fn github_property(&self, name: &str) -> Value {
+        let branch = self.event.branch;
+        match (name, self.event.name == "pull_request") {
+            ("workspace", _) => Value::text(PROJECT_DIRECTORY),
+            ("sha", _) => Value::variable("GITHUB_SHA"),
+            ("job", _) => Value::text(self.id),
+            ("workflow", _) => {
+                let root = self.workflow.root;
+                Value::text(root.text_of("name").unwrap_or(&root.location.file))
+            }
+            ("event_name", _) => Value::text(self.event.name),
+            ("ref", true) => Value::text("refs/pull/1/merge"),
+            ("ref", false) => Value::text(&format!("refs/heads/{branch}")),
+            ("ref_name", true) => Value::text("1/merge"),
+            ("ref_name", false) | ("head_ref", true) => Value::text(branch),
+            ("head_ref" | "base_ref", false) => Value::text(""),
+            ("ref_type", _) => Value::text("branch"),
+            ("run_id" | "run_number" | "run_attempt", _) => Value::text("1"),
+            _ => Value::Unknown,
+        }
+    }
+
+    /// Returns a property of an ordinary event. A pull request is open, comes from the repository
+    /// itself, and has no labels. Its title and the commit message contain no keywords.
+    fn event_property(&self, property: &[&str]) -> Value {
+        let is_condition = self.status.is_some();
+        match (self.event.name, property) {
+            ("pull_request", ["pull_request", "draft" | "merged"])
+            | ("pull_request", ["pull_request", "head", "repo", "fork"])
+            | ("push", ["deleted"])
+            | (_, ["repository", "fork"]) => Value::Known(false.into()),
+            ("pull_request", ["pull_request", "labels", "*", "name"]) => Value::Known(json!([])),
+            ("pull_request", ["pull_request", "head", "sha"]) => Value::variable("GITHUB_SHA"),
+            ("pull_request", ["pull_request", "head", "ref"]) => Value::text(self.event.branch),
+            ("pull_request", ["action"]) => Value::text("synchronize"),
+            ("pull_request", ["pull_request", "title" | "body"])
+            | ("push", ["head_commit", "message"])
+                if is_condition =>
+            {
+                Value::text("")
+            }
+            ("push", ["ref"]) => self.github_property("ref"),
+            ("pull_request", ["ref" | "head_commit" | "commits" | "label", ..])
+            | ("push", ["pull_request" | "action" | "number" | "label", ..])
+            | ("push" | "pull_request", ["release" | "schedule" | "workflow_run", ..]) => {
+                Value::Known(Json::Null)
+            }
+            _ => Value::Unknown,
+        }
+    }
+
+    fn env_variable(&self, name: &str) -> Value {
+        let Some(env) = self.env.as_ref().filter(|_| shell::is_variable_name(name)) else {
+            return Value::Unknown;
+        };
+        match (self.step_env.get(name), env.get(name)) {
+            (Some(value), _) => value.clone(),
+            (None, Some(_)) if self.is_env_dynamic => Value::variable(name),
+            (None, Some(value)) => value.clone(),
+            // Setup actions define these variables.
+            _ if ["JAVA_HOME", "CARGO_HOME"].contains(&name) => Value::variable(name),
+            _ if name == "pythonLocation" => Value::Unknown,
+            // The context does not contain the variables of the machine, such as HOME.
+            _ if self.has_run_script => Value::variable(&format!("_env_{name}")),
+            _ => Value::Known(Json::Null),
+        }
+    }
+
+    fn step_property(&mut self, id: &str, property: &[&str]) -> Value {
+        let name = step_name(id);
+        match (self.steps.get(&name), property) {
+            (Some(StepState::Omitted), _) | (_, [] | ["outputs", "*"]) => Value::Unknown,
+            (Some(StepState::Skipped), ["outcome" | "conclusion"]) => Value::text("skipped"),
+            (None | Some(StepState::Skipped), _) => Value::Known(Json::Null),
+            (Some(StepState::WithOutputs), ["outputs", output])
+            | (Some(_), ["outputs", output @ "cache-hit"]) => {
+                Value::variable(&output_variable(id, output))
+            }
+            (Some(_), [result @ ("outcome" | "conclusion")]) => {
+                let text = format!("${{_{result}_{name}:-skipped}}");
+                self.observed_steps.insert(name);
+                Value::dynamic_text(text)
+            }
+            _ => Value::Unknown,
+        }
+    }
+
+    /// Returns a property of a job that this job needs. Such a job has not failed, because the task
+    /// would not start otherwise.
+    fn needed_job_property(&self, id: &str, property: &[&str]) -> Value {
+        let needs = self.job.texts_of("needs");
+        let is_skipped = |job: &str| self.workflow.skipped.contains(job);
+        let result = |job: &&str| if is_skipped(job) { "skipped" } else { "success" };
+        match (needs.iter().find(|job| job.eq_ignore_ascii_case(id)), property) {
+            (_, ["result"]) if id == "*" => Value::Known(needs.iter().map(result).collect()),
+            (Some(job), ["result"]) => Value::text(result(job)),
+            (_, ["outputs", name]) if id == "*" || *name == "*" => Value::Unknown,
+            (Some(job), ["outputs", name]) if !is_skipped(job) => Value::dynamic_text(format!(
+                "$(read_output {} {})",
+                directory_name(job),
+                step_name(name)
+            )),
+            (_, ["result"] | ["outputs", _]) => Value::Known(Json::Null),
+            _ => Value::Unknown,
+        }
+    }
+
+    /// Adds an environment variable for a secret or a configuration variable to the task.
+    fn import_variable(
+        &mut self,
+        prefix: &str,
+        name: &str,
+        source: fn(String) -> EnvValue,
+    ) -> Value {
+        if !shell::is_variable_name(name) {
+            return Value::Unknown;
+        }
+        let name = name.to_ascii_uppercase();
+        let variable = format!("{prefix}_{name}");
+        self.script.task.set_default_env(&variable, source(name));
+        Value::variable(&variable)
+    }
+
+    /// Returns the default value of an input of the workflow's event.
+    fn input(&self, name: &str) -> Value {
+        let event = self.workflow.root.get("on").and_then(|on| on.get(self.event.name));
+        match event.and_then(|event| event.get("inputs")?.get(name)) {
+            Some(input) if input.text_of("required") == Some("true") && !input.has("default") => {
+                Value::Unknown
+            }
+            Some(input) => input
+                .get("default")
+                .map_or(Some(Json::Null), |default| to_json(default, &self.workflow.project.budget))
+                .map_or(Value::Unknown, Value::Known),
+            None => Value::Known(Json::Null),
+        }
+    }
+}

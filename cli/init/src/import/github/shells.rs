@@ -1,0 +1,123 @@
+//! Translates the script of a `run` step, so that it runs with the shell and options of the step.
+
+use super::context::{JobContext, Target};
+use super::steps::Omission;
+use crate::import::script::SUDO;
+use crate::import::yaml::Node;
+use crate::{codes, shell};
+
+const SECONDS_PER_MINUTE: f64 = 60.0;
+const DEFAULT_SHELL: &str = "bash -e {0}";
+
+/// Returns the shell commands that run the script of a step, in a shell with `set -e`.
+pub fn translate(
+    context: &mut JobContext<'_>,
+    step: &Node,
+    script: &str,
+) -> Result<Vec<String>, Omission> {
+    let owners = [context.job, context.workflow.root];
+    let setting = |key: &str| {
+        let default =
+            |owner: &&'_ Node| owner.get("defaults")?.get("run")?.text_of(key).map(str::to_owned);
+        step.text_of(key).map(str::to_owned).or_else(|| owners.iter().find_map(default))
+    };
+    let mut lines = Vec::new();
+    if let Some(directory) = setting("working-directory") {
+        lines.push(format!("cd {}", context.word(&directory)?));
+    }
+    let name = context.expand(&setting("shell").unwrap_or_default(), Target::Constant)?;
+    let has_container = context.script.own_image.is_some();
+    let template = shell_template(name.trim(), has_container)?;
+    // GitHub inserts values into the text of a script, before the shell reads it.
+    let is_dynamic = context.is_dynamic(script);
+    let target = if is_dynamic { Target::Quoted } else { Target::Text };
+    let text = context.expand(script.trim_end(), target)?;
+    let timeout = timeout_seconds(context, step);
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || " ./_-=:".contains(c);
+    let is_same_in_bash =
+        template == "sh -e {0}" && text.chars().all(is_plain) && !text.starts_with("source");
+    let options = if is_same_in_bash { Some(Vec::new()) } else { bash_options(template) };
+    if let Some(options) = options.filter(|_| timeout.is_none()) {
+        lines.extend(options);
+        // A subshell must contain at least one command.
+        let is_empty =
+            text.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with('#'));
+        lines.push(if is_dynamic { format!("eval \"\n{text}\n\"") } else { text });
+        lines.extend(is_empty.then(|| ":".to_owned()));
+        return Ok(lines);
+    }
+    lines.push("_script=$(mktemp); export _script".to_owned());
+    let is_shell = ["bash", "sh"].contains(&program(template));
+    if is_shell && !has_container && text.contains("sudo ") {
+        lines.push(format!("echo {} > \"$_script\"", shell::quote(SUDO)));
+    }
+    lines.push(append_to_script(&text, is_dynamic));
+    let limit = timeout.map(|seconds| format!("timeout -s KILL {seconds} ")).unwrap_or_default();
+    lines.push(format!("{limit}{}", template.replace("{0}", "\"$_script\"")));
+    Ok(lines)
+}
+
+/// Returns the command line for the value of `shell`. `{0}` stands for the file with the script.
+fn shell_template(name: &str, has_container: bool) -> Result<&str, Omission> {
+    let unsupported = |reason: String| Err(Omission::gap(codes::INIT_SHELL, reason));
+    match name {
+        "" if !has_container => Ok(DEFAULT_SHELL),
+        "" | "sh" => Ok("sh -e {0}"),
+        "bash" => Ok("bash -eo pipefail {0}"),
+        "python" => Ok("python {0}"),
+        _ if ["pwsh", "powershell", "cmd"].contains(&program(name)) => {
+            unsupported(format!("the images do not contain the shell {}", program(name)))
+        }
+        _ if name.contains("{0}") => Ok(name),
+        _ => unsupported(format!("the shell `{name}` lacks the placeholder {{0}}")),
+    }
+}
+
+fn program(template: &str) -> &str {
+    template.split_whitespace().next().unwrap_or_default().rsplit('/').next().unwrap_or_default()
+}
+
+/// Returns the commands that give the task's own shell the options of a template for Bash. Returns
+/// `None` if the template needs a separate process.
+fn bash_options(template: &str) -> Option<Vec<String>> {
+    let words: Vec<&str> = template.strip_suffix(" {0}")?.split_whitespace().skip(1).collect();
+    let options: Vec<&str> =
+        words.into_iter().filter(|word| !["--noprofile", "--norc"].contains(word)).collect();
+    let is_known = |word: &&str| match word.strip_prefix('-') {
+        Some(letters) => !letters.is_empty() && letters.chars().all(|c| "eouvx".contains(c)),
+        None => ["errexit", "nounset", "pipefail", "xtrace"].contains(word),
+    };
+    if program(template) != "bash" || !options.iter().all(is_known) {
+        return None;
+    }
+    Some(match options[..] {
+        ["-e"] => Vec::new(),
+        ["-eo", "pipefail"] => vec!["set -o pipefail".to_owned()],
+        _ => vec![format!("set +e {}", options.join(" ")).trim_end().to_owned()],
+    })
+}
+
+/// Returns the command that appends a text to the file `$_script`. If `is_quoted` is true, the text
+/// is shell code for use between double quotes.
+fn append_to_script(text: &str, is_quoted: bool) -> String {
+    if is_quoted {
+        // The line break lets `shell::commands` find the first command of the script.
+        return format!("printf '%s\\n' >> \"$_script\" \"\n{text}\"");
+    }
+    let mut end = "END_OF_SCRIPT".to_owned();
+    while text.contains(&end) {
+        end.push('_');
+    }
+    format!("cat >> \"$_script\" <<'{end}'\n{text}\n{end}")
+}
+
+/// Returns the `timeout-minutes` of a step or job in seconds. An invalid value is a gap.
+pub fn timeout_seconds(context: &mut JobContext<'_>, owner: &Node) -> Option<u32> {
+    let minutes = context.setting(owner, "timeout-minutes")?.parse::<f64>().ok();
+    let minutes = minutes.filter(|minutes| *minutes > 0.0 && *minutes < 100_000.0);
+    if minutes.is_none() {
+        let message = "`timeout-minutes` is ignored, because it is not a positive number";
+        context.gap(owner.get("timeout-minutes")?, codes::INIT_FIELD, message);
+    }
+    Some((minutes? * SECONDS_PER_MINUTE).ceil() as u32)
+}

@@ -1,0 +1,109 @@
+//! The keys and predefined variables of GitLab CI that are translated exactly, or that cannot affect
+//! the result of a job. Everything that is not listed here is a gap.
+
+use crate::import::predefined::{BRANCH, COMMIT, Predefined};
+use crate::import::script::PROJECT_DIRECTORY;
+use crate::import::yaml::Node;
+use crate::{Note, codes};
+
+const JOB_KEYS: &str = "after_script allow_failure artifacts before_script cache coverage \
+    dependencies environment except extends image inherit interruptible manual_confirmation needs \
+    only pages parallel publish release resource_group retry rules script services stage start_in \
+    tags timeout variables when";
+/// The keys of a job that contain one or more mappings, with the known keys of these mappings.
+const NESTED_KEYS: [(&str, &str); 10] = [
+    ("allow_failure", "exit_codes"),
+    ("artifacts", "paths exclude when name expire_in expose_as public access reports"),
+    ("cache", "key paths policy when untracked unprotect fallback_keys"),
+    ("except", "refs variables changes"),
+    ("image", "name entrypoint pull_policy"),
+    ("needs", "job artifacts optional"),
+    ("only", "refs variables changes"),
+    ("parallel", "matrix"),
+    ("rules", "if changes exists when allow_failure variables start_in interruptible"),
+    ("services", "name alias entrypoint command variables pull_policy"),
+];
+/// Variables that change how the runner works, with the values that are translated.
+const RUNNER_SETTINGS: [(&str, &[&str]); 5] = [
+    ("FF_ENABLE_BASH_EXIT_CODE_CHECK", &["false", "0"]),
+    ("GIT_CHECKOUT", &["true"]),
+    ("GIT_CLONE_PATH", &[]),
+    ("GIT_STRATEGY", &["clone", "fetch", "none", "empty"]),
+    ("GIT_SUBMODULE_STRATEGY", &["none"]),
+];
+
+/// Returns the gaps for the unknown keys and settings of a job.
+pub fn find_gaps(job: &Node, root: &Node) -> Vec<Note> {
+    let mut gaps = job.unknown_keys(JOB_KEYS);
+    for (key, known) in NESTED_KEYS {
+        gaps.extend(job.items_of(key).into_iter().flat_map(|node| node.unknown_keys(known)));
+    }
+    if let Some(image) = job.get("image")
+        && image.texts_of("entrypoint").iter().any(|word| !is_neutral_entrypoint(word))
+    {
+        gaps.push(image.location.note(codes::INIT_FIELD, "`entrypoint` is not translated"));
+    }
+    for (name, translated) in RUNNER_SETTINGS {
+        let node = [job, root].into_iter().find_map(|owner| owner.get("variables")?.get(name));
+        if let Some(node) =
+            node.filter(|node| !translated.contains(&node.text().unwrap_or_default()))
+        {
+            gaps.push(node.location.note(codes::INIT_VARIABLE, format!("{name} has no effect")));
+        }
+    }
+    if let Some(node) = job.find_text("$[[") {
+        gaps.push(node.location.note(codes::INIT_EXPRESSION, "`$[[ … ]]` is not replaced"));
+    }
+    gaps
+}
+
+/// Returns whether a word belongs to an entrypoint that only starts the job's shell.
+fn is_neutral_entrypoint(word: &str) -> bool {
+    ["", "-c", "env", "sh", "bash"].contains(&word.rsplit('/').next().unwrap_or_default())
+}
+
+/// Returns the predefined variables of a merge request pipeline or a branch pipeline.
+pub fn predefined_variables(is_merge_request: bool) -> Predefined {
+    let mut values = vec![
+        ("GITLAB_CI", "true"),
+        ("CI_SERVER", "yes"),
+        ("CI_PROJECT_DIR", PROJECT_DIRECTORY),
+        ("CI_BUILDS_DIR", "/workspace"),
+        ("CI_PIPELINE_ID", "1"),
+        ("CI_PIPELINE_IID", "1"),
+        ("CI_JOB_ID", "1"),
+        ("CI_COMMIT_SHA", COMMIT),
+        ("CI_COMMIT_SHORT_SHA", "$(git rev-parse --short=8 HEAD 2>/dev/null || echo unknown)"),
+        ("CI_COMMIT_REF_NAME", BRANCH),
+        ("CI_COMMIT_REF_SLUG", BRANCH),
+        ("CI_COMMIT_REF_PROTECTED", "false"),
+    ];
+    let mut unset = vec![
+        "CI_COMMIT_TAG",
+        "CI_COMMIT_TAG_MESSAGE",
+        "CI_DEBUG_TRACE",
+        "CI_DEPLOY_FREEZE",
+        "CI_EXTERNAL_PULL_REQUEST_",
+        "CI_MERGE_REQUEST_LABELS",
+        "CI_NODE_INDEX",
+        "CI_PIPELINE_TRIGGERED",
+        // GitLab only sets these variables if the project has a container registry.
+        "CI_REGISTRY",
+        "CI_REGISTRY_IMAGE",
+    ];
+    if is_merge_request {
+        values.extend([
+            ("CI_PIPELINE_SOURCE", "merge_request_event"),
+            ("CI_MERGE_REQUEST_ID", "1"),
+            ("CI_MERGE_REQUEST_IID", "1"),
+            ("CI_MERGE_REQUEST_EVENT_TYPE", "detached"),
+            ("CI_MERGE_REQUEST_SOURCE_BRANCH_NAME", BRANCH),
+        ]);
+        unset.push("CI_COMMIT_BRANCH");
+    } else {
+        values.extend([("CI_PIPELINE_SOURCE", "push"), ("CI_COMMIT_BRANCH", BRANCH)]);
+        unset.extend(["CI_MERGE_REQUEST_", "CI_OPEN_MERGE_REQUESTS"]);
+    }
+    let values = values.into_iter().map(|(name, value)| (name, value.to_owned())).collect();
+    Predefined { prefixes: &["CI_", "GITLAB_"], values, unset }
+}

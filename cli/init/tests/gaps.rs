@@ -1,0 +1,133 @@
+//! Parts of CI files that are not translated exactly, and therefore make the pipeline fail.
+
+use crate::{Created, create};
+
+const WORKFLOW: &str = ".github/workflows/ci.yml";
+const GITLAB: &str = ".gitlab-ci.yml";
+
+/// Translates a workflow with a job that succeeds, and with another job in line 4.
+fn import_job(job: &str) -> Created {
+    let text =
+        format!("on: [push, pull_request]\njobs:\n  first: {{steps: [{{run: make}}]}}\n  {job}");
+    create(&[(WORKFLOW, &text), ("pages.sh", "\necho $GITHUB_ACTOR")])
+}
+
+/// Asserts that a step that runs by default names the location and the cause, and then fails.
+#[track_caller]
+fn assert_fails(created: &Created, location: &str, cause: &str) {
+    let mut scripts =
+        created.enabled().into_iter().map(|task| created.script(task, "not-imported"));
+    let is_listed = |line: &str| line.trim().starts_with(location) && line.contains(cause);
+    assert!(
+        scripts.any(|script| script.lines().any(is_listed) && script.ends_with("\nexit 1\n")),
+        "{cause}: {:#?}",
+        created.plan.notes
+    );
+    assert!(created.plan.gaps.iter().any(|gap| is_listed(&gap.to_string())));
+}
+
+#[test]
+fn unknown_parts_of_a_step_fail_the_task() {
+    for (step, cause) in [
+        ("uses: example/lint@v1", "action example/lint"),
+        ("uses: ./.github/actions/check", "action ./.github"),
+        ("run: make, retries: 2", "key `retries`"),
+        ("run: 'make ${{ github.actor }}'", "`github.actor`"),
+        ("run: make, if: github.event.pull_request.commits > 1", "pull_request.commits"),
+        ("run: make, if: \"hashFiles('a') != ''\"", "hashFiles"),
+        ("run: make, if: github.event_name == 'push'", "only for some of the pushes"),
+        ("run: make, env: {A: '${{ github.actor }}'}", "A is not set"),
+        ("run: make, shell: pwsh", "shell pwsh"),
+        ("run: make $GITHUB_REPOSITORY", "$GITHUB_REPOSITORY"),
+        ("run: make test && coveralls", "may deploy"),
+        ("uses: actions/checkout@v4, with: {submodules: true}", "input `submodules`"),
+        ("uses: actions/checkout@v4, with: {ref: stable}", "`ref` is ignored"),
+        ("uses: actions/cache@v4, with: {path: a, key: a, fail-on-cache-miss: true}", "cache-miss"),
+    ] {
+        let created = import_job(&format!("a: {{steps: [{{{step}}}, {{run: make}}]}}"));
+        assert_fails(&created, &format!("{WORKFLOW}:4:"), cause);
+        assert_eq!(created.names(), ["first", "a"]);
+    }
+    assert_fails(&import_job("a: {steps: [{run: sh ./pages.sh}]}"), "pages.sh:2:", "$GITHUB_ACTOR");
+}
+
+#[test]
+fn unknown_parts_of_a_job_fail_the_pipeline() {
+    for (job, cause) in [
+        ("a: {uses: ./.github/workflows/b.yml", "calls the workflow"),
+        ("a: {snapshot: x", "key `snapshot`"),
+        ("a: {runs-on: windows-latest", "Windows"),
+        ("a: {runs-on: ubuntu-24.04-arm", "runner `ubuntu-24.04-arm`"),
+        ("a: {needs: missing", "unknown job"),
+        ("a: {if: github.event_name == 'push'", "only for some of the pushes"),
+        ("a: {strategy: {matrix: '${{ fromJSON(vars.M) }}'}", "computed at run time"),
+        ("a: {container: {image: debian, options: --user 1}", "key `options`"),
+        ("a: {services: {db: {image: redis, options: --read-only}}", "`--read-only`"),
+        ("test: {environment: staging", "-p enable=test"),
+    ] {
+        let created = import_job(&format!("{job}, steps: [{{run: make}}]}}"));
+        assert_fails(&created, &format!("{WORKFLOW}:4:"), cause);
+    }
+}
+
+#[test]
+fn build_files_do_not_hide_a_workflow_that_cannot_be_translated() {
+    let created =
+        create(&[(WORKFLOW, "on: push\njobs: {a: {steps: [{uses: a/b@v1}]}}"), ("go.mod", "")]);
+    assert_fails(&created, &format!("{WORKFLOW}:2:"), "action a/b");
+    assert_eq!(created.task("not-imported")["runAfter"][0], "go");
+}
+
+#[test]
+fn parts_that_cannot_affect_the_result_are_accepted() {
+    for job in [
+        "a: {permissions: {contents: read}, concurrency: a, steps: [{run: make}]}",
+        "a: {if: github.actor != 'bot', steps: [{run: make}]}",
+        "a: {steps: [{run: make}, {uses: codecov/codecov-action@v5, if: github.actor}]}",
+        "a: {steps: [{run: make}, {run: pip install coveralls; coveralls --service=github}]}",
+        "a: {steps: [{run: make}, {uses: a/b@v1, if: \"startsWith(github.ref, 'refs/tags')\"}]}",
+        "a: {steps: [{uses: actions/checkout@v4, with: {fetch-depth: 0, lfs: false}}, {run: make}]}",
+        "deploy: {steps: [{uses: a/b@v1}]}",
+    ] {
+        let created = import_job(job);
+        assert!(!created.plan.pipeline.contains("not-imported"), "{:#?}", created.plan.gaps);
+    }
+}
+
+#[test]
+fn unknown_parts_of_a_gitlab_file_fail_the_pipeline() {
+    for (line, cause) in [
+        ("include: [{remote: 'https://example.invalid/ci.yml'}]", "include is ignored"),
+        ("a: {trigger: {include: child.yml}}", "another pipeline"),
+        ("a: {script: [make], extends: .missing}", "template .missing"),
+        ("a: {script: [make], hooks: {}}", "key `hooks`"),
+        ("a: {script: [make], stage: missing}", "not listed in `stages`"),
+        ("a: {script: [make], artifacts: {untracked: true}}", "key `untracked`"),
+        ("a: {script: [make], image: {name: debian, entrypoint: [/start]}}", "`entrypoint`"),
+        ("a: {script: [make], services: ['docker:dind']}", "service docker:dind"),
+        ("a: {script: [make], variables: {GIT_SUBMODULE_STRATEGY: normal}}", "GIT_SUBMODULE"),
+        ("a: {script: [make], rules: [{changes: [a], allow_failure: false}]}", "several rules"),
+        ("a: {script: [make $CI_PROJECT_PATH]}", "$CI_PROJECT_PATH"),
+        ("a: {script: [make, aws s3 ls]}", "-p enable=a"),
+    ] {
+        let created = create(&[(GITLAB, &format!("first: {{script: [make]}}\n{line}"))]);
+        assert_fails(&created, &format!("{GITLAB}:2:"), cause);
+    }
+}
+
+#[test]
+fn a_gitlab_job_runs_if_its_rules_cannot_be_evaluated() {
+    let text = "\
+a: {script: [make], rules: [{if: $CI_PROJECT_PATH == \"a/b\"}]}
+b: {script: [make], rules: [{changes: [docs/*], when: never}, {when: on_success}]}";
+    let created = create(&[(GITLAB, text)]);
+    assert_eq!(created.enabled(), ["a", "b"]);
+    created.assert_note(".gitlab-ci.yml:1:", "always runs");
+}
+
+#[test]
+fn a_project_without_tests_is_reported() {
+    for file in ["notes.txt", "Dockerfile"] {
+        create(&[(file, "")]).assert_note(".tekton/pipeline.yaml", "no tests were found");
+    }
+}
