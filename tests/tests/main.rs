@@ -32,6 +32,7 @@ mod fleet;
 mod full_disk;
 mod guards;
 mod images;
+mod imports;
 mod joining;
 mod k3d;
 mod kubeconfig;

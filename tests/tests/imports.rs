@@ -1,0 +1,144 @@
+//! Compares pipelines from `tenon init` with the recorded results of act and gitlab-ci-local.
+//! `tests/imports/README.md` describes the cases.
+
+use tenon_tests::{CommandOutput, Tenon, finish};
+
+/// The exit code of `tenon run` for a failed run.
+const FAILED: i32 = 5;
+const WORKFLOW: &str = ".github/workflows/ci.yml";
+const GITLAB: &str = ".gitlab-ci.yml";
+const PIPELINE: &str = "project/.tekton/pipeline.yaml";
+
+/// A project directory next to the state directory.
+struct Project(Tenon);
+
+impl Project {
+    /// Creates a project with these files, and runs `tenon init` in it.
+    fn import<'a>(files: impl IntoIterator<Item = (&'a str, &'a str)>) -> (Project, String) {
+        let project = Project(Tenon::host());
+        files.into_iter().for_each(|(name, text)| project.write(name, text));
+        let report = project.tenon(&["init"]).expect(0).stdout;
+        (project, report)
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        self.0.file(&format!("project/{name}"), &format!("{}\n", text.trim_end()));
+    }
+
+    fn tenon(&self, args: &[&str]) -> CommandOutput {
+        let mut command = self.0.command(args);
+        finish(command.current_dir(self.0.dir().join("project")).spawn().unwrap())
+    }
+
+    /// Runs the pipeline. Returns `green` or `red`, followed by the sorted marker lines.
+    fn result(&self) -> String {
+        let run = self.tenon(&["run", "-o", "json"]);
+        assert!([0, FAILED].contains(&run.code), "{run:?}");
+        let mut words = run.log();
+        words.retain(|line| line.starts_with('@'));
+        words.sort();
+        words.insert(0, if run.code == 0 { "green" } else { "red" }.to_owned());
+        words.join(" ")
+    }
+
+    /// Deletes the first step or task `not-imported`, as the error message tells users to do.
+    fn accept_gaps(&self) {
+        let text = std::fs::read_to_string(self.0.dir().join(PIPELINE)).unwrap();
+        let (before, after) = text.split_once("- name: not-imported\n").unwrap();
+        let kept = before.trim_end_matches(' ');
+        let indentation = " ".repeat(before.len() - kept.len() + 1);
+        let rest: Vec<&str> =
+            after.lines().skip_while(|line| line.starts_with(&indentation)).collect();
+        self.0.file(PIPELINE, &format!("{kept}{}\n", rest.join("\n")));
+    }
+}
+
+fn compare_with_recorded_results(cases: &str) {
+    let mut differences = Vec::new();
+    for case in cases.strip_prefix("== ").unwrap().split("\n== ") {
+        let mut sections = case.split("\n-- ");
+        let header = sections.next().unwrap();
+        let field = |name: &str| header.lines().find_map(|line| line.strip_prefix(name));
+        let expected = field("documented: ").or(field("recorded: ")).unwrap();
+        let (project, report) =
+            Project::import(sections.map(|file| file.split_once('\n').unwrap()));
+        let result = project.result();
+        if result != expected || report.contains("not-imported") {
+            differences.push(format!("{header}\ntenon: {result}\n{report}"));
+        }
+    }
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
+}
+
+#[test]
+fn github_steps_have_their_recorded_results() {
+    compare_with_recorded_results(include_str!("../imports/github-steps.txt"));
+}
+
+#[test]
+fn github_jobs_have_their_recorded_results() {
+    compare_with_recorded_results(include_str!("../imports/github-jobs.txt"));
+}
+
+#[test]
+fn gitlab_jobs_have_their_recorded_results() {
+    compare_with_recorded_results(include_str!("../imports/gitlab.txt"));
+}
+
+#[test]
+fn untranslated_parts_fail_after_the_tests_until_the_user_accepts_them() {
+    let workflow = "\
+on: pull_request
+jobs:
+  test:
+    steps:
+    - uses: example/lint@v1
+    - run: echo @tested
+  shared: {uses: example/ci/.github/workflows/all.yml@v1}";
+    let (project, report) = Project::import([(WORKFLOW, workflow)]);
+    assert!(report.contains("The pipeline fails, because"), "{report}");
+    for (line, removable) in [(5, "the step not-imported"), (7, "the task not-imported")] {
+        let log = project.tenon(&["run", "-o", "json"]).expect(FAILED).log().join("\n");
+        for part in ["@tested", &format!("\n  {WORKFLOW}:{line}: "), &format!("delete {removable}")]
+        {
+            assert!(log.contains(part), "{log}");
+        }
+        project.accept_gaps();
+    }
+    assert_eq!(project.result(), "green @tested");
+}
+
+#[test]
+fn a_job_gets_no_files_of_an_earlier_run() {
+    let artifact = "\
+build: {stage: build, allow_failure: true, script: [sh build.sh], artifacts: {paths: [out]}}
+test: {script: [cat out]}";
+    let cache = "\
+cache: {key: $CI_COMMIT_SHA, paths: [out]}
+build: {stage: build, allow_failure: true, script: [sh build.sh]}
+test: {script: [cat out]}";
+    let upload = "\
+on: pull_request
+jobs:
+  build:
+    continue-on-error: true
+    steps:
+    - uses: actions/checkout@v4
+    - run: sh build.sh
+    - {uses: actions/upload-artifact@v4, with: {path: out}}
+  test:
+    needs: build
+    steps: [{uses: actions/download-artifact@v4}, {run: cat artifact/out}]";
+    for file in [(GITLAB, artifact), (GITLAB, cache), (WORKFLOW, upload)] {
+        let (project, _) = Project::import([file, ("build.sh", "echo @built > out")]);
+        assert_eq!([project.result(), project.result()], ["green @built"; 2], "{}", file.1);
+        project.write("build.sh", "exit 1");
+        assert_eq!(project.result(), "red", "{}", file.1);
+    }
+}
+
+#[test]
+fn a_step_ends_at_its_timeout() {
+    let workflow = "on: push\njobs: {test: {steps: [{run: sleep 600, timeout-minutes: 0.01}]}}";
+    assert_eq!(Project::import([(WORKFLOW, workflow)]).0.result(), "red");
+}
