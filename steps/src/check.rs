@@ -41,6 +41,19 @@ pub fn check(documents: &[Document]) -> Vec<Diagnostic> {
     found
 }
 
+/// Calls `visit` for each param of each native step in a document. The arguments are the name of
+/// the native step, and the name and value of the param.
+pub fn visit_native_params(root: &Node, visit: &mut dyn FnMut(&str, &str, &Node)) {
+    visit_native_steps(root, &mut |step, reference| {
+        let step_name = find_step_name(reference).and_then(Node::as_str).unwrap_or_default();
+        for (name, value) in params(step.get("params")) {
+            if let (Some(name), Some(value)) = (name.as_str(), value) {
+                visit(step_name, name, value);
+            }
+        }
+    });
+}
+
 struct StepError {
     message: String,
     span: Span,
@@ -73,9 +86,13 @@ fn params(node: Option<&Node>) -> impl Iterator<Item = (&Node, Option<&Node>)> {
     params.iter().filter_map(|param| Some((param.get("name")?, param.get("value"))))
 }
 
+/// Returns the name of the native step in the field `ref` of a step.
+fn find_step_name(reference: &Node) -> Option<&Node> {
+    params(reference.get("params")).find(|(name, _)| name.as_str() == Some("name"))?.1
+}
+
 fn check_step(step: &Node, reference: &Node) -> Vec<StepError> {
-    let name = params(reference.get("params")).find(|(name, _)| name.as_str() == Some("name"));
-    let name = name.and_then(|(_, value)| value);
+    let name = find_step_name(reference);
     let text = name.and_then(Node::as_str);
     let span = name.map_or(reference.span, |name| name.span);
     // The value of a variable is only known when the run is created.

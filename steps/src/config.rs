@@ -8,6 +8,14 @@ use serde::Deserialize;
 
 use crate::values::{Count, DurationParam, Flag};
 
+/// The key of a Secret with one line `https://USER:PASSWORD@HOST` for each Git server.
+pub const CREDENTIALS_KEY: &str = ".git-credentials";
+/// The environment variable of `git-clone` with the URL of the run's own repository.
+pub const REPOSITORY_URL_VARIABLE: &str = "TENON_REPOSITORY_URL";
+/// The environment variable of `git-clone` with the credentials for the run's own repository, in
+/// the format of [`CREDENTIALS_KEY`].
+pub const REPOSITORY_CREDENTIALS_VARIABLE: &str = "TENON_REPOSITORY_CREDENTIALS";
+
 /// A param of type `object`: strings by key.
 pub type Texts = BTreeMap<String, String>;
 
@@ -44,7 +52,7 @@ configs! {
         /// Fetch submodules too [default: true]
         #[serde(default)]
         submodules: Option<Flag>,
-        /// Secret with username and password, token, or ssh-privatekey [default: credentials of the ServiceAccount]
+        /// Secret with username and password, token, .git-credentials or ssh-privatekey [default: the token of the run's own repository, or credentials of the ServiceAccount]
         #[serde(default)]
         secret: String,
     }
@@ -73,7 +81,7 @@ configs! {
         /// URL to push to; required with `secret`, which is only sent to this URL [default: the URL that was cloned]
         #[serde(default)]
         url: String,
-        /// Secret with username and password, token, or ssh-privatekey [default: credentials of the ServiceAccount]
+        /// Secret with username and password, token, .git-credentials or ssh-privatekey [default: credentials of the ServiceAccount]
         #[serde(default)]
         secret: String,
     }

@@ -24,7 +24,7 @@ mod task_directories;
 mod values;
 
 pub use action::{RESOLVER, resolve_native_step, step_action};
-pub use check::check;
+pub use check::{check, visit_native_params};
 pub use definition::{DEFINITIONS, Definition, Need, definition};
 pub use edit::{look_up, parse_json, to_result_text};
 pub use error::{Error, Result};

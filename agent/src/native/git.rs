@@ -244,9 +244,10 @@ async fn find(
     let is_commit =
         matches!(revision.len(), 40 | 64) && revision.bytes().all(|byte| byte.is_ascii_hexdigit());
     match () {
+        // A branch or tag that is named like a commit ID must not replace the commit.
+        () if is_commit && !is_ref => Ok(Revision::Other(revision.to_owned())),
         () if has(&branch) => Ok(Revision::Branch(revision.to_owned())),
         () if has(&tag) && (!is_ref || tag == revision) => Ok(Revision::Other(tag)),
-        () if is_commit => Ok(Revision::Other(revision.to_owned())),
         () if may_create && !revision.starts_with("refs/") => {
             Ok(Revision::New(revision.to_owned()))
         }

@@ -6,16 +6,22 @@
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
+use percent_encoding::percent_decode_str;
 use tenon_resolve::git::GitConfig;
+use tenon_steps::config::{
+    CREDENTIALS_KEY, REPOSITORY_CREDENTIALS_VARIABLE, REPOSITORY_URL_VARIABLE,
+};
 use tenon_steps::{Error, Result};
 use tenon_tekton::pod::NATIVE_SECRET;
+use url::Url;
 
 use super::PRIVATE_DIR;
 use super::git::local_git;
 use crate::codes;
 
 /// Returns the settings for Git commands that access the remote repository at `url`. The
-/// credentials come from the Secret `secret`, or from the ServiceAccount if `secret` is empty.
+/// credentials come from the Secret `secret`. If it is empty, they are the token of the run's own
+/// repository, or come from the ServiceAccount.
 pub(super) fn remote_git(url: &str, secret: &str) -> Result<GitConfig> {
     let protocols = allowed_protocols(url)?;
     let mut git = GitConfig { url: url.to_owned(), protocols: protocols.to_owned(), ..local_git() };
@@ -25,18 +31,22 @@ pub(super) fn remote_git(url: &str, secret: &str) -> Result<GitConfig> {
     if home.join(".ssh/config").exists() {
         ssh += &format!(" -F {PRIVATE_DIR}/.ssh/config");
     }
-    if !secret.is_empty() {
+    if secret.is_empty() {
+        git.login = find_repository_login(url);
+    } else {
         let value = |key: &str| std::env::var(format!("{NATIVE_SECRET}{key}")).ok();
         let password = value("password").or_else(|| value("token"));
         let key = value("ssh-privatekey");
-        match (password, &key) {
-            (Some(password), _) => {
+        match (password, value(CREDENTIALS_KEY), &key) {
+            (Some(password), _, _) => {
                 git.login = Some((value("username").unwrap_or_else(|| "git".to_owned()), password));
             }
-            (None, Some(_)) => {}
-            (None, None) => {
+            (None, Some(credentials), _) => git.login = find_login(&credentials, url),
+            (None, None, Some(_)) => {}
+            (None, None, None) => {
                 let message = format!(
-                    "the Secret {secret} contains neither password nor token nor ssh-privatekey"
+                    "the Secret {secret} contains neither password nor token nor ssh-privatekey \
+                     nor {CREDENTIALS_KEY}"
                 );
                 return Err(Error::new(codes::STEP_SECRET, message));
             }
@@ -54,6 +64,32 @@ pub(super) fn remote_git(url: &str, secret: &str) -> Result<GitConfig> {
     git.environment.push(("GIT_SSH_COMMAND".to_owned(), ssh));
     git.environment.push(("HOME".to_owned(), PRIVATE_DIR.to_owned()));
     Ok(git)
+}
+
+/// Returns the user name and token of the run's own repository, if `url` refers to this repository.
+fn find_repository_login(url: &str) -> Option<(String, String)> {
+    let own = std::env::var(REPOSITORY_URL_VARIABLE).ok()?;
+    let credentials = std::env::var(REPOSITORY_CREDENTIALS_VARIABLE).ok()?;
+    find_login(&credentials, url).filter(|_| is_same_repository(&own, url))
+}
+
+/// Compares two URLs, ignoring the case and the endings `.git` and `/`.
+fn is_same_repository(one: &str, other: &str) -> bool {
+    let [one, other] = [one, other].map(|url| {
+        let url = url.trim_end_matches('/');
+        url.strip_suffix(".git").unwrap_or(url)
+    });
+    one.eq_ignore_ascii_case(other)
+}
+
+/// Returns the user name and password for the protocol, host and port of `url`. `credentials` has
+/// the format of the file `.git-credentials`.
+fn find_login(credentials: &str, url: &str) -> Option<(String, String)> {
+    let server = Url::parse(url).ok()?.origin();
+    let mut entries = credentials.lines().filter_map(|line| Url::parse(line).ok());
+    let entry = entries.find(|entry| entry.origin() == server)?;
+    let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
+    Some((decode(entry.username()), decode(entry.password()?)))
 }
 
 /// Returns the protocols that Git may use for a URL, in the format of `GIT_ALLOW_PROTOCOL`.
@@ -89,6 +125,21 @@ fn private_file(name: &str, contents: &str) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn stored_credentials_only_apply_to_their_server() {
+        let credentials = "https://ann:other@b.example\nhttps://git:tok%2Fen@a.example\n";
+        let login = find_login(credentials, "https://a.example/team/app.git");
+        assert_eq!(login, Some(("git".to_owned(), "tok/en".to_owned())));
+        for url in [
+            "http://a.example/team/app",
+            "https://a.example:8443/team/app",
+            "https://a.example@c.example/team/app",
+            "ssh://git@a.example/team/app",
+        ] {
+            assert_eq!(find_login(credentials, url), None, "{url}");
+        }
+    }
 
     #[test]
     fn the_url_selects_the_transport() {

@@ -40,6 +40,7 @@ impl Submodules<'_> {
     /// `url` is the URL of the repository. Returns the number of submodules.
     pub async fn fetch(&self, to: &str, url: &str) -> Result<usize> {
         let mut count = 0;
+        let main_host = host(url);
         let mut repositories = vec![(to.to_owned(), url.to_owned(), MAX_DEPTH)];
         while let Some((to, parent, depth)) = repositories.pop() {
             let directory: OwnedFd = self.place.existing(&to)?;
@@ -69,7 +70,7 @@ impl Submodules<'_> {
                     );
                     Error::new(codes::STEP_SUBMODULE, message)
                 })?;
-                let secret = if host(&url) == host(&parent) { self.secret } else { "" };
+                let secret = if host(&url) == main_host { self.secret } else { "" };
                 let to = format!("{to}/{at}");
                 let opened = self.place.directory(&to)?;
                 let (remote, inner) = (remote_git(&url, secret)?, directory_path(&opened));

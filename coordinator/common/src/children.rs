@@ -45,6 +45,7 @@ pub fn prepare(
 ) -> Result<(RequestDraft, PreparedRun), String> {
     let request = RunRequest {
         inherited_directories: intake::local_directories(&parent.run),
+        repository: None,
         sources: vec![Source { name: "the task".to_owned(), text: run.to_string().into() }],
         pipeline: None,
         task: None,

@@ -2,6 +2,7 @@
 
 pub use tenon_tekton::codes::*;
 
+pub const ANNOTATION_CHECKOUT: &str = "annotation/checkout"; // The annotation `tenon.dev/checkout` is invalid.
 pub const ANNOTATION_MISSING: &str = "annotation/missing"; // A Task or Pipeline that an annotation names cannot be fetched.
 pub const ANNOTATION_PIPELINES_AS_CODE: &str = "annotation/pipelines-as-code"; // An annotation of Pipelines-as-Code is invalid or unsupported.
 pub const INTERNAL_INTAKE: &str = "internal/intake"; // An internal error occurred while the run was prepared.

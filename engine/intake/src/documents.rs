@@ -5,7 +5,7 @@ use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{self, Bundle, Diagnostic, Severity, Source, is_for_pipelines_as_code};
 use tenon_tekton::{references, suspicious_text, validate};
 
-use super::as_code;
+use super::{as_code, checkout};
 
 /// The YAML documents of a request, after they were loaded and validated.
 #[derive(Clone, Debug, Default)]
@@ -39,6 +39,7 @@ pub fn check(sources: &[Source], flags: &FeatureFlags) -> LoadedDocuments {
     diagnostics.extend(suspicious_text::check(&loaded.bundle.documents));
     diagnostics.extend(tenon_builtin::check(&loaded.bundle.documents, flags));
     diagnostics.extend(as_code::check(&loaded.bundle.documents));
+    diagnostics.extend(checkout::check(&loaded.bundle.documents));
     diagnostics.extend(tenon_steps::check(&loaded.bundle.documents));
     diagnostics.extend(tenon_engine::task_cache::check(&loaded.bundle.documents));
     LoadedDocuments { bundle: loaded.bundle, diagnostics }

@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 pub mod as_code;
+mod checkout;
 mod choose;
 mod cluster;
 pub mod codes;
@@ -40,11 +41,13 @@ use tenon_tekton::load::{Diagnostic, Document, Source};
 use tenon_tekton::object::Object;
 use tenon_tekton::{mask, missing_objects, references};
 
+pub use checkout::{CHECKOUT_ANNOTATION, RunRepository, has_checkout};
 pub use choose::task_names;
 pub use documents::{LoadedDocuments, check};
 pub use draft::RequestDraft;
 pub use error::{Error, Result};
 pub use materials::{PodMaterials, RunMaterials};
+pub use native::{GIT_SECRET_NAME, find_native_secrets, uses_git_clone};
 pub use probes::probes;
 pub use request_origin::RequestOrigin;
 pub use resolved::{FetchedReference, FetchedReferencesByKey, prepare_with};
@@ -79,6 +82,9 @@ pub struct RunRequest {
     /// The local directories that the documents may bind themselves: those of the parent run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub inherited_directories: Vec<String>,
+    /// The repository whose Git event starts the run. Clients cannot set it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repository: Option<RunRepository>,
     /// The namespace of all objects that do not specify one.
     pub namespace: String,
     /// The timeout of each run in the format of Go, for example `1h30m`. It overrides the timeout

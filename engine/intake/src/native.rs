@@ -1,9 +1,23 @@
 //! The resolver `native`, which provides the StepActions of Tenon's native steps. They are built
 //! in, and are copied to each submission.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use tenon_engine::Submission;
 use tenon_engine::resolved::{Reference, ResolvedReference};
+use tenon_steps::config::{
+    CREDENTIALS_KEY, REPOSITORY_CREDENTIALS_VARIABLE, REPOSITORY_URL_VARIABLE,
+};
+use tenon_steps::visit_native_params;
+use tenon_tekton::k8s::EnvVar;
+use tenon_tekton::load::{Document, Span};
+use tenon_tekton::pod::NATIVE_IMAGE;
+
+use super::{RunMaterials, RunRequest, checkout};
+
+/// The name of the Secret with the Git credentials of a run's repository. The placeholder
+/// `{{ git_auth_secret }}` refers to it.
+pub const GIT_SECRET_NAME: &str = "pac-git-auth";
+const GIT_CLONE: &str = "git-clone";
 
 /// Whether a reference refers to one of Tenon's native steps.
 pub(super) fn is_native(reference: &Reference) -> bool {
@@ -33,4 +47,49 @@ pub(super) fn add(submission: &mut Submission, reference: &Reference) {
     let resolved =
         ResolvedReference { what, source: Value::Null, error, ..ResolvedReference::default() };
     submission.resolved.insert(key, resolved);
+}
+
+/// Returns the names and positions of the Secrets that the native steps of a document get through
+/// their param `secret`. A name can contain variables.
+pub fn find_native_secrets(document: &Document) -> Vec<(String, Span)> {
+    let mut secrets = Vec::from_iter(checkout::find_secret(document));
+    visit_native_params(&document.root, &mut |_, param, value| {
+        let name = value.as_str().filter(|_| param == "secret");
+        secrets.extend(name.map(|name| (name.to_owned(), value.span)));
+    });
+    secrets.retain(|(name, _)| !name.is_empty());
+    secrets
+}
+
+/// Returns whether a document uses the native step `git-clone`, directly or through the annotation
+/// `tenon.dev/checkout`.
+pub fn uses_git_clone(document: &Document) -> bool {
+    let mut is_used = checkout::has_checkout(document);
+    visit_native_params(&document.root, &mut |step, _, _| is_used |= step == GIT_CLONE);
+    is_used
+}
+
+/// Passes the URL and the credentials of a run's repository to its steps `git-clone`. Each step
+/// compares this URL with its own, which can depend on the results of other tasks.
+pub(super) fn offer_repository_credentials(
+    request: &RunRequest,
+    materials: &RunMaterials,
+    submission: &mut Submission,
+) {
+    let values = materials.secrets.get(GIT_SECRET_NAME).map(tenon_tekton::secrets::values);
+    let has_credentials = values
+        .and_then(Result::ok)
+        .is_some_and(|values| values.get(CREDENTIALS_KEY).is_some_and(|text| !text.is_empty()));
+    let Some(repository) = request.repository.as_ref().filter(|_| has_credentials) else { return };
+    let source = json!({"secretKeyRef": {"name": GIT_SECRET_NAME, "key": CREDENTIALS_KEY}});
+    let variables = json!([
+        {"name": REPOSITORY_URL_VARIABLE, "value": repository.url},
+        {"name": REPOSITORY_CREDENTIALS_VARIABLE, "valueFrom": source},
+    ]);
+    let Ok(variables) = serde_json::from_value::<Vec<EnvVar>>(variables) else { return };
+    for action in submission.step_actions.values_mut() {
+        if action.spec.image == NATIVE_IMAGE && action.metadata.name == GIT_CLONE {
+            action.spec.env.extend(variables.iter().cloned());
+        }
+    }
 }

@@ -30,6 +30,7 @@ pub fn probes(
     }
     let request = RunRequest {
         inherited_directories: Vec::new(),
+        repository: None,
         sources: Vec::new(),
         pipeline: None,
         task: None,

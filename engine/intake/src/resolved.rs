@@ -15,8 +15,8 @@ use tenon_tekton::object::Object;
 use super::documents::check;
 use super::error::Result;
 use super::{
-    PreparedRun, RequestNotice, RequestOrigin, RunRequest, RunSeed, StoredObjects, cluster, native,
-    params, prepare_documents, stored,
+    PreparedRun, RequestNotice, RequestOrigin, RunRequest, RunSeed, StoredObjects, checkout,
+    cluster, native, params, prepare_documents, stored,
 };
 
 /// How often the text of a stored object counts for the budget. Copying and parsing cost more
@@ -73,6 +73,9 @@ pub fn prepare_with(
         // The declared types can change the values of params, and thereby the references that
         // contain them.
         add_all(submission)?;
+        checkout::add_task(request, submission)?;
+        add_answers(submission, answers);
+        native::offer_repository_credentials(request, &run.materials, submission);
         submission.check_expansion()?;
         cluster::mark_for_cluster(request, submission, remark)?;
     }

@@ -17,6 +17,7 @@ use tenon_tekton::signed::checksum;
 
 use super::documents::check;
 use super::error::Result;
+use super::native::find_native_secrets;
 use super::resolved::{FetchedReference, FetchedReferencesByKey, first_document};
 use super::workspaces::{CONFIG_MAP, SECRET};
 use super::{RunRequest, check_diagnostics};
@@ -218,6 +219,7 @@ fn can_match(name: &str, text: &str) -> bool {
 /// Collects the objects to which a document refers by name.
 fn collect_references(document: &Document, references: &mut Vec<ObjectName>) {
     references.extend(references::referenced_objects(&document.object));
+    references.extend(find_native_secrets(document).into_iter().map(|(name, _)| ("Secret", name)));
     collect_from_node(&document.root, references);
 }
 

@@ -20,6 +20,7 @@ spec:
 fn request(text: &str) -> RunRequest {
     RunRequest {
         inherited_directories: Vec::new(),
+        repository: None,
         sources: vec![Source { name: "a.yaml".to_owned(), text: text.into() }],
         pipeline: None,
         task: None,

@@ -10,6 +10,7 @@ mod checkout;
 mod ci_environment;
 mod local_library;
 mod select_runs;
+mod trigger_runs;
 mod undecided_runs;
 
 use std::collections::BTreeSet;
@@ -71,6 +72,7 @@ pub fn prepare_files(
     let unchanged =
         |sources| RunFiles { files: vec![RunGroup { sources, run: None }], ..RunFiles::default() };
     let is_asked = args.event.run.is_some() || args.event.event.is_some();
+    let sources = if is_asked { sources } else { trigger_runs::omit_trigger_runs(sources, flags) };
     if !is_asked && !is_for_pipelines_as_code(&sources) {
         return Ok(unchanged(sources));
     }

@@ -188,6 +188,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().canonicalize().unwrap();
         let request = RunRequest {
+            repository: None,
             inherited_directories: Vec::new(),
             sources: vec![Source { name: "f".to_owned(), text: yaml.into() }],
             pipeline: None,

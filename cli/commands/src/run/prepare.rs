@@ -172,6 +172,7 @@ pub fn create_request(settings: &RunSettings, sources: Vec<Source>) -> Result<Ru
     });
     Ok(RunRequest {
         inherited_directories: Vec::new(),
+        repository: None,
         sources,
         pipeline: args.pipeline.clone(),
         task: args.task.clone(),

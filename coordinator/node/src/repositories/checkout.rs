@@ -387,12 +387,17 @@ impl Checkout {
     /// branch.
     pub async fn find_changed_files(&self, event: &Event) -> Result<ChangedFiles, StepError> {
         let base = match event.kind {
-            EventKind::Push => self.fetch_previous_commit(&event.before).await?,
-            _ => self.find_merge_base(&event.target_branch).await?,
+            EventKind::Push => match self.fetch_previous_commit(&event.before).await? {
+                None if !event.full_ref().starts_with("refs/tags/") => {
+                    self.find_branch_point().await?
+                }
+                previous => previous,
+            },
+            _ => self.find_merge_base(&to_full_ref(&event.target_branch)).await?,
         };
         let base = match base {
             Some(base) => base,
-            // For a new branch, only the changes of the latest commit are known.
+            // Only the changes of the latest commit are known, for example for a tag.
             None => {
                 self.try_run(&self.refetch_args("--depth=2")).await?;
                 let parent = format!("{}^", self.commit);
@@ -424,8 +429,17 @@ impl Checkout {
         Ok(is_there.then(|| commit.to_owned()))
     }
 
+    /// Returns the commit at which a new branch leaves the default branch, or `None` if the new
+    /// branch has no commits of its own.
+    async fn find_branch_point(&self) -> Result<Option<String>, StepError> {
+        if !self.list_remote_refs(&["HEAD"]).await?.lines().any(|line| line.ends_with("\tHEAD")) {
+            return Ok(None);
+        }
+        Ok(self.find_merge_base("HEAD").await?.filter(|base| *base != self.commit))
+    }
+
     async fn find_merge_base(&self, target: &str) -> Result<Option<String>, StepError> {
-        let target = format!("{}:refs/heads/target", to_full_ref(target));
+        let target = format!("{target}:refs/heads/target");
         for depth in FETCH_DEPTHS {
             self.run_required(&fetch(depth, ORIGIN, &[&target])).await?;
             self.run_required(&self.refetch_args(depth)).await?;

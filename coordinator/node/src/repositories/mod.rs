@@ -27,6 +27,7 @@ mod outcome;
 mod reruns;
 mod reviews;
 mod run_metadata;
+mod run_repository;
 pub(crate) mod secrets;
 mod selection;
 mod start_runs;

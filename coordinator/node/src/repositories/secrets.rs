@@ -7,7 +7,8 @@ use serde_json::{Value as Json, json};
 use tenon_engine::RunId;
 use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{Event, Repository};
-use tenon_intake::{RunMaterials, SecretAccess};
+pub use tenon_intake::GIT_SECRET_NAME;
+use tenon_intake::{CHECKOUT_ANNOTATION, RunMaterials, SecretAccess, find_native_secrets};
 use tenon_tekton::Object;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::k8s::Secret;
@@ -20,9 +21,6 @@ use crate::{Handle, stored};
 /// only restricts the run, so a user gains nothing by forging it.
 const REPOSITORY_ANNOTATION: &str = "tenon.dev/repository-secret";
 
-/// The name of the Secret with Git credentials, to which the template variable `git_auth_secret`
-/// refers.
-pub const GIT_SECRET_NAME: &str = "pac-git-auth";
 /// The key of the forge's token in the Secret with Git credentials.
 const GIT_TOKEN_KEY: &str = "git-provider-token";
 
@@ -139,7 +137,9 @@ pub fn find_withheld_credentials(
             withheld.location, withheld.name
         ));
     }
-    let needs_token = files.iter().any(|file| file.text.contains("git_auth_secret"));
+    let needs_token = ["git_auth_secret", "git-clone", CHECKOUT_ANNOTATION]
+        .iter()
+        .any(|word| files.iter().any(|file| file.text.contains(word)));
     if needs_token && repository.token.is_some() && repository.fork_token.is_none() {
         remarks.push(format!(
             "git_auth_secret is empty for forks; if the repository is private, add a read-only \
@@ -186,6 +186,11 @@ fn find_unresolved_references(files: &[Source], stored: &[Secret]) -> Vec<Secret
             Object::Secret(secret) => drop(secrets.insert(&secret.metadata.name, secret)),
             _ => collect_references(&document.root, &document.source.name, &mut references),
         }
+        for (name, span) in find_native_secrets(document) {
+            let location = format!("{}:{}", document.source.name, span.line);
+            let reference = SecretReference { name, key: None, location };
+            references.extend(is_literal(&reference.name).then_some(reference));
+        }
     }
     references.retain(|reference| match (secrets.get(&*reference.name), &reference.key) {
         (None, _) => true,
@@ -216,11 +221,13 @@ fn collect_references(node: &Node, file: &str, references: &mut Vec<SecretRefere
     }
 }
 
+/// Returns whether a name is known without the values of variables and placeholders.
+fn is_literal(name: &str) -> bool {
+    !name.is_empty() && !name.contains("$(") && !name.contains("{{")
+}
+
 fn parse_reference(node: &Node, file: &str) -> Option<SecretReference> {
-    let literal = |node: &Node| {
-        let is_literal = |it: &&str| !it.is_empty() && !it.contains("$(") && !it.contains("{{");
-        node.as_str().filter(is_literal).map(str::to_owned)
-    };
+    let literal = |node: &Node| node.as_str().filter(|text| is_literal(text)).map(str::to_owned);
     if matches!(node.get("optional"), Some(Node { value: Value::Bool(true), .. })) {
         return None;
     }

@@ -27,6 +27,7 @@ use super::StepError;
 use super::annotation_files::AnnotationFiles;
 use super::checkout::Checkout;
 use super::run_metadata::{commit_details, label_main_branch, scope_concurrency_key};
+use super::run_repository::run_repository;
 use super::secrets::{GIT_SECRET_NAME, RunSecrets};
 use super::selection::{SelectedRun, create_failed_result};
 use super::verified_origin::verified_origin;
@@ -94,6 +95,7 @@ impl Handle {
         // The files only contain this run. Errors in objects that it does not use are ignored.
         let request =
             RunRequest { sources: sources.to_vec(), run: Some(0), ..RunRequest::default() };
+        let request = RunRequest { repository: Some(run_repository(trigger)), ..request };
         let secrets = self.secrets_for_event(repository, trigger.event).await?;
         let mut prepared = self.prepare_single_run(request, &repository.namespace, secrets).await?;
         let origin = verified_origin(trigger, &selected_run.name);
@@ -145,15 +147,16 @@ impl Handle {
                 return Ok(Err(vec![failed_result(&selected_run.name, different.message)]));
             }
         };
-        let lacking =
-            self.find_missing_references(&load(&sources, &flags).bundle, &repository.namespace);
+        let bundle = load(&sources, &flags).bundle;
+        let lacking = self.find_missing_references(&bundle, &repository.namespace);
         if !lacking.is_empty() {
             return Ok(Err(lacking
                 .iter()
                 .map(|found| create_failed_result(&selected_run.name, found))
                 .collect()));
         }
-        if filler.used.borrow().contains("git_auth_secret") {
+        let clones = bundle.documents.iter().any(tenon_intake::uses_git_clone);
+        if clones || filler.used.borrow().contains("git_auth_secret") {
             let login = repository.git_credentials();
             let login = login.as_ref().map(|(user, password)| (&**user, &**password));
             sources.push(access_to_git(GIT_SECRET_NAME, &to_web_url(&repository.url), login));

@@ -176,6 +176,7 @@ impl TestNode {
 pub fn prepare_run(manifest: &str, namespace: &str) -> Box<PreparedRun> {
     let request = tenon_intake::RunRequest {
         inherited_directories: Vec::new(),
+        repository: None,
         sources: vec![Source { name: "test".to_owned(), text: manifest.to_owned().into() }],
         pipeline: None,
         task: None,

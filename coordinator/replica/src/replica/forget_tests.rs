@@ -90,6 +90,7 @@ pub(super) fn id(number: u64) -> RunId {
 fn submission(run: RunId) -> Submission {
     let request = intake::RunRequest {
         inherited_directories: Vec::new(),
+        repository: None,
         sources: vec![Source { name: "a".to_owned(), text: TASK_RUN.into() }],
         pipeline: None,
         task: None,

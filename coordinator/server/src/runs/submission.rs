@@ -65,6 +65,7 @@ pub fn prepare_run(
         .map_err(|why| Fault::new(codes::INVALID_RESOLVED, why).field("resolved"))?;
     let request = intake::RunRequest {
         inherited_directories: Vec::new(),
+        repository: None,
         sources,
         pipeline: request.pipeline.clone(),
         task: request.task.clone(),

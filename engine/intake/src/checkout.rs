@@ -1,0 +1,274 @@
+//! The annotation `tenon.dev/checkout`, which fills a workspace of a PipelineRun with the commit of
+//! a Git event.
+//!
+//! The annotation adds a first task with the native step `git-clone` to the run's copy of the
+//! Pipeline. The Pipeline itself therefore needs no such task, and also works on a local directory.
+//! Only the coordinator that handles a Git event knows a [`RunRepository`], so no other request can
+//! make this task write to a workspace.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tenon_engine::{RunObject, Submission};
+use tenon_tekton::flags::FeatureFlags;
+use tenon_tekton::load::{Diagnostic, Document, Severity, Source, Span, parse_tree};
+use tenon_tekton::object::Object;
+use tenon_tekton::v1::{PipelineRun, PipelineSpec, PipelineTask};
+
+use super::error::{Error, Result};
+use super::{RunRequest, documents};
+use crate::codes;
+
+/// The annotation of a PipelineRun that names the workspace for the commit of a Git event.
+pub const CHECKOUT_ANNOTATION: &str = "tenon.dev/checkout";
+/// The params of `git-clone` that the annotation can set.
+const OPTIONS: [&str; 4] = ["depth", "secret", "submodules", "timeout"];
+const TASK_NAME: &str = "checkout";
+
+/// The repository and the commit of the Git event that starts a run.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RunRepository {
+    /// The URL from which agents clone the repository. It contains no credentials.
+    pub url: String,
+    /// The complete commit ID.
+    pub commit: String,
+}
+
+/// The parsed value of the annotation.
+struct Checkout {
+    workspace: String,
+    /// The names and values of further params for `git-clone`.
+    options: Vec<(String, String)>,
+}
+
+impl Checkout {
+    /// Parses the annotation of a run. Returns `None` if the run does not have it.
+    fn of_run(run: &PipelineRun) -> Result<Option<Checkout>> {
+        let Some(text) = run.metadata.annotations.get(CHECKOUT_ANNOTATION) else { return Ok(None) };
+        let entries = match parse_tree(text).map_err(|why| invalid_annotation(&why))? {
+            Value::Object(entries) => entries.into_iter().collect(),
+            name => vec![("workspace".to_owned(), name)],
+        };
+        let mut checkout = Checkout { workspace: String::new(), options: Vec::new() };
+        for (key, value) in entries {
+            let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+            if key == "workspace" {
+                checkout.workspace = value;
+            } else if OPTIONS.contains(&key.as_str()) {
+                checkout.options.push((key, value));
+            } else {
+                let known = OPTIONS.join(", ");
+                return Err(invalid_annotation(&format!(
+                    "unknown key {key:?}; use workspace, {known}"
+                )));
+            }
+        }
+        Ok(Some(checkout))
+    }
+
+    /// Creates the task that clones the commit into the workspace.
+    fn create_task(&self, repository: &RunRepository) -> Result<PipelineTask> {
+        let required = [
+            ("url", repository.url.as_str()),
+            ("revision", repository.commit.as_str()),
+            ("path", "$(workspaces.source.path)"),
+        ];
+        let options = self.options.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        let params = required.into_iter().chain(options);
+        let params: Vec<Value> =
+            params.map(|(name, value)| json!({"name": name, "value": value})).collect();
+        let reference = json!({
+            "resolver": tenon_steps::RESOLVER,
+            "params": [{"name": "name", "value": "git-clone"}],
+        });
+        let task = json!({
+            "name": TASK_NAME,
+            "workspaces": [{"name": "source", "workspace": self.workspace}],
+            "taskSpec": {
+                "workspaces": [{"name": "source"}],
+                "steps": [{"name": "clone", "ref": reference, "params": params}],
+            },
+        });
+        // The task is loaded like those of users, so that it is validated and gets default values.
+        let pipeline = json!({
+            "apiVersion": "tekton.dev/v1",
+            "kind": "Pipeline",
+            "metadata": {"name": TASK_NAME},
+            "spec": {"workspaces": [{"name": self.workspace}], "tasks": [task]},
+        });
+        let name = CHECKOUT_ANNOTATION.to_owned();
+        let source = Source { name, text: pipeline.to_string().into() };
+        let loaded = documents::check(&[source], &FeatureFlags::default());
+        let mut diagnostics = loaded.diagnostics.iter();
+        if let Some(error) = diagnostics.find(|found| found.severity == Severity::Error) {
+            return Err(invalid_annotation(&error.message));
+        }
+        let task = loaded.bundle.documents.iter().find_map(|document| match &document.object {
+            Object::Pipeline(pipeline) => pipeline.spec.tasks.first().cloned(),
+            _ => None,
+        });
+        task.ok_or_else(|| Error::Internal("the checkout task could not be loaded".to_owned()))
+    }
+}
+
+fn invalid_annotation(why: &str) -> Error {
+    let message = format!("{CHECKOUT_ANNOTATION}: {why}");
+    Error::request("manifest", codes::ANNOTATION_CHECKOUT, message)
+}
+
+fn annotation_path() -> String {
+    format!("metadata.annotations[{CHECKOUT_ANNOTATION}]")
+}
+
+/// Returns whether a document is a PipelineRun with the annotation `tenon.dev/checkout`.
+pub fn has_checkout(document: &Document) -> bool {
+    matches!(&document.object,
+        Object::PipelineRun(run) if run.metadata.annotations.contains_key(CHECKOUT_ANNOTATION))
+}
+
+/// Returns the name and the position of the Secret that the annotation of a document selects.
+pub(super) fn find_secret(document: &Document) -> Option<(String, Span)> {
+    let Object::PipelineRun(run) = &document.object else { return None };
+    let options = Checkout::of_run(run).ok()??.options;
+    let (_, name) = options.into_iter().find(|(key, _)| key == "secret")?;
+    Some((name, document.locate(&annotation_path())))
+}
+
+/// Returns an error for each PipelineRun whose annotation is invalid.
+pub(super) fn check(documents: &[Document]) -> Vec<Diagnostic> {
+    let check_document = |document: &Document| {
+        let Object::PipelineRun(run) = &document.object else { return None };
+        let message = check_run(run).err()?.to_string();
+        Some(document.diagnostic(codes::ANNOTATION_CHECKOUT, message, annotation_path()))
+    };
+    documents.iter().filter_map(check_document).collect()
+}
+
+fn check_run(run: &PipelineRun) -> Result<()> {
+    let Some(checkout) = Checkout::of_run(run)? else { return Ok(()) };
+    let binding = run.spec.workspaces.iter().find(|binding| binding.name == checkout.workspace);
+    // Other volumes either hide the files from later tasks, or belong to several runs.
+    if binding.is_none_or(|binding| binding.volume_claim_template.is_none()) {
+        return Err(invalid_annotation(&format!(
+            "the run must bind the workspace {:?} to a volumeClaimTemplate",
+            checkout.workspace
+        )));
+    }
+    checkout.create_task(&RunRepository::default()).map(drop)
+}
+
+/// Replaces the annotation of a run with the task that clones the commit. Adds no task if the
+/// request provides the files of the workspace, or if the Pipeline has not been fetched yet.
+pub(super) fn add_task(request: &RunRequest, submission: &mut Submission) -> Result<()> {
+    let remote_key = submission.run_reference().map(|reference| reference.key());
+    let RunObject::PipelineRun(run) = &mut submission.run else { return Ok(()) };
+    let Some(checkout) = Checkout::of_run(run)? else { return Ok(()) };
+    run.metadata.annotations.remove(CHECKOUT_ANNOTATION);
+    let workspace = &checkout.workspace;
+    if request.workspaces.iter().any(|(name, _)| name == workspace) {
+        return Ok(());
+    }
+    let Some(repository) = &request.repository else {
+        let message = format!(
+            "the workspace {workspace:?} would be empty, because {CHECKOUT_ANNOTATION} only \
+             applies to the runs that a connected repository starts"
+        );
+        return Err(Error::request("workspaces", codes::INVALID_WORKSPACE, message)
+            .hint(format!("provide the files with `tenon run -w {workspace}=.`")));
+    };
+    let key = remote_key.or_else(|| Some(run.spec.pipeline_ref.as_ref()?.name.clone()));
+    let referenced = key.and_then(|key| submission.pipelines.get_mut(&key));
+    let embedded = run.spec.pipeline_spec.as_mut();
+    if let Some(spec) = embedded.or(referenced.map(|pipeline| &mut pipeline.spec)) {
+        insert_first(checkout.create_task(repository)?, spec);
+    }
+    Ok(())
+}
+
+/// Adds a task that all other tasks wait for. It is renamed if its name is in use.
+fn insert_first(mut first: PipelineTask, spec: &mut PipelineSpec) {
+    let mut number = 1;
+    while spec.tasks.iter().chain(&spec.finally).any(|task| task.name == first.name) {
+        number += 1;
+        first.name = format!("{TASK_NAME}-{number}");
+    }
+    for task in spec.tasks.iter_mut().filter(|task| task.run_after.is_empty()) {
+        task.run_after.push(first.name.clone());
+    }
+    spec.tasks.insert(0, first);
+}
+
+#[cfg(test)]
+mod tests {
+    use tenon_engine::Time;
+
+    use super::*;
+    use crate::{RunSeed, prepare};
+
+    const FILES: &str = "apiVersion: tekton.dev/v1
+kind: Pipeline
+metadata: {name: ci}
+spec:
+  workspaces: [{name: code}]
+  tasks:
+  - {name: checkout, taskSpec: {steps: [{image: busybox}]}}
+  - {name: test, runAfter: [checkout], taskSpec: {steps: [{image: busybox}]}}
+---
+apiVersion: tekton.dev/v1
+kind: PipelineRun
+metadata: {name: ci, annotations: {tenon.dev/checkout: 'VALUE'}}
+spec:
+  pipelineRef: {name: ci}
+  workspaces: [{name: code, volumeClaimTemplate: {spec: {}}}]
+";
+
+    fn request(annotation: &str) -> RunRequest {
+        let text = FILES.replace("VALUE", annotation).into();
+        RunRequest {
+            sources: vec![Source { name: "ci.yaml".to_owned(), text }],
+            ..RunRequest::default()
+        }
+    }
+
+    fn prepare_tasks(request: &RunRequest) -> Result<Vec<PipelineTask>> {
+        let mut seed = RunSeed { now: Time(1), random: &mut || 1 };
+        let runs = prepare(request, &mut seed, &mut drop)?;
+        assert!(runs[0].submission.unresolved().is_empty());
+        Ok(runs[0].submission.pipelines["ci"].spec.tasks.clone())
+    }
+
+    #[test]
+    fn all_tasks_of_a_git_event_wait_for_the_checkout() {
+        let url = "https://git.test/app".to_owned();
+        let repository = Some(RunRepository { url, commit: "c0ffee".to_owned() });
+        let request = RunRequest { repository, ..request("{workspace: code, depth: 0}") };
+        let tasks = prepare_tasks(&request).unwrap();
+        let order: Vec<_> =
+            tasks.iter().map(|task| (&*task.name, task.run_after.join(""))).collect();
+        let expected = [("checkout-2", ""), ("checkout", "checkout-2"), ("test", "checkout")];
+        assert_eq!(order, expected.map(|(name, after)| (name, after.to_owned())));
+        let params = &json!(tasks[0])["taskSpec"]["steps"][0]["params"];
+        assert_eq!(params[1], json!({"name": "revision", "value": "c0ffee"}));
+        assert_eq!(params[3], json!({"name": "depth", "value": "0"}));
+    }
+
+    #[test]
+    fn other_requests_must_provide_the_files_and_never_clone() {
+        let mut request = request("code");
+        assert_eq!(prepare_tasks(&request).unwrap_err().code(), codes::INVALID_WORKSPACE);
+        request.workspaces.push(("code".to_owned(), "claim:files".to_owned()));
+        assert_eq!(prepare_tasks(&request).unwrap().len(), 2);
+    }
+
+    #[test]
+    fn an_invalid_annotation_is_reported_at_its_line() {
+        for (annotation, expected) in [
+            ("source", "must bind the workspace \"source\""),
+            ("{workspace: code, url: x}", "unknown key \"url\""),
+            ("{workspace: code, depth: all}", "\"all\" is not an integer"),
+        ] {
+            let loaded = documents::check(&request(annotation).sources, &FeatureFlags::default());
+            let error = loaded.diagnostics.iter().find(|found| found.message.contains(expected));
+            assert_eq!(error.map(|error| error.span.line), Some(12), "{:?}", loaded.diagnostics);
+        }
+    }
+}
