@@ -1,6 +1,7 @@
 //! Tests that `git push` to a self-hosted server starts a run, and that the forge receives the
 //! commit status.
 
+mod checkout;
 mod forges;
 mod reviews;
 mod same_names;

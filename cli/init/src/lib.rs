@@ -16,6 +16,7 @@ mod project;
 mod render;
 mod shell;
 mod toolchain;
+mod triggers;
 mod versions;
 
 use std::fmt;
@@ -43,6 +44,8 @@ pub enum Origin<'a> {
 pub struct Plan {
     /// The Pipeline as YAML.
     pub pipeline: String,
+    /// The PipelineRun that starts the Pipeline for pushes and pull requests, as YAML.
+    pub triggers: String,
     pub found: Vec<TaskOrigin>,
     /// Notes about anything in the project's files that the generated pipeline omits or handles
     /// differently.
@@ -111,6 +114,7 @@ pub fn plan(project: &Project<'_>, origin: Origin<'_>) -> Result<Plan, Vec<Note>
     let mut pipeline = pipeline.unwrap_or_else(|| detect::detect(project, &mut notes));
     pipeline.gaps = gaps;
     let gaps = gaps::add_failing_steps(&mut pipeline, &mut notes);
+    let triggers = triggers::create_run(project, origin, &pipeline, &mut notes);
     notes.sort();
     notes.dedup();
     let (text, secrets) = (render::render(&pipeline, &notes), pipeline.secrets());
@@ -121,6 +125,7 @@ pub fn plan(project: &Project<'_>, origin: Origin<'_>) -> Result<Plan, Vec<Note>
     programs.dedup();
     Ok(Plan {
         pipeline: text,
+        triggers,
         found,
         notes,
         gaps,

@@ -8,6 +8,7 @@ mod github;
 mod gitlab;
 mod limits;
 mod runner_tools;
+mod triggers;
 
 use std::process::Command;
 

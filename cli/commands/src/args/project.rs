@@ -11,8 +11,9 @@ use super::Output;
 /// Node.js, Go, Java, PHP, Ruby, C and Dockerfiles, and creates a task for each of them.
 ///
 /// The command writes .tekton/pipeline.yaml, and tenon.toml with the workspaces for the project
-/// directory and a package cache. Then you can start the pipeline with `tenon run`. Existing files
-/// do not change.
+/// directory and a package cache. Then you can start the pipeline with `tenon run`. In a connected
+/// repository, .tekton/triggers.yaml starts it for pushes and pull requests. Existing files do not
+/// change.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     tenon init && tenon run\n  \
@@ -31,8 +32,8 @@ pub struct InitProjectArgs {
     #[arg(long)]
     pub dry_run: bool,
 
-    /// Create the pipeline even if the project already has one, and replace .tekton/pipeline.yaml;
-    /// an existing tenon.toml does not change
+    /// Create the pipeline even if the project already has one, and replace .tekton/pipeline.yaml
+    /// and .tekton/triggers.yaml; an existing tenon.toml does not change
     #[arg(long)]
     pub force: bool,
 

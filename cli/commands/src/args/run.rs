@@ -80,7 +80,7 @@ pub struct RunArgs {
 
     /// Namespace for runs and objects that specify none [default: "default", or the only namespace
     /// that the token permits]
-    #[arg(long, value_name = "NAME", help_heading = INPUT)]
+    #[arg(short, long, value_name = "NAME", help_heading = INPUT)]
     pub namespace: Option<String>,
 
     /// What to print on stdout: log lines (pretty), one JSON object for each event (json), or the

@@ -12,6 +12,8 @@ use crate::input::{self, ProjectDirectory, stays_below};
 
 /// The path of the pipeline file that `tenon init` creates.
 pub const PIPELINE_PATH: &str = ".tekton/pipeline.yaml";
+/// The path of the PipelineRun that starts the pipeline for Git events.
+pub const TRIGGERS_PATH: &str = ".tekton/triggers.yaml";
 /// The path of the JSON schema, with which editors check pipeline files. The file is hidden, so
 /// that `tenon run` does not read it as a part of the pipeline.
 pub const SCHEMA_PATH: &str = ".tekton/.schema.json";

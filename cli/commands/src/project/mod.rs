@@ -7,7 +7,7 @@ mod host_programs;
 
 use std::path::Path;
 
-use files::{PIPELINE_PATH, SCHEMA_PATH, SETTINGS_PATH};
+use files::{PIPELINE_PATH, SCHEMA_PATH, SETTINGS_PATH, TRIGGERS_PATH};
 use serde::Serialize;
 use tenon_init::{GITHUB_DIRECTORY, Note, Origin, Plan, Project, TaskOrigin};
 use tenon_tekton::flags::FeatureFlags;
@@ -52,12 +52,14 @@ pub fn init(args: &InitProjectArgs) -> Result<Exit, Failure> {
     }
     let plan = create_plan(args)?;
     let mut next = "tenon run".to_owned();
-    if existing.iter().any(|path| path != PIPELINE_PATH && path.starts_with(".tekton/")) {
+    let is_generated = |path: &str| [PIPELINE_PATH, TRIGGERS_PATH].contains(&path);
+    if existing.iter().any(|path| !is_generated(path) && path.starts_with(".tekton/")) {
         next.push_str(&format!(" -f {PIPELINE_PATH}"));
     }
     let mut contents = vec![
         (SCHEMA_PATH, tekton_schema().to_string() + "\n"),
         (PIPELINE_PATH, plan.pipeline.clone()),
+        (TRIGGERS_PATH, plan.triggers.clone()),
     ];
     let workspaces = workspace_bindings(&plan);
     match files::configured_workspaces() {

@@ -17,7 +17,7 @@ mod predefined;
 mod runner_tools;
 mod script;
 mod services;
-mod yaml;
+pub(crate) mod yaml;
 
 use crate::pipeline::{Pipeline, VARIABLE_MARK};
 use crate::project::Project;
@@ -37,7 +37,7 @@ const MAX_MESSAGE_LENGTH: usize = 1_000;
 
 /// A line in a CI file.
 #[derive(Clone, Debug, Default, PartialEq)]
-struct Location {
+pub(crate) struct Location {
     file: std::rc::Rc<str>,
     line: usize,
 }
@@ -48,7 +48,7 @@ impl Location {
     }
 
     /// Creates a note about this line. The message can contain any text from the file.
-    fn note(&self, code: &'static str, message: impl AsRef<str>) -> Note {
+    pub(crate) fn note(&self, code: &'static str, message: impl AsRef<str>) -> Note {
         let message: String = message.as_ref().chars().take(MAX_MESSAGE_LENGTH).collect();
         let message = message.replace(VARIABLE_MARK, "$").replace(char::is_control, " ");
         Note { file: self.file.to_string(), line: self.line, code, message }

@@ -1,0 +1,110 @@
+//! Translates the key `on` of a GitHub Actions workflow.
+
+use super::{PULL_REQUEST, PUSH, Trigger, filter};
+use crate::import::yaml::Node;
+use crate::{Note, codes};
+
+/// The prefix that distinguishes tags from branches in the variable `target_branch`.
+const TAG_PREFIX: &str = "refs/tags/";
+/// The activities of a pull request that start runs in Tenon.
+const PULL_REQUEST_TYPES: [&str; 3] = ["opened", "synchronize", "reopened"];
+/// The changes that bypass the path filters: more files than GitHub compares, and renamed files,
+/// whose old paths are unknown.
+const UNCERTAIN_CHANGES: &str = "size(files.all) > 300 || size(files.renamed) > 0";
+
+/// Returns the triggers of a workflow for pushes and pull requests, and adds a note for each other.
+pub fn translate(root: &Node, notes: &mut Vec<Note>) -> Vec<Trigger> {
+    let listed = root.items_of("on").into_iter().filter_map(|node| Some((node.text()?, node)));
+    let configured = root.entries_of("on").iter().map(|(name, node)| (name.as_str(), node));
+    let mut triggers = Vec::new();
+    for (name, node) in listed.chain(configured) {
+        match name {
+            "push" => triggers.extend(translate_push(node, notes)),
+            "pull_request" => triggers.extend(translate_pull_request(node, notes)),
+            _ => {
+                let message = format!(
+                    "the trigger `{name}` is dropped; only pushes and pull requests start the pipeline"
+                );
+                notes.push(node.location.note(codes::INIT_EVENT, message));
+            }
+        }
+    }
+    triggers
+}
+
+fn translate_push(event: &Node, notes: &mut Vec<Note>) -> Vec<Trigger> {
+    let has_filter = |key: &str| find_filter(event, key).is_some();
+    let paths = translate_paths(event, notes);
+    if !has_filter("branches") && !has_filter("tags") && paths.is_none() {
+        return vec![Trigger::unfiltered(PUSH)];
+    }
+    let is_tag = format!("target_branch.startsWith({TAG_PREFIX:?})");
+    let mut triggers = Vec::new();
+    // A filter for only one kind of ref excludes the other kind.
+    if has_filter("branches") || !has_filter("tags") {
+        let refs = match translate_filter(event, "branches", "target_branch", "", notes) {
+            Some(names) if filter::is_list_of_names(&names) => names,
+            Some(patterns) => format!("!{is_tag} && {patterns}"),
+            None => format!("!{is_tag}"),
+        };
+        triggers.push(Trigger { event: PUSH, refs: Some(refs), paths });
+    }
+    if has_filter("tags") || !has_filter("branches") {
+        let refs = match translate_filter(event, "tags", "target_branch", TAG_PREFIX, notes) {
+            Some(patterns) => format!("{is_tag} && {patterns}"),
+            None => is_tag,
+        };
+        // GitHub does not apply path filters to tags.
+        triggers.push(Trigger { event: PUSH, refs: Some(refs), paths: None });
+    }
+    triggers
+}
+
+fn translate_pull_request(event: &Node, notes: &mut Vec<Note>) -> Option<Trigger> {
+    let types = event.texts_of("types");
+    let (kept, dropped): (Vec<&str>, Vec<&str>) =
+        types.iter().copied().partition(|name| PULL_REQUEST_TYPES.contains(name));
+    if !dropped.is_empty() {
+        let message = format!(
+            "the trigger `pull_request` is dropped for the types {}; only new pull requests and commits start the pipeline",
+            dropped.join(", ")
+        );
+        notes.push(event.get("types").unwrap_or(event).location.note(codes::INIT_EVENT, message));
+    }
+    (types.is_empty() || !kept.is_empty()).then(|| Trigger {
+        event: PULL_REQUEST,
+        refs: translate_filter(event, "branches", "target_branch", "", notes),
+        paths: translate_paths(event, notes),
+    })
+}
+
+/// Returns the condition for the changed files. A change of the pipeline itself always matches.
+fn translate_paths(event: &Node, notes: &mut Vec<Note>) -> Option<String> {
+    let is_match = translate_filter(event, "paths", "path", "", notes)?;
+    let is_relevant = format!("path.startsWith(\".tekton/\") || {is_match}");
+    Some(format!("({UNCERTAIN_CHANGES}\n  || files.all.exists(path, {is_relevant}))"))
+}
+
+/// Returns the key of a filter such as `paths` or `paths-ignore`, if the event has one of them.
+fn find_filter(event: &Node, name: &str) -> Option<String> {
+    [name.to_owned(), format!("{name}-ignore")].into_iter().find(|key| event.has(key))
+}
+
+/// Translates a filter to a condition for `variable`, whose values start with `prefix`. Returns
+/// `None` if all values pass.
+fn translate_filter(
+    event: &Node,
+    name: &str,
+    variable: &str,
+    prefix: &str,
+    notes: &mut Vec<Note>,
+) -> Option<String> {
+    let key = find_filter(event, name)?;
+    let Some(condition) = filter::to_condition(&event.texts_of(&key), variable, prefix) else {
+        let message =
+            format!("the filter `{key}` is ignored, because its patterns cannot be translated");
+        notes.push(event.get(&key).unwrap_or(event).location.note(codes::INIT_EVENT, message));
+        return None;
+    };
+    Some(if key == name { condition } else { format!("!({condition})") })
+}

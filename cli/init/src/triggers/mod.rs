@@ -1,0 +1,260 @@
+//! Creates the PipelineRun that starts the generated Pipeline for pushes and pull requests.
+//!
+//! All CI files become one Pipeline, so the run starts if any of the files would have started. A
+//! filter that cannot be translated exactly is omitted. This starts more runs, but never fewer.
+
+mod filter;
+mod github;
+
+use crate::import::yaml::{self, Node, Value};
+use crate::import::{GITHUB_DIRECTORY, GITLAB_FILE};
+use crate::pipeline::Pipeline;
+use crate::project::Project;
+use crate::{Note, Origin, codes};
+
+/// Maximum length of the condition in bytes. Tenon evaluates expressions of up to 4 KiB.
+const MAX_CONDITION_BYTES: usize = 4_000;
+const PUSH: &str = "event == \"push\"";
+const PULL_REQUEST: &str = "event == \"pull_request\"";
+
+/// Parts of expressions and variable names whose values differ between events. Imported jobs get
+/// the same values for all events.
+const EVENT_VALUES: [&str; 14] = [
+    "github.ref",
+    "github.head_ref",
+    "github.base_ref",
+    "github.event",
+    "GITHUB_REF",
+    "GITHUB_HEAD_REF",
+    "GITHUB_BASE_REF",
+    "GITHUB_EVENT",
+    "CI_COMMIT_BRANCH",
+    "CI_COMMIT_REF",
+    "CI_COMMIT_TAG",
+    "CI_MERGE_REQUEST",
+    "CI_OPEN_MERGE_REQUESTS",
+    "CI_PIPELINE_SOURCE",
+];
+
+/// A kind of event with its filters. Each field is a CEL condition.
+#[derive(Clone, PartialEq)]
+struct Trigger {
+    event: &'static str,
+    refs: Option<String>,
+    paths: Option<String>,
+}
+
+impl Trigger {
+    fn unfiltered(event: &'static str) -> Trigger {
+        Trigger { event, refs: None, paths: None }
+    }
+
+    fn condition(&self) -> String {
+        let filters = self.refs.iter().chain(&self.paths).map(String::as_str);
+        [self.event].into_iter().chain(filters).collect::<Vec<_>>().join(" && ")
+    }
+}
+
+/// Returns the PipelineRun as YAML, and adds notes about the triggers that it omits or changes.
+pub fn create_run(
+    project: &Project<'_>,
+    origin: Origin<'_>,
+    pipeline: &Pipeline,
+    notes: &mut Vec<Note>,
+) -> String {
+    let mut triggers = Vec::new();
+    let mut roots = Vec::new();
+    for file in find_ci_files(project, origin, pipeline) {
+        match yaml::read(project, file) {
+            Ok(root) => roots.push(root),
+            Err(error) => {
+                triggers.extend([PUSH, PULL_REQUEST].map(Trigger::unfiltered));
+                notes.push(error);
+            }
+        }
+    }
+    let translated: Vec<Vec<Trigger>> = roots.iter().map(|root| translate(root, notes)).collect();
+    triggers.extend(translated.iter().flatten().cloned());
+    if triggers.is_empty() {
+        let refs = Some(format!("target_branch in {:?}", guess_main_branches(project)));
+        triggers.extend([
+            Trigger { event: PUSH, refs, paths: None },
+            Trigger::unfiltered(PULL_REQUEST),
+        ]);
+    }
+    for (root, own) in roots.iter().zip(&translated) {
+        let location = &root.get("on").unwrap_or(root).location;
+        let is_covered = |other: &Trigger| {
+            own.contains(other) || own.contains(&Trigger::unfiltered(other.event))
+        };
+        if !triggers.iter().all(is_covered) {
+            let message = "the jobs of this file now also run for other events, because all tasks share the condition in .tekton/triggers.yaml";
+            notes.push(location.note(codes::INIT_EVENT, message));
+        }
+        notes.extend(describe_event_values(root));
+    }
+    let mut condition = combine(&triggers);
+    if condition.len() > MAX_CONDITION_BYTES {
+        let unfiltered = triggers.iter().map(|trigger| Trigger::unfiltered(trigger.event));
+        condition = combine(&unfiltered.collect::<Vec<_>>());
+        let message = "the filters for branches, tags and paths are ignored, because they are too long for one condition";
+        notes.extend(roots.first().map(|root| root.location.note(codes::INIT_EVENT, message)));
+    }
+    render(&condition, &describe_checkout(&roots), pipeline.uses_cache())
+}
+
+/// Returns the CI files from which the tasks were created. Files whose tasks are all disabled are
+/// omitted, because their events would start runs that check nothing.
+fn find_ci_files<'a>(
+    project: &Project<'_>,
+    origin: Origin<'a>,
+    pipeline: &'a Pipeline,
+) -> Vec<&'a str> {
+    let enabled = pipeline.found.iter().filter(|task| task.enabled);
+    let mut used: Vec<&str> = enabled.map(|task| task.file.as_str()).collect();
+    used.retain(|file| file.ends_with(".yml") || file.ends_with(".yaml"));
+    used.dedup();
+    let is_workflow = |file: &&str| file.contains(GITHUB_DIRECTORY);
+    match origin {
+        Origin::BuildFiles => Vec::new(),
+        // The jobs of a GitLab file can be in the files that it includes.
+        Origin::CiFiles(files) => {
+            let files = files.iter().map(String::as_str);
+            files.filter(|file| !is_workflow(file) || used.contains(file)).collect()
+        }
+        Origin::Automatic if used.iter().all(is_workflow) => used,
+        Origin::Automatic => Vec::from_iter(project.first(&[GITLAB_FILE])),
+    }
+}
+
+fn is_github(root: &Node) -> bool {
+    root.has("on") && root.has("jobs")
+}
+
+/// Translates the triggers of one CI file.
+fn translate(root: &Node, notes: &mut Vec<Note>) -> Vec<Trigger> {
+    if is_github(root) {
+        return github::translate(root, notes);
+    }
+    if let Some(rules) = root.get("workflow").and_then(|workflow| workflow.get("rules")) {
+        let message = "`workflow:rules` do not select events: every push and merge request starts the pipeline, but no schedule or manual trigger";
+        notes.push(rules.location.note(codes::INIT_EVENT, message));
+    }
+    [PUSH, PULL_REQUEST].map(Trigger::unfiltered).to_vec()
+}
+
+/// Returns the possible names of the repository's main branch.
+fn guess_main_branches(project: &Project<'_>) -> Vec<String> {
+    let read_branch = |file: &str, prefix: &str| {
+        let text = project.text(file);
+        let name = text.trim().strip_prefix(prefix)?;
+        filter::is_plain_name(name).then(|| name.to_owned())
+    };
+    if let Some(name) = read_branch(".git/refs/remotes/origin/HEAD", "ref: refs/remotes/origin/") {
+        return vec![name];
+    }
+    let mut names = vec!["main".to_owned(), "master".to_owned()];
+    let packed = project.text(".git/packed-refs");
+    let exists = |name: &String| {
+        packed.contains(&format!(" refs/heads/{name}\n"))
+            || !project.text(&format!(".git/refs/heads/{name}")).is_empty()
+    };
+    if !names.iter().any(exists) {
+        let current = read_branch(".git/HEAD", "ref: refs/heads/");
+        names.extend(current.filter(|name| name != "main" && name != "master"));
+    }
+    names
+}
+
+/// Returns all mappings, lists and scalars of a tree, in the order of the file.
+fn descendants(root: &Node) -> Vec<&Node> {
+    let mut nodes = Vec::new();
+    let mut pending = vec![root];
+    while let Some(node) = pending.pop() {
+        nodes.push(node);
+        match &node.value {
+            Value::List(items) => pending.extend(items.iter().rev()),
+            _ => pending.extend(node.entries().iter().rev().map(|(_, child)| child)),
+        }
+    }
+    nodes
+}
+
+/// Returns a note about the first place at which the jobs of a file depend on the event.
+fn describe_event_values(root: &Node) -> Option<Note> {
+    let is_unused = |key: &str| ["on", "concurrency", "run-name", "workflow"].contains(&key);
+    let entries = root.entries().iter().filter(|(key, _)| !is_unused(key));
+    let (node, name) = entries.flat_map(|(_, node)| descendants(node)).find_map(|node| {
+        let words = node.text().unwrap_or_default();
+        let mut words = words.split(|c: char| !c.is_ascii_alphanumeric() && !"._".contains(c));
+        let name = words.find(|word| EVENT_VALUES.iter().any(|start| word.starts_with(start)));
+        let keyword = ["only", "except"].into_iter().find(|key| !is_github(root) && node.has(key));
+        Some((node, name.or(keyword)?))
+    })?;
+    let message = format!(
+        "`{name}` does not follow the real event: the jobs of this file always run as for a feature branch, even after a push to the main branch or of a tag"
+    );
+    Some(node.location.note(codes::INIT_EVENT, message))
+}
+
+/// Returns the value of the annotation `tenon.dev/checkout`. The checkout has as much history, and
+/// as many submodules, as any job needs.
+fn describe_checkout(roots: &[Node]) -> String {
+    if roots.is_empty() {
+        return "source".to_owned();
+    }
+    let mut depth = 1;
+    let mut has_submodules = false;
+    for node in roots.iter().flat_map(descendants) {
+        if let Some(text) = node.text_of("fetch-depth").or(node.text_of("GIT_DEPTH")) {
+            // The depth 0 selects the whole history.
+            let needed: u32 = text.parse().unwrap_or(0);
+            depth = if needed == 0 || depth == 0 { 0 } else { depth.max(needed) };
+        }
+        let submodules = node.text_of("submodules").or(node.text_of("GIT_SUBMODULE_STRATEGY"));
+        has_submodules |= submodules.is_some_and(|value| !["false", "none"].contains(&value));
+    }
+    format!("\"{{workspace: source, depth: {depth}, submodules: {has_submodules}}}\"")
+}
+
+/// Returns a condition that is true if any trigger matches, with one line for each.
+fn combine(triggers: &[Trigger]) -> String {
+    let mut conditions: Vec<String> = Vec::new();
+    for trigger in triggers {
+        let unfiltered = Trigger::unfiltered(trigger.event);
+        let widest = if triggers.contains(&unfiltered) { &unfiltered } else { trigger };
+        if !conditions.contains(&widest.condition()) {
+            conditions.push(widest.condition());
+        }
+    }
+    conditions.join("\n|| ")
+}
+
+fn render(condition: &str, checkout: &str, uses_cache: bool) -> String {
+    let condition = condition.replace('\n', "\n      ");
+    let cache = if uses_cache { "  - {name: cache, emptyDir: {}}\n" } else { "" };
+    format!(
+        r#"# yaml-language-server: $schema=.schema.json
+#
+# Starts the pipeline for pushes and pull requests, after `tenon repos add` has connected the
+# repository. `tenon run` only uses this file with `--event push` or `--event pull_request`.
+apiVersion: tekton.dev/v1
+kind: PipelineRun
+metadata:
+  name: ci
+  annotations:
+    pipelinesascode.tekton.dev/on-cel-expression: |
+      {condition}
+    # Tenon clones the commit into the workspace `source` before the first task starts.
+    tenon.dev/checkout: {checkout}
+spec:
+  pipelineRef: {{name: ci}}
+  workspaces:
+  - name: source
+    volumeClaimTemplate:
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources: {{requests: {{storage: 1Gi}}}}
+{cache}"#
+    )
+}

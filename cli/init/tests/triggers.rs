@@ -1,0 +1,143 @@
+//! Tests of the events that start the pipeline from `tenon init`. They evaluate the generated
+//! condition in the same way as a cluster.
+
+use tenon_intake::as_code::{TriggerDecision, TriggerEvent, TriggerKind, annotations, answer};
+use tenon_tekton::flags::FeatureFlags;
+use tenon_tekton::load::Source;
+
+use crate::{Created, create};
+
+const JOBS: &str = "jobs: {test: {steps: [{run: make test}]}}\n";
+
+fn workflow(on: &str) -> Created {
+    create(&[(".github/workflows/ci.yml", &format!("on: {on}\n{JOBS}"))])
+}
+
+/// Asserts which events start the pipeline. An event consists of `push` or `pull`, the target branch
+/// or tag, and the changed files. The prefix `no` means that it must not start the pipeline.
+#[track_caller]
+fn assert_events(created: &Created, events: &[&str]) {
+    let plan = &created.plan;
+    let sources = [("triggers.yaml", &plan.triggers), ("pipeline.yaml", &plan.pipeline)]
+        .map(|(name, text)| Source { name: name.to_owned(), text: text.as_str().into() });
+    let loaded = tenon_intake::check(&sources, &FeatureFlags::default());
+    assert!(loaded.diagnostics.is_empty(), "{:?}", loaded.diagnostics);
+    for description in events {
+        let is_expected = !description.starts_with("no ");
+        let mut words = description.trim_start_matches("no ").split(' ');
+        let is_push = words.next() == Some("push");
+        let kind = if is_push { TriggerKind::Push } else { TriggerKind::PullRequest };
+        let mut event = TriggerEvent::new(kind, words.next().unwrap());
+        event.files.modified = words.map(str::to_owned).collect();
+        let decision = answer(annotations(&loaded.bundle.documents[0]), &event).unwrap();
+        let starts = decision == TriggerDecision::Starts;
+        assert_eq!(starts, is_expected, "{description}\n{}", plan.triggers);
+    }
+}
+
+#[test]
+fn without_ci_files_the_main_branch_and_pull_requests_start_the_pipeline() {
+    let events = ["push main", "push master", "pull next", "no push topic", "no push refs/tags/v1"];
+    assert_events(&create(&[("go.mod", "module app\n")]), &events);
+    let cloned = (".git/refs/remotes/origin/HEAD", "ref: refs/remotes/origin/trunk\n");
+    assert_events(&create(&[cloned]), &["push trunk", "no push main"]);
+    assert_events(&create(&[(".git/HEAD", "ref: refs/heads/trunk\n")]), &["push trunk"]);
+}
+
+#[test]
+fn branches_and_tags_are_filtered_as_on_github() {
+    assert_events(&workflow("push"), &["push topic", "push refs/tags/v1", "no pull main"]);
+    assert_events(
+        &workflow("{push: {branches: [main]}, pull_request: {branches-ignore: ['wip/**']}}"),
+        &["push main", "no push topic", "no push refs/tags/main", "pull a", "no pull wip/a/b"],
+    );
+    assert_events(
+        &workflow("{push: {branches: ['**', '!rel/*', rel/1.0], tags: ['v[0-9]+.*']}}"),
+        &[
+            "push a/b",
+            "no push rel/2",
+            "push rel/2/fix",
+            "push rel/1.0",
+            "push refs/tags/v10.1",
+            "no push refs/tags/v10x1",
+        ],
+    );
+    assert_events(
+        &workflow("{push: {tags-ignore: [nightly]}, pull_request: }"),
+        &["no push main", "push refs/tags/v1", "no push refs/tags/nightly", "pull main"],
+    );
+}
+
+#[test]
+fn paths_are_filtered_as_on_github() {
+    assert_events(
+        &workflow("{push: {paths-ignore: ['*.md', 'docs/**']}}"),
+        &[
+            "no push main README.md docs/a/b.txt",
+            "push main README.md main.c",
+            "push main src/notes.md",
+            "push refs/tags/v1 README.md",
+        ],
+    );
+    assert_events(
+        &workflow("{pull_request: {paths: ['**/*.jsx?', '!vendor/**']}}"),
+        &["pull main a.js", "pull main a/b.jsx", "no pull main vendor/a.js", "pull main .tekton/a"],
+    );
+}
+
+#[test]
+fn the_filter_of_one_workflow_does_not_suppress_another() {
+    let backend = format!("on: {{push: {{branches: [main], paths: ['api/**']}}}}\n{JOBS}");
+    let frontend = format!("on: {{push: {{branches: [next], paths-ignore: ['api/**']}}}}\n{JOBS}");
+    let created = create(&[
+        (".github/workflows/backend.yml", &backend),
+        (".github/workflows/frontend.yml", &frontend),
+        (".github/workflows/ship.yml", "on: push\njobs: {deploy: {steps: [{run: ./ship}]}}\n"),
+    ]);
+    assert_events(&created, &["push main api/a", "push next web/a", "no push main web/a"]);
+    created.assert_note(".github/workflows/backend.yml:1", "also run for other events");
+}
+
+#[test]
+fn a_filter_without_a_translation_starts_more_runs() {
+    for pattern in ["a\"b", "[z-a]", "?x", "{{ revision }}", "refs/heads/main"] {
+        let created = workflow(&format!("{{push: {{branches-ignore: [main, '{pattern}']}}}}"));
+        assert_events(&created, &["push main"]);
+        created.assert_note(".github/workflows/ci.yml:1", "`branches-ignore` is ignored");
+    }
+    let many: Vec<String> =
+        (0..150).map(|number| format!("packages/number-{number}/src/**/*")).collect();
+    let created = workflow(&format!("{{pull_request: {{paths: {many:?}}}}}"));
+    assert_events(&created, &["pull main README.md", "no push main"]);
+    created.assert_note(".github/workflows/ci.yml:1", "too long");
+}
+
+#[test]
+fn dropped_triggers_and_values_of_the_event_are_listed() {
+    let text = "\
+on:
+  pull_request: {types: [synchronize, labeled]}
+  schedule: [{cron: '0 3 * * *'}]
+  workflow_dispatch:
+jobs:
+  test:
+    steps:
+    - {uses: actions/checkout@v4, with: {fetch-depth: 0}}
+    - run: make test BRANCH=${{ github.ref_name }}
+";
+    let created = create(&[(".github/workflows/ci.yml", text)]);
+    for (line, part) in
+        [(2, "labeled"), (3, "`schedule`"), (4, "`workflow_dispatch`"), (9, "ref_name")]
+    {
+        created.assert_note(&format!(".github/workflows/ci.yml:{line}:"), part);
+    }
+    assert!(created.plan.triggers.contains("depth: 0, submodules: false"));
+}
+
+#[test]
+fn every_push_and_merge_request_starts_a_pipeline_from_gitlab() {
+    let root = "include: jobs.yml\nworkflow: {rules: [{if: $CI_COMMIT_BRANCH}]}\n";
+    let created = create(&[(".gitlab-ci.yml", root), ("jobs.yml", "test: {script: [make]}\n")]);
+    assert_events(&created, &["push topic", "push refs/tags/v1", "pull main"]);
+    created.assert_note(".gitlab-ci.yml:2", "every push and merge request");
+}

@@ -1,0 +1,137 @@
+//! Tests that the runs of a private repository get its files without a second token.
+
+use tenon_tests::{CommandOutput, finish};
+
+use super::reviews::{push_to_fork, wait_for_run};
+use super::world::{Repository, World, runs};
+
+const NO_COMMIT: &str = "0000000000000000000000000000000000000000";
+
+const WORKFLOW: &str = "\
+on:
+  push: {paths: ['*.txt']}
+  pull_request:
+  schedule: [{cron: '0 3 * * *'}]
+jobs:
+  test:
+    steps:
+    - uses: actions/checkout@v4
+    - run: echo \"testing $(cat version.txt)\"
+";
+
+/// A run with a task for each way to clone the repository `app` or its neighbour `other`.
+const CLONES: &str = "apiVersion: tekton.dev/v1
+kind: PipelineRun
+metadata:
+  name: clones
+  annotations:
+    pipelinesascode.tekton.dev/on-event: '[push]'
+    pipelinesascode.tekton.dev/on-target-branch: '[main]'
+spec:
+  pipelineSpec:
+    tasks:
+    - name: clone
+      taskSpec:
+        steps:
+";
+
+fn clone_step(name: &str, url: &str, secret: &str) -> String {
+    format!(
+        "        - name: {name}
+          onError: continue
+          ref: {{resolver: native, params: [{{name: name, value: git-clone}}]}}
+          params:
+          - {{name: url, value: '{url}'}}
+          - {{name: path, value: {name}}}
+          - {{name: secret, value: '{secret}'}}
+"
+    )
+}
+
+fn run_in(world: &World, repository: &Repository<'_>, args: &[&str]) -> CommandOutput {
+    finish(world.fleet.tenon.command(args).current_dir(&repository.work).spawn().unwrap())
+}
+
+fn assert_log(world: &World, run: &str, status: &str, expected: &str) {
+    let ended = world.ended(run);
+    let log = world.log(run);
+    assert!(ended["status"] == status && log.contains(expected), "{ended:#}\n{log}");
+}
+
+#[test]
+fn the_files_from_init_test_the_working_directory_here_and_the_commit_after_a_push() {
+    let world = World::start();
+    let files = [(".github/workflows/ci.yml", WORKFLOW), ("version.txt", "first")];
+    let app = world.repository("app", &["--forge", "github"], &files);
+    let report = run_in(&world, &app, &["init"]).expect(0).stdout;
+    assert!(report.contains("ci.yml:4: the trigger `schedule` is dropped"), "{report}");
+
+    std::fs::write(app.work.join("version.txt"), "uncommitted").unwrap();
+    for args in [&["run", "-n", "web"][..], &["run", "--event", "pull_request"]] {
+        let output = run_in(&world, &app, args).expect(0).stdout;
+        assert!(output.contains("testing uncommitted") && !output.contains("clone"), "{output}");
+    }
+
+    // The branch has already moved on when the webhook for the first push arrives.
+    let pushed = app.commit("main", &[("version.txt", "pushed")], "Add the pipeline");
+    app.commit("main", &[("version.txt", "later")], "Change it");
+    let delivery = app.tells("push", &app.push("main", NO_COMMIT, &pushed));
+    assert_log(&world, &wait_for_run(&world, "app", &delivery), "succeeded", "testing pushed");
+    assert!(app.pushed("main", &[("README.md", "Read me")]).is_empty());
+
+    // The path filter sees all commits of a new branch.
+    app.commit("topic-1", &[("version.txt", "proposed")], "Propose it");
+    let latest = app.commit("topic-1", &[("README.md", "Read me again")], "Describe it");
+    assert_eq!(runs(&app.tells("push", &app.push("topic-1", NO_COMMIT, &latest))).len(), 1);
+    let delivery = app.changed("opened", &app.request(1, "main", &[]));
+    assert_log(&world, &wait_for_run(&world, "app", &delivery), "succeeded", "testing proposed");
+
+    // A fork can only clone with the token for forks.
+    let (commit, held) = push_to_fork(&world, &app, 2, ("eve", 42));
+    world.fleet.ask(&["repos", "approve", "app", "2", &commit]).expect(0);
+    assert_log(&world, &wait_for_run(&world, "app", &held), "failed", "denies access");
+    let url = format!("{}/o/app.git", world.forge.url);
+    world.fleet.ask(&["repos", "add", &url, "--fork-token-file", "token"]).expect(0);
+    let again = app.said(2, "MEMBER", "/test", "created");
+    assert_log(&world, runs(&again)[0].1, "succeeded", "testing later");
+}
+
+#[test]
+fn git_clone_uses_the_token_for_its_own_repository_and_named_secrets_for_others() {
+    let world = World::start();
+    world.repository("other", &["--forge", "github"], &[("file", "text")]);
+    let other = format!("{}/o/other.git", world.forge.url);
+    // This is the same server, but Git cannot know that.
+    let elsewhere = format!("{}/o/app.git", world.forge.url.replace("127.0.0.1", "localhost"));
+    let steps = [
+        clone_step("own", "{{ repo_url }}", ""),
+        clone_step("neighbour", &other, ""),
+        clone_step("named", &other, "{{ git_auth_secret }}"),
+        clone_step("elsewhere", &elsewhere, "{{ git_auth_secret }}"),
+        clone_step("stored", &other, "git"),
+    ];
+    let run = CLONES.to_owned() + &steps.concat();
+    let app = world.repository("app", &["--forge", "github"], &[(".tekton/run.yaml", &run)]);
+    let checks = world.fleet.ask(&["repos", "test", "app"]).stdout;
+    assert!(checks.contains("run.yaml:48 needs the Secret git"), "{checks}");
+    let mut set =
+        world.fleet.tenon.command(&["secrets", "set", "git:token", "--repository", "app"]);
+    let token = std::fs::File::open(world.fleet.tenon.dir().join("token")).unwrap();
+    finish(set.args(["--server", &world.fleet.servers()]).stdin(token).spawn().unwrap()).expect(0);
+
+    let commit = app.commit("main", &[], "Clone it");
+    let delivery = app.tells("push", &app.push("main", NO_COMMIT, &commit));
+    let run = wait_for_run(&world, "app", &delivery);
+    world.ended(&run);
+    let log = world.log(&run);
+    for (step, expected) in [
+        ("own", "checked out"),
+        ("neighbour", "denies access"),
+        ("named", "checked out"),
+        ("elsewhere", "denies access"),
+        ("stored", "checked out"),
+    ] {
+        let mut lines = log.lines().filter(|line| line.contains(&format!(": {step}]")));
+        assert!(lines.any(|line| line.contains(expected)), "{step}: {log}");
+    }
+}
