@@ -1,21 +1,33 @@
 //! The command `tenon repos`: manages the Git repositories whose pushes and pull requests start
 //! runs on a cluster.
 
+mod connect;
+
 use std::path::Path;
 
+use serde::Serialize;
 use tenon_client::Client;
 use tenon_proto::control::v1::{
-    AddRepositoryRequest, Delivery, GetRepositoryRequest, ListDeliveriesRequest,
-    ListRepositoriesRequest, ParamValue, RemoveRepositoryRequest, RepeatDeliveryRequest,
-    Repository, RepositoryCheck, TestRepositoryRequest,
+    AddRepositoryRequest, ConnectRepositoryResponse, Delivery, GetRepositoryRequest,
+    ListDeliveriesRequest, ListRepositoriesRequest, ParamValue, RemoveRepositoryRequest,
+    RepeatDeliveryRequest, Repository, RepositoryCheck, TestRepositoryRequest,
 };
 use tenon_reporter::pretty::escape_controls;
 
-use crate::args::{ReposAddArgs, ReposCommand, ReposDeliveriesArgs};
+use crate::args::{Output, ReposAddArgs, ReposCommand, ReposDeliveriesArgs};
 use crate::exit::{Exit, Failure};
 use crate::inspect::{format_table, print_output};
 use crate::remote::{needs_cluster, with_cluster};
 use crate::{input, reviews, terminal};
+
+/// The output of `tenon repos add` for programs.
+#[derive(Serialize)]
+struct AddReport<'a> {
+    repository: &'a Repository,
+    secret: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    connection: Option<&'a ConnectRepositoryResponse>,
+}
 
 /// Executes a subcommand of `tenon repos`.
 pub fn repos(command: &ReposCommand, server: Option<&str>) -> Result<Exit, Failure> {
@@ -40,6 +52,7 @@ async fn execute(client: &Client, command: &ReposCommand) -> Result<Exit, Failur
         }
         ReposCommand::Test(args) => {
             let name = args.name.clone();
+            let client = client.with_time(connect::SERVER_TIMEOUT, connect::SERVER_TIMEOUT);
             let checks = client.test_repository(TestRepositoryRequest { name }).await?.checks;
             print_output(args.output, &checks, || format_checks(&checks))?;
             if checks.iter().any(|it| !it.good) {
@@ -113,36 +126,35 @@ async fn add_repository(client: &Client, args: &ReposAddArgs) -> Result<(), Fail
     };
     let added = client.add_repository(request).await?;
     let repository = added.repository.clone().unwrap_or_default();
-    print_output(args.output, &added, || {
+    if args.output == Output::Pretty {
         let mut text = format_repository(&repository);
         if !added.secret.is_empty() {
             text.push_str(&format!("  {:<11}{}\n", "secret", added.secret));
         }
-        text
-    })?;
-    if !added.secret.is_empty() {
-        terminal::note("store the secret of the webhook now, because it is not shown again");
+        terminal::print(&text)?;
     }
-    let name = &repository.name;
-    if is_plain_git_server(&repository) {
-        if args.poll.is_none() {
-            terminal::note(&format!(
-                "a plain Git server does not report pushes: install the hook from `tenon repos hook {name}`, or check for new commits more often with --poll 10s"
-            ));
+    let connected = connect::connect(client, &repository.name, args).await;
+    let connection = connected.as_ref().ok();
+    let repository = connection.and_then(|done| done.repository.clone()).unwrap_or(repository);
+    let is_set_up = connection.is_some_and(|done| done.webhook_instructions.is_empty());
+    connect::print_notes(&repository, args, !added.secret.is_empty(), is_set_up);
+    let report = AddReport { repository: &repository, secret: &added.secret, connection };
+    print_output(args.output, &report, String::new)?;
+    match connected {
+        Ok(connection) if args.start && connect::find_started_run(&connection).is_none() => {
+            Err(Failure::new(Exit::Environment, "the repository was added, but no run has started"))
         }
-    } else if !repository.has_token {
-        terminal::note(
-            "without a token, Tenon cannot send commit statuses to the forge: set one with --token-file",
-        );
+        Ok(_) => Ok(()),
+        Err(failure) if args.webhook || args.start => Err(failure),
+        // For example, the cluster has an earlier release.
+        Err(failure) => {
+            terminal::note(&format!(
+                "the repository was added, but not connected: {}; check it with `tenon repos test {}`",
+                failure.message, repository.name
+            ));
+            Ok(())
+        }
     }
-    terminal::note(&format!("check the configuration with `tenon repos test {name}`"));
-    Ok(())
-}
-
-/// Returns whether a repository is hosted on a plain Git server, without an API such as GitHub's
-/// for commit statuses.
-fn is_plain_git_server(it: &Repository) -> bool {
-    it.forge == "git" || it.forge.is_empty() && it.api.is_empty() && !it.url.starts_with("http")
 }
 
 /// Reads a token from the file of the option `FLAG-file`, or from the variable of `FLAG-env`.
@@ -195,15 +207,21 @@ async fn show_deliveries(client: &Client, args: &ReposDeliveriesArgs) -> Result<
     print_output(args.output, &all, || format_deliveries(&all))
 }
 
-/// Formats the results of `tenon repos test`. The table cuts long messages on a terminal, so the
-/// commands that set missing Secrets follow it on lines of their own.
+/// Formats the results of the checks of a repository, followed by the commands that fix problems.
+/// The messages say what to do, so they are never cut at the width of the terminal.
 fn format_checks(checks: &[RepositoryCheck]) -> String {
-    let row = |it: &RepositoryCheck| {
-        let state = if it.good { "ok" } else { "failed" };
-        [it.what.clone(), state.to_owned(), it.message.clone()]
+    let row = |what: &str, state: &str, message: &str| {
+        format!("{what:<10}{state:<9}{}\n", message.replace('\n', " "))
     };
-    let mut text =
-        format_table(&["WHAT", "STATE", "FOUND"], &checks.iter().map(row).collect::<Vec<_>>());
+    let mut text = row("WHAT", "STATE", "FOUND");
+    for check in checks {
+        let state = match (check.good, check.unchecked) {
+            (false, _) => "failed",
+            (true, true) => "unknown",
+            (true, false) => "ok",
+        };
+        text.push_str(&row(&check.what, state, &check.message));
+    }
     let mut commands = checks.iter().filter(|it| !it.command.is_empty()).peekable();
     if commands.peek().is_some() {
         text.push_str("\nTo fix the failed checks, run:\n");
@@ -249,7 +267,7 @@ fn format_repository(it: &Repository) -> String {
 /// Formats a list of webhook deliveries, each followed by the results of the runs it triggered.
 fn format_deliveries(all: &[Delivery]) -> String {
     if all.is_empty() {
-        return "there are no deliveries yet: set up the webhook from `tenon repos show`, or install the hook from `tenon repos hook`\n".to_owned();
+        return "there are no deliveries yet: create the webhook with `tenon repos add URL --webhook`, or install the hook from `tenon repos hook`\n".to_owned();
     }
     let mut text = String::new();
     for it in all {

@@ -13,7 +13,7 @@ use crate::json::text;
 /// responsible for sending it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ApiCall {
-    /// The HTTP method: `GET`, `POST` or `PATCH`.
+    /// The HTTP method, such as `GET` or `POST`.
     pub method: &'static str,
     /// The URL of the request.
     pub url: String,

@@ -135,6 +135,7 @@ mod tests {
             commit: "c1",
             name: "CI / unit",
             verdict: CommitState::Running,
+            is_skipped: false,
             text: &text,
             page: "https://ci/runs/1",
             branch: "main",

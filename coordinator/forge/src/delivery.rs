@@ -115,6 +115,10 @@ pub struct StatusReport {
     /// The state to report when the status does not track a run, for example because the run could
     /// not start.
     pub verdict: Option<CommitState>,
+    /// Whether the status says that a path filter has skipped the run. `verdict` is then
+    /// `Succeeded`, which earlier releases can read.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_skipped: bool,
     /// The description to report when the status does not track a run.
     pub text: String,
     /// The state that was last sent to the forge. `None` if none was sent.
@@ -256,6 +260,13 @@ impl Delivery {
             missed,
             ..Delivery::default()
         };
+    }
+
+    /// Resets the delivery like [`Delivery::repeat`], but its started runs do not start again.
+    pub fn retry(&mut self) {
+        let again = self.again;
+        self.repeat();
+        self.again = again;
     }
 
     /// Makes the commit status that tracks the run `of` track `rerun` instead. Does nothing unless

@@ -18,6 +18,7 @@ mod app;
 mod bitbucket;
 mod comment;
 mod delivery;
+mod detection;
 mod duplicates;
 mod event;
 mod forge;
@@ -35,6 +36,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod webhook;
+mod webhook_settings;
 
 pub use address::{is_same_server, remove_credentials, split_owner_and_name, to_web_url};
 pub use admission::{Admission, UserTrust, decide_admission};
@@ -42,6 +44,7 @@ pub use api::{ApiCall, CallOutcome, RepositoryApi, interpret_response};
 pub use app::{App, build_access_token_call, build_installation_call, parse_access_token};
 pub use comment::CommentCommand;
 pub use delivery::{Delivery, Stage, StatusReport, TriggerResult};
+pub use detection::{build_detection_calls, build_version_call, has_skipped_state, is_response_of};
 pub use duplicates::find_first_delivery;
 pub use event::{AuthorTrust, Event, EventKind, ForgeUser};
 pub use forge::{Forge, UnknownForge};
@@ -51,11 +54,18 @@ pub use json::has_skip_marker;
 pub use missed_pushes::{BranchSnapshot, has_webhook_delivery};
 pub use permissions::{
     Permission, add_pull_request_details, build_commit_pull_requests_call, build_permission_call,
-    build_pull_request_call, build_token_rights_call, find_missing_token_rights,
-    find_open_pull_request, parse_permission,
+    build_pull_request_call, build_status_probe_call, build_team_members_call, build_teams_call,
+    build_token_rights_call, find_missing_token_rights, find_open_pull_request, lacks_write_access,
+    parse_permission, parse_writing_teams,
 };
 pub use refs::{parse_ref_name, to_full_ref};
 pub use repository::Repository;
-pub use review::{Contributor, HeldRequest, PULL_REQUEST_APPROVERS, Review};
+pub use review::{
+    Contributor, HeldRequest, PULL_REQUEST_APPROVERS, Review, hide_approver_addresses,
+};
 pub use status::{CommitState, CommitStatus, build_status_calls, parse_check_run_id};
 pub use webhook::{WebhookContent, WebhookRequest};
+pub use webhook_settings::{
+    WebhookChange, WebhookPage, WebhookSettings, build_webhook_list_call, parse_webhook_id,
+    parse_webhook_page, plan_webhook_change,
+};

@@ -2,7 +2,7 @@
 //! a user, the details of a pull request, and the pull requests of a commit.
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::api::{ApiCall, RepositoryApi};
 use crate::event::{AuthorTrust, Event};
@@ -26,6 +26,8 @@ pub enum Permission {
 
 /// GitLab's access level for the role "Developer", the lowest role that may push.
 const GITLAB_DEVELOPER: u64 = 30;
+/// The maximum number of teams of a repository in which a user is searched.
+const MAX_TEAMS: usize = 50;
 
 /// Returns the API call that asks for a user's permission on the repository. `None` if the forge
 /// has no API for this.
@@ -91,6 +93,59 @@ pub fn parse_permission(forge: Forge, user: &str, status: u16, body: &str) -> Pe
         Forge::Git => false,
     };
     if may_write { Permission::Write } else { Permission::Read }
+}
+
+/// Builds the request for the teams that can access a repository on Gitea, whose response to
+/// [`build_permission_call`] ignores a team's write access to code. `None` for other forges.
+pub fn build_teams_call(api: &RepositoryApi<'_>) -> Option<ApiCall> {
+    let url = format!("{}/teams", api.repository_url);
+    (api.forge == Forge::Gitea).then(|| api.build_call("GET", url, None))
+}
+
+/// Returns the IDs of the teams with write access to code in the response to [`build_teams_call`].
+pub fn parse_writing_teams(body: &str) -> Vec<u64> {
+    let teams: Vec<Value> = serde_json::from_str(body).unwrap_or_default();
+    let writing = teams.iter().filter(|team| team["units_map"]["repo.code"] == "write");
+    writing.filter_map(|team| number(team, "id")).take(MAX_TEAMS).collect()
+}
+
+/// Builds the request for the members of a team on Gitea. With a user, the request succeeds only if
+/// this user is a member.
+pub fn build_team_members_call(api: &RepositoryApi<'_>, team: u64, user: Option<&str>) -> ApiCall {
+    let selector = match user {
+        Some(user) => format!("/{}", utf8_percent_encode(user, NON_ALPHANUMERIC)),
+        None => "?limit=1".to_owned(),
+    };
+    api.build_call("GET", format!("{}/teams/{team}/members{selector}", api.url), None)
+}
+
+/// Returns whether the forge's description of a repository shows that the token's user may not push,
+/// which commit statuses require.
+pub fn lacks_write_access(api: &RepositoryApi<'_>, repository: &str) -> bool {
+    let body: Value = serde_json::from_str(repository).unwrap_or_default();
+    match api.forge {
+        // These permissions do not describe the rights of an App.
+        Forge::GitHub | Forge::Gitea => !api.is_app && body["permissions"]["push"] == false,
+        Forge::GitLab => {
+            let level = |source| number(&body, &format!("permissions.{source}.access_level"));
+            let highest = level("project_access").max(level("group_access"));
+            highest.is_some_and(|level| level < GITLAB_DEVELOPER)
+        }
+        _ => false,
+    }
+}
+
+/// Builds a request for an invalid commit status, which changes nothing. The forge responds with
+/// status 403 if the scopes of the token do not permit commit statuses. `None` for a GitHub App.
+pub fn build_status_probe_call(api: &RepositoryApi<'_>) -> Option<ApiCall> {
+    let commit = "0".repeat(40);
+    let path = match api.forge {
+        Forge::Bitbucket => format!("commit/{commit}/statuses/build"),
+        Forge::BitbucketServer => format!("commits/{commit}/builds"),
+        _ => format!("statuses/{commit}"),
+    };
+    let url = format!("{}/{path}", api.repository_url);
+    (!api.is_app).then(|| api.build_call("POST", url, Some(json!({"state": 0}))))
 }
 
 /// Builds the API request that checks whether the token may query user permissions. Returns `None`

@@ -20,7 +20,7 @@ pub struct Repository {
     /// The URL for `git clone`.
     pub url: String,
     /// The type of Git server. If it cannot be inferred from the host name, it is `None` until the
-    /// first event arrives.
+    /// server's API or an event has revealed it.
     pub forge: Option<Forge>,
     /// The URL of the forge's API, if it cannot be derived from `url`.
     pub api: Option<String>,
@@ -49,6 +49,13 @@ pub struct Repository {
     pub poll_ms: Option<u64>,
     /// Whether polling for pushes that the webhook missed is disabled.
     pub is_polling_off: bool,
+    /// Whether a webhook was requested, but has not delivered an event yet. The repository is then
+    /// polled more often.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_webhook: bool,
+    /// The forge's ID of the webhook that the cluster has set up with the current `secret`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub webhook_id: Option<String>,
     /// The prefix for the names of commit statuses. `None` for the default.
     pub status_name: Option<String>,
     /// The values of template variables that are specific to this repository.
@@ -64,13 +71,27 @@ const DEFAULT_STATUS_NAME: &str = "Pipelines as Code CI";
 
 /// The default interval between checks for pushes that the webhook did not report.
 const DEFAULT_POLL_INTERVAL: Duration = Duration::from_secs(300);
+/// The default interval between checks for pushes, until the first webhook delivery arrives.
+const POLL_INTERVAL_WITHOUT_WEBHOOK: Duration = Duration::from_secs(15);
 
 impl Repository {
     /// Returns the interval between checks for pushes that the webhook did not report. `None` if
     /// the check is turned off.
     pub fn poll_interval(&self) -> Option<Duration> {
-        let interval = self.poll_ms.map_or(DEFAULT_POLL_INTERVAL, Duration::from_millis);
+        let default =
+            if self.awaits_webhook { POLL_INTERVAL_WITHOUT_WEBHOOK } else { DEFAULT_POLL_INTERVAL };
+        let interval = self.poll_ms.map_or(default, Duration::from_millis);
         (!self.is_polling_off).then_some(interval)
+    }
+
+    /// Returns whether the repository or its API has an HTTP or HTTPS address.
+    pub fn has_web_address(&self) -> bool {
+        self.api.is_some() || self.url.starts_with("http://") || self.url.starts_with("https://")
+    }
+
+    /// Returns whether the Git server is known to have neither webhooks nor an API.
+    pub fn is_on_plain_git_server(&self) -> bool {
+        self.forge.map_or(!self.has_web_address(), |forge| forge == Forge::Git)
     }
 
     /// Returns the API handle for this repository, or `None` if its forge is unknown or has no API.

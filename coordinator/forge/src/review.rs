@@ -47,6 +47,28 @@ impl Review {
     }
 }
 
+/// Removes the domains of email addresses from the lines of a commit status that name approvers.
+/// Tenon knows people by their addresses, and commit statuses can be public.
+pub fn hide_approver_addresses(text: &str) -> String {
+    let hide_in_line = |line: &str| {
+        if !["approval", "approved by ", "rejected by "].iter().any(|word| line.contains(word)) {
+            return line.to_owned();
+        }
+        let mut parts = line.split('@');
+        let mut shown = parts.next().unwrap_or_default().to_owned();
+        for part in parts {
+            let rest = part.trim_start_matches(|c: char| c.is_alphanumeric() || "-.".contains(c));
+            if shown.ends_with(|c: char| !c.is_whitespace()) && rest != part {
+                shown.push_str(rest);
+            } else {
+                shown.extend(["@", part]);
+            }
+        }
+        shown
+    };
+    text.split_inclusive('\n').map(hide_in_line).collect()
+}
+
 /// A pull request whose runs wait for an approval.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -164,6 +186,17 @@ mod tests {
         assert_eq!(id("eve", "42").as_deref(), Some("42"));
         assert_eq!(id("42", "").as_deref(), Some("login:42"));
         assert_eq!(id("", ""), None);
+    }
+
+    #[test]
+    fn a_commit_status_names_approvers_without_their_email_domains() {
+        for (text, shown) in [
+            ("approved by ana@acme.example: ask @ben", "approved by ana: ask @ben"),
+            ("Pending approval of go by a@b.test or c@d.test", "Pending approval of go by a or c"),
+            ("cannot install a@1.2\nrejected by a@b.test", "cannot install a@1.2\nrejected by a"),
+        ] {
+            assert_eq!(hide_approver_addresses(text), shown);
+        }
     }
 
     #[test]

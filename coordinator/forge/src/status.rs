@@ -34,6 +34,8 @@ pub struct CommitStatus<'a> {
     pub name: &'a str,
     /// The state of the run.
     pub verdict: CommitState,
+    /// Whether to send the state `skipped` instead of `verdict`, if the forge has this state.
+    pub is_skipped: bool,
     /// The human-readable description. Only the first line is shown, except in GitHub check runs.
     pub text: &'a str,
     /// The URL of a web page with more information.
@@ -61,8 +63,8 @@ pub fn build_status_calls(api: &RepositoryApi<'_>, status: &CommitStatus<'_>) ->
 }
 
 fn build_status_call(api: &RepositoryApi<'_>, status: &CommitStatus<'_>) -> ApiCall {
-    let CommitStatus { commit, name, verdict, text, page, branch, .. } = *status;
-    let (state, text) = (state_name(api.forge, verdict), title(text));
+    let CommitStatus { commit, name, text, page, branch, .. } = *status;
+    let (state, text) = (state_name(api.forge, status), title(text));
     let url = |rest: &str| format!("{}{rest}", api.repository_url);
     let (url, body) = match api.forge {
         Forge::Bitbucket => {
@@ -94,7 +96,7 @@ fn build_status_call(api: &RepositoryApi<'_>, status: &CommitStatus<'_>) -> ApiC
 fn build_gitlab_calls(api: &RepositoryApi<'_>, status: &CommitStatus<'_>) -> Vec<ApiCall> {
     let CommitStatus { commit, name, verdict, text, page, branch, request, source_project, .. } =
         *status;
-    let (state, text) = (state_name(Forge::GitLab, verdict), title(text));
+    let (state, text) = (state_name(Forge::GitLab, status), title(text));
     let post = |project: &str, branch: &str| {
         let mut body = json!({
             "state": state, "name": truncate_text(name, 255), "target_url": page, "description": truncate_text(text, 255),
@@ -114,7 +116,7 @@ fn build_gitlab_calls(api: &RepositoryApi<'_>, status: &CommitStatus<'_>) -> Vec
         post(&format!("{}/projects/{source_project}", api.url), branch),
         post(&api.repository_url, &format!("refs/merge-requests/{number}/head")),
     ];
-    if verdict != CommitState::Running {
+    if verdict != CommitState::Running && !status.is_skipped {
         // The zero-width space after each `@` prevents step output from notifying users.
         let text = truncate_text(text, 255).replace('@', "@\u{200b}");
         // The comment has one line, so that it cannot contain a command such as `/ok-to-test`.
@@ -133,6 +135,7 @@ fn build_check_run_call(api: &RepositoryApi<'_>, status: &CommitStatus<'_>) -> A
     let (state, conclusion) = match verdict {
         CommitState::Held => ("queued", None),
         CommitState::Running => ("in_progress", None),
+        CommitState::Succeeded if status.is_skipped => ("completed", Some("skipped")),
         CommitState::Succeeded => ("completed", Some("success")),
         CommitState::Failed => ("completed", Some("failure")),
         CommitState::Cancelled => ("completed", Some("cancelled")),
@@ -159,8 +162,9 @@ pub fn parse_check_run_id(api: &RepositoryApi<'_>, answer: &str) -> Option<Strin
     Some(crate::json::text(&answer, "id")).filter(|id| api.is_app && !id.is_empty())
 }
 
-fn state_name(forge: Forge, verdict: CommitState) -> &'static str {
-    match (forge, verdict) {
+fn state_name(forge: Forge, status: &CommitStatus<'_>) -> &'static str {
+    match (forge, status.verdict) {
+        (Forge::GitLab | Forge::Gitea, _) if status.is_skipped => "skipped",
         (Forge::GitLab, CommitState::Held) => "pending",
         (Forge::GitLab, CommitState::Running) => "running",
         (Forge::GitLab, CommitState::Succeeded) => "success",

@@ -69,6 +69,12 @@ impl<'a> WebhookRequest<'a> {
         })
     }
 
+    /// Returns the type of a self-hosted forge that has sent the request. Bitbucket Cloud is never
+    /// returned, because its API is on another server, which must not get a token by mistake.
+    pub fn self_hosted_forge(&self) -> Option<Forge> {
+        self.forge().filter(|forge| !matches!(forge, Forge::Bitbucket | Forge::Git))
+    }
+
     /// Returns the ID of the delivery. If the sender repeats the request, the ID is the same.
     pub fn id(&self) -> String {
         self.stated_id().unwrap_or_else(|| hash(self.body))

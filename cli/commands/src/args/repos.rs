@@ -40,9 +40,9 @@ pub enum ReposCommand {
 
 /// Add a repository, or change the settings of an existing one
 ///
-/// The command prints the address and the secret for the webhook, which you create in the settings
-/// of the repository. The secret is shown only once. If the repository exists, only the settings
-/// that you specify change.
+/// The command detects the type of the Git server, and checks the token and the pipeline files. On
+/// a terminal, it also creates the webhook and offers to start the first run. The secret of the
+/// webhook is shown only once. If the repository exists, only the settings that you specify change.
 ///
 /// Tokens and secrets are read from files, from stdin or from environment variables, because other
 /// users of this machine can read command lines.
@@ -50,7 +50,7 @@ pub enum ReposCommand {
 #[command(after_help = "Examples:\n  \
     tenon repos add https://github.com/ORG/app --token-file token.txt\n  \
     tenon repos add https://github.com/ORG/app --app 12345 --app-key-file app.pem\n  \
-    tenon repos add https://git.example.com/team/app.git --forge gitea --token-env GITEA_TOKEN\n  \
+    tenon repos add https://git.example.com/team/app.git --token-env TOKEN --webhook --start\n  \
     tenon repos add file:///srv/git/app.git --poll 10s")]
 pub struct ReposAddArgs {
     /// URL with which Git can clone the repository, e.g. https://github.com/ORG/app, without user
@@ -109,7 +109,7 @@ pub struct ReposAddArgs {
     pub secret_file: Option<PathBuf>,
 
     /// Type of the Git server: github, gitlab, gitea, bitbucket, bitbucket-server or git [default:
-    /// detected from the host name or the first webhook]
+    /// detected]
     #[arg(long, value_name = "FORGE")]
     pub forge: Option<String>,
 
@@ -132,6 +132,19 @@ pub struct ReposAddArgs {
     /// repeated
     #[arg(short, long, value_name = "NAME=VALUE")]
     pub param: Vec<String>,
+
+    /// Create or update the webhook on the Git server [default: only on a terminal]
+    #[arg(long)]
+    pub webhook: bool,
+
+    /// Do not create or update the webhook, even on a terminal
+    #[arg(long, conflicts_with = "webhook")]
+    pub no_webhook: bool,
+
+    /// Start the runs for the latest commit of the main branch, and fail if none starts [default:
+    /// ask on a terminal]
+    #[arg(long)]
+    pub start: bool,
 
     /// Output format
     #[arg(short, long, value_enum, default_value = "pretty", value_name = "FORMAT")]

@@ -141,8 +141,10 @@ impl RepositoryWorker {
         let name = &repository.name;
         let mut deliveries = self.deliveries_of(name).await?;
         let mut missed = earlier.find_missed_pushes_until(later, &deliveries, version);
-        // If a user has set an interval, the repository may have no webhook.
-        let has_webhook = repository.poll_ms.is_none() || has_webhook_delivery(&deliveries);
+        // If a user has set an interval, or still has to create the webhook, there may be none.
+        let lacks_webhook = repository.awaits_webhook && repository.webhook_id.is_none();
+        let has_webhook =
+            repository.poll_ms.is_none() && !lacks_webhook || has_webhook_delivery(&deliveries);
         if has_webhook && !missed.is_empty() {
             let interval = repository.poll_interval().unwrap_or(WEBHOOK_GRACE_PERIOD);
             tokio::time::sleep(WEBHOOK_GRACE_PERIOD.min(interval)).await;

@@ -1,103 +1,146 @@
-//! Checks for `tenon repos test`: whether the cluster can read a repository and report commit
-//! statuses.
+//! Checks for `tenon repos add` and `tenon repos test`: whether the cluster can read a repository,
+//! and whether its files start runs.
+
+use std::collections::BTreeMap;
 
 use tenon_fault::Result;
-use tenon_forge::{
-    CallOutcome, Repository, RepositoryApi, build_token_rights_call, find_missing_token_rights,
-};
-use tenon_intake::as_code;
+use tenon_forge::{Event, Repository, compare_refs, parse_ref_name};
+use tenon_intake::as_code::{TriggerEvent, TriggerKind};
 use tenon_proto::control::v1::RepositoryCheck;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::Source;
 
+use super::StepError;
 use super::checkout::{Checkout, Revision};
-use super::forge_requests::{read_outcome, send, with_token};
+use super::forge_checks::check_forge;
+use super::forge_requests::with_token;
+use super::outcome::shorten;
 use super::secrets::SecretReference;
-use super::selection::select_runs;
+use super::selection::{NO_TRIGGERS, select_runs};
+use super::suggested_pipeline::suggest_pipeline;
 use crate::Handle;
 
-fn check(what: &str, good: bool, message: impl Into<String>) -> RepositoryCheck {
-    RepositoryCheck { what: what.to_owned(), good, message: message.into(), command: String::new() }
+/// The message for a repository without pipeline files.
+const NO_PIPELINE_FILES: &str = "the default branch has no directory .tekton, which must contain \
+    the PipelineRuns; run `tenon init` in a clone, and push the files that it writes";
+
+/// The optional parts of an inspection.
+#[derive(Clone, Copy)]
+pub struct InspectionOptions {
+    /// Whether to send an invalid commit status, which reveals missing scopes of the token.
+    pub probes_statuses: bool,
+    /// Whether to generate a pipeline for a repository that has none.
+    pub suggests_pipeline: bool,
+}
+
+/// The results of all checks of a repository.
+#[derive(Default)]
+pub struct Inspection {
+    /// The result of each check.
+    pub checks: Vec<RepositoryCheck>,
+    /// A push of the latest commit of the main branch. `None` if the branch cannot be read.
+    pub latest_push: Option<Event>,
+    /// Whether a push to the main branch starts a run.
+    pub has_run_for_pushes: bool,
+    /// The pipeline that `tenon init` would write, if the repository has no pipeline files.
+    pub suggested_pipeline: Option<String>,
+}
+
+/// Creates the result of a check.
+pub fn check(what: &str, good: bool, message: impl Into<String>) -> RepositoryCheck {
+    RepositoryCheck { what: what.to_owned(), good, message: message.into(), ..Default::default() }
+}
+
+/// Creates the result of a check that has neither found nor excluded a problem.
+pub fn unchecked(what: &str, message: impl Into<String>) -> RepositoryCheck {
+    RepositoryCheck { unchecked: true, ..check(what, true, message) }
+}
+
+impl Inspection {
+    /// Checks that the pipeline files are valid, and that an event starts one of their runs.
+    fn check_files(&mut self, repository: &Repository, files: &[Source], branch: &str) {
+        let event = TriggerEvent {
+            params: repository.params.clone(),
+            ..TriggerEvent::new(TriggerKind::Push, branch)
+        };
+        let selection = match select_runs(files, &FeatureFlags::default(), &event, None) {
+            Ok(selection) => selection,
+            Err(error) => return self.checks.push(check("files", false, error.to_string())),
+        };
+        self.has_run_for_pushes = !selection.runs.is_empty();
+        if let Some(error) = selection.findings.iter().find(|finding| finding.failed) {
+            return self.checks.push(check("files", false, &error.why));
+        }
+        self.checks.push(check("files", true, format!("{} files can be read", files.len())));
+        let message = if selection.lacks_triggers {
+            NO_TRIGGERS.to_owned()
+        } else if self.has_run_for_pushes {
+            let names: Vec<&str> = selection.runs.iter().map(|run| run.name.as_str()).collect();
+            format!("a push to {branch} starts {}", names.join(", "))
+        } else {
+            let reasons = selection.findings.iter();
+            let reasons = reasons.map(|finding| format!("; {}: {}", finding.name, finding.why));
+            format!("not every push to {branch} starts a run{}", reasons.collect::<String>())
+        };
+        self.checks.push(check("triggers", !selection.lacks_triggers, shorten(&message)));
+    }
 }
 
 impl Handle {
-    /// Checks whether the cluster has all the access to a Git repository that it needs. Returns the
-    /// result of each check.
-    pub async fn test_repository(&self, repository: &Repository) -> Result<Vec<RepositoryCheck>> {
-        let mut checks = Vec::new();
+    /// Checks whether the cluster has all the access to a Git repository that it needs, and whether
+    /// the repository's files start runs.
+    pub async fn inspect_repository(
+        &self,
+        repository: &Repository,
+        options: InspectionOptions,
+    ) -> Result<Inspection> {
+        let mut inspection = Inspection::default();
         let client = self.create_forge_client(repository)?;
         let repository = &match with_token(&client, repository).await {
             Ok(repository) => repository,
             Err(error) => {
-                checks.push(check("app", false, error.to_string()));
-                return Ok(checks);
+                inspection.checks.push(check("app", false, error.to_string()));
+                return Ok(inspection);
             }
         };
-        match Checkout::fetch(self, repository, &Revision::named("HEAD"), None).await {
-            Err(error) => checks.push(check("git", false, error.to_string())),
-            Ok(checkout) => {
-                let title = &checkout.title;
-                checks.push(check("git", true, format!("the latest commit is \"{title}\"")));
+        match self.fetch_main_branch(repository).await {
+            Err(error) => inspection.checks.push(check("git", false, error.to_string())),
+            Ok((checkout, branch)) => {
+                let message = format!("the latest commit is \"{}\"", checkout.title);
+                inspection.checks.push(check("git", true, message));
                 let files = checkout.read_pipeline_files().await;
-                checks.push(match &files {
-                    Err(error) => check("files", false, error.to_string()),
-                    Ok(files) if files.is_empty() => check(
-                        "files",
-                        false,
-                        "the default branch has no directory .tekton, which must contain the PipelineRuns",
-                    ),
-                    Ok(files) => {
-                        let event = as_code::TriggerEvent::new(as_code::TriggerKind::Push, "main");
-                        let selection = select_runs(files, &FeatureFlags::default(), &event, None);
-                        let error = match selection {
-                            Ok(selection) => selection.findings.into_iter().find(|finding| finding.failed).map(|finding| finding.why),
-                            Err(error) => Some(error.to_string()),
-                        };
-                        match error {
-                            Some(why) => check("files", false, why),
-                            None => check("files", true, format!("{} files can be read", files.len())),
+                match &files {
+                    Err(error) => inspection.checks.push(check("files", false, error.to_string())),
+                    Ok(files) if files.is_empty() => {
+                        inspection.checks.push(check("files", false, NO_PIPELINE_FILES));
+                        if options.suggests_pipeline {
+                            inspection.suggested_pipeline = suggest_pipeline(&checkout).await;
                         }
                     }
-                });
-                checks.extend(
-                    self.check_secrets(repository, files.as_deref().unwrap_or_default()).await?,
-                );
+                    Ok(files) => {
+                        let branch = branch.as_deref().unwrap_or("main");
+                        inspection.check_files(repository, files, branch);
+                    }
+                }
+                let files = files.as_deref().unwrap_or_default();
+                inspection.checks.extend(self.check_secrets(repository, files).await?);
+                let heads = branch.map(|branch| (branch, checkout.commit)).into_iter().collect();
+                inspection.latest_push = compare_refs(&BTreeMap::new(), &heads).pop();
             }
         }
-        checks.push(match repository.forge_api(None) {
-            None => check("forge", true, "the type of the Git server is unknown, so it gets no commit statuses"),
-            Some(api) if !api.has_token() => check(
-                "forge",
-                false,
-                "commit statuses need an access token; add one with tenon repos add URL --token-file FILE",
-            ),
-            Some(api) => match send(&client, api.build_repository_call())
-                .await
-                .map(|answer| read_outcome(&answer))
-            {
-                Ok(CallOutcome::Done) => {
-                    check("forge", true, format!("{} accepts the token", api.forge))
-                }
-                Ok(CallOutcome::Later(_)) => check("forge", false, "the forge cannot handle the request at the moment; try again later"),
-                Ok(CallOutcome::Refused(why)) | Err(why) => check("forge", false, why),
-            },
-        });
-        if let Some(api) = repository.forge_api(None).filter(RepositoryApi::has_token)
-            && let Some(call) = build_token_rights_call(&api)
-            && let Ok(answer) = send(&client, call).await
-        {
-            let missing = find_missing_token_rights(api.forge, answer.status, &answer.text());
-            checks.push(match missing {
-                None => check("comments", true, "the token can read the permissions of users"),
-                Some(why) => {
-                    let message = format!(
-                        "{why}; otherwise, only users in OWNERS can start runs with comments or from forks"
-                    );
-                    check("comments", false, message)
-                }
-            });
-        }
-        Ok(checks)
+        inspection.checks.extend(check_forge(&client, repository, options.probes_statuses).await);
+        Ok(inspection)
+    }
+
+    /// Fetches the latest commit of the main branch. Also returns the branch's name in events.
+    async fn fetch_main_branch(
+        &self,
+        repository: &Repository,
+    ) -> Result<(Checkout, Option<String>), StepError> {
+        let checkout = Checkout::fetch(self, repository, &Revision::named("HEAD"), None).await?;
+        let branch = checkout.find_default_branch().await?;
+        let branch = branch.and_then(|branch| parse_ref_name(&format!("refs/heads/{branch}")));
+        Ok((checkout, branch))
     }
 
     /// Returns a failed check for each Secret or key that the files need but that is not stored.

@@ -291,6 +291,24 @@ impl Checkout {
         self.run_required(&[&["ls-remote", "--symref", "--", ORIGIN], names].concat()).await
     }
 
+    /// Returns the branch to which `HEAD` of the repository refers, if there is one.
+    pub async fn find_default_branch(&self) -> Result<Option<String>, StepError> {
+        let refs = self.list_remote_refs(&["HEAD"]).await?;
+        let target = |line: &str| {
+            Some(line.strip_prefix("ref: refs/heads/")?.strip_suffix("\tHEAD")?.to_owned())
+        };
+        Ok(refs.lines().find_map(target))
+    }
+
+    /// Returns the paths of all files of the commit.
+    pub async fn list_files(&self) -> Result<Vec<String>, StepError> {
+        // With `-t`, the limit for the output also ends a walk through endless empty directories.
+        let entries = self.run_required(&["ls-tree", "-r", "-t", "-z", &self.commit]).await?;
+        let entries = entries.split('\0').filter_map(|entry| entry.split_once('\t'));
+        let files = entries.filter(|(details, _)| details.contains(" blob "));
+        Ok(files.map(|(_, path)| path.to_owned()).collect())
+    }
+
     /// Returns whether the commit has a directory `.tekton`, without reading its content.
     pub async fn has_pipeline_directory(&self) -> Result<bool, StepError> {
         Ok(!self.run_required(&["ls-tree", "-d", &self.commit, "--", ".tekton"]).await?.is_empty())

@@ -10,11 +10,11 @@ use tenon_excerpt::FailureCause;
 use tenon_fault::Result;
 use tenon_forge::{
     CallOutcome, CommitState, CommitStatus, Delivery, Repository, RepositoryApi, Stage,
-    StatusReport, build_status_calls, parse_check_run_id,
+    StatusReport, build_status_calls, hide_approver_addresses, parse_check_run_id,
 };
 use tokio::time::{Duration, Instant};
 
-use super::forge_requests::{read_outcome, send};
+use super::forge_requests::{accepts_skipped_state, read_outcome, send};
 use super::{FORGE_BACKOFF, MAX_TOKEN_AGE, RepositoryWorker, StepError, lock};
 use crate::object_keys::delivery_key;
 use crate::run_records::find_failure_cause;
@@ -128,13 +128,15 @@ impl RepositoryWorker {
             if !refused.is_empty() {
                 report.refused.clone_from(&refused);
             }
-            if report.refused.is_empty() {
+            let is_outdated = report.is_skipped && self.has_result(&repository, report).await?;
+            if report.refused.is_empty() && !is_outdated {
                 let status_name = self.current_status_name(&repository, report).await?;
                 let status = CommitStatus {
                     commit: &report.commit,
                     name: &status_name,
                     verdict: expected.verdict,
-                    text: &expected.text,
+                    is_skipped: report.is_skipped,
+                    text: &hide_approver_addresses(&expected.text),
                     page: &expected.page,
                     branch: &report.branch,
                     request: report.request,
@@ -188,6 +190,15 @@ impl RepositoryWorker {
         Ok(true)
     }
 
+    /// Returns whether another event has given the report's commit a status with the same name. The
+    /// status "skipped" must not replace it, because it could hide a failure.
+    async fn has_result(&self, repository: &Repository, report: &StatusReport) -> Result<bool> {
+        let deliveries = self.deliveries_of(&repository.name).await?;
+        Ok(deliveries.iter().flat_map(|delivery| &delivery.reports).any(|other| {
+            !other.is_skipped && other.commit == report.commit && other.name == report.name
+        }))
+    }
+
     /// Sends a commit status using the best method that the Git server permits. Returns the outcome
     /// and, if the server assigns one, the ID of the status.
     async fn send_status(
@@ -195,8 +206,9 @@ impl RepositoryWorker {
         api: &RepositoryApi<'_>,
         status: &CommitStatus<'_>,
     ) -> (CallOutcome, Option<String>) {
+        let is_skipped = status.is_skipped && accepts_skipped_state(&self.client, api).await;
         let mut refusal = CallOutcome::Done;
-        for call in build_status_calls(api, status) {
+        for call in build_status_calls(api, &CommitStatus { is_skipped, ..*status }) {
             match send(&self.client, call).await {
                 Ok(answer) => match read_outcome(&answer) {
                     // The first request is the preferred one, so its error message is the most

@@ -4,9 +4,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use tenon_forge::{
     ApiCall, CallOutcome, Event, EventKind, Forge, ForgeUser, Permission, Repository,
-    add_pull_request_details, build_access_token_call, build_commit_pull_requests_call,
-    build_installation_call, build_permission_call, build_pull_request_call,
-    find_open_pull_request, interpret_response, parse_access_token, parse_permission,
+    RepositoryApi, add_pull_request_details, build_access_token_call,
+    build_commit_pull_requests_call, build_installation_call, build_permission_call,
+    build_pull_request_call, build_team_members_call, build_teams_call, build_version_call,
+    find_open_pull_request, has_skipped_state, interpret_response, parse_access_token,
+    parse_permission, parse_writing_teams,
 };
 use tenon_intake::as_code::owners;
 use tenon_webclient::{Client, HttpResponse, Request, Url};
@@ -83,7 +85,7 @@ pub async fn with_token(client: &Client, repository: &Repository) -> Result<Repo
 }
 
 /// Sends a request to the forge. Returns an error if the request did not succeed.
-async fn send_required(client: &Client, call: ApiCall) -> Result<HttpResponse, StepError> {
+pub async fn send_required(client: &Client, call: ApiCall) -> Result<HttpResponse, StepError> {
     Ok(send_required_with_url(client, call).await?.0)
 }
 
@@ -134,6 +136,10 @@ pub async fn find_missing_permission(
     // The branch shows that a user with write permission pushed the commits. It says nothing about
     // the author of a comment.
     let is_pushed_by_member = event.is_on_own_branch && event.kind == EventKind::Request;
+    // Gitea hides the members of teams from many tokens, so its answer cannot refute the branch.
+    if is_pushed_by_member && repository.forge.or(forge) == Some(Forge::Gitea) {
+        return Ok(None);
+    }
     let permission = fetch_permission(client, repository, forge, user).await?;
     let is_allowed = match permission {
         Permission::Write => true,
@@ -158,11 +164,46 @@ async fn fetch_permission(
 ) -> Result<Permission, StepError> {
     let Some(api) = repository.forge_api(forge) else { return Ok(Permission::Unknown) };
     let Some(call) = build_permission_call(&api, user.id) else { return Ok(Permission::Unknown) };
-    let answer = send(client, call).await.map_err(StepError::Temporary)?;
-    match read_outcome(&answer) {
-        CallOutcome::Later(after) => Err(rate_limit_error(&answer, after)),
-        _ => Ok(parse_permission(api.forge, user.id, answer.status, &answer.text())),
+    let answer = send_query(client, call).await?;
+    let permission = parse_permission(api.forge, user.id, answer.status, &answer.text());
+    if permission != Permission::Read {
+        return Ok(permission);
     }
+    let mut permission = Permission::Read;
+    for team in fetch_writing_teams(client, &api).await? {
+        let call = build_team_members_call(&api, team, Some(user.id));
+        match send_query(client, call).await?.status {
+            200 => return Ok(Permission::Write),
+            404 => {}
+            _ => permission = Permission::Unknown,
+        }
+    }
+    Ok(permission)
+}
+
+/// Sends a request for which a refusal is a valid result. Fails only if a retry may help.
+pub async fn send_query(client: &Client, call: ApiCall) -> Result<HttpResponse, StepError> {
+    let response = send(client, call).await.map_err(StepError::Temporary)?;
+    match read_outcome(&response) {
+        CallOutcome::Later(after) => Err(rate_limit_error(&response, after)),
+        _ => Ok(response),
+    }
+}
+
+/// Returns the teams whose write access the forge omits from the permissions of their members.
+pub async fn fetch_writing_teams(
+    client: &Client,
+    api: &RepositoryApi<'_>,
+) -> Result<Vec<u64>, StepError> {
+    let Some(call) = build_teams_call(api) else { return Ok(Vec::new()) };
+    Ok(parse_writing_teams(&send_query(client, call).await?.text()))
+}
+
+/// Returns `false` for a release of Gitea or Forgejo that may not know the commit state `skipped`.
+/// Such a release would store the state, and never let the pull request be merged.
+pub async fn accepts_skipped_state(client: &Client, api: &RepositoryApi<'_>) -> bool {
+    let Some(call) = build_version_call(api) else { return true };
+    send(client, call).await.is_ok_and(|response| has_skipped_state(&response.text()))
 }
 
 /// Returns whether the `OWNERS` file on the default branch lists a user.

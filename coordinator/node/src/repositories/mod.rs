@@ -20,10 +20,12 @@ mod connections;
 mod deliveries;
 mod existing_runs;
 mod failures;
+mod forge_checks;
 mod forge_requests;
 pub mod keys;
 mod main_statuses;
 mod outcome;
+mod path_filters;
 mod reruns;
 mod reviews;
 mod run_metadata;
@@ -32,10 +34,12 @@ pub(crate) mod secrets;
 mod selection;
 mod start_runs;
 mod submit;
+mod suggested_pipeline;
 mod superseded_runs;
 #[cfg(test)]
 mod tests;
 mod verified_origin;
+mod webhook_setup;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -57,6 +61,7 @@ use tokio::time::Instant;
 
 use self::backlog::Backlog;
 use self::branches::{ComparisonSchedule, PARALLEL_COMPARISONS};
+pub use self::check::{Inspection, InspectionOptions};
 use self::failures::{FORGE_BACKOFF, StepError};
 use self::reruns::KnownRuns;
 use super::Handle;

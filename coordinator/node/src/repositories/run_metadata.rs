@@ -24,11 +24,7 @@ pub async fn find_main_branch(
     if event.kind != EventKind::Push {
         return Ok(None);
     }
-    let refs = checkout.list_remote_refs(&["HEAD"]).await?;
-    let target = |line: &str| {
-        Some(line.strip_prefix("ref: refs/heads/")?.strip_suffix("\tHEAD")?.to_owned())
-    };
-    Ok(refs.lines().find_map(target))
+    checkout.find_default_branch().await
 }
 
 /// Sets the label that tells other programs whether the run is for the main branch.

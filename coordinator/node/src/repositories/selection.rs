@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tenon_fault::codes;
 use tenon_forge::TriggerResult;
 use tenon_intake::as_code::{
-    self, TriggerDecision, TriggerEvent, annotations, answer, is_run, only, run_name,
+    self, TriggerDecision, TriggerEvent, annotations, answer, is_run, only, run_name, waits_for,
 };
 use tenon_tekton::Object;
 use tenon_tekton::flags::FeatureFlags;
@@ -16,9 +16,13 @@ use tenon_tekton::load::{
 };
 
 use super::StepError;
+use super::path_filters::PathFilters;
 
 /// The maximum number of PipelineRuns in the files of one commit.
 const MAX_DEFINED_RUNS: usize = 1_000;
+/// The message for pipeline files that no event can start.
+pub const NO_TRIGGERS: &str = "no PipelineRun in .tekton waits for an event; add one with the \
+    annotations pipelinesascode.tekton.dev/on-event and on-target-branch, as `tenon init` does";
 
 /// The YAML files of a commit with their documents.
 struct PipelineFiles {
@@ -57,6 +61,10 @@ pub struct Selection {
     pub runs: Vec<SelectedRun>,
     /// The reasons why the other PipelineRuns do not start, and errors in the files.
     pub findings: Vec<TriggerResult>,
+    /// The PipelineRuns that a pull request would start if it changed other files.
+    pub skipped: Vec<String>,
+    /// Whether the files are valid, but contain no PipelineRun that waits for an event.
+    pub lacks_triggers: bool,
 }
 
 /// Selects the PipelineRuns that match an event. With a name, selects the PipelineRun with this
@@ -94,6 +102,9 @@ pub fn select_runs(
             selection.findings.push(create_failed_result(&found.source.name, found));
         }
     }
+    let has_trigger = |run: &Document| is_run(run) && waits_for(annotations(run)).is_some();
+    selection.lacks_triggers = selection.findings.is_empty() && !documents.iter().any(has_trigger);
+    let mut path_filters = PathFilters::new(event);
     for (position, run) in documents.iter().enumerate().filter(|(_, run)| is_run(run)) {
         let name = run_name(run);
         if twice.contains(&name) {
@@ -122,7 +133,12 @@ pub fn select_runs(
                     "it needs the annotation {PIPELINES_AS_CODE_PREFIX}{key} to start"
                 )));
             }
-            Ok(TriggerDecision::Waits(why)) => selection.findings.push(waits(why)),
+            Ok(TriggerDecision::Waits(why)) => {
+                if path_filters.are_only_obstacle(annotations) {
+                    selection.skipped.push(name.to_owned());
+                }
+                selection.findings.push(waits(why));
+            }
             Err(wrong) => {
                 let found = wrong.locate(run, Severity::Error);
                 selection.findings.push(create_failed_result(name, &found));

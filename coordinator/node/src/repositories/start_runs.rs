@@ -17,10 +17,11 @@ use super::checkout::{Checkout, Revision};
 use super::existing_runs::RelatedRuns;
 use super::forge_requests::{complete_comment_event, fetch_pull_request};
 use super::outcome::DeliveryOutcome;
+use super::path_filters::create_skipped_statuses;
 use super::reviews::create_held_status;
 use super::run_metadata::find_main_branch;
 use super::secrets::{describe_withheld_secrets, find_withheld_credentials};
-use super::selection::{SelectedRun, Selection, select_runs};
+use super::selection::{NO_TRIGGERS, SelectedRun, Selection, select_runs};
 use super::submit::{
     DELIVERY_LABEL, RunTrigger, event_params, repository_urls, run_name_label, to_label_value,
 };
@@ -29,8 +30,7 @@ use super::{MAX_TOKEN_AGE, RepositoryWorker, StepError};
 /// The message for an event that starts no runs because of its commit message.
 const SKIPPED_BY_COMMIT_MESSAGE: &str = "the commit message contains [skip ci]";
 /// The message for a commit without pipeline files.
-const NO_PIPELINE_FILES: &str =
-    "this commit has no directory .tekton, which must contain the PipelineRuns";
+const NO_PIPELINE_FILES: &str = "this commit has no directory .tekton, which must contain the PipelineRuns; `tenon init` creates it";
 
 impl RepositoryWorker {
     /// Starts the runs for all events of a delivery, and stores the results in the delivery.
@@ -212,12 +212,16 @@ impl RepositoryWorker {
             Some(CommentCommand::Test(name) | CommentCommand::Retest(name)) => name.clone(),
             _ => Some(event.only.clone()).filter(|name| !name.is_empty()),
         };
-        let Selection { mut runs, findings } = tokio::task::block_in_place(|| {
-            select_runs(&sources, &FeatureFlags::default(), &annotation_event, named.as_deref())
-        })?;
+        let Selection { mut runs, findings, skipped, lacks_triggers } =
+            tokio::task::block_in_place(|| {
+                select_runs(&sources, &FeatureFlags::default(), &annotation_event, named.as_deref())
+            })?;
         if let (Some(name), true) = (&named, runs.is_empty()) {
             outcome.add_message(event, format!("the files contain no PipelineRun {name}"));
+        } else if lacks_triggers && runs.is_empty() {
+            outcome.add_message(event, NO_TRIGGERS);
         }
+        outcome.reports.extend(create_skipped_statuses(repository, event, &skipped));
         if reports_errors(event) {
             let failed = findings.iter().filter(|it| it.failed);
             outcome

@@ -108,6 +108,7 @@ const PERMITTED_CLIENTS: &[(&str, &str)] = &[
     ("tenon.control.v1.Sinks/TestSink", "OA"),
     ("tenon.control.v1.Sinks/RemoveSink", "OA"),
     ("tenon.control.v1.Repositories/AddRepository", "OAd"),
+    ("tenon.control.v1.Repositories/ConnectRepository", "OAd"),
     ("tenon.control.v1.Repositories/ListRepositories", "VSOAsd"),
     ("tenon.control.v1.Repositories/GetRepository", "VSOAsd"),
     ("tenon.control.v1.Repositories/RemoveRepository", "OAd"),

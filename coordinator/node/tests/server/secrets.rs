@@ -96,11 +96,16 @@ async fn private_addresses_of_repositories_require_a_role_for_the_whole_cluster(
     with_api["api"] = "http://127.0.0.1:1".into();
     assert_eq!(post('d', "/v1/repositories", with_api).await["code"], "denied/address");
     assert_eq!(post('d', "/v1/repositories/app/test", json!({})).await["code"], "denied/address");
+    let connected = post('d', "/v1/repositories/app/connect", json!({})).await;
+    assert_eq!(connected["code"], "denied/address");
 
     // The name of another namespace's repository cannot be taken over.
     let other = json!({"url": local, "name": "other", "namespace": "shop", "poll": "0"});
     post('O', "/v1/repositories", other).await;
     let taken = json!({"url": local, "name": "other", "namespace": "team"});
-    assert_eq!(post('d', "/v1/repositories", taken).await["code"], "denied/namespace");
+    let refused = post('d', "/v1/repositories", taken).await;
+    assert_eq!(refused["code"], "denied/namespace");
+    let refused = refused.to_string();
+    assert!(refused.contains("--name") && !refused.contains("shop"), "{refused}");
     secured.server.stop().await;
 }

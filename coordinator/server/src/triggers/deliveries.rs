@@ -177,9 +177,12 @@ impl Api {
             github.filter(|(url, _)| has_page_url(&repository, url)).and_then(|(_, id)| id);
         // The API receives the token, so an event must not move it to another server.
         let api = api.filter(|api| is_same_server(api, &repository.url));
+        let has_web_address = repository.has_web_address();
         let news = StoredRepository {
             api: repository.api.clone().or(api),
             github_id: repository.github_id.or(github_id),
+            forge: repository.forge.or(sent.self_hosted_forge().filter(|_| has_web_address)),
+            awaits_webhook: false,
             ..repository.clone()
         };
         if news != repository {
@@ -205,10 +208,7 @@ impl Api {
         let known = self.read_stored::<StoredDelivery>(key.clone()).await?;
         let Some((mut known, version)) = known else { return Ok(delivery_message(name, &new)) };
         if known.has_failed() && !is_test {
-            let before = known.again;
-            known.repeat();
-            // Runs that were already started must not start a second time.
-            known.again = before;
+            known.retry();
             match self.write_stored(key, &known, version, context).await {
                 Err(fault) if !fault.code().starts_with("conflict/") => return Err(fault),
                 _ => {}
@@ -217,8 +217,8 @@ impl Api {
         Ok(delivery_message(name, &known))
     }
 
-    /// Fills in a repository's API URL and GitHub ID from a webhook delivery, if they are not known
-    /// yet.
+    /// Records that a repository's webhook works. Fills in the repository's forge, API URL and
+    /// GitHub ID from the delivery, if they are not known yet.
     async fn store_repository_details(
         &self,
         news: &StoredRepository,
@@ -232,6 +232,8 @@ impl Api {
         let known = StoredRepository {
             api: known.api.clone().or_else(|| news.api.clone()),
             github_id: known.github_id.or(news.github_id),
+            forge: known.forge.or(news.forge),
+            awaits_webhook: false,
             ..known
         };
         match self.write_stored(key, &known, version, context).await {
@@ -312,7 +314,7 @@ fn has_page_url(repository: &StoredRepository, url: &str) -> bool {
 }
 
 /// Converts a stored webhook delivery to a message for clients.
-fn delivery_message(repository: &str, it: &StoredDelivery) -> Delivery {
+pub(super) fn delivery_message(repository: &str, it: &StoredDelivery) -> Delivery {
     let verdict = |verdict: CommitState| match verdict {
         CommitState::Held => "held",
         CommitState::Running => "running",
@@ -349,7 +351,11 @@ fn delivery_message(repository: &str, it: &StoredDelivery) -> Delivery {
             .map(|report| DeliveryStatus {
                 name: report.name.clone(),
                 commit: report.commit.clone(),
-                state: report.told.map(verdict).unwrap_or_default().to_owned(),
+                state: match report.told {
+                    Some(_) if report.is_skipped => "skipped",
+                    told => told.map(verdict).unwrap_or_default(),
+                }
+                .to_owned(),
                 message: report.refused.clone(),
             })
             .collect(),

@@ -9,7 +9,6 @@ use tenon_node::object_keys::{REPOSITORY, branches_key, delivery_key, repository
 use tenon_proto::control::v1::{
     AddRepositoryRequest, AddRepositoryResponse, GetRepositoryRequest, ListRepositoriesRequest,
     ListRepositoriesResponse, RemoveRepositoryRequest, RemoveRepositoryResponse, Repository,
-    TestRepositoryRequest, TestRepositoryResponse,
 };
 use tenon_query::fields;
 use tenon_tekton::duration::GoDuration;
@@ -32,6 +31,21 @@ fn no_such_repository(name: &str) -> Fault {
 /// repositories. Fails if there are no such namespaces.
 pub fn as_operator(caller: &Caller) -> Result<Caller> {
     caller.for_method("tenon.control.v1.Repositories/AddRepository")
+}
+
+/// Fails if the name of a stored repository is requested for another URL, or by a caller who may not
+/// change the repository. The error reveals nothing about a namespace that the caller cannot view.
+fn check_is_same_repository(known: &StoredRepository, url: &str, caller: &Caller) -> Result<()> {
+    let (code, user) = if !caller.can_view(&known.namespace) {
+        (codes::DENIED_NAMESPACE, "in another namespace".to_owned())
+    } else if known.url != url {
+        (codes::CONFLICT_REPOSITORY_EXISTS, format!("for the repository {}", known.url))
+    } else {
+        return caller.check_namespace(&known.namespace);
+    };
+    Err(Fault::new(code, format!("the name {} is already used {user}", known.name))
+        .hint("choose another name with --name")
+        .field("name"))
 }
 
 impl Api {
@@ -62,14 +76,7 @@ impl Api {
         let version = known.as_ref().map_or(0, |(_, version)| *version);
         let mut repository = match known {
             Some((known, _)) => {
-                context.caller.check_namespace(&known.namespace)?;
-                if known.url != url {
-                    let message =
-                        format!("the name {name} is already used for the repository {}", known.url);
-                    return Err(Fault::new(codes::CONFLICT_REPOSITORY_EXISTS, message)
-                        .hint("choose another name with --name")
-                        .field("name"));
-                }
+                check_is_same_repository(&known, &url, &context.caller)?;
                 known
             }
             None => {
@@ -172,20 +179,6 @@ impl Api {
         self.before_deadline(context, self.node.clear_namespace(&namespace, context.deadline)).await
     }
 
-    /// Checks whether the cluster has all the access to a Git repository that it needs.
-    pub async fn test_repository(
-        &self,
-        request: TestRepositoryRequest,
-        context: RequestContext,
-    ) -> Result<TestRepositoryResponse> {
-        let (repository, _) = self.find_repository(&request.name, &context).await?;
-        if !context.caller.can_access_all() {
-            self.before_deadline(&context, self.node.check_public_addresses(&repository)).await?;
-        }
-        let checks = self.before_deadline(&context, self.node.test_repository(&repository)).await?;
-        Ok(TestRepositoryResponse { checks })
-    }
-
     /// Returns the settings of a Git repository and their stored version. Fails if the repository
     /// does not exist or the caller has no access to it.
     pub(crate) async fn find_repository(
@@ -213,7 +206,7 @@ impl Api {
         Ok(all)
     }
 
-    fn repository_message(&self, it: &StoredRepository) -> Repository {
+    pub(super) fn repository_message(&self, it: &StoredRepository) -> Repository {
         Repository {
             name: it.name.clone(),
             url: it.url.clone(),
@@ -226,7 +219,7 @@ impl Api {
             app: it.app.as_ref().map(|app| app.id.clone()).unwrap_or_default(),
             // In the API, 0 means that the repository has no polling interval of its own.
             poll_ms: it.poll_ms.unwrap_or_default(),
-            webhook: format!("{}/v1/hooks/{}", self.node.public_url(), it.name),
+            webhook: self.node.webhook_url(&it.name),
             created_at: Time(it.created_ms).to_string(),
         }
     }
@@ -245,6 +238,7 @@ fn apply_settings(repository: &mut StoredRepository, request: &AddRepositoryRequ
     }
     apply_fork_settings(repository, request)?;
     if let Some(secret) = text(&request.secret).filter(|secret| !secret.is_empty()) {
+        repository.webhook_id.take_if(|_| repository.secret != secret);
         repository.secret = secret;
     }
     if !request.forge.is_empty() {

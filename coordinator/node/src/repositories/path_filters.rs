@@ -1,0 +1,83 @@
+//! Finds the runs that a pull request does not start only because of the files that it changes.
+//! They get the commit status "skipped", so that a required status does not prevent the merge.
+
+use std::collections::BTreeMap;
+
+use tenon_forge::{CommitState, Event, Repository, StatusReport};
+use tenon_intake::as_code::{ChangedFiles, TriggerDecision, TriggerEvent, TriggerKind, answer};
+use tenon_tekton::load::PIPELINES_AS_CODE_PREFIX;
+
+/// The maximum number of statuses "skipped" for one event.
+const MAX_SKIPPED_STATUSES: usize = 500;
+/// The maximum number of changed files that are tried one by one for all runs of an event.
+const MAX_SINGLE_FILE_TRIALS: usize = 20_000;
+
+/// Matches the annotations of runs against an event with other changed files.
+pub struct PathFilters<'a> {
+    event: &'a TriggerEvent,
+    /// A copy of the event with a budget of its own, so that trials cannot make real runs fail.
+    trial: Option<TriggerEvent>,
+    single_file_trials: usize,
+}
+
+impl<'a> PathFilters<'a> {
+    pub fn new(event: &'a TriggerEvent) -> PathFilters<'a> {
+        PathFilters { event, trial: None, single_file_trials: 0 }
+    }
+
+    /// Returns whether a run that the pull request does not start would start for other files. If
+    /// in doubt, returns `false`.
+    pub fn are_only_obstacle(&mut self, annotations: &BTreeMap<String, String>) -> bool {
+        if self.event.kind != TriggerKind::PullRequest {
+            return false;
+        }
+        let key = |name: &str| format!("{PIPELINES_AS_CODE_PREFIX}{name}");
+        if let Some(expression) = annotations.get(&key("on-cel-expression")) {
+            // The paths for which an expression waits are in quotes.
+            let quoted = expression.split(['"', '\'']).skip(1).step_by(2);
+            let examples = quoted.map(|pattern| pattern.replace(['*', '?'], "x")).collect();
+            return self.starts(annotations, examples) == Some(true);
+        }
+        let mut unfiltered = annotations.clone();
+        let has_filter = unfiltered.remove(&key("on-path-change")).is_some();
+        let ignores_files = unfiltered.remove(&key("on-path-change-ignore")).is_some();
+        if !(has_filter || ignores_files) || self.starts(&unfiltered, Vec::new()) != Some(true) {
+            return false;
+        }
+        // One ignored file prevents the run, even if other changed files need it.
+        let event = self.event;
+        !ignores_files
+            || event.files.all().all(|file| {
+                self.single_file_trials += 1;
+                self.single_file_trials <= MAX_SINGLE_FILE_TRIALS
+                    && self.starts(annotations, vec![file.to_owned()]) == Some(false)
+            })
+    }
+
+    /// Returns whether the event would start a run if it changed these files. `None` after an error.
+    fn starts(
+        &mut self,
+        annotations: &BTreeMap<String, String>,
+        files: Vec<String>,
+    ) -> Option<bool> {
+        let copy = || TriggerEvent { budget: Default::default(), ..self.event.clone() };
+        let trial = self.trial.get_or_insert_with(copy);
+        trial.files = ChangedFiles { modified: files, ..ChangedFiles::default() };
+        Some(answer(annotations, trial).ok()? == TriggerDecision::Starts)
+    }
+}
+
+/// Creates the commit statuses for the runs that path filters have skipped.
+pub fn create_skipped_statuses(
+    repository: &Repository,
+    event: &Event,
+    runs: &[String],
+) -> Vec<StatusReport> {
+    let create = |run: &String| StatusReport {
+        verdict: Some(CommitState::Succeeded),
+        is_skipped: true,
+        text: "Skipped: no changed file matches the path filter, so nothing was run".to_owned(),
+        ..StatusReport::new(event, &event.commit, repository.commit_status_name(Some(run)))
+    };
+    runs.iter().take(MAX_SKIPPED_STATUSES).map(create).collect()
+}
