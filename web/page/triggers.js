@@ -1,10 +1,11 @@
 // The triggers page: webhook deliveries, schedules and repositories. It also shows why a delivery did not start a run.
 
-import { html, useEffect } from './base.js';
+import { html, useEffect, useRef } from './base.js';
 import { post } from './api.js';
 import { RelativeTime } from './clocks.js';
 import { ActionButton, DenialReasons, ErrorNotice, Loading, activeDialog, showToast, useApi } from './components.js';
 import { formatClockTime, sanitize } from './format.js';
+import { RepositoryEntry, RepositoryForm, describeDelivery } from './repositories.js';
 import { buildPath } from './route.js';
 import { StatusIcon } from './states.js';
 
@@ -14,6 +15,7 @@ export default function TriggersPage() {
   const deliveriesResult = useApi('/v1/deliveries', { interval: 5000 });
   const repositoriesResult = useApi('/v1/repositories', { interval: 15_000 });
   const schedulesResult = useApi('/v1/schedules', { interval: 15_000 });
+  const wasEmpty = useRef(false);
   useEffect(() => { document.title = 'Triggers · Tenon'; }, []);
   const results = [schedulesResult, repositoriesResult, deliveriesResult];
   const reload = () => results.forEach((result) => result.reload());
@@ -21,19 +23,21 @@ export default function TriggersPage() {
   if (error) return html`<${ErrorNotice} error=${error} reload=${reload} />`;
   if (!results.every((result) => result.data)) return html`<${Loading} />`;
   const [schedules, repositories, deliveries] = [schedulesResult.data.schedules, repositoriesResult.data.repositories, deliveriesResult.data.deliveries];
+  // The form stays open after the first repository was added, because it shows the result.
+  wasEmpty.current ||= !repositories.length;
   return html`<h1>Triggers</h1>
+    ${repositories.length > 0 && html`<h2>Repositories</h2>
+      <ul class="entries">${repositories.map((/** @type {Schemas['Repository']} */ repository) => html`<${RepositoryEntry} key=${repository.name} repository=${repository} />`)}</ul>`}
+    <details class="add-repository" open=${wasEmpty.current}><summary>Add a repository</summary><${RepositoryForm} reload=${reload} /></details>
     <h2>Webhook deliveries</h2>
     ${deliveries.length
       ? html`<ul class="table">${deliveries.map((/** @type {Schemas['Delivery']} */ delivery) => html`<${DeliveryRow} key=${delivery.id} delivery=${delivery} reload=${reload} />`)}</ul>`
-      : html`<p class="muted">${repositories.length ? 'No deliveries yet.' : html`To start runs for pushes and pull requests, add a repository with <code>tenon repos add URL</code>`}</p>`}
+      : html`<p class="muted">No deliveries yet.</p>`}
     <h2>Schedules</h2>
     ${schedules.length
       ? html`<ul class="table">${schedules.map((/** @type {Schemas['Schedule']} */ schedule) => html`<${ScheduleRow} key=${`${schedule.namespace}/${schedule.name}`} schedule=${schedule} reload=${reload} />`)}</ul>`
       : html`<p class="muted">No schedules yet. To add a schedule, run <code>tenon schedules add "0 3 * * *" -f nightly.yaml</code></p>`}
-    ${repositories.length > 0 && html`<h2>Repositories</h2>
-      <dl class="values">${repositories.map((/** @type {Schemas['Repository']} */ repository) => html`<div><dt>${sanitize(repository.namespace)} / ${sanitize(repository.name)}</dt>
-        <dd>${sanitize(repository.url)}${!repository.hasToken && !repository.app && html` <span class="muted">(no token, so commit statuses are not reported)</span>`}</dd></div>`)}</dl>`}
-    <${DenialReasons} operations=${['repeatDelivery', 'pauseSchedule']} />`;
+    <${DenialReasons} operations=${['addRepository', 'repeatDelivery', 'pauseSchedule']} />`;
 }
 
 /**
@@ -47,8 +51,6 @@ function DeliveryRow({ delivery, reload }) {
   const run = delivery.runs.find((entry) => entry.run)?.run;
   const failure = delivery.runs.find((entry) => entry.failed);
   const iconStatus = failure ? 'failed' : delivery.state === 'waiting' ? 'waiting' : run ? 'succeeded' : 'skipped';
-  const started = delivery.runs.filter((entry) => entry.run).map((entry) => entry.name).join(', ');
-  const summary = [started && `started ${started}`, failure && `${failure.name}: ${failure.message}`, delivery.message].filter(Boolean).join('; ');
   const confirmRedelivery = () => activeDialog.set({
     title: `Redeliver ${sanitize(delivery.what)} in ${sanitize(delivery.repository)}?`,
     description: 'The event is processed again and starts new runs.',
@@ -57,7 +59,7 @@ function DeliveryRow({ delivery, reload }) {
   });
   return html`<li><${RunLink} run=${run}><${StatusIcon} status=${iconStatus} />
       <span class="name"><span class="muted">${sanitize(delivery.repository)} / </span>${sanitize(delivery.what)}</span>
-      <span class="muted wide">${sanitize(summary || 'no run was started')}</span>
+      <span class="muted wide">${describeDelivery(delivery)}</span>
       <span class="when"><${RelativeTime} time=${delivery.receivedAt} /></span><//>
     <span class="buttons"><${ActionButton} for="repeatDelivery" onClick=${confirmRedelivery}>Redeliver<//></span></li>`;
 }

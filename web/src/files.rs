@@ -30,7 +30,7 @@ macro_rules! files {
 }
 
 /// The files in the `page/` directory, embedded in the binary.
-static EMBEDDED: [Embedded; 51] = files![
+static EMBEDDED: [Embedded; 52] = files![
     "actions.js"
     "activity.js"
     "agents.js"
@@ -63,6 +63,7 @@ static EMBEDDED: [Embedded; 51] = files![
     "pane.js"
     "pipeline.js"
     "queue.js"
+    "repositories.js"
     "route.js"
     "run.js"
     "runs.js"

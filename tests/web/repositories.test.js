@@ -1,0 +1,63 @@
+// Tests the form that adds a repository, and the explanations when nothing starts, at the width of a phone.
+
+import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { createRequire } from 'node:module';
+import path from 'node:path';
+import { after, afterEach, before, describe } from 'node:test';
+
+import { TIMEOUT, World, browserTest, pipelineRunYaml } from './world.js';
+
+/** @type {World} */
+let world;
+
+/** Commits a file to the repository `shop`, and returns the URL of the repository. */
+function commitFile(name, text) {
+  const directory = path.join(world.dir, 'shop');
+  mkdirSync(path.dirname(path.join(directory, name)), { recursive: true });
+  writeFileSync(path.join(directory, name), text);
+  const git = (...args) => execFileSync('git', ['-c', 'user.name=Ann', '-c', 'user.email=ann@test', ...args], { cwd: directory, env: { ...process.env, GIT_CONFIG_GLOBAL: '/dev/null' } });
+  git('init', '--quiet', '--initial-branch=main');
+  git('add', '--all');
+  git('commit', '--quiet', '--message=Change it');
+  return `file://${directory}`;
+}
+
+/** Returns a PipelineRun that waits for pushes to a branch. */
+function runFor(branch) {
+  const prefix = 'pipelinesascode.tekton.dev';
+  return pipelineRunYaml('ci', [['unit', [['test', 'true']]]], `  annotations: {${prefix}/on-event: push, ${prefix}/on-target-branch: ${branch}}\n`);
+}
+
+before(async () => { world = await World.start(); }, { timeout: 2 * TIMEOUT });
+after(() => world?.end(), { timeout: TIMEOUT });
+afterEach(async () => assert.deepEqual(await world.closePages(), []), { timeout: TIMEOUT });
+
+describe('an operator on a phone', { concurrency: false }, () => {
+  browserTest('adds a repository, learns why nothing starts, and opens the first run', async () => {
+    const page = await world.open('/triggers', { width: 360, expected: [/status of 400/] });
+    const add = async (url) => {
+      await page.getByLabel('URL', { exact: true }).fill(url);
+      await page.getByRole('button', { name: 'Add', exact: true }).click();
+    };
+    await add('ftp://example.test/shop');
+    await page.getByText('Git does not support this URL').waitFor();
+
+    await add(commitFile('Makefile', 'test:\n\ttrue\n'));
+    await page.locator('pre').filter({ hasText: 'make test' }).waitFor();
+    await page.getByText('Store the secret of the webhook now').waitFor();
+    assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), 'the page is wider than the screen');
+    await page.evaluate(readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8'));
+    assert.deepEqual(await page.evaluate(async () => (await axe.run()).violations.map((violation) => `${violation.id}: ${violation.nodes[0].html}`)), []);
+
+    await add(commitFile('.tekton/ci.yaml', runFor('release')));
+    await page.locator('.table').getByText('ci: it waits for the branch release').waitFor();
+    await page.getByRole('button', { name: 'Check' }).click();
+    await page.locator('.entries').getByText('not every push to main starts a run').waitFor();
+
+    await add(commitFile('.tekton/ci.yaml', runFor('main')));
+    await page.getByRole('link', { name: 'Open the run' }).click();
+    await page.getByRole('heading', { name: /Succeeded/ }).waitFor();
+  });
+});

@@ -1,0 +1,117 @@
+// The repositories on the triggers page: the list with their checks, and the form that adds and connects a repository.
+
+import { html, useState } from './base.js';
+import { post, request, toApiError } from './api.js';
+import { ActionButton, ErrorNotice, useDenialReason } from './components.js';
+import { sanitize } from './format.js';
+import { buildPath } from './route.js';
+import { StatusIcon } from './states.js';
+
+/** @typedef {import('api').components['schemas']} Schemas */
+/** @typedef {import('./api.js').ApiError} ApiError */
+
+/** The timeout of a request during which the cluster contacts the server of a repository, in seconds. */
+const SERVER_TIMEOUT = 60;
+
+/**
+ * Sends a request for which the cluster contacts the server of a repository, and returns the response.
+ * @param {string} name @param {'connect' | 'test'} operation @param {object} body
+ */
+async function askServer(name, operation, body) {
+  const options = { method: 'POST', body, headers: { 'request-timeout': `${SERVER_TIMEOUT}s` }, timeout: (SERVER_TIMEOUT + 5) * 1000 };
+  return (await request(buildPath('v1', 'repositories', name, operation), options)).json();
+}
+
+/**
+ * Describes the runs that a delivery has started, or why it has started none.
+ * @param {Schemas['Delivery']} delivery
+ */
+export function describeDelivery(delivery) {
+  const started = delivery.runs.filter((entry) => entry.run).map((entry) => entry.name).join(', ');
+  const reasons = delivery.runs.filter((entry) => entry.failed || !started).map((entry) => `${entry.name}: ${entry.message}`);
+  const refusal = delivery.statuses.find((status) => status.message)?.message;
+  const parts = [started && `started ${started}`, delivery.message, ...reasons.slice(0, 5), refusal && `a commit status was rejected: ${refusal}`];
+  if (reasons.length > 5) parts.push(`and ${reasons.length - 5} more`);
+  return sanitize(parts.filter(Boolean).join('; ') || (delivery.state === 'waiting' ? 'not processed yet' : 'no run was started'));
+}
+
+/** @param {{ checks: Schemas['RepositoryCheck'][] }} props */
+function CheckList({ checks }) {
+  return html`<dl class="values">${checks.map((check) => {
+    const [status, label] = check.unchecked ? ['skipped', 'unknown'] : check.good ? ['succeeded', 'ok'] : ['failed', 'failed'];
+    return html`<div><dt><${StatusIcon} status=${status} /> ${check.what}: ${label}</dt>
+      <dd>${sanitize(check.message)}${check.command && html` <code>${sanitize(check.command)}</code>`}</dd></div>`;
+  })}</dl>`;
+}
+
+/** @param {{ repository: Schemas['Repository'] }} props */
+export function RepositoryEntry({ repository }) {
+  const [result, setResult] = useState(/** @type {{ isBusy?: boolean, checks?: Schemas['RepositoryCheck'][], error?: ApiError }} */ ({}));
+  const check = async () => {
+    setResult({ isBusy: true });
+    setResult(await askServer(repository.name, 'test', {}).catch((cause) => ({ error: toApiError(cause) })));
+  };
+  return html`<li><span><b>${sanitize(repository.namespace)} / ${sanitize(repository.name)}</b><br />
+      <span class="muted">${sanitize(repository.url)}${!repository.hasToken && ' (no token, so commit statuses are not reported)'}</span></span>
+    <${ActionButton} for="testRepository" busy=${result.isBusy} onClick=${check}>Check<//></li>
+    ${result.checks && html`<li><${CheckList} checks=${result.checks} /></li>`}
+    ${result.error && html`<li><${ErrorNotice} error=${result.error} /></li>`}`;
+}
+
+/** @param {{ connection: Schemas['ConnectRepositoryResponse'], secret: string }} props */
+function ConnectionResult({ connection, secret }) {
+  const { checks, delivery, suggestedPipeline, webhookInstructions } = connection;
+  const run = delivery?.runs.find((entry) => entry.run)?.run;
+  return html`<${CheckList} checks=${checks} />
+    ${webhookInstructions && html`<p>${sanitize(webhookInstructions)}</p>`}
+    ${secret && (webhookInstructions || !checks.some((check) => check.what === 'webhook')) && html`<${NewSecret} secret=${secret} />`}
+    ${suggestedPipeline && html`<p>The repository has no pipeline yet. To use this one, run <code>tenon init</code> in a clone, and push the files that it writes.</p>
+      <pre>${suggestedPipeline.split('\n').map((line) => sanitize(line)).join('\n')}</pre>`}
+    ${delivery && html`<p>${sanitize(delivery.what)}: ${describeDelivery(delivery)}${run && html`. <a href=${buildPath('runs', run)}>Open the run</a>`}</p>`}`;
+}
+
+/** @param {{ secret: string }} props */
+const NewSecret = ({ secret }) => html`<p>Store the secret of the webhook now, because it is not shown again: <code>${secret}</code></p>`;
+
+/** @param {{ reload: () => void }} props */
+export function RepositoryForm({ reload }) {
+  const [isBusy, setBusy] = useState(false);
+  const [error, setError] = useState(/** @type {ApiError | undefined} */ (undefined));
+  const [added, setAdded] = useState({ name: '', secret: '' });
+  const [connection, setConnection] = useState(/** @type {Schemas['ConnectRepositoryResponse'] | undefined} */ (undefined));
+  const isDenied = Boolean(useDenialReason()('addRepository'));
+  const submit = async (/** @type {SubmitEvent} */ event) => {
+    event.preventDefault();
+    const element = /** @type {HTMLFormElement} */ (event.target);
+    const form = new FormData(element);
+    const [url, name, namespace, token] = ['url', 'name', 'namespace', 'token'].map((field) => String(form.get(field) ?? '').trim());
+    setBusy(true);
+    setError(undefined);
+    setConnection(undefined);
+    try {
+      // An empty token would remove the stored token of an existing repository.
+      const { repository, secret } = await post('/v1/repositories', { url, name, namespace, token: token || undefined });
+      /** @type {HTMLInputElement} */ (element.elements.namedItem('token')).value = '';
+      // Only the first response for a repository contains its secret.
+      if (secret || repository.name !== added.name) setAdded({ name: repository.name, secret });
+      setConnection(await askServer(repository.name, 'connect', { createWebhook: form.has('webhook'), startRun: form.has('start') }));
+    } catch (cause) {
+      setError(toApiError(cause));
+    }
+    setBusy(false);
+    reload();
+  };
+  const plainText = { autocomplete: 'off', autocapitalize: 'none', spellcheck: false };
+  return html`<form class="secret-form" onSubmit=${submit} aria-label="Add a repository">
+    <label class="field">URL<input name="url" required placeholder="https://github.com/acme/app" ...${plainText} /></label>
+    <label class="field">Access token of the Git server<input name="token" type="password" autocomplete="new-password" /></label>
+    <label class="field">Name (optional)<input name="name" placeholder="the last part of the URL" ...${plainText} /></label>
+    <label class="field">Namespace (optional)<input name="namespace" ...${plainText} /></label>
+    <label class="choice"><input type="checkbox" name="webhook" defaultChecked=${true} /><span>Create the webhook</span></label>
+    <label class="choice"><input type="checkbox" name="start" defaultChecked=${true} /><span>Start the first run</span></label>
+    ${error && html`<${ErrorNotice} error=${error} />`}
+    <p class="buttons start"><button type="submit" class="strong" disabled=${isBusy || isDenied}>${isBusy ? 'Connecting…' : 'Add'}</button></p>
+  </form>
+  <div role="status">${added.name && !isBusy && html`<div class="notice"><p><b>${sanitize(added.name)} was added.</b></p>
+    ${connection ? html`<${ConnectionResult} connection=${connection} secret=${added.secret} />` : added.secret && html`<${NewSecret} secret=${added.secret} />`}</div>`}</div>`;
+}
