@@ -2,7 +2,10 @@
 //! commit status.
 
 mod checkout;
+mod connect;
 mod forges;
+mod gitea;
+mod gitea_server;
 mod reviews;
 mod same_names;
 mod secrets;

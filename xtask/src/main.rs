@@ -14,6 +14,7 @@ mod debian_packages;
 mod dependencies;
 mod docker_daemon;
 mod files;
+mod gitea;
 mod images;
 mod journeys;
 mod lints;

@@ -8,13 +8,14 @@ use crate::docker_daemon::{self, DockerDaemon};
 use crate::registry::Registries;
 use crate::test_results::TestResults;
 use crate::timings::Step;
-use crate::{chaos, debian_packages, images, python, scripts, web};
+use crate::{chaos, debian_packages, gitea, images, python, scripts, web};
 
 /// The services and programs that the tests use. Services that were started for the tests stop when
 /// this value is dropped.
 pub struct TestEnvironment {
     registries: Registries,
     prometheus: PathBuf,
+    gitea: PathBuf,
     /// The path of an old version of kubectl. The tests use it in addition to the installed
     /// version.
     kubectl: PathBuf,
@@ -75,6 +76,7 @@ impl TestEnvironment {
         let registries = Registries::start()?;
         let prometheus = debian_packages::unpack_program("prometheus", "usr/bin")?;
         let kubectl = debian_packages::unpack_program("kubernetes-client", "usr/bin/kubectl")?;
+        let gitea = gitea::prepare_program(ask)?;
         let python = python::prepare_interpreter(ask)?;
         if runs_all {
             results.run_check("Python package", python::check);
@@ -82,7 +84,7 @@ impl TestEnvironment {
             results.run_check("scripts", || scripts::check(|_| true, ask));
         }
         step.finish();
-        Ok(TestEnvironment { registries, prometheus, kubectl, python, _daemon: daemon })
+        Ok(TestEnvironment { registries, prometheus, gitea, kubectl, python, _daemon: daemon })
     }
 
     /// Returns the environment variables from which the tests read the addresses of services and
@@ -91,6 +93,7 @@ impl TestEnvironment {
         let registries = self.registries.variables().map(|(name, value)| (name, value.into()));
         let programs = [
             ("TENON_PROMETHEUS", &self.prometheus),
+            ("TENON_GITEA", &self.gitea),
             ("TENON_KUBECTL", &self.kubectl),
             ("TENON_PYTHON", &self.python),
         ];
