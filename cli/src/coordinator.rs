@@ -215,6 +215,7 @@ async fn serve_until_stopped(
         sign_in: startup.sign_in.clone(),
         audit,
         names,
+        trusted_proxies: args.trusted_proxy.clone(),
         limits,
         ..ServerOptions::default()
     };

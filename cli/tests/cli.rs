@@ -350,7 +350,7 @@ fn what_needs_a_cluster_says_so_and_bad_addresses_are_refused() {
         (&["agent", "--server", "a:1", "--label", "x"], 2, "--label x"),
         (&["agent", "--server", "https://a:1"], 2, "--join TOKEN"),
         (&["run", "-f", "a.yaml", "--detach"], 2, "--server"),
-        (&["runs", "list", "--server", "https://a:1"], 2, "TENON_TOKEN"),
+        (&["runs", "list", "--server", "https://127.0.0.1:1"], 2, "TENON_TOKEN"),
         (&["runs", "list", "--server", "host"], 2, "no port"),
         (&["runs", "prune", "--server", "a:1"], 2, "--keep N"),
         (&["coordinator", "--keep-runs", "-1"], 2, "-1"),
@@ -364,7 +364,8 @@ fn what_needs_a_cluster_says_so_and_bad_addresses_are_refused() {
         assert_eq!(answer.code, code, "{args:?}: {}", answer.stderr);
         assert!(answer.stderr.contains(says), "{args:?}: {}", answer.stderr);
     }
-    let by_variable = tenon(dir.path(), &["runs", "list"], &[("TENON_SERVER", "https://a:1")]);
+    let by_variable =
+        tenon(dir.path(), &["runs", "list"], &[("TENON_SERVER", "https://127.0.0.1:1")]);
     assert!(by_variable.stderr.contains("TENON_TOKEN"), "{}", by_variable.stderr);
     assert!(!by_variable.stderr.contains("retrying"), "{}", by_variable.stderr);
 }

@@ -3,23 +3,28 @@
 //! A token contains the fingerprint of the cluster's certificate authority. The client sends the
 //! secret part of the token only to coordinators whose certificate this authority has signed, so a
 //! user with a token needs no other settings.
+//!
+//! A reverse proxy has a certificate from another authority. It only receives a token if the user
+//! has named that authority, or if the cluster [endorses](crate::endorsement) the proxy's URL.
 
 use std::fmt;
 use std::sync::Arc;
 
 use hyper_util::rt::TokioIo;
-use tenon_trust::tls::{self, ExpectedCoordinator, TrustAnchor};
-use tenon_trust::{COORDINATOR, Certificate, Fingerprint, SharedIdentity, Token, TokenKind};
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
-use tokio_rustls::rustls::pki_types::ServerName;
+use tenon_trust::tls::{ExpectedCoordinator, TrustAnchor};
+use tenon_trust::{COORDINATOR, Certificate, SharedIdentity, Token, TokenKind};
+use tokio_rustls::rustls::{AlertDescription, CertificateError, Error as TlsError};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::{Channel, Endpoint, Uri};
-use tower::BoxError;
 
+use crate::connector::{Bundle, Connector, ServerTrust, parse_bundle};
+use crate::endorsement;
 use crate::error::{Error, Result};
-use crate::proxy::{Proxy, ProxySettings, host_of};
+use crate::proxy::{Proxy, ProxySettings};
+
+/// The advice for a client that has neither a token nor a CA certificate.
+const NO_CREDENTIALS: &str = "sign in with `tenon login`, or specify an API token (TENON_TOKEN) or \
+    the CA certificate of the cluster (--ca)";
 
 /// The credentials of a client, and the certificate authority that it trusts. The default value has
 /// no credentials, for clusters without TLS and tokens.
@@ -30,6 +35,12 @@ pub struct Access {
     token: Option<Arc<MetadataValue<Ascii>>>,
     anchor: Option<TrustAnchor>,
     identity: Option<SharedIdentity>,
+    /// The CA certificates that the user has named.
+    bundle: Option<Bundle>,
+    /// Returns the machine's CA certificates in PEM format. `None` if they are not trusted.
+    machine_authorities: Option<fn() -> String>,
+    /// The URL of a reverse proxy that needs no endorsement.
+    known_proxy: Option<String>,
 }
 
 impl fmt::Debug for Access {
@@ -46,13 +57,13 @@ impl Access {
     /// certificate of the cluster.
     pub fn of_machine(identity: SharedIdentity) -> Access {
         let anchor = TrustAnchor::pem(identity.current().authority_pem()).ok();
-        Access { anchor, identity: Some(identity), token: None }
+        Access { anchor, identity: Some(identity), ..Access::default() }
     }
 
     /// Creates the credentials of a user with an API token.
     ///
-    /// `authority` is the CA certificate of the cluster in PEM format. It is only needed without a
-    /// token, because a token contains the fingerprint of the CA certificate.
+    /// `authority` contains the CA certificates of the cluster or of its reverse proxy, in PEM format
+    /// and in any order. A token already contains the fingerprint of the cluster's CA certificate.
     pub fn of_user(token: Option<&str>, authority: Option<&str>) -> Result<Access> {
         let mut access = Access::default();
         if let Some(text) = token {
@@ -66,10 +77,9 @@ impl Access {
             access.token = Some(Arc::new(value));
             access.anchor = Some(TrustAnchor::Pinned(token.authority));
         }
-        match authority {
-            Some(pem) => access.trusting(pem),
-            None => Ok(access),
-        }
+        let Some(pem) = authority else { return Ok(access) };
+        let pin = access.anchor.take();
+        Ok(Access { anchor: pin, ..access.trusting(pem)? })
     }
 
     /// Creates credentials for a new machine that only has a join token. The machine can verify the
@@ -78,13 +88,27 @@ impl Access {
         Access { anchor: Some(TrustAnchor::Pinned(token.authority)), ..Access::default() }
     }
 
-    /// Makes the client accept only coordinators whose certificate was issued by this certificate
-    /// authority. `authority` is the CA certificate in PEM format.
+    /// Makes the client accept only coordinators whose certificate was issued by one of the
+    /// certificate authorities in the PEM text `authority`.
     pub fn trusting(mut self, authority: &str) -> Result<Access> {
         let anchor = TrustAnchor::pem(authority);
         self.anchor =
             Some(anchor.map_err(|_| Error::Access("the CA certificate is not valid PEM text"))?);
+        self.bundle = Some(parse_bundle(authority));
         Ok(self)
+    }
+
+    /// Also accepts a reverse proxy with a certificate from one of the machine's CAs, if the token's
+    /// cluster endorses its URL. `authorities` returns the CA certificates in PEM format.
+    ///
+    /// `known_proxy` is a URL that needs no endorsement, because the token was obtained there.
+    #[must_use]
+    pub fn with_reverse_proxies(
+        self,
+        authorities: fn() -> String,
+        known_proxy: Option<String>,
+    ) -> Access {
+        Access { machine_authorities: Some(authorities), known_proxy, ..self }
     }
 
     /// Returns the time when the certificate of this client expires, in milliseconds since the Unix
@@ -130,7 +154,6 @@ impl Access {
         tune: impl FnOnce(Endpoint) -> Endpoint,
     ) -> Result<Channel> {
         let refuse = |reason| Error::Server { url: url.to_owned(), reason };
-        let invalid_url = |_| refuse("the URL is not valid");
         let uri: Uri = url.parse().map_err(|_| refuse("the URL is not valid"))?;
         if uri.scheme_str() != Some("https") {
             if self.token.is_some() || self.identity.is_some() {
@@ -138,7 +161,7 @@ impl Access {
                     "tokens and certificates require https://, because anybody could read them without TLS",
                 ));
             }
-            let endpoint = tune(Endpoint::from_shared(url.to_owned()).map_err(invalid_url)?);
+            let endpoint = tune(Endpoint::from(uri));
             let connected = match proxy {
                 Some(proxy) => {
                     let connect = tower::service_fn(move |_: Uri| {
@@ -151,22 +174,12 @@ impl Access {
             };
             return connected.map_err(|error| Error::unreachable(url, &error));
         }
-        let connector = Arc::new(self.tls_connector(proxy, url, &uri, expect)?);
-        let connect = tower::service_fn(move |_: Uri| {
-            let connector = Arc::clone(&connector);
-            async move { connector.connect().await.map(TokioIo::new) }
-        });
-        // This connector does the TLS handshake itself, so tonic must see a URL without TLS.
-        let url_without_tls = url.replacen("https://", "http://", 1);
-        let endpoint =
-            tune(Endpoint::from_shared(url_without_tls).map_err(invalid_url)?).origin(uri);
-        let connected = endpoint.connect_with_connector(connect).await;
-        connected.map_err(|error| Error::unreachable(url, &error))
+        Ok(self.open_tls(proxy, url, uri, expect, tune).await?.0)
     }
 
     /// Fetches the CA certificate of the cluster at `url`. Programs such as kubectl need it,
     /// because they cannot verify the fingerprint in a token. Returns `None` if the URL starts with
-    /// `http://`.
+    /// `http://`, or belongs to a reverse proxy that the machine trusts.
     pub async fn authority(&self, url: &str) -> Result<Option<Authority>> {
         let refuse = |reason| Error::Server { url: url.to_owned(), reason };
         let uri: Uri = url.parse().map_err(|_| refuse("the URL is not valid"))?;
@@ -174,45 +187,124 @@ impl Access {
             return Ok(None);
         }
         let proxy = ProxySettings::current().proxy_for(url)?;
-        let connector = self.tls_connector(proxy, url, &uri, ExpectedCoordinator::AnyNode)?;
+        let expect = ExpectedCoordinator::AnyNode;
+        let (_channel, connector) = self.open_tls(proxy, url, uri, expect, |same| same).await?;
+        if matches!(connector.trust, ServerTrust::Machine(_)) {
+            return Ok(None);
+        }
         let stream = connector.connect().await.map_err(|error| Error::unreachable(url, &*error))?;
-        let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
-        let is_node = certificates.first().is_some_and(|it| Certificate::of_der(it).is_ok());
-        let certificate = match &self.anchor {
-            Some(TrustAnchor::Authority(certificate)) => Some(certificate),
-            Some(TrustAnchor::Pinned(pin)) => {
-                certificates.iter().find(|it| Fingerprint::of(it) == *pin)
-            }
-            None => None,
-        };
-        let certificate = certificate
+        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        let is_node = chain.first().is_some_and(|der| Certificate::of_der(der).is_ok());
+        let certificate = connector
+            .find_authority(chain)
             .ok_or_else(|| refuse("the server does not send the CA certificate of its cluster"))?;
-        let server_name = is_node.then_some(COORDINATOR);
-        Ok(Some(Authority { certificate: certificate.to_vec(), server_name }))
+        Ok(Some(Authority { certificate, server_name: is_node.then_some(COORDINATOR) }))
     }
 
-    /// Returns a connector that opens TLS connections to the coordinator at a URL, and verifies its
-    /// certificate.
-    fn tls_connector(
+    /// Opens a channel to a verified server. Also returns the connector that has verified it.
+    async fn open_tls(
         &self,
         proxy: Option<Proxy>,
         url: &str,
-        uri: &Uri,
+        uri: Uri,
         expect: ExpectedCoordinator,
-    ) -> Result<AddressConnector> {
+        tune: impl FnOnce(Endpoint) -> Endpoint,
+    ) -> Result<(Channel, Arc<Connector>)> {
         let refuse = |reason| Error::Server { url: url.to_owned(), reason };
-        let anchor = self.anchor.clone().ok_or_else(|| {
-            refuse("specify an API token (TENON_TOKEN) or the CA certificate of the cluster (--ca)")
-        })?;
+        // The connector does the TLS handshake itself, so tonic must see a URL without TLS.
+        let endpoint = Endpoint::from_shared(url.replacen("https://", "http://", 1));
+        let endpoint =
+            tune(endpoint.map_err(|_| refuse("the URL is not valid"))?).origin(uri.clone());
         let identity = self.identity.as_ref().map(SharedIdentity::current);
-        let config = tls::client(anchor, identity.as_deref(), expect)
-            .map_err(|_| Error::Access("the CA certificate of the cluster cannot be used"))?;
-        let host = host_of(uri).to_owned();
-        let name = ServerName::try_from(host.clone())
-            .map_err(|_| refuse("the URL contains no host name"))?;
-        let connector = TlsConnector::from(Arc::new(config));
-        Ok(AddressConnector { connector, proxy, host, port: uri.port_u16().unwrap_or(443), name })
+        let mut failure = refuse(NO_CREDENTIALS);
+        for trust in self.trusts(expect) {
+            let is_machine = matches!(trust, ServerTrust::Machine(_));
+            let connector =
+                Connector::new(&uri, proxy.clone(), trust, identity.as_deref(), expect)?;
+            let connector = Arc::new(connector);
+            let error = match open_channel(&endpoint, Arc::clone(&connector)).await {
+                Ok(channel) if is_machine => {
+                    self.check_endorsement(&channel, url).await?;
+                    return Ok((channel, connector));
+                }
+                Ok(channel) => return Ok((channel, connector)),
+                Err(error) => error,
+            };
+            let mut causes =
+                std::iter::successors(Some(&error as &dyn std::error::Error), |&error| {
+                    error.source()
+                });
+            let tls_error = causes.find_map(|cause| cause.downcast_ref::<TlsError>());
+            let unverified = |reason| Error::Unverified { url: url.to_owned(), reason };
+            let is_anonymous = self.anchor.is_none() && self.bundle.is_none();
+            failure = match tls_error {
+                Some(
+                    TlsError::NoApplicationProtocol
+                    | TlsError::AlertReceived(AlertDescription::NoApplicationProtocol),
+                ) => {
+                    let reason = "it does not offer HTTP/2".to_owned();
+                    return Err(Error::NoGrpc { url: url.to_owned(), reason });
+                }
+                _ if is_anonymous => break,
+                Some(TlsError::InvalidCertificate(
+                    CertificateError::UnknownIssuer | CertificateError::BadSignature,
+                )) if identity.is_none() => unverified(
+                    "its certificate is neither from the CA of the cluster nor from a trusted CA"
+                        .to_owned(),
+                ),
+                // The CA is trusted, so no other CA can make this certificate valid.
+                Some(TlsError::InvalidCertificate(cause))
+                    if !matches!(connector.trust, ServerTrust::Cluster(_)) =>
+                {
+                    return Err(unverified(cause.to_string()));
+                }
+                _ => Error::unreachable(url, &error),
+            };
+            if !failure.is_unverified() {
+                break;
+            }
+        }
+        Err(failure)
     }
+
+    /// Returns the ways to verify a server, in the order in which the client tries them.
+    fn trusts(&self, expect: ExpectedCoordinator) -> Vec<ServerTrust> {
+        let mut trusts = Vec::from_iter(self.anchor.clone().map(ServerTrust::Cluster));
+        if expect == ExpectedCoordinator::AnyNode {
+            trusts.extend(self.bundle.clone().map(ServerTrust::Bundle));
+            trusts.extend(self.machine_authorities.map(ServerTrust::Machine));
+        } else if trusts.is_empty() {
+            let authorities = self.bundle.iter().flat_map(|bundle| bundle.iter().cloned());
+            trusts.extend(authorities.map(|der| ServerTrust::Cluster(TrustAnchor::Authority(der))));
+        }
+        trusts
+    }
+
+    /// Checks that a server that only the machine's CAs vouch for may receive the credentials.
+    async fn check_endorsement(&self, channel: &Channel, url: &str) -> Result<()> {
+        match (&self.anchor, &self.bundle) {
+            (None, None) => Ok(()),
+            _ if self.known_proxy.as_deref() == Some(url) => Ok(()),
+            (Some(TrustAnchor::Pinned(pin)), _) => {
+                endorsement::check(channel.clone(), url, *pin).await
+            }
+            _ => {
+                let reason = "its certificate is not from the specified CA".to_owned();
+                Err(Error::Unverified { url: url.to_owned(), reason })
+            }
+        }
+    }
+}
+
+async fn open_channel(
+    endpoint: &Endpoint,
+    connector: Arc<Connector>,
+) -> Result<Channel, tonic::transport::Error> {
+    let connect = tower::service_fn(move |_: Uri| {
+        let connector = Arc::clone(&connector);
+        async move { connector.connect().await.map(TokioIo::new) }
+    });
+    endpoint.connect_with_connector(connect).await
 }
 
 /// The certificate authority of a cluster, in the form that programs such as kubectl need.
@@ -223,30 +315,4 @@ pub struct Authority {
     /// The host name to expect in every coordinator's TLS certificate. `None` if the URL points to
     /// a proxy with its own certificate.
     pub server_name: Option<&'static str>,
-}
-
-/// Opens TLS connections to one address.
-struct AddressConnector {
-    connector: TlsConnector,
-    proxy: Option<Proxy>,
-    host: String,
-    port: u16,
-    name: ServerName<'static>,
-}
-
-impl AddressConnector {
-    async fn connect(&self) -> Result<TlsStream<TcpStream>, BoxError> {
-        let Some(proxy) = &self.proxy else {
-            let stream = TcpStream::connect((self.host.as_str(), self.port)).await?;
-            stream.set_nodelay(true)?;
-            return Ok(self.connector.connect(self.name.clone(), stream).await?);
-        };
-        match self.connector.connect(self.name.clone(), proxy.connect().await?).await {
-            Ok(stream) => Ok(stream),
-            Err(failure) => {
-                let explained = proxy.explain_tls_failure(self.name.clone(), &failure).await;
-                Err(explained.map_or_else(|| failure.into(), BoxError::from))
-            }
-        }
-    }
 }

@@ -209,8 +209,10 @@ impl Client {
         last_error: Option<Error>,
     ) -> Result<(Node, Instant)> {
         let connected = self.connect_node(began).await;
-        let node =
-            connected.map_err(|error| self.timeout_error(began, last_error.unwrap_or(error)))?;
+        let node = connected.map_err(|error| match error {
+            Error::Unverified { .. } | Error::NoGrpc { .. } => error,
+            _ => self.timeout_error(began, last_error.unwrap_or(error)),
+        })?;
         let deadline = began + self.options().deadline;
         Ok((node, deadline.min(Instant::now() + self.options().attempt)))
     }
@@ -242,6 +244,7 @@ impl Client {
     pub(crate) async fn connect_node(&self, began: Instant) -> Result<Node> {
         let deadline = began + self.options().deadline;
         let mut last = None;
+        let mut unverified = Vec::new();
         loop {
             let (next, has_responded) = {
                 let mut state = self.state();
@@ -266,6 +269,17 @@ impl Client {
                     let node = Node { url: next.url.as_str().into(), channel };
                     self.state().current = Some(node.clone());
                     return Ok(node);
+                }
+                // Another coordinator may still work, but a retry with the same one is pointless
+                // unless the cluster has responded before.
+                Ok(Err(Error::Unverified { url, reason })) => {
+                    unverified.push(url.clone());
+                    if !has_responded && self.nodes().iter().all(|url| unverified.contains(url)) {
+                        return Err(Error::Unverified { url, reason });
+                    }
+                    let error = Error::Unreachable { url, message: reason };
+                    self.record_failure(&next.url, &error);
+                    last = Some(error);
                 }
                 Ok(Err(error)) => {
                     if !error.is_passing() {

@@ -32,7 +32,8 @@ const CONNECTION_WINDOW: u32 = 8 << 20;
 pub const MAX_MESSAGE: usize = 64 << 20;
 
 /// Parses the addresses of coordinators, and removes duplicates. Each text can contain several
-/// addresses, separated by commas. `host:port` becomes `http://host:port`.
+/// addresses, separated by commas. `host:port` becomes `http://host:port`. Only `https://` URLs can
+/// omit the port.
 pub fn urls<T: AsRef<str>>(texts: &[T]) -> Result<Vec<String>> {
     let mut urls = Vec::new();
     for text in texts.iter().flat_map(|text| text.as_ref().split(',')) {
@@ -64,7 +65,9 @@ fn parse_url(text: &str) -> Result<String> {
     if uri.host().is_none_or(str::is_empty) {
         return Err(refuse("the URL contains no host name"));
     }
-    if uri.port_u16().is_none_or(|port| port == 0) {
+    let uses_default_port = uri.scheme_str() == Some("https")
+        && uri.authority().map(|authority| authority.as_str()) == uri.host();
+    if !uses_default_port && uri.port_u16().is_none_or(|port| port == 0) {
         return Err(refuse("the URL contains no port; for example http://host:7070"));
     }
     if !matches!(uri.path(), "" | "/") || uri.query().is_some() {
@@ -133,6 +136,7 @@ mod tests {
     fn parses_lists_of_addresses() {
         let urls = urls(&["a:1,http://b:2/", " [::1]:3 ", "a:1", "", "https://c:4"]).unwrap();
         assert_eq!(urls, ["http://a:1", "http://b:2", "http://[::1]:3", "https://c:4"]);
+        assert_eq!(super::urls(&["https://ci.example.com/"]).unwrap(), ["https://ci.example.com"]);
     }
 
     #[test]
@@ -141,6 +145,7 @@ mod tests {
             ("ftp://a:1", "only https"),
             ("http://a", "no port"),
             ("a", "no port"),
+            ("https://a:0", "no port"),
             ("http://a:1/api", "a path"),
             ("http://:1", ""),
             ("a b:1", "not valid"),

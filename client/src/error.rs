@@ -51,6 +51,22 @@ pub enum Error {
         /// The reason why the connection failed.
         error: ProxyError,
     },
+    /// The server has not proved that it belongs to the cluster, so the client has sent no request.
+    #[error("cannot verify {url}: {reason}")]
+    Unverified {
+        /// The URL of the server.
+        url: String,
+        /// The reason why the server is not trusted.
+        reason: String,
+    },
+    /// A reverse proxy in front of the cluster does not pass gRPC.
+    #[error("{url} does not pass gRPC to a coordinator: {reason}")]
+    NoGrpc {
+        /// The URL of the reverse proxy.
+        url: String,
+        /// The behaviour that the client has observed.
+        reason: String,
+    },
     /// No coordinator has accepted the request before its timeout expired.
     #[error("the cluster did not respond within {seconds} s: {}", describe_failures(.tried, .last))]
     Deadline {
@@ -81,6 +97,8 @@ impl Error {
             Error::Refused(error) => &error.code,
             Error::Unreachable { .. } => codes::UNAVAILABLE_TRANSPORT,
             Error::Proxy { error, .. } => error.code(),
+            Error::Unverified { .. } => codes::UNAVAILABLE_SERVER_CERTIFICATE,
+            Error::NoGrpc { .. } => codes::UNSUPPORTED_GRPC,
             Error::Deadline { .. } => codes::UNAVAILABLE_CLUSTER,
             Error::Answer { .. } => codes::INTERNAL_ANSWER,
         }
@@ -97,6 +115,15 @@ impl Error {
                 Some("check that the coordinator is running, and that the address is correct")
             }
             Error::Proxy { error, .. } => Some(error.hint()),
+            Error::Unverified { .. } => Some(
+                "check that the URL and the token belong to the same cluster. Behind a reverse proxy, \
+                 the coordinators need --public-url and --trusted-proxy, and agents must connect \
+                 directly. Name a private CA with --ca. See docs/operate/setup.md#reverse-proxies",
+            ),
+            Error::NoGrpc { .. } => Some(
+                "check the URL; a reverse proxy must use HTTP/2 for paths that start with /tenon. \
+                 (in nginx: http2 and grpc_pass); see docs/operate/setup.md#reverse-proxies",
+            ),
             Error::Deadline { last, .. } => last.hint(),
             _ => None,
         }
@@ -142,12 +169,39 @@ impl Error {
         }
     }
 
+    /// Returns whether the client has refused the certificate of the server.
+    pub fn is_unverified(&self) -> bool {
+        matches!(
+            self,
+            Error::Unverified { .. }
+                | Error::Proxy { error: ProxyError::ForeignCertificate { .. }, .. }
+        )
+    }
+
+    /// Converts the HTTP status of a response that is not a gRPC response to an error.
+    pub(crate) fn of_http_status(url: &str, status: u16) -> Error {
+        let reason = match status {
+            429 | 502..=504 => {
+                let message = format!("the reverse proxy reaches no coordinator (HTTP {status})");
+                return Error::Unreachable { url: url.to_owned(), message };
+            }
+            200 => "the response is not complete gRPC".to_owned(),
+            413 => "it limits the size of requests (HTTP 413)".to_owned(),
+            505 => "it forwards requests with HTTP/1".to_owned(),
+            _ => format!("it responds with the HTTP status {status}"),
+        };
+        Error::NoGrpc { url: url.to_owned(), reason }
+    }
+
     /// Converts a gRPC error status from the coordinator at `url` to an error.
     pub fn of_status(url: &str, status: &tonic::Status) -> Error {
         let error = from_status(status);
         if status.message() == TONIC_TIMEOUT_MESSAGE {
             let message = "it does not respond in time".to_owned();
             return Error::Unreachable { url: url.to_owned(), message };
+        }
+        if let Some(http_status) = find_http_status(status) {
+            return Error::of_http_status(url, http_status);
         }
         let is_transport = error.code.ends_with("/transport");
         // tonic uses several status codes if a connection is interrupted during a response.
@@ -166,6 +220,24 @@ impl Error {
             None => Error::Unreachable { url: url.to_owned(), message: find_cause(error) },
         }
     }
+}
+
+/// Returns the HTTP status of a response that was not valid gRPC. `tonic` reports it only in the
+/// message of an error.
+fn find_http_status(status: &tonic::Status) -> Option<u16> {
+    let message = status.message();
+    if !["protocol error: ", "grpc-status header missing"]
+        .iter()
+        .any(|start| message.starts_with(start))
+    {
+        return None;
+    }
+    if message.contains("missing grpc-status trailer") {
+        return Some(200);
+    }
+    let markers = ["response with status: ", "HTTP status code "];
+    let (_, rest) = markers.iter().find_map(|marker| message.split_once(marker))?;
+    rest.get(..3)?.parse().ok()
 }
 
 /// Describes why no coordinator has accepted a request. Lists the error of each coordinator in

@@ -16,6 +16,8 @@ mod calls;
 mod client;
 mod codes;
 pub mod connect;
+mod connector;
+pub mod endorsement;
 mod error;
 mod events;
 mod last_node_file;

@@ -226,6 +226,8 @@ fn unreachable(url: &str, message: &str) -> Error {
 fn is_permanent(error: &Error) -> bool {
     match error {
         Error::Unreachable { .. } | Error::Deadline { .. } | Error::Answer { .. } => false,
+        // Another coordinator may work, or an administrator may repair the reverse proxy.
+        Error::Unverified { .. } | Error::NoGrpc { .. } => false,
         Error::Refused(refusal) => {
             let family = refusal.code.split('/').next().unwrap_or_default();
             matches!(family, "conflict" | "denied" | "invalid" | "unauthenticated")

@@ -53,7 +53,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::server::TcpIncoming;
 
-use access::{AnonymousRequests, Authorization, Clients, FailedLogins, http1, listen};
+use access::{
+    AnonymousRequests, Authorization, Clients, FailedLogins, ReverseProxies, http1, listen,
+};
 use api::Api;
 use background_tasks::BackgroundTasks;
 
@@ -144,6 +146,8 @@ pub struct ServerOptions {
     /// The host names that browsers may use to reach the server when TLS is disabled. IP addresses,
     /// `localhost` and names without a dot are always allowed.
     pub names: Vec<String>,
+    /// The networks of the reverse proxies in front of the server.
+    pub trusted_proxies: Vec<ipnet::IpNet>,
     /// Additional HTTP routes for the web page.
     pub pages: Router,
     pub limits: Limits,
@@ -204,6 +208,11 @@ pub async fn serve(
         anonymous: Arc::new(AnonymousRequests::new(&options.limits)),
         clients: Arc::new(Clients::new(options.limits)),
         failed_logins: Arc::new(FailedLogins::new(options.limits.failed_login_interval)),
+        proxies: Arc::new(ReverseProxies {
+            networks: options.trusted_proxies,
+            public_url: node.has_public_url().then(|| node.public_url()),
+            identity: options.identity.clone(),
+        }),
     };
     let closing = CancellationToken::new();
     let (active_requests, mut requests) = watch::channel(0);

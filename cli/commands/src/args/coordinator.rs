@@ -1,8 +1,10 @@
 //! The arguments of `tenon coordinator`.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
+use ipnet::IpNet;
 use tenon_webclient::HostPattern;
 
 use super::Size;
@@ -93,6 +95,16 @@ pub struct CoordinatorArgs {
     /// to roles; use the same file on all coordinators [default: only API tokens]
     #[arg(long, value_name = "FILE", help_heading = SECURITY)]
     pub sign_in_config: Option<PathBuf>,
+
+    /// Address or network of a reverse proxy in front of this coordinator, e.g. 127.0.0.1 or
+    /// 10.0.0.0/24; can be repeated [default: none]
+    ///
+    /// For requests from these addresses, the header X-Forwarded-For names the client. The option
+    /// also lets `tenon` commands send their token to --public-url if their machine trusts its
+    /// certificate.
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',', value_parser = parse_network,
+          help_heading = SECURITY)]
+    pub trusted_proxy: Vec<IpNet>,
 
     /// URL at which users and Git servers reach the cluster, e.g. https://ci.example.com; used in
     /// links to runs and for webhooks [default: the URL of --advertise]
@@ -297,6 +309,14 @@ pub enum PlacementChoice {
 /// Parses a size such as `500MB`. Returns 0 for `none`.
 fn parse_limit(text: &str) -> Result<Size, String> {
     if text == "none" { Ok(Size(0)) } else { text.parse() }
+}
+
+fn parse_network(text: &str) -> Result<IpNet, &'static str> {
+    let text = text.trim();
+    let address = || text.parse().map(|address: IpAddr| address.to_canonical().into());
+    text.parse()
+        .or_else(|_| address())
+        .map_err(|_| "specify an IP address such as 127.0.0.1, or a network such as 10.0.0.0/24")
 }
 
 fn parse_address(text: &str) -> Result<String, String> {

@@ -141,7 +141,8 @@ pub struct Cli {
           help_heading = GLOBAL)]
     pub token: Option<String>,
 
-    /// PEM file with the CA certificate of the Tenon cluster; not needed if you use a token
+    /// PEM file with the CA certificates of the Tenon cluster or of its reverse proxy; a token
+    /// already identifies the CA of the cluster
     #[arg(long, global = true, value_name = "FILE", help_heading = GLOBAL)]
     pub ca: Option<PathBuf>,
 

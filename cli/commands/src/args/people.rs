@@ -10,7 +10,7 @@ use super::Output;
 ///
 /// The command opens a browser in which you confirm the sign-in. It saves the resulting token in
 /// ~/.config/tenon/logins.json. Other commands use this token when --server has the same URL and
-/// --token is not set.
+/// --token is not set. They also trust the CA certificates that you pass to this command with --ca.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  tenon login https://ci.example.com\n  \
     tenon login https://ci.example.com --no-browser")]

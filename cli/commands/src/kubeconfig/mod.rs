@@ -142,7 +142,9 @@ async fn create_access(
     };
     let mut clusters = vec![(name.to_owned(), cluster(&url, server_name))];
     let members = remote.client.status().await?.members;
-    for member in members.iter().filter(|_| members.len() > 1) {
+    // The CA of a reverse proxy cannot verify the coordinators behind it.
+    let is_direct = server_name.is_some() || url.starts_with("http://");
+    for member in members.iter().filter(|_| is_direct && members.len() > 1) {
         // The certificates of all coordinators are valid for this name.
         let server_name = certificate.as_ref().map(|_| COORDINATOR);
         clusters.push((format!("{name}-{}", member.name), cluster(&member.url, server_name)));

@@ -1,7 +1,6 @@
 //! The HTTP requests of `tenon login`. They do not use gRPC, because a client without a token must
 //! verify the coordinator as a browser does: with the system's CA certificates, or with `--ca`.
 
-use std::path::Path;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
@@ -21,23 +20,19 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A login that waits for confirmation in a browser.
 pub struct PendingLogin {
     client: Client,
-    server: String,
+    /// The URL at which the login was started.
+    pub server: String,
     /// The token that becomes valid after the confirmation.
-    token: Token,
+    pub token: Token,
     /// The code that the confirmation page shows.
     pub code: String,
     /// The URL of the confirmation page.
     pub url: Url,
 }
 
-/// Creates an HTTP client that also trusts the CA certificate in the file `ca`.
-pub fn http_client(ca: Option<&Path>) -> Result<Client, Failure> {
-    let read = |path: &Path| {
-        std::fs::read(path).map_err(|error| {
-            Failure::new(Exit::Usage, format!("cannot read {}: {error}", path.display()))
-        })
-    };
-    let authorities = ca.map(read).transpose()?.into_iter().collect();
+/// Creates an HTTP client that also trusts the CA certificates in the PEM text `ca`.
+pub fn http_client(ca: Option<&str>) -> Result<Client, Failure> {
+    let authorities = ca.map(|pem| pem.as_bytes().to_vec()).into_iter().collect();
     Client::new(&Options { authorities, ..Options::default() })
         .map_err(|error| Failure::new(Exit::Usage, format!("--ca: {error}")))
 }
@@ -102,14 +97,17 @@ async fn send<T: DeserializeOwned>(client: &Client, request: Request) -> Result<
     let server = tenon_webclient::server_of(&request.url);
     let response = client.send(request).await.map_err(|error| {
         Failure::new(Exit::Environment, error)
-            .hint("check the URL; if this machine does not trust the coordinator's certificate, pass the cluster's tls/ca.crt with --ca")
+            .hint("check the URL; if this machine does not trust the server's certificate, pass the certificate of its CA with --ca")
     })?;
     let unexpected = || {
         let message = format!(
             "{server} does not support `tenon login`: it responded with status {}",
             response.status
         );
-        Failure::new(Exit::Environment, message).hint("check the URL, or use an API token")
+        Failure::new(Exit::Environment, message).hint(match response.status {
+            502..=504 => "check that the reverse proxy can reach a coordinator",
+            _ => "check the URL, or use an API token",
+        })
     };
     if response.is_success() {
         return serde_json::from_slice(&response.body).map_err(|_| unexpected());

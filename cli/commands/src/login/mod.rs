@@ -14,22 +14,24 @@ use tenon_trust::{Token, TokenKind};
 use crate::args::{LoginArgs, LogoutArgs};
 use crate::exit::{Exit, Failure};
 use crate::inspect::print_output;
-use crate::remote::{needs_cluster, runtime};
+use crate::remote::{CONNECT_TIMEOUT, needs_cluster, read_authorities, runtime};
 use crate::terminal;
 use crate::trust::{format_grants, format_minute};
 use device_flow::{PendingLogin, http_client};
-use saved_tokens::SavedTokens;
+use saved_tokens::{SavedTokens, SavedTrust};
 
-pub use saved_tokens::saved_token;
+pub use saved_tokens::{Credentials, saved_login};
 
 /// Executes `tenon login`.
 pub fn login(args: &LoginArgs, server: Option<&str>, ca: Option<&Path>) -> Result<Exit, Failure> {
     let servers = args.url.as_deref().or(server).ok_or_else(|| needs_cluster("login"))?;
     let urls = urls(&[servers])?;
     // A damaged file is reported before the person spends time in the browser.
-    SavedTokens::read()?;
+    let previous = SavedTokens::read()?.get(&urls);
+    let ca = read_authorities(ca)?.or_else(|| previous?.trust.authorities);
     runtime()?.block_on(async {
-        let pending = begin_on_any(&urls, ca).await?;
+        let pending = begin_on_any(&urls, ca.as_deref()).await?;
+        let trust = find_trust(&pending, ca).await?;
         let is_open = !args.no_browser && open_browser(pending.url.as_str());
         let action = if is_open {
             "if no browser opens, open this link"
@@ -39,8 +41,9 @@ pub fn login(args: &LoginArgs, server: Option<&str>, ca: Option<&Path>) -> Resul
         terminal::note(&format!("to sign in, {action}:\n\n    {}\n", pending.url));
         terminal::note(&format!("waiting for you to confirm the code {}", pending.code));
         let token = pending.wait().await?.reveal();
-        SavedTokens::read()?.insert(&urls, &token)?;
-        let user = connect(&urls, &token, ca)?.who_am_i(WhoAmIRequest {}).await?;
+        SavedTokens::read()?.insert(&urls, &token, trust.clone())?;
+        let access = Credentials { token: Some(token), trust }.to_access(None)?;
+        let user = connect(&urls, access)?.who_am_i(WhoAmIRequest {}).await?;
         print_output(args.output, &user, || {
             let until = format_minute(user.expires_at.as_deref().unwrap_or_default());
             format!(
@@ -66,14 +69,15 @@ pub fn login(args: &LoginArgs, server: Option<&str>, ca: Option<&Path>) -> Resul
 pub fn logout(args: &LogoutArgs, server: Option<&str>, ca: Option<&Path>) -> Result<Exit, Failure> {
     let servers = args.url.as_deref().or(server).ok_or_else(|| needs_cluster("logout"))?;
     let urls = urls(&[servers])?;
-    let Some(token) = SavedTokens::read()?.get(&urls).map(str::to_owned) else {
+    let Some(Credentials { token: Some(token), trust }) = SavedTokens::read()?.get(&urls) else {
         terminal::note(&format!("you are not signed in to {servers}"));
         return Ok(Exit::Success);
     };
     if let Ok(Token { id, .. }) = Token::parse(TokenKind::Api, &token) {
+        let credentials = Credentials { token: Some(token.clone()), trust };
+        let access = credentials.to_access(read_authorities(ca)?)?;
         runtime()?.block_on(async {
-            match connect(&urls, &token, ca)?.revoke_personal_token(RevokeTokenRequest { id }).await
-            {
+            match connect(&urls, access)?.revoke_personal_token(RevokeTokenRequest { id }).await {
                 Err(error) if !error.code().starts_with("unauthenticated/") => {
                     Err(Failure::from(error))
                 }
@@ -87,7 +91,7 @@ pub fn logout(args: &LogoutArgs, server: Option<&str>, ca: Option<&Path>) -> Res
 }
 
 /// Starts a login on the first coordinator that accepts it. Returns the last error if none does.
-async fn begin_on_any(urls: &[String], ca: Option<&Path>) -> Result<PendingLogin, Failure> {
+async fn begin_on_any(urls: &[String], ca: Option<&str>) -> Result<PendingLogin, Failure> {
     let client = http_client(ca)?;
     let mut result = Err(needs_cluster("login"));
     for url in urls {
@@ -99,11 +103,24 @@ async fn begin_on_any(urls: &[String], ca: Option<&Path>) -> Result<PendingLogin
     result
 }
 
-/// Creates a client that uses `token` instead of the credentials of this process.
-fn connect(urls: &[String], token: &str, ca: Option<&Path>) -> Result<Client, Failure> {
-    let authority = ca.and_then(|path| std::fs::read_to_string(path).ok());
-    let access = Access::of_user(Some(token), authority.as_deref())?;
-    Ok(Client::new(urls, Options { access, ..Options::default() })?)
+/// Returns the trust that later commands need in order to reach the server of a login. The
+/// machine's CAs are only included if the cluster's CA and `authorities` are not enough.
+async fn find_trust(
+    pending: &PendingLogin,
+    authorities: Option<String>,
+) -> Result<SavedTrust, Failure> {
+    let access = Access::of_user(Some(&pending.token.reveal()), authorities.as_deref())?;
+    let reverse_proxy = match tenon_client::ready(&pending.server, &access).await {
+        Ok(_) => None,
+        Err(error) if error.is_unverified() => Some(pending.server.clone()),
+        Err(error) => return Err(error.into()),
+    };
+    Ok(SavedTrust { authorities, reverse_proxy })
+}
+
+/// Creates a client that uses `access` instead of the credentials of this process.
+fn connect(urls: &[String], access: Access) -> Result<Client, Failure> {
+    Ok(Client::new(urls, Options { access, patience: CONNECT_TIMEOUT, ..Options::default() })?)
 }
 
 /// Opens a URL with the program in `BROWSER`, or with the desktop's default browser. Returns false

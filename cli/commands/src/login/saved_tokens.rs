@@ -1,61 +1,99 @@
-//! The file in which `tenon login` saves a token for each cluster URL. Only its owner can read it.
+//! The files in which `tenon login` saves a token for each cluster URL, and the trust with which it
+//! has verified the server. Only their owner can read them.
+//!
+//! The trust has a file of its own, because other releases expect only tokens in `logins.json`.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tenon_client::Access;
 use tenon_client::connect::urls;
+use tenon_trust::{Token, TokenKind};
+use tenon_webclient::MachineCertificates;
 
 use crate::config::{replace_private_file, user_config_dir};
 use crate::exit::{Exit, Failure};
 
-/// The saved tokens, by cluster URL.
+const TOKENS_FILE: &str = "logins.json";
+const TRUST_FILE: &str = "login-trust.json";
+
+/// The saved logins.
 pub struct SavedTokens {
-    path: PathBuf,
+    directory: PathBuf,
+    /// The tokens, by cluster URL.
     tokens: BTreeMap<String, String>,
+    /// The trust of each login, by the ID of its token.
+    trust: BTreeMap<String, SavedTrust>,
 }
 
-/// Returns the saved token for the value of `--server`, or `None` if there is none.
-pub fn saved_token(servers: Option<&str>) -> Option<String> {
+/// The servers that a login trusts in addition to the coordinators of its cluster.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SavedTrust {
+    /// The content of the file in `--ca`.
+    pub authorities: Option<String>,
+    /// The URL of the reverse proxy that the login has verified with the machine's CAs.
+    pub reverse_proxy: Option<String>,
+}
+
+/// The token of a command, and the servers that may receive it.
+#[derive(Default)]
+pub struct Credentials {
+    pub token: Option<String>,
+    pub trust: SavedTrust,
+}
+
+impl Credentials {
+    /// Converts the credentials for a client. `authorities` replaces the saved CA certificates.
+    pub fn to_access(&self, authorities: Option<String>) -> Result<Access, Failure> {
+        let authorities = authorities.or_else(|| self.trust.authorities.clone());
+        let access = Access::of_user(self.token.as_deref(), authorities.as_deref())?;
+        let machine = || MachineCertificates::current().to_pem();
+        Ok(access.with_reverse_proxies(machine, self.trust.reverse_proxy.clone()))
+    }
+}
+
+/// Returns the saved login for the value of `--server`, or `None` if there is none.
+pub fn saved_login(servers: Option<&str>) -> Option<Credentials> {
     let urls = urls(&[servers?]).ok()?;
-    SavedTokens::read().ok()?.get(&urls).map(str::to_owned)
+    SavedTokens::read().ok()?.get(&urls)
 }
 
 impl SavedTokens {
-    /// Reads the file. A missing file contains no tokens.
+    /// Reads the files. A missing file contains no logins.
     pub fn read() -> Result<SavedTokens, Failure> {
         let directory = user_config_dir().ok_or_else(|| {
             Failure::new(Exit::Environment, "cannot find the directory for saved logins")
                 .hint("set HOME or XDG_CONFIG_HOME")
         })?;
-        let path = directory.join("tenon/logins.json");
-        let tokens = match fs::read(&path) {
-            Ok(bytes) => serde_json::from_slice(&bytes).map_err(|_| {
-                Failure::new(Exit::Environment, format!("{} is damaged", path.display()))
-                    .hint("delete the file, and run `tenon login` again")
-            })?,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => BTreeMap::new(),
-            Err(error) => {
-                return Err(Failure::new(
-                    Exit::Environment,
-                    format!("cannot read {}: {error}", path.display()),
-                ));
-            }
-        };
-        Ok(SavedTokens { path, tokens })
+        let directory = directory.join("tenon");
+        let tokens = read_map(&directory.join(TOKENS_FILE))?;
+        let trust = read_map(&directory.join(TRUST_FILE))?;
+        Ok(SavedTokens { directory, tokens, trust })
     }
 
-    /// Returns the token for a list of URLs. Every URL must have the same token, so that a project's
+    /// Returns the login for a list of URLs. Every URL must have the same token, so that a project's
     /// config file cannot obtain the token by adding a server to the list.
-    pub fn get(&self, urls: &[String]) -> Option<&str> {
+    pub fn get(&self, urls: &[String]) -> Option<Credentials> {
         let token = self.tokens.get(urls.first()?)?;
-        urls.iter().all(|url| self.tokens.get(url) == Some(token)).then_some(token.as_str())
+        let trust = token_id(token).and_then(|id| self.trust.get(&id)).cloned().unwrap_or_default();
+        let is_shared = urls.iter().all(|url| self.tokens.get(url) == Some(token));
+        is_shared.then(|| Credentials { token: Some(token.clone()), trust })
     }
 
     /// Saves a token for each of the URLs.
-    pub fn insert(mut self, urls: &[String], token: &str) -> Result<(), Failure> {
+    pub fn insert(
+        mut self,
+        urls: &[String],
+        token: &str,
+        trust: SavedTrust,
+    ) -> Result<(), Failure> {
         self.tokens.extend(urls.iter().map(|url| (url.clone(), token.to_owned())));
+        self.trust.extend(token_id(token).map(|id| (id, trust)));
         self.write()
     }
 
@@ -65,14 +103,33 @@ impl SavedTokens {
         self.write()
     }
 
-    fn write(&self) -> Result<(), Failure> {
-        replace_private_file(&self.path, &crate::terminal::to_json(&self.tokens)?).map_err(
-            |error| {
-                Failure::new(
-                    Exit::Environment,
-                    format!("cannot write {}: {error}", self.path.display()),
-                )
-            },
-        )
+    fn write(mut self) -> Result<(), Failure> {
+        let ids: Vec<String> = self.tokens.values().filter_map(|token| token_id(token)).collect();
+        self.trust.retain(|id, _| ids.contains(id));
+        write_map(&self.directory.join(TRUST_FILE), &self.trust)?;
+        write_map(&self.directory.join(TOKENS_FILE), &self.tokens)
     }
+}
+
+fn token_id(token: &str) -> Option<String> {
+    Some(Token::parse(TokenKind::Api, token).ok()?.id)
+}
+
+fn read_map<T: DeserializeOwned>(path: &Path) -> Result<BTreeMap<String, T>, Failure> {
+    match fs::read(path) {
+        Ok(bytes) => serde_json::from_slice(&bytes).map_err(|_| {
+            Failure::new(Exit::Environment, format!("{} is damaged", path.display()))
+                .hint("delete the file, and run `tenon login` again")
+        }),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(BTreeMap::new()),
+        Err(error) => {
+            Err(Failure::new(Exit::Environment, format!("cannot read {}: {error}", path.display())))
+        }
+    }
+}
+
+fn write_map<T: Serialize>(path: &Path, map: &BTreeMap<String, T>) -> Result<(), Failure> {
+    replace_private_file(path, &crate::terminal::to_json(map)?).map_err(|error| {
+        Failure::new(Exit::Environment, format!("cannot write {}: {error}", path.display()))
+    })
 }

@@ -7,29 +7,36 @@ use std::sync::OnceLock;
 use tenon_client::Access;
 
 use crate::exit::{Exit, Failure};
-use crate::{input, login};
+use crate::input;
+use crate::login::{Credentials, saved_login};
 
 static ACCESS: OnceLock<Access> = OnceLock::new();
 
 /// Stores the credentials from `--token` and `--ca`, so that all later connections use them.
-/// Without `--token`, uses the token that `tenon login` has saved for `server`.
+/// Without `--token`, uses the token and the trust that `tenon login` has saved for `server`.
 pub fn set_access(
     token: Option<&str>,
     ca: Option<&Path>,
     server: Option<&str>,
 ) -> Result<(), Failure> {
-    let token = token.filter(|token| !token.trim().is_empty()).map(str::to_owned);
-    let token = token.or_else(|| login::saved_token(server));
-    let authority = match ca {
-        Some(path) => Some(input::read_text(path).map_err(|error| {
-            Failure::new(Exit::Usage, format!("cannot read {}: {error}", path.display()))
-        })?),
-        None => None,
+    let credentials = match token.filter(|token| !token.trim().is_empty()) {
+        Some(token) => Credentials { token: Some(token.to_owned()), ..Credentials::default() },
+        None => saved_login(server).unwrap_or_default(),
     };
-    let access = Access::of_user(token.as_deref(), authority.as_deref())?;
+    let access = credentials.to_access(read_authorities(ca)?)?;
     // This function is only called once, so that the value cannot be set already.
     let _ = ACCESS.set(access);
     Ok(())
+}
+
+/// Reads the file of `--ca`.
+pub fn read_authorities(ca: Option<&Path>) -> Result<Option<String>, Failure> {
+    let read = |path: &Path| {
+        input::read_text(path).map_err(|error| {
+            Failure::new(Exit::Usage, format!("cannot read {}: {error}", path.display()))
+        })
+    };
+    ca.map(read).transpose()
 }
 
 /// Returns the credentials for connections to clusters.

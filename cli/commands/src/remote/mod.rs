@@ -24,7 +24,7 @@ use tenon_history::default_state_dir;
 use crate::codes;
 use crate::exit::{Exit, Failure};
 
-pub use access::{access, set_access};
+pub use access::{access, read_authorities, set_access};
 pub use cluster_runs::ClusterRuns;
 pub use connection_check::check_connections;
 pub use find_run::find_run;
@@ -38,7 +38,7 @@ pub use upload::ignored_files;
 const NODES_FILE: &str = "nodes";
 
 /// The timeout for a cluster's first response. It is short so that read-only commands fail fast.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A connection to a cluster.
 #[derive(Clone)]

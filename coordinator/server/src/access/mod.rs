@@ -18,6 +18,7 @@ mod methods;
 mod origin;
 mod permissions;
 mod request_size;
+mod reverse_proxy;
 mod revocable_body;
 mod write_turn;
 
@@ -52,6 +53,7 @@ use crate::identity::session;
 use clients::Client;
 use failed_logins::is_failed_login;
 pub use origin::is_web_socket;
+pub use reverse_proxy::ReverseProxies;
 use revocable_body::{RevocableBody, Termination};
 pub use revocable_body::{StreamErrorFormat, wait_until_invalid};
 
@@ -91,6 +93,8 @@ pub struct Authorization {
     pub clients: Arc<Clients>,
     /// The recent failed logins of each address.
     pub failed_logins: Arc<FailedLogins>,
+    /// The reverse proxies whose requests name the real client.
+    pub proxies: Arc<ReverseProxies>,
 }
 
 /// Middleware that authenticates each request.
@@ -104,12 +108,18 @@ pub async fn authorize(
     request: Request,
     next: Next,
 ) -> Response {
+    if let Some(refusal) = reverse_proxy::refuse_downgraded_grpc(&request) {
+        return refusal;
+    }
     let connection = request.extensions().get::<ConnectionInfo>().cloned();
     if let Err(fault) = wait_for_pool_certificate(&authorization.node, connection.as_ref()).await {
         return to_status(fault).into_http();
     }
     let trust = authorization.node.trust();
-    let from = connection.as_ref().map(|connection| connection.from);
+    let proxies = &authorization.proxies;
+    let from =
+        connection.as_ref().map(|connection| proxies.client_address(connection, request.headers()));
+    let endorsement = proxies.endorsement_for(&request);
     let identity = match authorization.secured {
         true => identify(&request, connection.as_ref(), &trust.borrow(), authorization.has_sign_in),
         false => Ok(CallerIdentity::AuthDisabled),
@@ -157,6 +167,9 @@ pub async fn authorize(
         authorization.serve(permitted?, name.as_deref(), open_method, request, next).await
     };
     let mut response = handled.await.unwrap_or_else(refuse);
+    if let Some(endorsement) = endorsement {
+        response.headers_mut().insert(tenon_client::endorsement::HEADER, endorsement);
+    }
     if let Some(audit) = &authorization.audit
         && let Some(call) = describe_call(&caller, name.as_deref(), path.as_deref(), &response)
     {
@@ -255,12 +268,14 @@ fn identify(
     }
     let Some(certificate) = connection.and_then(|connection| connection.certificate.as_ref())
     else {
-        let fault = Fault::new(
-            codes::UNAUTHENTICATED_MISSING,
-            "this cluster requires authentication",
-        )
-        .hint("specify a token with --token or TENON_TOKEN; `tenon tokens create` creates one");
-        return Ok(CallerIdentity::Unauthenticated(fault));
+        let hint = if has_sign_in {
+            "sign in with `tenon login`, or set TENON_TOKEN to an API token"
+        } else {
+            "set TENON_TOKEN to an API token; an administrator can create one with `tenon tokens create`"
+        };
+        let fault =
+            Fault::new(codes::UNAUTHENTICATED_MISSING, "this cluster requires authentication");
+        return Ok(CallerIdentity::Unauthenticated(fault.hint(hint)));
     };
     let certificate = match certificate {
         Ok(certificate) => certificate,
