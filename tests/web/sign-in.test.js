@@ -193,6 +193,7 @@ describe('single sign-on', { concurrency: false }, () => {
     await page.getByText('with the roles operator in web; viewer in handbook').waitFor();
 
     await page.getByRole('button', { name: 'Sign out' }).click();
+    await page.waitForURL(/id_token_hint=/);
     await page.getByRole('button', { name: 'Yes, sign me out' }).click();
     await waitForSignInPage(page);
     assert.equal(await cluster.rolesOf('ann'), undefined);

@@ -75,10 +75,12 @@ pub struct ProviderConfig {
     pub issuer: String,
     pub(crate) client_id: String,
     pub(crate) client_secret_file: Option<PathBuf>,
+    /// The environment variable with the client secret, as an alternative to a file.
+    pub(crate) client_secret_variable: Option<String>,
     /// A PEM file with additional CA certificates for connections to the provider.
     pub(crate) ca_file: Option<PathBuf>,
-    #[serde(default = "default_scopes")]
-    pub(crate) scopes: Vec<String>,
+    /// The requested scopes, or `None` for the default scopes.
+    scopes: Option<Vec<String>>,
     /// Additional query parameters of the authorization request, such as `prompt`.
     #[serde(default)]
     pub(crate) parameters: BTreeMap<String, String>,
@@ -93,10 +95,6 @@ pub struct ProviderConfig {
     #[serde(default)]
     pub(crate) sign_out_at_provider: bool,
     pub(crate) rules: Vec<Rule>,
-}
-
-fn default_scopes() -> Vec<String> {
-    ["openid", "email", "profile", "offline_access"].map(str::to_owned).into()
 }
 
 fn default_groups_claim() -> String {
@@ -152,6 +150,18 @@ impl ConfigFile {
 }
 
 impl ProviderConfig {
+    /// Returns the scopes to request, separated by spaces. `supported` is the list in the provider's
+    /// discovery document. Some providers reject `offline_access` if they do not list it.
+    pub(crate) fn scope(&self, supported: Option<&[String]>) -> String {
+        let has_offline_access =
+            supported.is_none_or(|all| all.iter().any(|scope| scope == "offline_access"));
+        match &self.scopes {
+            Some(scopes) => scopes.join(" "),
+            None if has_offline_access => "openid email profile offline_access".to_owned(),
+            None => "openid email profile".to_owned(),
+        }
+    }
+
     fn validate(&self, earlier: &[ProviderConfig]) -> Result<(), String> {
         if self.name.trim().is_empty() || self.client_id.is_empty() {
             return Err("name and clientId must not be empty".to_owned());
@@ -160,7 +170,10 @@ impl ProviderConfig {
             return Err("another provider has the same name or the same issuer".to_owned());
         }
         parse_secure_url(&self.issuer).map_err(|why| format!("issuer: {why}"))?;
-        if !self.scopes.iter().any(|scope| scope == "openid") {
+        if self.client_secret_file.is_some() && self.client_secret_variable.is_some() {
+            return Err("use either clientSecretFile or clientSecretVariable".to_owned());
+        }
+        if self.scopes.as_ref().is_some_and(|all| !all.iter().any(|scope| scope == "openid")) {
             return Err("scopes must contain openid".to_owned());
         }
         if let Some(name) = RESERVED_PARAMETERS.iter().find(|it| self.parameters.contains_key(**it))
@@ -226,12 +239,26 @@ mod tests {
     }
 
     #[test]
+    fn offline_access_is_only_a_default_if_the_provider_supports_it() {
+        let scope = |text: &str, supported: Option<&[String]>| {
+            Config::parse(text).unwrap().providers[0].scope(supported)
+        };
+        let supported = ["offline_access", "openid", "email", "profile"].map(str::to_owned);
+        assert_eq!(scope(VALID, None), "openid email profile offline_access");
+        assert_eq!(scope(VALID, Some(&supported)), "openid email profile offline_access");
+        assert_eq!(scope(VALID, Some(&supported[1..])), "openid email profile");
+        let explicit = format!("{VALID}  scopes: [openid, offline_access]");
+        assert_eq!(scope(&explicit, Some(&supported[1..])), "openid offline_access");
+    }
+
+    #[test]
     fn errors_name_the_invalid_setting() {
         for (old, new, expected) in [
             ("https:", "http:", "must begin with https://"),
             ("clientId", "clientID", "unknown field `clientID`"),
             ("providers:", "sessionLifetime: 0h\nproviders:", "sessionLifetime"),
             ("  rules:", "  scopes: [email]\n  rules:", "must contain openid"),
+            ("  rules:", "  clientSecretFile: a\n  clientSecretVariable: A\n  rules:", "either"),
             ("  rules:", "  parameters: {state: x}\n  rules:", "cannot contain state"),
             ("role: admin", "role: backup", "use viewer, submitter, operator or admin"),
             ("role: admin", "role: admin, namespace: web", "unknown field `namespace`"),

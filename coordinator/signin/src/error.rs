@@ -14,6 +14,9 @@ pub enum Error {
     /// The provider is unreachable, or its response is unusable.
     #[error("the request to the identity provider failed: {0}")]
     Provider(String),
+    /// The provider does not accept Tenon's client ID or client secret.
+    #[error("the identity provider rejected the client: {0}")]
+    Client(String),
     /// The provider has responded with `invalid_grant`.
     #[error("the identity provider no longer accepts this sign-in")]
     InvalidGrant,
@@ -39,7 +42,7 @@ impl Error {
     /// Returns the stable error code for programs.
     pub fn code(&self) -> &'static str {
         match self {
-            Error::Config(_) => codes::INVALID_SIGN_IN_CONFIG,
+            Error::Config(_) | Error::Client(_) => codes::INVALID_SIGN_IN_CONFIG,
             Error::Provider(_) => codes::UNAVAILABLE_IDENTITY_PROVIDER,
             Error::InvalidGrant => codes::DENIED_SIGN_IN,
             Error::IdToken(_) => codes::DENIED_ID_TOKEN,
@@ -54,6 +57,9 @@ impl Error {
             Error::Config(_) => "docs/operate/sign-in.md describes the keys of the configuration",
             Error::Provider(_) => {
                 "try again later; if the error persists, ask an administrator to check the sign-in configuration"
+            }
+            Error::Client(_) => {
+                "ask an administrator to check clientId, and whether the client secret is correct and has not expired"
             }
             Error::InvalidGrant => "sign in again",
             Error::IdToken(_) => {

@@ -23,6 +23,8 @@ use crate::profile::{Claims, Profile, merge_claims};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a provider's discovery document is cached.
 const DISCOVERY_LIFETIME: Duration = Duration::from_secs(600);
+/// The maximum number of characters of a provider's error in a message.
+const MAX_ERROR_CHARS: usize = 300;
 
 /// An OpenID Connect client for one identity provider.
 pub struct Provider {
@@ -47,6 +49,7 @@ struct Discovery {
     jwks_uri: String,
     userinfo_endpoint: Option<String>,
     end_session_endpoint: Option<String>,
+    scopes_supported: Option<Vec<String>>,
     token_endpoint_auth_methods_supported: Option<Vec<String>>,
 }
 
@@ -80,6 +83,8 @@ pub struct ProviderResponse {
     /// The new refresh token, if any. It must be stored even if `profile` is an error, because the
     /// provider may have invalidated the previous one.
     pub refresh_token: Option<String>,
+    /// The ID token, if the provider will need it to sign the person out.
+    pub sign_out_hint: Option<String>,
     /// The person's verified profile, or the reason why it is unavailable.
     pub profile: Result<Profile>,
 }
@@ -90,10 +95,16 @@ impl Provider {
         let read =
             |path: Option<&Path>| path.map(|path| read_file(&directory.join(path))).transpose();
         let invalid = |why: String| Error::Config(format!("provider {:?}: {why}", config.name));
-        let client_secret =
-            read(config.client_secret_file.as_deref())?.map(|text| text.trim().to_owned());
+        let client_secret = match &config.client_secret_variable {
+            Some(name) => Some(std::env::var(name).unwrap_or_default()),
+            None => read(config.client_secret_file.as_deref())?,
+        };
+        let client_secret = client_secret.map(|text| text.trim().to_owned());
         if client_secret.as_ref().is_some_and(String::is_empty) {
-            return Err(invalid("the file in clientSecretFile is empty".to_owned()));
+            return Err(invalid(match config.client_secret_variable {
+                Some(_) => "the variable in clientSecretVariable is empty or not set".to_owned(),
+                None => "the file in clientSecretFile is empty".to_owned(),
+            }));
         }
         let authorities =
             read(config.ca_file.as_deref())?.into_iter().map(String::into_bytes).collect();
@@ -109,14 +120,15 @@ impl Provider {
 
     /// Returns the URL at which a person signs in. The provider then redirects to `redirect_uri`.
     pub async fn authorization_url(&self, attempt: &Attempt, redirect_uri: &str) -> Result<Url> {
-        let mut url = endpoint(&self.discover().await?.authorization_endpoint)?;
+        let discovery = self.discover().await?;
+        let mut url = endpoint(&discovery.authorization_endpoint)?;
         let challenge = URL_SAFE_NO_PAD.encode(digest(&SHA256, attempt.code_verifier.as_bytes()));
         url.query_pairs_mut().extend_pairs(&self.config.parameters).extend_pairs([
             ("response_type", "code"),
             ("response_mode", "query"),
             ("client_id", &self.config.client_id),
             ("redirect_uri", redirect_uri),
-            ("scope", &self.config.scopes.join(" ")),
+            ("scope", &self.config.scope(discovery.scopes_supported.as_deref())),
             ("state", &attempt.state),
             ("nonce", &attempt.nonce),
             ("code_challenge", &challenge),
@@ -126,15 +138,16 @@ impl Provider {
     }
 
     /// Returns the URL of the provider's sign-out page, or `None` if the configuration does not ask
-    /// for it or the provider has none.
-    pub async fn sign_out_url(&self, return_uri: &str) -> Option<Url> {
+    /// for it or the provider has none. `hint` is the [`ProviderResponse::sign_out_hint`].
+    pub async fn sign_out_url(&self, return_uri: &str, hint: Option<&str>) -> Option<Url> {
         if !self.config.sign_out_at_provider {
             return None;
         }
         let mut url = endpoint(self.discover().await.ok()?.end_session_endpoint.as_ref()?).ok()?;
         url.query_pairs_mut()
             .append_pair("client_id", &self.config.client_id)
-            .append_pair("post_logout_redirect_uri", return_uri);
+            .append_pair("post_logout_redirect_uri", return_uri)
+            .extend_pairs(hint.map(|token| ("id_token_hint", token)));
         Some(url)
     }
 
@@ -171,22 +184,18 @@ impl Provider {
     ) -> Result<ProviderResponse> {
         let discovery = self.discover().await?;
         let response = self.send(self.token_request(&discovery, form)?).await?;
-        let error =
-            serde_json::from_slice::<Claims>(&response.body).unwrap_or_default().remove("error");
-        let tokens: TokenResponse = match error {
-            Some(error) if error == "invalid_grant" && response.status < 500 => {
-                return Err(Error::InvalidGrant);
-            }
-            Some(error) => {
-                return Err(Error::Provider(format!(
-                    "the token endpoint responded with the error {error}"
-                )));
-            }
-            None => parse_response(&response, "the token endpoint")?,
-        };
+        let body = serde_json::from_slice::<Claims>(&response.body).unwrap_or_default();
+        let sent = form.iter().filter(|(name, _)| !["grant_type", "redirect_uri"].contains(name));
+        let secrets = sent.map(|(_, value)| *value).chain(self.client_secret.as_deref());
+        let secrets: Vec<&str> = secrets.filter(|secret| !secret.is_empty()).collect();
+        if let Some(error) = find_token_error(&body, response.status, &secrets) {
+            return Err(error);
+        }
+        let tokens: TokenResponse = parse_response(&response, "the token endpoint")?;
         let claims = self.collect_claims(&discovery, &tokens, nonce).await;
         let profile = claims.and_then(|claims| self.config.profile(&claims));
-        Ok(ProviderResponse { refresh_token: tokens.refresh_token, profile })
+        let sign_out_hint = tokens.id_token.filter(|_| self.config.sign_out_at_provider);
+        Ok(ProviderResponse { refresh_token: tokens.refresh_token, sign_out_hint, profile })
     }
 
     fn token_request(&self, discovery: &Discovery, form: &[(&str, &str)]) -> Result<Request> {
@@ -288,6 +297,25 @@ impl Provider {
     }
 }
 
+/// Converts the body of a response from the token endpoint to an error. Returns `None` if it has no
+/// error code. The `secrets` of the request are masked, because some providers quote them.
+fn find_token_error(response: &Claims, status: u16, secrets: &[&str]) -> Option<Error> {
+    let code = response.get("error")?;
+    if code == "invalid_grant" && status < 500 {
+        return Some(Error::InvalidGrant);
+    }
+    let description = response.get("error_description").and_then(|text| text.as_str());
+    let text = description.map_or_else(|| code.to_string(), |text| format!("{code} ({text})"));
+    let masked = secrets.iter().fold(text, |text, secret| text.replace(secret, "***"));
+    let text: String =
+        masked.replace(char::is_control, " ").chars().take(MAX_ERROR_CHARS).collect();
+    Some(if code == "invalid_client" || code == "unauthorized_client" {
+        Error::Client(text)
+    } else {
+        Error::Provider(format!("the token endpoint responded with the error {text}"))
+    })
+}
+
 fn endpoint(url: &str) -> Result<Url> {
     parse_secure_url(url).map_err(Error::Provider)
 }
@@ -300,4 +328,27 @@ fn parse_response<T: DeserializeOwned>(response: &HttpResponse, source: &str) ->
     serde_json::from_slice(&response.body).map_err(|_| {
         Error::Provider(format!("{source} did not respond with the expected JSON document"))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn errors_of_the_token_endpoint_contain_the_description_but_no_secrets() {
+        let error = |code: &str| {
+            let body =
+                json!({"error": code, "error_description": "AADSTS7000222:\ns3cret expired"});
+            find_token_error(body.as_object().unwrap(), 400, &["s3cret"]).unwrap()
+        };
+        let text = "\"invalid_client\" (AADSTS7000222: *** expired)";
+        assert_eq!(error("invalid_client"), Error::Client(text.to_owned()));
+        assert_eq!(error("invalid_grant"), Error::InvalidGrant);
+        assert!(
+            matches!(error("invalid_request"), Error::Provider(text) if text.contains("AADSTS"))
+        );
+        assert_eq!(find_token_error(&Claims::new(), 200, &[]), None);
+    }
 }

@@ -47,7 +47,7 @@ pub async fn sign_in(call: ApiCall) -> Result<Response> {
 
 /// Handles `DELETE /v1/session`.
 pub async fn sign_out(call: ApiCall) -> Result<Response> {
-    let sign_out_url = call.api.end_session(&call.context).await?;
+    let sign_out_url = call.api.end_session(&call.parts.headers, &call.context).await?;
     session_response(&call, "", sign_out_url)
 }
 

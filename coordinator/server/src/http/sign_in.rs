@@ -9,7 +9,7 @@ use tenon_proto::control::v1::{BeginLoginRequest, DecideLoginRequest};
 use super::{ApiCall, content, json};
 use crate::access::AuditOutcome;
 use crate::fault::http_status;
-use crate::identity::session::{find_cookie, session_cookie};
+use crate::identity::session::{find_cookie, session_cookie, sign_out_cookie};
 use crate::sign_in::{ATTEMPT_SECONDS, ProviderRedirect};
 
 /// The operation ID of the route to which providers redirect. Unlike other routes, it ignores
@@ -52,11 +52,10 @@ pub async fn callback(mut call: ApiCall) -> Result<Response> {
         Ok(session) => session,
         Err(fault) => return Ok(error_page(&fault)),
     };
+    let seconds = session.lifetime.unsigned_abs() / 1000;
     let cookies = AppendHeaders([
-        (
-            SET_COOKIE,
-            session_cookie(&session.token.reveal(), session.lifetime.unsigned_abs() / 1000),
-        ),
+        (SET_COOKIE, session_cookie(&session.token.reveal(), seconds)),
+        (SET_COOKIE, sign_out_cookie(session.sign_out_hint.as_deref(), seconds)),
         (SET_COOKIE, attempt_cookie("", 0)),
     ]);
     let path = escape_html(&session.return_path);

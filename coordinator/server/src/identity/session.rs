@@ -13,6 +13,10 @@ use crate::api::{Api, RequestContext};
 /// The name of the cookie that contains the browser's token. Because of the prefix `__Host-`,
 /// browsers only accept it over TLS, and send it only to the same host.
 const COOKIE_NAME: &str = "__Host-tenon";
+/// The name of the cookie with the ID token that the identity provider needs for signing out.
+const SIGN_OUT_COOKIE: &str = "__Secure-tenon-sign-out";
+/// Maximum length of the ID token in a cookie, in bytes. Browsers reject cookies above 4 KiB.
+const MAX_SIGN_OUT_HINT_BYTES: usize = 4000;
 /// The suffix that distinguishes the name of a browser's token from the name of the original token.
 pub const BROWSER_SUFFIX: &str = ", browser";
 /// Maximum duration, in seconds, of a browser session. After that, the user must sign in again.
@@ -39,6 +43,16 @@ pub fn set_cookie_value(token: &str) -> String {
 /// Returns the value of a `Set-Cookie` header that stores the token for this number of seconds.
 pub fn session_cookie(token: &str, seconds: u64) -> String {
     format!("{COOKIE_NAME}={token}; Path=/; Max-Age={seconds}; Secure; HttpOnly; SameSite=Strict")
+}
+
+/// Returns the value of a `Set-Cookie` header that stores the ID token for signing out at the
+/// provider. The cookie is deleted if there is no ID token, or if it is too long.
+pub fn sign_out_cookie(id_token: Option<&str>, seconds: u64) -> String {
+    let id_token = id_token.filter(|token| token.len() <= MAX_SIGN_OUT_HINT_BYTES);
+    let (value, seconds) = id_token.map_or(("", 0), |token| (token, seconds));
+    format!(
+        "{SIGN_OUT_COOKIE}={value}; Path=/v1/session; Max-Age={seconds}; Secure; HttpOnly; SameSite=Strict"
+    )
 }
 
 impl Api {
@@ -80,7 +94,11 @@ impl Api {
 
     /// Ends a browser session by revoking its token. Returns the URL of the identity provider's
     /// sign-out page if the browser should open it.
-    pub async fn end_session(&self, context: &RequestContext) -> Result<Option<String>> {
+    pub async fn end_session(
+        &self,
+        headers: &HeaderMap,
+        context: &RequestContext,
+    ) -> Result<Option<String>> {
         let trust = self.node.trust().borrow().clone();
         let session = match &context.caller.identity {
             CallerIdentity::User { id, .. } => trust
@@ -100,8 +118,9 @@ impl Api {
         context.caller.add_audit_detail(format!("token {id}"));
         self.change_trust(Change::RemoveToken(id.clone()), context).await?;
         let token = trust.tokens.get(id).filter(|token| token.is_sign_in_session());
+        let hint = find_cookie(headers, SIGN_OUT_COOKIE);
         Ok(match token.and_then(|token| trust.owner_of(token)) {
-            Some(person) => self.provider_sign_out_url(&person.issuer).await,
+            Some(person) => self.provider_sign_out_url(&person.issuer, hint.as_deref()).await,
             None => None,
         })
     }

@@ -49,6 +49,8 @@ pub struct ProviderRedirect {
 pub struct BrowserSession {
     pub token: Token,
     pub lifetime: Millis,
+    /// The ID token that the browser keeps for signing out at the provider.
+    pub sign_out_hint: Option<String>,
     /// The path of the page that the person wanted to open.
     pub return_path: String,
 }
@@ -105,10 +107,17 @@ impl Api {
         let cookie = self.open_attempt(cookie.as_deref(), &redirect.state)?;
         let provider = self.find_provider(&cookie.provider)?;
         check_redirect(&redirect, &provider.config().issuer)?;
-        let response = provider
+        let mut response = provider
             .redeem_code(&redirect.code, &cookie.attempt, &self.redirect_uri())
             .await
+            .inspect_err(|error| {
+                // Anybody can cause `InvalidGrant`, by sending a wrong code.
+                if *error != tenon_signin::Error::InvalidGrant {
+                    tracing::warn!(%error, provider = cookie.provider, "a sign-in has failed");
+                }
+            })
             .map_err(to_fault)?;
+        let sign_out_hint = response.sign_out_hint.take();
         let (id, person) = self.build_person(provider, response, &lifetimes, &context.caller)?;
         let token = Token::random(TokenKind::Api, self.node.authority()?.fingerprint()?)?;
         let hash = SecretHash::of(&token.secret);
@@ -121,13 +130,18 @@ impl Api {
             &context,
         )
         .await?;
-        Ok(BrowserSession { token, lifetime, return_path: cookie.return_path })
+        Ok(BrowserSession { token, lifetime, sign_out_hint, return_path: cookie.return_path })
     }
 
     /// Returns the sign-out page of the provider with this issuer, if the configuration asks for it.
-    pub async fn provider_sign_out_url(&self, issuer: &str) -> Option<String> {
+    pub async fn provider_sign_out_url(&self, issuer: &str, hint: Option<&str>) -> Option<String> {
         let provider = self.sign_in.as_ref()?.provider_with_issuer(issuer)?;
-        Some(provider.sign_out_url(&format!("{}/signin", self.node.public_url())).await?.into())
+        Some(
+            provider
+                .sign_out_url(&format!("{}/signin", self.node.public_url()), hint)
+                .await?
+                .into(),
+        )
     }
 
     /// Applies the rules to the provider's response. Returns the ID and the new record of the person.
