@@ -58,6 +58,7 @@ mod releases;
 mod remote;
 mod repositories;
 mod resolvers;
+mod reverse_proxy;
 mod rights;
 mod rolling_upgrade;
 mod secrets;

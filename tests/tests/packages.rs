@@ -33,6 +33,7 @@ fn works(prefix: &Path, zsh: &str) {
         "lib/systemd/system/tenon-coordinator.service",
         "lib/systemd/system/tenon-agent.service",
         "share/tenon/apparmor/tenon",
+        "share/tenon/proxy/nginx.conf",
         "share/man/man1/tenon.1.gz",
         "share/man/man1/tenon-runs-list.1.gz",
         "share/bash-completion/completions/tenon",

@@ -139,7 +139,7 @@ pub fn unpack(archive: &str) -> Result<PathBuf> {
 }
 
 /// Downloads and unpacks a package if needed, and returns the path of a program in it. Dependencies
-/// are not unpacked, so the program must depend only on the C library.
+/// are not unpacked, so the program must depend only on libraries of the base system.
 pub fn unpack_program(package: &str, path: &str) -> Result<PathBuf> {
     let prefix = format!("{package}_");
     let find_unpacked = || {

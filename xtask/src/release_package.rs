@@ -150,6 +150,10 @@ fn install_files(binary: &Path, prefix: &Path) -> Result {
         copy_file(&format!("deploy/systemd/{unit}"), &installed, 0o644)?;
     }
     copy_file("deploy/apparmor/tenon", &prefix.join("share/tenon/apparmor/tenon"), 0o644)?;
+    for name in ["nginx.conf", "Caddyfile"] {
+        let installed = prefix.join("share/tenon/proxy").join(name);
+        copy_file(&format!("deploy/proxy/{name}"), &installed, 0o644)?;
+    }
     for (shell, path) in [
         ("bash", "share/bash-completion/completions/tenon"),
         ("zsh", "share/zsh/site-functions/_tenon"),

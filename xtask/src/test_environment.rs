@@ -16,6 +16,7 @@ pub struct TestEnvironment {
     registries: Registries,
     prometheus: PathBuf,
     gitea: PathBuf,
+    nginx: PathBuf,
     /// The path of an old version of kubectl. The tests use it in addition to the installed
     /// version.
     kubectl: PathBuf,
@@ -77,6 +78,8 @@ impl TestEnvironment {
         let prometheus = debian_packages::unpack_program("prometheus", "usr/bin")?;
         let kubectl = debian_packages::unpack_program("kubernetes-client", "usr/bin/kubectl")?;
         let gitea = gitea::prepare_program(ask)?;
+        // Installing the package would start a system-wide service.
+        let nginx = debian_packages::unpack_program("nginx", "usr/sbin/nginx")?;
         let python = python::prepare_interpreter(ask)?;
         if runs_all {
             results.run_check("Python package", python::check);
@@ -84,7 +87,15 @@ impl TestEnvironment {
             results.run_check("scripts", || scripts::check(|_| true, ask));
         }
         step.finish();
-        Ok(TestEnvironment { registries, prometheus, gitea, kubectl, python, _daemon: daemon })
+        Ok(TestEnvironment {
+            registries,
+            prometheus,
+            gitea,
+            nginx,
+            kubectl,
+            python,
+            _daemon: daemon,
+        })
     }
 
     /// Returns the environment variables from which the tests read the addresses of services and
@@ -94,6 +105,7 @@ impl TestEnvironment {
         let programs = [
             ("TENON_PROMETHEUS", &self.prometheus),
             ("TENON_GITEA", &self.gitea),
+            ("TENON_NGINX", &self.nginx),
             ("TENON_KUBECTL", &self.kubectl),
             ("TENON_PYTHON", &self.python),
         ];
