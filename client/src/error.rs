@@ -185,7 +185,7 @@ impl Error {
                 let message = format!("the reverse proxy reaches no coordinator (HTTP {status})");
                 return Error::Unreachable { url: url.to_owned(), message };
             }
-            200 => "the response is not complete gRPC".to_owned(),
+            200 => "the response is not gRPC".to_owned(),
             413 => "it limits the size of requests (HTTP 413)".to_owned(),
             505 => "it forwards requests with HTTP/1".to_owned(),
             _ => format!("it responds with the HTTP status {status}"),
@@ -199,6 +199,12 @@ impl Error {
         if status.message() == TONIC_TIMEOUT_MESSAGE {
             let message = "it does not respond in time".to_owned();
             return Error::Unreachable { url: url.to_owned(), message };
+        }
+        // Caddy ends a stream in this way if its coordinator fails, so a retry may succeed.
+        if status.message().starts_with("protocol error: missing grpc-status trailer") {
+            let message = "the response is incomplete: a reverse proxy has lost its coordinator, or \
+                           does not pass gRPC (see docs/operate/setup.md#reverse-proxies)";
+            return Error::Unreachable { url: url.to_owned(), message: message.to_owned() };
         }
         if let Some(http_status) = find_http_status(status) {
             return Error::of_http_status(url, http_status);
@@ -231,9 +237,6 @@ fn find_http_status(status: &tonic::Status) -> Option<u16> {
         .any(|start| message.starts_with(start))
     {
         return None;
-    }
-    if message.contains("missing grpc-status trailer") {
-        return Some(200);
     }
     let markers = ["response with status: ", "HTTP status code "];
     let (_, rest) = markers.iter().find_map(|marker| message.split_once(marker))?;
@@ -294,6 +297,19 @@ mod tests {
             assert_eq!(refused(code).code(), code);
         }
         assert!(Error::of_status("u", &tonic::Status::unavailable("x")).is_passing());
+    }
+
+    #[test]
+    fn a_request_is_repeated_if_a_reverse_proxy_loses_its_coordinator() {
+        for (message, is_repeated) in [
+            ("protocol error: missing grpc-status trailer, stream was terminated", true),
+            ("protocol error: … while receiving response with status: 502 Bad Gateway", true),
+            ("grpc-status header missing, mapped from HTTP status code 503", true),
+            ("grpc-status header missing, mapped from HTTP status code 505", false),
+        ] {
+            let error = Error::of_status("u", &tonic::Status::unknown(message));
+            assert_eq!(error.is_passing(), is_repeated, "{message}");
+        }
     }
 
     #[test]
