@@ -54,7 +54,7 @@ pub use resolved::{FetchedReference, FetchedReferencesByKey, prepare_with};
 pub use secret_access::SecretAccess;
 pub use stored::StoredObjects;
 pub use suggest::did_you_mean;
-pub use unused::{UnusedArgument, unasked};
+pub use unused::{UnusedArgument, find_unmatched_values, unasked};
 pub use workspaces::{
     COPIED, claim, copy_directories, directory, is_directory, local_directories, rebind, sent,
 };

@@ -59,6 +59,25 @@ fn only(request: &RunRequest) -> PipelineRun {
 }
 
 #[test]
+fn a_value_that_selects_no_task_is_reported() {
+    let mut request = request(
+        "apiVersion: tekton.dev/v1
+kind: Pipeline
+metadata: {name: ci}
+spec:
+  params: [{name: enable, type: array, default: []}]
+  tasks:
+  - name: deploy
+    when: [{input: deploy, operator: in, values: ['$(params.enable[*])']}]
+    taskSpec: {steps: [{image: busybox}]}",
+    );
+    request.params = ["deploy", "depoly"].map(|value| ("enable".into(), value.into())).to_vec();
+    let messages = find_unmatched_values(&request, &prepared(&request).0.unwrap()[0].submission);
+    assert_eq!(messages.len(), 1);
+    assert!(messages[0].ends_with(r#""depoly" selects no task; the choices are deploy"#));
+}
+
+#[test]
 fn a_pipeline_becomes_a_run_with_the_options_of_the_request() {
     let mut request = request(PIPELINE);
     request.params = vec![("revision".to_owned(), "main".to_owned())];

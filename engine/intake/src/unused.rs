@@ -1,8 +1,8 @@
-//! Finds params and workspaces of a request that no run uses. Their names are probably misspelled.
+//! Finds params, values and workspaces of a request that no run uses. They are probably misspelled.
 
 use serde_json::Value;
 use tenon_engine::command::{RunObject, Submission};
-use tenon_tekton::v1::{PipelineSpec, TaskSpec};
+use tenon_tekton::v1::{ParamValue, PipelineSpec, TaskSpec};
 
 use super::{PreparedRun, RunRequest, did_you_mean};
 
@@ -47,6 +47,33 @@ pub fn unasked(request: &RunRequest, prepared: &[PreparedRun]) -> Vec<UnusedArgu
         check_name(&runs, "workspace", name, request.front.workspace(name, source));
     }
     all
+}
+
+/// Describes each value that selects no task, although its array param selects tasks with `when`.
+pub fn find_unmatched_values(request: &RunRequest, submission: &Submission) -> Vec<String> {
+    let (RunObject::PipelineRun(run), Some(spec)) = (&submission.run, pipeline_of(submission))
+    else {
+        return Vec::new();
+    };
+    let conditions = || spec.tasks.iter().chain(&spec.finally).flat_map(|task| &task.when);
+    let mut messages = Vec::new();
+    for param in &run.spec.params {
+        let ParamValue::Array(values) = &param.value else { continue };
+        let variable = format!("$(params.{}[*])", param.name);
+        let selectors = conditions().filter(|when| when.values.contains(&variable));
+        let inputs: Vec<&str> = selectors.map(|when| when.input.as_str()).collect();
+        let is_requested = request.params.iter().any(|(name, _)| *name == param.name);
+        if !is_requested || inputs.is_empty() || inputs.iter().any(|input| input.contains("$(")) {
+            continue;
+        }
+        messages.extend(values.iter().filter(|value| !inputs.contains(&value.as_str())).map(
+            |value| {
+                let given = request.front.param(&param.name);
+                format!("{given}: {value:?} selects no task; the choices are {}", inputs.join(", "))
+            },
+        ));
+    }
+    messages
 }
 
 /// The names of the params or workspaces that a run can use.

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tenon_engine::command::RunObject;
 use tenon_intake::{
     self as intake, FetchedReferencesByKey, PreparedRun, RequestOrigin, RunRequest, UnusedArgument,
-    unasked,
+    find_unmatched_values, unasked,
 };
 use tenon_tekton::load::{Document, Source};
 use tenon_tekton::v1::ParamValue;
@@ -131,6 +131,8 @@ fn check_unused_inputs(
     let (faults, notes): (Vec<_>, Vec<_>) =
         unasked(request, prepared).into_iter().partition(is_typed);
     notes.iter().for_each(|it| terminal::note(&it.message));
+    let unmatched = prepared.iter().flat_map(|run| find_unmatched_values(request, &run.submission));
+    unmatched.for_each(|message| terminal::note(&message));
     let faults: Vec<String> = faults.into_iter().map(|it| it.message).collect();
     match faults.is_empty() {
         true => Ok(()),
