@@ -6,6 +6,7 @@ pub const INIT_CONDITION: &str = "init/condition"; // A condition cannot be tran
 pub const INIT_DEPLOYMENT: &str = "init/deployment"; // A step may deploy or publish something.
 pub const INIT_DISABLED: &str = "init/disabled"; // A task only runs if a param enables it.
 pub const INIT_DOCKER: &str = "init/docker"; // The job runs `docker`, but steps have no Docker daemon.
+pub const INIT_DOCKERFILE: &str = "init/dockerfile"; // No task builds a Dockerfile in a subdirectory.
 pub const INIT_EVENT: &str = "init/event"; // A trigger is dropped or widened, or a job depends on the event that starts it.
 pub const INIT_EXPRESSION: &str = "init/expression"; // An expression cannot be translated.
 pub const INIT_FIELD: &str = "init/field"; // A field is ignored or only partly translated.

@@ -192,7 +192,9 @@ fn a_dockerfile_is_built_on_request_unless_there_is_nothing_else_to_run() {
         let options = created.plan.image_build_options.unwrap();
         assert_eq!(options, format!("{rights} -p enable=dockerfile"));
     }
-    assert_eq!(create(&[("go.mod", "")]).plan.image_build_options, None);
+    let nested = create(&[("go.mod", ""), ("build/Dockerfile", "FROM scratch")]);
+    nested.assert_note("build/Dockerfile:1:", "no task builds this image");
+    assert_eq!(nested.plan.image_build_options, None);
 }
 
 #[test]

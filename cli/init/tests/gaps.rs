@@ -130,4 +130,6 @@ fn a_project_without_tests_is_reported() {
     for file in ["notes.txt", "Dockerfile"] {
         create(&[(file, "")]).assert_note(".tekton/pipeline.yaml", "no tests were found");
     }
+    let created = create(&[("package.json", "{}")]);
+    assert!(created.script("node", "no-tests").contains("No tests have run"));
 }

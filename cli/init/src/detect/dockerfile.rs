@@ -5,9 +5,10 @@
 
 use super::working_directory;
 use crate::pipeline::{EnvValue, Pipeline, Step, Task, reserve_name, to_name};
-use crate::project::Project;
+use crate::project::{Project, is_generated_directory};
 use crate::{Note, TaskOrigin, codes};
 
+const FILE_NAMES: [&str; 2] = ["Dockerfile", "Containerfile"];
 const IMAGE: &str = "quay.io/buildah/stable:v1";
 /// The options of `tenon run` that give Buildah its rights, without root access to the machine.
 const RIGHTS: &str = "--backend containers --allow-user-namespaces";
@@ -36,7 +37,7 @@ pub fn add_tasks(
     let mut used = pipeline.tasks.iter().map(|task| task.name.clone()).collect();
     for directory in directories {
         let path = |file: &str| format!("{directory}/{file}").trim_start_matches('/').to_owned();
-        let mut files = ["Dockerfile", "Containerfile"].into_iter();
+        let mut files = FILE_NAMES.into_iter();
         let Some(file) = files.find(|file| project.has(&path(file))) else { continue };
         let name = to_name(&format!("dockerfile {directory}"), "dockerfile");
         let name = reserve_name(&name, &mut used);
@@ -79,4 +80,21 @@ pub fn add_tasks(
             ..Task::default()
         });
     }
+    if !pipeline.tasks.iter().any(|task| task.is_privileged) {
+        notes.extend(describe_other_file(project));
+    }
+}
+
+/// Returns a note about the first Dockerfile in a subdirectory, whose build context is unknown.
+fn describe_other_file(project: &Project<'_>) -> Option<Note> {
+    let is_dockerfile = |path: &&str| {
+        path.split_once('/').is_some_and(|(directory, name)| {
+            !is_generated_directory(directory) && FILE_NAMES.contains(&name)
+        })
+    };
+    // The paths of a project omit the directory `build`.
+    let in_build = || Some("build/Dockerfile").filter(|path| !project.text(path).is_empty());
+    let file = project.paths().find(is_dockerfile).or_else(in_build)?.to_owned();
+    let message = "no task builds this image, because its build context is unknown; see docs/pipelines/building-images.md";
+    Some(Note { file, line: 1, code: codes::INIT_DOCKERFILE, message: message.to_owned() })
 }

@@ -52,6 +52,9 @@ impl Recipe {
     }
 }
 
+/// The last command of a task without tests, so that every run shows that it has tested nothing.
+const NO_TESTS_COMMAND: &str = "echo 'No tests have run. Add them to .tekton/pipeline.yaml.'";
+
 type Detector = fn(&Project<'_>, &mut Vec<Note>) -> Option<Recipe>;
 
 /// The supported project types, as `(task name, display name, detection function)`.
@@ -157,8 +160,8 @@ fn create_task(name: String, directory: &str, recipe: Recipe) -> Task {
         task.set_default_env(name, EnvValue::Text(value));
     }
     task.steps.extend(recipe.first_step);
-    let tests =
-        if recipe.test.is_empty() { ("check", recipe.check) } else { ("test", recipe.test) };
+    let lacks_tests = recipe.test.is_empty();
+    let tests = if lacks_tests { ("check", recipe.check) } else { ("test", recipe.test) };
     let steps =
         [("install", recipe.install), ("build", recipe.build), tests, ("lint", recipe.lint)];
     for (name, commands) in steps.into_iter().filter(|(_, commands)| !commands.is_empty()) {
@@ -167,6 +170,7 @@ fn create_task(name: String, directory: &str, recipe: Recipe) -> Task {
         lines.extend(commands);
         task.steps.push(Step::new(name, &lines));
     }
+    task.steps.extend(lacks_tests.then(|| Step::new("no-tests", &[NO_TESTS_COMMAND])));
     task
 }
 
@@ -176,7 +180,10 @@ fn example_task() -> Task {
         name: "hello".to_owned(),
         image: "busybox:1.37".to_owned(),
         working_dir: SOURCE.to_owned(),
-        steps: vec![Step::new("test", &["echo 'The steps see these files of the project:'", "ls"])],
+        steps: vec![Step::new(
+            "test",
+            &["echo 'The steps see these files of the project:'", "ls", NO_TESTS_COMMAND],
+        )],
         ..Task::default()
     }
 }
