@@ -3,7 +3,7 @@
 use tenon_tests::{CommandOutput, finish};
 
 use super::reviews::{push_to_fork, wait_for_run};
-use super::world::{Repository, World, runs};
+use super::world::{FORK_TOKEN, Repository, World, runs};
 
 const NO_COMMIT: &str = "0000000000000000000000000000000000000000";
 
@@ -91,7 +91,8 @@ fn the_files_from_init_test_the_working_directory_here_and_the_commit_after_a_pu
     world.fleet.ask(&["repos", "approve", "app", "2", &commit]).expect(0);
     assert_log(&world, &wait_for_run(&world, "app", &held), "failed", "denies access");
     let url = format!("{}/o/app.git", world.forge.url);
-    world.fleet.ask(&["repos", "add", &url, "--fork-token-file", "token"]).expect(0);
+    world.fleet.tenon.file("fork-token", FORK_TOKEN);
+    world.fleet.ask(&["repos", "add", &url, "--fork-token-file", "fork-token"]).expect(0);
     let again = app.said(2, "MEMBER", "/test", "created");
     assert_log(&world, runs(&again)[0].1, "succeeded", "testing later");
 }

@@ -22,6 +22,8 @@ use crate::resolvers::server::{ReceivedRequest, Reply, Server, git as served, re
 const SECRET: &str = "open-sesame";
 /// The token that the Git server and the API of the forge require.
 const TOKEN: &str = "tok/en+1";
+/// A second token that the Git server accepts.
+pub const FORK_TOKEN: &str = "token-for-forks";
 
 type Known = Arc<Mutex<BTreeMap<String, Vec<u8>>>>;
 /// The redirects of the forge: the new prefix for each old prefix of a path.
@@ -64,7 +66,9 @@ fn answer(known: &Known, moved: &Moved, root: &Path, question: &ReceivedRequest)
         // Bitbucket Data Center only accepts repository tokens as bearer tokens.
         let is_known = match question.path.contains("/center") {
             true => shown == format!("Bearer {TOKEN}"),
-            false => login.ends_with(format!(":{TOKEN}").as_bytes()),
+            false => [TOKEN, FORK_TOKEN]
+                .iter()
+                .any(|token| login.ends_with(format!(":{token}").as_bytes())),
         };
         return match is_known {
             true => served(root, question),
