@@ -13,6 +13,7 @@ use std::process::ExitCode;
 
 use mimalloc::MiMalloc;
 use tenon_commands::CoordinatorCommands;
+use tenon_node::repositories::generator::{GENERATOR_COMMAND, run_generator};
 
 /// The memory allocator of the program. A coordinator allocates and frees many small objects on
 /// several threads. mimalloc is faster at this than the allocator of the C library, and returns
@@ -21,6 +22,10 @@ use tenon_commands::CoordinatorCommands;
 static ALLOCATOR: MiMalloc = MiMalloc;
 
 fn main() -> ExitCode {
+    // This command is hidden, because only coordinators use it.
+    if std::env::args_os().nth(1).is_some_and(|first| first == GENERATOR_COMMAND) {
+        return run_generator();
+    }
     tenon_commands::main(Some(&CoordinatorCommands {
         run: coordinator::coordinator,
         init: cluster_init::init,

@@ -279,6 +279,18 @@ fn each_forge_gets_one_webhook_and_the_status_of_the_first_run() {
 }
 
 #[test]
+fn files_that_exhaust_the_generator_get_no_suggested_pipeline() {
+    let fleet = Fleet::start(1);
+    let forge = Forge::start(&fleet, GITHUB);
+    // Each prerequisite is searched in all lines.
+    let makefile = format!("test:{}\n{}", " a".repeat(200_000), "b:\n".repeat(200_000));
+    push_files(&fleet, &[("Makefile", makefile.as_str())]);
+    let report = forge.add(&fleet, "admin", &[]);
+    assert_contains(&report, &["has no directory .tekton"]);
+    assert!(!report.contains("kind: Pipeline"), "{report}");
+}
+
+#[test]
 fn on_a_terminal_the_command_leads_from_no_pipeline_to_the_first_run() {
     let fleet = Fleet::start(1);
     let forge = Forge::start(&fleet, GITHUB);

@@ -22,6 +22,7 @@ mod existing_runs;
 mod failures;
 mod forge_checks;
 mod forge_requests;
+pub mod generator;
 pub mod keys;
 mod main_statuses;
 mod outcome;
