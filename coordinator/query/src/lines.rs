@@ -284,6 +284,7 @@ impl LineSearch {
             Progress::More => return Ok((found, true)),
             Progress::Whole => found.push(self.end("")),
             Progress::Enough => found.push(self.end("limit")),
+            Progress::TooSlow => found.push(self.end("deadline")),
         }
         Ok((found, false))
     }

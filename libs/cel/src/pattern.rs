@@ -95,14 +95,24 @@ impl Pattern {
     pub fn is_match(&mut self, text: &str, meter: &Meter) -> Result<bool, Limit> {
         meter.charge(2 * text.len())?;
         let before = self.cache.memory_usage();
-        let found = self.dfa.try_search_fwd(&mut self.cache, &Input::new(text).earliest(true));
+        let found = self.try_match(text);
         meter.charge(BUILD_COST * self.cache.memory_usage().saturating_sub(before))?;
-        if let Ok(found) = found {
-            return Ok(found.is_some());
+        if let Some(is_match) = found {
+            return Ok(is_match);
         }
-        let states = self.nfa.get_nfa().states().len();
-        meter.charge((STATE_COST * states).saturating_mul(text.len() + 1))?;
+        meter.charge(self.worst_cost(text))?;
         Ok(self.nfa.is_match(&mut self.nfa.create_cache(), text))
+    }
+
+    /// Like [`Self::is_match`], but only uses the DFA. Returns `None` if the search needs the NFA.
+    pub fn try_match(&mut self, text: &str) -> Option<bool> {
+        let found = self.dfa.try_search_fwd(&mut self.cache, &Input::new(text).earliest(true));
+        Some(found.ok()?.is_some())
+    }
+
+    /// Returns the cost of searching the text with the NFA, in the worst case.
+    pub fn worst_cost(&self, text: &str) -> usize {
+        (STATE_COST * self.nfa.get_nfa().states().len()).saturating_mul(text.len() + 1)
     }
 }
 

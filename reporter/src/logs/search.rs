@@ -3,10 +3,11 @@
 //! The search processes the stored output in order and in parts, so that the first matches are
 //! available early.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
 
 use regex::{Regex, RegexBuilder};
+use tenon_cel::{CostBudget, Limit, MAX_COST, PatternError};
 use tenon_excerpt::remove_escape_sequences;
 use tenon_journal::output::{ChunkSummary, unpack};
 
@@ -24,42 +25,59 @@ const MAX_PATTERN_MEMORY: usize = 1 << 20;
 #[derive(Clone, Debug)]
 pub struct Pattern {
     regex: Regex,
-    /// Whether the pattern is a literal string rather than a regex. A literal can be ruled out for
-    /// many lines with a single search.
-    plain: bool,
+    /// The same regular expression in a form whose cost is known. `None` for a literal text, which
+    /// is cheap, and can be ruled out for many lines with a single search.
+    metered: Option<tenon_cel::Pattern>,
 }
 
 impl Pattern {
     /// Creates a pattern for a text. If it has no upper-case letters, the search ignores the case.
     pub fn text(text: &str) -> Result<Pattern, String> {
         let any_case = !text.chars().any(char::is_uppercase);
-        Pattern::new(&regex::escape(text), any_case, true)
+        Pattern::new(&regex::escape(text), any_case, None)
     }
 
     /// Creates a pattern for a regular expression.
     pub fn regex(text: &str) -> Result<Pattern, String> {
-        Pattern::new(text, false, false)
+        match tenon_cel::Pattern::new(text, &CostBudget::default().meter()) {
+            Ok(metered) => Pattern::new(text, false, Some(metered)),
+            Err(PatternError::Invalid(why)) => Err(why),
+            Err(PatternError::Limit(limit)) => Err(limit.to_string()),
+        }
     }
 
-    fn new(regex: &str, any_case: bool, plain: bool) -> Result<Pattern, String> {
+    fn new(
+        regex: &str,
+        any_case: bool,
+        metered: Option<tenon_cel::Pattern>,
+    ) -> Result<Pattern, String> {
         let mut builder = RegexBuilder::new(regex);
         let regex = builder.case_insensitive(any_case).size_limit(MAX_PATTERN_MEMORY).build();
-        Ok(Pattern { regex: regex.map_err(|error| error.to_string())?, plain })
+        Ok(Pattern { regex: regex.map_err(|error| error.to_string())?, metered })
+    }
+
+    fn worst_cost(&self, line: &str) -> usize {
+        self.metered.as_ref().map_or(0, |metered| metered.worst_cost(line))
     }
 
     /// Returns the position and the length of the first match in a line, in characters. Escape
-    /// sequences are not counted.
-    pub fn find(&self, line: &str) -> Option<(u64, u64)> {
+    /// sequences are not counted. Both numbers are 0 if computing them could exceed the cost limit.
+    fn find(&mut self, line: &str) -> Result<Option<(u64, u64)>, Limit> {
         let line = remove_escape_sequences(line);
-        let found = self.regex.find(&line)?;
+        if let Some(metered) = &mut self.metered
+            && metered.worst_cost(&line) > MAX_COST
+        {
+            return Ok(metered.is_match(&line, &CostBudget::default().meter())?.then_some((0, 0)));
+        }
         let count = |text: &str| text.chars().count() as u64;
-        Some((count(&line[..found.start()]), count(found.as_str())))
+        let found = self.regex.find(&line);
+        Ok(found.map(|found| (count(&line[..found.start()]), count(found.as_str()))))
     }
 
     /// Quickly checks whether any line in `text` might match. If this returns `false`, the per-line
     /// search can be skipped.
     fn may_be_in(&self, text: &str) -> bool {
-        !self.plain || text.contains('\x1b') || self.regex.is_match(text)
+        self.metered.is_some() || text.contains('\x1b') || self.regex.is_match(text)
     }
 }
 
@@ -84,6 +102,8 @@ pub enum Progress {
     Enough,
     /// The search was paused, and the next call continues it.
     More,
+    /// The search has ended, because one line would take too long to search.
+    TooSlow,
 }
 
 /// A search in the output of a run.
@@ -102,6 +122,8 @@ pub struct Search {
     owner: OutputOwner,
     /// The last lines of steps whose output does not end with a newline.
     rest: Vec<(StepOutputId, Line<'static>)>,
+    /// Lines that were read but not searched yet. The search can pause after each of them.
+    postponed: VecDeque<(StepOutputId, Line<'static>)>,
     /// The number of lines that were searched.
     pub seen: u64,
 }
@@ -126,6 +148,7 @@ impl Search {
             places: BTreeMap::new(),
             owner: OutputOwner::default(),
             rest: Vec::new(),
+            postponed: VecDeque::new(),
             seen: 0,
         };
         for step in index.steps(which) {
@@ -147,16 +170,18 @@ impl Search {
         see: &mut dyn FnMut(Hit) -> ControlFlow<()>,
         go_on: &mut dyn FnMut() -> bool,
     ) -> Result<Progress, R::Error> {
-        let mut progress = Progress::Whole;
-        if self.next <= self.last {
+        let mut progress = self.search_postponed(see, go_on);
+        if progress == Progress::Whole && self.next <= self.last {
             visit_records(records, self.next, |at, record| {
                 if at > self.last {
                     return Ok(ControlFlow::Break(()));
                 }
                 self.next = at + 1;
-                if self.search_record(at, record, see)?.is_break() {
-                    progress = Progress::Enough;
-                } else if self.next <= self.last && !go_on() {
+                progress = self.search_record(at, record, see)?;
+                if progress == Progress::Whole {
+                    progress = self.search_postponed(see, go_on);
+                }
+                if progress == Progress::Whole && self.next <= self.last && !go_on() {
                     progress = Progress::More;
                 }
                 Ok(match progress {
@@ -165,63 +190,86 @@ impl Search {
                 })
             })?;
         }
-        while progress == Progress::Whole && !self.rest.is_empty() {
-            let (place, line) = self.rest.remove(0);
-            self.seen += 1;
-            if check_line(&self.pattern, self.from, self.width, &place, line, see).is_break() {
-                progress = Progress::Enough;
-            }
+        if progress == Progress::Whole {
+            self.seen += self.rest.len() as u64;
+            self.postponed.extend(self.rest.drain(..));
+            progress = self.search_postponed(see, go_on);
         }
         Ok(progress)
     }
 
+    fn search_postponed(
+        &mut self,
+        see: &mut dyn FnMut(Hit) -> ControlFlow<()>,
+        go_on: &mut dyn FnMut() -> bool,
+    ) -> Progress {
+        while let Some((place, line)) = self.postponed.pop_front() {
+            let progress = check_line(&mut self.pattern, self.from, self.width, &place, line, see);
+            if progress != Progress::Whole {
+                return progress;
+            }
+            if !self.postponed.is_empty() && !go_on() {
+                return Progress::More;
+            }
+        }
+        Progress::Whole
+    }
+
+    /// Searches the lines of a record. Postpones those that could exceed the cost limit.
     fn search_record(
         &mut self,
         at: u64,
         record: &[u8],
         see: &mut dyn FnMut(Hit) -> ControlFlow<()>,
-    ) -> Result<ControlFlow<()>, String> {
+    ) -> Result<Progress, String> {
         let Some((place, chunk)) = find_output(&mut self.owner, &self.run, record)? else {
-            return Ok(ControlFlow::Continue(()));
+            return Ok(Progress::Whole);
         };
         let lines = match self.places.get_mut(place) {
             Some((first, lines)) if at >= *first => lines,
-            _ => return Ok(ControlFlow::Continue(())),
+            _ => return Ok(Progress::Whole),
         };
         let before = lines.complete;
-        let mut flow = ControlFlow::Continue(());
+        let mut progress = Progress::Whole;
         let is_old = |sum: ChunkSummary| before + u64::from(sum.lines) < self.from;
         if ChunkSummary::from_chunk(chunk).is_some_and(|sum| is_old(sum) && lines.skip(sum)) {
-            return Ok(flow);
+            return Ok(progress);
         }
         let chunk = unpack(chunk).map_err(|error| error.to_string())?;
         if self.pattern.may_be_in(chunk.text()) || !lines.skip(chunk.summary()) {
+            let mut cost = 0_usize;
             for part in chunk.lines() {
-                if let Some(line) = lines.take(part) {
-                    flow = check_line(&self.pattern, self.from, self.width, place, line, see);
+                let Some(line) = lines.take(part) else { continue };
+                cost = cost.saturating_add(self.pattern.worst_cost(&line.text));
+                if cost > MAX_COST {
+                    self.postponed.push_back((place.clone(), line.cut(MAX_LINE_SIZE)));
+                    continue;
                 }
-                if flow.is_break() {
+                progress = check_line(&mut self.pattern, self.from, self.width, place, line, see);
+                if progress != Progress::Whole {
                     break;
                 }
             }
         }
         self.seen += lines.complete - before;
-        Ok(flow)
+        Ok(progress)
     }
 }
 
+/// Searches one line. Returns [`Progress::Whole`] if the search continues with the next line.
 fn check_line(
-    pattern: &Pattern,
+    pattern: &mut Pattern,
     from: u64,
     width: usize,
     place: &StepOutputId,
     line: Line<'_>,
     see: &mut dyn FnMut(Hit) -> ControlFlow<()>,
-) -> ControlFlow<()> {
-    match pattern.find(&line.text) {
-        Some((before, length)) if line.number >= from => {
-            see(Hit { place: place.clone(), line: line.cut(width), before, length })
-        }
-        _ => ControlFlow::Continue(()),
+) -> Progress {
+    if line.number < from {
+        return Progress::Whole;
     }
+    let Ok(found) = pattern.find(&line.text) else { return Progress::TooSlow };
+    let Some((before, length)) = found else { return Progress::Whole };
+    let hit = Hit { place: place.clone(), line: line.cut(width), before, length };
+    if see(hit).is_break() { Progress::Enough } else { Progress::Whole }
 }

@@ -227,6 +227,9 @@ fn search_finds_lines_in_all_steps() {
     assert_eq!(find(&everything, Pattern::text("Error").unwrap(), 1, 9).0, all[..1]);
     let numbers = find(&everything, Pattern::regex("^line 1[0-9]{3}$").unwrap(), 1, 9);
     assert_eq!((numbers.0.len(), numbers.0[0].1), (9, 1001));
+    // The search pauses between the lines for a large pattern, and finds the same ones.
+    let large = Pattern::regex("^line 1[0-9]{3}$|y{20000}").unwrap();
+    assert_eq!(find(&everything, large, 1, 9).0, numbers.0);
     assert!(Pattern::regex("(").is_err());
     assert!(Pattern::regex(r"(\w{1000}){1000}").is_err());
 }
