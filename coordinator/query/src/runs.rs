@@ -155,6 +155,16 @@ pub fn read_filter(text: &str) -> Result<Filter> {
     })
 }
 
+/// Fails if the results of a filter must be discarded, because it has exceeded its cost limit.
+pub fn check_filter_cost(filter: &Filter) -> Result<()> {
+    filter.check_cost().map_err(|limit| {
+        let message = format!("the regular expressions of this filter are too slow: {limit}");
+        Fault::new(codes::INVALID_FILTER_COST, message)
+            .hint("use simpler regular expressions, or add a condition that selects fewer runs")
+            .field("filter")
+    })
+}
+
 /// Parses a time in the format of RFC 3339, or a date such as `2026-11-22`. A date stands for the
 /// time `offset_ms` after the start of that day in UTC.
 fn parse_time_or_date(field: &str, text: &str, offset_ms: i64) -> Result<Option<Time>> {

@@ -14,7 +14,7 @@ use tenon_proto::control::v1::{
     ListRunsRequest, LogMarks, LogMarksRequest, LogPage, ReadLogRequest, Run, RunWorkspace,
     SearchLogsRequest, SearchLogsResponse,
 };
-use tenon_query::runs::RunQuery;
+use tenon_query::runs::{RunQuery, check_filter_cost};
 use tenon_query::{Filter, FilterResult, Index, RunFacts};
 use tenon_replica::history::object_to_json;
 use tenon_reporter::tail;
@@ -121,6 +121,8 @@ impl LocalRuns {
         let mut runs: Vec<Run> = runs.filter(is_wanted).collect();
         if !query.filter().is_empty() {
             runs = self.admitted(runs, query.filter());
+            check_filter_cost(query.filter())
+                .map_err(|fault| tenon_client::Error::Refused(fault.0))?;
         }
         runs.truncate(limit.unwrap_or(usize::MAX));
         Ok(runs)

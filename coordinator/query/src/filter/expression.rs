@@ -4,7 +4,7 @@
 use std::fmt;
 use std::sync::{Arc, Mutex};
 
-use tenon_cel::Pattern;
+use tenon_cel::{Meter, Pattern};
 
 use super::Value;
 
@@ -127,7 +127,8 @@ pub(crate) enum FilterFunction {
     Contains,
     StartsWith,
     EndsWith,
-    Matches(Arc<Mutex<Pattern>>),
+    /// All patterns of a filter share the meter, which is charged for slow searches.
+    Matches(Arc<Mutex<Pattern>>, Meter),
     Size,
     String,
     Timestamp,

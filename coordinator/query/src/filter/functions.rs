@@ -5,7 +5,6 @@ use std::sync::PoisonError;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde_json::Value as Json;
-use tenon_cel::CostBudget;
 use tenon_tekton::duration::GoDuration;
 
 use super::expression::{FilterFunction, TimePart};
@@ -24,12 +23,11 @@ pub(super) fn evaluate_unary<'a>(function: &FilterFunction, value: Value<'a>) ->
             Value::Bool(answer) => Value::Bool(!answer),
             _ => Value::Null,
         },
-        FilterFunction::Matches(pattern) => match &value {
-            Value::Text(text) => {
+        FilterFunction::Matches(pattern, meter) => match &value {
+            Value::Text(text) if meter.check().is_ok() => {
                 let mut pattern = pattern.lock().unwrap_or_else(PoisonError::into_inner);
-                pattern
-                    .is_match(text, &CostBudget::default().meter())
-                    .map_or(Value::Null, Value::Bool)
+                let found = pattern.try_match(text).or_else(|| pattern.is_match(text, meter).ok());
+                found.map_or(Value::Null, Value::Bool)
             }
             _ => Value::Null,
         },

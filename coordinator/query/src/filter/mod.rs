@@ -8,7 +8,7 @@ mod parse;
 mod value;
 
 use serde_json::Value as Json;
-use tenon_cel::ExpressionError;
+use tenon_cel::{CostBudget, ExpressionError, Limit, Meter};
 use tenon_engine::Time;
 
 pub(crate) use evaluate::{FieldLookup, evaluate};
@@ -50,6 +50,8 @@ pub enum FilterResult {
 pub struct Filter {
     /// The parsed expression, or `None` if the filter is empty.
     expression: Option<Expression<FieldPath>>,
+    /// Limits the cost of `matches` for all records together.
+    search_meter: Meter,
 }
 
 /// The fields of a record to which a filter can refer.
@@ -79,11 +81,19 @@ impl Filter {
     /// Parses a filter.
     pub fn new(text: &str) -> Result<Filter, FilterError> {
         let text = text.trim();
+        let search_meter = CostBudget::default().meter();
         if text.is_empty() {
-            return Ok(Filter { expression: None });
+            return Ok(Filter { expression: None, search_meter });
         }
-        let expression = tenon_cel::with_limits(text, || parse::parse_expression(text))??;
-        Ok(Filter { expression: Some(expression) })
+        let expression =
+            tenon_cel::with_limits(text, || parse::parse_expression(text, search_meter.clone()))??;
+        Ok(Filter { expression: Some(expression), search_meter })
+    }
+
+    /// Fails if the regular expressions have exceeded their cost limit. The filter may then have
+    /// given wrong results.
+    pub fn check_cost(&self) -> Result<(), Limit> {
+        self.search_meter.check()
     }
 
     /// Whether the filter matches every record.

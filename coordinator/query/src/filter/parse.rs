@@ -29,13 +29,14 @@ const SUMMARY_FIELDS: [&str; 6] =
 type Result<T> = std::result::Result<T, FilterError>;
 
 /// Parses a filter. The caller must use [`tenon_cel::with_limits`].
-pub(super) fn parse_expression(text: &str) -> Result<Expression<FieldPath>> {
+pub(super) fn parse_expression(text: &str, search_meter: Meter) -> Result<Expression<FieldPath>> {
     let parsed = Parser::new().parse_with_source_info(text);
     let (tree, positions) = parsed.map_err(ExpressionError::from)?;
     let converter = Converter {
         text,
         positions,
         meter: CostBudget::default().meter(),
+        search_meter,
         text_calls: Cell::new(0),
     };
     let expression = converter.convert(&tree, 0)?;
@@ -57,6 +58,8 @@ struct Converter<'a> {
     positions: SourceInfo,
     /// Limits the cost of compiling the regular expressions of the filter.
     meter: Meter,
+    /// Limits the cost of searching with them.
+    search_meter: Meter,
     /// See [`MAX_TEXT_CALLS`].
     text_calls: Cell<usize>,
 }
@@ -217,7 +220,7 @@ impl Converter<'_> {
                 };
                 let pattern = Pattern::new(&pattern, &self.meter);
                 let pattern = pattern.map_err(|error| self.error(nodes[1], error.to_string()))?;
-                FilterFunction::Matches(Arc::new(Mutex::new(pattern)))
+                FilterFunction::Matches(Arc::new(Mutex::new(pattern)), self.search_meter.clone())
             }
             _ => find_function(name, is_member, arguments.len()).ok_or_else(|| {
                 let message = match name.trim_matches(['_', '@', '?', ':']) {
@@ -229,7 +232,7 @@ impl Converter<'_> {
         };
         if matches!(
             function,
-            FilterFunction::Matches(_) | FilterFunction::Contains | FilterFunction::String
+            FilterFunction::Matches(..) | FilterFunction::Contains | FilterFunction::String
         ) {
             self.text_calls.set(self.text_calls.get() + 1);
             if self.text_calls.get() > MAX_TEXT_CALLS {

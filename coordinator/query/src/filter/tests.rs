@@ -129,3 +129,24 @@ fn expensive_filters_are_refused() {
         assert!(error.message.contains(limit), "{error}");
     }
 }
+
+#[test]
+fn slow_searches_in_all_records_share_one_limit() {
+    // A word boundary next to a character that is not ASCII needs the slow search.
+    let filter = Filter::new(r"name.matches('\\bx{2000}')").unwrap();
+    let (name, nothing) = ("ü".repeat(1_000), json!({}));
+    let record = FilteredRecord {
+        parent: "default",
+        result: "u1",
+        name: &name,
+        kind: "tekton.dev/v1.PipelineRun",
+        data: &nothing,
+        annotations: &nothing,
+        summary: &nothing,
+        created: Time(0),
+        updated: Time(0),
+    };
+    assert!(!filter.admits(&record) && filter.check_cost().is_ok());
+    assert!((0..20).all(|_| !filter.admits(&record)));
+    assert_eq!(filter.check_cost(), Err(Limit::Cost));
+}

@@ -14,7 +14,7 @@ use tenon_proto::tekton::results::v1alpha2::{
     ListRecordsRequest, ListRecordsResponse, ListResultsRequest, ListResultsResponse, Record,
     RecordListSummary, RecordListSummaryRequest, Result as RunResult,
 };
-use tenon_query::runs::{RunQuery, read_filter};
+use tenon_query::runs::{RunQuery, check_filter_cost, read_filter};
 use tenon_query::{
     CandidateRun, Filter, FilterResult, ListPosition, RecordRole, RecordStatistics, ResultsRecord,
     SearchScope, SortField, SortOrder, StatisticsSample, created,
@@ -411,6 +411,7 @@ impl Api {
                     .admitted(&filter)
                     .for_each(|piece| summary.add(&StatisticsSample::of(piece.data())));
             }
+            check_filter_cost(&filter)?;
             let groups = summary.finish().into_iter();
             Ok(RecordListSummary { summary: groups.map(to_struct).collect() })
         });

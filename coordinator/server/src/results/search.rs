@@ -3,6 +3,7 @@
 
 use prost::Message;
 use tenon_fault::{Fault, Result, codes};
+use tenon_query::runs::check_filter_cost;
 use tenon_query::{
     CandidateRun, Filter, FilterResult, ListPosition, RecordRole, SearchScope, SearchTimeout,
     SortOrder,
@@ -49,6 +50,17 @@ pub type ReadItems<'a, T> = dyn FnMut(&CandidateRun) -> Result<Vec<(usize, T)>> 
 impl Search<'_> {
     /// Returns up to `most` items that match the search, beginning after the item `after`.
     pub fn page<T: Message>(
+        &self,
+        after: Option<(ListPosition, usize)>,
+        most: usize,
+        read: &mut ReadItems<'_, T>,
+    ) -> Result<SearchPage<T>> {
+        let page = self.find_page(after, most, read);
+        check_filter_cost(self.filter)?;
+        page
+    }
+
+    fn find_page<T: Message>(
         &self,
         after: Option<(ListPosition, usize)>,
         most: usize,
