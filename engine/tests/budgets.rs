@@ -5,6 +5,7 @@ use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use serde_json::{Value, json};
 use tenon_engine::event::Status;
+use tenon_engine::report::{ArtifactFiles, Outcome, StepEnd};
 use tenon_engine::{RunId, Submission};
 use tenon_tekton::budget::{Exceeded, MAX_SIZE};
 
@@ -94,6 +95,25 @@ fn defaults_that_refer_to_other_params() {
     let mut with_action = task_run(json!({"taskSpec": {"steps": [{"ref": {"name": "a"}}]}}));
     add_object(&mut with_action.step_actions, "a", json!({"image": "busybox", "params": params}));
     is_refused_and_fails_alone(with_action);
+}
+
+#[test]
+fn steps_that_declare_thousands_of_artifacts() {
+    let names: Vec<String> = (0..200).map(|number| format!("s{number}")).collect();
+    let steps: Vec<Value> =
+        names.iter().map(|name| json!({"name": name, "image": "busybox"})).collect();
+    let tasks = [json!({"name": "t", "taskSpec": {"steps": steps}})];
+    let mut sim = Sim::new(pipeline(json!({"tasks": tasks}))).does("t", &[AgentBehavior::Hangs]);
+    sim.settle();
+    let attempt = sim.attempt("t");
+    let declared = json!({"inputs": vec![json!({}); 1_000]}).to_string();
+    for step in names {
+        let files = ArtifactFiles { step: declared.clone(), task: String::new() };
+        let artifacts = Some(Box::new(files));
+        sim.step_ended(&attempt, StepEnd { step, artifacts, ..StepEnd::default() });
+    }
+    sim.end(&attempt, Outcome::Ran);
+    fails_alone(sim, SIZE);
 }
 
 #[test]

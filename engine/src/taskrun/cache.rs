@@ -129,6 +129,8 @@ impl TaskRunState {
     ) -> AttemptChange {
         for step in &mut self.attempt.steps {
             let end = known.steps.iter().find(|end| end.step == step.name);
+            // If the budget is exceeded, the PipelineRun fails before it starts another task.
+            let _ = end.map(|end| super::results::charge_artifacts(end, &ctx.materials.budget));
             step.end = end.map(|end| (time, end.clone()));
         }
         self.record_cache_use(CacheUse {

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use tenon_tekton::budget::LIMIT_EXCEEDED;
 use tenon_tekton::pod::Plan;
 
 use super::{
@@ -143,7 +144,15 @@ impl TaskRunState {
             // to be stopped.
             (None, Outcome::Ran) => {
                 self.attempt.phase = AttemptPhase::Running;
-                self.verdict_of_containers(ctx, time)
+                let verdict = self.verdict_of_containers(ctx, time);
+                match ctx.materials.budget.check() {
+                    Ok(()) => verdict,
+                    Err(exceeded) => TaskRunOutcome {
+                        kind: TaskRunOutcomeKind::Failed,
+                        reason: LIMIT_EXCEEDED.to_owned(),
+                        message: exceeded.to_string(),
+                    },
+                }
             }
             (Some(_), Outcome::Ran) if !cut_short => self.verdict_of_containers(ctx, time),
             (Some(reason), _) => self.stopped_verdict(reason),

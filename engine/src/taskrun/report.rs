@@ -161,6 +161,10 @@ impl TaskRunState {
         if self.attempt.steps[index].end.is_some() {
             return;
         }
+        if super::results::charge_artifacts(&end, &ctx.materials.budget).is_err() {
+            // The attempt fails when it ends.
+            end.artifacts = None;
+        }
         let failed = matches!(
             end.ending,
             Ending::Error | Ending::OomKilled | Ending::TimeoutExceeded | Ending::Cancelled

@@ -1,11 +1,13 @@
 //! The results of attempts, which steps write to files.
 
 use serde::Serialize;
+use tenon_tekton::budget::{Budget, Exceeded};
 use tenon_tekton::rejection::Rejection;
 use tenon_tekton::results::{Artifacts, StepOutput, TaskResults, task_results};
 use tenon_tekton::substitute::escape_markup;
 
 use super::{StepProgress, TaskRunState};
+use crate::report::StepEnd;
 
 /// Collects the task results that the finished steps of the current attempt have written.
 pub(super) fn collect(task_run: &TaskRunState) -> TaskResults {
@@ -38,6 +40,12 @@ pub(super) fn artifacts(steps: &[StepProgress]) -> Artifacts {
         all.merge(Artifacts::read(&files.step));
     }
     all
+}
+
+/// Charges the artifacts of a step, both as text and as the objects in the TaskRun's status.
+pub(super) fn charge_artifacts(end: &StepEnd, budget: &Budget) -> Result<(), Exceeded> {
+    let Some(files) = &end.artifacts else { return Ok(()) };
+    budget.charge(&(files, Artifacts::read(&files.step), Artifacts::read(&files.task)))
 }
 
 /// A task result in the format that Tekton's results sidecar prints.
