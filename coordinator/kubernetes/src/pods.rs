@@ -8,10 +8,31 @@ use tenon_tekton::names::workspace_volume_name;
 use crate::derived::{list, text, uid};
 use crate::status::Status;
 
+/// The maximum size in bytes of the copies of a TaskRun's labels, or of its annotations, in the Pods
+/// of its earlier attempts. If they would be larger, only the latest Pod has them.
+const MAX_COPIED_BYTES: usize = 64 << 10;
+/// The size in bytes that each label or annotation needs in addition to its text.
+const ENTRY_BYTES: usize = 64;
+
 /// Creates the Pods of a TaskRun (v1) in the order of its attempts. Attempts that have no Pod name
 /// yet are omitted.
 pub fn of(task_run: &Value) -> Vec<Value> {
-    attempts(task_run).map(|(index, status)| create_pod(task_run, status, index)).collect()
+    let retries = list(task_run, "/status/retriesStatus").len();
+    let size = |(key, value): (&String, &Value)| {
+        ENTRY_BYTES + key.len() + value.as_str().map_or(0, str::len)
+    };
+    let maps = ["labels", "annotations"].map(|key| {
+        let map = task_run["metadata"][key].as_object();
+        let bytes: usize = map.into_iter().flatten().map(size).sum();
+        (map, bytes.saturating_mul(retries) <= MAX_COPIED_BYTES)
+    });
+    let pods = attempts(task_run).map(|(index, status)| {
+        let copies = maps.map(|(map, is_small)| {
+            map.filter(|_| is_small || index == retries).cloned().unwrap_or_default()
+        });
+        create_pod(task_run, status, index, copies)
+    });
+    pods.collect()
 }
 
 /// A container of a Pod.
@@ -60,12 +81,15 @@ fn attempts(task_run: &Value) -> impl Iterator<Item = (usize, &Value)> {
     all.filter(|(_, status)| !text(status, "/podName").is_empty())
 }
 
-fn create_pod(task_run: &Value, status: &Value, attempt: usize) -> Value {
+fn create_pod(
+    task_run: &Value,
+    status: &Value,
+    attempt: usize,
+    [mut labels, annotations]: [Map<String, Value>; 2],
+) -> Value {
     let (name, owner) = (text(status, "/podName"), &task_run["metadata"]);
-    let mut labels = owner["labels"].as_object().cloned().unwrap_or_default();
     labels.insert("tekton.dev/taskRun".to_owned(), owner["name"].clone());
     labels.insert("tekton.dev/taskRunUID".to_owned(), owner["uid"].clone());
-    let annotations = owner["annotations"].as_object().cloned().unwrap_or_default();
     let steps = containers(status, "steps");
     let sidecars = containers(status, "sidecars");
     let (specs, statuses): (Vec<Value>, Vec<Value>) = steps.chain(sidecars).unzip();
@@ -291,5 +315,15 @@ mod tests {
         );
         let one = json!({"spec": {"containers": [{"name": "step-a"}]}});
         assert_eq!(container(&one, ""), Ok(PodContainer::Step(0)));
+    }
+
+    #[test]
+    fn only_the_latest_pod_gets_large_annotations() {
+        let mut run = task_run();
+        run["metadata"]["annotations"]["large"] = "x".repeat(MAX_COPIED_BYTES).into();
+        let pods = of(&run);
+        assert_eq!(pods[0]["metadata"]["annotations"], json!({}));
+        assert_eq!(pods[0]["metadata"]["labels"]["tekton.dev/pipelineRun"], "p");
+        assert_eq!(pods[1]["metadata"]["annotations"], run["metadata"]["annotations"]);
     }
 }
