@@ -4,11 +4,12 @@
 //! They are added before the runs are created. Each run therefore keeps its copy, even if a stored
 //! object changes later.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
 use tenon_engine::Time;
 use tenon_engine::resolved::Reference;
+use tenon_tekton::budget::{Budget, Exceeded};
 use tenon_tekton::external_secret::{self, ExternalSecret};
 use tenon_tekton::load::{Bundle, Document, Node, Source, Value, parse_values};
 use tenon_tekton::object::Object;
@@ -21,6 +22,11 @@ use super::native::find_native_secrets;
 use super::resolved::{FetchedReference, FetchedReferencesByKey, first_document};
 use super::workspaces::{CONFIG_MAP, SECRET};
 use super::{RunRequest, check_diagnostics};
+
+/// The number of operations for each known document when a stored object is added.
+const SEARCH_OPERATIONS: usize = 16;
+/// The number of operations for a call of [`can_match`], apart from reading the variables.
+const MATCH_OPERATIONS: usize = 256;
 
 /// Access to the objects that are stored in the cluster, such as Tasks and Secrets, in all
 /// namespaces.
@@ -85,6 +91,8 @@ fn add_objects(
 ) -> Result<()> {
     let mut seen = BTreeSet::new();
     let mut secrets = Vec::new();
+    let mut names_by_kind = BTreeMap::new();
+    let budget = Budget::new();
     while let Some((kind, name)) = references.pop() {
         let known = bundle.find(kind, &name);
         if known.is_some_and(|it| !is_placeholder(it)) || !seen.insert((kind, name.clone())) {
@@ -96,10 +104,13 @@ fn add_objects(
         if name.contains("$(") {
             // The value of the variable may only be known after some tasks have ended. Add all
             // objects whose names are possible.
-            let names = shelf.names(namespace, kind).into_iter();
-            references.extend(names.filter(|it| can_match(it, &name)).map(|it| (kind, it)));
+            let names = names_by_kind.entry(kind).or_insert_with(|| shelf.names(namespace, kind));
+            charge_matches(&name, names.len(), &budget)?;
+            let possible = names.iter().filter(|stored| can_match(stored, &name));
+            references.extend(possible.map(|stored| (kind, stored.clone())));
             continue;
         }
+        budget.charge_operations(SEARCH_OPERATIONS * bundle.documents.len())?;
         let Some(source) = shelf.get(namespace, kind, &name) else { continue };
         let input = check(&[source], &request.flags);
         check_diagnostics(&input)?;
@@ -109,8 +120,12 @@ fn add_objects(
         }
     }
     secrets.retain(|name| bundle.find("Secret", name).is_none());
-    add_external_secrets(request, namespace, bundle, shelf, &secrets);
-    Ok(())
+    add_external_secrets(request, namespace, bundle, shelf, &secrets, &budget)
+}
+
+/// Charges the comparison of a name that may contain variables with `count` other names.
+fn charge_matches(name: &str, count: usize, budget: &Budget) -> std::result::Result<(), Exceeded> {
+    budget.charge_operations((MATCH_OPERATIONS + 8 * name.len()).saturating_mul(count))
 }
 
 /// Returns whether a document is the placeholder Secret of an ExternalSecret.
@@ -139,11 +154,16 @@ fn add_external_secrets(
     bundle: &mut Bundle,
     shelf: &mut dyn StoredObjects,
     missing: &[String],
-) {
+    budget: &Budget,
+) -> Result<()> {
     if missing.is_empty() {
-        return;
+        return Ok(());
     }
-    for name in shelf.names(namespace, external_secret::KIND) {
+    let names = shelf.names(namespace, external_secret::KIND);
+    for wanted in missing {
+        charge_matches(wanted, names.len(), budget)?;
+    }
+    for name in names {
         let Some(source) = shelf.get(namespace, external_secret::KIND, &name) else { continue };
         for document in check(&[source], &request.flags).bundle.documents {
             if missing.iter().any(|wanted| can_match(document.name(), wanted)) {
@@ -152,6 +172,7 @@ fn add_external_secrets(
             }
         }
     }
+    Ok(())
 }
 
 /// Finds the object for a reference that uses Tekton's resolver `cluster`. This resolver reads

@@ -241,6 +241,21 @@ fn a_run_uses_the_stored_objects_of_its_namespace() {
 }
 
 #[test]
+fn many_names_with_variables_are_not_compared_with_many_stored_objects() {
+    let secrets: Vec<String> = (0..200).map(|n| format!("{{name: '$(params.a)-{n}'}}")).collect();
+    let text = format!(
+        "apiVersion: tekton.dev/v1\nkind: TaskRun\nmetadata: {{name: r}}\n\
+         spec: {{taskRef: {{name: a}}, podTemplate: {{imagePullSecrets: [{}]}}}}\n",
+        secrets.join(", ")
+    );
+    let mut stored = Stored(vec![("Secret", "login", "stringData: {a: b}"); 10_000]);
+    let mut chance = RunSeed { now: Time(1), random: &mut || 7 };
+    let (asked, answers) = (request(&text), FetchedReferencesByKey::new());
+    let result = prepare_with(&asked, &answers, Some(&mut stored), &mut chance, &mut drop);
+    assert_eq!(result.err().map(|error| error.code()), Some(codes::TOO_LARGE_EXPANSION));
+}
+
+#[test]
 fn a_stored_pipeline_runs_only_in_its_namespace() {
     let mut asked = request("");
     asked.pipeline = Some("all".to_owned());
