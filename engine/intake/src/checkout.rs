@@ -6,6 +6,8 @@
 //! Only the coordinator that handles a Git event knows a [`RunRepository`], so no other request can
 //! make this task write to a workspace.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tenon_engine::{RunObject, Submission};
@@ -23,6 +25,8 @@ pub const CHECKOUT_ANNOTATION: &str = "tenon.dev/checkout";
 /// The params of `git-clone` that the annotation can set.
 const OPTIONS: [&str; 4] = ["depth", "secret", "submodules", "timeout"];
 const TASK_NAME: &str = "checkout";
+/// The maximum length of the annotation in bytes.
+const MAX_ANNOTATION_BYTES: usize = 1 << 10;
 
 /// The repository and the commit of the Git event that starts a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,6 +48,12 @@ impl Checkout {
     /// Parses the annotation of a run. Returns `None` if the run does not have it.
     fn of_run(run: &PipelineRun) -> Result<Option<Checkout>> {
         let Some(text) = run.metadata.annotations.get(CHECKOUT_ANNOTATION) else { return Ok(None) };
+        // Aliases could expand the short annotations of many runs to millions of values.
+        if text.len() > MAX_ANNOTATION_BYTES || text.contains('*') {
+            return Err(invalid_annotation(&format!(
+                "the value must have at most {MAX_ANNOTATION_BYTES} bytes, and no YAML aliases"
+            )));
+        }
         let entries = match parse_tree(text).map_err(|why| invalid_annotation(&why))? {
             Value::Object(entries) => entries.into_iter().collect(),
             name => vec![("workspace".to_owned(), name)],
@@ -187,7 +197,9 @@ pub(super) fn add_task(request: &RunRequest, submission: &mut Submission) -> Res
 /// Adds a task that all other tasks wait for. It is renamed if its name is in use.
 fn insert_first(mut first: PipelineTask, spec: &mut PipelineSpec) {
     let mut number = 1;
-    while spec.tasks.iter().chain(&spec.finally).any(|task| task.name == first.name) {
+    let tasks = spec.tasks.iter().chain(&spec.finally);
+    let used: BTreeSet<&str> = tasks.map(|task| task.name.as_str()).collect();
+    while used.contains(first.name.as_str()) {
         number += 1;
         first.name = format!("{TASK_NAME}-{number}");
     }
@@ -263,6 +275,7 @@ spec:
     fn an_invalid_annotation_is_reported_at_its_line() {
         for (annotation, expected) in [
             ("source", "must bind the workspace \"source\""),
+            ("{workspace: &a code, secret: *a}", "no YAML aliases"),
             ("{workspace: code, url: x}", "unknown key \"url\""),
             ("{workspace: code, depth: all}", "\"all\" is not an integer"),
         ] {
