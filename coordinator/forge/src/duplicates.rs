@@ -4,6 +4,8 @@
 //! branches, or a sender that repeats a request. On the other hand, two deliveries with the same
 //! commit can be different pushes, if the branch was reset in between.
 
+use std::collections::BTreeMap;
+
 use crate::delivery::{Delivery, Stage};
 use crate::event::{Event, EventKind};
 use crate::json::is_zero_commit;
@@ -19,8 +21,10 @@ pub fn find_first_delivery(now: &Delivery, event: &Event, all: &[Delivery]) -> S
             || reported.event.kind == EventKind::Deleted
             || !reported.event.first.is_empty()
     };
+    let here = place(event);
+    let changes = list_changes(all).filter(|change| change.is_other_report(now, &here));
     let reported: Vec<ReportedChange<'_>> =
-        find_changes_of_branch(now, event, all).filter(|reported| is_answered(reported)).collect();
+        changes.filter(|reported| is_answered(reported)).collect();
     match find_earlier_report(now, event, &reported) {
         // Deliveries of older releases have no such ID, and neither do the idempotency keys of
         // their runs.
@@ -29,36 +33,47 @@ pub fn find_first_delivery(now: &Delivery, event: &Event, all: &[Delivery]) -> S
     }
 }
 
-/// Returns whether another delivery has already reported the push in `event`. `all` must be in
-/// chronological order.
-pub fn is_push_reported(now: &Delivery, event: &Event, all: &[Delivery]) -> bool {
-    let reported: Vec<ReportedChange<'_>> = find_changes_of_branch(now, event, all).collect();
-    find_earlier_report(now, event, &reported).is_some()
+/// The changes that deliveries have reported, by the name of their branch or pull request.
+pub struct ReportedChanges<'d>(BTreeMap<String, Vec<ReportedChange<'d>>>);
+
+impl<'d> ReportedChanges<'d> {
+    /// `all` must be in chronological order.
+    pub fn new(all: &'d [Delivery]) -> ReportedChanges<'d> {
+        let mut by_name = BTreeMap::<String, Vec<ReportedChange<'d>>>::new();
+        for change in list_changes(all) {
+            by_name.entry(place(change.event).1).or_default().push(change);
+        }
+        ReportedChanges(by_name)
+    }
+
+    /// Returns whether a delivery other than `now` has already reported the push in `event`.
+    pub fn contains(&self, now: &Delivery, event: &Event) -> bool {
+        let here = place(event);
+        let changes = self.0.get(&here.1).into_iter().flatten().copied();
+        let reported: Vec<ReportedChange<'_>> =
+            changes.filter(|change| change.is_other_report(now, &here)).collect();
+        find_earlier_report(now, event, &reported).is_some()
+    }
 }
 
-/// Returns the changes that other deliveries reported for the same branch or pull request as
-/// `event`.
-fn find_changes_of_branch<'d>(
-    now: &'d Delivery,
-    event: &Event,
-    all: &'d [Delivery],
-) -> impl Iterator<Item = ReportedChange<'d>> {
-    let place = |it: &Event| match (it.kind, it.number) {
-        (EventKind::Deleted, _) => (EventKind::Push, it.target_branch.clone()),
+/// Identifies the branch or pull request that an event changes.
+fn place(event: &Event) -> (EventKind, String) {
+    match (event.kind, event.number) {
+        (EventKind::Deleted, _) => (EventKind::Push, event.target_branch.clone()),
         (kind, Some(number)) => (kind, number.to_string()),
-        (kind, None) => (kind, it.target_branch.clone()),
-    };
-    let is_move = |it: &Event| {
-        matches!(it.kind, EventKind::Push | EventKind::Request | EventKind::Deleted)
-            && !it.is_comment()
-    };
-    let here = place(event);
-    all.iter()
-        .filter(|delivery| delivery.id != now.id)
-        .flat_map(|delivery| {
-            delivery.events.iter().map(move |event| ReportedChange { delivery, event })
-        })
-        .filter(move |reported| is_move(reported.event) && place(reported.event) == here)
+        (kind, None) => (kind, event.target_branch.clone()),
+    }
+}
+
+/// Returns the changes of all branches and pull requests that the deliveries have reported.
+fn list_changes(all: &[Delivery]) -> impl Iterator<Item = ReportedChange<'_>> {
+    let changes = all.iter().flat_map(|delivery| {
+        delivery.events.iter().map(move |event| ReportedChange { delivery, event })
+    });
+    changes.filter(|change| {
+        matches!(change.event.kind, EventKind::Push | EventKind::Request | EventKind::Deleted)
+            && !change.event.is_comment()
+    })
 }
 
 /// Finds the most recent entry in `reported` that `event` duplicates, or `None` if the event is
@@ -69,24 +84,28 @@ fn find_earlier_report<'t, 'd>(
     reported: &'t [ReportedChange<'d>],
 ) -> Option<&'t ReportedChange<'d>> {
     let is_exact = ReportedChange { delivery: now, event }.is_exact();
-    let same = reported.iter().enumerate().rev().find(|(at, earlier)| {
-        let is_before = |it: &&ReportedChange<'_>| it.delivery.received_ms < now.received_ms;
+    // Whether a change after `earlier` has reset the branch to the previous commit of `event`, or
+    // has moved it away from the commit of `event`.
+    let (mut was_reset, mut was_left) = (false, false);
+    for earlier in reported.iter().rev() {
+        let has_same_start = !event.before.is_empty() && earlier.event.before == event.before;
+        let is_same_change = if is_exact && earlier.is_exact() || has_same_start {
+            // If the same change happens a second time, the branch must have been reset in between.
+            earlier.event.before == event.before && !was_reset
+        } else {
+            !was_left
+        };
+        if earlier.event.commit == event.commit && is_same_change {
+            return Some(earlier);
+        }
         // A delivery that repeats an earlier report does not mean that the branch has changed
         // again.
-        let mut later = reported[at + 1..].iter().filter(is_before).filter(|it| !it.is_repeated());
-        let has_same_start = !event.before.is_empty() && earlier.event.before == event.before;
-        earlier.event.commit == event.commit
-            && match is_exact && earlier.is_exact() || has_same_start {
-                // If the same change happens a second time, the branch must have been reset in
-                // between.
-                true => {
-                    earlier.event.before == event.before
-                        && !later.any(|it| is_same_commit(&it.event.commit, &event.before))
-                }
-                false => !later.any(|it| it.leaves(&event.commit)),
-            }
-    });
-    same.map(|(_, reported)| reported)
+        if earlier.delivery.received_ms < now.received_ms && !earlier.is_repeated() {
+            was_reset |= is_same_commit(&earlier.event.commit, &event.before);
+            was_left |= earlier.leaves(&event.commit);
+        }
+    }
+    None
 }
 
 /// Returns whether two commit IDs are equal. An empty ID and an all-zero ID both denote a
@@ -99,12 +118,18 @@ fn is_same_commit(one: &str, other: &str) -> bool {
 pub const COMPARISON_ID_PREFIX: &str = "seen-";
 
 /// A change of a branch or pull request, and the delivery that reported it.
+#[derive(Clone, Copy)]
 struct ReportedChange<'d> {
     delivery: &'d Delivery,
     event: &'d Event,
 }
 
 impl ReportedChange<'_> {
+    /// Returns whether a delivery other than `now` reported this change, and it has this [`place`].
+    fn is_other_report(&self, now: &Delivery, here: &(EventKind, String)) -> bool {
+        self.delivery.id != now.id && place(self.event) == *here
+    }
+
     /// Returns whether the commit before this change is known for certain. Polling can miss
     /// intermediate pushes, and some webhooks omit the previous commit.
     fn is_exact(&self) -> bool {

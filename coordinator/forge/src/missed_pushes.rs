@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::delivery::Delivery;
-use crate::duplicates::is_push_reported;
+use crate::duplicates::ReportedChanges;
 use crate::event::{Event, EventKind};
 use crate::git_hook::compare_refs;
 
@@ -26,6 +26,14 @@ pub struct BranchSnapshot {
 }
 
 impl BranchSnapshot {
+    /// Returns the number of branches and tags that differ in a later snapshot.
+    pub fn count_changes_until(&self, later: &BranchSnapshot) -> usize {
+        let moved =
+            later.branches.iter().filter(|(name, id)| self.branches.get(*name) != Some(*id));
+        let gone = self.branches.keys().filter(|name| !later.branches.contains_key(*name));
+        moved.count() + gone.count()
+    }
+
     /// Finds the pushes between this snapshot and a later one that no webhook reported.
     ///
     /// `deliveries` must be in chronological order. `version` identifies this snapshot within the
@@ -40,26 +48,30 @@ impl BranchSnapshot {
         let deliveries = &deliveries[deliveries.partition_point(|it| it.received_ms < since)..];
         let pushes = compare_refs(&self.branches, &later.branches).into_iter();
         let found = pushes.map(|push| Delivery::from_comparison(push, version, later.taken_ms));
+        let reported = ReportedChanges::new(deliveries);
         let mut missed: Vec<Delivery> =
-            found.filter(|it| !is_push_reported(it, &it.events[0], deliveries)).collect();
+            found.filter(|delivery| !reported.contains(delivery, &delivery.events[0])).collect();
         // Deliveries after the later snapshot may report pushes that the snapshot does not contain.
         let known = &deliveries[..deliveries.partition_point(|it| it.received_ms < later.taken_ms)];
+        let commits = find_latest_reported_commits(known);
         for push in missed.iter_mut().flat_map(|it| &mut it.events) {
-            if let Some(commit) = find_latest_reported_commit(&push.target_branch, known) {
-                push.before = commit;
+            if let Some(commit) = commits.get(push.target_branch.as_str()) {
+                (*commit).clone_into(&mut push.before);
             }
         }
         missed
     }
 }
 
-/// Returns the commit of the last reported push to a branch. File changes up to this commit have
+/// Returns the commit of the last reported push to each branch. File changes up to this commit have
 /// already been checked for triggers.
-fn find_latest_reported_commit(branch: &str, deliveries: &[Delivery]) -> Option<String> {
-    let is_push =
-        |it: &&Event| it.kind == EventKind::Push && !it.is_comment() && it.target_branch == branch;
-    let mut pushes = deliveries.iter().flat_map(|it| &it.events).filter(is_push);
-    pushes.next_back().map(|push| push.commit.clone())
+fn find_latest_reported_commits(deliveries: &[Delivery]) -> BTreeMap<&str, &str> {
+    let is_push = |event: &&Event| event.kind == EventKind::Push && !event.is_comment();
+    let mut commits = BTreeMap::new();
+    for push in deliveries.iter().flat_map(|delivery| &delivery.events).filter(is_push) {
+        commits.insert(push.target_branch.as_str(), push.commit.as_str());
+    }
+    commits
 }
 
 /// Returns whether a webhook has reported any event of the repository.
@@ -134,6 +146,7 @@ mod tests {
         ] {
             let first = snapshot(10 * MINUTE_MS, &before);
             let second = snapshot(20 * MINUTE_MS, &now);
+            assert_eq!(first.count_changes_until(&second), 4);
             let found = first.find_missed_pushes_until(&second, &reported(webhooks), 7);
             let push = |it: &Delivery| {
                 let push = &it.events[0];

@@ -26,6 +26,8 @@ const REFRESH_MS: i64 = 24 * 3_600_000;
 /// The maximum number of missed pushes (pushes without a webhook) for which runs are started. If
 /// more branches change at once, the repository was probably mirrored.
 const MAX_MISSED_PUSHES: usize = 1_000;
+/// The maximum number of changed branches and tags that are compared with the stored deliveries.
+const MAX_COMPARED_CHANGES: usize = 10_000;
 /// The maximum age of a GitHub App's access token that is used to read branches. Each token is
 /// valid for one hour.
 const MAX_COMPARISON_TOKEN_AGE: Duration = Duration::from_secs(3_000);
@@ -139,6 +141,15 @@ impl RepositoryWorker {
         version: u64,
     ) -> Result<()> {
         let name = &repository.name;
+        let changes = earlier.count_changes_until(later);
+        if changes > MAX_COMPARED_CHANGES {
+            tracing::warn!(
+                repository = name,
+                changes,
+                "too many branches have changed at once to search for missed pushes"
+            );
+            return Ok(());
+        }
         let mut deliveries = self.deliveries_of(name).await?;
         let mut missed = earlier.find_missed_pushes_until(later, &deliveries, version);
         // If a user has set an interval, or still has to create the webhook, there may be none.
