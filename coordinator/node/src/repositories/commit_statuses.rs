@@ -15,6 +15,7 @@ use tenon_forge::{
 use tokio::time::{Duration, Instant};
 
 use super::forge_requests::{accepts_skipped_state, read_outcome, send};
+use super::main_statuses::current_status_name;
 use super::{FORGE_BACKOFF, MAX_TOKEN_AGE, RepositoryWorker, StepError, lock};
 use crate::object_keys::delivery_key;
 use crate::run_records::find_failure_cause;
@@ -58,6 +59,14 @@ fn describe_wait_for_person(handle: &Handle, id: RunId) -> Result<Option<String>
         let approvers = approvers.as_deref().unwrap_or("a submitter");
         Some(format!("Pending approval of {} by {approvers} in Tenon", task.task))
     }))
+}
+
+/// Returns whether another event has given the report's commit a status with the same name. The
+/// status "skipped" must not replace it, because it could hide a failure.
+fn has_result(deliveries: &[Delivery], report: &StatusReport) -> bool {
+    deliveries.iter().flat_map(|delivery| &delivery.reports).any(|other| {
+        !other.is_skipped && other.commit == report.commit && other.name == report.name
+    })
 }
 
 /// The commit status that the forge should show.
@@ -119,6 +128,8 @@ impl RepositoryWorker {
                 return Ok(false);
             }
         };
+        // The deliveries are read at most once. The statuses of newer ones are sent later.
+        let mut stored: Option<Vec<Delivery>> = None;
         for report in &mut delivery.reports {
             let expected = self.expected_status(&repository, report).await?;
             let waiting = if expected.waits_for_person { &*expected.text } else { "" };
@@ -128,9 +139,13 @@ impl RepositoryWorker {
             if !refused.is_empty() {
                 report.refused.clone_from(&refused);
             }
-            let is_outdated = report.is_skipped && self.has_result(&repository, report).await?;
+            if stored.is_none() && (report.is_skipped || !report.is_of_main_branch) {
+                stored = Some(self.deliveries_of(&repository.name).await?);
+            }
+            let deliveries: &[Delivery] = stored.as_deref().unwrap_or_default();
+            let is_outdated = report.is_skipped && has_result(deliveries, report);
             if report.refused.is_empty() && !is_outdated {
-                let status_name = self.current_status_name(&repository, report).await?;
+                let status_name = current_status_name(deliveries, report);
                 let status = CommitStatus {
                     commit: &report.commit,
                     name: &status_name,
@@ -188,15 +203,6 @@ impl RepositoryWorker {
             }
         }
         Ok(true)
-    }
-
-    /// Returns whether another event has given the report's commit a status with the same name. The
-    /// status "skipped" must not replace it, because it could hide a failure.
-    async fn has_result(&self, repository: &Repository, report: &StatusReport) -> Result<bool> {
-        let deliveries = self.deliveries_of(&repository.name).await?;
-        Ok(deliveries.iter().flat_map(|delivery| &delivery.reports).any(|other| {
-            !other.is_skipped && other.commit == report.commit && other.name == report.name
-        }))
     }
 
     /// Sends a commit status using the best method that the Git server permits. Returns the outcome

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use tenon_fault::Result;
-use tenon_forge::{Repository, StatusReport};
+use tenon_forge::{Delivery, Repository, StatusReport};
 
 use super::RepositoryWorker;
 
@@ -35,31 +35,25 @@ impl RepositoryWorker {
         });
         Ok(())
     }
+}
 
-    /// Returns the name under which a status is sent now. If the main branch has a status with the
-    /// report's name on the same commit, the status of any other source gets a name of its own.
-    pub(super) async fn current_status_name(
-        &self,
-        repository: &Repository,
-        report: &StatusReport,
-    ) -> Result<String> {
-        if report.is_of_main_branch {
-            return Ok(report.name.clone());
-        }
-        let deliveries = self.deliveries_of(&repository.name).await?;
-        let all = || deliveries.iter().flat_map(|delivery| &delivery.reports);
-        // Only the statuses of started runs are marked, so the others are recognised by the branch.
-        let main_branches: BTreeSet<&str> =
-            all().filter(|other| other.is_of_main_branch).map(|other| &*other.branch).collect();
-        let is_of_main_branch = |other: &StatusReport| {
-            other.request.is_none() && main_branches.contains(&*other.branch)
-        };
-        let is_same_status =
-            |other: &&StatusReport| other.commit == report.commit && other.name == report.name;
-        let is_taken =
-            !is_of_main_branch(report) && all().filter(is_same_status).any(is_of_main_branch);
-        Ok(if is_taken { name_with_source(report) } else { report.name.clone() })
+/// Returns the name under which a status is sent now. If the main branch has a status with the
+/// report's name on the same commit, the status of any other source gets a name of its own.
+pub(super) fn current_status_name(deliveries: &[Delivery], report: &StatusReport) -> String {
+    if report.is_of_main_branch {
+        return report.name.clone();
     }
+    let all = || deliveries.iter().flat_map(|delivery| &delivery.reports);
+    // Only the statuses of started runs are marked, so the others are recognised by the branch.
+    let main_branches: BTreeSet<&str> =
+        all().filter(|other| other.is_of_main_branch).map(|other| &*other.branch).collect();
+    let is_of_main_branch =
+        |other: &StatusReport| other.request.is_none() && main_branches.contains(&*other.branch);
+    let is_same_status =
+        |other: &&StatusReport| other.commit == report.commit && other.name == report.name;
+    let is_taken =
+        !is_of_main_branch(report) && all().filter(is_same_status).any(is_of_main_branch);
+    if is_taken { name_with_source(report) } else { report.name.clone() }
 }
 
 /// Returns the name of a status together with its pull request, tag or branch.
