@@ -11,6 +11,8 @@ use tenon_tekton::load::PIPELINES_AS_CODE_PREFIX;
 const MAX_SKIPPED_STATUSES: usize = 500;
 /// The maximum number of changed files that are tried one by one for all runs of an event.
 const MAX_SINGLE_FILE_TRIALS: usize = 20_000;
+/// The cost of splitting one byte of an annotation into the items of a list.
+const LIST_BYTE_COST: usize = 32;
 
 /// Matches the annotations of runs against an event with other changed files.
 pub struct PathFilters<'a> {
@@ -62,6 +64,11 @@ impl<'a> PathFilters<'a> {
     ) -> Option<bool> {
         let copy = || TriggerEvent { budget: Default::default(), ..self.event.clone() };
         let trial = self.trial.get_or_insert_with(copy);
+        // Patterns and expressions charge the budget themselves, but plain lists do not.
+        let lists = ["on-event", "on-label"]
+            .map(|name| annotations.get(&format!("{PIPELINES_AS_CODE_PREFIX}{name}")));
+        let bytes: usize = lists.into_iter().flatten().map(String::len).sum();
+        trial.budget.meter().charge(LIST_BYTE_COST * bytes).ok()?;
         trial.files = ChangedFiles { modified: files, ..ChangedFiles::default() };
         Some(answer(annotations, trial).ok()? == TriggerDecision::Starts)
     }
