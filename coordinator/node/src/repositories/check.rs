@@ -9,6 +9,7 @@ use tenon_intake::as_code::{TriggerEvent, TriggerKind};
 use tenon_proto::control::v1::RepositoryCheck;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::Source;
+use tokio::task::block_in_place;
 
 use super::StepError;
 use super::checkout::{Checkout, Revision};
@@ -23,6 +24,9 @@ use crate::Handle;
 /// The message for a repository without pipeline files.
 const NO_PIPELINE_FILES: &str = "the default branch has no directory .tekton, which must contain \
     the PipelineRuns; run `tenon init` in a clone, and push the files that it writes";
+
+/// The maximum number of missing Secrets and keys that are reported.
+const MAX_MISSING_SECRETS: usize = 100;
 
 /// The optional parts of an inspection.
 #[derive(Clone, Copy)]
@@ -119,7 +123,7 @@ impl Handle {
                     }
                     Ok(files) => {
                         let branch = branch.as_deref().unwrap_or("main");
-                        inspection.check_files(repository, files, branch);
+                        block_in_place(|| inspection.check_files(repository, files, branch));
                     }
                 }
                 let files = files.as_deref().unwrap_or_default();
@@ -166,6 +170,6 @@ impl Handle {
             };
             RepositoryCheck { command, ..check("secrets", false, message) }
         };
-        Ok(missing.into_iter().map(describe).collect())
+        Ok(missing.into_iter().take(MAX_MISSING_SECRETS).map(describe).collect())
     }
 }

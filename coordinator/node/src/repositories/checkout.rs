@@ -23,6 +23,8 @@ const MAX_GIT_OBJECT_BYTES: u64 = 512 << 20;
 const MAX_OUTPUT_BYTES: usize = 16 << 20;
 /// The maximum number of YAML files below `.tekton/`.
 const MAX_FILES: usize = 1_000;
+/// The maximum length of the path of such a file, in bytes. Each message about a file repeats it.
+const MAX_PATH_BYTES: usize = 512;
 /// The maximum total size of the YAML files below `.tekton/`, in bytes.
 pub const MAX_FILE_BYTES: usize = 8 << 20;
 /// The increasing depths tried when fetching Git history, until the merge base of a pull request is
@@ -331,6 +333,11 @@ impl Checkout {
             return Err(StepError::Permanent(format!(
                 ".tekton contains {} YAML files, but the limit is {MAX_FILES}",
                 names.len()
+            )));
+        }
+        if names.iter().any(|name| name.len() > MAX_PATH_BYTES) {
+            return Err(StepError::Permanent(format!(
+                "the path of a YAML file in .tekton exceeds the limit of {MAX_PATH_BYTES} bytes"
             )));
         }
         let mut sources = Vec::new();

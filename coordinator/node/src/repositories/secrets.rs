@@ -97,7 +97,7 @@ impl Handle {
         for (kind, scope) in scopes {
             secrets.extend(stored::all::<Secret>(self.clone(), kind, Some(scope)).await?);
         }
-        Ok(find_unresolved_references(files, &secrets))
+        Ok(tokio::task::block_in_place(|| find_unresolved_references(files, &secrets)))
     }
 }
 
