@@ -9,6 +9,7 @@
 use std::os::fd::OwnedFd;
 
 use tenon_steps::{Error, Result, TaskDirectories};
+use url::Url;
 
 use super::git::{directory_path, fetch_commit, local_git, run, run_checked};
 use super::git_remote::remote_git;
@@ -40,7 +41,7 @@ impl Submodules<'_> {
     /// `url` is the URL of the repository. Returns the number of submodules.
     pub async fn fetch(&self, to: &str, url: &str) -> Result<usize> {
         let mut count = 0;
-        let main_host = host(url);
+        let main_url = url;
         let mut repositories = vec![(to.to_owned(), url.to_owned(), MAX_DEPTH)];
         while let Some((to, parent, depth)) = repositories.pop() {
             let directory: OwnedFd = self.place.existing(&to)?;
@@ -70,7 +71,7 @@ impl Submodules<'_> {
                     );
                     Error::new(codes::STEP_SUBMODULE, message)
                 })?;
-                let secret = if host(&url) == main_host { self.secret } else { "" };
+                let secret = if is_on_server_of(&url, main_url) { self.secret } else { "" };
                 let to = format!("{to}/{at}");
                 let opened = self.place.directory(&to)?;
                 let (remote, inner) = (remote_git(&url, secret)?, directory_path(&opened));
@@ -147,6 +148,22 @@ fn resolve(parent: &str, url: &str) -> Option<String> {
     Some(format!("{base}{border}{rest}"))
 }
 
+/// Returns whether a submodule's URL is on the server of the main repository. An HTTP URL is parsed
+/// completely, because `https://a.example?@b.example/` refers to the server `a.example`.
+fn is_on_server_of(url: &str, main_url: &str) -> bool {
+    let is_http = |url: &str| url.starts_with("http://") || url.starts_with("https://");
+    if !is_http(url) {
+        return host(url) == host(main_url);
+    }
+    let origin = |url: &str| Url::parse(url).ok().map(|url| url.origin());
+    let server = if is_http(main_url) {
+        origin(main_url)
+    } else {
+        origin(&format!("https://{}", host(main_url)))
+    };
+    server.is_some() && origin(url) == server
+}
+
 /// Returns the host name in the URL of a Git repository, without user and port.
 fn host(url: &str) -> &str {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
@@ -185,6 +202,23 @@ mod tests {
             ("https://a.example/app", "https://b.example/lib", Some("https://b.example/lib")),
         ] {
             assert_eq!(resolve(parent, url).as_deref(), expected, "{url} of {parent}");
+        }
+    }
+
+    #[test]
+    fn only_submodules_on_the_server_of_the_main_repository_get_its_secret() {
+        for main_url in ["https://a.example/app", "git@a.example:app.git"] {
+            for (url, expected) in [
+                ("https://a.example/g/lib", true),
+                ("git@a.example:g/lib", true),
+                ("https://b.example/lib", false),
+                ("https://b.example?@a.example/lib", false),
+                ("https://b.example#@a.example/lib", false),
+                ("https://a.example:8443/lib", false),
+                ("http://a.example/lib", false),
+            ] {
+                assert_eq!(is_on_server_of(url, main_url), expected, "{url} of {main_url}");
+            }
         }
     }
 
