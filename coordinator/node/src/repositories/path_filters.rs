@@ -30,7 +30,10 @@ impl<'a> PathFilters<'a> {
     /// Returns whether a run that the pull request does not start would start for other files. If
     /// in doubt, returns `false`.
     pub fn are_only_obstacle(&mut self, annotations: &BTreeMap<String, String>) -> bool {
-        if self.event.kind != TriggerKind::PullRequest {
+        let event = self.event;
+        // Path filters only see the new path of a renamed file, but the run may need the old one.
+        let old_paths = event.files.renamed_from.iter().map(String::as_str);
+        if event.kind != TriggerKind::PullRequest || !self.are_irrelevant(annotations, old_paths) {
             return false;
         }
         let key = |name: &str| format!("{PIPELINES_AS_CODE_PREFIX}{name}");
@@ -47,13 +50,20 @@ impl<'a> PathFilters<'a> {
             return false;
         }
         // One ignored file prevents the run, even if other changed files need it.
-        let event = self.event;
-        !ignores_files
-            || event.files.all().all(|file| {
-                self.single_file_trials += 1;
-                self.single_file_trials <= MAX_SINGLE_FILE_TRIALS
-                    && self.starts(annotations, vec![file.to_owned()]) == Some(false)
-            })
+        !ignores_files || self.are_irrelevant(annotations, event.files.all())
+    }
+
+    /// Returns whether none of these files would start a run if it were the only changed file.
+    fn are_irrelevant(
+        &mut self,
+        annotations: &BTreeMap<String, String>,
+        mut files: impl Iterator<Item = &'a str>,
+    ) -> bool {
+        files.all(|file| {
+            self.single_file_trials += 1;
+            self.single_file_trials <= MAX_SINGLE_FILE_TRIALS
+                && self.starts(annotations, vec![file.to_owned()]) == Some(false)
+        })
     }
 
     /// Returns whether the event would start a run if it changed these files. `None` after an error.
@@ -87,4 +97,28 @@ pub fn create_skipped_statuses(
         ..StatusReport::new(event, &event.commit, repository.commit_status_name(Some(run)))
     };
     runs.iter().take(MAX_SKIPPED_STATUSES).map(create).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn moving_a_file_out_of_the_filtered_paths_does_not_skip_the_run() {
+        let annotations = [
+            ("on-event", "[pull_request]"),
+            ("on-target-branch", "[main]"),
+            ("on-path-change", "[src/**]"),
+        ]
+        .map(|(key, value)| (format!("{PIPELINES_AS_CODE_PREFIX}{key}"), value.to_owned()));
+        let annotations = BTreeMap::from(annotations);
+        let is_skipped = |old_path: &str| {
+            let files = ChangedFiles::of_diff(&format!("R100\0{old_path}\0docs/new\0"));
+            let event =
+                TriggerEvent { files, ..TriggerEvent::new(TriggerKind::PullRequest, "main") };
+            PathFilters::new(&event).are_only_obstacle(&annotations)
+        };
+        assert!(is_skipped("docs/old"));
+        assert!(!is_skipped("src/old"));
+    }
 }

@@ -68,6 +68,8 @@ pub struct ChangedFiles {
     pub modified: Vec<String>,
     /// The new paths of files that were renamed.
     pub renamed: Vec<String>,
+    /// The old paths of files that were renamed. As in Pipelines-as-Code, they start no runs.
+    pub renamed_from: Vec<String>,
 }
 
 impl ChangedFiles {
@@ -76,6 +78,7 @@ impl ChangedFiles {
         let mut files = ChangedFiles::default();
         let mut parts = text.split('\0');
         while let (Some(status), Some(path)) = (parts.next(), parts.next()) {
+            files.renamed_from.extend(status.starts_with('R').then(|| path.to_owned()));
             let list = match status.as_bytes().first() {
                 Some(b'A') => &mut files.added,
                 Some(b'D') => &mut files.deleted,

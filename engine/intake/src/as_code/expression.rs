@@ -124,7 +124,7 @@ fn path_changed(event: &TriggerEvent) -> Predicate {
 
 /// Returns the changed files, grouped by the type of the change, such as `added`.
 pub(super) fn files_by_change(event: &TriggerEvent) -> HashMap<String, Vec<String>> {
-    let ChangedFiles { added, deleted, modified, renamed } = &event.files;
+    let ChangedFiles { added, deleted, modified, renamed, .. } = &event.files;
     let all = event.files.all().map(str::to_owned).collect();
     let kinds =
         [("added", added), ("deleted", deleted), ("modified", modified), ("renamed", renamed)];
