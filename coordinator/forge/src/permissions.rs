@@ -5,7 +5,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
 use crate::api::{ApiCall, RepositoryApi};
-use crate::event::{AuthorTrust, Event};
+use crate::event::Event;
 use crate::forge::Forge;
 use crate::github::parse_pull_request;
 use crate::json::{list, number, text};
@@ -221,5 +221,5 @@ pub fn find_open_pull_request(body: &str, commit: &str) -> Option<Event> {
     let mut requests = list(&body, "all").iter().filter(is_it).map(parse_pull_request);
     let found = requests.find(|request| request.is_on_own_branch)?;
     let event_type = "pull_request".to_owned();
-    Some(Event { event_type, standing: AuthorTrust::Trusted, ..found })
+    Some(Event { event_type, ..found })
 }

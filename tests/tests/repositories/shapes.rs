@@ -106,6 +106,16 @@ fn one_run_for_both(world: &World) {
     assert_eq!(names(&pushed), NONE);
     assert!(pushed["runs"][0]["message"].as_str().unwrap().contains("request 1"), "{pushed:#}");
     assert_eq!(it.requested(1, "opened"), ["both"]);
+
+    // The pull request of a reader waits for an approval, so the push must start the run.
+    let commit = it.commit("topic-2", &[], "Stage it");
+    let mut open = it.request(2, "main", &[]);
+    open["user"]["login"] = "eve".into();
+    open["author_association"] = "NONE".into();
+    let permission = json!({"permission": "read"}).to_string();
+    world.knows("/api/v3/repos/o/both/collaborators/eve/permission", permission);
+    world.knows(&format!("/api/v3/repos/o/both/commits/{commit}/pulls"), json!([open]).to_string());
+    assert_eq!(names(&it.tells("push", &it.push("topic-2", NOTHING, &commit))), ["both"]);
 }
 
 fn an_expression_and_a_bundle(world: &World) {

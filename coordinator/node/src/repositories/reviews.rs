@@ -107,7 +107,7 @@ impl RepositoryWorker {
     }
 
     /// Checks the permissions of all users who are responsible for an event.
-    async fn check_users(
+    pub(super) async fn check_users(
         &self,
         repository: &Repository,
         delivery: &Delivery,

@@ -7,7 +7,7 @@
 
 use tenon_forge::{
     Admission, CommentCommand, CommitState, Delivery, Event, EventKind, Forge, Repository, Review,
-    Stage, StatusReport, TriggerResult, find_first_delivery, is_same_server,
+    Stage, StatusReport, TriggerResult, UserTrust, find_first_delivery, is_same_server,
 };
 use tenon_intake::as_code::{self, TriggerDecision, WebhookPayload, answer};
 use tenon_tekton::flags::FeatureFlags;
@@ -233,7 +233,10 @@ impl RepositoryWorker {
             return Ok(());
         }
         if event.kind == EventKind::Push && !event.anew {
-            self.leave_runs_to_pull_request(repository, delivery, event, &mut runs, outcome).await;
+            self.leave_runs_to_pull_request(
+                repository, delivery, event, checkout, &mut runs, outcome,
+            )
+            .await;
         }
         if matches!(command, Some(CommentCommand::Retest(None) | CommentCommand::OkToTest(_))) {
             let succeeded = self
@@ -349,6 +352,7 @@ impl RepositoryWorker {
         repository: &Repository,
         delivery: &Delivery,
         event: &Event,
+        checkout: &Checkout,
         runs: &mut Vec<SelectedRun>,
         outcome: &mut DeliveryOutcome,
     ) {
@@ -362,6 +366,11 @@ impl RepositoryWorker {
         }
         let request = fetch_pull_request(&self.client, repository, delivery.forge, event).await;
         let Some(request) = request else { return };
+        // Any reader can open a pull request between two branches, but it starts no runs.
+        let author = self.check_users(repository, delivery, &request, checkout).await;
+        if !matches!(author, Ok(UserTrust::Trusted)) {
+            return;
+        }
         let annotation_event = to_annotation_event(repository, &request, None);
         runs.retain(|run| {
             let is_its = answer(&run.annotations, &annotation_event) == Ok(TriggerDecision::Starts);
