@@ -36,6 +36,18 @@ const MAX_COMPARISON_TOKEN_AGE: Duration = Duration::from_secs(3_000);
 pub struct ComparisonSchedule {
     interval: Duration,
     due: Instant,
+    /// The result of [`hash_access`] for the settings that the schedule was created for.
+    access: u64,
+    /// Whether the earlier failures happened with other settings, and therefore do not count.
+    has_new_access: bool,
+}
+
+/// Returns a hash that changes if a repository is added again, or gets another URL or credentials.
+fn hash_access(repository: &Repository) -> u64 {
+    let app = repository.app.as_ref().map(|app| (&app.id, &app.key));
+    let mut hasher = DefaultHasher::new();
+    (repository.created_ms, &repository.url, &repository.token, app).hash(&mut hasher);
+    hasher.finish()
 }
 
 impl ComparisonSchedule {
@@ -49,18 +61,28 @@ impl ComparisonSchedule {
         let share = f64::from(u16::try_from(hasher.finish() >> 48).unwrap_or_default()) / 65_536.0;
         let is_new = Duration::from_millis(age_ms) < interval;
         let wait = if is_new { Duration::ZERO } else { interval.mul_f64(share) };
-        ComparisonSchedule { interval, due: Instant::now() + wait }
+        let access = hash_access(repository);
+        ComparisonSchedule { interval, due: Instant::now() + wait, access, has_new_access: false }
     }
 
     /// Returns whether it is time to compare the branches of a repository. Creates or updates the
-    /// schedule if necessary.
+    /// schedule if necessary. New credentials are tried at once, because no push is detected until
+    /// the branches have been read for the first time.
     pub fn is_due(known: &mut Option<ComparisonSchedule>, repository: &Repository) -> bool {
         let interval = repository.poll_interval();
+        let access = hash_access(repository);
         match (interval, known.as_ref()) {
             (None, _) => *known = None,
-            (Some(interval), Some(schedule)) if schedule.interval == interval => {}
-            (Some(interval), Some(_)) => {
-                *known = Some(ComparisonSchedule { interval, due: Instant::now() });
+            (Some(interval), Some(schedule))
+                if schedule.interval == interval && schedule.access == access => {}
+            (Some(interval), Some(schedule)) => {
+                let has_new_access = schedule.access != access;
+                *known = Some(ComparisonSchedule {
+                    interval,
+                    due: Instant::now(),
+                    access,
+                    has_new_access,
+                });
             }
             (Some(interval), None) => *known = Some(ComparisonSchedule::new(repository, interval)),
         }
@@ -69,6 +91,7 @@ impl ComparisonSchedule {
 
     /// Sets the time of the next comparison. The interval doubles with each consecutive failure.
     pub fn advance(&mut self, failures: u32) {
+        let failures = if std::mem::take(&mut self.has_new_access) { 0 } else { failures };
         let backoff = Backoff::new(self.interval, MAX_BACKOFF.max(self.interval));
         self.due = Instant::now() + backoff.delay(failures);
     }
@@ -222,4 +245,24 @@ pub fn parse_ls_remote(text: &str) -> BTreeMap<String, String> {
         Some((parse_ref_name(name)?, id.to_owned()))
     };
     text.lines().filter_map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_token_ends_the_backoff() {
+        let mut repository = Repository { created_ms: now().0, ..Repository::default() };
+        let mut schedule = None;
+        assert!(ComparisonSchedule::is_due(&mut schedule, &repository));
+        schedule.as_mut().unwrap().advance(10);
+        assert!(!ComparisonSchedule::is_due(&mut schedule, &repository));
+
+        repository.token = Some("token".to_owned());
+        assert!(ComparisonSchedule::is_due(&mut schedule, &repository));
+        let schedule = schedule.as_mut().unwrap();
+        schedule.advance(10);
+        assert!(schedule.due <= Instant::now() + schedule.interval);
+    }
 }
