@@ -78,7 +78,8 @@ fn git_error(git: &GitConfig, what: &str, said: &ProgramOutput) -> Error {
     }
     if said.is_denied() {
         let help = "set the param secret to the name of a Secret, or add a Secret for this host to \
-            the ServiceAccount";
+            the ServiceAccount; for the pull request of a fork, an operator can add a token with \
+            tenon repos add URL --fork-token-file FILE";
         return Error::new(codes::STEP_DENIED, format!("{url} denies access: {why}; {help}"));
     }
     if said.has_no_revision() || said.has_no_repository() {

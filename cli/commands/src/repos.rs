@@ -267,7 +267,8 @@ fn format_repository(it: &Repository) -> String {
 /// Formats a list of webhook deliveries, each followed by the results of the runs it triggered.
 fn format_deliveries(all: &[Delivery]) -> String {
     if all.is_empty() {
-        return "there are no deliveries yet: create the webhook with `tenon repos add URL --webhook`, or install the hook from `tenon repos hook`\n".to_owned();
+        return "there are no deliveries yet: push a commit, or run `tenon repos test NAME`\n"
+            .to_owned();
     }
     let mut text = String::new();
     for it in all {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tenon_fault::{Fault, Result, codes};
-use tenon_forge::{Delivery, Event, Repository, Stage};
+use tenon_forge::{Delivery, Event, Forge, Repository, Stage};
 use tenon_node::blocking;
 use tenon_node::object_keys::{delivery_key, repository_key};
 use tenon_node::repositories::InspectionOptions;
@@ -234,7 +234,15 @@ fn check_deliveries(repository: &Repository, activity: &Activity) -> RepositoryC
         return create_webhook_check(true, "the webhook has delivered events".to_owned());
     }
     let help = match repository.webhook_id {
+        Some(_) if repository.forge == Some(Forge::Gitea) => {
+            "after a push, its page on the forge shows why; Gitea reaches a private address only \
+             if its setting ALLOWED_HOST_LIST permits it"
+        }
         Some(_) => "after a push, its page on the forge shows why",
+        None if repository.awaits_webhook => {
+            "create it on the forge, or repeat tenon repos add URL --webhook with a token that may \
+             create webhooks"
+        }
         None => "tenon repos add URL --webhook creates it",
     };
     let message = format!("the webhook has delivered no event recently; {help}");
@@ -276,5 +284,20 @@ mod tests {
         };
         assert_eq!(check(false).unwrap_err().code(), "denied/credentials");
         check(true).unwrap();
+    }
+
+    #[test]
+    fn the_check_of_a_silent_webhook_names_the_likely_cause() {
+        let describe = |webhook_id| {
+            let repository = Repository {
+                forge: Some(Forge::Gitea),
+                awaits_webhook: true,
+                webhook_id,
+                ..Repository::default()
+            };
+            check_deliveries(&repository, &Activity::default()).message
+        };
+        assert!(describe(Some("1".to_owned())).contains("ALLOWED_HOST_LIST"));
+        assert!(describe(None).contains("a token that may create webhooks"));
     }
 }
