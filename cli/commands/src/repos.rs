@@ -12,7 +12,7 @@ use tenon_proto::control::v1::{
     ListDeliveriesRequest, ListRepositoriesRequest, ParamValue, RemoveRepositoryRequest,
     RepeatDeliveryRequest, Repository, RepositoryCheck, TestRepositoryRequest,
 };
-use tenon_reporter::pretty::escape_controls;
+use tenon_reporter::pretty::{escape_controls, wrap};
 
 use crate::args::{Output, ReposAddArgs, ReposCommand, ReposDeliveriesArgs};
 use crate::exit::{Exit, Failure};
@@ -54,7 +54,9 @@ async fn execute(client: &Client, command: &ReposCommand) -> Result<Exit, Failur
             let name = args.name.clone();
             let client = client.with_time(connect::SERVER_TIMEOUT, connect::SERVER_TIMEOUT);
             let checks = client.test_repository(TestRepositoryRequest { name }).await?.checks;
-            print_output(args.output, &checks, || format_checks(&checks))?;
+            print_output(args.output, &checks, || {
+                format_checks(&checks, terminal::size().columns)
+            })?;
             if checks.iter().any(|it| !it.good) {
                 return Ok(Exit::Environment);
             }
@@ -208,10 +210,13 @@ async fn show_deliveries(client: &Client, args: &ReposDeliveriesArgs) -> Result<
 }
 
 /// Formats the results of the checks of a repository, followed by the commands that fix problems.
-/// The messages say what to do, so they are never cut at the width of the terminal.
-fn format_checks(checks: &[RepositoryCheck]) -> String {
+/// The messages say what to do, so they are wrapped at `columns` instead of being cut.
+fn format_checks(checks: &[RepositoryCheck], columns: usize) -> String {
     let row = |what: &str, state: &str, message: &str| {
-        format!("{what:<10}{state:<9}{}\n", message.replace('\n', " "))
+        let start = format!("{what:<10}{state:<9}");
+        let lines = wrap(&message.replace('\n', " "), columns.saturating_sub(start.len()).max(20));
+        let separator = format!("\n{}", " ".repeat(start.len()));
+        format!("{start}{}\n", lines.join(&separator))
     };
     let mut text = row("WHAT", "STATE", "FOUND");
     for check in checks {
@@ -339,4 +344,22 @@ case $answer in
 esac
 "#
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_messages_of_checks_stay_in_their_column() {
+        let message = "the token cannot set commit statuses".to_owned();
+        let checks =
+            [RepositoryCheck { what: "forge".to_owned(), message, ..RepositoryCheck::default() }];
+        let wrapped = format_checks(&checks, 40);
+        assert_eq!(
+            wrapped.lines().skip(1).collect::<Vec<_>>(),
+            ["forge     failed   the token cannot set", "                   commit statuses"]
+        );
+        assert_eq!(format_checks(&checks, usize::MAX).lines().count(), 2);
+    }
 }

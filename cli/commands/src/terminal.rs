@@ -57,6 +57,11 @@ pub fn stderr_columns() -> usize {
     size_of(io::stderr()).map_or(DEFAULT_COLUMNS, |size| size.columns)
 }
 
+/// Returns the width at which text for stderr is wrapped. In a pipe or a file, it is unlimited.
+pub fn stderr_wrap_columns() -> usize {
+    size_of(io::stderr()).map_or(usize::MAX, |size| size.columns)
+}
+
 fn size_of(file: impl AsFd) -> Option<Size> {
     let size = rustix::termios::tcgetwinsize(file).ok()?;
     // Some terminals report a width of 0.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tenon_client::Client;
 use tenon_proto::control::v1::{ConnectRepositoryRequest, ConnectRepositoryResponse, Repository};
+use tenon_reporter::pretty::wrap;
 
 use super::{format_checks, format_deliveries};
 use crate::args::{Output, ReposAddArgs};
@@ -29,16 +30,20 @@ pub async fn connect(
         start_run: args.start,
     };
     let mut response = client.connect_repository(request.clone()).await?;
-    terminal::prompt(&format!("\n{}", format_checks(&response.checks)));
-    if !response.webhook_instructions.is_empty() {
-        terminal::remark(&format!("\n{}", response.webhook_instructions));
-    }
+    let columns = terminal::stderr_wrap_columns();
+    let print_paragraph =
+        |text: &str| terminal::remark(&format!("\n{}", wrap(text, columns).join("\n")));
+    // The pipeline comes first, because it is long enough to scroll the checks off the screen.
     if !response.suggested_pipeline.is_empty() {
-        terminal::remark(&format!(
-            "\n{}\nThe repository has no pipeline yet. To use the one above, run `tenon init` in a \
+        terminal::prompt(&format!("\n{}", response.suggested_pipeline));
+        print_paragraph(
+            "The repository has no pipeline yet. To use the one above, run `tenon init` in a \
              clone, and push the files that it writes.",
-            response.suggested_pipeline
-        ));
+        );
+    }
+    terminal::prompt(&format!("\n{}", format_checks(&response.checks, columns)));
+    if !response.webhook_instructions.is_empty() {
+        print_paragraph(&response.webhook_instructions);
     }
     if response.offers_first_run {
         if !is_interactive {
