@@ -91,7 +91,7 @@ function confirmReview({ repository, number, commit, author }, approved, offersA
   activeDialog.set({
     title: `${approved ? 'Approve' : 'Reject'} pull request ${number} of ${sanitize(repository)}?`,
     description: approved
-      ? `The runs of commit ${sanitize(commit.slice(0, 12))} can read the Secrets of the namespace. Review the changes first.`
+      ? `The runs of commit ${sanitize(commit.slice(0, 12))} execute its code on your agents. Review the changes first.`
       : 'No runs start. The pull request waits for an approval again after its next push.',
     choices: offersAlways ? choices : undefined,
     input: 'Comment (optional)',

@@ -40,7 +40,7 @@ pub struct PullRequestArgs {
 
 /// Start the runs of a pull request whose author has no write permission
 ///
-/// Review the commit first, because its runs can read the Secrets of the namespace. `tenon waiting`
+/// Review the commit first, because its runs execute its code on your agents. `tenon waiting`
 /// lists the pull requests that need an approval.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
