@@ -30,7 +30,10 @@ export function describeDelivery(delivery) {
   const started = delivery.runs.filter((entry) => entry.run).map((entry) => entry.name).join(', ');
   const reasons = delivery.runs.filter((entry) => entry.failed || !started).map((entry) => `${entry.name}: ${entry.message}`);
   const refusal = delivery.statuses.find((status) => status.message)?.message;
-  const parts = [started && `started ${started}`, delivery.message, ...reasons.slice(0, 5), refusal && `a commit status was rejected: ${refusal}`];
+  // The event is already named beside the description.
+  const prefix = `${delivery.what}: `;
+  const message = delivery.message.startsWith(prefix) ? delivery.message.slice(prefix.length) : delivery.message;
+  const parts = [started && `started ${started}`, message, ...reasons.slice(0, 5), refusal && `a commit status was rejected: ${refusal}`];
   if (reasons.length > 5) parts.push(`and ${reasons.length - 5} more`);
   return sanitize(parts.filter(Boolean).join('; ') || (delivery.state === 'waiting' ? 'not processed yet' : 'no run was started'));
 }

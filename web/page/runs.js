@@ -186,7 +186,7 @@ function moveFocus(direction) {
 function EmptyList({ isFiltered }) {
   if (isFiltered) return html`<div class="notice"><p>No runs match the filters.</p><p><a href="/">Clear the filters</a></p></div>`;
   const command = `tenon run --server ${location.origin} -f pipeline.yaml`;
-  return html`<div class="notice"><p>No runs yet. Start a run with this command:</p>
+  return html`<div class="notice"><p>No runs yet. <a href="/triggers">Add a repository</a>, or start a run with this command:</p>
     <p><code>${command}</code> <button onClick=${() => copyToClipboard(command)}>Copy</button></p></div>`;
 }
 
