@@ -81,17 +81,32 @@ pub fn may_be_check(name: &str) -> bool {
     words.iter().any(|word| name.to_ascii_lowercase().contains(word))
 }
 
-/// Returns whether a script does nothing but convert a coverage report and upload it.
+/// Returns whether a script seems to run tests or linters.
+pub fn runs_checks(script: &str) -> bool {
+    const CHECK_WORDS: &str = "check clippy eslint jest lint mocha nox phpunit pytest rspec test \
+        tests tox unittest verify vitest";
+    let is_check = |word: &String| {
+        let mut parts = word.split(|c: char| !c.is_ascii_alphabetic());
+        parts.any(|part| CHECK_WORDS.split(' ').any(|listed| listed == part))
+    };
+    shell::commands(script)
+        .iter()
+        .any(|words| !HARMLESS_PROGRAMS.contains(&words[0].as_str()) && words.iter().any(is_check))
+}
+
+/// Returns whether a script does nothing but upload a coverage report. Creating the report does not
+/// count, because that can run tests or enforce a minimum coverage.
 pub fn is_coverage_upload(script: &str) -> bool {
     let mentions = |words: &[String], parts: &[&str]| {
         words.iter().any(|word| parts.iter().any(|part| word.contains(part)))
     };
     let is_harmless = |words: &Vec<String>| {
         let is_helper = ["cat", "cd", "chmod", "curl", "echo", "pip"].contains(&words[0].as_str());
-        let is_check = mentions(words, &["test", "run", "check", "fail", "tox", "make"]);
+        let mut names = words.iter().map(|word| word.trim_start_matches("./"));
+        let program = names.find(|name| !["npx", "python", "python3", "-m"].contains(name));
         is_helper
             || words[0] == "bash" && words[1..].iter().all(|word| word == "<")
-            || mentions(words, &["cov"]) && !is_check
+            || matches!(program, Some("codecov" | "coveralls"))
     };
     let commands = shell::commands(script);
     commands.iter().any(|words| mentions(words, &["codecov", "coveralls"]))
@@ -129,7 +144,10 @@ fn is_deployment(words: &[String]) -> bool {
     let is_named = |word: &String| {
         // Gradle joins the words of a task name, as in `publishToSonatype`.
         let is_gradle_task = word.starts_with("publish") && word != "publishToMavenLocal";
-        !word.starts_with('-') && (is_deployment_name(&file_name(word)) || is_gradle_task)
+        let describes_system = ["lsb_release", "/etc/os-release"].contains(&word.as_str());
+        !word.starts_with('-')
+            && !describes_system
+            && (is_deployment_name(&file_name(word)) || is_gradle_task)
     };
     // The value of an option, as in `--profile release`, is not a subcommand.
     let is_option_value = |index: usize| {
@@ -172,6 +190,7 @@ mod tests {
             "cargo publish --dry-run",
             "./target/release/app",
             "cat /etc/os-release",
+            ". /etc/os-release; lsb_release -cs",
             "# npm publish",
             "curl -X POST http://localhost:8080",
         ] {

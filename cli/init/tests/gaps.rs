@@ -40,6 +40,7 @@ fn unknown_parts_of_a_step_fail_the_task() {
         ("run: make, shell: pwsh", "shell pwsh"),
         ("run: make $GITHUB_REPOSITORY", "$GITHUB_REPOSITORY"),
         ("run: make test && coveralls", "may deploy"),
+        ("run: npx jest --coverage && npx codecov", "may deploy"),
         ("uses: actions/checkout@v4, with: {submodules: true}", "input `submodules`"),
         ("uses: actions/checkout@v4, with: {ref: stable}", "`ref` is ignored"),
         ("uses: actions/cache@v4, with: {path: a, key: a, fail-on-cache-miss: true}", "cache-miss"),
@@ -64,6 +65,7 @@ fn unknown_parts_of_a_job_fail_the_pipeline() {
         ("a: {container: {image: debian, options: --user 1}", "key `options`"),
         ("a: {services: {db: {image: redis, options: --read-only}}", "`--read-only`"),
         ("test: {environment: staging", "-p enable=test"),
+        ("ci: {name: Test and publish", "-p enable=ci"),
     ] {
         let created = import_job(&format!("{job}, steps: [{{run: make}}]}}"));
         assert_fails(&created, &format!("{WORKFLOW}:4:"), cause);
@@ -109,6 +111,7 @@ fn unknown_parts_of_a_gitlab_file_fail_the_pipeline() {
         ("a: {script: [make], rules: [{changes: [a], allow_failure: false}]}", "several rules"),
         ("a: {script: [make $CI_PROJECT_PATH]}", "$CI_PROJECT_PATH"),
         ("a: {script: [make, aws s3 ls]}", "-p enable=a"),
+        ("a: {script: [npm test], environment: staging}", "-p enable=a"),
     ] {
         let created = create(&[(GITLAB, &format!("first: {{script: [make]}}\n{line}"))]);
         assert_fails(&created, &format!("{GITLAB}:2:"), cause);

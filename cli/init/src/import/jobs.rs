@@ -7,7 +7,8 @@ use tenon_tekton::budget::{Budget, Exceeded};
 
 use super::Location;
 use super::limits::limit_note;
-use crate::deployment::may_be_check;
+use super::yaml::Node;
+use crate::deployment::{may_be_check, runs_checks};
 use crate::pipeline::{Params, Pipeline, Task, param_reference, reserve_name, to_name};
 use crate::{Note, TaskOrigin, codes};
 
@@ -43,9 +44,13 @@ pub enum Disabled {
 }
 
 impl Disabled {
-    /// Disables a job that deploys. If its ID suggests that it also checks the project, that is a gap.
-    pub fn deployment(id: &str, reason: &str) -> Disabled {
-        if may_be_check(id) {
+    /// Disables a job that deploys. If its names or commands suggest that it also checks the project,
+    /// that is a gap.
+    pub fn deployment(id: &str, job: &Node, reason: &str) -> Disabled {
+        let steps = job.items_of("steps").into_iter().filter_map(|step| step.text_of("run"));
+        let mut scripts = steps.chain(job.texts_of("script"));
+        let is_named_as_check = may_be_check(id) || job.text_of("name").is_some_and(may_be_check);
+        if is_named_as_check || scripts.any(runs_checks) {
             Self::Uncertain(reason.into())
         } else {
             Self::Deployment(reason.into())

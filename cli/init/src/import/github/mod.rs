@@ -289,9 +289,9 @@ fn deployment_reason(workflow: &Workflow<'_>, id: &str, job: &Node) -> Option<Di
         ["test", "lint", "check"].iter().any(|word| id.to_ascii_lowercase().contains(word));
     let event = workflow.event.name;
     if job.has("environment") {
-        Some(Disabled::deployment(id, "it deploys to an environment"))
+        Some(Disabled::deployment(id, job, "it deploys to an environment"))
     } else if names.into_iter().any(is_deployment_name) {
-        Some(Disabled::deployment(id, "its name suggests that it deploys or publishes"))
+        Some(Disabled::deployment(id, job, "its name suggests that it deploys or publishes"))
     } else if is_check || event == "pull_request" {
         None
     } else if is_workflow_name {

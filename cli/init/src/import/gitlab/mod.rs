@@ -375,11 +375,11 @@ fn check_supported(planned: &PlannedJob<'_>) -> Result<(), String> {
 fn deployment_reason(id: &str, job: &Node, variables: &Variables) -> Option<Disabled> {
     if ["environment", "release", "pages"].iter().any(|key| job.has(key)) || id == "pages" {
         let reason = "it deploys to an environment, or creates a release or a site";
-        return Some(Disabled::deployment(id, reason));
+        return Some(Disabled::deployment(id, job, reason));
     }
     if is_deployment_name(id) || job.text_of("stage").is_some_and(is_deployment_name) {
         let reason = "its name or stage suggests that it deploys or publishes";
-        return Some(Disabled::deployment(id, reason));
+        return Some(Disabled::deployment(id, job, reason));
     }
     let command = find_deployment_command(&variables.expand(&commands(job, &SCRIPT_KEYS)))?;
     Some(Disabled::Uncertain(format!("`{command}` may deploy or publish")))
