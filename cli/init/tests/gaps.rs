@@ -39,6 +39,7 @@ fn unknown_parts_of_a_step_fail_the_task() {
         ("run: make, env: {A: '${{ github.actor }}'}", "A is not set"),
         ("run: make, shell: pwsh", "shell pwsh"),
         ("run: make $GITHUB_REPOSITORY", "$GITHUB_REPOSITORY"),
+        ("run: make GITHUB_ACTOR=$GITHUB_ACTOR", "$GITHUB_ACTOR"),
         ("run: make test && coveralls", "may deploy"),
         ("run: npx jest --coverage && npx codecov", "may deploy"),
         ("uses: actions/checkout@v4, with: {submodules: true}", "input `submodules`"),
@@ -78,6 +79,23 @@ fn build_files_do_not_hide_a_workflow_that_cannot_be_translated() {
         create(&[(WORKFLOW, "on: push\njobs: {a: {steps: [{uses: a/b@v1}]}}"), ("go.mod", "")]);
     assert_fails(&created, &format!("{WORKFLOW}:2:"), "action a/b");
     assert_eq!(created.task("not-imported")["runAfter"][0], "go");
+}
+
+#[test]
+fn omitted_workflows_and_jobs_that_may_check_the_project_fail_the_pipeline() {
+    let target = "on: pull_request_target\njobs: {a: {steps: [{uses: actions/checkout@v4}]}}";
+    assert_fails(&create(&[(WORKFLOW, target)]), WORKFLOW, "pull_request_target");
+    let codeql = "a: {steps: [{uses: github/codeql-action/init@v3}, {uses: a/lint@v1}]}";
+    assert_fails(&import_job(codeql), WORKFLOW, "action a/lint");
+    let main_only = "test: {script: [make], only: [main]}";
+    assert_fails(&create(&[(GITLAB, main_only)]), GITLAB, "job test is omitted");
+}
+
+#[test]
+fn a_script_that_prints_outputs_fails_the_task() {
+    let workflow = "on: push\njobs: {a: {steps: [{run: sh plan.sh}]}}";
+    let created = create(&[(WORKFLOW, workflow), ("plan.sh", "echo ::set-output name=a::b")]);
+    assert_fails(&created, "plan.sh:1:", "::set-output");
 }
 
 #[test]

@@ -19,10 +19,11 @@ mod script;
 mod services;
 pub(crate) mod yaml;
 
+use crate::deployment::may_be_check;
 use crate::pipeline::{Pipeline, VARIABLE_MARK};
 use crate::project::Project;
 use crate::{Note, codes};
-use jobs::Job;
+use jobs::{Disabled, Job};
 use limits::limit_note;
 
 /// The directory with the workflows of GitHub Actions.
@@ -102,7 +103,10 @@ pub fn import_project(
                 "job {} is omitted, because no imported job would run by default; import the file with --from",
                 job.id
             );
-            notes.push(job.location.note(codes::INIT_JOB, message));
+            let is_gap =
+                matches!(job.disabled, Some(Disabled::Skipped(_))) && may_be_check(&job.id);
+            let list = if is_gap { &mut *gaps } else { &mut *notes };
+            list.push(job.location.note(codes::INIT_JOB, message));
         }
     }
     None

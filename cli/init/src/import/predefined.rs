@@ -54,7 +54,7 @@ impl Predefined {
     }
 
     /// Returns a gap for each unknown variable in the script of a job, or in a shell script of the
-    /// project that the job names.
+    /// project that the job names. Such a script is also a gap if it prints outputs to its log.
     pub fn find_gaps(
         &self,
         script: &str,
@@ -62,7 +62,7 @@ impl Predefined {
         job: &Node,
         project: &Project<'_>,
     ) -> Vec<Note> {
-        let mut gaps = Vec::new();
+        let (mut gaps, mut command_gaps) = (Vec::new(), Vec::new());
         let mut search = |text: &str, locate: &dyn Fn(&str) -> Location| {
             // Comments and the titles of steps read no variables.
             let is_code = |line: &&str| {
@@ -75,8 +75,14 @@ impl Predefined {
                     return;
                 }
                 let assignment = format!("{name}=");
-                let is_assigned = text.contains(&assignment) || script.contains(&assignment);
-                if !is_assigned && !task.has_env(name) {
+                // An assignment such as `A=$A` only passes the unknown value on.
+                let assigns = |text: &str| {
+                    text.split(&assignment).skip(1).any(|rest| {
+                        let value = rest.split(char::is_whitespace).next().unwrap_or_default();
+                        shell::variables(value).all(|other| other != name)
+                    })
+                };
+                if !assigns(text) && !assigns(script) && !task.has_env(name) {
                     let message = format!("the job reads ${name}, which is not set");
                     gaps.push(locate(name).note(codes::INIT_VARIABLE, message));
                 }
@@ -90,11 +96,17 @@ impl Predefined {
             if project.budget.charge_operations(text.len()).is_err() {
                 break;
             }
-            search(&text, &|name| {
-                let index = text.lines().position(|line| line.contains(name)).unwrap_or(0);
+            let locate = |part: &str| {
+                let index = text.lines().position(|line| line.contains(part)).unwrap_or(0);
                 Location { file: file.into(), line: index + 1 }
-            });
+            };
+            search(&text, &locate);
+            if self.prefixes.contains(&"GITHUB_") && text.contains("::set-output") {
+                let message = "the command `::set-output` is not translated";
+                command_gaps.push(locate("::set-output").note(codes::INIT_COMMAND, message));
+            }
         }
+        gaps.extend(command_gaps);
         gaps
     }
 }

@@ -87,8 +87,15 @@ pub fn translate(
     let check_event =
         ["pull_request", "push"].into_iter().find(|event| checks_changes(root, event, &events));
     if check_event.is_none() && !is_selected {
+        let location = &root.get("on").unwrap_or(root).location;
+        if events.contains(&"pull_request_target")
+            && nodes.iter().any(|(_, job)| known::uses_action(job, "actions/checkout"))
+        {
+            let message = "the workflow is not imported, although it may check pull requests through `pull_request_target`; select it with --from";
+            return Err(location.note(codes::INIT_TRIGGER, message));
+        }
         let message = "the workflow is not imported, because pushes to branches and pull requests do not start it; select it with --from";
-        notes.push(root.get("on").unwrap_or(root).location.note(codes::INIT_TRIGGER, message));
+        notes.push(location.note(codes::INIT_TRIGGER, message));
         return Ok(Vec::new());
     }
     let event = check_event.or(events.first().copied()).unwrap_or("push");
@@ -212,9 +219,14 @@ fn add_variants(
     let omit = |reason: &str| {
         node.location.note(codes::INIT_JOB, format!("job {id} is omitted, because {reason}"))
     };
-    let has_script = node.items_of("steps").iter().any(|step| step.has("run"));
+    let has_checks = node.items_of("steps").into_iter().any(|step| {
+        let is_from_github = known::action_of(step).is_some_and(|(name, _)| {
+            name.starts_with("actions/") || name.starts_with("github/codeql-action/")
+        });
+        !is_from_github && !known::is_without_effect(step)
+    });
     // CodeQL reports its findings to GitHub, instead of failing the job.
-    if known::uses_action(node, "github/codeql-action/init") && !has_script {
+    if known::uses_action(node, "github/codeql-action/init") && !has_checks {
         return notes.push(omit("it runs CodeQL"));
     }
     let budget = &workflow.project.budget;
