@@ -107,6 +107,7 @@ fn invalid_files_are_rejected_with_the_cause() {
         ("a: {script: [ls], needs: [a]}", "form a cycle"),
         ("a: {script: [ls], parallel: 99999999999}", "1 to 256 jobs"),
         ("a:\n  script:\n  - echo a: b", "needs quotes"),
+        ("a: {script: [ls]}\n---\nb: {script: [ls]}", "several YAML documents"),
         ("include: missing.yml", "missing.yml:1: cannot read"),
         ("include: ../outside.yml", "include is ignored"),
     ] {

@@ -1,7 +1,7 @@
 //! Parses a CI file into a tree with line numbers.
 //!
-//! Unlike the parser for Tekton files, this one keeps every scalar as it is written, so that `on`
-//! and `3.10` stay unchanged, and it supports GitLab's tag `!reference`.
+//! Unlike the parser for Tekton files, this one keeps scalars such as `on` and `3.10` as they are
+//! written, and it supports GitLab's tag `!reference`.
 
 use std::collections::HashMap;
 
@@ -144,8 +144,8 @@ impl Node {
     }
 }
 
-/// Reads a CI file and returns its top-level mapping. Only the last YAML document is used, because
-/// GitLab allows a header document before it.
+/// Reads a CI file and returns its top-level mapping. A header document with the key `spec`, which
+/// GitLab allows, is skipped.
 pub fn read(project: &Project<'_>, file: &str) -> Result<Node, Note> {
     let start = Location::start_of(file);
     let invalid = |message: String| start.note(codes::INIT_INVALID_FILE, message);
@@ -208,6 +208,9 @@ impl TreeBuilder {
                 let is_quoted = style != ScalarStyle::Plain;
                 let value = match &*text {
                     "" | "~" | "null" if !is_quoted => Value::Null,
+                    "True" | "TRUE" | "False" | "FALSE" if !is_quoted => {
+                        Value::Scalar { text: text.to_ascii_lowercase(), is_quoted }
+                    }
                     _ => Value::Scalar { text: text.replace(VARIABLE_MARK, ""), is_quoted },
                 };
                 return self.add_node(Node { location, value }, anchor);
@@ -251,6 +254,9 @@ impl TreeBuilder {
         match self.open.last_mut() {
             Some(parent) => parent.children.push(node),
             None if node.value == Value::Null => {}
+            None if self.root.as_ref().is_some_and(|root| !root.has("spec")) => {
+                return Err("the file contains several YAML documents");
+            }
             None => self.root = Some(node),
         }
         Ok(())
@@ -258,28 +264,26 @@ impl TreeBuilder {
 }
 
 /// Builds a mapping from alternating keys and values. If a key occurs twice, the last value wins.
-/// Entries from the merge key `<<` never override explicit entries.
+/// As on GitLab, this also applies to the entries from the merge key `<<`.
 fn create_map(children: Vec<Node>) -> Value {
-    let (mut entries, mut merged) = (Vec::<(String, Node)>::new(), Vec::new());
+    let mut entries = Vec::<(String, Node)>::new();
     let mut indexes = HashMap::new();
     let mut children = children.into_iter();
     while let (Some(key), Some(node)) = (children.next(), children.next()) {
         let name = key.text().unwrap_or_default().to_owned();
-        if name == "<<" {
-            merged.push(node);
-            continue;
-        }
-        let node = Node { location: key.location, value: node.value };
-        let index = *indexes.entry(name.clone()).or_insert(entries.len());
-        match entries.get_mut(index) {
-            Some(entry) => entry.1 = node,
-            None => entries.push((name, node)),
+        let added: Vec<(String, Node)> = if name == "<<" {
+            // In a list of merged mappings, the first one takes precedence.
+            node.items().iter().rev().flat_map(Node::entries).cloned().collect()
+        } else {
+            vec![(name, Node { location: key.location, value: node.value })]
+        };
+        for (name, node) in added {
+            let index = *indexes.entry(name.clone()).or_insert(entries.len());
+            match entries.get_mut(index) {
+                Some(entry) => entry.1 = node,
+                None => entries.push((name, node)),
+            }
         }
     }
-    // The entries of a later `<<` come first, and take precedence.
-    let merged = merged.iter().rev().flat_map(Node::items).flat_map(Node::entries);
-    let mut merged: Vec<(String, Node)> = merged.cloned().collect();
-    merged.retain(|(name, _)| indexes.insert(name.clone(), 0).is_none());
-    merged.extend(entries);
-    Value::Map(merged)
+    Value::Map(entries)
 }

@@ -37,7 +37,11 @@ pub fn translate(
     let is_same_in_bash =
         template == "sh -e {0}" && text.chars().all(is_plain) && !text.starts_with("source");
     let options = if is_same_in_bash { Some(Vec::new()) } else { bash_options(template) };
-    if let Some(options) = options.filter(|_| timeout.is_none()) {
+    // Bash parses a subshell before `shopt` in it has run, and an open quote would include the
+    // commands of later steps.
+    let has_open_quote = ['\'', '"'].iter().any(|quote| text.matches(*quote).count() % 2 == 1);
+    let needs_own_file = !is_dynamic && (text.contains("extglob") || has_open_quote);
+    if let Some(options) = options.filter(|_| timeout.is_none() && !needs_own_file) {
         lines.extend(options);
         // A subshell must contain at least one command.
         let is_empty =

@@ -135,7 +135,9 @@ pub fn combine(left: Value, operator: &str, right: Value) -> Value {
     if let Some(truth) = left.truth() {
         return if truth == deciding { left } else { right };
     }
-    let is_decided = right == Value::Known(deciding.into())
+    // The result of `TEXT || true` is the text, unless it is empty.
+    let keeps_text = deciding && left.kind() == Kind::Text;
+    let is_decided = !keeps_text && right == Value::Known(deciding.into())
         || !deciding && left == Value::Unknown && right.truth() == Some(false);
     if is_decided { right } else { choose(&left, operator, &right).unwrap_or(Value::Unknown) }
 }
