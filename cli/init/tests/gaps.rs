@@ -127,6 +127,8 @@ fn unknown_parts_of_a_gitlab_file_fail_the_pipeline() {
         ("a: {script: [make], services: ['docker:dind']}", "service docker:dind"),
         ("a: {script: [make], variables: {GIT_SUBMODULE_STRATEGY: normal}}", "GIT_SUBMODULE"),
         ("a: {script: [make], rules: [{changes: [a], allow_failure: false}]}", "several rules"),
+        ("variables: {A: '$[[ inputs.a ]]'}", "is not replaced"),
+        ("variables: {AFTER_SCRIPT_IGNORE_ERRORS: 'false'}", "AFTER_SCRIPT"),
         ("a: {script: [make $CI_PROJECT_PATH]}", "$CI_PROJECT_PATH"),
         ("a: {script: [make, aws s3 ls]}", "-p enable=a"),
         ("a: {script: [npm test], environment: staging}", "-p enable=a"),
@@ -134,6 +136,14 @@ fn unknown_parts_of_a_gitlab_file_fail_the_pipeline() {
         let created = create(&[(GITLAB, &format!("first: {{script: [make]}}\n{line}"))]);
         assert_fails(&created, &format!("{GITLAB}:2:"), cause);
     }
+}
+
+#[test]
+fn variables_that_differ_for_merge_requests_fail_the_task() {
+    let text = "\
+workflow: {rules: [{if: $CI_MERGE_REQUEST_IID, variables: {A: b}}, {if: $CI_COMMIT_BRANCH}]}
+test: {script: [make]}";
+    assert_fails(&create(&[(GITLAB, text)]), GITLAB, "several rules");
 }
 
 #[test]

@@ -74,6 +74,12 @@ pub fn add_scripts(
     if after.is_empty() && epilogue.is_empty() && on_success.is_empty() {
         return script.push(main);
     }
+    // Bash parses a subshell before `shopt` in it has run.
+    let main = if main.contains("extglob") {
+        format!("eval {}", shell::quote(&format!("\n{main}\n")))
+    } else {
+        main
+    };
     // The subshell keeps `cd` and `exit` in the script from affecting the commands after it.
     script.push(format!("set +e\n(\nset -e\n{main}\n)\n_status=$?"));
     if !after.is_empty() {

@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use tenon_tekton::budget::Budget;
 
+use super::known;
 use crate::import::jobs::check_job_count;
 use crate::import::limits::limit_note;
 use crate::import::yaml::{self, MAX_COPIED_SIZE, MAX_DEPTH, Node, Value};
@@ -50,11 +51,21 @@ pub struct Config {
 impl Config {
     pub fn load(project: &Project<'_>, root: Node, gaps: &mut Vec<Note>) -> Result<Config, Note> {
         let mut included = vec![root.location.file.to_string()];
-        Ok(Config {
+        let mut config = Config {
             root: add_includes(project, root, &mut included, gaps)?,
             copied_size: 0,
             budget: Rc::clone(&project.budget),
-        })
+        };
+        for key in ["variables", "workflow"] {
+            let Some(mut node) = config.root.get(key).cloned() else { continue };
+            config.replace_references(&mut node, 0, gaps)?;
+            gaps.extend(known::find_input_gap(&node));
+            if let Value::Map(entries) = &mut config.root.value {
+                entries.retain(|(name, _)| name != key);
+                entries.push((key.to_owned(), node));
+            }
+        }
+        Ok(config)
     }
 
     /// Returns all jobs with their inherited values.

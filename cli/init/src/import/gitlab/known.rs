@@ -24,7 +24,8 @@ const NESTED_KEYS: [(&str, &str); 10] = [
     ("services", "name alias entrypoint command variables pull_policy"),
 ];
 /// Variables that change how the runner works, with the values that are translated.
-const RUNNER_SETTINGS: [(&str, &[&str]); 5] = [
+const RUNNER_SETTINGS: [(&str, &[&str]); 6] = [
+    ("AFTER_SCRIPT_IGNORE_ERRORS", &["true"]),
     ("FF_ENABLE_BASH_EXIT_CODE_CHECK", &["false", "0"]),
     ("GIT_CHECKOUT", &["true"]),
     ("GIT_CLONE_PATH", &[]),
@@ -51,10 +52,14 @@ pub fn find_gaps(job: &Node, root: &Node) -> Vec<Note> {
             gaps.push(node.location.note(codes::INIT_VARIABLE, format!("{name} has no effect")));
         }
     }
-    if let Some(node) = job.find_text("$[[") {
-        gaps.push(node.location.note(codes::INIT_EXPRESSION, "`$[[ … ]]` is not replaced"));
-    }
+    gaps.extend(find_input_gap(job));
     gaps
+}
+
+/// Returns a gap if a value in this tree uses the inputs of the file.
+pub fn find_input_gap(node: &Node) -> Option<Note> {
+    let location = &node.find_text("$[[")?.location;
+    Some(location.note(codes::INIT_EXPRESSION, "`$[[ … ]]` is not replaced"))
 }
 
 /// Returns whether a word belongs to an entrypoint that only starts the job's shell.

@@ -281,8 +281,9 @@ fn translate_instance(
     commands::add_scripts(node, allow_failure, save_caches, &mut script);
     artifacts::declare(id, node, &with_params, &mut script.task, notes);
     add_secrets(&mut script);
-    script.task.may_fail =
-        allow_failure.and_then(Node::text).is_some_and(|text| text.eq_ignore_ascii_case("true"));
+    script.task.may_fail = allow_failure
+        .and_then(Node::text)
+        .is_some_and(|text| ["true", "yes", "on"].contains(&text));
     set_limits(node, &mut script);
     report_decision(node, decision, &mut script, notes);
     let (task, params) = script.into_task((file.project, file.root), (id, node), notes);

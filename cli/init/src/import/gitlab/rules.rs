@@ -121,11 +121,19 @@ pub fn decide<'a>(
         .sort_by_key(|decision| (decision.inactive.is_some(), decision.inactive == Some(EXCLUDED)));
     let mut decisions = decisions.into_iter();
     let mut first = decisions.next().unwrap_or_default();
-    let settings = |decision: &Decision<'a>| SETTINGS.map(|key| decision.rule?.get(key));
+    let settings = |decision: &Decision<'a>| {
+        (SETTINGS.map(|key| decision.rule?.get(key)), workflow_variables(decision.scenario))
+    };
     if decisions.any(|other| other.inactive.is_none() && settings(&other) != settings(&first)) {
         first.is_ambiguous = true;
     }
     first
+}
+
+/// Returns the names and values of the variables that `workflow:rules` sets.
+fn workflow_variables(scenario: Scenario<'_>) -> Vec<(&str, Option<&str>)> {
+    let entries = scenario.workflow_rule.into_iter().flat_map(|rule| rule.entries_of("variables"));
+    entries.map(|(name, node)| (name.as_str(), node.text())).collect()
 }
 
 fn inactive_reason(when: Option<&str>) -> Option<&'static str> {
