@@ -141,3 +141,11 @@ fn every_push_and_merge_request_starts_a_pipeline_from_gitlab() {
     assert_events(&created, &["push topic", "push refs/tags/v1", "pull main"]);
     created.assert_note(".gitlab-ci.yml:2", "every push and merge request");
 }
+
+#[test]
+fn omitted_jobs_and_pull_request_target_keep_their_events() {
+    let own = format!("on: {{push: {{branches: [main]}}, pull_request_target: }}\n{JOBS}");
+    let shared = "on: {push: {branches: [next]}}\njobs: {test: {uses: a/b/c.yml@v1}}";
+    let created = create(&[(".github/workflows/a.yml", &own), (".github/workflows/b.yml", shared)]);
+    assert_events(&created, &["push main", "push next", "pull main", "no push topic"]);
+}

@@ -20,7 +20,9 @@ pub fn translate(root: &Node, notes: &mut Vec<Note>) -> Vec<Trigger> {
     for (name, node) in listed.chain(configured) {
         match name {
             "push" => triggers.extend(translate_push(node, notes)),
-            "pull_request" => triggers.extend(translate_pull_request(node, notes)),
+            "pull_request" | "pull_request_target" => {
+                triggers.extend(translate_pull_request(node, notes));
+            }
             _ => {
                 let message = format!(
                     "the trigger `{name}` is dropped; only pushes and pull requests start the pipeline"

@@ -113,6 +113,12 @@ fn find_ci_files<'a>(
     let enabled = pipeline.found.iter().filter(|task| task.enabled);
     let mut used: Vec<&str> = enabled.map(|task| task.file.as_str()).collect();
     used.retain(|file| file.ends_with(".yml") || file.ends_with(".yaml"));
+    // The task that reports an omitted job must also run for the events of that job.
+    let omitted = pipeline.gaps.iter().filter(|gap| gap.code == codes::INIT_JOB);
+    used.extend(
+        omitted.map(|gap| gap.file.as_str()).filter(|file| file.contains(GITHUB_DIRECTORY)),
+    );
+    used.sort_unstable();
     used.dedup();
     let is_workflow = |file: &&str| file.contains(GITHUB_DIRECTORY);
     match origin {
