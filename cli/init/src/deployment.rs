@@ -102,7 +102,7 @@ pub fn is_coverage_upload(script: &str) -> bool {
     };
     let is_harmless = |words: &Vec<String>| {
         let is_helper = ["cat", "cd", "chmod", "curl", "echo", "pip"].contains(&words[0].as_str());
-        let mut names = words.iter().map(|word| word.trim_start_matches("./"));
+        let mut names = words.iter().filter_map(|word| word.rsplit('/').next());
         let program = names.find(|name| !["npx", "python", "python3", "-m"].contains(name));
         is_helper
             || words[0] == "bash" && words[1..].iter().all(|word| word == "<")

@@ -147,6 +147,17 @@ test: {script: [make]}";
 }
 
 #[test]
+fn rules_with_the_same_settings_are_accepted() {
+    let text = "\
+test:
+  script: [make]
+  rules:
+  - {if: $CI_MERGE_REQUEST_IID, allow_failure: false}
+  - {if: $CI_COMMIT_BRANCH, allow_failure: false}";
+    assert_eq!(create(&[(GITLAB, text)]).plan.gaps, []);
+}
+
+#[test]
 fn a_gitlab_job_runs_if_its_rules_cannot_be_evaluated() {
     let text = "\
 a: {script: [make], rules: [{if: $CI_PROJECT_PATH == \"a/b\"}]}

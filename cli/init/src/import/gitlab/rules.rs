@@ -121,19 +121,18 @@ pub fn decide<'a>(
         .sort_by_key(|decision| (decision.inactive.is_some(), decision.inactive == Some(EXCLUDED)));
     let mut decisions = decisions.into_iter();
     let mut first = decisions.next().unwrap_or_default();
-    let settings = |decision: &Decision<'a>| {
-        (SETTINGS.map(|key| decision.rule?.get(key)), workflow_variables(decision.scenario))
-    };
     if decisions.any(|other| other.inactive.is_none() && settings(&other) != settings(&first)) {
         first.is_ambiguous = true;
     }
     first
 }
 
-/// Returns the names and values of the variables that `workflow:rules` sets.
-fn workflow_variables(scenario: Scenario<'_>) -> Vec<(&str, Option<&str>)> {
-    let entries = scenario.workflow_rule.into_iter().flat_map(|rule| rule.entries_of("variables"));
-    entries.map(|(name, node)| (name.as_str(), node.text())).collect()
+/// Returns the variables and the value of `allow_failure` that the rules of a decision select.
+fn settings<'a>(decision: &Decision<'a>) -> (Vec<(&'a str, &'a str)>, Option<&'a str>) {
+    let rules = [decision.scenario.workflow_rule, decision.rule].into_iter().flatten();
+    let variables = rules.flat_map(|rule| rule.entries_of("variables"));
+    let values = variables.map(|(name, node)| (name.as_str(), node.text().unwrap_or_default()));
+    (values.collect(), decision.rule.and_then(|rule| rule.text_of("allow_failure")))
 }
 
 fn inactive_reason(when: Option<&str>) -> Option<&'static str> {
