@@ -67,6 +67,7 @@ fn unknown_parts_of_a_job_fail_the_pipeline() {
         ("a: {services: {db: {image: redis, options: --read-only}}", "`--read-only`"),
         ("test: {environment: staging", "-p enable=test"),
         ("ci: {name: Test and publish", "-p enable=ci"),
+        ("e2e: {if: \"github.ref == 'refs/heads/main'\"", "only for the main branch"),
     ] {
         let created = import_job(&format!("{job}, steps: [{{run: make}}]}}"));
         assert_fails(&created, &format!("{WORKFLOW}:4:"), cause);
@@ -132,6 +133,7 @@ fn unknown_parts_of_a_gitlab_file_fail_the_pipeline() {
         ("a: {script: [make $CI_PROJECT_PATH]}", "$CI_PROJECT_PATH"),
         ("a: {script: [make, aws s3 ls]}", "-p enable=a"),
         ("a: {script: [npm test], environment: staging}", "-p enable=a"),
+        ("a: {script: [npm test], only: [main]}", "only for the main branch"),
     ] {
         let created = create(&[(GITLAB, &format!("first: {{script: [make]}}\n{line}"))]);
         assert_fails(&created, &format!("{GITLAB}:2:"), cause);

@@ -43,14 +43,23 @@ pub enum Disabled {
     Uncertain(String),
 }
 
+/// The reason for not running a job that checks the project after a push to the main branch.
+pub const ONLY_FOR_MAIN_BRANCH: &str = "it runs only for the main branch";
+/// The usual names of a main branch.
+pub const MAIN_BRANCHES: [&str; 2] = ["main", "master"];
+
+/// Returns whether the names or commands of a job suggest that it checks the project.
+pub fn seems_to_check(id: &str, job: &Node) -> bool {
+    let steps = job.items_of("steps").into_iter().filter_map(|step| step.text_of("run"));
+    let mut scripts = steps.chain(job.texts_of("script"));
+    may_be_check(id) || job.text_of("name").is_some_and(may_be_check) || scripts.any(runs_checks)
+}
+
 impl Disabled {
     /// Disables a job that deploys. If its names or commands suggest that it also checks the project,
     /// that is a gap.
     pub fn deployment(id: &str, job: &Node, reason: &str) -> Disabled {
-        let steps = job.items_of("steps").into_iter().filter_map(|step| step.text_of("run"));
-        let mut scripts = steps.chain(job.texts_of("script"));
-        let is_named_as_check = may_be_check(id) || job.text_of("name").is_some_and(may_be_check);
-        if is_named_as_check || scripts.any(runs_checks) {
+        if seems_to_check(id, job) {
             Self::Uncertain(reason.into())
         } else {
             Self::Deployment(reason.into())

@@ -97,14 +97,19 @@ pub fn import_project(
             }
             return Some(pipeline);
         }
+        // The disabled tasks are not written, so they cannot be enabled.
+        gaps.retain(|gap| gap.code != codes::INIT_DISABLED);
         notes.extend(translated.iter().flatten().flat_map(|job| job.gaps.iter().cloned()));
         for job in translated.iter().flatten().filter(|job| !job.variants.is_empty()) {
             let message = format!(
                 "job {} is omitted, because no imported job would run by default; import the file with --from",
                 job.id
             );
-            let is_gap =
-                matches!(job.disabled, Some(Disabled::Skipped(_))) && may_be_check(&job.id);
+            let is_gap = match job.disabled {
+                Some(Disabled::Uncertain(_)) => true,
+                Some(Disabled::Skipped(_)) => may_be_check(&job.id),
+                Some(Disabled::Deployment(_)) | None => false,
+            };
             let list = if is_gap { &mut *gaps } else { &mut *notes };
             list.push(job.location.note(codes::INIT_JOB, message));
         }

@@ -164,8 +164,12 @@ impl<'a> JobContext<'a> {
 
     /// Returns whether a condition can be true for the workflow's other ordinary event.
     pub fn holds_for_other_event(&mut self, condition: &str) -> bool {
-        let Some(other) = self.workflow.other_event else { return false };
-        self.event = other;
+        self.workflow.other_event.is_some_and(|event| self.holds_for(event, condition))
+    }
+
+    /// Returns whether a condition may be true for this event.
+    pub fn holds_for(&mut self, event: Event<'a>, condition: &str) -> bool {
+        self.event = event;
         let truth = self.condition(condition, Status::Success).truth();
         self.event = self.workflow.event;
         truth != Some(false)

@@ -23,7 +23,10 @@ use std::collections::BTreeSet;
 
 use serde_json::Value as Json;
 
-use super::jobs::{Disabled, Job, Variant, check_job_count, sort_by_dependencies};
+use super::jobs::{
+    Disabled, Job, MAIN_BRANCHES, ONLY_FOR_MAIN_BRANCH, Variant, check_job_count, seems_to_check,
+    sort_by_dependencies,
+};
 use super::limits::charge_job;
 use super::services::add_host_names;
 use super::yaml::Node;
@@ -181,6 +184,11 @@ fn check_condition(
             Disabled::Skipped("it needs a job that does not run by default".to_owned())
         } else if !is_deployment && context.holds_for_other_event(condition) {
             Disabled::Uncertain(ONLY_FOR_PUSHES.to_owned())
+        } else if seems_to_check(&id, node)
+            && (MAIN_BRANCHES.into_iter())
+                .any(|branch| context.holds_for(Event { name: "push", branch }, condition))
+        {
+            Disabled::Uncertain(ONLY_FOR_MAIN_BRANCH.to_owned())
         } else {
             Disabled::Skipped(workflow.false_condition_reason())
         });

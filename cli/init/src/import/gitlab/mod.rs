@@ -14,7 +14,9 @@ use tenon_tekton::budget::{Budget, Exceeded};
 
 use super::MAX_COMBINATIONS;
 use super::exchange::directory_name;
-use super::jobs::{Disabled, Job, Variant, sort_by_dependencies, to_param};
+use super::jobs::{
+    Disabled, Job, ONLY_FOR_MAIN_BRANCH, Variant, seems_to_check, sort_by_dependencies, to_param,
+};
 use super::limits::{charge_job, limit_note};
 use super::script::JobScript;
 use super::services::{add_host_names, add_sidecar};
@@ -121,7 +123,14 @@ fn plan_job<'a>(
         instances.retain(|instance| instance.decision.inactive.is_none());
     }
     let inactive = instances.first().and_then(|instance| instance.decision.inactive);
-    let disabled = inactive.map(|reason| Disabled::Skipped(reason.to_owned())).or_else(|| {
+    let disable = |reason: &str| {
+        if reason == rules::EXCLUDED && rules::name_main_branch(node) && seems_to_check(id, node) {
+            Disabled::Uncertain(ONLY_FOR_MAIN_BRANCH.to_owned())
+        } else {
+            Disabled::Skipped(reason.to_owned())
+        }
+    };
+    let disabled = inactive.map(disable).or_else(|| {
         instances
             .iter()
             .find_map(|instance| deployment_reason(id, node, &instance.constants(node, file)))

@@ -7,6 +7,7 @@
 use super::conditions::Evaluator;
 use super::config::inherits;
 use super::variables::{Combination, Variables};
+use crate::import::jobs::MAIN_BRANCHES;
 use crate::import::yaml::Node;
 use crate::project::Project;
 use crate::{Note, codes};
@@ -125,6 +126,13 @@ pub fn decide<'a>(
         first.is_ambiguous = true;
     }
     first
+}
+
+/// Returns whether the `rules` or the `only` filter of a job mention the main branch.
+pub fn name_main_branch(job: &Node) -> bool {
+    let filters = || ["rules", "only"].into_iter().filter_map(|key| job.get(key));
+    let mut names = MAIN_BRANCHES.into_iter().chain(["CI_DEFAULT_BRANCH"]);
+    names.any(|name| filters().any(|filter| filter.find_text(name).is_some()))
 }
 
 /// Returns the variables and the value of `allow_failure` that the rules of a decision select.
