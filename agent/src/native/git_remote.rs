@@ -97,19 +97,21 @@ fn allowed_protocols(url: &str) -> Result<&'static str> {
     // Git reads a transport from `NAME://ADDRESS` and from `NAME::ADDRESS`.
     let is_name = |name: &str| name.chars().all(|c| c.is_ascii_alphanumeric() || "+-.".contains(c));
     let has_transport = |rest: &str| rest.starts_with("//") || rest.starts_with(':');
+    let refuse = |name: &str| {
+        let url = tenon_resolve::redact(url);
+        let message =
+            format!("the transport {name:?} of {url} is not allowed; use https, http, ssh or file");
+        Err(Error::new(codes::STEP_CONFIG, message))
+    };
     match url.split_once(':').filter(|(name, rest)| is_name(name) && has_transport(rest)) {
+        // With `NAME::ADDRESS`, Git would contact another server than the URL seems to name.
+        Some((name, rest)) if rest.starts_with(':') => refuse(&format!("{name}::")),
         Some(("http" | "https", _)) => Ok("http:https"),
         Some(("ssh" | "git+ssh" | "ssh+git", _)) => Ok("ssh"),
         Some(("file", _)) => Ok("file"),
         None if url.starts_with('/') => Ok("file"),
         None => Ok("ssh"),
-        Some((name, _)) => {
-            let url = tenon_resolve::redact(url);
-            let message = format!(
-                "the transport {name:?} of {url} is not allowed; use https, http, ssh or file"
-            );
-            Err(Error::new(codes::STEP_CONFIG, message))
-        }
+        Some((name, _)) => refuse(name),
     }
 }
 
@@ -153,6 +155,7 @@ mod tests {
             ("git://example.com/app", None),
             ("ftp://example.com/app", None),
             ("hg::https://example.com/app", None),
+            ("https::https://other.example?@example.com/app", None),
         ] {
             assert_eq!(allowed_protocols(url).ok(), expected, "{url}");
         }
