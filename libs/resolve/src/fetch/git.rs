@@ -175,7 +175,7 @@ impl Repository<'_> {
                 format!("{what}: authentication required: {url}: {why}"),
             );
             return error.help(match ssh {
-                true => "/.ssh/config are used~check that `git ls-remote` works with this URL; your SSH agent and ~/.ssh/config are used~/.ssh/config are used",
+                true => "check that `git ls-remote` works with this URL; your SSH agent and ~/.ssh/config are used",
                 false => "set the param gitToken to the name of a Secret with a token, or configure a credential helper for git",
             });
         }
@@ -265,6 +265,10 @@ impl Restrictions {
             let message = format!("the URL {url} must use https or http");
             Error::new(ErrorKind::Denied, message)
         })?;
+        if !has_plain_host(url) {
+            let message = format!("the URL {url} must begin with http://HOST/ or https://HOST/");
+            return Err(Error::new(ErrorKind::Denied, message));
+        }
         let found = look_up(&address, inside).await;
         let found = found.map_err(|error| download::Error { help: None, ..error.into() })?;
         let mut settings = vec![("http.followRedirects".to_owned(), "false".to_owned())];
@@ -286,6 +290,18 @@ impl Restrictions {
         let environment = environment.map(|(name, value)| (name.to_owned(), value.to_owned()));
         Ok(Restrictions { settings, environment: environment.to_vec() })
     }
+}
+
+/// Returns whether an HTTP URL has no special characters before its path. Otherwise, Git and
+/// [`Url`] can find different hosts in it, as in `https://a.example\@b.example/`.
+fn has_plain_host(url: &str) -> bool {
+    let rest = url.strip_prefix("https://").or_else(|| url.strip_prefix("http://"));
+    let server = rest.and_then(|rest| rest.split('/').next()).unwrap_or_default();
+    let (user, host) = server.split_once('@').unwrap_or(("", server));
+    let is_plain = |text: &str, signs: &str| {
+        text.chars().all(|c| c.is_ascii_alphanumeric() || signs.contains(c))
+    };
+    !host.is_empty() && is_plain(host, "-._:[]") && is_plain(user, "-._:~+=%")
 }
 
 /// Returns whether Git's error output indicates a brief failure, such as an overloaded server, that
@@ -323,6 +339,20 @@ fn is_temporary(stderr: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn urls_with_an_ambiguous_host_are_recognised() {
+        for (url, is_plain) in [
+            ("https://a.example/team/app@2.git", true),
+            ("http://[2001:db8::1]:3000/app", true),
+            ("https://team@a.example/app", true),
+            (r"https://a.example\@b.example/app", false),
+            ("https:///a.example/app", false),
+            ("http:a.example/x://b.example", false),
+        ] {
+            assert_eq!(has_plain_host(url), is_plain, "{url}");
+        }
+    }
 
     #[test]
     fn errors_of_git_show_whether_a_retry_can_help() {
