@@ -112,7 +112,7 @@ pub fn plan(project: &Project<'_>, origin: Origin<'_>) -> Result<Plan, Vec<Note>
         Origin::BuildFiles => None,
     };
     let mut pipeline = pipeline.unwrap_or_else(|| detect::detect(project, &mut notes));
-    pipeline.gaps = gaps;
+    pipeline.gaps.extend(gaps);
     let gaps = gaps::add_failing_steps(&mut pipeline, &mut notes);
     let triggers = triggers::create_run(project, origin, &pipeline, &mut notes);
     notes.sort();

@@ -170,6 +170,12 @@ b: {script: [make], rules: [{changes: [docs/*], when: never}, {when: on_success}
 }
 
 #[test]
+fn tests_without_a_known_command_fail_the_pipeline() {
+    assert_fails(&create(&[("app_test.sh", "")]), "app_test.sh:1:", "seems to have tests");
+    assert_eq!(create(&[("go.mod", ""), ("app_test.go", "")]).plan.gaps, []);
+}
+
+#[test]
 fn a_project_without_tests_is_reported() {
     for file in ["notes.txt", "Dockerfile"] {
         create(&[(file, "")]).assert_note(".tekton/pipeline.yaml", "no tests were found");

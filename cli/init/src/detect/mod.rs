@@ -94,11 +94,25 @@ pub fn detect(project: &Project<'_>, notes: &mut Vec<Note>) -> Pipeline {
         let file = ".tekton/pipeline.yaml".to_owned();
         notes.push(Note { file, line: 1, code: codes::INIT_NO_TESTS, message });
     }
+    if !pipeline.tasks.iter().flat_map(|task| &task.steps).any(|step| step.name == "test") {
+        pipeline.gaps.extend(find_unused_tests(project));
+    }
     dockerfile::add_tasks(project, &searched, &mut pipeline, notes);
     if pipeline.tasks.is_empty() {
         pipeline.tasks.push(example_task());
     }
     pipeline
+}
+
+/// Returns a gap for the first file whose path suggests that the project has tests after all.
+fn find_unused_tests(project: &Project<'_>) -> Option<Note> {
+    let is_test = |path: &&str| {
+        let mut words = path.split(|c: char| !c.is_ascii_alphabetic());
+        !path.starts_with('.') && words.any(|word| word.to_ascii_lowercase().starts_with("test"))
+    };
+    let file = project.paths().find(is_test)?.to_owned();
+    let message = "the project seems to have tests, but no command that runs them was found".into();
+    Some(Note { file, line: 1, code: codes::INIT_NO_TESTS, message })
 }
 
 fn add_tasks(
