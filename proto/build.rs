@@ -150,6 +150,13 @@ fn results_json(files: &FileDescriptorSet, config: &mut Config) {
 }
 
 fn is_part_of_request(name: &str) -> bool {
-    ["ParamValue", "RoleGrant", "WorkspaceSource", "ManifestFile", "PipelineSelector"]
-        .contains(&name)
+    [
+        "ParamValue",
+        "RoleGrant",
+        "WorkspaceSource",
+        "ManifestFile",
+        "PipelineSelector",
+        "SecretLimits",
+    ]
+    .contains(&name)
 }

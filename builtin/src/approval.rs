@@ -10,7 +10,7 @@ use crate::fields::{FieldError, TaskFields, texts};
 use crate::when::TaskTime;
 
 /// The prefix that marks a role in the list of approvers, such as `role:operator`.
-const ROLE_PREFIX: &str = "role:";
+pub const ROLE_PREFIX: &str = "role:";
 /// The maximum length of each text in an [`OpenApproval`], in bytes.
 const MAX_TEXT_BYTES: usize = 4096;
 
@@ -116,6 +116,15 @@ impl ApprovalConditions {
         fields.end().map(|()| approval)
     }
 
+    /// Reads the fields of a CustomRun. Returns `None` if it is not a valid approval task.
+    pub fn from_custom_run(custom_run: &Value) -> Option<ApprovalConditions> {
+        let tasks = ["customRef", "customSpec"].map(|key| &custom_run["spec"][key]);
+        tasks
+            .iter()
+            .find(|task| task["apiVersion"] == TENON_API_VERSION && task["kind"] == "Approval")?;
+        ApprovalConditions::parse(&TaskFields::from_custom_run(custom_run)).ok()
+    }
+
     /// Relaxes the conditions so that one answer from anyone is enough. Used when the task runs on
     /// the user's own machine.
     #[must_use]
@@ -192,19 +201,22 @@ impl ApprovalConditions {
     }
 
     fn can_decide(&self, decision: &ApprovalDecision<'_>) -> bool {
-        self.approvers.is_empty()
-            || self.approvers.iter().any(|approver| match approver.strip_prefix(ROLE_PREFIX) {
-                Some(role) => decision.roles.iter().any(|it| it == role),
-                None => approver == decision.by,
-            })
+        self.admits(decision.by, decision.roles)
     }
 
-    fn describe_approvers(&self) -> Option<String> {
-        let names = self.approvers.iter().map(|name| match name.strip_prefix(ROLE_PREFIX) {
-            Some(role) => format!("any {role}"),
-            None => name.clone(),
-        });
-        (!self.approvers.is_empty()).then(|| names.collect::<Vec<_>>().join(" or "))
+    /// Returns whether a person with these roles can answer.
+    pub fn admits(&self, name: &str, roles: &[String]) -> bool {
+        self.approvers.is_empty() || is_approver(&self.approvers, name, roles)
+    }
+
+    /// Returns the time at which the task fails if it has not been approved.
+    pub fn deadline(&self) -> Option<TaskTime> {
+        self.deadline
+    }
+
+    /// Describes the people who can answer. Returns `None` if everyone can.
+    pub fn describe_approvers(&self) -> Option<String> {
+        (!self.approvers.is_empty()).then(|| describe_approvers(&self.approvers))
     }
 
     fn describe_open(&self, yes: &[&str], ignored: &[&str], until: Option<Time>) -> String {
@@ -248,18 +260,30 @@ pub struct OpenApproval {
 impl OpenApproval {
     /// Reads the fields of a CustomRun. Returns `None` if it is not a valid approval task.
     pub fn from_custom_run(custom_run: &Value) -> Option<OpenApproval> {
-        let tasks = ["customRef", "customSpec"].map(|key| &custom_run["spec"][key]);
-        tasks
-            .iter()
-            .find(|task| task["apiVersion"] == TENON_API_VERSION && task["kind"] == "Approval")?;
-        let conditions =
-            ApprovalConditions::parse(&TaskFields::from_custom_run(custom_run)).ok()?;
+        let conditions = ApprovalConditions::from_custom_run(custom_run)?;
         let shorten = |text: &str| text[..text.floor_char_boundary(MAX_TEXT_BYTES)].to_owned();
         Some(OpenApproval {
             question: shorten(conditions.message.trim().trim_end_matches(':')),
             approvers: conditions.describe_approvers().as_deref().map(shorten),
         })
     }
+}
+
+/// Returns whether a list of people and roles contains a person with these roles.
+pub fn is_approver(approvers: &[String], name: &str, roles: &[String]) -> bool {
+    approvers.iter().any(|approver| match approver.strip_prefix(ROLE_PREFIX) {
+        Some(required) => roles.iter().any(|role| role == required),
+        None => approver == name,
+    })
+}
+
+/// Describes a list of people and roles, as in `ana or any operator`.
+pub fn describe_approvers(approvers: &[String]) -> String {
+    let names = approvers.iter().map(|name| match name.strip_prefix(ROLE_PREFIX) {
+        Some(role) => format!("any {role}"),
+        None => name.clone(),
+    });
+    names.collect::<Vec<_>>().join(" or ")
 }
 
 fn join_names(decisions: &[&ApprovalDecision<'_>]) -> String {

@@ -19,9 +19,11 @@ use crate::wait::WaitOptions;
 
 const KINDS: [&str; 3] = ["Approval", "Run", "Wait"];
 
-/// Returns the errors in all built-in tasks of the documents.
+/// Returns the errors and warnings about all built-in tasks of the documents.
 pub fn check(documents: &[Document], flags: &FeatureFlags) -> Vec<Diagnostic> {
-    check_within(documents, flags, &Budget::new())
+    let mut found = check_within(documents, flags, &Budget::new());
+    found.extend(crate::approval_timeouts::check(documents, flags));
+    found
 }
 
 /// Checks documents with one budget for the validation of all `Run` tasks.
@@ -143,7 +145,7 @@ fn check_task(
 }
 
 /// Returns a built-in task's fields as written in the document, with variables not yet substituted.
-fn task_fields(task: &PipelineTask, embedded: Option<&Value>) -> TaskFields {
+pub(crate) fn task_fields(task: &PipelineTask, embedded: Option<&Value>) -> TaskFields {
     if let Some(fields) = embedded {
         let fields = fields.as_object().cloned().unwrap_or_default();
         return TaskFields::from_document(fields.into_iter().collect());

@@ -8,6 +8,7 @@
 
 pub mod approval;
 pub mod approval_log;
+mod approval_timeouts;
 mod check;
 pub mod codes;
 #[cfg(feature = "drivers")]

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tenon_tekton::Object;
 use tenon_tekton::pod::Pod;
 
-use crate::custom::{DecisionStatus, ExecutorRequest, ExecutorResponse};
+use crate::custom::{Decision, DecisionStatus, ExecutorRequest, ExecutorResponse, UndecidedTask};
 use crate::deadline_queue::DeadlineQueue;
 use crate::event_buffer::EventBuffer;
 use crate::explain::Explanation;
@@ -302,6 +302,18 @@ impl Engine {
     /// the PipelineTask or of one of its CustomRuns.
     pub fn decision_status(&self, run: RunId, task: &str) -> DecisionStatus {
         self.runs.get(&run).map_or(DecisionStatus::NoSuchTask, |run| run.decision_status(task))
+    }
+
+    /// Returns the CustomRuns to which a decision about `task` would apply now. If `task` is empty,
+    /// returns all CustomRuns that accept decisions.
+    pub fn undecided_tasks(&self, run: RunId, task: &str) -> Vec<UndecidedTask<'_>> {
+        self.runs.get(&run).map(|run| run.undecided_tasks(task)).unwrap_or_default()
+    }
+
+    /// Returns the approvals of all successful Approval tasks that an attempt had to wait for.
+    pub fn approvals_before(&self, attempt: &AttemptId) -> Vec<&Decision> {
+        let run = self.runs.get(&attempt.run);
+        run.map(|run| run.approvals_before(&attempt.task_run)).unwrap_or_default()
     }
 
     /// Returns all attempts that are on an agent and have not ended, with the names of the agents.

@@ -6,6 +6,8 @@ mod connect;
 mod forges;
 mod gitea;
 mod gitea_server;
+mod limited_secrets;
+mod manual_start;
 mod reviews;
 mod same_names;
 mod secrets;

@@ -39,6 +39,7 @@ describe('an operator on a phone', { concurrency: false }, () => {
     const page = await world.open('/triggers', { width: 360, expected: [/status of 400/] });
     const add = async (url) => {
       await page.getByLabel('URL', { exact: true }).fill(url);
+      await page.getByLabel('Namespace').fill('web');
       await page.getByRole('button', { name: 'Add', exact: true }).click();
     };
     await add('ftp://example.test/shop');
@@ -59,5 +60,50 @@ describe('an operator on a phone', { concurrency: false }, () => {
     await add(commitFile('.tekton/ci.yaml', runFor('main')));
     await page.getByRole('link', { name: 'Open the run' }).click();
     await page.getByRole('heading', { name: /Succeeded/ }).waitFor();
+  });
+
+  browserTest('starts a pipeline with a param', async () => {
+    commitFile('.tekton/greet.yaml', `apiVersion: tekton.dev/v1
+kind: PipelineRun
+metadata: {name: greet}
+spec:
+  pipelineSpec:
+    params: [{name: whom, default: world}]
+    tasks: [{name: greet, taskSpec: {steps: [{name: say, image: busybox, script: 'echo hello $(params.whom)'}]}}]
+`);
+    const page = await world.open('/triggers', { width: 360 });
+    await page.getByRole('button', { name: 'Start a pipeline' }).click();
+    await page.getByRole('combobox', { name: 'Pipeline' }).selectOption('greet');
+    await page.getByLabel('whom').fill('Ann');
+    assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), 'the page is wider than the screen');
+    await page.getByRole('button', { name: 'Start', exact: true }).click();
+    await page.getByRole('heading', { name: /Succeeded/ }).waitFor();
+    await page.locator('a.task').click();
+    await page.getByText('hello Ann').waitFor();
+  });
+});
+
+describe('a visitor who is not signed in', { concurrency: false }, () => {
+  browserTest('follows a run of a public repository, and must sign in for everything else', async () => {
+    const url = commitFile('.tekton/gate.yaml', `apiVersion: tekton.dev/v1
+kind: PipelineRun
+metadata: {name: gate}
+spec: {pipelineSpec: {tasks: [{name: go-live, taskRef: {apiVersion: tenon.dev/v1, kind: Approval}}]}}
+`);
+    const { server, dir, tenon } = await world.startSecuredCluster();
+    const admin = readFileSync(path.join(dir, 'admin.token'), 'utf8').trim();
+    await tenon(admin, 'repos', 'add', url, '--public', '--poll', '0');
+    const run = await tenon(admin, 'repos', 'start', 'shop', 'gate');
+
+    const page = await world.open('/?repository=shop', { base: server, expected: [/401/] });
+    await page.getByRole('link', { name: 'Sign in' }).waitFor();
+    await page.getByRole('link', { name: /gate/ }).click();
+    await page.getByRole('heading', { name: /Running/ }).waitFor();
+    assert.equal(await page.getByRole('button', { name: /Approve|Cancel/ }).count(), 0);
+    await tenon(admin, 'runs', 'cancel', run);
+    await page.getByRole('heading', { name: /Cancelled/ }).waitFor();
+
+    await page.getByRole('link', { name: 'Tenon' }).click();
+    await page.getByRole('heading', { name: 'Sign in' }).waitFor();
   });
 });

@@ -225,8 +225,7 @@ describe('single sign-on', { concurrency: false }, () => {
     const [docs, web] = [await submitApproval(shell, 'docs'), await submitApproval(shell, 'web')].map((run) => run.stdout.trim());
     await eventually('the approval in web is accepted', async () => (await shell.run('runs', 'approve', web)).code === 0);
     await shell.output('runs', 'wait', web);
-    // Cleo's answer in docs does not count, so the later rejection decides the run.
-    await shell.run('runs', 'approve', docs);
+    await eventually('the approval in docs is refused', async () => (await shell.run('runs', 'approve', docs)).stderr.includes('denied/approver'));
     await cluster.admin.output('runs', 'reject', docs);
     assert.equal((await shell.run('runs', 'wait', docs)).code, 5);
     assert.match(await cluster.admin.output('audit', '--what', 'DecideRun', '-o', 'json'), /cleo@example.com \(token/);

@@ -2,13 +2,14 @@
 
 import { post } from './api.js';
 import { activeDialog, showToast } from './components.js';
-import { sanitize } from './format.js';
+import { formatClockTime, sanitize } from './format.js';
+import { formatBranch } from './origin.js';
 import { buildPath, navigate } from './route.js';
 
 /** @typedef {import('./api.js').Run} Run */
 
 /** Creates a random idempotency key, so that submitting the same dialog twice starts only one run. */
-const createIdempotencyKey = () => Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, '0')).join('');
+export const createIdempotencyKey = () => Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, '0')).join('');
 
 /** @param {Run} run */
 const qualifiedName = (run) => `${sanitize(run.namespace)} / ${sanitize(run.name)}`;
@@ -77,4 +78,13 @@ export function confirmDecision(run, task, approved, prompt) {
       showToast(approved ? 'Approved' : 'Rejected');
     },
   });
+}
+
+/**
+ * Describes what a waiting run is about, as in `shop · tag v1 · 3f2a9c1 Fix the cart · started by ann · expires 14:02`.
+ * @param {import('api').components['schemas']['WaitingItem']} item
+ */
+export function describeWaitingRun({ repository, gitRef, commit, commitTitle, startedBy, expiresAt }) {
+  const parts = [repository, formatBranch(gitRef), commit && `${commit.slice(0, 7)} ${commitTitle}`.trim(), startedBy && `started by ${startedBy}`];
+  return sanitize([...parts, expiresAt && `expires ${formatClockTime(expiresAt)}`].filter(Boolean).join(' · '));
 }

@@ -101,11 +101,11 @@ export function useApi(path, { interval } = {}) {
 
 /**
  * A button for an API operation. If the user's role does not permit the operation, the button is disabled and its
- * tooltip gives the reason.
- * @param {{ for: string, onClick: () => void, children?: any, kind?: string, busy?: boolean }} props
+ * tooltip gives the reason. `refusal` is a reason that only applies to this button.
+ * @param {{ for: string, onClick: () => void, children?: any, kind?: string, busy?: boolean, refusal?: string }} props
  */
-export function ActionButton({ for: operation, onClick, children, kind = '', busy = false }) {
-  const denialReason = useDenialReason()(operation);
+export function ActionButton({ for: operation, onClick, children, kind = '', busy = false, refusal = '' }) {
+  const denialReason = useDenialReason()(operation) || refusal;
   return html`<button class=${kind} disabled=${Boolean(denialReason) || busy} title=${denialReason || undefined} onClick=${onClick}>${children}</button>`;
 }
 

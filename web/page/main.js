@@ -2,8 +2,8 @@
 // the global keyboard shortcuts.
 
 import { html, render, useEffect, useState } from './base.js';
-import { connection, get, isSignedOut, reconnectNow } from './api.js';
-import { ConfirmationDialog, activeDialog, currentUser, toastMessage, useApi, waitingItems } from './components.js';
+import { buildQuery, connection, get, isSignedOut, reconnectNow } from './api.js';
+import { ConfirmationDialog, Loading, activeDialog, currentUser, toastMessage, useApi, waitingItems } from './components.js';
 import { formatClockTime, sanitize } from './format.js';
 import { activeShortcuts, shortcutsSetting, useShortcuts } from './keys.js';
 import { PREFETCH_DELAY, Page, loadPage } from './loader.js';
@@ -35,13 +35,18 @@ function useBadges() {
   return { queue: waiting?.length, agents: unhealthy ? `${unhealthy}!` : '' };
 }
 
+const Brand = () => html`<a class="brand" href="/" aria-label="Tenon"><svg viewBox="0 0 16 16" aria-hidden="true"><path d="M2 2h12v4h-4v8H6V6H2z" /></svg><span>Tenon</span></a>`;
+
+/** The header for a reader of a public repository who is not signed in. */
+const PublicHeader = () => html`<header><${Brand} /><nav aria-label="Pages"><a href="/signin">Sign in</a></nav></header>`;
+
 /** @param {{ page: string }} props */
 function Header({ page }) {
   const badges = useBadges();
   const user = currentUser.use();
   const isAnonymous = user && !user.name;
   return html`<header>
-    <a class="brand" href="/" aria-label="Tenon"><svg viewBox="0 0 16 16" aria-hidden="true"><path d="M2 2h12v4h-4v8H6V6H2z" /></svg><span>Tenon</span></a>
+    <${Brand} />
     <nav aria-label="Pages">${NAVIGATION_LINKS.map((link) => html`
       <a class=${link.isSecondary ? 'secondary' : undefined} href=${link.href} aria-current=${(page === 'runs' ? '' : page) === link.page ? 'page' : undefined}>
         ${link.label}${badges[/** @type {'queue'} */ (link.page)] ? html` <b>${badges[/** @type {'queue'} */ (link.page)]}</b>` : ''}</a>`)}
@@ -104,6 +109,26 @@ function ShortcutsDialog() {
 /** @param {import('./route.js').Route} route */
 const pageName = ({ page, parts }) => (page === 'runs' && parts.length ? 'run' : page || 'runs');
 
+/**
+ * Returns whether a visitor who is not signed in can see a route, because it shows the runs of a public repository.
+ * Returns `undefined` until the server has answered.
+ * @param {import('./route.js').Route} route
+ * @param {boolean} signedOut
+ */
+function useIsPublic(route, signedOut) {
+  const repository = route.query.get('repository');
+  const paths = { run: buildPath('v1', 'runs', route.parts[0]), runs: repository && `/v1/runs${buildQuery({ repository, pageSize: 1 })}` };
+  const path = signedOut && paths[/** @type {'run'} */ (pageName(route))];
+  const [answer, setAnswer] = useState({ path: '', isPublic: false });
+  useEffect(() => {
+    let isCurrent = true;
+    if (path) get(path).then(() => true, () => false).then((isPublic) => isCurrent && setAnswer({ path, isPublic }));
+    return () => { isCurrent = false; };
+  }, [path]);
+  if (!path) return false;
+  return answer.path === path ? answer.isPublic : undefined;
+}
+
 function App() {
   const route = currentRoute.use();
   const { page, parts } = route;
@@ -121,12 +146,14 @@ function App() {
     { keys: '?', description: 'Show shortcuts', action: showShortcuts },
     { keys: 'Escape', description: 'Go back or close', action: () => parts.length && navigate(page === 'runs' && parts.length > 1 ? buildPath('runs', parts[0]) : `/${page === 'runs' ? '' : page}`) },
   ]);
-  const name = signedOut ? 'signin' : pageName(route);
+  const isPublic = useIsPublic(route, signedOut);
+  if (isPublic === undefined) return html`<main><${Loading} /></main>`;
+  const name = signedOut && !isPublic ? 'signin' : pageName(route);
   const dialog = dialogContent && ('keys' in dialogContent ? html`<${ShortcutsDialog} />` : html`<${ConfirmationDialog} confirmation=${dialogContent} />`);
   if (name === 'wall') return html`<${ConnectionBanner} /><main class="is-wall"><${Page} name="wall" /></main>${dialog}`;
   return html`
     <a class="skip" href="#main">Skip to content</a>
-    ${name !== 'signin' && html`<${Header} page=${page || 'runs'} />`}
+    ${name !== 'signin' && html`<${isPublic ? PublicHeader : Header} page=${page || 'runs'} />`}
     <${ConnectionBanner} />
     <main id="main" tabindex="-1" class="is-${name}"><${Page} key=${name} name=${name} /></main>
     ${dialog}

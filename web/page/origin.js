@@ -11,7 +11,7 @@ const PIPELINES_AS_CODE_PREFIX = 'pipelinesascode.tekton.dev/';
 const SHORT_COMMIT_LENGTH = 7;
 
 /** @param {string} branch */
-const formatBranch = (branch) => sanitize(branch.replace(/^refs\/tags\//, 'tag '));
+export const formatBranch = (branch) => sanitize(branch.replace(/^refs\/(tags|heads)\//, (_, kind) => (kind === 'tags' ? 'tag ' : '')));
 
 /** @param {Run} run */
 export const hasOrigin = (run) => Boolean(run.repository || run.branch || run.commit || run.pullRequest);
@@ -50,6 +50,7 @@ export function OriginFacts({ run, annotations }) {
   const annotation = (/** @type {string} */ name) => annotations[PIPELINES_AS_CODE_PREFIX + name] ?? '';
   const commit = (run.commit ?? '').slice(0, SHORT_COMMIT_LENGTH);
   const author = run.author;
+  const starter = run.origin?.name && { person: '', token: '', schedule: 'the schedule ' }[run.origin.kind]?.concat(run.origin.name);
   const targetBranch = run.pullRequest ? annotation('branch') : '';
   // For a pull request, the annotation `sha-url` contains the URL of the request instead of the commit.
   const [commitUrl, requestUrl] = run.pullRequest ? ['', run.pullRequestUrl || annotation('sha-url')] : [annotation('sha-url'), ''];
@@ -58,5 +59,6 @@ export function OriginFacts({ run, annotations }) {
     ${run.pullRequest ? html`<span><${ExternalLink} url=${requestUrl}>Pull request ${run.pullRequest}<//></span>` : null}
     ${run.branch && html`<span>${formatBranch(run.branch)}${targetBranch && ` into ${sanitize(targetBranch)}`}</span>`}
     ${commit && html`<span><${ExternalLink} url=${commitUrl}>${sanitize(commit)}<//></span>`}
-    ${author && html`<span>by ${sanitize(author)}</span>`}`;
+    ${author && html`<span>by ${sanitize(author)}</span>`}
+    ${starter && html`<span>started by ${sanitize(starter)}</span>`}`;
 }

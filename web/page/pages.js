@@ -18,7 +18,7 @@ export const PAGE_MODULES = {
   trends: ['trends.js', 'chart.js'],
   compare: ['compare.js'],
   tests: ['tests.js'],
-  triggers: ['triggers.js', 'repositories.js'],
+  triggers: ['triggers.js', 'actions.js', 'repositories.js', 'start.js'],
   waiting: ['waiting.js', 'actions.js'],
   secrets: ['secrets.js'],
   cluster: ['cluster.js'],

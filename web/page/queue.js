@@ -4,7 +4,7 @@ import { html, useEffect } from './base.js';
 import { confirmDecision, confirmRelease } from './actions.js';
 import { RelativeTime } from './clocks.js';
 import { ActionButton, DenialReasons, ErrorNotice, Loading, useApi } from './components.js';
-import { formatCount, sanitize, shortenWaitReason } from './format.js';
+import { formatClockTime, formatCount, sanitize, shortenWaitReason } from './format.js';
 import { buildPath } from './route.js';
 import { StatusIcon } from './states.js';
 
@@ -62,11 +62,11 @@ function QueueRow({ item, iconStatus, rank }) {
   return html`<li>
     <a href=${url}>${rank ? html`<span class="rank figure">${rank}</span>` : html`<${StatusIcon} status=${iconStatus} />`}
       <span class="name"><span class="muted">${sanitize(item.namespace)} / </span>${sanitize(item.run)}${item.task && html` › ${sanitize(item.task)}`}</span>
-      <span class="muted wide">${reason}${priority !== DEFAULT_PRIORITY && ` · priority ${priority}`}</span>
+      <span class="muted wide">${reason}${priority !== DEFAULT_PRIORITY && ` · priority ${priority}`}${item.expiresAt && ` · expires ${formatClockTime(item.expiresAt)}`}</span>
       <span class="when"><${RelativeTime} time=${item.since} /></span></a>
     <span class="buttons">
-      ${item.waitsFor === 'approval' && html`<${ActionButton} for="decideRun" kind="strong" onClick=${() => confirmDecision(run, item.task ?? '', true, reason)}>Approve<//>
-        <${ActionButton} for="decideRun" onClick=${() => confirmDecision(run, item.task ?? '', false, reason)}>Reject<//>`}
+      ${item.waitsFor === 'approval' && html`<${ActionButton} for="decideRun" refusal=${item.refusal} kind="strong" onClick=${() => confirmDecision(run, item.task ?? '', true, reason)}>Approve<//>
+        <${ActionButton} for="decideRun" refusal=${item.refusal} onClick=${() => confirmDecision(run, item.task ?? '', false, reason)}>Reject<//>`}
       ${item.waitsFor === 'release' && html`<${ActionButton} for="releaseRun" kind="strong" onClick=${() => confirmRelease(run)}>Release<//>`}
     </span>
   </li>`;

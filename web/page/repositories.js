@@ -1,24 +1,22 @@
 // The repositories on the triggers page: the list with their checks, and the form that adds and connects a repository.
 
 import { html, useState } from './base.js';
-import { post, request, toApiError } from './api.js';
+import { buildQuery, post, request, toApiError } from './api.js';
 import { ActionButton, ErrorNotice, useDenialReason } from './components.js';
 import { sanitize } from './format.js';
 import { buildPath } from './route.js';
+import { SERVER_REQUEST, StartForm } from './start.js';
 import { StatusIcon } from './states.js';
 
 /** @typedef {import('api').components['schemas']} Schemas */
 /** @typedef {import('./api.js').ApiError} ApiError */
-
-/** The timeout of a request during which the cluster contacts the server of a repository, in seconds. */
-const SERVER_TIMEOUT = 60;
 
 /**
  * Sends a request for which the cluster contacts the server of a repository, and returns the response.
  * @param {string} name @param {'connect' | 'test'} operation @param {object} body
  */
 async function askServer(name, operation, body) {
-  const options = { method: 'POST', body, headers: { 'request-timeout': `${SERVER_TIMEOUT}s` }, timeout: (SERVER_TIMEOUT + 5) * 1000 };
+  const options = { ...SERVER_REQUEST, method: 'POST', body };
   return (await request(buildPath('v1', 'repositories', name, operation), options)).json();
 }
 
@@ -50,13 +48,17 @@ function CheckList({ checks }) {
 /** @param {{ repository: Schemas['Repository'] }} props */
 export function RepositoryEntry({ repository }) {
   const [result, setResult] = useState(/** @type {{ isBusy?: boolean, checks?: Schemas['RepositoryCheck'][], error?: ApiError }} */ ({}));
+  const [isStarting, setStarting] = useState(false);
   const check = async () => {
     setResult({ isBusy: true });
     setResult(await askServer(repository.name, 'test', {}).catch((cause) => ({ error: toApiError(cause) })));
   };
   return html`<li><span><b>${sanitize(repository.namespace)} / ${sanitize(repository.name)}</b><br />
-      <span class="muted">${sanitize(repository.url)}${!repository.hasToken && ' (no token, so commit statuses are not reported)'}</span></span>
-    <${ActionButton} for="testRepository" busy=${result.isBusy} onClick=${check}>Check<//></li>
+      <span class="muted">${sanitize(repository.url)}${!repository.hasToken && ' (no token, so commit statuses are not reported)'}</span>
+      ${repository.public && html`<br /><a href="/${buildQuery({ repository: repository.name })}">Its runs and logs are public</a>`}</span>
+    <span class="buttons"><${ActionButton} for="startRepositoryRun" onClick=${() => setStarting(!isStarting)}>${isStarting ? 'Close' : 'Start a pipeline'}<//>
+      <${ActionButton} for="testRepository" busy=${result.isBusy} onClick=${check}>Check<//></span></li>
+    ${isStarting && html`<li><${StartForm} repository=${repository.name} /></li>`}
     ${result.checks && html`<li><${CheckList} checks=${result.checks} /></li>`}
     ${result.error && html`<li><${ErrorNotice} error=${result.error} /></li>`}`;
 }
@@ -93,7 +95,7 @@ export function RepositoryForm({ reload }) {
     setConnection(undefined);
     try {
       // An empty token would remove the stored token of an existing repository.
-      const { repository, secret } = await post('/v1/repositories', { url, name, namespace, token: token || undefined });
+      const { repository, secret } = await post('/v1/repositories', { url, name, namespace, token: token || undefined, public: form.has('public') || undefined });
       /** @type {HTMLInputElement} */ (element.elements.namedItem('token')).value = '';
       // Only the first response for a repository contains its secret.
       if (secret || repository.name !== added.name) setAdded({ name: repository.name, secret });
@@ -112,6 +114,7 @@ export function RepositoryForm({ reload }) {
     <label class="field">Namespace (optional)<input name="namespace" ...${plainText} /></label>
     <label class="choice"><input type="checkbox" name="webhook" defaultChecked=${true} /><span>Create the webhook</span></label>
     <label class="choice"><input type="checkbox" name="start" defaultChecked=${true} /><span>Start the first run</span></label>
+    <label class="choice"><input type="checkbox" name="public" /><span>Let anybody read its runs and logs</span></label>
     ${error && html`<${ErrorNotice} error=${error} />`}
     <p class="buttons start"><button type="submit" class="strong" disabled=${isBusy || isDenied}>${isBusy ? 'Connecting…' : 'Add'}</button></p>
   </form>

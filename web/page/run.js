@@ -2,9 +2,9 @@
 // screens, the log is shown as a separate page.
 
 import { createStore, html, useEffect, useLayoutEffect, useRef, useState } from './base.js';
-import { confirmCancel, confirmDecision, confirmRelease, confirmRerun } from './actions.js';
+import { confirmCancel, confirmDecision, confirmRelease, confirmRerun, describeWaitingRun } from './actions.js';
 import { RunActivity } from './activity.js';
-import { get, getShared, isTabVisible, subscribeToEvents, toApiError } from './api.js';
+import { POLL_INTERVAL, buildQuery, get, getShared, isTabVisible, sleep, subscribeToEvents, toApiError } from './api.js';
 import { RunArtifacts } from './artifacts.js';
 import { Duration, RelativeTime, RemainingTime } from './clocks.js';
 import { ActionButton, DenialReasons, ErrorNotice, Loading, useApi } from './components.js';
@@ -58,6 +58,13 @@ function useRun(id) {
       view = finalView;
       publish();
     };
+    // The readers of a public repository have no event stream.
+    const poll = async () => {
+      while (view && !isFinished(view.run.status) && !controller.signal.aborted) {
+        await sleep(POLL_INTERVAL, controller.signal);
+        if (isTabVisible.get()) await refetch();
+      }
+    };
     const load = async () => {
       try {
         const response = await (reloadCount ? get : getShared)(`/v1/runs/${id}/tasks`);
@@ -65,6 +72,7 @@ function useRun(id) {
         view = response;
         publish();
         if (!view || isFinished(view.run.status)) return;
+        if (view.isPublic) return void poll();
         unsubscribe = subscribeToEvents(`/v1/runs/${id}/events?kind=${EVENT_KINDS}`, view.seq, (events) => {
           view = events.reduce(applyEvent, /** @type {RunTasks} */ (view));
           timer ??= setTimeout(publish, Math.max(0, renderedAt + MIN_RENDER_INTERVAL - Date.now()));
@@ -157,23 +165,24 @@ function resolveSelection(view, taskName, stepName, attemptNumber) {
 function RunLayout({ view, selection, isExplicit }) {
   const { run } = view;
   const isLive = !isFinished(run.status);
+  const isMember = !view.isPublic;
   const isSideBySide = isWideScreen.use();
   const displayed = useDisplayedStep(view, selection, isExplicit);
   useShortcuts([
-    { keys: 'R', description: 'Rerun', action: () => !isLive && confirmRerun(run) },
-    { keys: 'X', description: 'Cancel the run', action: () => isLive && confirmCancel(run) },
+    { keys: 'R', description: 'Rerun', action: () => isMember && !isLive && confirmRerun(run) },
+    { keys: 'X', description: 'Cancel the run', action: () => isMember && isLive && confirmCancel(run) },
     { keys: 'v', description: 'Toggle timeline or graph', action: () => navigate(`${location.pathname}${currentRoute.get().query.get('view') === 'graph' ? '' : '?view=graph'}`, { replace: true }) },
   ]);
   return html`<div class="run ${isExplicit ? 'is-named' : ''}">
     <${RunHeader} view=${view} isLive=${isLive} />
     <div class="about">
-      <${PendingApprovals} view=${view} />
-      <${RunActivity} view=${view} />
+      ${isMember && view.tasks.some(isWaitingForApproval) && html`<${PendingApprovals} view=${view} />`}
+      ${isMember && html`<${RunActivity} view=${view} />`}
       <${RunSummary} view=${view} failedStep=${findFailedStep(view)} />
       <${FailedTests} run=${run} />
     </div>
-    <${RunActions} run=${run} isLive=${isLive} held=${view.held} />
-    <div class="left"><${TaskList} view=${view} selection=${displayed} /><${RunArtifacts} run=${run} isLive=${isLive} /><${RunDetails} view=${view} /></div>
+    ${isMember && html`<${RunActions} run=${run} isLive=${isLive} held=${view.held} />`}
+    <div class="left"><${TaskList} view=${view} selection=${displayed} />${isMember && html`<${RunArtifacts} run=${run} isLive=${isLive} />`}<${RunDetails} view=${view} /></div>
     ${(isExplicit || isSideBySide) && html`<${LogPane} view=${view} selection=${displayed} />`}
   </div>`;
 }
@@ -232,16 +241,16 @@ function RunHeader({ view, isLive }) {
   const annotation = (/** @type {string} */ name) => annotations[PIPELINES_AS_CODE_PREFIX + name];
   const status = run.status === 'pending' && view.held ? 'held' : run.status;
   return html`<div class="head">
-    <a class="back" href="/">Runs</a>
+    <a class="back" href="/${buildQuery({ repository: view.isPublic && run.repository })}">Runs</a>
     <h1><${StatusBadge} status=${status} /> <span class="name"><span class="muted">${sanitize(run.namespace)} / </span>${sanitize(run.name)}</span></h1>
     ${annotation('sha-title') && html`<p class="title">${sanitize(annotation('sha-title'))}</p>`}
     <p class="muted facts">
       <${OriginFacts} run=${run} annotations=${annotations} />
       ${run.startedAt && html`<span>${isLive ? 'running for' : 'took'} <${Duration} from=${run.startedAt} to=${run.endedAt} ms=${run.durationMs} /></span>`}
-      ${run.status === 'running' && html`<${TimeEstimate} run=${run} />`}
+      ${run.status === 'running' && !view.isPublic && html`<${TimeEstimate} run=${run} />`}
       <span><${RelativeTime} time=${run.createdAt} /></span>
-      <span><a href=${`/trends?run=${run.id}`}>Trends</a></span>
-      ${!isLive && html`<span><a href=${`/compare?run=${run.id}`}>Compare</a></span>`}
+      ${!view.isPublic && html`<span><a href=${`/trends?run=${run.id}`}>Trends</a></span>`}
+      ${!isLive && !view.isPublic && html`<span><a href=${`/compare?run=${run.id}`}>Compare</a></span>`}
       ${run.rerunOf && html`<span>rerun of <a href=${buildPath('runs', run.rerunOf)}>an earlier run</a></span>`}
     </p>
   </div>`;
@@ -263,20 +272,26 @@ function FailedTests({ run }) {
       ${test.message && html`<p>${sanitize(test.message)}</p>`}</li>`))}</ul></section>`;
 }
 
+/** @param {import('./tasks.js').Task} task */
+const isWaitingForApproval = (task) => taskStatus(task) === 'approval';
+
 /**
  * Shows a notice with Approve and Reject buttons for each task that is waiting for approval.
  * @param {{ view: RunTasks }} props
  */
 function PendingApprovals({ view }) {
-  const approvals = view.tasks.filter((task) => taskStatus(task) === 'approval');
-  return approvals.map((task) => {
+  /** @type {import('api').components['schemas']['WaitingItem'][]} */
+  const items = useApi(`/v1/waiting${buildQuery({ namespace: view.run.namespace })}`, { interval: 5000 }).data?.items ?? [];
+  return view.tasks.filter(isWaitingForApproval).map((task) => {
+    const item = items.find((candidate) => candidate.runId === view.run.id && candidate.task === task.name);
     const reason = task.runs?.find((run) => run.status === 'running')?.why ?? '';
     const prompt = shortenWaitReason(reason);
     return html`<div class="notice is-wait">
       <p><b>${sanitize(task.name)}</b> is waiting for approval${prompt ? `: ${prompt}` : '.'}</p>
+      ${item && html`<p class="muted">${describeWaitingRun(item)}${item.refusal && html`<br />You cannot decide: ${sanitize(item.refusal)}.`}</p>`}
       <p class="buttons start">
-        <${ActionButton} for="decideRun" kind="strong" onClick=${() => confirmDecision(view.run, task.name, true, prompt)}>Approve<//>
-        <${ActionButton} for="decideRun" onClick=${() => confirmDecision(view.run, task.name, false, prompt)}>Reject<//>
+        <${ActionButton} for="decideRun" refusal=${item?.refusal} kind="strong" onClick=${() => confirmDecision(view.run, task.name, true, prompt)}>Approve<//>
+        <${ActionButton} for="decideRun" refusal=${item?.refusal} onClick=${() => confirmDecision(view.run, task.name, false, prompt)}>Reject<//>
       </p></div>`;
   });
 }
@@ -307,11 +322,11 @@ function RunDetails({ view }) {
   const [isOpen, setOpen] = useState(false);
   return html`<details class="run-details" onToggle=${(/** @type {any} */ event) => event.target === event.currentTarget && setOpen(event.target.open)}>
     <summary>Params, results and files</summary>
-    ${isOpen && html`<${Workspaces} id=${run.id} />`}
+    ${isOpen && !view.isPublic && html`<${Workspaces} id=${run.id} />`}
     ${table('Params', Object.entries(params))}
     ${table('Results', Object.entries(results))}
     ${table('Labels', Object.entries(run.labels ?? {}))}
     ${table('Details', details)}
-    <p><a href="/v1/runs/${run.id}/objects" download="${run.name}.yaml">Download the run and its tasks as YAML</a></p>
+    ${!view.isPublic && html`<p><a href="/v1/runs/${run.id}/objects" download="${run.name}.yaml">Download the run and its tasks as YAML</a></p>`}
   </details>`;
 }

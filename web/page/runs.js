@@ -77,7 +77,7 @@ function mergeFirstPage(list, { runs: fetchedRuns, nextPageToken }) {
   const previousRuns = new Map(list.runs.slice(0, 2 * fetchedRuns.length).map((run) => [run.id, run]));
   const runs = fetchedRuns.map((run) => {
     const previous = previousRuns.get(run.id);
-    return previous?.lastSeq === run.lastSeq && previous.status === run.status ? previous : run;
+    return run.lastSeq && previous?.lastSeq === run.lastSeq && previous.status === run.status ? previous : run;
   });
   if (!nextPageToken) return { ...list, runs, next: '' };
   const lastId = runs[runs.length - 1]?.id ?? '';
@@ -120,6 +120,8 @@ function useRunList(filters) {
         const firstPage = await getShared(buildListUrl(filters, FIRST_PAGE_QUERY));
         if (signal.aborted) return;
         setList((previous) => mergeFirstPage(previous?.filters === filters ? previous : { filters, runs: [], next: '' }, firstPage));
+        // The readers of a public repository have no event stream.
+        if (isSignedOut.get()) return;
         // The event stream reports all changes after this response.
         unsubscribe = subscribeToEvents('/v1/events?kind=run-queued,run-start,run-end', firstPage.lastSeq, scheduleRefresh);
       } catch (error) {
@@ -129,7 +131,7 @@ function useRunList(filters) {
     load();
     const progressTimer = setInterval(() => {
       const hasRunningRuns = latestList.current?.runs.some((run) => run.status === 'running');
-      if (hasRunningRuns && document.visibilityState === 'visible') scheduleRefresh();
+      if ((hasRunningRuns || isSignedOut.get()) && document.visibilityState === 'visible') scheduleRefresh();
     }, PROGRESS_INTERVAL);
     return () => {
       controller.abort();
@@ -165,7 +167,7 @@ export function RunListPage() {
   ]);
   return html`
     <h1 class="visually-hidden">Runs</h1>
-    <${FailingPipelines} />
+    ${!isSignedOut.get() && html`<${FailingPipelines} />`}
     <${Filters} params=${params} />
     ${error && html`<${ErrorNotice} error=${error} reload=${reload} />`}
     ${!list && !error && html`<${Loading} />`}

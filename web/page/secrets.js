@@ -13,6 +13,12 @@ import { buildPath } from './route.js';
 /** @param {Secret} secret */
 const describeOwner = (secret) => sanitize(secret.repository ? `repository ${secret.repository}` : `namespace ${secret.namespace}`);
 
+/** The fields of a Secret's limits: the name, the label and an example. */
+const LIMIT_FIELDS = /** @type {const} */ ([['branches', 'Branches', 'main, release/*'], ['tags', 'Tags', 'v*'], ['approvers', 'Approvers', 'role:operator']]);
+
+/** @param {Secret} secret */
+const describeLimits = ({ limits }) => sanitize(LIMIT_FIELDS.map(([name]) => (limits?.[name]?.length ? ` · ${name}: ${limits[name].join(', ')}` : '')).join(''));
+
 export default function SecretsPage() {
   const { data, error, reload } = useApi('/v1/secrets', { interval: 15_000 });
   const repositories = useApi('/v1/repositories').data?.repositories ?? [];
@@ -25,7 +31,7 @@ export default function SecretsPage() {
     ${!secrets.length && html`<div class="notice"><p>There are no Secrets yet.</p></div>`}
     <ul class="entries">${secrets.flatMap((secret) => (secret.keys.length ? secret.keys : ['']).map((key) => html`
       <li key=${[secret.namespace, secret.repository, secret.name, key].join('/')}>
-        <span><b>${sanitize(secret.name)}</b>${key && `:${sanitize(key)}`}<br /><span class="muted">${describeOwner(secret)}</span></span>
+        <span><b>${sanitize(secret.name)}</b>${key && `:${sanitize(key)}`}<br /><span class="muted">${describeOwner(secret)}${describeLimits(secret)}</span></span>
         <${ActionButton} for="removeSecret" onClick=${() => confirmRemoval(secret, key, reload)}>Remove<//></li>`))}</ul>
     <${SecretForm} repositories=${repositories} reload=${reload} />
     <${DenialReasons} operations=${['setSecret', 'removeSecret']} />`;
@@ -68,9 +74,12 @@ function SecretForm({ repositories, reload }) {
     const form = new FormData(/** @type {HTMLFormElement} */ (event.target));
     const [namespace, name, key] = ['namespace', 'name', 'key'].map((field) => String(form.get(field) ?? '').trim());
     const file = fileInput.current?.files?.[0];
+    const limits = Object.fromEntries(LIMIT_FIELDS.map(([field]) => [field, String(form.get(field) ?? '').split(',').map((entry) => entry.trim()).filter(Boolean)]));
     setBusy(true);
     setError(undefined);
     try {
+      // The limits come first, so that no run gets the value without them.
+      if (Object.values(limits).some((entries) => entries.length)) await post(buildPath('v1', 'secrets', name, 'limits'), { repository, limits, create: true });
       await post('/v1/secrets', { namespace, repository, name, key, value: valueInput.current?.value, valueBase64: file && await readBase64(file) });
       for (const input of [valueInput.current, fileInput.current]) if (input) input.value = '';
       showToast('Saved');
@@ -93,6 +102,9 @@ function SecretForm({ repositories, reload }) {
     <label class="field">Key<input name="key" required placeholder="token" ...${plainText} /></label>
     <label class="field">Value (one line)<input ref=${valueInput} type="password" autocomplete="new-password" /></label>
     <label class="field">Or a file, for several lines or binary data<input ref=${fileInput} type="file" /></label>
+    ${repository && html`<details><summary>Limit this Secret</summary>
+      <p class="muted">Only runs for these branches or tags get the Secret, and only tasks after an approval by one of the approvers. If all fields are empty, its limits do not change.</p>
+      ${LIMIT_FIELDS.map(([field, label, example]) => html`<label class="field">${label}<input name=${field} placeholder=${example} ...${plainText} /></label>`)}</details>`}
     ${error && html`<${ErrorNotice} error=${error} />`}
     <p class="buttons start"><button type="submit" class="strong" disabled=${isBusy || isDenied}>Save</button></p>
   </form>`;

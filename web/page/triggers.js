@@ -1,12 +1,14 @@
 // The triggers page: webhook deliveries, schedules and repositories. It also shows why a delivery did not start a run.
 
 import { html, useEffect, useRef } from './base.js';
-import { post } from './api.js';
+import { post, request } from './api.js';
 import { RelativeTime } from './clocks.js';
 import { ActionButton, DenialReasons, ErrorNotice, Loading, activeDialog, showToast, useApi } from './components.js';
 import { formatClockTime, sanitize } from './format.js';
+import { formatBranch } from './origin.js';
 import { RepositoryEntry, RepositoryForm, describeDelivery } from './repositories.js';
-import { buildPath } from './route.js';
+import { buildPath, navigate } from './route.js';
+import { SERVER_REQUEST } from './start.js';
 import { StatusIcon } from './states.js';
 
 /** @typedef {import('api').components['schemas']} Schemas */
@@ -74,9 +76,20 @@ function ScheduleRow({ schedule, reload }) {
   const confirmToggle = () => activeDialog.set({
     title: `${schedule.paused ? 'Resume' : 'Pause'} ${sanitize(schedule.namespace)} / ${sanitize(schedule.name)}?`, confirmLabel: schedule.paused ? 'Resume' : 'Pause', onConfirm: toggle,
   });
+  const confirmStart = () => activeDialog.set({
+    title: `Start ${sanitize(schedule.namespace)} / ${sanitize(schedule.name)} now?`,
+    description: 'The planned times do not change.',
+    confirmLabel: 'Start',
+    onConfirm: async () => {
+      const response = await request(buildPath('v1', 'schedules', schedule.namespace, schedule.name, 'start'), { ...SERVER_REQUEST, method: 'POST', body: {} });
+      navigate(buildPath('runs', (await response.json()).id));
+    },
+  });
+  const source = schedule.repository && ` · ${sanitize(schedule.pipeline)} of ${sanitize(schedule.repository)}, ${formatBranch(schedule.gitRef) || 'main branch'}`;
   return html`<li><${RunLink} run=${schedule.lastRun}><${StatusIcon} status=${schedule.paused ? 'held' : schedule.message ? 'failed' : 'waiting'} />
       <span class="name"><span class="muted">${sanitize(schedule.namespace)} / </span>${sanitize(schedule.name)}</span>
-      <span class="muted wide"><code>${sanitize(schedule.cron)}</code> ${sanitize(schedule.zone)}${schedule.message && ` · ${sanitize(schedule.message)}`}</span>
+      <span class="muted wide"><code>${sanitize(schedule.cron)}</code> ${sanitize(schedule.zone)}${source}${schedule.message && ` · ${sanitize(schedule.message)}`}</span>
       <span class="when">${schedule.paused ? 'paused' : schedule.nextAt ? `next run ${formatClockTime(schedule.nextAt)}` : 'no next run'}</span><//>
-    <span class="buttons"><${ActionButton} for="${operation}Schedule" onClick=${confirmToggle}>${schedule.paused ? 'Resume' : 'Pause'}<//></span></li>`;
+    <span class="buttons"><${ActionButton} for="startSchedule" onClick=${confirmStart}>Start now<//>
+      <${ActionButton} for="${operation}Schedule" onClick=${confirmToggle}>${schedule.paused ? 'Resume' : 'Pause'}<//></span></li>`;
 }

@@ -2,7 +2,7 @@
 // the approved contributors.
 
 import { html, useEffect } from './base.js';
-import { confirmDecision, confirmRelease } from './actions.js';
+import { confirmDecision, confirmRelease, describeWaitingRun } from './actions.js';
 import { post, request } from './api.js';
 import { RelativeTime } from './clocks.js';
 import { ActionButton, DenialReasons, ErrorNotice, Loading, activeDialog, showToast, useApi, useDenialReason } from './components.js';
@@ -49,20 +49,21 @@ export default function WaitingPage() {
 /** @param {{ item: WaitingItem, heading: any, facts: string, children?: any }} props */
 const Card = ({ item, heading, facts, children }) => html`<li class="notice is-wait">
   <p><b>${heading}</b>${item.title && html`<br />${sanitize(item.title)}`}</p>
-  <p class="muted">${sanitize(facts)} · <${RelativeTime} time=${item.since} /><br />Who can decide: ${sanitize(item.approvers)}.</p>
+  <p class="muted">${sanitize(facts)} · <${RelativeTime} time=${item.since} /><br />Who can decide: ${sanitize(item.approvers)}.${item.refusal && html`<br />You cannot decide: ${sanitize(item.refusal)}.`}</p>
   <p class="buttons start">${children}</p></li>`;
 
 /** @param {{ item: WaitingItem }} props */
 function RunCard({ item }) {
   const run = /** @type {any} */ ({ id: item.runId, name: item.run, namespace: item.namespace });
   const heading = html`<a href=${buildPath('runs', item.runId)}>${sanitize(item.namespace)} / ${sanitize(item.run)}${item.task && ` › ${sanitize(item.task)}`}</a>`;
+  const facts = [item.kind === 'release' ? 'Pending run' : 'Approval task', describeWaitingRun(item)].filter(Boolean).join(' · ');
   if (item.kind === 'release') {
-    return html`<${Card} item=${item} heading=${heading} facts="Pending run">
+    return html`<${Card} item=${item} heading=${heading} facts=${facts}>
       <${ActionButton} for="releaseRun" kind="strong" onClick=${() => confirmRelease(run)}>Release<//><//>`;
   }
-  return html`<${Card} item=${item} heading=${heading} facts="Approval task">
-    <${ActionButton} for="decideRun" kind="strong" onClick=${() => confirmDecision(run, item.task, true, item.title)}>Approve<//>
-    <${ActionButton} for="decideRun" onClick=${() => confirmDecision(run, item.task, false, item.title)}>Reject<//><//>`;
+  return html`<${Card} item=${item} heading=${heading} facts=${facts}>
+    <${ActionButton} for="decideRun" refusal=${item.refusal} kind="strong" onClick=${() => confirmDecision(run, item.task, true, item.title)}>Approve<//>
+    <${ActionButton} for="decideRun" refusal=${item.refusal} onClick=${() => confirmDecision(run, item.task, false, item.title)}>Reject<//><//>`;
 }
 
 /** @param {{ item: WaitingItem, pullRequest: PullRequest, reload: () => void }} props */

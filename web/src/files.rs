@@ -30,7 +30,7 @@ macro_rules! files {
 }
 
 /// The files in the `page/` directory, embedded in the binary.
-static EMBEDDED: [Embedded; 52] = files![
+static EMBEDDED: [Embedded; 53] = files![
     "actions.js"
     "activity.js"
     "agents.js"
@@ -69,6 +69,7 @@ static EMBEDDED: [Embedded; 52] = files![
     "runs.js"
     "secrets.js"
     "signin.js"
+    "start.js"
     "states.js"
     "style.css"
     "tasklist.js"

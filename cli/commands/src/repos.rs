@@ -2,6 +2,7 @@
 //! runs on a cluster.
 
 mod connect;
+pub mod start;
 
 use std::path::Path;
 
@@ -9,8 +10,8 @@ use serde::Serialize;
 use tenon_client::Client;
 use tenon_proto::control::v1::{
     AddRepositoryRequest, ConnectRepositoryResponse, Delivery, GetRepositoryRequest,
-    ListDeliveriesRequest, ListRepositoriesRequest, ParamValue, RemoveRepositoryRequest,
-    RepeatDeliveryRequest, Repository, RepositoryCheck, TestRepositoryRequest,
+    ListDeliveriesRequest, ListRepositoriesRequest, RemoveRepositoryRequest, RepeatDeliveryRequest,
+    Repository, RepositoryCheck, TestRepositoryRequest,
 };
 use tenon_reporter::pretty::{escape_controls, wrap};
 
@@ -61,6 +62,7 @@ async fn execute(client: &Client, command: &ReposCommand) -> Result<Exit, Failur
                 return Ok(Exit::Environment);
             }
         }
+        ReposCommand::Start(args) => start::start_pipeline(client, args).await?,
         ReposCommand::Hook(args) => {
             let name = args.name.clone();
             let repository = client.get_repository(GetRepositoryRequest { name }).await?;
@@ -95,12 +97,6 @@ async fn add_repository(client: &Client, args: &ReposAddArgs) -> Result<(), Fail
         args.fork_token_file.as_deref(),
         args.fork_token_env.as_deref(),
     )?;
-    let param = |text: &String| match text.split_once('=') {
-        Some((name, value)) => Ok(ParamValue { name: name.to_owned(), value: value.to_owned() }),
-        None => {
-            Err(Failure::new(Exit::Usage, format!("--param {text}: not of the form NAME=VALUE")))
-        }
-    };
     let request = AddRepositoryRequest {
         url: args.url.clone(),
         name: own(&args.name),
@@ -118,7 +114,8 @@ async fn add_repository(client: &Client, args: &ReposAddArgs) -> Result<(), Fail
         api: own(&args.api),
         poll: own(&args.poll),
         status_name: own(&args.status_name),
-        params: args.param.iter().map(param).collect::<Result<_, _>>()?,
+        params: start::parse_params(&args.param)?,
+        public: (args.public || args.private).then_some(args.public),
         app: own(&args.app),
         app_key: args
             .app_key_file
@@ -262,6 +259,7 @@ fn format_repository(it: &Repository) -> String {
     }
     line("fork token", if it.has_fork_token { "yes" } else { "" });
     line("forks get", &it.fork_secrets.join(", "));
+    line("public", if it.public { "anybody can read the runs and logs" } else { "" });
     if it.poll_ms > 0 {
         line("polled", &format!("every {} s", it.poll_ms / 1000));
     }

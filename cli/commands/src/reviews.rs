@@ -56,11 +56,17 @@ fn format_item(item: &WaitingItem) -> String {
     };
     let mut text = format!("{}  ({})\n", escape_controls(&subject), format_time_ago(&item.since));
     let url = item.pull_request.as_ref().map_or("", |request| &request.url);
+    let commit = format!("{:.12} {}", item.commit, item.commit_title);
     for (name, value) in [
         ("title", &*item.title),
         ("link", url),
+        ("repository", &item.repository),
+        ("ref", &item.git_ref),
+        ("commit", commit.trim()),
+        ("started by", &item.started_by),
+        ("expires", &item.expires_at),
         ("approvers", &item.approvers),
-        ("command", &command),
+        if item.refusal.is_empty() { ("command", &command) } else { ("note", &item.refusal) },
     ] {
         if !value.is_empty() {
             text.push_str(&format!("  {name:<11}{}\n", escape_controls(value)));

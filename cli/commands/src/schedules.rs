@@ -2,14 +2,15 @@
 
 use tenon_client::Client;
 use tenon_proto::control::v1::{
-    AddScheduleRequest, GetScheduleRequest, ListSchedulesRequest, ManifestFile, ParamValue,
-    PauseScheduleRequest, RemoveScheduleRequest, Schedule,
+    AddScheduleRequest, GetScheduleRequest, ListSchedulesRequest, ManifestFile,
+    PauseScheduleRequest, RemoveScheduleRequest, Schedule, StartScheduleRequest,
 };
 
 use crate::args::{MissedChoice, OverlapChoice, SchedulesAddArgs, SchedulesCommand};
 use crate::exit::{Exit, Failure};
 use crate::inspect::{format_table, print_output};
 use crate::remote::{needs_cluster, with_cluster};
+use crate::repos::start::{parse_params, print_started_run, to_branch_ref, with_server_timeout};
 use crate::{input, pipelines_as_code, terminal};
 
 /// Executes a subcommand of `tenon schedules`.
@@ -31,6 +32,14 @@ async fn execute(client: &Client, command: &SchedulesCommand) -> Result<Exit, Fa
             let (namespace, name) = (own(&args.namespace), args.name.clone());
             let schedule = client.get_schedule(GetScheduleRequest { namespace, name }).await?;
             print_output(args.output, &schedule, || format_schedule(&schedule))?;
+        }
+        SchedulesCommand::Start(args) => {
+            let request =
+                StartScheduleRequest { namespace: own(&args.namespace), name: args.name.clone() };
+            print_started_run(
+                &with_server_timeout(client).start_schedule(request).await?,
+                args.output,
+            )?;
         }
         SchedulesCommand::Pause(args) => {
             let (namespace, name) = (own(&args.namespace), args.name.clone());
@@ -55,14 +64,11 @@ async fn execute(client: &Client, command: &SchedulesCommand) -> Result<Exit, Fa
 }
 
 async fn add_schedule(client: &Client, args: &SchedulesAddArgs) -> Result<(), Failure> {
-    let files = input::read_sources(&args.file)?;
-    let origin = pipelines_as_code::describe_origin(&files);
-    let param = |text: &String| match text.split_once('=') {
-        Some((name, value)) => Ok(ParamValue { name: name.to_owned(), value: value.to_owned() }),
-        None => {
-            Err(Failure::new(Exit::Usage, format!("--param {text}: not of the form NAME=VALUE")))
-        }
-    };
+    let (mut files, mut origin) = (Vec::new(), String::new());
+    if args.repository.is_none() {
+        files = input::read_sources(&args.file)?;
+        origin = pipelines_as_code::describe_origin(&files);
+    }
     let request = AddScheduleRequest {
         cron: args.cron.clone(),
         zone: args.zone.clone(),
@@ -72,7 +78,7 @@ async fn add_schedule(client: &Client, args: &SchedulesAddArgs) -> Result<(), Fa
             .into_iter()
             .map(|file| ManifestFile { name: file.name, text: file.text.to_string() })
             .collect(),
-        params: args.param.iter().map(param).collect::<Result<_, _>>()?,
+        params: parse_params(&args.param)?,
         overlap: match args.overlap {
             OverlapChoice::Skip => "skip",
             OverlapChoice::Allow => "allow",
@@ -85,8 +91,11 @@ async fn add_schedule(client: &Client, args: &SchedulesAddArgs) -> Result<(), Fa
         }
         .to_owned(),
         origin,
+        repository: args.repository.clone().unwrap_or_default(),
+        git_ref: to_branch_ref(args.branch.as_deref()),
+        pipeline: args.pipeline.clone().unwrap_or_default(),
     };
-    let schedule = client.add_schedule(request).await?;
+    let schedule = with_server_timeout(client).add_schedule(request).await?;
     print_output(args.output, &schedule, || format_schedule(&schedule))
 }
 
@@ -119,6 +128,9 @@ fn format_schedule(it: &Schedule) -> String {
     let mut text = format!("{}  {}  {}\n", it.name, it.cron, it.zone);
     for (name, value) in [
         ("namespace", &it.namespace),
+        ("repository", &it.repository),
+        ("branch", &it.git_ref),
+        ("pipeline", &it.pipeline),
         ("next", &format_next_start(it)),
         ("overlap", &it.overlap),
         ("missed", &it.missed),

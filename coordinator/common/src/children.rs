@@ -77,6 +77,7 @@ pub fn prepare(
     let prepared = draft.prepare(Some(&mut shelf), random, &mut |_| {});
     let prepared = prepared.map_err(|error| describe_error(&error))?.into_iter().next();
     let mut prepared = prepared.ok_or_else(|| "the task contains no run".to_owned())?;
+    prepared.materials.limited.clone_from(&materials.limited);
     let of_parent = parent.run.metadata();
     if let Some(scope) =
         of_parent.annotations.get(CLAIM_SCOPE).or(of_parent.labels.get(CLAIM_SCOPE))

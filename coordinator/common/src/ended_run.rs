@@ -97,7 +97,7 @@ impl EndedRun {
             budget: &Budget::new(),
         })?;
         let pod = planned.pod;
-        let objects = materials.select(&pod);
+        let objects = materials.select(&pod, &[]);
         let directories = pod.claims().into_keys().filter_map(|name| {
             let directory = claims.get(&format!("{}/{name}", pod.namespace))?;
             Some((name.to_owned(), directory.clone()))

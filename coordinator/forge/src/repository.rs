@@ -56,6 +56,9 @@ pub struct Repository {
     /// The forge's ID of the webhook that the cluster has set up with the current `secret`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub webhook_id: Option<String>,
+    /// Whether anybody can read the runs of the repository and their logs.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_public: bool,
     /// The prefix for the names of commit statuses. `None` for the default.
     pub status_name: Option<String>,
     /// The values of template variables that are specific to this repository.

@@ -8,6 +8,7 @@
 
 mod agents;
 mod api_types;
+mod approvals;
 mod archive;
 pub mod audit;
 pub mod backup;
@@ -66,6 +67,7 @@ mod trust;
 mod verification_policies;
 mod workspaces;
 
+pub use approvals::PendingApproval;
 pub use blobs::{ClusterChunks, Holder};
 pub use blocking::{ThreadLimit, blocking, end_turn, with_permit};
 pub use client_budget::{ClientBudget, RequestCharge, ResponseCharge};

@@ -31,6 +31,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Handle;
 use super::membership::to_wall_clock;
+use super::origins::trusted_origin;
 use crate::{StoredObjectReader, blocking};
 
 /// The timeout for fetching all remote references of a run.
@@ -281,7 +282,8 @@ impl Handle {
     pub(crate) async fn resolve(self, run: RunId) {
         let handle = self.clone();
         let held = blocking(move || handle.submission(run)).await;
-        let Ok((submission, materials, _)) = held else { return };
+        let Ok((submission, materials, record)) = held else { return };
+        let origin = trusted_origin(&submission, &materials, &record);
         let draft = materials.draft.clone();
         let mut held = PreparedRun { submission, materials };
         let outcome = match draft {
@@ -294,6 +296,8 @@ impl Handle {
                 complete.submission.run.metadata_mut().clone_from(held.submission.run.metadata());
                 complete.submission.origin.clone_from(&held.submission.origin);
                 complete.materials.origin.clone_from(&held.materials.origin);
+                complete.materials.limited.clone_from(&held.materials.limited);
+                complete.enforce_secret_limits(&origin);
                 self.propose_result(complete).await
             }
             Err(fault) => Err(fault),

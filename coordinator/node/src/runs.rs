@@ -19,7 +19,7 @@ use super::agents::explain_agents;
 use super::documents::document;
 use super::membership::{stopping_error, to_wall_clock};
 use super::origins::{check_namespace, copy_claims, trusted_origin};
-use super::repositories::{activity, secrets};
+use super::repositories::{activity, limited_secrets, secrets};
 use crate::{api_types, blocking};
 
 /// Maximum number of lines and entries in all Secrets of a run. Each of them is masked in many
@@ -82,6 +82,7 @@ impl Handle {
         deadline: Instant,
     ) -> Result<StartedRun> {
         check_namespace(history::namespace_of(&prepared.submission).as_str(), &origin.namespace)?;
+        self.apply_secret_limits(&mut prepared, &origin).await?;
         check_secret_size(&prepared)?;
         let member = self.require_member()?;
         self.attach_origin(&member, &mut prepared, origin).await?;
@@ -113,10 +114,15 @@ impl Handle {
         deadline: Instant,
     ) -> Result<StartedRun> {
         let handle = self.clone();
+        let (submission, materials, record) = blocking(move || handle.submission(run)).await?;
+        let earlier = trusted_origin(&submission, &materials, &record);
+        let mut original = PreparedRun { submission, materials };
+        // The current limits determine which approvals must be repeated.
+        self.apply_secret_limits(&mut original, &earlier).await?;
+        let handle = self.clone();
         let is_new = !again.workspaces.is_empty();
         let prepare = move || -> Result<(PreparedRun, VerifiedOrigin)> {
-            let (mut submission, materials, record) = handle.submission(run)?;
-            let earlier = trusted_origin(&submission, &materials, &record);
+            let PreparedRun { mut submission, materials } = original;
             let origin = if is_new {
                 earlier.for_changed_rerun(&again.by)
             } else {
@@ -150,7 +156,8 @@ impl Handle {
                 let member = handle.require_member()?;
                 let at = Handle::objects_of(&record)?;
                 let content = document(&member.events, at, DocumentKind::Objects)?;
-                let objects = history::objects_from_json(&content)?;
+                let mut objects = history::objects_from_json(&content)?;
+                limited_secrets::repeat_approvals(&materials, &mut objects);
                 rerun = Rerun::from_failed(&submission, &objects).map_err(rerun_conflict)?;
                 if let Some(claims) = &mut rerun.claims {
                     claims.homes.extend(record.homes);

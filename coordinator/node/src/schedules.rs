@@ -3,28 +3,33 @@
 //! The idempotency key of a run contains the planned time. If a new leader repeats a start, there
 //! is no second run.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
 use serde::Deserialize;
+use tenon_backoff::Backoff;
 use tenon_consensus::Role;
 use tenon_engine::RunId;
 use tenon_engine::command::CancelMode;
 use tenon_engine::origin::{Starter, StarterKind, VerifiedOrigin};
 use tenon_fault::{Fault, Result, codes};
+use tenon_forge::Repository;
 use tenon_intake::RunRequest;
 use tenon_replica::Coordinator;
 use tenon_replica::command::{Cancel, IdempotencyKey};
 use tenon_replica::replica::ChangedSubject;
 use tenon_replica::wall_clock::now;
-use tenon_schedule::{Overlap, Schedule, ScheduleAction};
+use tenon_schedule::{Overlap, RepositorySource, Schedule, ScheduleAction};
 use tenon_tekton::load::Source;
+use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
 use super::Handle;
 use super::membership::stopping_error;
-use crate::object_keys::{SCHEDULE, schedule_key};
-use crate::{blocking, stored};
+use crate::object_keys::{SCHEDULE, repository_key, schedule_key};
+use crate::repositories::{RepositoryRevision, StartRequest};
+use crate::{StartedRun, blocking, stored};
 
 /// The interval between checks for due schedules.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -38,6 +43,32 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The fixed string used instead of a request hash in the idempotency keys of scheduled runs. It
 /// must never change, because reusing a key with a different request is an error.
 const IDEMPOTENCY_REQUEST: &str = "started by a schedule";
+/// The number of times that the leader retries reading the repository of a schedule.
+const MAX_FETCH_RETRIES: u32 = 5;
+/// The backoff between these retries.
+const FETCH_BACKOFF: Backoff = Backoff::from_millis(2_000, 60_000);
+
+/// The starts of schedules that follow a repository. They run in the background, so that a slow Git
+/// server does not delay other schedules.
+#[derive(Default)]
+struct BackgroundStarts {
+    tasks: JoinSet<()>,
+    /// The unfinished starts, by the namespace and name of their schedule.
+    by_schedule: BTreeMap<(String, String), AbortHandle>,
+}
+
+impl BackgroundStarts {
+    fn remove_finished(&mut self) {
+        while self.tasks.try_join_next().is_some() {}
+        self.by_schedule.retain(|_, task| !task.is_finished());
+    }
+
+    /// Spawns a start, unless the previous start of the schedule is unfinished.
+    fn spawn(&mut self, schedule: &Schedule, start: impl Future<Output = ()> + Send + 'static) {
+        let key = (schedule.namespace.clone(), schedule.name.clone());
+        self.by_schedule.entry(key).or_insert_with(|| self.tasks.spawn(start));
+    }
+}
 
 impl Handle {
     /// Starts scheduled runs whenever this node is the leader, until the node stops.
@@ -47,19 +78,26 @@ impl Handle {
         let _ = became_member.wait_for(|became| *became).await;
         let Some(member) = self.member() else { return };
         let mut known = (0, Vec::new());
+        let mut starts = BackgroundStarts::default();
         while !*member.ended.borrow() {
             tokio::time::sleep(CHECK_INTERVAL).await;
             if member.standing.raft().role != Role::Leader {
                 continue;
             }
-            if let Err(error) = self.start_due(&mut known).await {
+            if let Err(error) = self.start_due(&mut known, &mut starts).await {
                 tracing::warn!(%error, "cannot start scheduled runs; will retry");
             }
         }
     }
 
     /// Starts the runs that are due. The stored schedules are only read again if one has changed.
-    async fn start_due(&self, known: &mut (u64, Vec<(u64, Schedule)>)) -> Result<()> {
+    async fn start_due(
+        &self,
+        known: &mut (u64, Vec<(u64, Schedule)>),
+        starts: &mut BackgroundStarts,
+    ) -> Result<()> {
+        // This comes first, so that the changes contain the results of the finished starts.
+        starts.remove_finished();
         let changes = self.changes();
         let version = changes.version();
         let is_schedule = |(_, subject): &(u64, ChangedSubject)| matches!(subject, ChangedSubject::Object(key) if key.kind == SCHEDULE);
@@ -78,9 +116,16 @@ impl Handle {
                 if Instant::now() > *until.get_or_insert_with(|| Instant::now() + NAMESPACE_TURN) {
                     break;
                 }
-                if let Err(error) = self.apply_action(schedule.clone(), *version, action).await {
-                    let (namespace, schedule) = (&schedule.namespace, &schedule.name);
-                    tracing::warn!(namespace, schedule, %error, "cannot start a scheduled run; will retry");
+                let (handle, due, version) = (self.clone(), schedule.clone(), *version);
+                let start = async move {
+                    let (namespace, schedule) = (due.namespace.clone(), due.name.clone());
+                    if let Err(error) = handle.apply_action(due, version, action).await {
+                        tracing::warn!(namespace, schedule, %error, "cannot start a scheduled run; will retry");
+                    }
+                };
+                match schedule.source {
+                    Some(_) => starts.spawn(schedule, start),
+                    None => start.await,
                 }
             }
         }
@@ -138,46 +183,95 @@ impl Handle {
 
     async fn start_planned(&self, schedule: &mut Schedule, planned: i64) -> Result<()> {
         schedule.message.clear();
-        let last = schedule.run.as_ref().and_then(|run| run.parse::<RunId>().ok());
-        let goes_on = match last {
-            Some(last) => self.live_runs()?.contains(&last),
-            None => false,
-        };
-        match schedule.overlap {
-            Overlap::Skip if goes_on => {
-                "the previous run was still in progress".clone_into(&mut schedule.message);
-                return Ok(());
+        let key =
+            IdempotencyKey { key: schedule.key(planned), request: IDEMPOTENCY_REQUEST.to_owned() };
+        let mut started = self.start_schedule(schedule, Some(key.clone())).await;
+        let is_unreadable = |fault: &Fault| fault.code() == codes::UNAVAILABLE_REPOSITORY;
+        for retry in 0..MAX_FETCH_RETRIES {
+            if !started.as_ref().is_err_and(is_unreadable) {
+                break;
             }
-            Overlap::Replace if goes_on => self.replace(last.unwrap_or_default()).await?,
-            _ => {}
+            tokio::time::sleep(FETCH_BACKOFF.delay(retry)).await;
+            started = self.start_schedule(schedule, Some(key.clone())).await;
         }
+        match started {
+            Ok(started) => schedule.run = Some(started.run.id),
+            Err(fault) => match fault.code().split('/').next() {
+                Some("unavailable" | "deadline" | "overloaded" | "internal")
+                    if !is_unreadable(&fault) =>
+                {
+                    return Err(fault);
+                }
+                _ => schedule.message = fault.0.message.chars().take(MAX_MESSAGE_CHARS).collect(),
+            },
+        }
+        Ok(())
+    }
+
+    /// Starts a run of a schedule, according to its policy for overlapping runs. The caller must store
+    /// the run in the schedule.
+    pub async fn start_schedule(
+        &self,
+        schedule: &Schedule,
+        key: Option<IdempotencyKey>,
+    ) -> Result<StartedRun> {
+        let starter = Starter::new(StarterKind::Schedule, &schedule.name);
+        let params = schedule.params.clone();
+        if let Some(source) = &schedule.source {
+            let revision = self.fetch_source(&schedule.namespace, source).await?;
+            self.handle_overlap(schedule).await?;
+            let (pipeline, is_operator) = (source.pipeline.clone(), source.is_from_operator);
+            let request = StartRequest { pipeline, params, is_operator, starter, key };
+            return self.start_revision(&revision, &request).await;
+        }
+        self.handle_overlap(schedule).await?;
         let source = |(name, text): &(String, String)| Source {
             name: name.clone(),
             text: text.as_str().into(),
         };
         let sources = schedule.files.iter().map(source).collect();
-        let started = async {
-            let request =
-                RunRequest { sources, params: schedule.params.clone(), ..RunRequest::default() };
-            let run =
-                self.prepare_single_run(request, &schedule.namespace, Default::default()).await?;
-            let key = IdempotencyKey {
-                key: schedule.key(planned),
-                request: IDEMPOTENCY_REQUEST.to_owned(),
-            };
-            let starter = Starter::new(StarterKind::Schedule, &schedule.name);
-            let origin = VerifiedOrigin::manual(&schedule.namespace, starter);
-            let deadline = Instant::now() + CHANGE_TIMEOUT;
-            self.submit_run(Box::new(run), origin, Some(key), false, deadline).await
+        let request = RunRequest { sources, params, ..RunRequest::default() };
+        let run = self.prepare_single_run(request, &schedule.namespace, Default::default()).await?;
+        let origin = VerifiedOrigin::manual(&schedule.namespace, starter);
+        self.submit_run(Box::new(run), origin, key, false, Instant::now() + CHANGE_TIMEOUT).await
+    }
+
+    /// Fetches the branch that a schedule of a namespace follows.
+    async fn fetch_source(
+        &self,
+        namespace: &str,
+        source: &RepositorySource,
+    ) -> Result<RepositoryRevision> {
+        let stored =
+            stored::read::<Repository>(self.clone(), repository_key(&source.repository)).await?;
+        let repository = stored.and_then(|stored| stored.value);
+        let repository =
+            repository.filter(|repository| repository.namespace == namespace).ok_or_else(|| {
+                let message =
+                    format!("the namespace {namespace} has no repository {}", source.repository);
+                Fault::new(codes::NOT_FOUND_REPOSITORY, message)
+                    .hint("add it, or remove the schedule")
+            })?;
+        self.fetch_revision(&repository, &source.git_ref).await
+    }
+
+    /// Fails or cancels the previous run of a schedule, if it is in progress and no overlap is allowed.
+    async fn handle_overlap(&self, schedule: &Schedule) -> Result<()> {
+        let Some(last) = schedule.run.as_ref().and_then(|run| run.parse::<RunId>().ok()) else {
+            return Ok(());
         };
-        match started.await {
-            Ok(started) => schedule.run = Some(started.run.id),
-            Err(fault) => match fault.code().split('/').next() {
-                Some("unavailable" | "deadline" | "overloaded" | "internal") => return Err(fault),
-                _ => schedule.message = fault.0.message.chars().take(MAX_MESSAGE_CHARS).collect(),
-            },
+        if !self.live_runs()?.contains(&last) {
+            return Ok(());
         }
-        Ok(())
+        match schedule.overlap {
+            Overlap::Allow => Ok(()),
+            Overlap::Replace => self.replace(last).await,
+            Overlap::Skip => Err(Fault::new(
+                codes::CONFLICT_RUN_ACTIVE,
+                "the previous run was still in progress",
+            )
+            .hint(format!("wait for the end of run {last}, or cancel it"))),
+        }
     }
 
     async fn replace(&self, run: RunId) -> Result<()> {

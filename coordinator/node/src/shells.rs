@@ -36,7 +36,8 @@ impl Handle {
         }
         let objects =
             document(&member.events, Handle::objects_of(&record)?, DocumentKind::Objects)?;
-        let secrets = materials.secrets.clone();
+        let secrets = materials.available_secrets(&[]).into_iter();
+        let secrets = secrets.map(|(name, secret)| (name.to_owned(), secret.clone())).collect();
         let original =
             StoredRunInput::new(&PreparedRun { submission, materials }, |_| String::new());
         let past = EndedRun::new(original, Some(&objects), "")?;

@@ -6,11 +6,12 @@ use serde_json::json;
 use tenon_node::object_keys::schedule_key;
 use tenon_node::{ObjectChange, stored};
 use tenon_replica::command::LARGEST_OBJECT;
-use tenon_schedule::{Overlap, Schedule};
+use tenon_schedule::{Overlap, RepositorySource, Schedule};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::repositories::with_key;
+use crate::support::forge::Repository;
 use crate::support::{TASK_RUN, TEST_TIMEOUT, cluster_with, stop, wait_until};
 
 const HOUR_MS: i64 = 3_600_000;
@@ -109,5 +110,33 @@ async fn a_schedule_that_cannot_be_updated_does_not_block_the_others() {
         (!runs["runs"].as_array()?.is_empty()).then_some(())
     })
     .await;
+    stop(&mut nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_planned_run_uses_the_latest_commit_of_the_repository() {
+    let mut nodes = cluster_with(1, with_key).await;
+    let handle = nodes[0].handle();
+    let repository = Repository::new(&[(".tekton/run.yaml", TASK_RUN)]);
+    let added = json!({"url": repository.url(), "name": "app", "poll": "0"});
+    nodes[0].post("/v1/repositories", added).await;
+    let commit = repository.commit(&[]);
+    let schedule = Schedule {
+        name: "nightly".to_owned(),
+        namespace: "default".to_owned(),
+        cron: "* * * * *".to_owned(),
+        source: Some(RepositorySource { repository: "app".to_owned(), ..Default::default() }),
+        catches_up: true,
+        created_ms: UNIX_EPOCH.elapsed().unwrap().as_millis() as i64 - HOUR_MS,
+        ..Schedule::default()
+    };
+    let change = stored::change(schedule_key("default", "nightly"), &schedule, 0).unwrap();
+    handle.change_object(change, Instant::now() + TEST_TIMEOUT).await.unwrap();
+    let _duty: JoinSet<()> = [handle.clone().start_scheduled_runs()].into_iter().collect();
+    let run = wait_until("a run that names the schedule", async || {
+        nodes[0].get("/v1/runs?search=nightly").await.json()["runs"].get(0).cloned()
+    })
+    .await;
+    assert_eq!([&run["repository"], &run["commit"]], ["app", &*commit]);
     stop(&mut nodes).await;
 }

@@ -86,9 +86,11 @@ fn has_word(run: &Run, word: &str) -> bool {
         &run.title,
         &run.commit_title,
     ];
+    let schedule = run.origin.as_ref().filter(|origin| origin.kind == "schedule");
     let number = word.strip_prefix('#').and_then(|number| number.parse().ok());
     texts.into_iter().any(|text| contains_ignoring_case(text, word))
         || has_author(run, word)
+        || schedule.is_some_and(|origin| contains_ignoring_case(&origin.name, word))
         || run.commit.starts_with(word)
         || number.is_some_and(|number| run.pull_request == Some(number))
 }

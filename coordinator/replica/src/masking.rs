@@ -40,6 +40,8 @@ pub(crate) struct SecretValues {
     /// Finds secret values in text, including encoded forms such as Base64. Encoded forms use the
     /// placeholder numbers after those in `numbered`.
     masker: Masker,
+    /// Whether the values are replaced with `***`, from which they cannot be restored.
+    is_irreversible: bool,
 }
 
 impl SecretValues {
@@ -52,7 +54,13 @@ impl SecretValues {
             .collect();
         numbered.sort_by(|a, b| b.len().cmp(&a.len()).then_with(|| a.cmp(b)));
         numbered.dedup();
-        SecretValues { numbered, masker }
+        SecretValues { numbered, masker, is_irreversible: false }
+    }
+
+    /// Creates values that get no placeholders. Any task can write a placeholder, and would thereby
+    /// get a value that is only meant for approved tasks.
+    pub(crate) fn irreversible(values: Vec<String>) -> SecretValues {
+        SecretValues { is_irreversible: true, ..SecretValues::new(values) }
     }
 
     /// Replaces the secret values in an agent's report with placeholders.
@@ -130,7 +138,11 @@ impl SecretValues {
             };
             if let Some(key) = key {
                 hidden.push_str(&text[done..found.start]);
-                hidden.push_str(&placeholder(&key));
+                hidden.push_str(&if self.is_irreversible {
+                    MASK.to_owned()
+                } else {
+                    placeholder(&key)
+                });
                 done = found.end;
             }
         }

@@ -38,7 +38,7 @@ use crate::runs::submission::{create_idempotency_key, prepare_run};
 use crate::statistics::recent_runs::RecentRuns;
 
 /// The size, in bytes, at which a page of runs ends, even if the client has requested more runs.
-const MAX_PAGE_BYTES: usize = 8 << 20;
+pub(crate) const MAX_PAGE_BYTES: usize = 8 << 20;
 
 /// The metadata of an API request: its deadline, its caller and whether stale reads are allowed.
 #[derive(Clone, Debug)]
@@ -185,7 +185,11 @@ impl Api {
 
     pub async fn get_run(&self, request: GetRunRequest, context: RequestContext) -> Result<Run> {
         let run = fields::run_id(&request.id)?;
-        self.read(&context, run, move |node| node.get_run(run)).await
+        let mut run = self.read(&context, run, move |node| node.get_run(run)).await?;
+        if context.caller.public_repository.is_some() {
+            crate::runs::public::redact_run(&mut run);
+        }
+        Ok(run)
     }
 
     /// Returns one page of the list of runs.
@@ -194,6 +198,9 @@ impl Api {
         request: ListRunsRequest,
         context: RequestContext,
     ) -> Result<ListRunsResponse> {
+        if let Some(repository) = context.caller.public_repository.clone() {
+            return self.list_public_runs(request, repository, &context).await;
+        }
         if !request.namespace.is_empty() {
             context.caller.check_namespace(&request.namespace)?;
         }
@@ -288,6 +295,9 @@ impl Api {
         self.barrier(&context).await?;
         let namespace = self.find_run(run).await?.namespace;
         decide.decision.roles = context.caller.in_namespace(&namespace)?.name_and_roles().1;
+        let (node, checked) = (self.node.clone(), decide.clone());
+        let check = move || node.check_decision_counts(run, &checked.task, &checked.decision);
+        self.before_deadline(&context, blocking(check)).await?;
         self.perform(decide, &context).await?;
         self.find_run(run).await
     }

@@ -8,15 +8,19 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use tenon_engine::RunId;
 use tenon_fault::{Fault, Result, codes};
+use tenon_intake::SecretLimits;
+use tenon_node::repositories::ROLE_PREFIX;
 use tenon_node::repositories::keys::{REPOSITORY_SECRET, repository_scope};
+use tenon_node::repositories::limited_secrets::{read_limits, write_limits};
 use tenon_node::{ObjectChange, blocking};
 use tenon_proto::control::v1::{
-    ListSecretsRequest, ListSecretsResponse, RemoveSecretRequest, RemoveSecretResponse,
-    SecretSummary, SetSecretRequest,
+    LimitSecretRequest, ListSecretsRequest, ListSecretsResponse, RemoveSecretRequest,
+    RemoveSecretResponse, SecretLimits as ApiLimits, SecretSummary, SetSecretRequest,
 };
 use tenon_query::fields;
 use tenon_replica::replica::{ObjectKey, StoredObject};
 use tenon_tekton::names::is_subdomain;
+use tenon_trust::Role;
 
 use crate::api::{Api, RequestContext};
 use crate::stored_objects::namespaces_to_list;
@@ -28,6 +32,10 @@ const SECRET: &str = "Secret";
 const MAX_VALUE_BYTES: usize = 1 << 20;
 /// The maximum length of a key in bytes, as in Kubernetes.
 const MAX_KEY_BYTES: usize = 253;
+/// The maximum number of patterns and approvers in the limits of a Secret.
+const MAX_LIMIT_ENTRIES: usize = 100;
+/// The maximum length of such a pattern or approver in bytes.
+const MAX_LIMIT_ENTRY_BYTES: usize = 255;
 
 /// The namespace or the repository to which a Secret belongs.
 struct SecretOwner {
@@ -55,7 +63,13 @@ impl SecretOwner {
         let keys = secret.content["data"].as_object().into_iter().flat_map(|data| data.keys());
         let mut keys: Vec<String> = keys.cloned().collect();
         keys.sort();
+        let limits = read_limits(&secret.content).ok().flatten();
         SecretSummary {
+            limits: limits.map(|SecretLimits { branches, tags, approvers }| ApiLimits {
+                branches,
+                tags,
+                approvers,
+            }),
             namespace: self.namespace.clone(),
             repository: self.repository.clone(),
             name: secret.key.name.clone(),
@@ -89,6 +103,39 @@ impl Api {
             Ok(Some(secret))
         };
         Ok(owner.summarize(&self.update_secret(owner.key(name), &set_value, &context).await?))
+    }
+
+    /// Replaces the limits of a repository's Secret.
+    pub async fn limit_secret(
+        &self,
+        request: LimitSecretRequest,
+        context: RequestContext,
+    ) -> Result<SecretSummary> {
+        let LimitSecretRequest { repository, name, limits, create } = request;
+        check_name(&name)?;
+        let limits = check_limits(limits)?;
+        if repository.is_empty() {
+            let message = "only the Secrets of a repository can be limited, because every submitter can read those of a namespace";
+            return Err(Fault::new(codes::INVALID_SECRET_LIMITS, message)
+                .hint("specify the repository with --repository")
+                .field("repository"));
+        }
+        let owner = self.find_secret_owner("", &repository, &context).await?;
+        self.node.check_repository_rules_support().await?;
+        context.caller.add_audit_detail(format!("Secret {name}, limits {:?}", limits.to_string()));
+        let set_limits = |stored: Option<Value>| {
+            let secret = stored.or_else(|| create.then(|| new_secret(&owner, &name)));
+            let mut secret = secret.ok_or_else(|| {
+                Fault::new(
+                    codes::NOT_FOUND_SECRET,
+                    format!("{} has no Secret {name}", owner.describe()),
+                )
+                .hint("`tenon secrets list` lists all Secrets")
+            })?;
+            write_limits(&mut secret, &limits);
+            Ok(Some(secret))
+        };
+        Ok(owner.summarize(&self.update_secret(owner.key(&name), &set_limits, &context).await?))
     }
 
     /// Removes a Secret, or one of its keys.
@@ -257,6 +304,34 @@ impl Api {
 fn new_secret(owner: &SecretOwner, name: &str) -> Value {
     let metadata = json!({"name": name, "namespace": owner.namespace});
     json!({"apiVersion": "v1", "kind": SECRET, "metadata": metadata, "type": "Opaque", "data": {}})
+}
+
+/// Checks the limits in a request.
+fn check_limits(limits: Option<ApiLimits>) -> Result<SecretLimits> {
+    let invalid =
+        |message: String| Fault::new(codes::INVALID_SECRET_LIMITS, message).field("limits");
+    let ApiLimits { branches, tags, approvers } = limits.ok_or_else(|| {
+        invalid("the request contains no limits".to_owned())
+            .hint("to remove all limits, send an empty object")
+    })?;
+    let entries: Vec<&String> = branches.iter().chain(&tags).chain(&approvers).collect();
+    let is_valid = |entry: &&String| {
+        (1..=MAX_LIMIT_ENTRY_BYTES).contains(&entry.len()) && !entry.contains(char::is_control)
+    };
+    if entries.len() > MAX_LIMIT_ENTRIES || !entries.iter().all(is_valid) {
+        return Err(invalid(format!(
+            "the limits can have at most {MAX_LIMIT_ENTRIES} patterns and approvers, each with 1 to {MAX_LIMIT_ENTRY_BYTES} printable characters"
+        )));
+    }
+    let is_role =
+        |name: &str| Role::ALL.iter().any(|role| !role.is_narrow() && role.as_str() == name);
+    let mut roles = approvers.iter().filter_map(|approver| approver.strip_prefix(ROLE_PREFIX));
+    if let Some(role) = roles.find(|role| !is_role(role)) {
+        return Err(invalid(format!("{role:?} is not a role that can approve"))
+            .hint("use submitter, operator or admin"));
+    }
+    let limits = SecretLimits { branches, tags, approvers };
+    limits.find_invalid_pattern().map_or(Ok(limits), |problem| Err(invalid(problem)))
 }
 
 fn check_mutable(secret: &Value, name: &str) -> Result<()> {

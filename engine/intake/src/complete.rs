@@ -121,6 +121,7 @@ pub(super) fn collect_materials(bundle: &Bundle) -> RunMaterials {
             _ => None,
         }),
         secret_access: super::SecretAccess::All,
+        limited: BTreeMap::new(),
         whole: None,
         draft: None,
         origin: None,

@@ -1,16 +1,19 @@
 //! The ConfigMaps and Secrets of a run. They are kept separately from the state of the engine, and
 //! never appear in a log or an event (invariant 9).
 
+use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use tenon_engine::VerifiedOrigin;
+use tenon_engine::custom::Decision;
 use tenon_tekton::external_secret::ExternalSecret;
 use tenon_tekton::k8s::{ConfigMap, EnvFromSource, EnvVar, Secret, Volume};
 use tenon_tekton::mask::count_texts;
 use tenon_tekton::pod::Pod;
 
-use super::{RequestDraft, SecretAccess};
+use super::limited_secrets::is_stand_in;
+use super::{LimitedSecret, RequestDraft, SecretAccess};
 
 /// The memory in bytes that each line or entry of a Secret is charged for its search patterns.
 const MASKER_BYTES_PER_PART: usize = 512;
@@ -25,6 +28,9 @@ pub struct RunMaterials {
     /// The stored Secrets that the run and its child runs can get.
     #[serde(default, skip_serializing_if = "SecretAccess::is_all")]
     pub secret_access: SecretAccess,
+    /// The limited Secrets by name. `secrets` contains a stand-in for each that the run refers to.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub limited: BTreeMap<String, LimitedSecret>,
     /// The run as JSON for a Kubernetes cluster. `None` if Tenon's own agents execute the run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub whole: Option<String>,
@@ -48,14 +54,15 @@ impl RunMaterials {
         self.config_maps.is_empty()
             && self.secrets.is_empty()
             && self.secret_access.is_all()
+            && self.limited.is_empty()
             && self.whole.is_none()
             && self.draft.is_none()
             && self.origin.is_none()
     }
 
     /// Selects the ConfigMaps and Secrets to which a Pod refers in its volumes, environment
-    /// variables, credentials and image pull secrets.
-    pub fn select(&self, pod: &Pod) -> PodMaterials {
+    /// variables, credentials and image pull secrets. `approvals` precede the Pod's task.
+    pub fn select(&self, pod: &Pod, approvals: &[&Decision]) -> PodMaterials {
         let mut names = ReferencedNames::default();
         for step in &pod.steps {
             names.add_environment(&step.env, &step.env_from);
@@ -70,15 +77,17 @@ impl RunMaterials {
         names.secrets.extend(pod.image_pull_secrets.iter().map(|secret| secret.name.as_str()));
         PodMaterials {
             config_maps_json: to_json(&self.config_maps, &names.config_maps),
-            secrets_json: to_json(&self.secrets, &names.secrets),
+            secrets_json: to_json(&self.available_secrets(approvals), &names.secrets),
         }
     }
 
     /// Returns all ConfigMaps and Secrets of the run, for a Kubernetes cluster. The placeholders of
     /// external secrets are omitted, because they would hide the real Secrets of that cluster.
+    /// Limited Secrets are omitted too.
     pub fn all(&self) -> PodMaterials {
         let mut secrets = all_names(&self.secrets);
         secrets.retain(|name| ExternalSecret::from_placeholder(&self.secrets[*name]).is_none());
+        secrets.retain(|name| !is_stand_in(&self.secrets[*name]));
         PodMaterials {
             config_maps_json: to_json(&self.config_maps, &all_names(&self.config_maps)),
             secrets_json: to_json(&self.secrets, &secrets),
@@ -88,7 +97,8 @@ impl RunMaterials {
     /// Estimates how many values must be masked separately: lines, the entries of JSON and XML, and
     /// those of encoded files. The result is a lower bound if it exceeds `limit`.
     pub fn count_parts_to_mask(&self, limit: usize) -> usize {
-        let values = self.values_to_mask();
+        let mut values = self.values_to_mask();
+        values.extend(self.values_behind_approval());
         let written = values.iter().map(|value| value.split(['\n', ',', '<']).count()).sum();
         if written > limit {
             return written;
@@ -101,23 +111,41 @@ impl RunMaterials {
         self.count_parts_to_mask(usize::MAX) * MASKER_BYTES_PER_PART
     }
 
-    /// Returns the values of all Secrets, so that they can be masked in step output.
+    /// Returns the values of all Secrets that need no approval, so that they can be masked in step
+    /// output.
     pub fn values_to_mask(&self) -> Vec<String> {
-        let mut values = BTreeSet::new();
-        for secret in self.secrets.values() {
-            for value in tenon_tekton::secrets::values(secret).unwrap_or_default().into_values() {
-                values.insert(String::from_utf8_lossy(&value).into_owned());
-            }
-        }
-        values.into_iter().collect()
+        self.values_to_mask_after(&[])
     }
+
+    /// Returns the values of all Secrets that a task may get after these approvals.
+    pub fn values_to_mask_after(&self, approvals: &[&Decision]) -> Vec<String> {
+        collect_values(self.available_secrets(approvals).into_values())
+    }
+
+    /// Returns the values of all Secrets that tasks only get after an approval.
+    pub fn values_behind_approval(&self) -> Vec<String> {
+        collect_values(self.secrets_behind_approval())
+    }
+}
+
+fn collect_values<'a>(secrets: impl Iterator<Item = &'a Secret>) -> Vec<String> {
+    let mut values = BTreeSet::new();
+    for secret in secrets {
+        for value in tenon_tekton::secrets::values(secret).unwrap_or_default().into_values() {
+            values.insert(String::from_utf8_lossy(&value).into_owned());
+        }
+    }
+    values.into_iter().collect()
 }
 
 fn all_names<T>(all: &BTreeMap<String, T>) -> BTreeSet<&str> {
     all.keys().map(String::as_str).collect()
 }
 
-fn to_json<T: serde::Serialize>(all: &BTreeMap<String, T>, names: &BTreeSet<&str>) -> Vec<String> {
+fn to_json<T: Serialize>(
+    all: &BTreeMap<impl Borrow<str> + Ord, T>,
+    names: &BTreeSet<&str>,
+) -> Vec<String> {
     names
         .iter()
         .filter_map(|name| all.get(*name))
@@ -175,7 +203,7 @@ mod tests {
         };
         let pod = Pod { credential_secrets: vec!["wanted".to_owned()], ..Pod::default() };
 
-        let selected = materials.select(&pod);
+        let selected = materials.select(&pod, &[]);
 
         assert_eq!(selected.secrets_json.len(), 1);
         assert!(selected.secrets_json[0].contains("one-value"));

@@ -221,6 +221,17 @@ pub struct ExecutorRequest<'a> {
     pub failures: u32,
 }
 
+/// A CustomRun that accepts approvals and rejections.
+#[derive(Clone, Debug, PartialEq)]
+pub struct UndecidedTask<'a> {
+    /// The CustomRun that describes the task, without its status.
+    pub object: &'a CustomRun,
+    /// The start time of the current attempt.
+    pub started: Time,
+    /// The time at which a timeout of the task or of an enclosing PipelineRun stops the attempt.
+    pub timeout: Option<Time>,
+}
+
 /// Whether users can approve or reject a custom task now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DecisionStatus {

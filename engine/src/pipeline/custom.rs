@@ -238,7 +238,7 @@ impl Run {
     ///
     /// A task inside a child PipelineRun can be named without its path, unless the top-level
     /// Pipeline has a task with the same name.
-    fn custom_runs_of(&self, task: &str) -> Vec<usize> {
+    pub(crate) fn custom_runs_of(&self, task: &str) -> Vec<usize> {
         let is_outer =
             self.pipeline_at_level(0).is_some_and(|outer| outer.index.contains_key(task));
         let is_meant = |index: usize, state: &CustomRunState| {
@@ -257,7 +257,7 @@ impl Run {
         all.filter(|(index, state)| is_meant(*index, state)).map(|(index, _)| index).collect()
     }
 
-    fn accepts_decisions(&self, index: usize) -> bool {
+    pub(crate) fn accepts_decisions(&self, index: usize) -> bool {
         let state = &self.custom_runs[index];
         state.end.is_none()
             && !matches!(state.attempt.stage, CustomStage::Killing | CustomStage::Finalizing)

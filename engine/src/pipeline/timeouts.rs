@@ -85,6 +85,16 @@ impl Run {
         })
     }
 
+    /// Returns the next time at which a timeout of the run's own PipelineRun (level 0) or of a child
+    /// PipelineRun expires.
+    pub(crate) fn deadline_at_level(&self, level: usize) -> Option<Time> {
+        let start = match level {
+            0 => self.start,
+            level => self.inner.get(level - 1)?.place.as_ref()?.start,
+        };
+        self.dues(self.pipeline_at_level(level), start).first()
+    }
+
     /// Returns the next time at which a timeout of a PipelineRun or CustomRun expires.
     pub(crate) fn pipeline_deadline(&self) -> Option<Time> {
         let custom = self.custom_runs.iter().filter_map(|run| run.deadline());

@@ -1,6 +1,7 @@
 //! The state of a run, which is a PipelineRun with its tasks or a single TaskRun. Each method
 //! applies one kind of command, and then continues the run as far as possible.
 
+mod approvals;
 mod cache;
 mod child_pipelines;
 mod expansion;

@@ -41,6 +41,9 @@ pub struct Schedule {
     pub zone: String,
     /// The names and contents of the YAML files to run.
     pub files: Vec<(String, String)>,
+    /// The pipeline of a repository that the schedule starts instead of `files`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source: Option<RepositorySource>,
     /// The names and values of the params for the runs.
     pub params: Vec<(String, String)>,
     /// The file from which the schedule was created, with its repository or machine. Empty if
@@ -63,6 +66,20 @@ pub struct Schedule {
     pub run: Option<String>,
     /// The reason why no run was started at the latest planned time.
     pub message: String,
+}
+
+/// A pipeline in the latest commit of a repository's branch.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RepositorySource {
+    /// The name of the repository.
+    pub repository: String,
+    /// The full name of the branch. Empty for the main branch.
+    pub git_ref: String,
+    /// The name of the PipelineRun in the repository's files.
+    pub pipeline: String,
+    /// Whether an operator has added the schedule, so that it may set params for any branch.
+    pub is_from_operator: bool,
 }
 
 /// The action that a schedule requires at a certain time. All times are in milliseconds since the

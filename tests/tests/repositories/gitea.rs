@@ -18,6 +18,7 @@ const CI: &str = "Pipelines as Code CI / ci";
 const APPROVAL: &str = "Pipelines as Code CI";
 const DOCS: &str = "Pipelines as Code CI / docs";
 const RELEASE: &str = "Pipelines as Code CI / release";
+const DEPLOY: &str = "Pipelines as Code CI / deploy";
 
 const CI_RUN: &str = r#"apiVersion: tekton.dev/v1
 kind: PipelineRun
@@ -47,6 +48,35 @@ spec:
             git fetch --quiet "{{ repo_url }}" "{{ revision }}"
             git checkout --quiet FETCH_HEAD
             sh test.sh
+"#;
+
+/// A release that only succeeds if it gets the Secret `deploy` after its approval, and not before.
+const DEPLOY_RUN: &str = r#"apiVersion: tekton.dev/v1
+kind: PipelineRun
+metadata:
+  name: deploy
+  annotations:
+    pipelinesascode.tekton.dev/on-event: push
+    pipelinesascode.tekton.dev/on-target-branch: "[refs/tags/*, shortcut]"
+spec:
+  pipelineSpec:
+    tasks:
+    - name: build
+      taskSpec:
+        steps:
+        - image: busybox
+          env: [{name: TOKEN, valueFrom: {secretKeyRef: {name: deploy, key: token, optional: true}}}]
+          script: test -z "$TOKEN"
+    - name: go-live
+      runAfter: [build]
+      taskRef: {apiVersion: tenon.dev/v1, kind: Approval}
+    - name: deploy
+      runAfter: [go-live]
+      taskSpec:
+        steps:
+        - image: busybox
+          env: [{name: TOKEN, valueFrom: {secretKeyRef: {name: deploy, key: token}}}]
+          script: test -n "$TOKEN"
 "#;
 
 /// Adds the pipeline that runs `test.sh` for pushes and pull requests, with the status [`CI`].
@@ -175,6 +205,7 @@ fn a_company_goes_from_a_private_repository_to_green_commits() {
     a_push_and_a_tag_become_green(&company);
     a_member_repeats_a_red_run_and_merges(&company);
     a_fork_needs_the_approval_of_a_member(&company);
+    only_an_approved_tag_gets_the_protected_secret(&company);
     missing_scopes_of_a_token_are_reported(&company);
 }
 
@@ -274,6 +305,35 @@ fn a_fork_needs_the_approval_of_a_member(company: &Company) {
     company.open_pull_request("ann", "eve:other-idea");
     assert!(company.wait_for(&commit, APPROVAL, "pending").starts_with("Pending approval"));
     assert_eq!(company.status(&commit, CI), Value::Null);
+}
+
+fn only_an_approved_tag_gets_the_protected_secret(company: &Company) {
+    company.fleet.tenon.file("value", "production-token");
+    let secret = ["secrets", "set", "deploy:token", "--repository", "app", "--from-file", "value"];
+    let limits = ["--tag", "v*", "--approver", "role:operator"];
+    company.fleet.ask(&[&secret[..], &limits].concat()).expect(0);
+    let approve = |git_ref: &str, commit: &str| {
+        let mut item = Value::Null;
+        wait_until(&format!("the approval for {git_ref}"), || {
+            let waiting = company.fleet.json(&["waiting"]);
+            let mut items = waiting.as_array().unwrap().iter();
+            item = items.find(|item| item["gitRef"] == git_ref).cloned().unwrap_or_default();
+            !item.is_null()
+        });
+        let facts = [&item["repository"], &item["commit"], &item["startedBy"]];
+        assert_eq!(facts, ["app", commit, "ann"]);
+        company.fleet.ask(&["runs", "approve", item["runId"].as_str().unwrap()]).expect(0);
+    };
+
+    company.write(".tekton/deploy.yaml", DEPLOY_RUN);
+    let commit = company.push("ann", "acme/app", "shortcut");
+    approve("shortcut", &commit);
+    company.wait_for(&commit, DEPLOY, "failure");
+
+    let url = company.gitea.push_url("ann", "acme/app");
+    git(&company.work, &["push", "--quiet", &url, "HEAD:refs/tags/v2"]);
+    approve("refs/tags/v2", &commit);
+    company.wait_for(&commit, DEPLOY, "success");
 }
 
 fn missing_scopes_of_a_token_are_reported(company: &Company) {

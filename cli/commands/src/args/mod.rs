@@ -83,7 +83,7 @@ pub use pools::{PoolsArgs, PoolsCommand, PoolsCreateArgs, PoolsDemandArgs};
 pub use project::{InitProjectArgs, SchemaArgs, TrustProjectArgs};
 pub use protect::{ProtectArgs, ProtectMode, RunsRestoreArgs, Size};
 pub use quotas::{QuotasArgs, QuotasCommand, QuotasSetArgs};
-pub use repos::{ReposAddArgs, ReposArgs, ReposCommand, ReposDeliveriesArgs};
+pub use repos::{ReposAddArgs, ReposArgs, ReposCommand, ReposDeliveriesArgs, ReposStartArgs};
 pub use resolver::{CacheArgs, CacheCommand, CachedTasksArgs, ResolverArgs};
 pub use retention::{RetentionArgs, RetentionCommand};
 pub use reviews::{
@@ -100,7 +100,8 @@ pub use schedules::{
 };
 pub use secret::SecretArgs;
 pub use secrets::{
-    SecretsArgs, SecretsCommand, SecretsListArgs, SecretsRemoveArgs, SecretsSetArgs,
+    SecretLimitArgs, SecretsArgs, SecretsCommand, SecretsLimitArgs, SecretsListArgs,
+    SecretsRemoveArgs, SecretsSetArgs,
 };
 pub use shell::{OnFailureArgs, OnFailureChoice, ShellArgs};
 pub use sinks::{SinkChoice, SinksAddArgs, SinksArgs, SinksCommand};

@@ -29,6 +29,7 @@ pub enum ReposCommand {
     List(ReposListArgs),
     Show(ReposShowArgs),
     Test(ReposTestArgs),
+    Start(ReposStartArgs),
     Hook(ReposHookArgs),
     Deliveries(ReposDeliveriesArgs),
     Approve(ReposApproveArgs),
@@ -133,6 +134,14 @@ pub struct ReposAddArgs {
     #[arg(short, long, value_name = "NAME=VALUE")]
     pub param: Vec<String>,
 
+    /// Let anybody read the runs of the repository and their logs, including earlier runs
+    #[arg(long)]
+    pub public: bool,
+
+    /// Undo --public
+    #[arg(long, conflicts_with = "public")]
+    pub private: bool,
+
     /// Create or update the webhook on the Git server [default: only on a terminal]
     #[arg(long)]
     pub webhook: bool,
@@ -182,6 +191,38 @@ pub struct ReposShowArgs {
 pub struct ReposTestArgs {
     /// Name of the repository
     pub name: String,
+
+    /// Output format
+    #[arg(short, long, value_enum, default_value = "pretty", value_name = "FORMAT")]
+    pub output: Output,
+}
+
+/// Start a pipeline from the latest commit of a branch or tag, and print the ID of the run
+///
+/// The run gets the same Secrets as that of a push, but sets no commit status. Only operators can set
+/// params for the main branch, a tag, or a branch to which a Secret is limited.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    tenon repos start app ci --branch fix/cart\n  \
+    tenon repos start app release --tag v1.2.0 -p stage=production")]
+pub struct ReposStartArgs {
+    /// Name of the repository
+    pub name: String,
+
+    /// Name of the PipelineRun in the directory .tekton [default: the only one]
+    pub pipeline: Option<String>,
+
+    /// Branch to start the pipeline for [default: the main branch]
+    #[arg(long, value_name = "NAME")]
+    pub branch: Option<String>,
+
+    /// Tag to start the pipeline for
+    #[arg(long, value_name = "NAME", conflicts_with = "branch")]
+    pub tag: Option<String>,
+
+    /// Value of a param of the pipeline, e.g. stage=test; can be repeated
+    #[arg(short, long, value_name = "NAME=VALUE")]
+    pub param: Vec<String>,
 
     /// Output format
     #[arg(short, long, value_enum, default_value = "pretty", value_name = "FORMAT")]

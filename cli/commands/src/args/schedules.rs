@@ -23,6 +23,7 @@ pub enum SchedulesCommand {
     Add(SchedulesAddArgs),
     List(SchedulesListArgs),
     Show(SchedulesShowArgs),
+    Start(SchedulesStartArgs),
     Pause(SchedulesPauseArgs),
     Resume(SchedulesResumeArgs),
     Remove(SchedulesRemoveArgs),
@@ -30,11 +31,13 @@ pub enum SchedulesCommand {
 
 /// Add a schedule, or replace an existing one
 ///
-/// The cluster stores a copy of the files. To use changed files, add the schedule again. To replace a
-/// schedule with one from another file, specify its --name.
+/// With --repository, each run uses the latest commit of a branch. With --file, the cluster stores a
+/// copy of the files; to use changed files, add the schedule again. To replace a schedule with one from
+/// another file, specify its --name.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     tenon schedules add \"0 3 * * *\" -f nightly.yaml --zone Europe/Berlin\n  \
+    tenon schedules add \"0 3 * * *\" --repository app --pipeline nightly\n  \
     tenon schedules add \"*/10 * * * MON-FRI\" -f sync.yaml --overlap allow --missed once")]
 pub struct SchedulesAddArgs {
     /// Start times in cron format, e.g. "0 3 * * *" for every day at 3:00; the fields are minute,
@@ -42,10 +45,23 @@ pub struct SchedulesAddArgs {
     pub cron: String,
 
     /// YAML file or directory that defines the run to start, or - for stdin; can be repeated
-    #[arg(short, long, value_name = "PATH", required = true)]
+    #[arg(short, long, value_name = "PATH", required_unless_present = "repository")]
     pub file: Vec<PathBuf>,
 
-    /// Name of the schedule [default: the name of the first file without its extension]
+    /// Repository whose pipeline to start instead of files
+    #[arg(long, value_name = "NAME", conflicts_with = "file")]
+    pub repository: Option<String>,
+
+    /// Branch of the repository [default: the main branch]
+    #[arg(long, value_name = "NAME", conflicts_with = "file")]
+    pub branch: Option<String>,
+
+    /// Name of the PipelineRun in the repository's directory .tekton [default: the only one]
+    #[arg(long, value_name = "NAME", conflicts_with = "file")]
+    pub pipeline: Option<String>,
+
+    /// Name of the schedule [default: the name of the first file without its extension, or
+    /// REPOSITORY-PIPELINE]
     #[arg(long, value_name = "NAME")]
     pub name: Option<String>,
 
@@ -114,6 +130,22 @@ pub struct SchedulesListArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  tenon schedules show nightly")]
 pub struct SchedulesShowArgs {
+    /// Name of the schedule
+    pub name: String,
+
+    /// Namespace of the schedule [default: "default", or the only namespace that the token permits]
+    #[arg(short, long, value_name = "NAME")]
+    pub namespace: Option<String>,
+
+    /// Output format
+    #[arg(short, long, value_enum, default_value = "pretty", value_name = "FORMAT")]
+    pub output: Output,
+}
+
+/// Start a run of a schedule now, and print its ID
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  tenon schedules start nightly")]
+pub struct SchedulesStartArgs {
     /// Name of the schedule
     pub name: String,
 

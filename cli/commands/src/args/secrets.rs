@@ -24,6 +24,7 @@ pub struct SecretsArgs {
 #[derive(Debug, Subcommand)]
 pub enum SecretsCommand {
     Set(SecretsSetArgs),
+    Limit(SecretsLimitArgs),
     List(SecretsListArgs),
     Remove(SecretsRemoveArgs),
 }
@@ -40,6 +41,53 @@ pub struct SecretOwnerArgs {
     /// this repository can use it
     #[arg(long, value_name = "NAME")]
     pub repository: Option<String>,
+}
+
+/// The options that limit a Secret of a repository.
+#[derive(Debug, Args)]
+pub struct SecretLimitArgs {
+    /// Give the Secret only to runs for these branches, e.g. main or 'release/*'; can be repeated
+    #[arg(long, value_name = "PATTERN", requires = "repository")]
+    pub branch: Vec<String>,
+
+    /// Give the Secret only to runs for these tags, e.g. 'v*'; can be repeated, and combined with
+    /// --branch
+    #[arg(long, value_name = "PATTERN", requires = "repository")]
+    pub tag: Vec<String>,
+
+    /// Give the Secret only to tasks after an Approval task that this person or role has approved,
+    /// e.g. role:operator; can be repeated
+    #[arg(long, value_name = "NAME", requires = "repository")]
+    pub approver: Vec<String>,
+}
+
+/// Limit a Secret of a repository to branches, tags or approved tasks
+///
+/// The options replace all previous limits of the Secret. Runs that have already started keep their
+/// copy of the Secret, but their reruns get the new limits.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    tenon secrets limit deploy --repository app --branch main\n  \
+    tenon secrets limit deploy --repository app --tag 'v*' --approver role:operator")]
+pub struct SecretsLimitArgs {
+    /// Name of the Secret
+    pub name: String,
+
+    /// Repository of the Secret
+    #[arg(long, value_name = "NAME")]
+    pub repository: String,
+
+    /// The new limits.
+    #[command(flatten)]
+    pub limits: SecretLimitArgs,
+
+    /// Remove all limits
+    #[arg(long, conflicts_with_all = ["branch", "tag", "approver"])]
+    pub none: bool,
+
+    /// Output format
+    #[arg(short, long, value_enum, default_value = "pretty", value_name = "FORMAT")]
+    pub output: Output,
 }
 
 /// Set the value of one key of a Secret, and create the Secret if it does not exist
@@ -74,6 +122,10 @@ pub struct SecretsSetArgs {
     /// The namespace or the repository of the Secret.
     #[command(flatten)]
     pub owner: SecretOwnerArgs,
+
+    /// The new limits of the Secret. Without any, it keeps its limits.
+    #[command(flatten)]
+    pub limits: SecretLimitArgs,
 
     /// Output format
     #[arg(short, long, value_enum, default_value = "pretty", value_name = "FORMAT")]

@@ -1,13 +1,14 @@
-//! Formats who started a run again and who approved it, for `tenon runs show`.
+//! Formats who started a run and who approved it, for `tenon runs show`.
 
 use tenon_proto::control::v1::{RunActivity, RunDecision};
 use tenon_reporter::pretty::escape_controls;
 
-/// Formats one line for the person who started a run again, and one line for each decision.
+/// Formats one line for the person who started a run, and one line for each decision.
 pub fn format_activity(activity: &RunActivity) -> String {
     let RunActivity { started_by, started_with, decisions } = activity;
     let start = match &**started_with {
-        "" => None,
+        "" if started_by.is_empty() => None,
+        "" => Some(format!("started by {started_by}")),
         "rerun" => Some(format!("rerun started by {started_by}")),
         "comment" => Some(format!("started by {started_by} with a comment")),
         command => Some(format!("started by {started_by} with the comment {command}")),

@@ -5,10 +5,14 @@ mod value;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use tenon_proto::control::v1::{
-    ListSecretsRequest, RemoveSecretRequest, SecretSummary, SetSecretRequest,
+    LimitSecretRequest, ListSecretsRequest, RemoveSecretRequest, SecretLimits, SecretSummary,
+    SetSecretRequest,
 };
 
-use crate::args::{SecretsCommand, SecretsListArgs, SecretsRemoveArgs, SecretsSetArgs};
+use crate::args::{
+    SecretLimitArgs, SecretsCommand, SecretsLimitArgs, SecretsListArgs, SecretsRemoveArgs,
+    SecretsSetArgs,
+};
 use crate::exit::{Exit, Failure};
 use crate::inspect::{format_table, print_output};
 use crate::remote::{needs_cluster, with_cluster};
@@ -20,6 +24,7 @@ pub fn secrets(command: &SecretsCommand, server: Option<&str>) -> Result<Exit, F
     let server = server.ok_or_else(|| needs_cluster("secrets"))?;
     match command {
         SecretsCommand::Set(args) => set_secret(args, server)?,
+        SecretsCommand::Limit(args) => limit_secret(args, server)?,
         SecretsCommand::List(args) => list_secrets(args, server)?,
         SecretsCommand::Remove(args) => remove_secret(args, server)?,
     }
@@ -47,12 +52,52 @@ fn set_secret(args: &SecretsSetArgs, server: &str) -> Result<(), Failure> {
         value: String::new(),
         value_base64: STANDARD.encode(value::read_value(args)?),
     };
-    let secret =
-        with_cluster(server, async |remote| Ok(remote.client.set_secret(request).await?))?;
+    let secret = with_cluster(server, async |remote| {
+        // The limits come first, so that no run gets the value without them.
+        if let limits @ Some(_) = to_limits(&args.limits) {
+            let (repository, name) = (request.repository.clone(), request.name.clone());
+            remote
+                .client
+                .limit_secret(LimitSecretRequest { repository, name, limits, create: true })
+                .await?;
+        }
+        Ok(remote.client.set_secret(request).await?)
+    })?;
     print_output(args.output, &secret, || match &*secret.repository {
         "" => format!("stored {name}:{key} for the namespace {}\n", secret.namespace),
         repository => format!("stored {name}:{key} for the repository {repository}\n"),
     })
+}
+
+fn limit_secret(args: &SecretsLimitArgs, server: &str) -> Result<(), Failure> {
+    let limits = to_limits(&args.limits).or_else(|| args.none.then(SecretLimits::default));
+    if limits.is_none() {
+        return Err(Failure::new(Exit::Usage, "no limits are specified")
+            .hint("use --branch, --tag or --approver, or remove all limits with --none"));
+    }
+    let (repository, name) = (args.repository.clone(), args.name.clone());
+    let request = LimitSecretRequest { repository, name, limits, create: false };
+    let secret =
+        with_cluster(server, async |remote| Ok(remote.client.limit_secret(request).await?))?;
+    print_output(args.output, &secret, || match describe_limits(&secret) {
+        Some(limits) => format!("{} is limited to {limits}\n", secret.name),
+        None => format!("{} has no limits\n", secret.name),
+    })
+}
+
+/// Returns the limits that the options specify, or `None` if they specify none.
+fn to_limits(args: &SecretLimitArgs) -> Option<SecretLimits> {
+    let limits = SecretLimits {
+        branches: args.branch.clone(),
+        tags: args.tag.clone(),
+        approvers: args.approver.clone(),
+    };
+    (limits != SecretLimits::default()).then_some(limits)
+}
+
+fn describe_limits(secret: &SecretSummary) -> Option<String> {
+    let SecretLimits { branches, tags, approvers } = secret.limits.clone()?;
+    Some(tenon_intake::SecretLimits { branches, tags, approvers }.to_string())
 }
 
 fn list_secrets(args: &SecretsListArgs, server: &str) -> Result<(), Failure> {
@@ -71,7 +116,15 @@ fn list_secrets(args: &SecretsListArgs, server: &str) -> Result<(), Failure> {
             [it.namespace.clone(), it.repository.clone(), it.name.clone(), created, keys]
         };
         let heading = ["NAMESPACE", "REPOSITORY", "NAME", "CREATED", "KEYS"];
-        format_table(&heading, &list.secrets.iter().map(row).collect::<Vec<_>>())
+        let mut text = format_table(&heading, &list.secrets.iter().map(row).collect::<Vec<_>>());
+        for secret in &list.secrets {
+            let SecretSummary { name, repository, .. } = secret;
+            text.extend(
+                describe_limits(secret)
+                    .map(|limits| format!("{name} of {repository} is limited to {limits}\n")),
+            );
+        }
+        text
     })
 }
 

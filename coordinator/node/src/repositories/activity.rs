@@ -5,13 +5,15 @@
 
 use std::collections::BTreeMap;
 
+use tenon_engine::origin::StarterKind;
 use tenon_engine::{RunId, Submission, Time};
 use tenon_fault::Result;
 use tenon_forge::{CommentCommand, Event, Review};
-use tenon_proto::control::v1::{RunActivity, RunDecision};
+use tenon_proto::control::v1::{Run, RunActivity, RunDecision};
 use tenon_tekton::load::PIPELINES_AS_CODE_PREFIX;
 
 use crate::Handle;
+use crate::api_types::to_api_run;
 
 /// The annotation with the name of the person who started the run with a rerun or a comment.
 const STARTED_BY: &str = "tenon.dev/started-by";
@@ -48,11 +50,22 @@ fn annotate_start(annotations: &mut BTreeMap<String, String>, by: &str, action: 
     annotations.insert(STARTED_WITH.to_owned(), action.to_owned());
 }
 
+/// Returns the person or token that started a run, or a text such as `schedule nightly`. Empty if it
+/// is unknown.
+pub fn describe_starter(run: &Run) -> String {
+    let Some(origin) = &run.origin else { return String::new() };
+    match &*origin.kind {
+        "schedule" => format!("schedule {}", origin.name),
+        "parent-run" => format!("run {}", origin.name),
+        _ => origin.name.clone(),
+    }
+}
+
 impl Handle {
-    /// Returns who started a run again, and the approval of its pull request. The result does not
+    /// Returns who started a run, and the approval of its pull request. The result does not
     /// contain the answers to Approval tasks. Blocks the thread.
     pub fn submitted_activity(&self, run: RunId) -> Result<RunActivity> {
-        let (submission, _, _) = self.submission(run)?;
+        let (submission, _, record) = self.submission(run)?;
         let annotations = &submission.run.metadata().annotations;
         let read = |key: &str| annotations.get(key).cloned().unwrap_or_default();
         let review = serde_json::from_str::<Review>(&read(REVIEW)).ok();
@@ -68,10 +81,20 @@ impl Handle {
                 ..RunDecision::default()
             }
         };
+        let decisions = review.map(to_decision).into_iter().collect();
+        let starter = describe_starter(&to_api_run(&record));
+        // A client can submit a run with any annotations.
+        let is_submitted = matches!(
+            record.origin().starter.kind,
+            StarterKind::Person | StarterKind::Token | StarterKind::Schedule
+        );
+        if is_submitted || !annotations.contains_key(STARTED_BY) {
+            return Ok(RunActivity { started_by: starter, started_with: String::new(), decisions });
+        }
         Ok(RunActivity {
             started_by: read(STARTED_BY),
             started_with: read(STARTED_WITH),
-            decisions: review.map(to_decision).into_iter().collect(),
+            decisions,
         })
     }
 }

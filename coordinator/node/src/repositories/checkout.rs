@@ -4,12 +4,15 @@ use std::path::Path;
 use std::time::Duration;
 
 use tempfile::TempDir;
-use tenon_forge::{Event, EventKind, Forge, Repository, remove_credentials, to_full_ref};
+use tenon_forge::{
+    Event, EventKind, Forge, Repository, parse_ref_name, remove_credentials, to_full_ref,
+};
 use tenon_intake::as_code::ChangedFiles;
 use tenon_resolve::git::{GitConfig, ProgramOutput};
 use tenon_tekton::load::Source;
 
 use super::StepError;
+use super::branches::parse_ls_remote;
 use super::outcome::shorten;
 use crate::Handle;
 
@@ -291,6 +294,24 @@ impl Checkout {
     /// Returns the output of `git ls-remote` for the repository's refs with these names.
     pub async fn list_remote_refs(&self, names: &[&str]) -> Result<String, StepError> {
         self.run_required(&[&["ls-remote", "--symref", "--", ORIGIN], names].concat()).await
+    }
+
+    /// Returns the first of these full names that is a branch or tag of the repository, in the form
+    /// that events use. Fails if it does not point to the commit.
+    ///
+    /// A successful fetch proves neither: for `refs/tags/v1`, Git also fetches a branch of this name.
+    pub async fn find_exact_ref(&self, names: &[String]) -> Result<Option<String>, StepError> {
+        // The second name selects the commit of an annotated tag.
+        let patterns = names.iter().flat_map(|name| [name.clone(), format!("{name}^{{}}")]);
+        let patterns: Vec<String> = patterns.collect();
+        let patterns: Vec<&str> = patterns.iter().map(String::as_str).collect();
+        let heads = parse_ls_remote(&self.list_remote_refs(&patterns).await?);
+        match names.iter().find_map(|name| heads.get_key_value(&parse_ref_name(name)?)) {
+            Some((name, commit)) if *commit != self.commit => {
+                Err(StepError::Temporary(format!("{name} has changed while it was read")))
+            }
+            found => Ok(found.map(|(name, _)| name.clone())),
+        }
     }
 
     /// Returns the branch to which `HEAD` of the repository refers, if there is one.

@@ -8,13 +8,17 @@ use tenon_engine::RunId;
 use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{Event, Repository};
 pub use tenon_intake::GIT_SECRET_NAME;
-use tenon_intake::{CHECKOUT_ANNOTATION, RunMaterials, SecretAccess, find_native_secrets};
+use tenon_intake::{
+    CHECKOUT_ANNOTATION, LimitedSecret, RunMaterials, SecretAccess, find_native_secrets,
+};
 use tenon_tekton::Object;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::k8s::Secret;
 use tenon_tekton::load::{Node, Source, Value, load};
 
 use super::keys::{REPOSITORY_SECRET, repository_scope};
+use super::limited_secrets::read_limits;
+use super::submit::event_params;
 use crate::{Handle, stored};
 
 /// The annotation that marks a run's copy of a Secret as the Secret of a repository. The annotation
@@ -29,6 +33,8 @@ const GIT_TOKEN_KEY: &str = "git-provider-token";
 pub struct RunSecrets {
     /// The names and documents of the repository's Secrets. They replace Secrets of the namespace.
     pub of_repository: Vec<(String, Source)>,
+    /// The repository's limited Secrets. `of_repository` contains their stand-ins.
+    pub limited: BTreeMap<String, LimitedSecret>,
     pub of_namespace: SecretAccess,
 }
 
@@ -51,22 +57,31 @@ impl Handle {
         event: &Event,
     ) -> Result<RunSecrets> {
         let of_namespace = find_secret_access(repository, event);
+        let mut secrets = RunSecrets { of_namespace, ..RunSecrets::default() };
         if !event.is_own_code() {
-            return Ok(RunSecrets { of_repository: Vec::new(), of_namespace });
+            return Ok(secrets);
         }
+        // The author of a comment may have no right to push to the branch or tag.
+        let has_params_of_comment = event_params(repository, event) != repository.params;
         let scope = Some(repository_scope(&repository.name));
-        let secrets = stored::all::<Json>(self.clone(), REPOSITORY_SECRET, scope).await?;
-        let to_document = |mut secret: Json| {
-            let name = secret["metadata"]["name"].as_str().unwrap_or_default().to_owned();
+        for mut document in stored::all::<Json>(self.clone(), REPOSITORY_SECRET, scope).await? {
+            let name = document["metadata"]["name"].as_str().unwrap_or_default().to_owned();
             let annotations = json!({REPOSITORY_ANNOTATION: repository.name});
-            secret["metadata"] = json!({"name": name, "annotations": annotations});
-            let source = Source { name: format!("Secret {name}"), text: secret.to_string().into() };
-            (name, source)
-        };
-        Ok(RunSecrets {
-            of_repository: secrets.into_iter().map(to_document).collect(),
-            of_namespace,
-        })
+            document["metadata"] = json!({"name": name, "annotations": annotations});
+            if let Some(limits) = read_limits(&document)? {
+                document["kind"] = json!("Secret");
+                let secret: Secret = serde_json::from_value(document)
+                    .map_err(|_| Fault::internal(format!("the stored Secret {name} is damaged")))?;
+                document = json!(LimitedSecret::stand_in(&secret));
+                let is_withheld = has_params_of_comment && limits.has_refs();
+                let secret = (!is_withheld).then_some(secret);
+                secrets.limited.insert(name.clone(), LimitedSecret { limits, secret });
+            }
+            let source =
+                Source { name: format!("Secret {name}"), text: document.to_string().into() };
+            secrets.of_repository.push((name, source));
+        }
+        Ok(secrets)
     }
 
     /// Returns whether a run has a copy of a repository's Secret or token. Blocks the thread.
@@ -162,15 +177,18 @@ pub fn check_rebinding(run: RunId, materials: &RunMaterials) -> Result<()> {
         .field("workspaces"))
 }
 
+/// Returns whether a run's Secret is a copy of a repository's Secret.
+pub fn is_of_repository(secret: &Secret) -> bool {
+    secret.metadata.annotations.contains_key(REPOSITORY_ANNOTATION)
+}
+
 /// Returns whether a run has a Secret of its repository, or a token for the repository's forge.
 fn has_protected_secret(materials: &RunMaterials) -> bool {
     let has_token = |secret: &Secret| {
         let values = tenon_tekton::secrets::values(secret).unwrap_or_default();
         values.get(GIT_TOKEN_KEY).is_some_and(|token| !token.is_empty())
     };
-    let is_marked =
-        |secret: &Secret| secret.metadata.annotations.contains_key(REPOSITORY_ANNOTATION);
-    materials.secrets.values().any(is_marked)
+    materials.secrets.values().any(is_of_repository)
         || materials.secrets.get(GIT_SECRET_NAME).is_some_and(has_token)
 }
 

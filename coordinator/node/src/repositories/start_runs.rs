@@ -260,6 +260,7 @@ impl RepositoryWorker {
             annotation_event: &annotation_event,
             checkout,
             main_branch: main_branch.as_deref(),
+            request: None,
         };
         for run in &runs {
             match self.start_run(&trigger, run, outcome).await {
@@ -298,6 +299,9 @@ impl RepositoryWorker {
         let name = if event.is_rerun { event.target_branch.clone() } else { event.full_ref() };
         let newest =
             Checkout::fetch(&self.handle, repository, &Revision::named(&name), None).await?;
+        if !event.is_rerun && newest.find_exact_ref(std::slice::from_ref(&name)).await?.is_none() {
+            return Ok(Err(format!("the repository has no branch or tag {name}")));
+        }
         Ok(match newest.commit.starts_with(&event.commit) {
             true => Ok(newest),
             false => Err(format!(
@@ -466,7 +470,7 @@ fn to_annotation_event(
 
 /// Like [`to_annotation_event`], but adds the webhook payload, the text of the comment and, if any
 /// annotation needs them, the changed files.
-async fn to_complete_annotation_event(
+pub(super) async fn to_complete_annotation_event(
     repository: &Repository,
     delivery: &Delivery,
     event: &Event,

@@ -26,6 +26,7 @@ use tenon_tekton::references;
 use super::StepError;
 use super::annotation_files::AnnotationFiles;
 use super::checkout::Checkout;
+use super::manual_start::StartRequest;
 use super::run_metadata::{commit_details, label_main_branch, scope_concurrency_key};
 use super::run_repository::run_repository;
 use super::secrets::{GIT_SECRET_NAME, RunSecrets};
@@ -51,6 +52,8 @@ pub struct RunTrigger<'a> {
     pub checkout: &'a Checkout,
     /// The main branch of the repository. `None` if it is unknown, or if the event is not a push.
     pub main_branch: Option<&'a str>,
+    /// The request of a person or a schedule, if it starts the run instead of a Git event.
+    pub request: Option<&'a StartRequest>,
 }
 
 impl Handle {
@@ -84,7 +87,7 @@ impl Handle {
     }
 
     /// Submits the run in `sources`, whose template variables must already be replaced.
-    async fn submit_files(
+    pub(super) async fn submit_files(
         &self,
         trigger: &RunTrigger<'_>,
         selected_run: &SelectedRun,
@@ -95,7 +98,8 @@ impl Handle {
         // The files only contain this run. Errors in objects that it does not use are ignored.
         let request =
             RunRequest { sources: sources.to_vec(), run: Some(0), ..RunRequest::default() };
-        let request = RunRequest { repository: Some(run_repository(trigger)), ..request };
+        let params = trigger.request.map(|request| request.params.clone()).unwrap_or_default();
+        let request = RunRequest { repository: Some(run_repository(trigger)), params, ..request };
         let secrets = self.secrets_for_event(repository, trigger.event).await?;
         let mut prepared = self.prepare_single_run(request, &repository.namespace, secrets).await?;
         let origin = verified_origin(trigger, &selected_run.name);
@@ -103,13 +107,13 @@ impl Handle {
         details.write_annotations(&mut prepared.submission.run.metadata_mut().annotations);
         let key = delivery.idempotency_key(repository, event, &selected_run.name);
         let key = IdempotencyKey { key, request: IDEMPOTENCY_REQUEST.to_owned() };
-        self.submit_run(Box::new(prepared), origin, Some(key), false, super::change_deadline())
-            .await
+        let key = trigger.request.map_or(Some(key), |request| request.key.clone());
+        self.submit_run(Box::new(prepared), origin, key, false, super::change_deadline()).await
     }
 
     /// Replaces the template variables in the files, and adds the Tasks and Pipelines that
     /// annotations refer to. The inner error lists the errors in the repository's files.
-    fn expand_files(
+    pub(super) fn expand_files(
         &self,
         trigger: &RunTrigger<'_>,
         selected_run: &SelectedRun,
@@ -203,6 +207,7 @@ impl Handle {
         match (runs.pop(), runs.is_empty()) {
             (Some(mut run), true) => {
                 draft.leave_to_cluster(&mut run);
+                run.materials.limited = secrets.limited;
                 Ok(run)
             }
             _ => {
@@ -338,7 +343,9 @@ fn add_annotations(
     let RunTrigger { repository, event, checkout, .. } = *trigger;
     let (url, _) = repository_urls(repository, trigger.delivery.forge, event);
     let (organisation, name) = split_owner_and_name(&url).unwrap_or_default();
-    metadata.labels.insert(DELIVERY_LABEL.to_owned(), to_label_value(&trigger.delivery.id));
+    if trigger.request.is_none() {
+        metadata.labels.insert(DELIVERY_LABEL.to_owned(), to_label_value(&trigger.delivery.id));
+    }
     let title = if event.title.is_empty() { &checkout.title } else { &event.title };
     let sender = if event.sender.is_empty() { &checkout.author } else { &event.sender };
     let number = event.number.map(|it| it.to_string()).unwrap_or_default();

@@ -25,7 +25,9 @@ pub fn verified_origin(trigger: &RunTrigger<'_>, pipeline: &str) -> VerifiedOrig
     let kind = if is_push { StarterKind::Push } else { StarterKind::PullRequest };
     let mut origin = VerifiedOrigin {
         namespace: repository.namespace.clone(),
-        starter: Starter::new(kind, &event.sender),
+        starter: trigger
+            .request
+            .map_or_else(|| Starter::new(kind, &event.sender), |request| request.starter.clone()),
         is_nested: false,
         is_main_branch: false,
         source_branch: if is_push { String::new() } else { event.source_branch.clone() },

@@ -12,6 +12,7 @@ mod logs;
 mod openapi;
 mod permissions;
 mod removed_runs;
+mod repository_runs;
 mod results;
 mod secrets;
 mod session;

@@ -32,7 +32,16 @@ pub fn hello(name: &str, incarnation: &str) -> Hello {
 impl TestAgent {
     /// Connects to a node. The node responds with a welcome message or an error.
     pub async fn dial(url: &str, hello: Hello) -> Result<TestAgent, Status> {
-        let mut client = AgentsClient::connect(url.to_owned()).await.unwrap();
+        let endpoint = tonic::transport::Endpoint::new(url.to_owned()).unwrap();
+        TestAgent::start_session(endpoint.connect().await.unwrap(), hello).await
+    }
+
+    /// Starts a session on an existing connection, which can have the agent's certificate.
+    pub async fn start_session(
+        channel: tonic::transport::Channel,
+        hello: Hello,
+    ) -> Result<TestAgent, Status> {
+        let mut client = AgentsClient::new(channel);
         let (outbox, messages) = mpsc::channel(64);
         let said = AgentMessage { message: Some(agent_message::Message::Hello(hello)) };
         outbox.send(said).await.unwrap();

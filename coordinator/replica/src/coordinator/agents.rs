@@ -300,7 +300,7 @@ impl Coordinator {
                 continue;
             };
             self.load_materials(attempt.run);
-            self.duties.hide_secrets(attempt.run, &mut report, self.replica.engine());
+            self.duties.hide_secrets(&attempt, &mut report, self.replica.engine());
             if bugs::is_on(bugs::Bug::AcknowledgeEarly) {
                 let acknowledge = Acknowledge { number };
                 self.send_to_agent(session, coordinator_message::Message::Acknowledge(acknowledge));

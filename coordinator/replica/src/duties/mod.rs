@@ -24,8 +24,9 @@ use sessions::Session;
 use sha2::{Digest, Sha256};
 use tenon_engine::claims::{ClaimUse, Files};
 use tenon_engine::command::CancelMode;
-use tenon_engine::custom::ExecutorResponse;
+use tenon_engine::custom::{Decision, ExecutorResponse};
 use tenon_engine::plan::{Packing, Scheduler, WaitingAttempt};
+use tenon_engine::report::Outcome;
 use tenon_engine::work::Work;
 use tenon_engine::{AttemptId, Engine, Report, RunId};
 use tenon_intake::RunMaterials;
@@ -102,6 +103,15 @@ struct LoadedMaterials {
     secrets: Arc<SecretValues>,
     /// The digest of the values that `secrets` was created from.
     digest: [u8; 32],
+    /// The values of the Secrets that tasks only get after an approval, if the run has any.
+    behind_approval: Option<SecretValues>,
+}
+
+impl LoadedMaterials {
+    /// Returns the approvals that precede an attempt, if a Secret of the run depends on them.
+    fn approvals<'a>(&self, engine: &'a Engine, attempt: &AttemptId) -> Vec<&'a Decision> {
+        self.behind_approval.as_ref().map(|_| engine.approvals_before(attempt)).unwrap_or_default()
+    }
 }
 
 impl LeaderDuties {
@@ -190,7 +200,10 @@ impl LeaderDuties {
             Some(other) => Arc::clone(&other.secrets),
             None => Arc::new(SecretValues::new(values)),
         };
-        self.loaded.insert(run, LoadedMaterials { materials, secrets, digest });
+        let behind_approval = Some(materials.values_behind_approval())
+            .filter(|values| !values.is_empty())
+            .map(SecretValues::irreversible);
+        self.loaded.insert(run, LoadedMaterials { materials, secrets, digest, behind_approval });
     }
 
     /// Evicts a run's decrypted Secrets and ConfigMaps from memory after the stored versions have
@@ -205,10 +218,23 @@ impl LeaderDuties {
     }
 
     /// Replaces the run's Secrets in an agent's report with placeholders, before the report is
-    /// stored.
-    pub(crate) fn hide_secrets(&self, run: RunId, report: &mut Report, engine: &Engine) {
-        if let Some(loaded) = self.loaded.get(&run) {
-            loaded.secrets.hide(report, |value| engine.compares_with(run, value));
+    /// stored. If the report is about a missing Secret, adds the limits of this Secret.
+    pub(crate) fn hide_secrets(&self, attempt: &AttemptId, report: &mut Report, engine: &Engine) {
+        let Some(LoadedMaterials { materials, secrets, behind_approval, .. }) =
+            self.loaded.get(&attempt.run)
+        else {
+            return;
+        };
+        // Before the approval, masking would confirm the guesses of a task.
+        if let Some(values) = behind_approval
+            && !matches!(report, Report::Output { .. })
+            && materials.is_any_secret_approved(&engine.approvals_before(attempt))
+        {
+            values.hide(report, |_| false);
+        }
+        secrets.hide(report, |value| engine.compares_with(attempt.run, value));
+        if let Report::Ended { outcome: Outcome::Refused { message, .. }, .. } = report {
+            materials.explain_missing_secret(message);
         }
     }
 
@@ -339,7 +365,8 @@ impl LeaderDuties {
     fn task_invocation(&self, engine: &Engine, attempt: &AttemptId) -> Option<TaskInvocation> {
         let pod = engine.pod(attempt)?;
         let loaded = self.loaded.get(&attempt.run)?;
-        let selected = loaded.materials.select(pod);
+        let approvals = loaded.approvals(engine, attempt);
+        let selected = loaded.materials.select(pod, &approvals);
         let delegated = engine.delegated_task(attempt);
         let uses = engine.claim_uses(attempt);
         let of_others = uses.iter().filter(|used| used.owner != attempt.run);
@@ -350,7 +377,7 @@ impl LeaderDuties {
             pod_json: loaded.secrets.reveal_in_json(pod_json),
             config_maps_json: selected.config_maps_json,
             secrets_json: selected.secrets_json,
-            mask: loaded.materials.values_to_mask(),
+            mask: loaded.materials.values_to_mask_after(&approvals),
             claims: self.claim_directories(pod),
             claims_of: of_others.map(|used| (used.name.clone(), used.owner.to_string())).collect(),
             claim_uses: self.claim_uses(&uses),

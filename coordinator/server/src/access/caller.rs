@@ -7,6 +7,7 @@ use tenon_fault::{Fault, Result, codes};
 use tenon_trust::{Certificate, Grant, Grants, Millis, Role, Scope, Subject, Trust};
 
 use crate::identity::session::BROWSER_SUFFIX;
+use crate::runs::public::PublicRepository;
 
 /// The authenticated identity of a client.
 #[derive(Clone, Debug)]
@@ -39,6 +40,8 @@ pub struct Caller {
     /// The namespaces that the request can access. [`Caller::for_method`] sets them; until then,
     /// they are the namespaces of the caller's strongest role.
     pub(super) scope: Scope,
+    /// The repository whose runs the request reads, if the caller may only do so because it is public.
+    pub(crate) public_repository: Option<Arc<PublicRepository>>,
     /// The name of the rejected token or certificate, if any. Used only for the audit log.
     rejected: Option<Arc<str>>,
     audit_details: Arc<Mutex<Vec<String>>>,
@@ -52,7 +55,14 @@ impl Caller {
             }
             _ => Scope::All,
         };
-        Caller { identity, from, scope, rejected: None, audit_details: Arc::default() }
+        Caller {
+            identity,
+            from,
+            scope,
+            public_repository: None,
+            rejected: None,
+            audit_details: Arc::default(),
+        }
     }
 
     /// Creates a caller whose token or certificate was rejected. `fault` is the reason, and `name`
@@ -72,6 +82,13 @@ impl Caller {
     /// Returns a copy of the caller that can access only the namespaces in `scope`.
     pub(super) fn with_scope(&self, scope: Scope) -> Caller {
         Caller { scope, ..self.clone() }
+    }
+
+    /// Returns the caller as a reader of a public repository. It can access the repository's whole
+    /// namespace, so it must only be passed to the routes that serve public runs.
+    pub(crate) fn as_reader_of(&self, repository: PublicRepository) -> Caller {
+        let scope = Scope::Only([repository.namespace.clone()].into());
+        Caller { public_repository: Some(Arc::new(repository)), ..self.with_scope(scope) }
     }
 
     /// Returns true if the caller uses an admin token that bypasses single sign-on, although single

@@ -101,6 +101,20 @@ impl Clients {
         }
         Ok(response.map(|body| Body::new(ChargedBody::new(body, account))))
     }
+
+    /// Executes an anonymous request with a large or streamed response, and charges the threads and
+    /// the unsent data of the response to the budget `name`.
+    pub(super) async fn serve_anonymous(
+        &self,
+        name: &str,
+        handled: impl Future<Output = Result<Response>>,
+    ) -> Result<Response> {
+        let budget = self.budget(Client::Anonymous(Some(name.to_owned())));
+        let charge = Arc::new(Mutex::new(budget.admit(0)?));
+        let account = Account { budget: budget.clone(), head_bytes: 0, charge };
+        let response = ThreadLimit::for_handler(budget).scope(handled).await?;
+        Ok(response.map(|body| Body::new(ChargedBody::new(body, account))))
+    }
 }
 
 /// Charges each piece of a request body before the handler sees it. If the budget is too small, the

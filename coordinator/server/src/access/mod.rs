@@ -46,7 +46,7 @@ pub use methods::{Method, MethodAccess, NamespaceAccess, method, methods};
 
 use super::audit::{CalledMethod, describe_call, outcome_of};
 use super::fault::to_status;
-use super::http::{fault_response, open_route};
+use super::http::{fault_response, is_public_path, open_route};
 use super::kubernetes;
 use super::pools::wait_for_pool_certificate;
 use crate::identity::session;
@@ -68,6 +68,9 @@ const REVOKING_METHODS: [&str; 3] = [
     "tenon.control.v1.People/RevokePersonalToken",
     "tenon.control.v1.Trust/RevokeToken",
 ];
+
+/// The name of the budget that all anonymous readers of public repositories share.
+const PUBLIC_READERS: &str = "http/public-runs";
 
 /// The outcome of a request, such as an error code, for the audit log. It is attached to responses
 /// whose headers do not reveal the outcome.
@@ -215,6 +218,13 @@ impl Authorization {
             return anonymous().scope(self.anonymous.serve(method, request, next)).await;
         }
         match caller.identity {
+            CallerIdentity::Unauthenticated(_)
+                if is_public_path(request.method().as_str(), request.uri().path()) =>
+            {
+                let request = request.map(|_| Body::empty());
+                let handled = self.anonymous.serve(PUBLIC_READERS, request, next);
+                self.clients.serve_anonymous(PUBLIC_READERS, handled).await
+            }
             // No handler can read the body of an anonymous request outside the budget.
             CallerIdentity::Unauthenticated(_) => {
                 Ok(anonymous().scope(next.run(request.map(|_| Body::empty()))).await)

@@ -115,6 +115,17 @@ impl Caller {
             || self.scope_of(Role::Viewer).is_some_and(|scope| scope.contains(namespace))
     }
 
+    /// Returns whether the caller's own role lets it read the runs of a namespace.
+    pub fn is_viewer_of(&self, namespace: &str) -> bool {
+        matches!(self.identity, CallerIdentity::AuthDisabled)
+            || self.scope_of(Role::Viewer).is_some_and(|scope| scope.contains(namespace))
+    }
+
+    /// Returns whether the caller has the role operator in a namespace that it can access.
+    pub fn is_operator_of(&self, namespace: &str) -> bool {
+        self.in_namespace(namespace).is_ok_and(|caller| caller.has_role(Role::Operator))
+    }
+
     /// Returns an error if the caller may not use the current API method in a namespace.
     pub fn check_namespace(&self, namespace: &str) -> Result<()> {
         if self.can_access(namespace) {

@@ -38,6 +38,7 @@ use super::access::{AuditOutcome, Caller, is_open_method, sensitive_data};
 use super::api::{Api, RequestContext};
 use super::audit::CalledMethod;
 use super::fault::http_status;
+use super::runs::public::{PublicTarget, is_public_route};
 use super::{deadline, kubernetes};
 pub use openapi::generate_openapi_document;
 pub use pages::percent_encode;
@@ -86,15 +87,25 @@ pub fn routes() -> Vec<(&'static str, String, &'static str)> {
 
 /// Returns the API method whose permissions apply to a request, if its route is open to everybody.
 pub fn open_route(method: &str, path: &str) -> Option<&'static str> {
-    let matches = |pattern: &str| {
+    find_routes(method, path).map(|route| route.permission).find(|name| is_open_method(name))
+}
+
+/// Returns whether the route of a request serves the runs of public repositories.
+pub fn is_public_path(method: &str, path: &str) -> bool {
+    // The router also passes HEAD requests to the handlers of GET routes.
+    let method = if method == "HEAD" { "GET" } else { method };
+    find_routes(method, path).any(|route| is_public_route(route.id))
+}
+
+fn find_routes(method: &str, path: &str) -> impl Iterator<Item = &'static table::Route> {
+    let matches = move |pattern: &str| {
         let mut segments = path.split('/');
         let is_prefix = pattern.split('/').all(|expected| {
             segments.next().is_some_and(|actual| expected == actual || expected.starts_with('{'))
         });
         is_prefix && segments.next().is_none()
     };
-    let routes = table::routes().filter(|route| route.method == method && matches(route.path));
-    routes.map(|route| route.permission).find(|name| is_open_method(name))
+    table::routes().filter(move |route| route.method == method && matches(route.path))
 }
 
 /// A function that handles the requests to an HTTP route.
@@ -159,7 +170,10 @@ async fn handle_request(
         }
         let stale = query.flag("stale")?.unwrap_or(false);
         let caller = parts.extensions.get::<Caller>().cloned().unwrap_or_else(Caller::unrestricted);
-        let caller = caller.for_method(route.permission)?;
+        let caller = match find_public_reader(&api, route, &caller, &path, &parts).await? {
+            Some(reader) => reader,
+            None => caller.for_method(route.permission)?,
+        };
         if let (Some(_), Some(run)) = (sensitive_data(route.permission), path.get("id")) {
             caller.add_audit_detail(format!("run {run}"));
         }
@@ -181,6 +195,33 @@ async fn handle_request(
     };
     response.extensions_mut().insert(CalledMethod(route.permission));
     response
+}
+
+/// Returns the caller as a reader of a public repository, if the request reads the runs of one and the
+/// caller is not a member of its namespace.
+async fn find_public_reader(
+    api: &Api,
+    route: &table::Route,
+    caller: &Caller,
+    path: &HashMap<String, String>,
+    parts: &Parts,
+) -> Result<Option<Caller>> {
+    let reads_everything =
+        || caller.for_method(route.permission).is_ok_and(|own| own.can_access_all());
+    if !is_public_route(route.id) || reads_everything() {
+        return Ok(None);
+    }
+    let target = match path.get("id") {
+        Some(id) => id.parse().ok().map(PublicTarget::Run),
+        None => {
+            Parameters::parse(&parts.uri)?.optional("repository")?.map(PublicTarget::Repository)
+        }
+    };
+    let Some(target) = target else { return Ok(None) };
+    let deadline = deadline::from_headers(&parts.headers)?;
+    let context = RequestContext { deadline, stale: false, caller: caller.clone() };
+    let repository = api.find_public_repository(&target, &context).await?;
+    Ok(repository.map(|repository| caller.as_reader_of(repository)))
 }
 
 async fn not_found(request: Request) -> Response {

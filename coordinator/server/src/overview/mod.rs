@@ -47,6 +47,10 @@ pub struct RunTasks {
     pub results: BTreeMap<String, Value>,
     /// The tasks in the order of the Pipeline. `finally` tasks are last.
     pub tasks: Vec<TaskView>,
+    /// Whether the caller can only read the run because its repository is public. Such a caller gets no
+    /// events, and no details about the cluster.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_public: bool,
 }
 
 /// A task of a Pipeline. A TaskRun that was started directly has exactly one task.
@@ -179,6 +183,9 @@ impl Api {
         // The events may be newer than the summary of the run, which was read before them.
         view.run = states.finish_run(run);
         (view.held, view.tasks) = (states.held, states.tasks);
+        if context.caller.public_repository.is_some() {
+            crate::runs::public::redact_tasks(&mut view);
+        }
         Ok(view)
     }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod manual_runs;
 pub(crate) mod old_page_tokens;
+pub(crate) mod public;
 pub(crate) mod queue;
 pub(crate) mod resolved;
 pub(crate) mod run_activity;

@@ -16,7 +16,7 @@ use tenon_node::{Handle, blocking};
 use tenon_proto::control::v1::{ExplainRunResponse, Run, TaskExplanation};
 use tokio::time::Instant;
 
-use crate::access::Caller;
+use crate::access::{Caller, now};
 use crate::api::{Api, RequestContext};
 
 /// Maximum number of active runs that are searched for waiting tasks, beginning with the oldest
@@ -67,6 +67,15 @@ pub struct WaitingView {
     /// The question and the approvers, if the task waits for an approval.
     #[serde(skip)]
     pub approval: OpenApproval,
+    /// The time at which an Approval task fails, because of its deadline or a timeout (RFC 3339).
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub expires_at: String,
+    /// The reason why the caller's answer to an Approval task would not count.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub refusal: String,
+    /// The summary of the run, if it waits for a person.
+    #[serde(skip)]
+    pub summary: Option<Box<Run>>,
 }
 
 impl Api {
@@ -110,12 +119,15 @@ fn collect_waiting(node: &Handle, caller: &Caller, until: Instant) -> Result<Que
                 waits_for: waits_for.to_owned(),
                 since,
                 why,
+                summary: held.then(|| Box::new(run.clone())),
                 ..waiting_view(&run)
             });
             continue;
         }
         let mut approvals =
             if tasks.iter().any(is_custom) { find_approvals(node, id)? } else { BTreeMap::new() };
+        let pending =
+            if approvals.is_empty() { Vec::new() } else { node.find_pending_approvals(id, "")? };
         for task in tasks {
             let waits_for = match task.state.as_str() {
                 "unplaced" if task.wait_reason().starts_with(QUOTA_REASON_PREFIX) => "quota",
@@ -132,6 +144,18 @@ fn collect_waiting(node: &Handle, caller: &Caller, until: Instant) -> Result<Que
                 why: task.why,
                 ..waiting_view(&run)
             };
+            if waits_for == "approval" {
+                waiting.summary = Some(Box::new(run.clone()));
+            }
+            if let Some(approval) =
+                pending.iter().flatten().find(|found| found.name == waiting.task_run)
+            {
+                let (name, roles) = caller.in_namespace(&run.namespace)?.name_and_roles();
+                let refusal = approval.check_answer(&name, &roles, Time(now())).err();
+                waiting.refusal = refusal.map(|fault| fault.0.message).unwrap_or_default();
+                waiting.expires_at =
+                    approval.expires.map(Time::to_seconds_string).unwrap_or_default();
+            }
             if waits_for == "agent" {
                 waiting.priority = Some(task.priority);
                 let priority = u8::try_from(task.priority).unwrap_or(u8::MAX);

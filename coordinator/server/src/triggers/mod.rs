@@ -2,6 +2,7 @@
 
 mod connection;
 pub(crate) mod deliveries;
+mod manual_start;
 pub(crate) mod repositories;
 pub(crate) mod reviews;
 pub(crate) mod schedules;

@@ -90,6 +90,9 @@ impl Api {
         context.caller.check_namespace(&repository.namespace)?;
         let previous_api = repository.api.clone();
         apply_settings(&mut repository, &request)?;
+        if let Some(is_public) = request.public {
+            context.caller.add_audit_detail(if is_public { "public" } else { "private" });
+        }
         let is_new = version == 0;
         let is_limited = !context.caller.can_access_all();
         if is_limited && (is_new || repository.api != previous_api) {
@@ -216,6 +219,7 @@ impl Api {
             has_token: it.token.is_some() || it.app.is_some(),
             has_fork_token: it.fork_token.is_some(),
             fork_secrets: it.fork_secrets.iter().cloned().collect(),
+            public: it.is_public,
             app: it.app.as_ref().map(|app| app.id.clone()).unwrap_or_default(),
             // In the API, 0 means that the repository has no polling interval of its own.
             poll_ms: it.poll_ms.unwrap_or_default(),
@@ -283,6 +287,7 @@ fn apply_settings(repository: &mut StoredRepository, request: &AddRepositoryRequ
     if !request.status_name.is_empty() {
         repository.status_name = Some(request.status_name.clone());
     }
+    repository.is_public = request.public.unwrap_or(repository.is_public);
     let params = request.params.iter().map(|it| (it.name.clone(), it.value.clone()));
     repository.params.extend(params);
     Ok(())

@@ -9,6 +9,7 @@ use tenon_forge::{
 };
 use tenon_node::ObjectChange;
 use tenon_node::object_keys::delivery_key;
+use tenon_node::repositories::describe_starter;
 use tenon_node::repositories::keys::{
     CONTRIBUTOR, HELD_REQUEST, contributor_key, held_request_key, history_key, repository_scope,
 };
@@ -274,7 +275,15 @@ fn pull_request_item(repository: &Repository, held: &HeldRequest) -> WaitingItem
 /// Converts an entry of the queue to an item of the list. Returns `None` if the entry does not wait
 /// for a person.
 fn run_item(entry: WaitingView) -> Option<WaitingItem> {
-    matches!(&*entry.waits_for, "approval" | "release").then(|| WaitingItem {
+    let run = *entry.summary?;
+    Some(WaitingItem {
+        started_by: describe_starter(&run),
+        git_ref: run.pull_request.map_or(run.branch, |number| format!("pull request {number}")),
+        repository: run.repository,
+        commit: run.commit,
+        commit_title: run.commit_title,
+        expires_at: entry.expires_at,
+        refusal: entry.refusal,
         title: entry.approval.question,
         approvers: entry.approval.approvers.unwrap_or_else(|| ANY_SUBMITTER.to_owned()),
         kind: entry.waits_for,

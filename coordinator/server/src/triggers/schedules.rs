@@ -1,17 +1,20 @@
 //! API operations for schedules, which start runs at certain times.
 
 use tenon_engine::Time;
+use tenon_engine::origin::Starter;
 use tenon_fault::{Fault, Result, codes};
 use tenon_node::ObjectChange;
 use tenon_node::object_keys::{SCHEDULE, schedule_key};
 use tenon_node::origins::check_namespace;
+use tenon_node::repositories::StartRequest;
 use tenon_proto::control::v1::{
     AddScheduleRequest, GetScheduleRequest, ListSchedulesRequest, ListSchedulesResponse,
-    PauseScheduleRequest, RemoveScheduleRequest, RemoveScheduleResponse, Schedule, SubmitRequest,
+    PauseScheduleRequest, RemoveScheduleRequest, RemoveScheduleResponse, Run, Schedule,
+    StartScheduleRequest, SubmitRequest,
 };
 use tenon_query::fields;
 use tenon_replica::command::LARGEST_OBJECT;
-use tenon_schedule::{Overlap, Schedule as StoredSchedule, ScheduleAction};
+use tenon_schedule::{Overlap, RepositorySource, Schedule as StoredSchedule, ScheduleAction};
 use tenon_tekton::names::is_subdomain;
 
 use crate::access::now;
@@ -38,9 +41,10 @@ impl Api {
     /// is only replaced if it came from the same file.
     pub async fn add_schedule(
         &self,
-        request: AddScheduleRequest,
+        mut request: AddScheduleRequest,
         context: RequestContext,
     ) -> Result<Schedule> {
+        let source = self.find_schedule_source(&mut request, &context).await?;
         let namespace = context.caller.resolve_namespace(&request.namespace);
         let namespace = fields::namespace(&namespace)?.to_owned();
         context.caller.check_namespace(&namespace)?;
@@ -49,7 +53,11 @@ impl Api {
             let last = file.rsplit('/').next().unwrap_or_default();
             last.split('.').next().unwrap_or_default().to_lowercase()
         };
-        let name = if request.name.is_empty() { of_file() } else { request.name.clone() };
+        let name = match (&*request.name, &source) {
+            ("", None) => of_file(),
+            ("", Some(source)) => format!("{}-{}", source.repository, source.pipeline),
+            (name, _) => name.to_owned(),
+        };
         if !is_subdomain(&name) || name.len() > 63 {
             let message = format!("{name:?} is not a valid name for a schedule");
             return Err(Fault::new(codes::INVALID_SCHEDULE, message)
@@ -68,6 +76,7 @@ impl Api {
             zone: request.zone.clone(),
             files: request.files.iter().map(|it| (it.name.clone(), it.text.clone())).collect(),
             params: request.params.iter().map(|it| (it.name.clone(), it.value.clone())).collect(),
+            source,
             origin: request.origin.clone(),
             overlap: parse_overlap(&request.overlap)?,
             catches_up: match &*request.missed {
@@ -106,7 +115,9 @@ impl Api {
             namespace: namespace.clone(),
             ..SubmitRequest::default()
         };
-        check_namespace(&self.check(submit, &context).await?, &namespace)?;
+        if schedule.source.is_none() {
+            check_namespace(&self.check(submit, &context).await?, &namespace)?;
+        }
         let key = schedule_key(&namespace, &name);
         let known = self.read_stored::<StoredSchedule>(key.clone()).await?;
         // Files of different projects often have the same name.
@@ -125,6 +136,85 @@ impl Api {
         let version = known.map_or(0, |(_, version)| version);
         self.write_stored(key, &schedule, version, &context).await?;
         Ok(schedule_message(&schedule))
+    }
+
+    /// Checks the pipeline that a new schedule follows, and sets the namespace and the origin in the
+    /// request. Returns `None` if the request names no repository.
+    async fn find_schedule_source(
+        &self,
+        request: &mut AddScheduleRequest,
+        context: &RequestContext,
+    ) -> Result<Option<RepositorySource>> {
+        if request.repository.is_empty()
+            && request.git_ref.is_empty()
+            && request.pipeline.is_empty()
+        {
+            return Ok(None);
+        }
+        if request.repository.is_empty() || !request.files.is_empty() {
+            let message =
+                "a schedule needs either files, or a repository with its branch and pipeline";
+            return Err(Fault::new(codes::INVALID_SCHEDULE, message).field("repository"));
+        }
+        let (repository, _) = self.find_repository(&request.repository, context).await?;
+        if !request.namespace.is_empty() && request.namespace != repository.namespace {
+            let message = format!(
+                "the repository {} belongs to the namespace {}",
+                repository.name, repository.namespace
+            );
+            return Err(Fault::new(codes::INVALID_NAMESPACE, message)
+                .hint("omit the namespace if you specify a repository")
+                .field("namespace"));
+        }
+        self.node.check_repository_rules_support().await?;
+        let fetch = self.node.fetch_revision(&repository, &request.git_ref);
+        let revision = self.before_deadline(context, fetch).await?;
+        let is_operator = context.caller.is_operator_of(&repository.namespace);
+        let pipeline = revision.check_request(&StartRequest {
+            pipeline: request.pipeline.clone(),
+            params: request
+                .params
+                .iter()
+                .map(|param| (param.name.clone(), param.value.clone()))
+                .collect(),
+            is_operator,
+            starter: Starter::default(),
+            key: None,
+        })?;
+        request.namespace = repository.namespace;
+        request.origin =
+            format!("{pipeline} in {} of the repository {}", revision.git_ref(), repository.name);
+        Ok(Some(RepositorySource {
+            repository: repository.name,
+            git_ref: if request.git_ref.is_empty() { String::new() } else { revision.git_ref() },
+            pipeline,
+            is_from_operator: is_operator,
+        }))
+    }
+
+    /// Starts a run of a schedule now. The run counts as the previous run at the next planned time.
+    pub async fn start_schedule(
+        &self,
+        request: StartScheduleRequest,
+        context: RequestContext,
+    ) -> Result<Run> {
+        let (schedule, _) = self.find_schedule(&request.namespace, &request.name, &context).await?;
+        let run =
+            self.before_deadline(&context, self.node.start_schedule(&schedule, None)).await?.run;
+        context.caller.add_audit_detail(format!("run {}", run.id));
+        let key = schedule_key(&schedule.namespace, &schedule.name);
+        while let Some((mut current, version)) =
+            self.read_stored::<StoredSchedule>(key.clone()).await?
+        {
+            current.run = Some(run.id.clone());
+            current.message.clear();
+            // The run has started, so an error must not make the client start another one.
+            let stored = self.write_stored(key.clone(), &current, version, &context).await;
+            if !stored.is_err_and(|fault| fault.code() == codes::CONFLICT_OBJECT_CHANGED) {
+                break;
+            }
+        }
+        Ok(run)
     }
 
     /// Lists the schedules that the caller may see.
@@ -229,7 +319,11 @@ fn schedule_message(it: &StoredSchedule) -> Schedule {
         Overlap::Skip => "skip",
         Overlap::Replace => "replace",
     };
+    let source = it.source.clone().unwrap_or_default();
     Schedule {
+        repository: source.repository,
+        git_ref: source.git_ref,
+        pipeline: source.pipeline,
         name: it.name.clone(),
         namespace: it.namespace.clone(),
         cron: it.cron.clone(),

@@ -29,6 +29,7 @@ pub use find::{
 };
 pub use named::{AnnotationReference, ObjectLocation, named, place};
 pub use owners::owners;
+pub(super) use pattern::AnnotationPattern;
 pub use payload::{WebhookPayload, compute};
 pub use values::{PlaceholderValues, UnsafeValue, check_value};
 

@@ -1,0 +1,249 @@
+//! Starts a PipelineRun of a repository at the request of a person or a schedule.
+//!
+//! The run is prepared like that of a push of the latest commit. It sets no commit status, because its
+//! params could make a required check pass.
+
+use std::collections::BTreeMap;
+
+use tenon_engine::origin::Starter;
+use tenon_fault::{Fault, Result, codes};
+use tenon_forge::{Delivery, Event, Repository, compare_refs};
+use tenon_intake::as_code::{TriggerEvent, TriggerKind};
+use tenon_intake::did_you_mean;
+use tenon_proto::control::v1::RepositoryPipeline;
+use tenon_replica::command::IdempotencyKey;
+use tenon_tekton::flags::FeatureFlags;
+use tenon_tekton::load::{Severity, Source, load};
+use tokio::sync::Semaphore;
+use tokio::task::block_in_place;
+
+use super::StepError;
+use super::checkout::{Checkout, Revision};
+use super::forge_requests::with_token;
+use super::outcome::shorten;
+use super::pipeline_params::describe_pipelines;
+use super::run_metadata::commit_details;
+use super::selection::{format_diagnostic, select_runs};
+use super::start_runs::to_complete_annotation_event;
+use super::submit::RunTrigger;
+use crate::{Handle, StartedRun};
+
+/// The maximum length of the name of a branch or tag, in bytes.
+const MAX_REF_BYTES: usize = 255;
+/// Limits the number of commits that this process fetches for requests at the same time.
+static FETCHES: Semaphore = Semaphore::const_new(16);
+
+/// A request to start a PipelineRun of a repository.
+pub struct StartRequest {
+    /// The name of the PipelineRun. Can be empty if the files contain only one.
+    pub pipeline: String,
+    /// The values that replace those in the files.
+    pub params: Vec<(String, String)>,
+    /// Whether the starter has the role operator, and may therefore set params for any branch or tag.
+    pub is_operator: bool,
+    pub starter: Starter,
+    pub key: Option<IdempotencyKey>,
+}
+
+/// The latest commit of a branch or tag, with its pipeline files.
+pub struct RepositoryRevision {
+    /// The settings of the repository, with its current access token.
+    repository: Repository,
+    checkout: Checkout,
+    /// A push of the commit to the branch or tag.
+    push: Event,
+    main_branch: Option<String>,
+    sources: Vec<Source>,
+    /// Whether only operators may set params.
+    is_protected: bool,
+}
+
+impl RepositoryRevision {
+    /// Returns the full name of the branch or tag.
+    pub fn git_ref(&self) -> String {
+        self.push.full_ref()
+    }
+
+    /// Returns the ID of the commit and the first line of its message.
+    pub fn commit(&self) -> (&str, &str) {
+        (&self.checkout.commit, &self.checkout.title)
+    }
+
+    /// Fails if a starter with or without the role operator may not set params.
+    pub fn check_may_set_params(&self, is_operator: bool) -> Result<()> {
+        if is_operator || !self.is_protected {
+            return Ok(());
+        }
+        let message = format!(
+            "params can reach scripts, so only an operator can set them for {}",
+            self.push.target_branch
+        );
+        Err(Fault::new(codes::DENIED_PARAMS, message)
+            .hint("start the pipeline without params, or choose another branch")
+            .field("params"))
+    }
+
+    /// Returns all PipelineRuns of the commit, or only those with the name `only`. Fails if there are
+    /// none.
+    pub fn list_pipelines(&self, only: Option<&str>) -> Result<Vec<RepositoryPipeline>> {
+        let loaded = block_in_place(|| load(&self.sources, &FeatureFlags::default()));
+        let pipelines = block_in_place(|| describe_pipelines(&loaded.bundle, only));
+        if !pipelines.is_empty() {
+            return Ok(pipelines);
+        }
+        let message = format!(
+            "{} has no PipelineRun{} in .tekton",
+            self.push.target_branch,
+            only.map(|name| format!(" {name:?}")).unwrap_or_default()
+        );
+        let error = loaded.diagnostics.iter().find(|found| found.severity == Severity::Error);
+        let others = describe_pipelines(&loaded.bundle, None);
+        let hint = match error {
+            Some(error) => format!("a file is invalid: {}", format_diagnostic(error)),
+            None if others.is_empty() => "`tenon init` creates one".to_owned(),
+            None => suggest_pipelines(&others),
+        };
+        Err(Fault::new(codes::INVALID_REPOSITORY_FILES, message)
+            .hint(shorten(&hint))
+            .field("pipeline"))
+    }
+
+    /// Checks the pipeline and the params of a request, and returns the name of the pipeline.
+    pub fn check_request(&self, request: &StartRequest) -> Result<String> {
+        if !request.params.is_empty() {
+            self.check_may_set_params(request.is_operator)?;
+        }
+        let pipelines =
+            self.list_pipelines(Some(&*request.pipeline).filter(|name| !name.is_empty()))?;
+        let [pipeline] = &pipelines[..] else {
+            let message = format!("{} has several PipelineRuns", self.push.target_branch);
+            return Err(Fault::new(codes::INVALID_REPOSITORY_FILES, message)
+                .hint(suggest_pipelines(&pipelines))
+                .field("pipeline"));
+        };
+        check_params(pipeline, &request.params)?;
+        Ok(pipeline.name.clone())
+    }
+}
+
+fn suggest_pipelines(pipelines: &[RepositoryPipeline]) -> String {
+    let names: Vec<&str> = pipelines.iter().map(|pipeline| &*pipeline.name).collect();
+    shorten(&format!("choose one of {}", names.join(", ")))
+}
+
+/// Fails if a param is unknown, or if a required param is missing.
+fn check_params(pipeline: &RepositoryPipeline, given: &[(String, String)]) -> Result<()> {
+    let invalid = |problem: String| {
+        Fault::new(codes::INVALID_PARAM, format!("the pipeline {} {problem}", pipeline.name))
+            .field("params")
+    };
+    let known: Vec<&str> = pipeline.params.iter().map(|param| &*param.name).collect();
+    let unknown = given.iter().find(|(name, _)| !pipeline.incomplete && !known.contains(&&**name));
+    if let Some((name, _)) = unknown {
+        let hint =
+            did_you_mean(name, &known).unwrap_or_else(|| "declare it in the Pipeline".to_owned());
+        return Err(invalid(format!("has no param {name:?}")).hint(hint));
+    }
+    let mut required = pipeline.params.iter().filter(|param| param.value.is_none());
+    match required.find(|param| given.iter().all(|(name, _)| *name != param.name)) {
+        Some(param) => Err(invalid(format!("needs the param {}", param.name))
+            .hint(format!("set it with -p {}=VALUE", param.name))),
+        None => Ok(()),
+    }
+}
+
+/// Returns the full names that the name of a branch or tag can stand for, in order of preference.
+fn to_full_names(name: &str) -> Result<Vec<String>> {
+    let is_special = |c: char| c.is_whitespace() || c.is_control() || r":*?[\^~".contains(c);
+    if name.len() > MAX_REF_BYTES || name.contains(is_special) || name.contains("..") {
+        let message = format!("{:?} is not a valid name of a branch or tag", shorten(name));
+        return Err(Fault::new(codes::INVALID_GIT_REF, message).field("gitRef"));
+    }
+    if name.starts_with("refs/heads/") || name.starts_with("refs/tags/") {
+        return Ok(vec![name.to_owned()]);
+    }
+    Ok(vec![format!("refs/heads/{name}"), format!("refs/tags/{name}")])
+}
+
+/// Converts an error to a fault. A permanent error gets the code `code`.
+fn to_fault(code: &'static str) -> impl Fn(StepError) -> Fault {
+    move |error| match error {
+        StepError::Permanent(why) => Fault::new(code, why),
+        other => Fault::new(codes::UNAVAILABLE_REPOSITORY, other.to_string()),
+    }
+}
+
+impl Handle {
+    /// Fetches the latest commit of a branch or tag. An empty name stands for the main branch.
+    pub async fn fetch_revision(
+        &self,
+        repository: &Repository,
+        name: &str,
+    ) -> Result<RepositoryRevision> {
+        let mut names = to_full_names(name)?;
+        let unreadable = to_fault(codes::INVALID_REPOSITORY_FILES);
+        let _permit = FETCHES.acquire().await.map_err(Fault::internal)?;
+        let client = self.create_forge_client(repository)?;
+        let repository = with_token(&client, repository).await.map_err(&unreadable)?;
+        let revision = Revision::named(if name.is_empty() { "HEAD" } else { name });
+        let checkout = Checkout::fetch(self, &repository, &revision, None).await;
+        let checkout = checkout.map_err(to_fault(codes::INVALID_GIT_REF))?;
+        let main_branch = checkout.find_default_branch().await.map_err(&unreadable)?;
+        let main_refs = match &main_branch {
+            Some(branch) => vec![format!("refs/heads/{branch}")],
+            None => vec!["refs/heads/main".to_owned(), "refs/heads/master".to_owned()],
+        };
+        if name.is_empty() {
+            names.clone_from(&main_refs);
+        }
+        let found = checkout.find_exact_ref(&names).await.map_err(&unreadable)?;
+        let heads = found.map(|name| (name, checkout.commit.clone())).into_iter().collect();
+        let push = compare_refs(&BTreeMap::new(), &heads).pop().ok_or_else(|| {
+            let message = format!("the repository has no branch or tag {}", names.join(" or "));
+            Fault::new(codes::INVALID_GIT_REF, message).field("gitRef")
+        })?;
+        let sources = checkout.read_pipeline_files().await.map_err(&unreadable)?;
+        let git_ref = push.full_ref();
+        let limits = self.read_secret_limits(&repository.name).await?;
+        let is_protected = git_ref.starts_with("refs/tags/")
+            || main_refs.contains(&git_ref)
+            || limits.iter().any(|(_, limits)| limits.names_ref(&git_ref));
+        Ok(RepositoryRevision { repository, checkout, push, main_branch, sources, is_protected })
+    }
+
+    /// Starts a PipelineRun of a commit, regardless of its triggers.
+    pub async fn start_revision(
+        &self,
+        revision: &RepositoryRevision,
+        request: &StartRequest,
+    ) -> Result<StartedRun> {
+        let name = revision.check_request(request)?;
+        let RepositoryRevision { repository, checkout, push: event, sources, .. } = revision;
+        let unreadable = to_fault(codes::INVALID_REPOSITORY_FILES);
+        let invalid = |why: String| Fault::new(codes::INVALID_REPOSITORY_FILES, shorten(&why));
+        let push = TriggerEvent::new(TriggerKind::Push, &event.target_branch);
+        let selection =
+            block_in_place(|| select_runs(sources, &FeatureFlags::default(), &push, Some(&name)));
+        let selected = selection.map_err(&unreadable)?.runs.pop();
+        let selected =
+            selected.ok_or_else(|| invalid(format!("the files define {name} several times")))?;
+        let delivery = &Delivery::default();
+        let annotation_event =
+            to_complete_annotation_event(repository, delivery, event, sources, checkout).await;
+        let trigger = RunTrigger {
+            repository,
+            delivery,
+            event,
+            annotation_event: &annotation_event.map_err(&unreadable)?,
+            checkout,
+            main_branch: revision.main_branch.as_deref(),
+            request: Some(request),
+        };
+        let files =
+            block_in_place(|| self.expand_files(&trigger, &selected)).map_err(&unreadable)?;
+        let files = files.map_err(|errors| {
+            invalid(errors.into_iter().map(|error| error.why).collect::<Vec<_>>().join("; "))
+        })?;
+        self.submit_files(&trigger, &selected, &files, commit_details(&trigger)).await
+    }
+}

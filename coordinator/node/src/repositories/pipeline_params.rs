@@ -1,0 +1,90 @@
+//! Lists the PipelineRuns in a repository's files with their params. Does no I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tenon_intake::as_code::{is_run, run_name};
+use tenon_proto::control::v1::{PipelineParam, RepositoryPipeline};
+use tenon_tekton::Object;
+use tenon_tekton::load::{Bundle, Document};
+use tenon_tekton::v1::{Param, ParamSpec, ParamValue};
+
+/// The size of a list of PipelineRuns, in bytes, above which the further ones have no params. Many
+/// runs can refer to one large Pipeline.
+const MAX_LIST_BYTES: usize = 1 << 20;
+
+/// Describes all runs of the files, or only those with the name `only`.
+pub fn describe_pipelines(bundle: &Bundle, only: Option<&str>) -> Vec<RepositoryPipeline> {
+    let runs = bundle.documents.iter().filter(|document| is_run(document));
+    let runs = runs.filter(|run| only.is_none_or(|name| name == run_name(run)));
+    let mut bytes = 0;
+    let describe = |run: &Document| {
+        let name = run_name(run).to_owned();
+        if bytes > MAX_LIST_BYTES {
+            return RepositoryPipeline { name, params: Vec::new(), incomplete: true };
+        }
+        let (given, declared) = find_params(bundle, run);
+        let params = merge_params(given, declared.unwrap_or_default());
+        bytes += serde_json::to_vec(&params).map_or(0, |json| json.len());
+        RepositoryPipeline { name, params, incomplete: declared.is_none() }
+    };
+    runs.map(describe).collect()
+}
+
+/// Returns the values in a run, and the declarations of its Pipeline or Task if the files have them.
+fn find_params<'a>(
+    bundle: &'a Bundle,
+    run: &'a Document,
+) -> (&'a [Param], Option<&'a [ParamSpec]>) {
+    let declared_by = |kind: &str, name: &str| match &bundle.find(kind, name)?.object {
+        Object::Pipeline(pipeline) => Some(&pipeline.spec.params[..]),
+        Object::Task(task) => Some(&task.spec.params[..]),
+        _ => None,
+    };
+    match &run.object {
+        Object::PipelineRun(run) => {
+            let embedded = run.spec.pipeline_spec.as_ref().map(|spec| &spec.params[..]);
+            let referenced = || declared_by("Pipeline", &run.spec.pipeline_ref.as_ref()?.name);
+            (&run.spec.params, embedded.or_else(referenced))
+        }
+        Object::TaskRun(run) => {
+            let embedded = run.spec.task_spec.as_ref().map(|spec| &spec.params[..]);
+            let referenced = || declared_by("Task", &run.spec.task_ref.as_ref()?.name);
+            (&run.spec.params, embedded.or_else(referenced))
+        }
+        _ => (&[], None),
+    }
+}
+
+/// Returns the declared params with their values, followed by the params that only the run has.
+fn merge_params(given: &[Param], declared: &[ParamSpec]) -> Vec<PipelineParam> {
+    let values: BTreeMap<&str, &ParamValue> =
+        given.iter().map(|param| (&*param.name, &param.value)).collect();
+    let names: BTreeSet<&str> = declared.iter().map(|spec| &*spec.name).collect();
+    let declared = declared.iter().map(|spec| {
+        let param =
+            describe_param(&spec.name, values.get(&*spec.name).copied().or(spec.default.as_ref()));
+        PipelineParam {
+            r#type: if spec.r#type.is_empty() { param.r#type } else { spec.r#type.clone() },
+            description: spec.description.clone(),
+            choices: spec.r#enum.clone(),
+            ..param
+        }
+    });
+    let others = given.iter().filter(|param| !names.contains(&*param.name));
+    declared.chain(others.map(|param| describe_param(&param.name, Some(&param.value)))).collect()
+}
+
+fn describe_param(name: &str, value: Option<&ParamValue>) -> PipelineParam {
+    let (kind, value) = match value {
+        None => ("string", None),
+        Some(ParamValue::String(text)) => ("string", Some(text.clone())),
+        Some(ParamValue::Array(items)) => ("array", serde_json::to_string(items).ok()),
+        Some(ParamValue::Object(entries)) => ("object", serde_json::to_string(entries).ok()),
+    };
+    PipelineParam {
+        name: name.to_owned(),
+        r#type: kind.to_owned(),
+        value,
+        ..PipelineParam::default()
+    }
+}

@@ -1,0 +1,173 @@
+//! Tests of who can start, approve and read the runs of a repository.
+
+use serde_json::{Value, json};
+use tenon_webclient::AllowedHosts;
+
+use super::permissions::Secured;
+use super::{Limits, pending_run};
+use crate::support::agent::{TestAgent, hello};
+use crate::support::forge::Repository;
+use crate::support::{TASK_RUN, wait_until};
+
+const RELEASE: &str = "apiVersion: tekton.dev/v1
+kind: PipelineRun
+metadata: {name: release}
+spec:
+  timeouts: {pipeline: 2h}
+  pipelineSpec:
+    params: [{name: stage, default: test}]
+    tasks:
+    - name: gate
+      taskRef: {apiVersion: tenon.dev/v1, kind: Approval}
+      params: [{name: approvers, value: ['role:operator']}, {name: deadline, value: 1h}]
+";
+
+/// A server with the repositories `app` and `other` in the namespace `shop`.
+struct Shop {
+    secured: Secured,
+    repository: Repository,
+}
+
+impl Shop {
+    async fn start() -> Shop {
+        let repository = Repository::new(&[(".tekton/release.yaml", RELEASE)]);
+        repository.git(&["branch", "topic"]);
+        repository.git(&["tag", "v1"]);
+        let shop = Shop { secured: Secured::start(Limits::default()).await, repository };
+        shop.secured.server.handle().run_builtin_tasks(AllowedHosts::Only(Vec::new()));
+        shop.add_repository("app", false).await;
+        shop.add_repository("other", false).await;
+        shop
+    }
+
+    async fn add_repository(&self, name: &str, is_public: bool) {
+        let request = json!({"url": self.repository.url(), "name": name, "namespace": "shop",
+            "poll": "0", "public": is_public});
+        let added = self.post('O', "/v1/repositories", request).await;
+        assert_eq!(added["repository"]["public"], is_public, "{added}");
+    }
+
+    async fn get(&self, client: char, path: &str) -> (u16, Value) {
+        self.secured.send(&self.secured.callers[&client], "GET", path, &Value::Null).await
+    }
+
+    async fn post(&self, client: char, path: &str, body: Value) -> Value {
+        self.secured.send(&self.secured.callers[&client], "POST", path, &body).await.1
+    }
+
+    async fn start_run(&self, repository: &str) -> String {
+        let path = format!("/v1/repositories/{repository}/runs");
+        let run = self.post('S', &path, json!({"gitRef": "v1"})).await;
+        run["id"].as_str().unwrap_or_else(|| panic!("{run}")).to_owned()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_operators_set_params_for_the_main_branch_and_for_tags() {
+    let shop = Shop::start().await;
+    let params = json!([{"name": "stage", "value": "production"}]);
+    let start = async |client, git_ref: &str| {
+        let request = json!({"gitRef": git_ref, "params": params});
+        shop.post(client, "/v1/repositories/app/runs", request).await
+    };
+    for (client, git_ref, code) in [
+        ('S', "", Some("denied/params")),
+        ('S', "refs/heads/main", Some("denied/params")),
+        ('S', "v1", Some("denied/params")),
+        ('S', "HEAD", Some("invalid/git-ref")),
+        ('S', "heads/main", Some("invalid/git-ref")),
+        ('d', "topic", Some("not-found/repository")),
+        ('S', "topic", None),
+        ('O', "main", None),
+    ] {
+        let response = start(client, git_ref).await;
+        assert_eq!(response["code"].as_str(), code, "{client}, {git_ref}: {response}");
+    }
+    let schedule = json!({"cron": "0 3 * * *", "repository": "app", "params": params});
+    assert_eq!(shop.post('S', "/v1/schedules", schedule).await["code"], "denied/params");
+
+    let limits = json!({"repository": "app", "limits": {"branches": ["topic"]}, "create": true});
+    shop.post('O', "/v1/secrets/deploy/limits", limits).await;
+    assert_eq!(start('S', "topic").await["code"], "denied/params");
+    shop.secured.server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_approval_describes_its_run_and_refuses_an_answer_that_would_not_count() {
+    let shop = Shop::start().await;
+    let run = shop.start_run("app").await;
+    let find_item = async |client| shop.get(client, "/v1/waiting").await.1["items"].get(0).cloned();
+    let item = wait_until("the approval", async || find_item('S').await).await;
+    assert_eq!((&item["repository"], &item["gitRef"]), (&json!("app"), &json!("refs/tags/v1")));
+    assert_eq!(item["commit"], shop.repository.git(&["rev-parse", "v1"]));
+    assert_eq!(item["startedBy"], "S");
+    assert_ne!(item["expiresAt"], "");
+    assert_eq!(item["refusal"], "the answer of S would not count: only any operator can decide");
+    assert_eq!(find_item('O').await.unwrap()["refusal"], "");
+
+    let (path, approval) = (format!("/v1/runs/{run}/decisions"), json!({"approved": true}));
+    assert_eq!(shop.post('S', &path, approval.clone()).await["code"], "denied/approver");
+    shop.post('O', &path, approval).await;
+    shop.secured.server.wait_for_end(run.parse().unwrap()).await;
+    assert_eq!(shop.get('V', &format!("/v1/runs/{run}")).await.1["status"], "succeeded");
+    shop.secured.server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn anybody_reads_the_runs_of_a_public_repository_and_nothing_else() {
+    let shop = Shop::start().await;
+    shop.repository.commit(&[(".tekton/release.yaml", TASK_RUN)]);
+    shop.repository.git(&["tag", "--force", "v1"]);
+    let channel = shop.secured.dial(&shop.secured.callers[&'a']).await.unwrap();
+    let mut agent = TestAgent::start_session(channel, hello("a1", "first")).await.unwrap();
+    let public = shop.start_run("app").await;
+    let attempt = agent.next_attempt().await;
+    agent.end(&attempt, 0).await;
+    shop.secured.server.wait_for_end(public.parse().unwrap()).await;
+    drop(agent);
+    let private = shop.start_run("other").await;
+    let mut labelled = pending_run("labelled");
+    labelled["metadata"]["labels"] = json!({"pipelinesascode.tekton.dev/repository": "app"});
+    let labelled = shop.secured.server.submit("shop", &labelled).await.to_string();
+    let missing = shop.get('0', "/v1/runs/01JD3ZQ2T9F8V6K4M1N7P5R3S0").await;
+    assert_eq!(missing.0, 401);
+    assert_eq!(shop.get('0', &format!("/v1/runs/{public}")).await, missing);
+    shop.add_repository("app", true).await;
+    let logs = format!("/v1/runs/{public}/logs");
+    let (_, lines) = shop.get('0', &logs).await;
+    assert!(lines.to_string().contains("three"), "{lines}");
+
+    // The client `s` only has a role in another namespace.
+    for client in ['0', 's'] {
+        let (_, list) = shop.get(client, "/v1/runs?repository=app&pageSize=1").await;
+        assert_eq!(list["runs"][0]["id"], public, "{list}");
+        assert_eq!((&list["nextPageToken"], &list["lastSeq"]), (&json!(""), &json!(0)));
+        assert_eq!(list["runs"][0]["origin"]["name"], "");
+        for path in ["", "/tasks", "/logs", "/logs/search?q=x"] {
+            let (status, body) = shop.get(client, &format!("/v1/runs/{public}{path}")).await;
+            assert_eq!(status, 200, "{client}, {path}: {body}");
+        }
+    }
+    for path in [
+        format!("/v1/runs/{private}"),
+        format!("/v1/runs/{private}/tasks"),
+        format!("/v1/runs/{private}/logs"),
+        format!("/v1/runs/{labelled}"),
+        format!("/v1/runs/{public}/events"),
+        format!("/v1/runs/{public}/objects"),
+        format!("/v1/runs/{public}/activity"),
+        "/v1/runs".to_owned(),
+        "/v1/runs?repository=other".to_owned(),
+        "/v1/runs?repository=unknown".to_owned(),
+        "/v1/repositories/app".to_owned(),
+        "/v1/events".to_owned(),
+    ] {
+        assert_eq!(shop.get('0', &path).await, missing, "{path}");
+    }
+    let cancelled = shop.post('0', &format!("/v1/runs/{public}/cancel"), json!({})).await;
+    assert_eq!(cancelled, missing.1);
+
+    shop.add_repository("app", false).await;
+    assert_eq!(shop.get('0', &logs).await, missing);
+    shop.secured.server.stop().await;
+}

@@ -1,0 +1,68 @@
+//! API operations that list the pipelines of a repository's branch or tag, and start one of them.
+
+use prost::Message as _;
+use tenon_fault::{Fault, Result, codes};
+use tenon_node::repositories::StartRequest;
+use tenon_proto::control::v1::{
+    ListRepositoryPipelinesRequest, ListRepositoryPipelinesResponse, Run, StartRepositoryRunRequest,
+};
+
+use crate::api::{Api, RequestContext};
+use crate::runs::submission::create_idempotency_key;
+
+impl Api {
+    /// Lists the PipelineRuns in the latest commit of a branch or tag, with their params.
+    pub async fn list_repository_pipelines(
+        &self,
+        request: ListRepositoryPipelinesRequest,
+        context: RequestContext,
+    ) -> Result<ListRepositoryPipelinesResponse> {
+        let (repository, _) = self.find_repository(&request.name, &context).await?;
+        let fetch = self.node.fetch_revision(&repository, &request.git_ref);
+        let revision = self.before_deadline(&context, fetch).await?;
+        let (commit, title) = revision.commit();
+        let may_set_params =
+            revision.check_may_set_params(context.caller.is_operator_of(&repository.namespace));
+        Ok(ListRepositoryPipelinesResponse {
+            git_ref: revision.git_ref(),
+            commit: commit.to_owned(),
+            commit_title: title.to_owned(),
+            pipelines: revision.list_pipelines(None)?,
+            params_refusal: may_set_params.err().map(|fault| fault.0.message).unwrap_or_default(),
+        })
+    }
+
+    /// Starts a PipelineRun from the latest commit of a branch or tag.
+    pub async fn start_repository_run(
+        &self,
+        request: StartRepositoryRunRequest,
+        context: RequestContext,
+    ) -> Result<Run> {
+        let key = create_idempotency_key(request.idempotency_key.as_deref(), || {
+            let request = StartRepositoryRunRequest { idempotency_key: None, ..request.clone() };
+            [&b"repository"[..], &request.encode_to_vec()].concat()
+        })?;
+        let (repository, _) = self.find_repository(&request.name, &context).await?;
+        let fetch = self.node.fetch_revision(&repository, &request.git_ref);
+        let revision = self.before_deadline(&context, fetch).await?;
+        let (git_ref, (commit, _)) = (revision.git_ref(), revision.commit());
+        context.caller.add_audit_detail(format!("{git_ref} at {commit}"));
+        if !commit.starts_with(&request.commit) {
+            let message = format!("the latest commit of {git_ref} is now {commit}");
+            return Err(Fault::new(codes::CONFLICT_COMMIT, message)
+                .hint("check this commit, and start the pipeline again")
+                .field("commit"));
+        }
+        let start = StartRequest {
+            pipeline: request.pipeline,
+            params: request.params.into_iter().map(|param| (param.name, param.value)).collect(),
+            is_operator: context.caller.is_operator_of(&repository.namespace),
+            starter: self.manual_origin(&context.caller, &repository.namespace).starter,
+            key,
+        };
+        let started =
+            self.before_deadline(&context, self.node.start_revision(&revision, &start)).await?;
+        context.caller.add_audit_detail(format!("run {}", started.run.id));
+        Ok(started.run)
+    }
+}

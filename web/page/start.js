@@ -1,0 +1,98 @@
+// The form that starts a pipeline of a repository for a branch or tag, with params.
+
+import { html, useEffect, useState } from './base.js';
+import { createIdempotencyKey } from './actions.js';
+import { buildQuery, request, toApiError } from './api.js';
+import { ErrorNotice, Loading } from './components.js';
+import { sanitize } from './format.js';
+import { formatBranch } from './origin.js';
+import { buildPath, navigate } from './route.js';
+
+/** @typedef {import('api').components['schemas']} Schemas */
+/** @typedef {import('./api.js').ApiError} ApiError */
+
+/** The options of a request during which the cluster contacts the server of a repository. */
+export const SERVER_REQUEST = { headers: { 'request-timeout': '60s' }, timeout: 65_000 };
+
+/**
+ * Lets the user choose a branch or tag, and shows its pipelines.
+ * @param {{ repository: string }} props
+ */
+export function StartForm({ repository }) {
+  // A new object loads the same branch again, which may have a new commit.
+  const [choice, setChoice] = useState({ gitRef: '' });
+  const [result, setResult] = useState(/** @type {{ revision?: Schemas['ListRepositoryPipelinesResponse'], error?: ApiError }} */ ({}));
+  const [typedRef, setTypedRef] = useState('');
+  useEffect(() => {
+    const controller = new AbortController();
+    setResult({});
+    request(buildPath('v1', 'repositories', repository, 'pipelines') + buildQuery(choice), { ...SERVER_REQUEST, signal: controller.signal })
+      .then((response) => response.json())
+      .then((revision) => setResult({ revision }), (cause) => controller.signal.aborted || setResult({ error: toApiError(cause) }));
+    return () => controller.abort();
+  }, [repository, choice]);
+  const load = (/** @type {SubmitEvent} */ event) => {
+    event.preventDefault();
+    setResult({});
+    setChoice({ gitRef: typedRef });
+  };
+  const { revision, error } = result;
+  // The pipelines of the previous branch must not start while the field names another one.
+  const content = revision ? html`<${PipelineForm} repository=${repository} revision=${revision} />` : error ? html`<${ErrorNotice} error=${error} />` : html`<${Loading} />`;
+  return html`<div class="secret-form start-form">
+    <form onSubmit=${load} aria-label="Choose a branch or tag of ${sanitize(repository)}">
+      <label class="field">Branch or tag<input placeholder="the main branch" autocomplete="off" autocapitalize="none" spellcheck=${false}
+        onInput=${(/** @type {any} */ event) => setTypedRef(event.target.value.trim())} /></label>
+      <p class="buttons start"><button type="submit">Load pipelines</button></p>
+    </form>
+    ${typedRef === choice.gitRef && content}</div>`;
+}
+
+/** @param {{ repository: string, revision: Schemas['ListRepositoryPipelinesResponse'] }} props */
+function PipelineForm({ repository, revision }) {
+  const { gitRef, commit, commitTitle, pipelines, paramsRefusal } = revision;
+  const [pipeline, setPipeline] = useState(pipelines[0]);
+  const [idempotencyKey, setIdempotencyKey] = useState(createIdempotencyKey);
+  const [isBusy, setBusy] = useState(false);
+  const [error, setError] = useState(/** @type {ApiError | undefined} */ (undefined));
+  const submit = async (/** @type {SubmitEvent} */ event) => {
+    event.preventDefault();
+    const form = new FormData(/** @type {HTMLFormElement} */ (event.target));
+    // Unchanged values are not sent, because they can contain placeholders and need no right.
+    const params = pipeline.params.flatMap(({ name, value: original }) => {
+      const value = form.get(name)?.toString().replaceAll('\r\n', '\n');
+      return value === undefined || value === original ? [] : [{ name, value }];
+    });
+    setBusy(true);
+    setError(undefined);
+    try {
+      const body = { gitRef, commit, pipeline: pipeline.name, params, idempotencyKey };
+      const response = await request(buildPath('v1', 'repositories', repository, 'runs'), { ...SERVER_REQUEST, method: 'POST', body });
+      navigate(buildPath('runs', (await response.json()).id));
+    } catch (cause) {
+      setError(toApiError(cause));
+      setBusy(false);
+    }
+  };
+  return html`<form onSubmit=${submit} onChange=${() => setIdempotencyKey(createIdempotencyKey())} aria-label="Start a pipeline of ${sanitize(repository)}">
+    <p><b>${formatBranch(gitRef)}</b> at <code>${sanitize(commit.slice(0, 7))}</code> ${sanitize(commitTitle)}</p>
+    <label class="field">Pipeline<select onChange=${(/** @type {any} */ event) => setPipeline(pipelines[event.target.selectedIndex])}>
+      ${pipelines.map(({ name }) => html`<option>${sanitize(name)}</option>`)}</select></label>
+    <fieldset key=${pipeline.name} disabled=${Boolean(paramsRefusal)}><legend class="visually-hidden">Params</legend>
+      ${pipeline.params.map((param) => html`<${ParamField} param=${param} />`)}</fieldset>
+    ${paramsRefusal && pipeline.params.length > 0 && html`<p class="muted">You cannot change the params: ${sanitize(paramsRefusal)}.</p>`}
+    ${error && html`<${ErrorNotice} error=${error} />`}
+    <p class="buttons start"><button type="submit" class="strong" disabled=${isBusy}>${isBusy ? 'Starting…' : 'Start'}</button></p>
+  </form>`;
+}
+
+/** @param {{ param: Schemas['PipelineParam'] }} props */
+function ParamField({ param: { name, type, description, value, choices } }) {
+  const options = [...new Set([value ?? '', ...choices])];
+  const attributes = { name, required: value === undefined, defaultValue: value, autocomplete: 'off', autocapitalize: 'none', spellcheck: false };
+  const input = choices.length
+    ? html`<select name=${name} required=${value === undefined}>${options.map((option) => html`<option value=${option}>${sanitize(option)}</option>`)}</select>`
+    : html`<${value?.includes('\n') ? 'textarea' : 'input'} ...${attributes} />`;
+  return html`<label class="field">${sanitize(name)}${type !== 'string' && ` (${sanitize(type)} as JSON)`}${input}
+    ${description && html`<small class="muted">${sanitize(description)}</small>`}</label>`;
+}
