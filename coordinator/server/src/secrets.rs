@@ -165,7 +165,9 @@ impl Api {
             let is_last = secret["data"].as_object().is_some_and(|data| data.len() == 1);
             let removed = secret["data"].as_object_mut().and_then(|data| data.remove(key));
             removed.ok_or_else(|| not_found(format!("the Secret {name} has no key {key}")))?;
-            Ok((!is_last).then_some(secret))
+            // A limited Secret stays, so that its next value is limited too.
+            let is_limited = !matches!(read_limits(&secret), Ok(None));
+            Ok((!is_last || is_limited).then_some(secret))
         };
         self.update_secret(owner.key(name), &remove, &context).await?;
         Ok(RemoveSecretResponse {})

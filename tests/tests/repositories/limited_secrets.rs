@@ -83,6 +83,9 @@ fn only_runs_for_the_named_branches_and_tags_get_a_secret() {
     let limit = ["secrets", "limit", "deploy", "--repository", "app"];
     world.fleet.ask(&[&limit[..], &["--branch", "main", "--tag", "v*"]].concat()).expect(0);
     assert_got(&world, &rerun(&world, &early, &json!({})), &[("t", false)]);
+    // The limits also apply to a value that replaces the last key.
+    world.fleet.ask(&["secrets", "remove", "deploy:token", "--repository", "app"]).expect(0);
+    set_secret(&world, "deploy:token", &[]);
     for (git_ref, has_secret) in [
         ("refs/heads/main", true),
         ("refs/tags/v1", true),
