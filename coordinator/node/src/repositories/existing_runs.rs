@@ -12,7 +12,7 @@ use tenon_replica::command::Cancel;
 use tenon_replica::wall_clock::now;
 use tenon_tekton::load::PIPELINES_AS_CODE_PREFIX;
 
-use super::submit::run_name_label;
+use super::submit::{DELIVERY_LABEL, run_name_label};
 use super::{RepositoryWorker, StepError, change_deadline};
 use crate::{Handle, blocking};
 
@@ -123,6 +123,8 @@ impl RepositoryWorker {
     ) -> Result<BTreeSet<String>, StepError> {
         let all = self.handle.find_related_runs(related_runs.clone()).await?;
         let good = all.into_iter().filter(|run| run.status == "succeeded" && run.commit == commit);
+        // A run that a person or a schedule has started sets no commit status.
+        let good = good.filter(|run| run.labels.contains_key(DELIVERY_LABEL));
         Ok(good.filter_map(|run| Some(run_name_label(&run.origin?.pipeline))).collect())
     }
 
