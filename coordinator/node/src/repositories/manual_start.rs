@@ -45,6 +45,21 @@ pub struct StartRequest {
     pub key: Option<IdempotencyKey>,
 }
 
+impl StartRequest {
+    /// Fails if the params could reveal the credentials of a run to a starter who is no operator. As
+    /// for shells, the right to start runs does not include the right to read these credentials.
+    pub(super) fn check_may_reach_credentials(&self) -> Result<()> {
+        if self.is_operator || self.params.is_empty() {
+            return Ok(());
+        }
+        let message = "the run uses Secrets or the token of its repository, so only an operator \
+                       can set its params";
+        Err(Fault::new(codes::DENIED_PARAMS, message)
+            .hint("start the pipeline without params, or push the values to the branch")
+            .field("params"))
+    }
+}
+
 /// The latest commit of a branch or tag, with its pipeline files.
 pub struct RepositoryRevision {
     /// The settings of the repository, with its current access token.
@@ -219,6 +234,12 @@ impl Handle {
     ) -> Result<StartedRun> {
         let name = revision.check_request(request)?;
         let RepositoryRevision { repository, checkout, push: event, sources, .. } = revision;
+        // A checkout only passes the token to a native step, which params cannot change.
+        if repository.token.is_some()
+            && sources.iter().any(|source| source.text.contains("git_auth_secret"))
+        {
+            request.check_may_reach_credentials()?;
+        }
         let unreadable = to_fault(codes::INVALID_REPOSITORY_FILES);
         let invalid = |why: String| Fault::new(codes::INVALID_REPOSITORY_FILES, shorten(&why));
         let push = TriggerEvent::new(TriggerKind::Push, &event.target_branch);

@@ -29,7 +29,7 @@ use super::checkout::Checkout;
 use super::manual_start::StartRequest;
 use super::run_metadata::{commit_details, label_main_branch, scope_concurrency_key};
 use super::run_repository::run_repository;
-use super::secrets::{GIT_SECRET_NAME, RunSecrets};
+use super::secrets::{GIT_SECRET_NAME, RunSecrets, is_of_repository};
 use super::selection::{SelectedRun, create_failed_result};
 use super::verified_origin::verified_origin;
 use crate::{Handle, StartedRun};
@@ -102,6 +102,9 @@ impl Handle {
         let request = RunRequest { repository: Some(run_repository(trigger)), params, ..request };
         let secrets = self.secrets_for_event(repository, trigger.event).await?;
         let mut prepared = self.prepare_single_run(request, &repository.namespace, secrets).await?;
+        if prepared.materials.secrets.values().any(is_of_repository) {
+            trigger.request.map_or(Ok(()), StartRequest::check_may_reach_credentials)?;
+        }
         let origin = verified_origin(trigger, &selected_run.name);
         self.set_metadata(&mut prepared, trigger, selected_run, &origin)?;
         details.write_annotations(&mut prepared.submission.run.metadata_mut().annotations);

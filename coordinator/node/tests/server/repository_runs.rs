@@ -93,6 +93,29 @@ async fn only_operators_set_params_for_the_main_branch_and_for_tags() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn only_operators_set_params_for_a_run_with_a_secret_of_its_repository() {
+    let shop = Shop::start().await;
+    let with_secret = format!(
+        "{RELEASE}    - name: deploy
+      taskSpec: {{steps: [{{image: busybox, envFrom: [{{secretRef: {{name: deploy}}}}]}}]}}
+"
+    );
+    shop.repository.commit(&[(".tekton/release.yaml", &with_secret)]);
+    shop.repository.git(&["branch", "--force", "topic"]);
+    let secret = json!({"repository": "app", "name": "deploy", "key": "token", "value": "marker"});
+    assert_eq!(shop.post('O', "/v1/secrets", secret).await["name"], "deploy");
+    let params = json!([{"name": "stage", "value": "x; env"}]);
+    for (client, params, code) in
+        [('S', &params, Some("denied/params")), ('S', &json!([]), None), ('O', &params, None)]
+    {
+        let request = json!({"gitRef": "topic", "params": params});
+        let response = shop.post(client, "/v1/repositories/app/runs", request).await;
+        assert_eq!(response["code"].as_str(), code, "{client}: {response}");
+    }
+    shop.secured.server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_approval_describes_its_run_and_refuses_an_answer_that_would_not_count() {
     let shop = Shop::start().await;
     let run = shop.start_run("app").await;
