@@ -50,7 +50,7 @@ describe('an operator on a phone', { concurrency: false }, () => {
     await page.getByText('Store the secret of the webhook now').waitFor();
     assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), 'the page is wider than the screen');
     await page.evaluate(readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8'));
-    assert.deepEqual(await page.evaluate(async () => (await axe.run()).violations.map((violation) => `${violation.id}: ${violation.nodes[0].html}`)), []);
+    assert.deepEqual(await page.evaluate(async () => (await globalThis.axe.run()).violations.map((violation) => `${violation.id}: ${violation.nodes[0].html}`)), []);
 
     await add(commitFile('.tekton/ci.yaml', runFor('release')));
     await page.locator('.table').getByText('ci: it waits for the branch release').waitFor();
