@@ -214,7 +214,9 @@ fn tell(world: &World, it: &Repository<'_>, event: &str, id: &str, body: &Value)
 fn bitbucket(world: &World) {
     let api = format!("{}/2.0", world.forge.url);
     let of = ["--forge", "bitbucket", "--api", &api];
-    let it = world.repository("cloud", &of, &[(".tekton/run.yaml", FILE)]);
+    // Anybody can take a nickname, so it does not count in OWNERS.
+    let files = [(".tekton/run.yaml", FILE), ("OWNERS", "approvers: [emma]\n")];
+    let it = world.repository("cloud", &of, &files);
     let described = |owner: &str| {
         let page = format!("{}/{owner}/cloud", world.forge.url);
         json!({"type": "repository", "full_name": format!("{owner}/cloud"), "links": {"html": {"href": page}}})
@@ -275,6 +277,9 @@ fn bitbucket(world: &World) {
     assert!(world.log(run).contains(&format!("from {}/eve/cloud", world.forge.url)));
     assert!(names(&said("/retest", "X-Request-UUID: 4d")).is_empty(), "it has succeeded");
     assert_eq!(names(&said("/test", "X-Request-UUID: 5e")), [NAME]);
+    member("read");
+    it.commit("main", &[("OWNERS", "approvers: ['557058:c0b72ad0']\n")], "Add an owner");
+    assert_eq!(names(&said("/test", "X-Request-UUID: 6f")), [NAME]);
 }
 
 fn bitbucket_data_center(world: &World) {

@@ -144,7 +144,11 @@ pub async fn find_missing_permission(
     let is_allowed = match permission {
         Permission::Write => true,
         Permission::NoMember | Permission::Unknown if is_pushed_by_member => true,
-        _ => is_in_owners_file(checkout, user).await?,
+        // On Bitbucket Cloud, anybody can take the nickname of another user.
+        _ if [repository.forge, forge].contains(&Some(Forge::Bitbucket)) => {
+            is_in_owners_file(checkout, user.id).await?
+        }
+        _ => is_in_owners_file(checkout, user.name).await?,
     };
     let name = if user.name.is_empty() { &event.sender } else { user.name };
     Ok((!is_allowed).then(|| match permission {
@@ -207,13 +211,13 @@ pub async fn accepts_skipped_state(client: &Client, api: &RepositoryApi<'_>) -> 
 }
 
 /// Returns whether the `OWNERS` file on the default branch lists a user.
-async fn is_in_owners_file(checkout: &Checkout, user: ForgeUser<'_>) -> Result<bool, StepError> {
-    if user.name.is_empty() {
+async fn is_in_owners_file(checkout: &Checkout, user: &str) -> Result<bool, StepError> {
+    if user.is_empty() {
         return Ok(false);
     }
     let files = checkout.read_files_of_default_branch(&["OWNERS", "OWNERS_ALIASES"]).await?;
     let text = |at: usize| files.get(at).and_then(Option::as_deref).unwrap_or_default();
-    Ok(owners(text(0), text(1)).contains(&user.name.to_lowercase()))
+    Ok(owners(text(0), text(1)).contains(&user.to_lowercase()))
 }
 
 /// Returns the open pull request whose latest commit was pushed by this event. `None` if there is
