@@ -23,6 +23,7 @@ use super::forge_requests::with_token;
 use super::outcome::shorten;
 use super::pipeline_params::describe_pipelines;
 use super::run_metadata::commit_details;
+use super::secrets::GIT_SECRET_NAME;
 use super::selection::{format_diagnostic, select_runs};
 use super::start_runs::to_complete_annotation_event;
 use super::submit::RunTrigger;
@@ -52,8 +53,8 @@ impl StartRequest {
         if self.is_operator || self.params.is_empty() {
             return Ok(());
         }
-        let message = "the run uses Secrets or the token of its repository, so only an operator \
-                       can set its params";
+        let message = "the run can use Secrets or the token of its repository, so only an \
+                       operator can set its params";
         Err(Fault::new(codes::DENIED_PARAMS, message)
             .hint("start the pipeline without params, or push the values to the branch")
             .field("params"))
@@ -234,12 +235,6 @@ impl Handle {
     ) -> Result<StartedRun> {
         let name = revision.check_request(request)?;
         let RepositoryRevision { repository, checkout, push: event, sources, .. } = revision;
-        // A checkout only passes the token to a native step, which params cannot change.
-        if repository.token.is_some()
-            && sources.iter().any(|source| source.text.contains("git_auth_secret"))
-        {
-            request.check_may_reach_credentials()?;
-        }
         let unreadable = to_fault(codes::INVALID_REPOSITORY_FILES);
         let invalid = |why: String| Fault::new(codes::INVALID_REPOSITORY_FILES, shorten(&why));
         let push = TriggerEvent::new(TriggerKind::Push, &event.target_branch);
@@ -265,6 +260,12 @@ impl Handle {
         let files = files.map_err(|errors| {
             invalid(errors.into_iter().map(|error| error.why).collect::<Vec<_>>().join("; "))
         })?;
+        // One file defines the Secret with the token, and any further one uses it. A checkout only
+        // passes the token to a native step, which params cannot change.
+        let mentions = files.iter().filter(|file| file.text.contains(GIT_SECRET_NAME)).count();
+        if repository.token.is_some() && mentions > 1 {
+            request.check_may_reach_credentials()?;
+        }
         self.submit_files(&trigger, &selected, &files, commit_details(&trigger)).await
     }
 }

@@ -101,8 +101,12 @@ impl Handle {
         let params = trigger.request.map(|request| request.params.clone()).unwrap_or_default();
         let request = RunRequest { repository: Some(run_repository(trigger)), params, ..request };
         let secrets = self.secrets_for_event(repository, trigger.event).await?;
+        let has_secrets = !secrets.of_repository.is_empty();
         let mut prepared = self.prepare_single_run(request, &repository.namespace, secrets).await?;
-        if prepared.materials.secrets.values().any(is_of_repository) {
+        // Remote Tasks are fetched later, and can refer to any Secret of the repository.
+        if (has_secrets && prepared.submission.to_resolve)
+            || prepared.materials.secrets.values().any(is_of_repository)
+        {
             trigger.request.map_or(Ok(()), StartRequest::check_may_reach_credentials)?;
         }
         let origin = verified_origin(trigger, &selected_run.name);

@@ -116,6 +116,37 @@ async fn only_operators_set_params_for_a_run_with_a_secret_of_its_repository() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn only_operators_set_params_if_a_task_from_elsewhere_can_get_credentials() {
+    let shop = Shop::start().await;
+    let settings = json!({"url": shop.repository.url(), "name": "app", "token": "marker"});
+    assert_eq!(shop.post('O', "/v1/repositories", settings).await["repository"]["hasToken"], true);
+    let secret = json!({"repository": "app", "name": "deploy", "key": "token", "value": "marker"});
+    assert_eq!(shop.post('O', "/v1/secrets", secret).await["name"], "deploy");
+    let task = "apiVersion: tekton.dev/v1
+kind: Task
+metadata: {name: push}
+spec:
+  steps:
+  - image: busybox
+    envFrom:
+    - secretRef:
+        name: '{{ git_auth_secret }}'
+";
+    let annotated = "name: release, annotations: {pipelinesascode.tekton.dev/task: ci/push.yaml}";
+    let remote = "{resolver: http, params: [{name: url, value: 'https://tasks.invalid/a.yaml'}]}";
+    for (metadata, reference) in [(annotated, "{name: push}"), ("name: release", remote)] {
+        let run = RELEASE.replace("name: release", metadata);
+        let run = format!("{run}    - name: push\n      taskRef: {reference}\n");
+        shop.repository.commit(&[(".tekton/release.yaml", &run), ("ci/push.yaml", task)]);
+        shop.repository.git(&["branch", "--force", "topic"]);
+        let request = json!({"gitRef": "topic", "params": [{"name": "stage", "value": "x; env"}]});
+        let response = shop.post('S', "/v1/repositories/app/runs", request).await;
+        assert_eq!(response["code"], "denied/params", "{reference}: {response}");
+    }
+    shop.secured.server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_approval_describes_its_run_and_refuses_an_answer_that_would_not_count() {
     let shop = Shop::start().await;
     let run = shop.start_run("app").await;
