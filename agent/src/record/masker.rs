@@ -35,7 +35,7 @@ struct State {
 impl AttemptMasker {
     /// Creates a masker for the secret values that the coordinators know.
     pub fn new(initial: &[Vec<u8>]) -> AttemptMasker {
-        let all = Masker::new(initial.iter().map(Vec::as_slice));
+        let all = Masker::for_logs(initial.iter().map(Vec::as_slice));
         let state = State { initial: initial.to_vec(), late: BTreeSet::new(), all };
         AttemptMasker(Arc::new(Mutex::new(state)))
     }
@@ -50,7 +50,8 @@ impl AttemptMasker {
         let known = state.late.len();
         state.late.extend(values.into_iter().filter(|value| !value.is_empty()));
         if state.late.len() > known {
-            state.all = Masker::new(state.initial.iter().chain(&state.late).map(Vec::as_slice));
+            state.all =
+                Masker::for_logs(state.initial.iter().chain(&state.late).map(Vec::as_slice));
         }
     }
 

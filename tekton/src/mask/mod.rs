@@ -37,6 +37,10 @@ const SHORT_PREFIX_LENGTH: usize = 4;
 /// Maximum length in bytes of a secret that is matched as a whole. Longer secrets are split into
 /// pieces of this length, because programs do not print them in a single write.
 const MAX_SEARCH_LENGTH: usize = 32 << 10;
+/// Maximum total length in bytes of the values that get the further forms of [`Masker::for_logs`].
+const MAX_WRAPPED_BYTES: usize = 8 << 10;
+/// The length in bytes that each such value counts at least, because it has about 200 forms.
+const MIN_WRAPPED_BYTES: usize = 64;
 
 /// Replaces secret values in output with `***`. Cloning is cheap. The type does not implement
 /// `Debug`, so that the values cannot be logged by accident.
@@ -82,6 +86,16 @@ pub fn count_texts(value: &[u8]) -> usize {
 impl Masker {
     /// Creates a masker that replaces the given secret values.
     pub fn new<'a>(values: impl IntoIterator<Item = &'a [u8]>) -> Masker {
+        Masker::build(values, 0)
+    }
+
+    /// Like [`Masker::new`], but also finds values in wrapped base64 text and in the paths of URLs.
+    /// This changes the numbers in [`Form::Whole`], so they must not be stored.
+    pub fn for_logs<'a>(values: impl IntoIterator<Item = &'a [u8]>) -> Masker {
+        Masker::build(values, MAX_WRAPPED_BYTES)
+    }
+
+    fn build<'a>(values: impl IntoIterator<Item = &'a [u8]>, mut wrapped_bytes: usize) -> Masker {
         let mut all: Vec<(Box<[u8]>, MatchScope)> = Vec::new();
         let mut escaped = BTreeSet::new();
         let mut too_short = 0;
@@ -99,6 +113,11 @@ impl Masker {
                 // both forms are searched.
                 pieces(value).for_each(|piece| written::base64_inside(piece, &mut add));
                 written::base64_lines(value, &mut add);
+                if let Some(rest) = wrapped_bytes.checked_sub(value.len().max(MIN_WRAPPED_BYTES)) {
+                    wrapped_bytes = rest;
+                    written::base64_wrapped(value.trim_ascii(), &mut add);
+                    add(written::url_path(value.trim_ascii()));
+                }
             }
         }
         // If the same form occurs twice, the scope `Anywhere` is used.

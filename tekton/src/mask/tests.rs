@@ -174,6 +174,21 @@ fn values_in_files_are_masked_but_not_the_format() {
 }
 
 #[test]
+fn logs_reveal_no_value_in_wrapped_base64_or_in_the_path_of_a_url() {
+    let secret = "made/up+Ab3dEf6hIj9lMn2pQr5tUv8xYz1bCd4fGh7jKl0nOp3rSt6vWx9zAb2dEf5hIj8lMn1pQr4t";
+    let masker = Masker::for_logs([secret.as_bytes()]);
+    assert_eq!(masker.mask(&secret.replace('+', "%2B")), "***");
+    for (length, before) in [76, 64].into_iter().flat_map(|n| (0..57).map(move |at| (n, at))) {
+        let encoded = STANDARD.encode(format!("{}{secret}\n", "u".repeat(before)));
+        let lines = encoded.as_bytes().chunks(length).map(String::from_utf8_lossy);
+        let masked = masker.mask(&lines.collect::<Vec<_>>().join("\n"));
+        // Only short parts before the first and after the last line break can remain.
+        let shown = masked.replace(['*', '\n'], "").len();
+        assert!(shown <= before * 4 / 3 + 20, "{length}, {before}: {masked}");
+    }
+}
+
+#[test]
 fn large_values_are_masked_in_pieces_with_little_memory() {
     let bytes: Vec<u8> =
         (0..500_000u32).map(|at| (at.wrapping_mul(2_654_435_761) >> 13) as u8).collect();

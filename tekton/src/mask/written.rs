@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 
-use super::match_scope::{MIN_LENGTH, MatchScope};
+use super::match_scope::{MIN_LENGTH, MIN_LENGTH_ANYWHERE, MatchScope};
 
 /// The lengths of lines in the base64 output of the programs `base64` and `openssl`.
 const BASE64_LINE_LENGTHS: [usize; 2] = [76, 64];
@@ -74,6 +74,34 @@ pub fn base64_lines(file: &[u8], add: &mut dyn FnMut(Vec<u8>)) {
             }
         }
     }
+}
+
+/// Calls `add` with the parts into which line breaks can split a secret inside longer base64 text,
+/// as in the output of `echo "user:$TOKEN" | base64`.
+pub fn base64_wrapped(text: &[u8], add: &mut dyn FnMut(Vec<u8>)) {
+    for alignment in 0..3 {
+        let mut padded = vec![0; alignment];
+        padded.extend_from_slice(text);
+        let encoded = STANDARD_NO_PAD.encode(&padded);
+        let first = (alignment * 8).div_ceil(6);
+        let form = encoded.as_bytes().get(first..padded.len() * 8 / 6).unwrap_or_default();
+        for length in BASE64_LINE_LENGTHS {
+            // A line ends after a group of four characters.
+            for line_end in (4..=length).step_by(4) {
+                let (head, rest) = form.split_at(form.len().min(line_end - first));
+                let parts = std::iter::once(head).chain(rest.chunks(length));
+                for part in parts.filter(|part| part.len() >= MIN_LENGTH_ANYWHERE) {
+                    add(part.to_vec());
+                }
+            }
+        }
+    }
+}
+
+/// Returns a text as Python's `urllib.parse.quote` writes it, which does not escape `/`.
+pub fn url_path(text: &[u8]) -> Vec<u8> {
+    let escape = |part: &[u8]| url_escape(part, b"0123456789ABCDEF", false);
+    text.split(|byte| *byte == b'/').map(escape).collect::<Vec<_>>().join(&b'/')
 }
 
 fn url_escape(text: &[u8], digits: &[u8; 16], plus_for_space: bool) -> Vec<u8> {
