@@ -128,4 +128,17 @@ describe('a reviewer on a phone', { concurrency: false }, () => {
     const { secrets } = await (await world.request('/v1/secrets')).json();
     assert.deepEqual(secrets.map((secret) => [secret.namespace, secret.repository, secret.keys]), [['default', '', ['token']]]);
   });
+
+  browserTest('changes one limit of a Secret, and keeps its value and its other limits', async () => {
+    await postJson('/v1/secrets', { repository: 'app', name: 'signing', key: 'pem', value: 'hunter2' });
+    await postJson('/v1/secrets/signing/limits', { repository: 'app', limits: { tags: ['v*'], approvers: ['role:operator'] } });
+    const page = await world.open('/secrets', PHONE);
+    await page.getByLabel('Available to').selectOption('app');
+    await page.getByLabel('Secret name').fill('signing');
+    await page.getByLabel('Key', { exact: true }).fill('pem');
+    await page.getByText('Limit this Secret').click();
+    await page.getByLabel('Tags').fill('v*, rc*');
+    await page.getByRole('button', { name: 'Save' }).click();
+    await page.getByRole('listitem').filter({ hasText: 'signing:pem' }).getByText('tags: v*, rc* · approvers: role:operator').waitFor();
+  });
 });

@@ -33,7 +33,7 @@ export default function SecretsPage() {
       <li key=${[secret.namespace, secret.repository, secret.name, key].join('/')}>
         <span><b>${sanitize(secret.name)}</b>${key && `:${sanitize(key)}`}<br /><span class="muted">${describeOwner(secret)}${describeLimits(secret)}</span></span>
         <${ActionButton} for="removeSecret" onClick=${() => confirmRemoval(secret, key, reload)}>Remove<//></li>`))}</ul>
-    <${SecretForm} repositories=${repositories} reload=${reload} />
+    <${SecretForm} secrets=${secrets} repositories=${repositories} reload=${reload} />
     <${DenialReasons} operations=${['setSecret', 'removeSecret']} />`;
 }
 
@@ -61,9 +61,14 @@ async function readBase64(file) {
   return btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(''));
 }
 
-/** @param {{ repositories: Schemas['Repository'][], reload: () => void }} props */
-function SecretForm({ repositories, reload }) {
+/** @param {{ secrets: Secret[], repositories: Schemas['Repository'][], reload: () => void }} props */
+function SecretForm({ secrets, repositories, reload }) {
   const [repository, setRepository] = useState('');
+  const [name, setName] = useState('');
+  const [typedLimits, setTypedLimits] = useState(/** @type {Record<string, string>} */ ({}));
+  const stored = secrets.find((secret) => repository && secret.repository === repository && secret.name === name);
+  // A request replaces all limits, so the fields that the user has not edited contain the stored ones.
+  const limitTexts = Object.fromEntries(LIMIT_FIELDS.map(([field]) => [field, typedLimits[field] ?? stored?.limits?.[field]?.join(', ') ?? '']));
   const [isBusy, setBusy] = useState(false);
   const [error, setError] = useState(/** @type {import('./api.js').ApiError | undefined} */ (undefined));
   const valueInput = useRef(/** @type {HTMLInputElement | null} */ (null));
@@ -72,16 +77,20 @@ function SecretForm({ repositories, reload }) {
   const submit = async (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
     const form = new FormData(/** @type {HTMLFormElement} */ (event.target));
-    const [namespace, name, key] = ['namespace', 'name', 'key'].map((field) => String(form.get(field) ?? '').trim());
+    const [namespace, key] = ['namespace', 'key'].map((field) => String(form.get(field) ?? '').trim());
     const file = fileInput.current?.files?.[0];
-    const limits = Object.fromEntries(LIMIT_FIELDS.map(([field]) => [field, String(form.get(field) ?? '').split(',').map((entry) => entry.trim()).filter(Boolean)]));
+    const limits = Object.fromEntries(LIMIT_FIELDS.map(([field]) => [field, limitTexts[field].split(',').map((entry) => entry.trim()).filter(Boolean)]));
+    const changesLimits = repository && Object.keys(typedLimits).length > 0 && Object.values(limits).some((entries) => entries.length);
+    const hasValue = Boolean(valueInput.current?.value || file?.size);
+    const keepsValue = changesLimits && stored && !hasValue;
     setBusy(true);
     setError(undefined);
     try {
       // The limits come first, so that no run gets the value without them.
-      if (Object.values(limits).some((entries) => entries.length)) await post(buildPath('v1', 'secrets', name, 'limits'), { repository, limits, create: true });
-      await post('/v1/secrets', { namespace, repository, name, key, value: valueInput.current?.value, valueBase64: file && await readBase64(file) });
+      if (changesLimits && (hasValue || keepsValue)) await post(buildPath('v1', 'secrets', name, 'limits'), { repository, limits, create: true });
+      if (!keepsValue) await post('/v1/secrets', { namespace, repository, name, key, value: valueInput.current?.value, valueBase64: file && await readBase64(file) });
       for (const input of [valueInput.current, fileInput.current]) if (input) input.value = '';
+      setTypedLimits({});
       showToast('Saved');
       reload();
     } catch (cause) {
@@ -98,13 +107,16 @@ function SecretForm({ repositories, reload }) {
     <div>${repository
       ? html`<p class="muted">Pull requests from forks do not get the Secrets of a repository.</p>`
       : html`<label class="field">Namespace<input name="namespace" placeholder="default" ...${plainText} /></label>`}</div>
-    <label class="field">Secret name<input name="name" required placeholder="deploy" ...${plainText} /></label>
+    <label class="field">Secret name<input name="name" required placeholder="deploy" ...${plainText}
+      onInput=${(/** @type {any} */ event) => setName(event.target.value.trim())} /></label>
     <label class="field">Key<input name="key" required placeholder="token" ...${plainText} /></label>
     <label class="field">Value (one line)<input ref=${valueInput} type="password" autocomplete="new-password" /></label>
     <label class="field">Or a file, for several lines or binary data<input ref=${fileInput} type="file" /></label>
     ${repository && html`<details><summary>Limit this Secret</summary>
-      <p class="muted">Only runs for these branches or tags get the Secret, and only tasks after an approval by one of the approvers. If all fields are empty, its limits do not change.</p>
-      ${LIMIT_FIELDS.map(([field, label, example]) => html`<label class="field">${label}<input name=${field} placeholder=${example} ...${plainText} /></label>`)}</details>`}
+      <p class="muted">Only runs for these branches or tags get the Secret, and only tasks after an approval by one of the approvers. If all fields are empty, its limits do not change.
+        ${stored && ' To change only the limits, leave the value empty.'}</p>
+      ${LIMIT_FIELDS.map(([field, label, example]) => html`<label class="field">${label}<input name=${field} placeholder=${example} ...${plainText}
+        value=${limitTexts[field]} onInput=${(/** @type {any} */ event) => setTypedLimits({ ...typedLimits, [field]: event.target.value })} /></label>`)}</details>`}
     ${error && html`<${ErrorNotice} error=${error} />`}
     <p class="buttons start"><button type="submit" class="strong" disabled=${isBusy || isDenied}>Save</button></p>
   </form>`;
