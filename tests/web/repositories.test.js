@@ -97,7 +97,11 @@ spec: {pipelineSpec: {tasks: [{name: go-live, taskRef: {apiVersion: tenon.dev/v1
 
     const page = await world.open('/?repository=shop', { base: server, expected: [/401/] });
     await page.getByRole('link', { name: 'Sign in' }).waitFor();
+    await page.getByRole('button', { name: 'Clear filters' }).click();
     await page.getByRole('link', { name: /gate/ }).click();
+    await page.getByRole('heading', { name: /Running/ }).waitFor();
+    // This is the link of the commit status while the run waits for an approval.
+    await page.goto(`${server}/waiting?run=${run}`);
     await page.getByRole('heading', { name: /Running/ }).waitFor();
     assert.equal(await page.getByRole('button', { name: /Approve|Cancel/ }).count(), 0);
     await tenon(admin, 'runs', 'cancel', run);
@@ -105,5 +109,11 @@ spec: {pipelineSpec: {tasks: [{name: go-live, taskRef: {apiVersion: tenon.dev/v1
 
     await page.getByRole('link', { name: 'Tenon' }).click();
     await page.getByRole('heading', { name: 'Sign in' }).waitFor();
+
+    await page.goBack();
+    await page.getByRole('link', { name: 'Sign in' }).click();
+    await page.getByLabel('Token').fill(admin);
+    await page.getByRole('button', { name: 'Sign in' }).click();
+    await page.getByRole('button', { name: 'Rerun' }).waitFor();
   });
 });

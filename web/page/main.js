@@ -37,8 +37,11 @@ function useBadges() {
 
 const Brand = () => html`<a class="brand" href="/" aria-label="Tenon"><svg viewBox="0 0 16 16" aria-hidden="true"><path d="M2 2h12v4h-4v8H6V6H2z" /></svg><span>Tenon</span></a>`;
 
+/** The fragment that shows the sign-in form instead of a public page. The user returns to that page afterwards. */
+const SIGN_IN_HASH = '#signin';
+
 /** The header for a reader of a public repository who is not signed in. */
-const PublicHeader = () => html`<header><${Brand} /><nav aria-label="Pages"><a href="/signin">Sign in</a></nav></header>`;
+const PublicHeader = () => html`<header><${Brand} /><nav aria-label="Pages"><a href=${SIGN_IN_HASH}>Sign in</a></nav></header>`;
 
 /** @param {{ page: string }} props */
 function Header({ page }) {
@@ -117,16 +120,27 @@ const pageName = ({ page, parts }) => (page === 'runs' && parts.length ? 'run' :
  */
 function useIsPublic(route, signedOut) {
   const repository = route.query.get('repository');
-  const paths = { run: buildPath('v1', 'runs', route.parts[0]), runs: repository && `/v1/runs${buildQuery({ repository, pageSize: 1 })}` };
-  const path = signedOut && paths[/** @type {'run'} */ (pageName(route))];
+  // The commit status of a run that waits for an approval links to the page "Waiting", which is not public.
+  const waitingRun = route.page === 'waiting' && route.query.get('run');
+  const paths = {
+    run: buildPath('v1', 'runs', route.parts[0]),
+    runs: repository && `/v1/runs${buildQuery({ repository, pageSize: 1 })}`,
+    waiting: waitingRun && buildPath('v1', 'runs', waitingRun),
+  };
+  const path = signedOut && route.hash !== SIGN_IN_HASH && paths[/** @type {'run'} */ (pageName(route))];
   const [answer, setAnswer] = useState({ path: '', isPublic: false });
   useEffect(() => {
     let isCurrent = true;
-    if (path) get(path).then(() => true, () => false).then((isPublic) => isCurrent && setAnswer({ path, isPublic }));
+    const accept = (/** @type {boolean} */ isPublic) => {
+      if (!isCurrent) return;
+      if (isPublic && waitingRun) navigate(buildPath('runs', waitingRun), { replace: true });
+      setAnswer({ path: path || '', isPublic });
+    };
+    if (path) get(path).then(() => true, () => false).then(accept);
     return () => { isCurrent = false; };
-  }, [path]);
+  }, [path, waitingRun]);
   if (!path) return false;
-  return answer.path === path ? answer.isPublic : undefined;
+  return answer.path === path && !(waitingRun && answer.isPublic) ? answer.isPublic : undefined;
 }
 
 function App() {

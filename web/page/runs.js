@@ -184,9 +184,12 @@ function moveFocus(direction) {
   rows[index < 0 ? 0 : Math.min(rows.length - 1, Math.max(0, index + direction))]?.focus();
 }
 
+/** Returns the URL of the list without filters. A visitor who is not signed in can only list one repository. */
+const unfilteredUrl = () => `/${buildQuery({ repository: isSignedOut.get() && (currentRoute.get().query.get('repository') ?? '') })}`;
+
 /** @param {{ isFiltered: boolean }} props */
 function EmptyList({ isFiltered }) {
-  if (isFiltered) return html`<div class="notice"><p>No runs match the filters.</p><p><a href="/">Clear the filters</a></p></div>`;
+  if (isFiltered) return html`<div class="notice"><p>No runs match the filters.</p><p><a href=${unfilteredUrl()}>Clear the filters</a></p></div>`;
   const command = `tenon run --server ${location.origin} -f pipeline.yaml`;
   return html`<div class="notice"><p>No runs yet. <a href="/triggers">Add a repository</a>, or start a run with this command:</p>
     <p><code>${command}</code> <button onClick=${() => copyToClipboard(command)}>Copy</button></p></div>`;
@@ -238,7 +241,7 @@ function Filters({ params }) {
     <select name="status" aria-label="Status" value=${params.get('status') ?? ''} onChange=${applyFilter}>
       ${statuses.map(([value, label]) => html`<option value=${value}>${label}</option>`)}</select>
     ${!hasMoreFilters && html`<button type="button" aria-expanded=${isExpanded} onClick=${() => setExpanded(!isExpanded)}>More filters</button>`}
-    ${hasMoreFilters && html`<button type="button" onClick=${() => navigate('/')}>Clear filters</button>`}
+    ${hasMoreFilters && html`<button type="button" onClick=${() => navigate(unfilteredUrl())}>Clear filters</button>`}
     <span class="live is-${state}" role="status">${state === 'live' ? 'live' : ''}</span>
     ${(isExpanded || hasMoreFilters) && html`<div class="more-filters" onFocusIn=${() => setExpanded(true)}>${MORE_FILTERS.map(([name, label, type]) => html`<label>${label}
       <input name=${name} type=${type} value=${params.get(name) ?? ''} onChange=${applyFilter} autocapitalize="off" /></label>`)}</div>`}
