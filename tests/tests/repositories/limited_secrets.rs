@@ -83,6 +83,10 @@ fn only_runs_for_the_named_branches_and_tags_get_a_secret() {
     let limit = ["secrets", "limit", "deploy", "--repository", "app"];
     world.fleet.ask(&[&limit[..], &["--branch", "main", "--tag", "v*"]].concat()).expect(0);
     assert_got(&world, &rerun(&world, &early, &json!({})), &[("t", false)]);
+    // A command with an empty value fails, and does not change the limits.
+    world.fleet.tenon.file("empty", "");
+    let set = ["secrets", "set", "deploy:token", "--repository", "app", "--from-file", "empty"];
+    world.fleet.ask(&[&set[..], &["--branch", "*"]].concat()).expect(2);
     // The limits also apply to a value that replaces the last key.
     world.fleet.ask(&["secrets", "remove", "deploy:token", "--repository", "app"]).expect(0);
     set_secret(&world, "deploy:token", &[]);

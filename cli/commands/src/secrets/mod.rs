@@ -53,8 +53,10 @@ fn set_secret(args: &SecretsSetArgs, server: &str) -> Result<(), Failure> {
         value_base64: STANDARD.encode(value::read_value(args)?),
     };
     let secret = with_cluster(server, async |remote| {
-        // The limits come first, so that no run gets the value without them.
-        if let limits @ Some(_) = to_limits(&args.limits) {
+        // The limits come first, so that no run gets the value without them. The cluster refuses
+        // an empty value, so the limits must not change in that case.
+        let limits = to_limits(&args.limits);
+        if limits.is_some() && !request.value_base64.is_empty() {
             let (repository, name) = (request.repository.clone(), request.name.clone());
             remote
                 .client
