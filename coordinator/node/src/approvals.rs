@@ -25,7 +25,7 @@ impl PendingApproval {
         if !self.conditions.admits(name, roles) {
             let approvers = self.conditions.describe_approvers().unwrap_or_default();
             let message =
-                format!("the answer of {name} would not count: only {approvers} can decide");
+                format!("the answer of {name} would not count: it must come from {approvers}");
             return Err(Fault::new(codes::DENIED_APPROVER, message));
         }
         match self.expires.filter(|expires| *expires < now) {

@@ -156,7 +156,7 @@ async fn an_approval_describes_its_run_and_refuses_an_answer_that_would_not_coun
     assert_eq!(item["commit"], shop.repository.git(&["rev-parse", "v1"]));
     assert_eq!(item["startedBy"], "S");
     assert_ne!(item["expiresAt"], "");
-    assert_eq!(item["refusal"], "the answer of S would not count: only any operator can decide");
+    assert_eq!(item["refusal"], "the answer of S would not count: it must come from any operator");
     assert_eq!(find_item('O').await.unwrap()["refusal"], "");
 
     let (path, approval) = (format!("/v1/runs/{run}/decisions"), json!({"approved": true}));
