@@ -177,7 +177,8 @@ export class World {
     const page = await context.newPage();
     openPages.add(page);
     page.on('close', () => openPages.delete(page));
-    const alwaysExpected = [/ERR_NETWORK_CHANGED/];
+    // On a busy machine, Chromium warns about a preloaded response before the page has had time to use it.
+    const alwaysExpected = [/ERR_NETWORK_CHANGED/, /not used within a few seconds/];
     const recordProblem = (text) => { if (![...alwaysExpected, ...expected].some((pattern) => pattern.test(text))) this.problems.push(`${url}: ${text}`); };
     page.on('pageerror', (error) => recordProblem(`error: ${error.name}: ${error.message} ${error.stack}`));
     page.on('dialog', (dialog) => { recordProblem(`dialog: ${dialog.message()}`); dialog.dismiss(); });
