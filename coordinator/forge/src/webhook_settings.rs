@@ -10,7 +10,7 @@ use crate::api::{ApiCall, RepositoryApi};
 use crate::forge::Forge;
 use crate::json::{number, text, value_at};
 
-/// The webhook that a repository needs.
+/// The values with which Tenon creates or updates the webhook of a repository on its forge.
 #[derive(Clone, Copy)]
 pub struct WebhookSettings<'a> {
     /// The URL that receives the events.

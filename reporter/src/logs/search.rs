@@ -25,8 +25,8 @@ const MAX_PATTERN_MEMORY: usize = 1 << 20;
 #[derive(Clone, Debug)]
 pub struct Pattern {
     regex: Regex,
-    /// The same regular expression in a form whose cost is known. `None` for a literal text, which
-    /// is cheap, and can be ruled out for many lines with a single search.
+    /// A second matcher for `regex` that counts its work, so that an expensive search can be stopped.
+    /// `None` if the pattern is a literal text.
     metered: Option<tenon_cel::Pattern>,
 }
 

@@ -100,7 +100,8 @@ async fn can_set_statuses(
     }
 }
 
-/// Describes the right that the token lacks to find out who has write access.
+/// Checks that the token may ask the forge which users and teams have write access. `call` is such a
+/// question. Returns a description of the missing permission, if there is one.
 async fn find_missing_rights(
     client: &Client,
     api: &RepositoryApi<'_>,
