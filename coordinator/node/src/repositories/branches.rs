@@ -9,8 +9,8 @@ use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{BranchSnapshot, Repository, has_webhook_delivery, parse_ref_name};
 use tokio::time::{Duration, Instant};
 
-use super::checkout::{git_error, run_with_credentials};
 use super::deliveries::{MAX_DELIVERY_AGE_MS, MAX_STORED_DELIVERIES};
+use super::git_commands::{git_error, run_with_credentials};
 use super::{RepositoryWorker, StepError, lock, now};
 use crate::object_keys::{branches_key, delivery_key};
 

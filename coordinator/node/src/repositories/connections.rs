@@ -13,7 +13,7 @@ use tenon_resolve::git::GitConfig;
 use tenon_webclient::{AllowedHosts, Client, Error, Options, Url, look_up};
 
 use super::StepError;
-use super::checkout::create_git_config;
+use super::git_commands::create_git_config;
 use crate::Handle;
 
 const ADDRESS_HELP: &str = "ask an operator of the whole cluster to do this, or to allow the \

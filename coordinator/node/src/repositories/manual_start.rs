@@ -18,6 +18,7 @@ use tokio::sync::Semaphore;
 use tokio::task::block_in_place;
 
 use super::StepError;
+use super::annotation_event::to_complete_annotation_event;
 use super::checkout::{Checkout, Revision};
 use super::forge_requests::with_token;
 use super::outcome::shorten;
@@ -25,7 +26,6 @@ use super::pipeline_params::describe_pipelines;
 use super::run_metadata::commit_details;
 use super::secrets::GIT_SECRET_NAME;
 use super::selection::{format_diagnostic, select_runs};
-use super::start_runs::to_complete_annotation_event;
 use super::submit::RunTrigger;
 use crate::{Handle, StartedRun};
 

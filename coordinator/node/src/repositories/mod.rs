@@ -9,6 +9,7 @@
 //! its result.
 
 pub(crate) mod activity;
+mod annotation_event;
 mod annotation_files;
 mod attempts;
 mod backlog;
@@ -23,6 +24,7 @@ mod failures;
 mod forge_checks;
 mod forge_requests;
 pub mod generator;
+mod git_commands;
 pub mod keys;
 pub mod limited_secrets;
 mod main_statuses;

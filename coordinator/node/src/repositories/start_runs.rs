@@ -9,10 +9,11 @@ use tenon_forge::{
     Admission, CommentCommand, CommitState, Delivery, Event, EventKind, Forge, Repository, Review,
     Stage, StatusReport, TriggerResult, UserTrust, find_first_delivery, is_same_server,
 };
-use tenon_intake::as_code::{self, TriggerDecision, WebhookPayload, answer};
+use tenon_intake::as_code::{TriggerDecision, answer};
 use tenon_tekton::flags::FeatureFlags;
-use tenon_tekton::load::{PIPELINES_AS_CODE_PREFIX, Source};
+use tenon_tekton::load::PIPELINES_AS_CODE_PREFIX;
 
+use super::annotation_event::{to_annotation_event, to_complete_annotation_event};
 use super::checkout::{Checkout, Revision};
 use super::existing_runs::RelatedRuns;
 use super::forge_requests::{complete_comment_event, fetch_pull_request};
@@ -22,9 +23,7 @@ use super::reviews::create_held_status;
 use super::run_metadata::find_main_branch;
 use super::secrets::{describe_withheld_secrets, find_withheld_credentials};
 use super::selection::{NO_TRIGGERS, SelectedRun, Selection, select_runs};
-use super::submit::{
-    DELIVERY_LABEL, RunTrigger, event_params, repository_urls, run_name_label, to_label_value,
-};
+use super::submit::{DELIVERY_LABEL, RunTrigger, repository_urls, run_name_label, to_label_value};
 use super::{MAX_TOKEN_AGE, RepositoryWorker, StepError};
 
 /// The message for an event that starts no runs because of its commit message.
@@ -443,50 +442,6 @@ fn announce_later_start(
         ..StatusReport::new(trigger.event, &trigger.checkout.commit, name)
     });
     outcome.waiting_reason.get_or_insert(why);
-}
-
-/// Converts a Git event to the form used for matching PipelineRun annotations.
-fn to_annotation_event(
-    repository: &Repository,
-    event: &Event,
-    payload: Option<WebhookPayload>,
-) -> as_code::TriggerEvent {
-    let kind = match event.kind {
-        EventKind::Push => as_code::TriggerKind::Push,
-        _ => as_code::TriggerKind::PullRequest,
-    };
-    as_code::TriggerEvent {
-        event_type: event.event_type.clone(),
-        source_branch: event.source_branch.clone(),
-        title: event.title.clone(),
-        target_url: event.target_url.clone(),
-        source_url: event.source_url.clone(),
-        labels: event.labels.clone(),
-        payload,
-        params: event_params(repository, event),
-        ..as_code::TriggerEvent::new(kind, &event.target_branch)
-    }
-}
-
-/// Like [`to_annotation_event`], but adds the webhook payload, the text of the comment and, if any
-/// annotation needs them, the changed files.
-pub(super) async fn to_complete_annotation_event(
-    repository: &Repository,
-    delivery: &Delivery,
-    event: &Event,
-    sources: &[Source],
-    checkout: &Checkout,
-) -> Result<as_code::TriggerEvent, StepError> {
-    let payload = delivery.payload.as_deref().and_then(|text| WebhookPayload::parse(text).ok());
-    let mut annotation_event = to_annotation_event(repository, event, payload);
-    let is_comment =
-        event.kind == EventKind::Comment && CommentCommand::parse(&event.comment).is_none();
-    annotation_event.comment = is_comment.then(|| event.comment.clone());
-    let words = ["on-path-change", "pathChanged", "files."];
-    if sources.iter().any(|source| words.iter().any(|word| source.text.contains(word))) {
-        annotation_event.files = checkout.find_changed_files(event).await?;
-    }
-    Ok(annotation_event)
 }
 
 /// Creates a failed commit status that contains an error in the repository's files.

@@ -1,0 +1,149 @@
+//! Runs the program `git` with the credentials of a repository, and with limits on time and size.
+
+use std::path::Path;
+use std::time::Duration;
+
+use tenon_forge::{Forge, Repository, remove_credentials};
+use tenon_resolve::git::{GitConfig, ProgramOutput};
+
+use super::StepError;
+
+/// The timeout of a Git command.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
+/// The maximum size in bytes of a file that Git may write.
+const MAX_GIT_FILE_BYTES: u64 = 2 << 30;
+/// The maximum size in bytes of a single object that Git may hold in memory.
+const MAX_GIT_OBJECT_BYTES: u64 = 512 << 20;
+/// The maximum size of a Git command's output, in bytes.
+const MAX_OUTPUT_BYTES: usize = 16 << 20;
+
+/// Returns the protocols, limits and credentials for a repository. [`Handle::configure_git`] adds
+/// the restrictions for its address.
+pub fn create_git_config(repository: &Repository) -> GitConfig {
+    let url = &*repository.url;
+    let protocols = match url.split_once("://") {
+        None if url.starts_with('/') => "file",
+        None => "ssh",
+        Some(("http", _)) => "http:https",
+        Some((scheme, _)) => scheme,
+    };
+    let settings = [
+        ("remote.origin.url", url),
+        ("remote.origin.promisor", "true"),
+        // Git streams larger files instead of holding them in memory.
+        ("core.bigFileThreshold", "16m"),
+    ];
+    let mut settings = settings.map(|(key, value)| (key.to_owned(), value.to_owned())).to_vec();
+    let is_web = url.starts_with("http");
+    let login = match (repository.forge, &repository.token) {
+        // An HTTP access token of Bitbucket Data Center has no user name. It must be sent in a
+        // header.
+        (Some(Forge::BitbucketServer), Some(token)) if is_web => {
+            let header = format!("http.{}.extraHeader", server_url(url));
+            settings.push((header, format!("Authorization: Bearer {token}")));
+            None
+        }
+        _ => repository.git_credentials().filter(|_| is_web),
+    };
+    GitConfig {
+        url: url.to_owned(),
+        login,
+        protocols: protocols.to_owned(),
+        settings,
+        environment: vec![("GIT_ALLOC_LIMIT".to_owned(), MAX_GIT_OBJECT_BYTES.to_string())],
+        largest_file: Some(MAX_GIT_FILE_BYTES),
+    }
+}
+
+/// Returns the `https://host:port/` prefix of a URL.
+fn server_url(url: &str) -> String {
+    let (scheme, rest) = url.split_once("://").unwrap_or(("https", url));
+    format!("{scheme}://{}/", rest.split('/').next().unwrap_or_default())
+}
+
+/// Runs a Git command with the repository's credentials. If Bitbucket Data Center rejects the
+/// token, retries with a user name and password, which a proxy may require.
+pub async fn run_with_credentials(
+    git: &mut GitConfig,
+    repository: &Repository,
+    dir: &Path,
+    args: &[&str],
+) -> Result<ProgramOutput, StepError> {
+    let mut output = run_git(git, dir, args, "").await?;
+    // With restricted addresses, Git follows no redirects. GitLab redirects to the URL with `.git`.
+    if output.stderr.contains("returned error: 30") && !git.url.ends_with(".git") {
+        git.settings.push((format!("url.{}.git.insteadOf", git.url), git.url.clone()));
+        git.url.push_str(".git");
+        output = run_git(git, dir, args, "").await?;
+    }
+    let is_header = |(key, _): &(String, String)| key.ends_with(".extraHeader");
+    if !output.is_denied() || !git.settings.iter().any(is_header) {
+        return Ok(output);
+    }
+    git.settings.retain(|setting| !is_header(setting));
+    git.login = repository.git_credentials();
+    run_git(git, dir, args, "").await
+}
+
+/// Runs a Git command with a timeout.
+pub async fn run_git(
+    git: &GitConfig,
+    dir: &Path,
+    args: &[&str],
+    input: &str,
+) -> Result<ProgramOutput, StepError> {
+    let run = git.run(dir, args, input.as_bytes(), MAX_OUTPUT_BYTES);
+    let output = tokio::time::timeout(COMMAND_TIMEOUT, run).await.map_err(|_| {
+        let seconds = COMMAND_TIMEOUT.as_secs();
+        StepError::Temporary(format!(
+            "{} did not respond to git within {seconds} s",
+            remove_credentials(&git.url)
+        ))
+    })?;
+    output.map_err(|error| StepError::Temporary(error.to_string()))
+}
+
+/// Converts the output of a failed Git command to an error. Network problems are temporary errors.
+pub fn git_error(git: &GitConfig, output: &ProgramOutput) -> StepError {
+    let url = remove_credentials(&git.url);
+    if let Some(limit) = find_exceeded_limit(output) {
+        return StepError::Permanent(format!("git cannot read {url}: {limit}"));
+    }
+    let message = format!("git cannot read {url}: {}", output.why());
+    match output.is_denied() || output.has_no_repository() {
+        true if git.login.is_some() => StepError::Permanent(format!(
+            "{message}; check the URL and the permissions of the token"
+        )),
+        true if git.url.starts_with("http") => StepError::Permanent(format!(
+            "{message}; check the URL. A private repository needs a token: --token-file FILE"
+        )),
+        true => StepError::Permanent(format!(
+            "{message}; check that the coordinators have permission to read it"
+        )),
+        false => StepError::Temporary(message),
+    }
+}
+
+/// Describes the limit that has stopped a Git command, if any.
+pub fn find_exceeded_limit(output: &ProgramOutput) -> Option<String> {
+    let has_error = |text: &str| output.stderr.contains(text);
+    let (what, bytes) = if output.too_much {
+        ("the output of git", MAX_OUTPUT_BYTES as u64)
+    } else if has_error("died of signal 25") || has_error("File too large") {
+        ("the size of the fetch", MAX_GIT_FILE_BYTES)
+    } else if has_error(" over limit ") {
+        ("the size of an object", MAX_GIT_OBJECT_BYTES)
+    } else {
+        return None;
+    };
+    Some(format!("{what} exceeds the limit of {} MiB", bytes >> 20))
+}
+
+/// Runs a Git command that must succeed, and returns its output.
+pub async fn run_required(git: &GitConfig, dir: &Path, args: &[&str]) -> Result<String, StepError> {
+    let output = run_git(git, dir, args, "").await?;
+    match output.status.success() && !output.too_much {
+        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+        false => Err(git_error(git, &output)),
+    }
+}
