@@ -9,10 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::json;
 use tenon_engine::Time;
 use tenon_engine::resolved::Reference;
+use tenon_steps::{RESOLVER, visit_native_params};
 use tenon_tekton::budget::{Budget, Exceeded};
 use tenon_tekton::external_secret::{self, ExternalSecret};
 use tenon_tekton::load::{Bundle, Document, Node, Source, Value, parse_values};
 use tenon_tekton::object::Object;
+use tenon_tekton::pod::NATIVE_IMAGE;
 use tenon_tekton::references;
 use tenon_tekton::signed::checksum;
 
@@ -21,7 +23,7 @@ use super::error::Result;
 use super::native::find_native_secrets;
 use super::resolved::{FetchedReference, FetchedReferencesByKey, first_document};
 use super::workspaces::{CONFIG_MAP, SECRET};
-use super::{RunRequest, check_diagnostics};
+use super::{PreparedRun, RunRequest, check_diagnostics};
 
 /// The number of operations for each known document when a stored object is added.
 const SEARCH_OPERATIONS: usize = 16;
@@ -216,6 +218,46 @@ fn ref_source(path: &str, text: &str) -> serde_json::Value {
         source["digest"] = json!({"sha256": digest});
     }
     source
+}
+
+impl PreparedRun {
+    /// Returns whether the run has this Secret, and can select it with some values of its params.
+    /// The credentials that the step `git-clone` gets for the run's own repository do not count.
+    pub fn can_select_secret(&self, name: &str) -> bool {
+        let PreparedRun { submission, materials } = self;
+        if !materials.secrets.contains_key(name) {
+            return false;
+        }
+        let actions = submission.step_actions.values();
+        let actions: Vec<_> = actions.filter(|action| action.spec.image != NATIVE_IMAGE).collect();
+        let objects = json!([
+            submission.run,
+            submission.tasks,
+            submission.pipelines,
+            submission.service_accounts,
+            actions,
+        ]);
+        let root = parse_values(&objects.to_string()).and_then(|mut roots| roots.pop());
+        let Some(root) = root else { return true };
+        let mut references = Vec::new();
+        collect_from_node(&root, &mut references);
+        visit_native_params(&root, &mut |_, param, value| {
+            let secret = value.as_str().filter(|_| param == "secret");
+            references.extend(secret.map(|secret| ("Secret", secret.to_owned())));
+        });
+        submission.to_resolve
+            || has_remote_reference(&root)
+            || references.iter().any(|(kind, text)| *kind == "Secret" && can_match(name, text))
+    }
+}
+
+/// Returns whether a part of a document refers to a remote object. This includes the references that
+/// only a nested run fetches.
+fn has_remote_reference(node: &Node) -> bool {
+    let resolver = node.get("resolver").and_then(Node::as_str);
+    resolver.is_some_and(|resolver| !resolver.is_empty() && resolver != RESOLVER)
+        || node.as_seq().unwrap_or_default().iter().any(has_remote_reference)
+        || node.as_map().unwrap_or_default().iter().any(|entry| has_remote_reference(&entry.value))
 }
 
 /// Returns whether `text` could expand to `name`, treating each `$(...)` variable as a wildcard.

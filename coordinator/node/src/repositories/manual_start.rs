@@ -24,7 +24,6 @@ use super::forge_requests::with_token;
 use super::outcome::shorten;
 use super::pipeline_params::describe_pipelines;
 use super::run_metadata::commit_details;
-use super::secrets::GIT_SECRET_NAME;
 use super::selection::{format_diagnostic, select_runs};
 use super::submit::RunTrigger;
 use crate::{Handle, StartedRun};
@@ -260,12 +259,6 @@ impl Handle {
         let files = files.map_err(|errors| {
             invalid(errors.into_iter().map(|error| error.why).collect::<Vec<_>>().join("; "))
         })?;
-        // One file defines the Secret with the token, and any further one uses it. A checkout only
-        // passes the token to a native step, which params cannot change.
-        let mentions = files.iter().filter(|file| file.text.contains(GIT_SECRET_NAME)).count();
-        if repository.token.is_some() && mentions > 1 {
-            request.check_may_reach_credentials()?;
-        }
         self.submit_files(&trigger, &selected, &files, commit_details(&trigger)).await
     }
 }

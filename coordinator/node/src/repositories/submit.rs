@@ -104,10 +104,12 @@ impl Handle {
         let has_secrets = !secrets.of_repository.is_empty();
         let mut prepared = self.prepare_single_run(request, &repository.namespace, secrets).await?;
         // Remote Tasks are fetched later, and can refer to any Secret of the repository.
-        if (has_secrets && prepared.submission.to_resolve)
-            || prepared.materials.secrets.values().any(is_of_repository)
+        if let Some(request) = trigger.request
+            && ((has_secrets && prepared.submission.to_resolve)
+                || prepared.materials.secrets.values().any(is_of_repository)
+                || (repository.token.is_some() && prepared.can_select_secret(GIT_SECRET_NAME)))
         {
-            trigger.request.map_or(Ok(()), StartRequest::check_may_reach_credentials)?;
+            request.check_may_reach_credentials()?;
         }
         let origin = verified_origin(trigger, &selected_run.name);
         self.set_metadata(&mut prepared, trigger, selected_run, &origin)?;

@@ -146,6 +146,46 @@ spec:
     shop.secured.server.stop().await;
 }
 
+/// Adds a token to the repository `app`, and a checkout and `task` to the pipeline of its branch
+/// `topic`. Returns the response to a submitter who starts this pipeline with the param `stage`.
+async fn start_with_checkout(shop: &Shop, task: &str, stage: &str) -> Value {
+    let settings = json!({"url": shop.repository.url(), "name": "app", "token": "marker"});
+    assert_eq!(shop.post('O', "/v1/repositories", settings).await["repository"]["hasToken"], true);
+    let run = RELEASE
+        .replace("name: release", "name: release, annotations: {tenon.dev/checkout: code}")
+        .replace(
+            "  pipelineSpec:\n",
+            "  workspaces: [{name: code, volumeClaimTemplate: {spec: {}}}]
+  pipelineSpec:
+    workspaces: [{name: code}]
+",
+        );
+    let run = format!("{run}    - name: build\n      {task}\n");
+    shop.repository.commit(&[(".tekton/release.yaml", &run)]);
+    shop.repository.git(&["branch", "--force", "topic"]);
+    let request = json!({"gitRef": "topic", "params": [{"name": "stage", "value": stage}]});
+    shop.post('S', "/v1/repositories/app/runs", request).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_params_of_a_submitter_cannot_select_the_token_of_a_checkout() {
+    let shop = Shop::start().await;
+    let with_secret = |name: &str| {
+        let step = json!({"image": "busybox", "envFrom": [{"secretRef": {"name": name}}]});
+        format!("taskSpec: {}", json!({"steps": [step]}))
+    };
+    let remote = "taskRef: {resolver: http, params: [{name: url, value: $(params.stage)}]}";
+    for (task, code) in [
+        (with_secret("$(params.stage)"), Some("denied/params")),
+        (remote.to_owned(), Some("denied/params")),
+        (with_secret("$(params.stage)-login"), None),
+    ] {
+        let response = start_with_checkout(&shop, &task, "pac-git-auth").await;
+        assert_eq!(response["code"].as_str(), code, "{task}: {response}");
+    }
+    shop.secured.server.stop().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_approval_describes_its_run_and_refuses_an_answer_that_would_not_count() {
     let shop = Shop::start().await;
