@@ -57,8 +57,8 @@ impl SecretValues {
         SecretValues { numbered, masker, is_irreversible: false }
     }
 
-    /// Creates values that get no placeholders. Any task can write a placeholder, and would thereby
-    /// get a value that is only meant for approved tasks.
+    /// Creates values that get no placeholders. A placeholder could pass a value that is only meant
+    /// for approved tasks to other tasks.
     pub(crate) fn irreversible(values: Vec<String>) -> SecretValues {
         SecretValues { is_irreversible: true, ..SecretValues::new(values) }
     }
@@ -119,6 +119,7 @@ impl SecretValues {
     }
 
     fn hide_text(&self, text: &mut String, stays: &dyn Fn(&str) -> bool) {
+        remove_forged_placeholders(text);
         let mut hidden = String::new();
         let mut done = 0;
         let mut from = 0;
@@ -179,6 +180,18 @@ impl SecretValues {
 /// Replaces the placeholders in a stored JSON text with the secret values of the run.
 pub fn reveal_in_json(json: String, values: Vec<String>) -> String {
     SecretValues::new(values).reveal_in_json(json)
+}
+
+/// Removes the placeholders from a text that a task or a person has written. Their author could
+/// otherwise insert any Secret of the run into a later task.
+fn remove_forged_placeholders(text: &mut String) {
+    mask_text(text);
+    // Arrays and objects in results are JSON, in which the opening delimiter can be escaped.
+    for escaped in [r"\uf7e0", r"\uf7E0", r"\uF7e0", r"\uF7E0"] {
+        if text.contains(escaped) {
+            *text = text.replace(escaped, r"\ufffd");
+        }
+    }
 }
 
 fn placeholder(key: &str) -> String {
@@ -316,6 +329,15 @@ mod tests {
             mask_text(&mut shown);
             assert!(shown.contains("***") && !shown.contains(PLACEHOLDER_START), "{shown}");
         }
+    }
+
+    #[test]
+    fn a_task_cannot_write_a_placeholder() {
+        let secrets = SecretValues::new(vec!["hunter2".to_owned()]);
+        assert_eq!(hide(&secrets, &placeholder("0")), "***");
+        let array = hide(&secrets, r#"["\uf7e00\uf7e1", "\uF7E00\uF7E1"]"#);
+        let array: Value = serde_json::from_str(&array).unwrap();
+        assert!(!secrets.reveal_in_json(array.to_string()).contains("hunter2"));
     }
 
     #[test]

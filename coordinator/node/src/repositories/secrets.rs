@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value as Json, json};
-use tenon_engine::RunId;
+use tenon_engine::task_cache::HIDDEN_SECRET_MARK;
+use tenon_engine::{RunId, Submission};
 use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{Event, Repository};
 pub use tenon_intake::GIT_SECRET_NAME;
@@ -175,6 +176,17 @@ pub fn check_rebinding(run: RunId, materials: &RunMaterials) -> Result<()> {
     Err(Fault::new(codes::CONFLICT_REPOSITORY_SECRETS, message)
         .hint("rerun it without -w, or push the changed files to the repository")
         .field("workspaces"))
+}
+
+/// Fails if a run contains the character that begins the placeholder of a secret value. With it, a
+/// param, a comment or a title could insert any Secret of the run into a step.
+pub fn check_no_placeholders(submission: &Submission) -> Result<()> {
+    if !serde_json::to_string(submission).map_err(Fault::internal)?.contains(HIDDEN_SECRET_MARK) {
+        return Ok(());
+    }
+    let message = "the run contains the character U+F7E0, which Tenon reserves for hiding Secrets";
+    Err(Fault::new(codes::INVALID_REPOSITORY_FILES, message)
+        .hint("remove it from the params, the files, the title or the comment"))
 }
 
 /// Returns whether a run's Secret is a copy of a repository's Secret.

@@ -29,7 +29,7 @@ use super::checkout::Checkout;
 use super::manual_start::StartRequest;
 use super::run_metadata::{commit_details, label_main_branch, scope_concurrency_key};
 use super::run_repository::run_repository;
-use super::secrets::{GIT_SECRET_NAME, RunSecrets, is_of_repository};
+use super::secrets::{GIT_SECRET_NAME, RunSecrets, check_no_placeholders, is_of_repository};
 use super::selection::{SelectedRun, create_failed_result};
 use super::verified_origin::verified_origin;
 use crate::{Handle, StartedRun};
@@ -114,6 +114,7 @@ impl Handle {
         let origin = verified_origin(trigger, &selected_run.name);
         self.set_metadata(&mut prepared, trigger, selected_run, &origin)?;
         details.write_annotations(&mut prepared.submission.run.metadata_mut().annotations);
+        check_no_placeholders(&prepared.submission)?;
         let key = delivery.idempotency_key(repository, event, &selected_run.name);
         let key = IdempotencyKey { key, request: IDEMPOTENCY_REQUEST.to_owned() };
         let key = trigger.request.map_or(Some(key), |request| request.key.clone());

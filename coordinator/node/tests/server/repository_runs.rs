@@ -187,6 +187,15 @@ async fn the_params_of_a_submitter_cannot_select_the_token_of_a_checkout() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_param_cannot_contain_the_placeholder_of_a_secret() {
+    let shop = Shop::start().await;
+    let task = "taskSpec: {steps: [{image: busybox, args: [$(params.stage)]}]}";
+    let response = start_with_checkout(&shop, task, "\u{F7E0}0\u{F7E1}").await;
+    assert!(response["message"].as_str().is_some_and(|text| text.contains("U+F7E0")), "{response}");
+    shop.secured.server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_approval_describes_its_run_and_refuses_an_answer_that_would_not_count() {
     let shop = Shop::start().await;
     let run = shop.start_run("app").await;
