@@ -8,6 +8,7 @@ use serde_json::Value;
 use tenon_builtin::drivers::ChildRunOutcome;
 use tenon_engine::command::RunObject;
 use tenon_engine::resolved::ResolvedReference;
+use tenon_engine::task_cache::HIDDEN_SECRET_MARK;
 use tenon_engine::{CLAIM_SCOPE, Submission, Time};
 use tenon_intake::{
     self as intake, FetchedReference, FetchedReferencesByKey, PreparedRun, RequestDraft,
@@ -78,6 +79,16 @@ pub fn prepare(
     let prepared = prepared.map_err(|error| describe_error(&error))?.into_iter().next();
     let mut prepared = prepared.ok_or_else(|| "the task contains no run".to_owned())?;
     prepared.materials.limited.clone_from(&materials.limited);
+    if run.to_string().contains(HIDDEN_SECRET_MARK) {
+        // Placeholders number the secret values of a run, so the child needs exactly the same ones.
+        // Remote objects could add or remove some.
+        if !prepared.submission.unresolved().is_empty() {
+            return Err("a nested run with remote references cannot get a result that contains a \
+                        Secret: let its tasks refer to the Secret instead"
+                .to_owned());
+        }
+        prepared.materials.secrets.clone_from(&materials.secrets);
+    }
     let of_parent = parent.run.metadata();
     if let Some(scope) =
         of_parent.annotations.get(CLAIM_SCOPE).or(of_parent.labels.get(CLAIM_SCOPE))

@@ -44,7 +44,7 @@ impl std::fmt::Display for CustomKind {
 
 impl CustomKind {
     /// Returns the kind of a CustomRun, from its `customRef` or its `customSpec`.
-    pub(crate) fn of(object: &CustomRun) -> CustomKind {
+    pub fn of(object: &CustomRun) -> CustomKind {
         let spec = &object.spec;
         if let Some(reference) = &spec.custom_ref {
             let (api_version, kind) = (reference.api_version.clone(), reference.kind.clone());

@@ -175,3 +175,32 @@ fn a_nested_run_has_the_limits_of_its_parent() {
         assert_got(&world, child, &[("t", has_secret)]);
     }
 }
+
+#[test]
+fn a_secret_in_the_param_of_a_nested_run_stays_hidden() {
+    let world = World::start();
+    let write = json!({"name": "write", "taskSpec": {"results": [{"name": "url"}], "steps": [{
+        "image": "busybox",
+        "envFrom": [{"secretRef": {"name": "deploy"}}],
+        "script": "printf %s key=$token > $(results.url.path)",
+    }]}});
+    let script = "url=$(params.url); echo \"$url has ${#url} bytes\"";
+    let read =
+        json!({"name": "read", "taskSpec": {"steps": [{"image": "busybox", "script": script}]}});
+    let inner = json!({"pipelineSpec": {"params": [{"name": "url"}], "tasks": [read]}});
+    let nested = json!({"name": "nested",
+        "params": [{"name": "url", "value": "$(tasks.write.results.url)"}],
+        "taskSpec": {"apiVersion": "tenon.dev/v1", "kind": "Run", "spec": inner}});
+    let file = pipeline_run(&json!({"tasks": [write, nested]}));
+    world.repository("app", &["--forge", "github"], &[(".tekton/run.yaml", &file)]);
+    set_secret(&world, "deploy:token", &[]);
+
+    assert_eq!(world.ended(&start(&world, &[]))["status"], "succeeded");
+
+    let all = world.client.get("/v1/runs");
+    let child = all["runs"][0]["id"].as_str().unwrap();
+    let log = world.log(child);
+    assert!(log.contains("key=*** has 14 bytes"), "{log}");
+    let shown = world.fleet.ask(&["runs", "show", child, "-o", "yaml"]).stdout;
+    assert!(shown.contains("key=***") && !shown.contains(VALUE), "{shown}");
+}

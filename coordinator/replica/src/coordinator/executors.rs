@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use tenon_engine::AttemptId;
-use tenon_engine::custom::{CustomTaskUpdate, ExecutorCall};
+use tenon_engine::custom::{CustomKind, CustomTaskUpdate, ExecutorCall};
 use tenon_proto::control::v1::Executor;
 use tenon_proto::executor::v1::{
     self as proto, Call, CoordinatorMessage, Hello, Welcome, coordinator_message,
 };
+use tenon_tekton::pipelinerun::TENON_API_VERSION;
 
 use super::{CloseReason, Coordinator, Output, OwnProposal};
 use crate::codes;
@@ -158,7 +159,11 @@ impl Coordinator {
         let Some(brief) = self.replica.engine().custom(attempt) else { return };
         let object = serde_json::to_string(brief.object)
             .expect("a CustomRun has only string keys, so it is always valid JSON");
-        let object = self.duties.reveal_secrets(attempt.run, object);
+        // The params of a nested run are stored and shown, so they keep their placeholders.
+        let kind = CustomKind::of(brief.object);
+        let starts_run = kind.api_version == TENON_API_VERSION && kind.kind == "Run";
+        let object =
+            if starts_run { object } else { self.duties.reveal_secrets(attempt.run, object) };
         let reason = if verb == ExecutorCall::Kill { brief.reason.clone() } else { String::new() };
         let call = Call {
             id: call,
