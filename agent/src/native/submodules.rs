@@ -8,6 +8,7 @@
 
 use std::os::fd::OwnedFd;
 
+use percent_encoding::percent_decode_str;
 use tenon_steps::{Error, Result, TaskDirectories};
 use url::Url;
 
@@ -153,23 +154,37 @@ fn resolve(parent: &str, url: &str) -> Option<String> {
 fn is_on_server_of(url: &str, main_url: &str) -> bool {
     let is_http = |url: &str| url.starts_with("http://") || url.starts_with("https://");
     if !is_http(url) {
-        return host(url) == host(main_url);
+        // Git decodes `%`, and takes the host from brackets, even if they are in the path.
+        let brackets = |text: &str| percent_decode_str(text).filter(|byte| *byte == b'[').count();
+        if server(url) == server(main_url) {
+            return brackets(url) == brackets(server(url));
+        }
+        return host(url) == host(main_url) && brackets(url) == 0 && !server(url).contains('%');
     }
     let origin = |url: &str| Url::parse(url).ok().map(|url| url.origin());
-    let server = if is_http(main_url) {
+    let main = if is_http(main_url) {
         origin(main_url)
     } else {
         origin(&format!("https://{}", host(main_url)))
     };
-    server.is_some() && origin(url) == server
+    main.is_some() && origin(url) == main
+}
+
+/// Returns the user, host and port in the URL of a Git repository. In an address like `host:path`,
+/// the path begins after the first colon outside of brackets, and can contain `@`.
+fn server(url: &str) -> &str {
+    if let Some((_, rest)) = url.split_once("://") {
+        return rest.split('/').next().unwrap_or_default();
+    }
+    let end = url.find([':', '/']).unwrap_or(url.len());
+    let bracket = url.find(']').filter(|_| url[..end].contains('['));
+    &url[..bracket.map_or(end, |bracket| end.max(bracket + 1))]
 }
 
 /// Returns the host name in the URL of a Git repository, without user and port.
 fn host(url: &str) -> &str {
-    let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
-    let server = rest.split('/').next().unwrap_or_default();
-    let server = server.rsplit('@').next().unwrap_or_default();
-    server.split(':').next().unwrap_or_default()
+    let host = server(url).rsplit('@').next().unwrap_or_default();
+    host.split(':').next().unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -214,6 +229,12 @@ mod tests {
                 ("https://b.example/lib", false),
                 ("https://b.example?@a.example/lib", false),
                 ("https://b.example#@a.example/lib", false),
+                ("b.example:x@a.example", false),
+                ("git@a.example:x@[b.example]:lib", false),
+                ("ssh://a.example/x%40%5Bb.example%5D/lib", false),
+                ("[b.example]:x@a.example", false),
+                ("ssh://b.example%2F@a.example/lib", false),
+                ("ssh://[b.example]@a.example/lib", false),
                 ("https://a.example:8443/lib", false),
                 ("http://a.example/lib", false),
             ] {
