@@ -171,8 +171,13 @@ impl Event {
         let is_owned_by_author = || {
             let (owner_url, _name) = self.source_url.trim_end_matches('/').rsplit_once('/')?;
             let (server, owner) = owner_url.rsplit_once('/')?;
-            // Bitbucket Data Center writes `~` before the name of a user.
-            let is_author = owner.trim_start_matches('~').eq_ignore_ascii_case(&self.author_name);
+            // On Bitbucket Cloud, a nickname is unrelated to the workspace with the same name.
+            if server == "https://bitbucket.org" {
+                return None;
+            }
+            // Bitbucket Data Center writes `~` before the name of a user, but not of a project.
+            let user = if server.ends_with("/scm") { owner.strip_prefix('~')? } else { owner };
+            let is_author = user.eq_ignore_ascii_case(&self.author_name);
             // On GitLab, a subgroup can have the name of a user.
             Some(is_author && self.target_url.strip_prefix(server)?.starts_with('/'))
         };

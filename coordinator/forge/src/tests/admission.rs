@@ -149,6 +149,24 @@ fn opening_a_pull_request_from_the_fork_of_somebody_else_is_no_approval() {
 }
 
 #[test]
+fn a_bitbucket_workspace_or_project_with_the_name_of_the_author_proves_nothing() {
+    for (server, owner, starts) in [
+        ("https://bitbucket.org", "ann", false),
+        ("https://git.test/scm", "ann", false),
+        ("https://git.test/scm", "~ann", true),
+    ] {
+        let opening = Event {
+            is_opening: true,
+            author_name: "ann".to_owned(),
+            source_url: format!("{server}/{owner}/app"),
+            target_url: format!("{server}/acme/app"),
+            ..push(FIRST)
+        };
+        assert_eq!(Fork::default().starts(&opening, UserTrust::Trusted), starts, "{opening:?}");
+    }
+}
+
+#[test]
 fn a_review_applies_to_its_own_commit() {
     let review = Review { approved: true, commit: FIRST.to_owned(), ..Review::default() };
     let reviewed = |commit| Event { review: Some(review.clone()), ..push(commit) };
