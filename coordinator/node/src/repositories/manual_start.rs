@@ -3,7 +3,7 @@
 //! The run is prepared like that of a push of the latest commit. It sets no commit status, because its
 //! params could make a required check pass.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tenon_engine::origin::Starter;
 use tenon_fault::{Fault, Result, codes};
@@ -152,15 +152,18 @@ fn check_params(pipeline: &RepositoryPipeline, given: &[(String, String)]) -> Re
         Fault::new(codes::INVALID_PARAM, format!("the pipeline {} {problem}", pipeline.name))
             .field("params")
     };
-    let known: Vec<&str> = pipeline.params.iter().map(|param| &*param.name).collect();
-    let unknown = given.iter().find(|(name, _)| !pipeline.incomplete && !known.contains(&&**name));
+    let known: BTreeSet<&str> = pipeline.params.iter().map(|param| &*param.name).collect();
+    let unknown =
+        given.iter().find(|(name, _)| !pipeline.incomplete && !known.contains(name.as_str()));
     if let Some((name, _)) = unknown {
+        let known = Vec::from_iter(known);
         let hint =
             did_you_mean(name, &known).unwrap_or_else(|| "declare it in the Pipeline".to_owned());
         return Err(invalid(format!("has no param {name:?}")).hint(hint));
     }
+    let given: BTreeSet<&str> = given.iter().map(|(name, _)| name.as_str()).collect();
     let mut required = pipeline.params.iter().filter(|param| param.value.is_none());
-    match required.find(|param| given.iter().all(|(name, _)| *name != param.name)) {
+    match required.find(|param| !given.contains(param.name.as_str())) {
         Some(param) => Err(invalid(format!("needs the param {}", param.name))
             .hint(format!("set it with -p {}=VALUE", param.name))),
         None => Ok(()),

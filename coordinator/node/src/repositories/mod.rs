@@ -374,11 +374,11 @@ impl RepositoryWorker {
             cache.seen = Some(version);
             return Ok(());
         };
-        let mut new_runs = Vec::new();
+        let (mut new_runs, mut has_changed_repository) = (Vec::new(), false);
         for (_, changed) in changed {
             match changed {
                 ChangedSubject::Object(key) if key.kind == REPOSITORY => {
-                    cache.repositories = self.all_repositories().await?;
+                    has_changed_repository = true;
                 }
                 ChangedSubject::Object(key) if key.kind == DELIVERY => {
                     let Some(name) = deliveries_in(&key) else { continue };
@@ -405,6 +405,9 @@ impl RepositoryWorker {
                 }
                 ChangedSubject::Object(_) => {}
             }
+        }
+        if has_changed_repository {
+            cache.repositories = self.all_repositories().await?;
         }
         if !new_runs.is_empty() && !cache.repositories.is_empty() {
             self.report_reruns(Some(new_runs)).await?;

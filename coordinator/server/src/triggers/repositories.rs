@@ -1,5 +1,7 @@
 //! API operations for the Git repositories whose pushes and other events start runs.
 
+use std::collections::BTreeSet;
+
 use tenon_engine::Time;
 use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{Forge, Repository as StoredRepository};
@@ -317,7 +319,8 @@ fn apply_fork_settings(
     }
     let secrets = &mut repository.fork_secrets;
     secrets.extend(request.allow_fork_secrets.iter().cloned());
-    secrets.retain(|name| !request.deny_fork_secrets.contains(name));
+    let denied: BTreeSet<&String> = request.deny_fork_secrets.iter().collect();
+    secrets.retain(|name| !denied.contains(&name));
     if secrets.contains("*") && !request.deny_fork_secrets.is_empty() {
         let message = "forks get all Secrets of the namespace, so single ones cannot be denied";
         return Err(Fault::new(codes::INVALID_SECRET_NAME, message)
