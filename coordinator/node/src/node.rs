@@ -43,6 +43,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::Stream;
 
 use crate::audit::Audit;
+use crate::repositories::git_slots::GitSlots;
 use crate::{
     NodeOptions, blobs, command_support, disk, full_disks, pools, quotas, references, retention,
     transport,
@@ -98,6 +99,8 @@ pub(crate) struct Shared {
     pub(crate) empty_trust: TrustView,
     pub(crate) chunk_peers: blobs::PeerConnections,
     pub(crate) storage_cache: quotas::StorageCache,
+    /// Limits the commits that are read for requests and schedules at the same time.
+    pub(crate) fetch_slots: GitSlots,
     /// The HTTP client for external servers.
     pub(crate) web_client: OnceLock<tenon_webclient::Client>,
     /// The settings for fetching remote references.
@@ -171,6 +174,7 @@ impl Node {
             empty_trust: TrustView::default(),
             chunk_peers: blobs::PeerConnections::default(),
             storage_cache: quotas::StorageCache::default(),
+            fetch_slots: GitSlots::default(),
             web_client: OnceLock::new(),
             reference_settings: OnceLock::new(),
             sends_spans: AtomicBool::new(false),

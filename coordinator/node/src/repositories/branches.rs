@@ -14,8 +14,6 @@ use super::git_commands::{git_error, run_with_credentials};
 use super::{RepositoryWorker, StepError, lock, now};
 use crate::object_keys::{branches_key, delivery_key};
 
-/// The maximum number of repositories whose branches are read at the same time.
-pub const PARALLEL_COMPARISONS: usize = 4;
 /// How long to wait for a push's webhook before the push is treated as missed.
 const WEBHOOK_GRACE_PERIOD: Duration = Duration::from_secs(60);
 /// The maximum time to wait between attempts to read the branches of a repository after failures.
@@ -216,7 +214,7 @@ impl RepositoryWorker {
     async fn read_branches(&self, repository: &Repository) -> Result<BTreeMap<String, String>> {
         let unavailable =
             |error: StepError| Fault::new(codes::UNAVAILABLE_REPOSITORY, error.to_string());
-        let _permit = self.comparisons.acquire().await.map_err(Fault::internal)?;
+        let _slot = self.comparisons.acquire(&repository.namespace).await?;
         let repository =
             &self.with_token(repository, MAX_COMPARISON_TOKEN_AGE).await.map_err(unavailable)?;
         std::fs::create_dir_all(&self.checkout_dir).map_err(Fault::internal)?;

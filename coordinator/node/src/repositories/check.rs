@@ -98,6 +98,7 @@ impl Handle {
         repository: &Repository,
         options: InspectionOptions,
     ) -> Result<Inspection> {
+        let _slot = self.shared.fetch_slots.acquire(&repository.namespace).await?;
         let mut inspection = Inspection::default();
         let client = self.create_forge_client(repository)?;
         let repository = &match with_token(&client, repository).await {

@@ -14,13 +14,13 @@ use tenon_proto::control::v1::RepositoryPipeline;
 use tenon_replica::command::IdempotencyKey;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Severity, Source, load};
-use tokio::sync::Semaphore;
 use tokio::task::block_in_place;
 
 use super::StepError;
 use super::annotation_event::to_complete_annotation_event;
 use super::checkout::{Checkout, Revision};
 use super::forge_requests::with_token;
+use super::git_slots::GitSlot;
 use super::outcome::shorten;
 use super::pipeline_params::describe_pipelines;
 use super::run_metadata::commit_details;
@@ -30,8 +30,6 @@ use crate::{Handle, StartedRun};
 
 /// The maximum length of the name of a branch or tag, in bytes.
 const MAX_REF_BYTES: usize = 255;
-/// Limits the number of commits that this process fetches for requests at the same time.
-static FETCHES: Semaphore = Semaphore::const_new(16);
 
 /// A request to start a PipelineRun of a repository.
 pub struct StartRequest {
@@ -71,6 +69,8 @@ pub struct RepositoryRevision {
     sources: Vec<Source>,
     /// Whether only operators may set params.
     is_protected: bool,
+    /// The slot is kept while the files are parsed, which limits the memory for them.
+    _slot: GitSlot,
 }
 
 impl RepositoryRevision {
@@ -200,7 +200,7 @@ impl Handle {
     ) -> Result<RepositoryRevision> {
         let mut names = to_full_names(name)?;
         let unreadable = to_fault(codes::INVALID_REPOSITORY_FILES);
-        let _permit = FETCHES.acquire().await.map_err(Fault::internal)?;
+        let slot = self.shared.fetch_slots.acquire(&repository.namespace).await?;
         let client = self.create_forge_client(repository)?;
         let repository = with_token(&client, repository).await.map_err(&unreadable)?;
         let revision = Revision::named(if name.is_empty() { "HEAD" } else { name });
@@ -226,7 +226,15 @@ impl Handle {
         let is_protected = git_ref.starts_with("refs/tags/")
             || main_refs.contains(&git_ref)
             || limits.iter().any(|(_, limits)| limits.names_ref(&git_ref));
-        Ok(RepositoryRevision { repository, checkout, push, main_branch, sources, is_protected })
+        Ok(RepositoryRevision {
+            repository,
+            checkout,
+            push,
+            main_branch,
+            sources,
+            is_protected,
+            _slot: slot,
+        })
     }
 
     /// Starts a PipelineRun of a commit, regardless of its triggers.

@@ -25,6 +25,7 @@ mod forge_checks;
 mod forge_requests;
 pub mod generator;
 mod git_commands;
+pub(crate) mod git_slots;
 pub mod keys;
 pub mod limited_secrets;
 mod main_statuses;
@@ -62,14 +63,14 @@ use tenon_forge::{Delivery, Repository, Stage};
 use tenon_replica::replica::{ChangedSubject, ObjectKey};
 use tenon_replica::wall_clock::now;
 use tenon_webclient::{Client, Options};
-use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 pub use self::activity::describe_starter;
 use self::backlog::Backlog;
-use self::branches::{ComparisonSchedule, PARALLEL_COMPARISONS};
+use self::branches::ComparisonSchedule;
 pub use self::check::{Inspection, InspectionOptions};
 use self::failures::{FORGE_BACKOFF, StepError};
+use self::git_slots::GitSlots;
 pub use self::manual_start::{RepositoryRevision, StartRequest};
 use self::reruns::KnownRuns;
 use super::Handle;
@@ -173,7 +174,7 @@ struct RepositoryWorker {
     checkout_dir: PathBuf,
     state: Arc<Mutex<WorkerState>>,
     /// Limits the number of repositories whose branches are read at the same time.
-    comparisons: Arc<Semaphore>,
+    comparisons: Arc<GitSlots>,
     /// A random number that identifies this process in the deliveries that it begins.
     process_id: u32,
     /// Held during each attempt for a delivery that was interrupted by the death of a coordinator.
@@ -205,7 +206,7 @@ impl Handle {
         let interrupted_turn = Arc::default();
         let mut changes = member.changes.watch();
         let mut cache = LeaderCache::default();
-        let comparisons = Arc::new(Semaphore::new(PARALLEL_COMPARISONS));
+        let comparisons = Arc::new(GitSlots::default());
         while !*member.ended.borrow() {
             if member.standing.raft().role == Role::Leader {
                 let worker = RepositoryWorker {
