@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use tenon_builtin::approval::{describe_approvers, is_approver};
-use tenon_cel::CostBudget;
+use tenon_cel::{CostBudget, Meter};
 use tenon_engine::VerifiedOrigin;
 use tenon_engine::custom::Decision;
 use tenon_engine::task_cache::recipe::{IGNORE, MODE, OFF};
@@ -62,21 +62,31 @@ impl SecretLimits {
         })
     }
 
-    /// Returns whether a pattern matches a full name such as `refs/tags/v1`.
-    pub fn names_ref(&self, git_ref: &str) -> bool {
+    /// Returns whether a pattern of any of these limits matches a full name such as `refs/tags/v1`.
+    /// Also returns `true` if the search exceeds its cost limit.
+    pub fn may_name_ref<'a>(
+        mut all: impl Iterator<Item = &'a SecretLimits>,
+        git_ref: &str,
+    ) -> bool {
+        let meter = CostBudget::default().meter();
+        all.any(|limits| limits.names_ref(git_ref, &meter) || meter.check().is_err())
+    }
+
+    /// Returns whether a pattern matches a full ref name. No pattern matches once `meter` has
+    /// exceeded its limit.
+    fn names_ref(&self, git_ref: &str, meter: &Meter) -> bool {
         let matches = |prefix: &str, pattern: &String| {
-            let meter = CostBudget::default().meter();
-            let Ok(pattern) = AnnotationPattern::new(pattern, &meter) else { return false };
-            pattern.matches_any(git_ref.strip_prefix(prefix).into_iter(), &meter).unwrap_or(false)
+            let Ok(pattern) = AnnotationPattern::new(pattern, meter) else { return false };
+            pattern.matches_any(git_ref.strip_prefix(prefix).into_iter(), meter).unwrap_or(false)
         };
         self.branches.iter().any(|pattern| matches("refs/heads/", pattern))
             || self.tags.iter().any(|pattern| matches("refs/tags/", pattern))
     }
 
-    fn allows_origin(&self, origin: &VerifiedOrigin) -> bool {
+    fn allows_origin(&self, origin: &VerifiedOrigin, meter: &Meter) -> bool {
         origin.has_repository()
             && !origin.from_fork
-            && (!self.has_refs() || self.names_ref(&origin.git_ref))
+            && (!self.has_refs() || self.names_ref(&origin.git_ref, meter))
     }
 
     fn is_approved(&self, approvals: &[&Decision]) -> bool {
@@ -175,9 +185,10 @@ impl PreparedRun {
             let secrets = &materials.secrets;
             materials.limited.retain(|name, _| secrets.get(name).is_some_and(is_stand_in));
         }
+        let meter = CostBudget::default().meter();
         for limited in materials.limited.values_mut() {
             // On a Kubernetes cluster, the runs of all branches could mount the Secret.
-            if submission.delegated || !limited.limits.allows_origin(origin) {
+            if submission.delegated || !limited.limits.allows_origin(origin, &meter) {
                 limited.secret = None;
             }
         }
@@ -198,6 +209,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_patterns_of_all_secrets_share_one_cost_limit() {
+        let limits = SecretLimits { branches: vec!["x".repeat(255); 100], ..Default::default() };
+        let may_name_main = |secrets| {
+            SecretLimits::may_name_ref(std::iter::repeat_n(&limits, secrets), "refs/heads/main")
+        };
+        assert!(!may_name_main(1));
+        assert!(may_name_main(1_000));
+    }
+
+    #[test]
     fn patterns_for_branches_and_tags_are_separate() {
         let limits = SecretLimits {
             branches: vec!["main".into(), "release/*".into()],
@@ -214,7 +235,11 @@ mod tests {
             ("refs/heads/refs/tags/v1", false),
             ("", false),
         ] {
-            assert_eq!(limits.names_ref(git_ref), is_named, "{git_ref}");
+            assert_eq!(
+                limits.names_ref(git_ref, &CostBudget::default().meter()),
+                is_named,
+                "{git_ref}"
+            );
         }
         assert_eq!(
             limits.to_string(),

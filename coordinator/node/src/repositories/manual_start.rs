@@ -9,7 +9,7 @@ use tenon_engine::origin::Starter;
 use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{Delivery, Event, Repository, compare_refs};
 use tenon_intake::as_code::{TriggerEvent, TriggerKind};
-use tenon_intake::did_you_mean;
+use tenon_intake::{SecretLimits, did_you_mean};
 use tenon_proto::control::v1::RepositoryPipeline;
 use tenon_replica::command::IdempotencyKey;
 use tenon_tekton::flags::FeatureFlags;
@@ -223,9 +223,10 @@ impl Handle {
         let sources = checkout.read_pipeline_files().await.map_err(&unreadable)?;
         let git_ref = push.full_ref();
         let limits = self.read_secret_limits(&repository.name).await?;
+        let limits = limits.iter().map(|(_, limits)| limits);
         let is_protected = git_ref.starts_with("refs/tags/")
             || main_refs.contains(&git_ref)
-            || limits.iter().any(|(_, limits)| limits.names_ref(&git_ref));
+            || block_in_place(|| SecretLimits::may_name_ref(limits, &git_ref));
         Ok(RepositoryRevision {
             repository,
             checkout,
