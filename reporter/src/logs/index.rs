@@ -11,7 +11,7 @@ use tenon_history::decode;
 use tenon_journal::output::{ChunkSummary, is_log_command, unpack};
 
 use super::lines::{Line, LineReader};
-use super::marks::LogMarkers;
+use super::marks::{LogMarkers, MAX_RUN_MARKER_BYTES};
 use super::read::LineRange;
 use super::{EventHeader, OutputOwner, Records, StepOutputId, visit_records};
 
@@ -116,7 +116,12 @@ impl Step {
         }
     }
 
-    fn add_output(&mut self, at: u64, chunk: &[u8]) -> Result<(), String> {
+    fn add_output(
+        &mut self,
+        at: u64,
+        chunk: &[u8],
+        free_marker_bytes: &mut usize,
+    ) -> Result<(), String> {
         let (lines, bytes) = self.since;
         let far = match self.positions.last() {
             None => true,
@@ -150,7 +155,7 @@ impl Step {
                     if let Some(line) = self.lines.take(part)
                         && is_log_command(&line.text)
                     {
-                        self.marks.process_line(&line);
+                        self.marks.process_line(&line, free_marker_bytes);
                     }
                 }
             }
@@ -247,6 +252,8 @@ pub struct Index {
     live: Vec<usize>,
     failure: Option<RunFailure>,
     owner: OutputOwner,
+    /// The memory, in bytes, that remains for the groups and errors of all steps.
+    free_marker_bytes: usize,
 }
 
 impl Index {
@@ -261,6 +268,7 @@ impl Index {
             live: Vec::new(),
             failure: None,
             owner: OutputOwner::default(),
+            free_marker_bytes: MAX_RUN_MARKER_BYTES,
         }
     }
 
@@ -304,7 +312,7 @@ impl Index {
                     self.add(place)
                 }
             };
-            return self.steps[step].add_output(at, chunk);
+            return self.steps[step].add_output(at, chunk, &mut self.free_marker_bytes);
         }
         let mut head: EventHeader<'_> =
             serde_json::from_slice(header).map_err(|error| error.to_string())?;

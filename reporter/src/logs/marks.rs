@@ -8,6 +8,10 @@ const MAX_GROUPS: usize = 10_000;
 const MAX_ERRORS: usize = 1000;
 /// Maximum number of characters that are stored of a group title or error message.
 const MAX_TEXT_LENGTH: usize = 200;
+/// Maximum memory, in bytes, for the groups and errors of all steps of a run.
+pub(super) const MAX_RUN_MARKER_BYTES: usize = 32 << 20;
+/// Estimated memory, in bytes, of a group or error without its text.
+const MARKER_BYTES: usize = 48;
 
 /// A group of output lines, marked by the step with a command such as `::group::`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,11 +48,17 @@ pub struct LogMarkers {
 
 impl LogMarkers {
     /// Records a group or error if the line contains a log command such as `::group::` or
-    /// `::error::`.
-    pub fn process_line(&mut self, line: &Line<'_>) {
+    /// `::error::`. Subtracts its memory from `free_bytes`, and stores nothing if that is 0.
+    pub fn process_line(&mut self, line: &Line<'_>, free_bytes: &mut usize) {
         let Some((command, text)) = parse_command(&line.text) else { return };
-        let text = || text.chars().take(MAX_TEXT_LENGTH).collect::<String>();
+        let is_full = *free_bytes == 0;
+        let mut text = || {
+            let text: String = text.chars().take(MAX_TEXT_LENGTH).collect();
+            *free_bytes = free_bytes.saturating_sub(MARKER_BYTES + text.len());
+            text
+        };
         match command {
+            "group" | "error" if is_full => self.cut = true,
             "group" if self.groups.len() < MAX_GROUPS => {
                 self.open.push(Some(self.groups.len()));
                 self.groups.push(Group { title: text(), first: line.number, last: 0 });
@@ -78,7 +88,7 @@ impl LogMarkers {
     pub fn size(&self) -> usize {
         let texts = self.groups.iter().map(|it| it.title.len()).sum::<usize>()
             + self.errors.iter().map(|it| it.text.len()).sum::<usize>();
-        texts + 48 * (self.groups.len() + self.errors.len()) + 16 * self.open.len()
+        texts + MARKER_BYTES * (self.groups.len() + self.errors.len()) + 16 * self.open.len()
     }
 }
 

@@ -20,13 +20,16 @@ use super::{OutputOwner, Records, StepOutputId, find_output, visit_records};
 const MAX_LINE_SIZE: usize = 1 << 20;
 /// Memory limit for a regular expression, in bytes.
 const MAX_PATTERN_MEMORY: usize = 1 << 20;
+/// Maximum length, in bytes, of a text that is searched in any letter case without a cost limit. Such
+/// a search can take one step for each pair of a byte of the text and a byte of the line.
+const MAX_UNMETERED_TEXT: usize = 32;
 
 /// A text or regular expression to search for.
 #[derive(Clone, Debug)]
 pub struct Pattern {
     regex: Regex,
     /// A second matcher for `regex` that counts its work, so that an expensive search can be stopped.
-    /// `None` if the pattern is a literal text.
+    /// `None` for a text that is always cheap to find.
     metered: Option<tenon_cel::Pattern>,
 }
 
@@ -34,6 +37,9 @@ impl Pattern {
     /// Creates a pattern for a text. If it has no upper-case letters, the search ignores the case.
     pub fn text(text: &str) -> Result<Pattern, String> {
         let any_case = !text.chars().any(char::is_uppercase);
+        if any_case && text.len() > MAX_UNMETERED_TEXT {
+            return Pattern::regex(&format!("(?i){}", regex::escape(text)));
+        }
         Pattern::new(&regex::escape(text), any_case, None)
     }
 

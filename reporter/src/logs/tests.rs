@@ -231,6 +231,7 @@ fn search_finds_lines_in_all_steps() {
     let large = Pattern::regex("^line 1[0-9]{3}$|y{20000}").unwrap();
     assert_eq!(find(&everything, large, 1, 9).0, numbers.0);
     assert!(Pattern::regex("(").is_err());
+    assert!(Pattern::text(&"k".repeat(1024)).is_ok());
     assert!(Pattern::regex(r"(\w{1000}){1000}").is_err());
 }
 
@@ -271,4 +272,35 @@ fn long_lines_are_shortened_after_the_last_carriage_return() {
     assert_eq!(line("a\rb").shown(6).text, "a\rb", "a short one is as it came");
     let cut = line("a\rbcdefgh").shown(6);
     assert_eq!((&*cut.text, cut.more), ("bcdefg", 1));
+}
+
+#[test]
+fn a_long_text_is_found_in_any_letter_case() {
+    let mut run = GeneratedRun::default();
+    run.add_output(
+        "a",
+        1,
+        &[(Stdout, false, "E: Cannot open [a.txt]: No such file or directory".to_owned())],
+    );
+    let pattern = Pattern::text("cannot open [a.txt]: no such file or directory").unwrap();
+    let mut search = Search::new(&run.index(), &of("a"), pattern, 1, 100);
+    let mut positions = Vec::new();
+    let mut see = |hit: Hit| {
+        positions.push(hit.before);
+        ControlFlow::Continue(())
+    };
+    assert_eq!(search.advance(&mut run, &mut see, &mut || true), Ok(Progress::Whole));
+    assert_eq!(positions, [3]);
+}
+
+#[test]
+fn steps_share_the_memory_for_groups() {
+    let text = "::group::Title".into();
+    let line = Line { number: 1, time_ms: 0, stream: Stdout, text, more: 0 };
+    let (mut first, mut second) = (LogMarkers::default(), LogMarkers::default());
+    let mut free_bytes = 1;
+    first.process_line(&line, &mut free_bytes);
+    second.process_line(&line, &mut free_bytes);
+    assert_eq!((first.groups.len(), first.cut), (1, false));
+    assert_eq!((second.groups.len(), second.cut), (0, true));
 }
