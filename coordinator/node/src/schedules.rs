@@ -4,7 +4,7 @@
 //! is no second run.
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -47,6 +47,30 @@ const IDEMPOTENCY_REQUEST: &str = "started by a schedule";
 const MAX_FETCH_RETRIES: u32 = 5;
 /// The backoff between these retries.
 const FETCH_BACKOFF: Backoff = Backoff::from_millis(2_000, 60_000);
+/// The longest time, in milliseconds, for which a schedule's next planned time is not computed again.
+/// The rules of its time zone can change.
+const MAX_IDLE_MS: i64 = 3_600_000;
+
+/// A stored schedule in the leader's memory.
+struct KnownSchedule {
+    version: u64,
+    schedule: Schedule,
+    /// The period, in milliseconds since 1970, in which the schedule is known not to be due.
+    idle: Range<i64>,
+}
+
+/// Replaces the known schedules with the stored ones. Unchanged schedules keep their idle periods.
+fn replace_schedules(known: &mut Vec<KnownSchedule>, stored: Vec<(u64, Schedule)>) {
+    let key = |version: u64, schedule: &Schedule| {
+        (version, schedule.namespace.clone(), schedule.name.clone())
+    };
+    let mut periods: BTreeMap<_, _> =
+        known.drain(..).map(|old| (key(old.version, &old.schedule), old.idle)).collect();
+    known.extend(stored.into_iter().map(|(version, schedule)| {
+        let idle = periods.remove(&key(version, &schedule)).unwrap_or_default();
+        KnownSchedule { version, schedule, idle }
+    }));
+}
 
 /// The starts of schedules that follow a repository. They run in the background, so that a slow Git
 /// server does not delay other schedules.
@@ -93,7 +117,7 @@ impl Handle {
     /// Starts the runs that are due. The stored schedules are only read again if one has changed.
     async fn start_due(
         &self,
-        known: &mut (u64, Vec<(u64, Schedule)>),
+        known: &mut (u64, Vec<KnownSchedule>),
         starts: &mut BackgroundStarts,
     ) -> Result<()> {
         // This comes first, so that the changes contain the results of the finished starts.
@@ -102,15 +126,21 @@ impl Handle {
         let version = changes.version();
         let is_schedule = |(_, subject): &(u64, ChangedSubject)| matches!(subject, ChangedSubject::Object(key) if key.kind == SCHEDULE);
         if known.0 == 0 || changes.since(known.0).is_none_or(|all| all.iter().any(is_schedule)) {
-            known.1 = self.all_schedules().await?;
+            replace_schedules(&mut known.1, self.all_schedules().await?);
         }
         known.0 = version;
         let now = self.query(Coordinator::time).await.ok_or_else(stopping_error)?;
-        for schedules in known.1.chunk_by(|(_, one), (_, next)| one.namespace == next.namespace) {
+        for schedules in
+            known.1.chunk_by_mut(|one, next| one.schedule.namespace == next.schedule.namespace)
+        {
             let mut until = None;
-            for (version, schedule) in schedules {
+            for KnownSchedule { version, schedule, idle } in schedules {
+                if idle.contains(&now.0) {
+                    continue;
+                }
                 let action = schedule.due(now.0);
-                if matches!(action, Ok(ScheduleAction::Wait(_))) {
+                if let Ok(ScheduleAction::Wait(next)) = action {
+                    *idle = now.0..next.unwrap_or(i64::MAX).min(now.0 + MAX_IDLE_MS);
                     continue;
                 }
                 if Instant::now() > *until.get_or_insert_with(|| Instant::now() + NAMESPACE_TURN) {

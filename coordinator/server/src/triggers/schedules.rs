@@ -3,10 +3,10 @@
 use tenon_engine::Time;
 use tenon_engine::origin::Starter;
 use tenon_fault::{Fault, Result, codes};
-use tenon_node::ObjectChange;
 use tenon_node::object_keys::{SCHEDULE, schedule_key};
 use tenon_node::origins::check_namespace;
 use tenon_node::repositories::StartRequest;
+use tenon_node::{ObjectChange, blocking};
 use tenon_proto::control::v1::{
     AddScheduleRequest, GetScheduleRequest, ListSchedulesRequest, ListSchedulesResponse,
     PauseScheduleRequest, RemoveScheduleRequest, RemoveScheduleResponse, Run, Schedule,
@@ -230,7 +230,10 @@ impl Api {
         self.barrier(&context).await?;
         let wanted = Some(wanted).filter(|namespace| !namespace.is_empty());
         let all = self.read_accessible(SCHEDULE, wanted, &context.caller).await?;
-        Ok(ListSchedulesResponse { schedules: all.iter().map(schedule_message).collect() })
+        blocking(move || {
+            Ok(ListSchedulesResponse { schedules: all.iter().map(schedule_message).collect() })
+        })
+        .await
     }
 
     pub async fn get_schedule(
