@@ -9,7 +9,8 @@ use tenon_proto::agent::v1::{AttemptId, TaskInvocation};
 use tenon_tekton::budget::Budget;
 use tenon_tekton::pod::Pod;
 
-use super::container::{PlanContext, sidecar_plan, step_plan};
+use super::container::{PlanContext, check_container_names, sidecar_plan, step_plan};
+use super::volume_errors::safe_name;
 use super::{
     Claims, Materials, MemoryBudget, PodDir, PodPlan, PodRefusal, TEST_REPORTS_ANNOTATION,
     credentials, generated_files, volumes,
@@ -102,6 +103,7 @@ pub fn build(
     pod: &Pod,
 ) -> Result<PodPlan, BuildError> {
     machine.policy.check(pod)?;
+    check_container_names(pod)?;
     if pod.breakpoints.is_some() && machine.visible_files == VisibleFiles::Copies {
         let message = "breakpoints require a Docker daemon on the agent's machine".to_owned();
         return Err(PodRefusal { reason: "CreateContainerConfigError", message }.into());
@@ -134,7 +136,7 @@ pub fn build(
 
     let mut credential_dirs = Vec::new();
     for name in credentials::secrets_with_credentials(&pod.credential_secrets, &materials) {
-        let source = dir.private().join("creds-secrets").join(name);
+        let source = dir.private().join("creds-secrets").join(safe_name(name)?);
         generated_files::write_values(&source, &materials.secrets[name].values, &file_budget)?;
         credential_dirs.push((name.to_owned(), source));
     }

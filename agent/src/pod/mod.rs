@@ -28,6 +28,7 @@ mod volumes;
 
 pub use build::{BuildError, DefaultEnv, MachineContext, VisibleFiles, build};
 pub use claims::Claims;
+pub(crate) use container::check_container_names;
 pub use dir::{PodDir, RecoveredWork, attempt_key};
 pub(crate) use dir::{READY_CONTENT, runs_dir};
 pub use fs_group::GroupedVolumes;

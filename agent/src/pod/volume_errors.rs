@@ -13,7 +13,7 @@ pub(super) fn safe_name(name: &str) -> Result<&str, BuildError> {
     if name.is_empty() || name.contains('/') || name == "." || name == ".." {
         return Err(BuildError::Refused(PodRefusal {
             reason: "CreateContainerConfigError",
-            message: format!("\"{name}\" is not a valid name of a volume or claim"),
+            message: format!("\"{name}\" is not a valid name of a volume, claim or Secret"),
         }));
     }
     Ok(name)

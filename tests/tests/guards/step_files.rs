@@ -209,3 +209,34 @@ fn a_restarted_agent_does_not_read_a_record_through_a_link() {
     fleet.ask(&["runs", "cancel", "test"]);
     child.wait().unwrap();
 }
+
+#[test]
+fn the_name_of_a_secret_cannot_select_a_directory() {
+    let tenon = Tenon::host();
+    let outside = Outside::new(&tenon);
+    let annotations = json!({"tekton.dev/git-0": "https://example.test"});
+    let secret = json!({
+        "apiVersion": "v1", "kind": "Secret", "type": "kubernetes.io/basic-auth",
+        "metadata": {"name": outside.path(), "annotations": annotations},
+        "stringData": {"username": "some-user", "password": "some-password"},
+    });
+    let account = json!({
+        "apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default"},
+        "secrets": [{"name": outside.path()}],
+    });
+    let run = task_run(&json!({"taskSpec": {"steps": [step("true", &[])]}}));
+    let output = tenon.run(&format!("{secret}\n---\n{account}\n---\n{run}"), &["-o", "json"]);
+    outside.assert_untouched(&output);
+    assert!(output.stdout.contains("is not a valid name of a volume"), "{output:?}");
+}
+
+#[test]
+fn the_name_of_a_sidecar_cannot_select_a_directory() {
+    let tenon = Tenon::host();
+    for name in ["x/../../other", "other.volumes"] {
+        let sidecar = json!({"name": name, "image": "busybox", "script": "true"});
+        let spec = json!({"taskSpec": {"sidecars": [sidecar], "steps": [step("true", &[])]}});
+        let output = tenon.run(&task_run(&spec), &["-o", "json"]).expect(1);
+        assert!(output.stdout.contains("is not a valid name of a step or sidecar"), "{output:?}");
+    }
+}

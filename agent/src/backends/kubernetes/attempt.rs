@@ -37,7 +37,7 @@ use crate::backend::Sink;
 use crate::cancel::Cancel;
 use crate::codes;
 use crate::failure::Failure;
-use crate::pod::{Materials, PodDir};
+use crate::pod::{Materials, PodDir, check_container_names};
 use crate::record::{self, ContainerDetails, Mark, RecordEvent, RecordFile, RecordFollower, mark};
 
 /// The capacity of the channel that carries events from the output reader thread to the reporting
@@ -81,6 +81,7 @@ impl FollowPlan {
         let json: Value = serde_json::from_str(&task.pod_json).unwrap_or_default();
         let pod = Pod::from_json(&task.pod_json)
             .map_err(|_| refuse("the Pod specification of the TaskRun is invalid"))?;
+        check_container_names(&pod)?;
         let wanted = AttemptSelector {
             task: Some(delegated.pipeline_task.clone()).filter(|task| !task.is_empty()),
             row: delegated.matrix_index,
