@@ -125,8 +125,13 @@ pub fn local_directories(run: &RunObject) -> Vec<String> {
     directories.filter_map(|csi| csi.volume_attributes.get("path").cloned()).collect()
 }
 
+/// Returns the volume of a workspace if it is a local directory, or can become one when the
+/// variables in the name of its driver are replaced.
 fn directory_of(binding: &WorkspaceBinding) -> Option<&CsiVolumeSource> {
-    binding.csi.as_ref().filter(|csi| csi.driver == DIRECTORY_DRIVER)
+    binding.csi.as_ref().filter(|csi| {
+        csi.driver == DIRECTORY_DRIVER
+            || csi.driver.contains("$(") && csi.volume_attributes.contains_key("path")
+    })
 }
 
 /// Rejects local directories that the files of a run select. Only the user may choose them, because

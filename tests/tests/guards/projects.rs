@@ -336,3 +336,13 @@ fn named_pipes_in_a_project_do_not_block_a_run() {
     }
     checkout.tenon(&["run", "-f", "run.yaml", "-w", "w=."]).expect(0);
 }
+
+#[test]
+fn a_param_cannot_turn_a_workspace_into_a_local_directory() {
+    let run = "apiVersion: tekton.dev/v1\nkind: TaskRun\nmetadata: {name: test}\nspec:\n  \
+        params: [{name: driver, value: directory.tenon.dev}]\n  \
+        workspaces: [{name: w, csi: {driver: $(params.driver), volumeAttributes: {path: /none}}}]\n  \
+        taskSpec: {workspaces: [{name: w}], steps: [{name: s, image: busybox, script: ls}]}\n";
+    let output = Checkout::new(&[("pipeline.yaml", run)]).tenon(&["run"]);
+    assert!(output.stderr.contains("a file cannot select a local directory"), "{output:?}");
+}
