@@ -99,9 +99,6 @@ pub struct DockerContainers<'a> {
 #[derive(Clone, Copy)]
 struct InteractiveSettings {
     terminal: Option<TerminalSize>,
-    /// Whether the shell starts from the step's saved file system rather than a fresh copy of the
-    /// image.
-    is_kept: bool,
 }
 
 /// A Docker container of the attempt.

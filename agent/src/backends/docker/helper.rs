@@ -6,7 +6,7 @@ use std::path::Path;
 
 use bollard::Docker;
 use bollard::errors::Error;
-use bollard::models::{ContainerCreateBody, HostConfig, Mount, MountType};
+use bollard::models::{ContainerCreateBody, HealthConfig, HostConfig, Mount, MountType};
 use bollard::query_parameters::{
     CreateContainerOptions, RemoveContainerOptionsBuilder, StartContainerOptions,
     WaitContainerOptions,
@@ -27,8 +27,8 @@ const CAPABILITIES: [&str; 5] = ["CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "K
 /// by root.
 #[derive(Default)]
 pub struct HelperTask<'a> {
-    /// The image for the helper container. Any image that the Docker daemon has is suitable,
-    /// because its files are not used.
+    /// The image for the helper container. A helper with `mounts` must use Tenon's own image,
+    /// because the links in the image of a task could redirect the entrypoint program.
     pub image: String,
     /// The arguments of the entrypoint program, which executes the task.
     pub args: &'a [&'a str],
@@ -60,6 +60,11 @@ pub async fn run(
             (labels::OWNER.to_owned(), owner.name()),
             (labels::CONTAINER.to_owned(), HELPER_NAME.to_owned()),
         ])),
+        // The health check of an image would run with the permissions of the helper.
+        healthcheck: Some(HealthConfig {
+            test: Some(vec!["NONE".to_owned()]),
+            ..HealthConfig::default()
+        }),
         host_config: Some(host_config(mounts, helper_task.inside)),
         ..ContainerCreateBody::default()
     };

@@ -95,10 +95,7 @@ impl OwnershipHelper for DockerBackend {
         if has_same_view && run_directly(entrypoint, what, path, record_path).await {
             return Ok(true);
         }
-        let image = match self.tree_remover.image() {
-            Some(image) => image,
-            None => image::ensure(&self.docker).await.map_err(|error| error.message)?,
-        };
+        let image = image::ensure(&self.docker).await.map_err(|error| error.message)?;
         let args = [what, DIRECTORY_MOUNT, RECORD_MOUNT];
         let mounts = helper_mounts(&self.file_access, path, record_path);
         let env = vec![format!("{GROUP_VARIABLE}={}", self.user_mapping.daemon_group(GROUP))];

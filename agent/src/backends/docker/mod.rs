@@ -209,9 +209,6 @@ impl DockerBackend {
             let owner = labels.remove(labels::OWNER).unwrap_or_default();
             let is_helper =
                 labels.get(labels::CONTAINER).is_some_and(|name| name == helper::HELPER_NAME);
-            // Files of this container may belong to root. Its image can be used for the helper that
-            // removes them.
-            container.image.iter().for_each(|image| self.tree_remover.use_image(image));
             which(&owner, is_helper).then_some(container.id?)
         });
         let mut ids: Vec<String> = ids.collect();

@@ -5,11 +5,11 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use bollard::Docker;
 
 use super::helper::{self, HelperTask};
+use super::remote::image;
 use crate::directories::remove_tree;
 use crate::owner::Owner;
 
@@ -18,26 +18,11 @@ pub struct TreeRemover {
     docker: Docker,
     entrypoint_dir: PathBuf,
     owner: Owner,
-    image: Mutex<Option<String>>,
 }
 
 impl TreeRemover {
-    /// Creates a remover. Its helper containers need an image, which must be set with
-    /// [`TreeRemover::use_image`].
     pub fn new(docker: Docker, entrypoint_dir: PathBuf, owner: Owner) -> TreeRemover {
-        TreeRemover { docker, entrypoint_dir, owner, image: Mutex::new(None) }
-    }
-
-    /// Sets the image for the helper containers that remove files. Any existing image is suitable,
-    /// because its files are not used.
-    pub fn use_image(&self, image: &str) {
-        let mut known = self.image.lock().unwrap_or_else(PoisonError::into_inner);
-        *known = Some(image.to_owned());
-    }
-
-    /// Returns the image for the helper containers that remove files, or `None` if none was set.
-    pub fn image(&self) -> Option<String> {
-        self.image.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        TreeRemover { docker, entrypoint_dir, owner }
     }
 
     /// Removes a directory with its content, if it exists.
@@ -52,7 +37,10 @@ impl TreeRemover {
     }
 
     async fn purge(&self, path: &Path) {
-        let Some(image) = self.image() else { return };
+        let image = match image::ensure(&self.docker).await {
+            Ok(image) => image,
+            Err(error) => return tracing::warn!(%error, "cannot remove the files of other users"),
+        };
         let helper_task = HelperTask {
             image,
             args: &["purge", "/tekton/purge"],

@@ -165,9 +165,6 @@ impl DockerContainers<'_> {
         self.created = true;
         self.choose_network(plan);
         let Some(first_image) = images.first() else { return Ok(()) };
-        if !self.interactive.is_some_and(|talk| talk.is_kept) {
-            self.backend.tree_remover.use_image(&first_image.reference);
-        }
         let labels = self.labels(MEMORY_VOLUMES);
         self.memory_volumes
             .create(&self.backend.docker, self.backend.is_podman, plan, &labels)

@@ -52,7 +52,6 @@ impl InteractiveContainers for DockerContainers<'_> {
         };
         self.joined_ipc = ipc_owner.filter(|_| is_held).map(str::to_owned);
         self.saved_user = found.config.and_then(|config| config.user).unwrap_or_default();
-        found.image.iter().for_each(|image| self.backend.tree_remover.use_image(image));
         self.attempt.sink.progress("saving the file system of the step", 0, 0);
         let options = CommitContainerOptionsBuilder::default().container(&name).build();
         let owner = (labels::OWNER.to_owned(), self.attempt.options.owner.name());
@@ -80,7 +79,7 @@ impl InteractiveContainers for DockerContainers<'_> {
         terminal: Option<TerminalSize>,
         streams: Streams,
     ) -> Result<i32, Failure> {
-        self.interactive = Some(InteractiveSettings { terminal, is_kept: root.is_some() });
+        self.interactive = Some(InteractiveSettings { terminal });
         let saved = match root {
             None => self.prepare(plan).await?,
             Some(id) => {
