@@ -130,6 +130,16 @@ pub fn own_directory(dir: &Path, owner: &Owner) -> Result<(), BackendError> {
     })
 }
 
+/// Gives the directories of runs, which contain their claims, to another incarnation of an agent.
+/// That incarnation would otherwise delete them.
+pub fn hand_over_runs(data_dir: &Path, from: &Owner, to: &Owner) -> io::Result<()> {
+    let previous = from.name();
+    for run in directories_of(&crate::pod::runs_dir(data_dir), |owner| owner == previous)? {
+        fs::write(run.join(OWNER_FILE), to.name())?;
+    }
+    Ok(())
+}
+
 /// Removes the record of a directory's owner, so that the directory is never deleted automatically.
 pub fn disown_directory(dir: &Path) {
     // If the file does not exist, the directory already has no owner.

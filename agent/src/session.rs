@@ -4,6 +4,7 @@
 //! know anything about attempts or report numbers; the main loop keeps this state across sessions.
 
 use std::cell::Cell;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
@@ -61,6 +62,9 @@ pub struct ServeOptions {
     /// The health of the backend that runs the steps. It is sent with each heartbeat, and a change
     /// triggers a heartbeat immediately.
     pub health: Health,
+    /// The file that stores the ID of the cluster, so that a restarted agent notices if the cluster
+    /// was replaced in the meantime.
+    pub cluster_file: Option<PathBuf>,
 }
 
 /// A change of the agent's connection to the cluster that the user should see.
@@ -128,6 +132,15 @@ pub(crate) async fn run_sessions(
             run_session(&next.url, &options, &sessions, shells, &mut cluster, &mut welcomed).await;
         let error = match lost {
             SessionEnd::Never(error) => error,
+            SessionEnd::Replaced => {
+                return SessionError {
+                    code: codes::AGENT_CLUSTER_REPLACED.to_owned(),
+                    message: "the cluster was restored or replaced, and does not know the latest \
+                              tasks of this agent"
+                        .to_owned(),
+                    hint: String::new(),
+                };
+            }
             SessionEnd::Closed => {
                 route.worked(&next.url);
                 continue;
@@ -165,6 +178,9 @@ enum SessionEnd {
     After(Error),
     /// The agent's main loop closed the session, for example to announce fewer slots.
     Closed,
+    /// The coordinator belongs to a cluster that has replaced the agent's cluster. It would ignore
+    /// the agent's reports, because it lacks the earlier ones.
+    Replaced,
 }
 
 /// Connects the agent to the coordinator at `url`, and returns when the connection has ended.
@@ -238,6 +254,16 @@ async fn run_session(
             ));
         }
     };
+    // Cluster IDs are ULIDs, so a restored cluster has a greater ID than the original one.
+    let is_replaced = match cluster.as_ref() {
+        Some(known) => *known < welcome.cluster_id,
+        None => options.cluster_file.as_deref().is_some_and(|file| {
+            read_or_store_cluster(file, &welcome.cluster_id) != welcome.cluster_id
+        }),
+    };
+    if is_replaced {
+        return SessionEnd::Replaced;
+    }
     let known = cluster.get_or_insert_with(|| welcome.cluster_id.clone());
     if *known != welcome.cluster_id {
         let what =
@@ -288,6 +314,20 @@ async fn run_session(
         }
         why = beating => SessionEnd::After(connection_error(url, why)),
     }
+}
+
+/// Returns the cluster ID that a file contains. If there is none, stores and returns `current`.
+#[expect(clippy::disallowed_methods, reason = "no container mounts this file")]
+fn read_or_store_cluster(file: &Path, current: &str) -> String {
+    let stored = std::fs::read_to_string(file).unwrap_or_default();
+    // The newline shows that the file was written completely.
+    if let Some(cluster) = stored.strip_suffix('\n') {
+        return cluster.to_owned();
+    }
+    if let Err(error) = std::fs::write(file, format!("{current}\n")) {
+        tracing::warn!(%error, "cannot store the ID of the cluster");
+    }
+    current.to_owned()
 }
 
 /// Measures for how long the coordinator has not answered heartbeats. Contains the time of the

@@ -253,7 +253,8 @@ fn a_cluster_is_backed_up_restored_grown_shrunk_and_recovered() {
     assert!(again.stderr.contains("already exists"), "{}", again.stderr);
 
     // The machine is lost, and a new one with the same address replaces it.
-    fleet.agent = None;
+    fleet.run(&pipeline(&task("t", "echo lost")), &[]).expect(0);
+    let mut agent = fleet.agent.take().unwrap();
     let url = fleet.coordinators.remove(0).url.clone();
     let dir = fleet.tenon.dir().join("r1");
     let restore = [
@@ -273,6 +274,12 @@ fn a_cluster_is_backed_up_restored_grown_shrunk_and_recovered() {
     fleet.coordinators.push(node);
     fleet.leader();
     assert_eq!(fleet.ask(&["events", &run]).expect(0).stdout, first.stdout);
+
+    // The agent notices that the cluster lacks its latest reports, and works again after a restart.
+    wait_until("the agent to exit", || agent.child.try_wait().unwrap().is_some());
+    assert!(fleet.said_by("a1").contains("agent/cluster-replaced"), "{}", fleet.said_by("a1"));
+    fleet.agent = Some(fleet.agent("a1"));
+    fleet.run(&pipeline(&task("t", "echo restored")), &[]).expect(0);
 
     // Two more coordinators join, and can continue without the first one.
     for name in ["r2", "r3"] {

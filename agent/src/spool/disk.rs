@@ -104,6 +104,12 @@ impl DiskSpool {
         fs::remove_dir_all(data_dir.join(SPOOL_DIR).join(incarnation))
     }
 
+    /// Returns the path of the file that names the cluster which has received the stored reports.
+    /// [`DiskSpool::forget`] deletes it together with them.
+    pub fn cluster_file(data_dir: &Path, incarnation: &str) -> PathBuf {
+        data_dir.join(SPOOL_DIR).join(incarnation).join("cluster")
+    }
+
     /// Opens the report queue in the agent's directory. If none exists, creates one with a new
     /// agent instance ID from `new_incarnation`.
     pub fn open(

@@ -12,7 +12,7 @@ use tenon_agent::detect;
 use tenon_agent::guard::{self, GuardOptions, OnExpiry};
 use tenon_agent::housekeeping::HousekeepingOptions;
 use tenon_agent::housekeeping::disk::FreeSpaceLimit;
-use tenon_agent::owner::Owner;
+use tenon_agent::owner::{Owner, hand_over_runs};
 use tenon_agent::spool::{DiskSpool, RecoveredSpool, SpoolOptions};
 use tenon_agent::{Agent, AgentOptions, ConnectionChange, ServeOptions};
 use tenon_client::Access;
@@ -180,6 +180,22 @@ fn directory_id(data_dir: &Path) -> Result<String, Failure> {
     })
 }
 
+fn owner_of(data_dir: &Path, incarnation: String) -> Result<Owner, Failure> {
+    let data_dir = format!("{}#{}", data_dir.display(), directory_id(data_dir)?);
+    Ok(Owner::Agent { incarnation, data_dir })
+}
+
+/// Gives a stopped agent a new incarnation without reports, but with the claims of `previous`. The
+/// cluster then starts the agent's unfinished tasks again.
+fn renew_incarnation(options: &SpoolOptions, previous: &Owner) -> Result<(), Failure> {
+    let (_spool, found) = reset_spool(open_spool(options)?, options)?;
+    let next = owner_of(&options.data_dir, found.incarnation)?;
+    hand_over_runs(&options.data_dir, previous, &next).map_err(|error| {
+        let dir = options.data_dir.display();
+        Failure::new(Exit::Environment, format!("cannot keep the workspaces in {dir}: {error}"))
+    })
+}
+
 async fn serve(
     args: &AgentArgs,
     options: AgentOptions,
@@ -190,10 +206,7 @@ async fn serve(
     (spool, found): (DiskSpool, RecoveredSpool),
 ) -> Result<Exit, Failure> {
     let mut signals = departure::AgentSignals::listen(args.finish_on_sigterm)?;
-    let owner = Owner::Agent {
-        incarnation: options.incarnation.clone(),
-        data_dir: format!("{}#{}", data_dir.display(), directory_id(&data_dir)?),
-    };
+    let owner = owner_of(&data_dir, options.incarnation.clone())?;
     let config = BackendConfig {
         owner: owner.clone(),
         data_dir: data_dir.clone(),
@@ -240,8 +253,9 @@ async fn serve(
         .with_spool(spool, found)
         .with_guard(guard)
         .with_departure(departure::options(args, finish.clone()));
+    let cluster_file = Some(DiskSpool::cluster_file(&home, &life));
     let serving = agent.serve(
-        ServeOptions { servers, access, ..ServeOptions::default() },
+        ServeOptions { servers, access, cluster_file, ..ServeOptions::default() },
         shutdown.clone(),
         |change| match change {
             ConnectionChange::Connected { url, node } => {
@@ -270,6 +284,11 @@ async fn serve(
                 && DiskSpool::forget(&home, &life).is_ok()
             {
                 error.hint = "start the agent again; the unsent reports of this process were deleted, because the cluster no longer accepts them".into();
+            }
+            if error.code == codes::AGENT_CLUSTER_REPLACED {
+                let options = SpoolOptions { data_dir: home, limit: args.spool_mib << 20 };
+                renew_incarnation(&options, &owner)?;
+                error.hint = "start the agent again; it keeps its workspaces".into();
             }
             let failure = Failure::new(Exit::Environment, format!("{error} [{}]", error.code));
             let failure = match error.hint.is_empty() {
