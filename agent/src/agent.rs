@@ -122,6 +122,7 @@ impl Agent {
     /// If a session breaks, the attempts keep running, and the next session receives the missing
     /// reports. On `shutdown`, the agent stops all attempts with a grace period. If the cluster
     /// permanently rejects the agent, it kills and removes all attempts and returns an error.
+    /// After [`ConnectionChange::Replaced`], it does the same, but returns no error.
     pub async fn serve(
         mut self,
         options: ServeOptions,
@@ -191,10 +192,11 @@ impl Agent {
         tokio::pin!(work);
         let ended = tokio::select! {
             ended = &mut work => ended,
-            refused = run_sessions(options, sessions, &shells, on_change) => {
+            ended = run_sessions(options, sessions, &shells, on_change) => {
                 // The cluster deletes the certificate of a pool agent that has said goodbye.
-                let has_left = shutdown.is_cancelled() && refused.code == tenon_trust::codes::DENIED_REVOKED;
-                work.await.and(if has_left { Ok(()) } else { Err(refused) })
+                let is_revoked = |error: &SessionError| error.code == tenon_trust::codes::DENIED_REVOKED;
+                let has_left = shutdown.is_cancelled() && ended.as_ref().is_err_and(is_revoked);
+                work.await.and(if has_left { Ok(()) } else { ended })
             }
         };
         shells.end().await;

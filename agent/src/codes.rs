@@ -3,7 +3,6 @@
 pub use tenon_proto::codes::*;
 pub use tenon_steps::codes::*;
 
-pub const AGENT_CLUSTER_REPLACED: &str = "agent/cluster-replaced"; // The agent's cluster was restored or replaced.
 pub const AGENT_DATA_DIR: &str = "agent/data-dir"; // The agent cannot use its data directory.
 pub const AGENT_GUARD: &str = "agent/guard"; // The agent cannot start its guard process.
 pub const AGENT_LENT_DIRECTORY: &str = "agent/lent-directory"; // The agent cannot check the owners of files in a local directory.

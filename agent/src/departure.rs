@@ -7,6 +7,8 @@
 //! 3. The agent shuts down and says goodbye.
 
 use std::process::Stdio;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use tenon_client::{Client, Options};
@@ -36,6 +38,8 @@ pub struct DepartureOptions {
     pub interruption_command: Option<String>,
     /// A token that the caller cancels to make the agent finish its tasks and exit.
     pub request: CancellationToken,
+    /// A counter that the agent increases for each task that it starts.
+    pub started_tasks: Arc<AtomicUsize>,
 }
 
 /// Runs the interruption command repeatedly until it succeeds, and then cancels `interrupted`.

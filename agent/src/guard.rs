@@ -23,6 +23,7 @@ use std::time::{Duration, Instant};
 
 use crate::backends::{docker, linux};
 use crate::clock::since_boot;
+use crate::directories::unique_number;
 use crate::owner::{boot_id, is_dead, owner};
 
 /// The maximum interval at which the guard process checks whether the agent's lease has expired.
@@ -164,7 +165,8 @@ pub struct Guard {
 impl Guard {
     /// Starts the guard process. A lease granted before the agent restarted remains valid.
     pub fn start(options: GuardOptions) -> io::Result<Guard> {
-        let id = owner();
+        // If this process has started a guard before, the new ID makes that guard exit.
+        let id = format!("{}/{}", owner(), unique_number());
         let mut shared = LockedLeaseFile::open(&options.data_dir)?;
         shared.state.guard.clone_from(&id);
         shared.write()?;
@@ -172,7 +174,7 @@ impl Guard {
         let args = GuardArgs {
             data_dir: options.data_dir.clone(),
             id: id.clone(),
-            agent: id.clone(),
+            agent: owner(),
             owner: options.owner.clone(),
             backend: options.backend.to_owned(),
             on_expiry: options.on_expiry,
@@ -183,6 +185,11 @@ impl Guard {
             .name("guard".to_owned())
             .spawn(move || supervise(child, &options, &id, &unwanted))?;
         Ok(Guard { args, keep_running, supervisor })
+    }
+
+    /// Returns the ID that the guard process must have.
+    pub fn id(&self) -> &str {
+        &self.args.id
     }
 
     /// Extends the agent's lease to `until`, measured since boot. `None` means that it never

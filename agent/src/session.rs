@@ -65,6 +65,9 @@ pub struct ServeOptions {
     /// The file that stores the ID of the cluster, so that a restarted agent notices if the cluster
     /// was replaced in the meantime.
     pub cluster_file: Option<PathBuf>,
+    /// The ID of the cluster that the agent is known to belong to. The agent does not work for
+    /// older clusters.
+    pub cluster: Option<String>,
 }
 
 /// A change of the agent's connection to the cluster that the user should see.
@@ -81,6 +84,12 @@ pub enum ConnectionChange {
     Alone {
         /// The error of the last connection attempt.
         why: String,
+    },
+    /// Another cluster has replaced the agent's cluster, for example after a restore. It lacks the
+    /// agent's earlier reports, so the agent can only continue as a new incarnation.
+    Replaced {
+        /// The ID of the other cluster.
+        cluster: String,
     },
 }
 
@@ -109,15 +118,15 @@ impl From<SpoolError> for SessionError {
 }
 
 /// Keeps the agent connected to the leader of the cluster. Returns only if the cluster has
-/// permanently rejected the agent.
+/// permanently rejected the agent, which is an error, or if it was replaced.
 pub(crate) async fn run_sessions(
     options: ServeOptions,
     sessions: mpsc::Sender<Session>,
     shells: &Arc<UserShells>,
     mut on_change: impl FnMut(ConnectionChange),
-) -> SessionError {
+) -> Result<(), SessionError> {
     let mut route = Route::new(options.servers.clone(), random());
-    let mut cluster = None;
+    let mut cluster = options.cluster.clone();
     let mut told = false;
     loop {
         let next = route.next_try();
@@ -132,14 +141,9 @@ pub(crate) async fn run_sessions(
             run_session(&next.url, &options, &sessions, shells, &mut cluster, &mut welcomed).await;
         let error = match lost {
             SessionEnd::Never(error) => error,
-            SessionEnd::Replaced => {
-                return SessionError {
-                    code: codes::AGENT_CLUSTER_REPLACED.to_owned(),
-                    message: "the cluster was restored or replaced, and does not know the latest \
-                              tasks of this agent"
-                        .to_owned(),
-                    hint: String::new(),
-                };
+            SessionEnd::Replaced(cluster) => {
+                on_change(ConnectionChange::Replaced { cluster });
+                return Ok(());
             }
             SessionEnd::Closed => {
                 route.worked(&next.url);
@@ -152,7 +156,7 @@ pub(crate) async fn run_sessions(
             }
         };
         if let Some(refusal) = permanent_error(&error) {
-            return refusal;
+            return Err(refusal);
         }
         route.failed(&next.url, error.leader_url());
         if options.access.certificate_expiry().is_some_and(|expiry| expiry <= now_ms()) {
@@ -178,9 +182,8 @@ enum SessionEnd {
     After(Error),
     /// The agent's main loop closed the session, for example to announce fewer slots.
     Closed,
-    /// The coordinator belongs to a cluster that has replaced the agent's cluster. It would ignore
-    /// the agent's reports, because it lacks the earlier ones.
-    Replaced,
+    /// The coordinator belongs to the cluster with this ID, which has replaced the agent's cluster.
+    Replaced(String),
 }
 
 /// Connects the agent to the coordinator at `url`, and returns when the connection has ended.
@@ -254,22 +257,18 @@ async fn run_session(
             ));
         }
     };
-    // Cluster IDs are ULIDs, so a restored cluster has a greater ID than the original one.
-    let is_replaced = match cluster.as_ref() {
-        Some(known) => *known < welcome.cluster_id,
-        None => options.cluster_file.as_deref().is_some_and(|file| {
-            read_or_store_cluster(file, &welcome.cluster_id) != welcome.cluster_id
-        }),
-    };
-    if is_replaced {
-        return SessionEnd::Replaced;
-    }
-    let known = cluster.get_or_insert_with(|| welcome.cluster_id.clone());
-    if *known != welcome.cluster_id {
-        let what =
-            format!("the coordinator belongs to cluster {}, not {known}", welcome.cluster_id);
+    // Cluster IDs are ULIDs, so a restored cluster has a greater ID than the original one. A
+    // running agent never returns to a surviving coordinator of the original cluster.
+    let id = &welcome.cluster_id;
+    if let Some(known) = cluster.as_ref().filter(|known| *known > id) {
+        let what = format!("the coordinator belongs to cluster {id}, not {known}");
         return SessionEnd::Never(Error::Answer { url: url.to_owned(), what });
     }
+    let stored = options.cluster_file.as_deref().map(|file| read_or_store_cluster(file, id));
+    if cluster.iter().chain(&stored).any(|known| known != id) {
+        return SessionEnd::Replaced(id.clone());
+    }
+    *cluster = Some(id.clone());
     welcomed(&welcome);
     let every = Duration::from_millis(welcome.heartbeat_ms);
     let silence = ResponseTimer::default();

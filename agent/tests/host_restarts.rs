@@ -230,7 +230,7 @@ async fn steps_are_frozen_while_the_lease_has_expired() {
     let agents_end = Guard::start(options).unwrap();
     let args = GuardArgs {
         data_dir,
-        id: tenon_agent::owner::owner(),
+        id: agents_end.id().to_owned(),
         agent: tenon_agent::owner::owner(),
         owner,
         backend: "host".into(),

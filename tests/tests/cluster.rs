@@ -254,7 +254,6 @@ fn a_cluster_is_backed_up_restored_grown_shrunk_and_recovered() {
 
     // The machine is lost, and a new one with the same address replaces it.
     fleet.run(&pipeline(&task("t", "echo lost")), &[]).expect(0);
-    let mut agent = fleet.agent.take().unwrap();
     let url = fleet.coordinators.remove(0).url.clone();
     let dir = fleet.tenon.dir().join("r1");
     let restore = [
@@ -275,11 +274,10 @@ fn a_cluster_is_backed_up_restored_grown_shrunk_and_recovered() {
     fleet.leader();
     assert_eq!(fleet.ask(&["events", &run]).expect(0).stdout, first.stdout);
 
-    // The agent notices that the cluster lacks its latest reports, and works again after a restart.
-    wait_until("the agent to exit", || agent.child.try_wait().unwrap().is_some());
-    assert!(fleet.said_by("a1").contains("agent/cluster-replaced"), "{}", fleet.said_by("a1"));
-    fleet.agent = Some(fleet.agent("a1"));
+    // The cluster lacks the latest reports of the agent, which continues nevertheless.
     fleet.run(&pipeline(&task("t", "echo restored")), &[]).expect(0);
+    let log = fleet.said_by("a1");
+    assert_eq!(log.matches("the cluster was restored").count(), 1, "{log}");
 
     // Two more coordinators join, and can continue without the first one.
     for name in ["r2", "r3"] {
@@ -316,9 +314,11 @@ fn a_cluster_is_backed_up_restored_grown_shrunk_and_recovered() {
         let run = said.events()[0]["runId"].as_str().unwrap().to_owned();
         assert_eq!(fleet.ask(&["events", &run]).expect(0).stdout, said.stdout);
     }
-    fleet.agent = Some(fleet.agent("a3"));
+    // This agent has worked for the cluster before the recovery, and is started after it.
+    fleet.agent = Some(fleet.agent("a2"));
     let third = fleet.run(&pipeline(&task("t", "echo third")), &["-o", "json"]).expect(0);
     assert_eq!(third.log(), ["third"]);
+    assert!(fleet.said_by("a2").contains("the cluster was restored"), "{}", fleet.said_by("a2"));
 }
 
 /// A PipelineRun with one task and these annotations.

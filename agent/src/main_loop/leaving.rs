@@ -4,6 +4,8 @@
 //! The agent reduces its slots by opening a new session. It does so before it reports the end of a
 //! task, so the leader never assigns more tasks than the task limit allows.
 
+use std::sync::atomic::Ordering;
+
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -91,6 +93,10 @@ impl MainLoop {
         if !std::mem::replace(&mut self.leaving.is_leaving, true) {
             tracing::info!("the agent accepts no new tasks and will exit, because {text}");
         }
+    }
+
+    pub(super) fn count_started_task(&self) {
+        self.leaving.options.started_tasks.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Counts a task whose end the agent is about to report.

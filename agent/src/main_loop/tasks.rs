@@ -45,6 +45,7 @@ impl MainLoop {
             attempt::run(&*backend, &workspaces, &slots, &run, &task, &sink, &cancel).await;
         });
         self.task_attempts.insert(handle.id(), attempt);
+        self.count_started_task();
         if self.leaving.is_interrupted {
             self.stop_all();
         }

@@ -5,7 +5,7 @@ mod kubernetes;
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tenon_agent::detect;
@@ -14,7 +14,7 @@ use tenon_agent::housekeeping::HousekeepingOptions;
 use tenon_agent::housekeeping::disk::FreeSpaceLimit;
 use tenon_agent::owner::{Owner, hand_over_runs};
 use tenon_agent::spool::{DiskSpool, RecoveredSpool, SpoolOptions};
-use tenon_agent::{Agent, AgentOptions, ConnectionChange, ServeOptions};
+use tenon_agent::{Agent, AgentOptions, ConnectionChange, ServeOptions, SessionError};
 use tenon_client::Access;
 use tenon_client::connect::urls;
 use tenon_tekton::validate::label_faults;
@@ -187,120 +187,144 @@ fn owner_of(data_dir: &Path, incarnation: String) -> Result<Owner, Failure> {
 
 /// Gives a stopped agent a new incarnation without reports, but with the claims of `previous`. The
 /// cluster then starts the agent's unfinished tasks again.
-fn renew_incarnation(options: &SpoolOptions, previous: &Owner) -> Result<(), Failure> {
-    let (_spool, found) = reset_spool(open_spool(options)?, options)?;
-    let next = owner_of(&options.data_dir, found.incarnation)?;
+fn renew_incarnation(
+    options: &SpoolOptions,
+    previous: &Owner,
+) -> Result<(DiskSpool, RecoveredSpool), Failure> {
+    let (spool, found) = reset_spool(open_spool(options)?, options)?;
+    let next = owner_of(&options.data_dir, found.incarnation.clone())?;
     hand_over_runs(&options.data_dir, previous, &next).map_err(|error| {
         let dir = options.data_dir.display();
         Failure::new(Exit::Environment, format!("cannot keep the workspaces in {dir}: {error}"))
-    })
+    })?;
+    Ok((spool, found))
 }
 
+/// Runs the agent until it ends. If its cluster is replaced, continues with a new incarnation.
 async fn serve(
     args: &AgentArgs,
-    options: AgentOptions,
+    mut options: AgentOptions,
     servers: Vec<String>,
     access: Access,
     default_backend: detect::BackendChoice,
     data_dir: PathBuf,
-    (spool, found): (DiskSpool, RecoveredSpool),
+    (mut spool, mut found): (DiskSpool, RecoveredSpool),
 ) -> Result<Exit, Failure> {
     let mut signals = departure::AgentSignals::listen(args.finish_on_sigterm)?;
-    let owner = owner_of(&data_dir, options.incarnation.clone())?;
-    let config = BackendConfig {
-        owner: owner.clone(),
-        data_dir: data_dir.clone(),
-        keep: args.keep,
-        image_map: args.image_map.as_deref(),
-        backend: args.backend,
-        kube: args.kube.clone(),
-        policy: tenon_agent::policy::Policy {
-            total_memory: args.memory_mib.map(|mib| mib << 20),
-            ..create_policy(&args.policy, args.backend, "tenon agent")?
-        },
-        house: parse_housekeeping(&args.house)?,
-        tell: true,
-        on_failure: None,
-    };
-    let backend = backend::open_backend_or(default_backend, &config).await?;
-    match backend.reap().await {
-        Ok(0) => {}
-        Ok(count) => terminal::note(&format!(
-            "removed {count} containers and directories left by a dead process"
-        )),
-        Err(error) => {
-            terminal::note(&format!("cannot remove what dead processes left behind: {error}"));
+    let (shutdown, finish) = (CancellationToken::new(), CancellationToken::new());
+    let mut conditions = departure::options(args, finish.clone());
+    let mut connection = ServeOptions { servers, access, ..ServeOptions::default() };
+    loop {
+        let is_first = connection.cluster.is_none();
+        let owner = owner_of(&data_dir, options.incarnation.clone())?;
+        let config = BackendConfig {
+            owner: owner.clone(),
+            data_dir: data_dir.clone(),
+            keep: args.keep,
+            image_map: args.image_map.as_deref(),
+            backend: args.backend,
+            kube: args.kube.clone(),
+            policy: tenon_agent::policy::Policy {
+                total_memory: args.memory_mib.map(|mib| mib << 20),
+                ..create_policy(&args.policy, args.backend, "tenon agent")?
+            },
+            house: parse_housekeeping(&args.house)?,
+            tell: is_first,
+            on_failure: None,
+        };
+        let backend = backend::open_backend_or(default_backend.clone(), &config).await?;
+        match backend.reap().await {
+            Ok(count) if count > 0 && is_first => terminal::note(&format!(
+                "removed {count} containers and directories left by a dead process"
+            )),
+            Ok(_) => {}
+            Err(error) => {
+                terminal::note(&format!("cannot remove what dead processes left behind: {error}"));
+            }
         }
-    }
-    let name = options.name.clone();
-    let (home, life) = (data_dir.clone(), options.incarnation.clone());
-    terminal::note(&format!(
-        "agent {name} with {} slots connects to {}",
-        options.slots,
-        servers.join(", ")
-    ));
-    let shutdown = CancellationToken::new();
-    let guard = GuardOptions {
-        data_dir,
-        // This path works even if the program file was replaced after the agent started.
-        program: PathBuf::from("/proc/self/exe"),
-        on_expiry: convert_expiry(args.on_lease_expiry),
-        backend: backend.name(),
-        owner: owner.name(),
-    };
-    let finish = CancellationToken::new();
-    let agent = Agent::new(options, Arc::clone(&backend))
-        .with_spool(spool, found)
-        .with_guard(guard)
-        .with_departure(departure::options(args, finish.clone()));
-    let cluster_file = Some(DiskSpool::cluster_file(&home, &life));
-    let serving = agent.serve(
-        ServeOptions { servers, access, cluster_file, ..ServeOptions::default() },
-        shutdown.clone(),
-        |change| match change {
+        if is_first {
+            let AgentOptions { name, slots, .. } = &options;
+            let servers = connection.servers.join(", ");
+            terminal::note(&format!("agent {name} with {slots} slots connects to {servers}"));
+        }
+        let guard = GuardOptions {
+            data_dir: data_dir.clone(),
+            // This path works even if the program file was replaced after the agent started.
+            program: PathBuf::from("/proc/self/exe"),
+            on_expiry: convert_expiry(args.on_lease_expiry),
+            backend: backend.name(),
+            owner: owner.name(),
+        };
+        let agent = Agent::new(options.clone(), backend)
+            .with_spool(spool, found)
+            .with_guard(guard)
+            .with_departure(conditions.clone());
+        connection.cluster_file = Some(DiskSpool::cluster_file(&data_dir, &options.incarnation));
+        let mut replacement = None;
+        let serving = agent.serve(connection.clone(), shutdown.clone(), |change| match change {
             ConnectionChange::Connected { url, node } => {
                 terminal::note(&format!("connected to {node} at {url}"));
             }
             ConnectionChange::Alone { why } => terminal::note(&format!("{why}; retrying")),
-        },
-    );
+            ConnectionChange::Replaced { cluster } => replacement = Some(cluster),
+        });
+        match wait_for_end(serving, &mut signals, &finish, &shutdown).await {
+            Some(Ok(())) => {}
+            Some(Err(error)) => {
+                return Err(convert_error(error, &data_dir, &options.incarnation).await);
+            }
+            None => return Ok(Exit::Cancelled),
+        }
+        // A machine for a limited number of tasks must not get further ones from the new cluster.
+        let started = conditions.started_tasks.swap(0, Ordering::Relaxed);
+        conditions.task_limit = conditions.task_limit.map(|limit| limit.saturating_sub(started));
+        if replacement.is_none() || shutdown.is_cancelled() || conditions.task_limit == Some(0) {
+            return Ok(Exit::Success);
+        }
+        terminal::note("the cluster was restored or replaced; unfinished tasks start again");
+        connection.cluster = replacement;
+        let storage = SpoolOptions { data_dir: data_dir.clone(), limit: args.spool_mib << 20 };
+        (spool, found) = renew_incarnation(&storage, &owner)?;
+        options.incarnation.clone_from(&found.incarnation);
+    }
+}
+
+/// Waits for the end of a running agent, and cancels `finish` or `shutdown` when a signal requests
+/// it. Returns `None` if a further signal has ended the wait.
+async fn wait_for_end(
+    serving: impl Future<Output = Result<(), SessionError>>,
+    signals: &mut departure::AgentSignals,
+    finish: &CancellationToken,
+    shutdown: &CancellationToken,
+) -> Option<Result<(), SessionError>> {
     tokio::pin!(serving);
-    let ended = loop {
+    loop {
         tokio::select! {
-            ended = &mut serving => break ended,
-            () = signals.wait_for_stop(&finish) => {}
+            ended = &mut serving => return Some(ended),
+            () = signals.wait_for_stop(finish) => {}
         }
         if shutdown.is_cancelled() {
             terminal::note("exiting immediately; the next start of the agent cleans up");
-            return Ok(Exit::Cancelled);
+            return None;
         }
         terminal::note("stopping all steps; another signal exits immediately");
         shutdown.cancel();
-    };
-    match ended {
-        Ok(()) => Ok(Exit::Success),
-        Err(mut error) => {
-            if error.code == codes::CONFLICT_AGENT_LIFE_OVER
-                && DiskSpool::forget(&home, &life).is_ok()
-            {
-                error.hint = "start the agent again; the unsent reports of this process were deleted, because the cluster no longer accepts them".into();
-            }
-            if error.code == codes::AGENT_CLUSTER_REPLACED {
-                let options = SpoolOptions { data_dir: home, limit: args.spool_mib << 20 };
-                renew_incarnation(&options, &owner)?;
-                error.hint = "start the agent again; it keeps its workspaces".into();
-            }
-            let failure = Failure::new(Exit::Environment, format!("{error} [{}]", error.code));
-            let failure = match error.hint.is_empty() {
-                true => failure,
-                false => failure.hint(error.hint),
-            };
-            match error.code.starts_with("denied/") {
-                true => Err(delay_restart(failure).await),
-                false => Err(failure),
-            }
-        }
     }
+}
+
+/// Converts the error that has ended an agent. Also deletes the agent's reports if the cluster no
+/// longer accepts them.
+async fn convert_error(mut error: SessionError, data_dir: &Path, incarnation: &str) -> Failure {
+    if error.code == codes::CONFLICT_AGENT_LIFE_OVER
+        && DiskSpool::forget(data_dir, incarnation).is_ok()
+    {
+        error.hint = "start the agent again; the unsent reports of this process were deleted, because the cluster no longer accepts them".into();
+    }
+    let mut failure = Failure::new(Exit::Environment, format!("{error} [{}]", error.code));
+    if !error.hint.is_empty() {
+        failure = failure.hint(error.hint);
+    }
+    if error.code.starts_with("denied/") { delay_restart(failure).await } else { failure }
 }
 
 /// Prints why the cluster has rejected the agent. If systemd has started this process, also waits

@@ -27,6 +27,7 @@ pub(super) fn options(args: &AgentArgs, request: CancellationToken) -> Departure
         // An empty command would succeed immediately.
         interruption_command: args.interruption_command.clone().filter(|it| !it.trim().is_empty()),
         request,
+        ..DepartureOptions::default()
     }
 }
 
