@@ -288,7 +288,9 @@ impl SimulatedCluster {
                             "tekton.dev/pipelineRun": run.2,
                             "tekton.dev/pipelineTask": change["task"],
                         },
-                        "ownerReferences": [{ "uid": owner["metadata"]["uid"] }],
+                        "ownerReferences": [{
+                            "kind": "PipelineRun", "name": run.2, "uid": owner["metadata"]["uid"],
+                        }],
                     } }),
                 ),
             };

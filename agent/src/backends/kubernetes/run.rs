@@ -93,6 +93,17 @@ impl RunLocation {
         let kind = if self.is_task_run { "TaskRun" } else { "PipelineRun" };
         format!("{kind} {}/{}", self.namespace, self.name)
     }
+
+    /// Returns whether a TaskRun is this run or one of its children. Labels cannot show this,
+    /// because other runs can set the same ones.
+    pub fn contains(&self, task_run: &Value) -> bool {
+        let (metadata, name) = (&task_run["metadata"], self.name.as_str());
+        if self.is_task_run {
+            return metadata["name"] == name;
+        }
+        let mut owners = metadata["ownerReferences"].as_array().into_iter().flatten();
+        owners.any(|owner| owner["kind"] == "PipelineRun" && owner["name"] == name)
+    }
 }
 
 /// Replaces references to the directories uploaded with a run by their local paths on this machine.
@@ -198,7 +209,8 @@ pub(super) async fn is_last(view: &mut RunView) -> bool {
         }
         let goes_on = {
             let all = view.task_runs.borrow_and_update();
-            all.as_ref().is_some_and(|all| all.values().any(|task_run| !is_over(task_run)))
+            let mut task_runs = all.iter().flat_map(BTreeMap::values);
+            task_runs.any(|task_run| view.place.contains(task_run) && !is_over(task_run))
         };
         if goes_on {
             return false;

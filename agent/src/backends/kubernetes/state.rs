@@ -146,7 +146,7 @@ fn find<'a>(
     let Some(task) = &wanted.task else { return task_runs.get(&place.name).map(|it| &**it) };
     let is_of_task =
         |it: &&Arc<Value>| it["metadata"]["labels"]["tekton.dev/pipelineTask"] == task.as_str();
-    let mut rows = task_runs.values().filter(is_of_task);
+    let mut rows = task_runs.values().filter(is_of_task).filter(|row| place.contains(row));
     let Some(row) = wanted.row else { return rows.next().map(|it| &**it) };
     // If a matrix has only one combination, the name of the TaskRun has no index. If the name was
     // too long and was shortened, only the run shows which TaskRun belongs to which combination.
@@ -158,7 +158,7 @@ fn find<'a>(
         let mut rows = children.iter().filter(|it| it["pipelineTaskName"] == task.as_str());
         task_runs.get(rows.nth(usize::try_from(row).ok()?)?["name"].as_str()?)
     };
-    named.or_else(listed).map(|it| &**it)
+    named.or_else(listed).filter(|row| place.contains(row)).map(|it| &**it)
 }
 
 /// Returns the outcome of a task if Tekton will never create a TaskRun for it, for example because

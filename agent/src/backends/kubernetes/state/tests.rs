@@ -23,6 +23,7 @@ fn task_run(name: &str, status: &Value) -> Value {
         "metadata": {
             "name": name, "creationTimestamp": "2026-12-20T02:59:50Z",
             "labels": { "tekton.dev/pipelineTask": "build" },
+            "ownerReferences": [{ "kind": "PipelineRun", "name": "run-01" }],
         },
         "status": status,
     })
@@ -57,6 +58,16 @@ fn matrix_combinations_are_matched_to_task_runs() {
     let children = json!([child("x", "test"), child("b", "build"), child("a", "build")]);
     assert_eq!(found(children.clone(), &["a", "b"], 0), name("b"));
     assert_eq!(found(children, &["a", "b"], 1), name("a"));
+}
+
+#[test]
+fn a_task_run_of_another_run_is_ignored_despite_its_labels() {
+    let mut forged = task_run("a", &json!({}));
+    forged["metadata"]["ownerReferences"][0]["name"] = "other".into();
+    let genuine = task_run("run-01-build", &json!({}));
+    let task_runs = objects([("a", forged), ("run-01-build", genuine)]);
+    let state = find_state(&wanted(None), &place(), &objects([("run-01", json!({}))]), &task_runs);
+    assert_eq!(state.task_run.as_deref(), Some("run-01-build"));
 }
 
 #[test]
