@@ -2,8 +2,9 @@
 //! can read and write them. The name of each directory in the archive is its number, such as `0` or
 //! `1`.
 
+use std::cell::Cell;
 use std::ffi::{OsStr, OsString};
-use std::io::{self, ErrorKind, Read as _, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Component, Path, PathBuf};
 
@@ -16,6 +17,12 @@ use tenon_confined::{ConfinedDir, descriptor_path};
 /// The maximum size in bytes of an archive with the files of a run. It is limited because the
 /// Kubernetes API server stores the archive, and because a node keeps it as a log.
 pub(super) const MAX_ARCHIVE_BYTES: usize = 20 << 20;
+/// The maximum disk space for the files that are unpacked from an archive.
+const MAX_UNPACKED_BYTES: u64 = 2 << 30;
+/// The disk space that is counted for each file, in addition to its content.
+const FILE_OVERHEAD_BYTES: u64 = 4 << 10;
+/// The maximum size of the headers of one file, which are read into memory.
+const MAX_HEADER_BYTES: u64 = 1 << 20;
 /// The name of the file in an archive that lists the files which the run has deleted, one path per
 /// line.
 pub(super) const DELETED_FILES: &str = ".gone";
@@ -55,6 +62,7 @@ impl Write for LimitedBuffer {
 /// Applies an archive of changes to `directories`, writing changed files and removing deleted ones.
 /// Even a malicious archive cannot modify files outside these directories.
 pub(super) fn unpack(packed: &[u8], directories: &[PathBuf]) -> io::Result<()> {
+    check_unpacked_size(packed)?;
     let mut gone = Vec::new();
     for entry in open_archive(packed).entries()? {
         let mut entry = entry?;
@@ -80,6 +88,44 @@ pub(super) fn unpack(packed: &[u8], directories: &[PathBuf]) -> io::Result<()> {
     Ok(())
 }
 
+/// Fails if unpacking an archive would need too much disk space or memory.
+fn check_unpacked_size(packed: &[u8]) -> io::Result<()> {
+    let allowed = Cell::new(MAX_HEADER_BYTES);
+    let reader = LimitedReader { decoder: MultiGzDecoder::new(packed), allowed: &allowed };
+    let mut archive = Archive::new(reader);
+    archive.set_ignore_zeros(true);
+    let mut total = 0_u64;
+    for entry in archive.entries()? {
+        let mut entry = entry?;
+        total = total.saturating_add(entry.size()).saturating_add(FILE_OVERHEAD_BYTES);
+        if total > MAX_UNPACKED_BYTES {
+            let limit = MAX_UNPACKED_BYTES >> 30;
+            return Err(io::Error::other(format!("the files exceed the limit of {limit} GiB")));
+        }
+        allowed.set(entry.size() + MAX_HEADER_BYTES);
+        io::copy(&mut entry, &mut io::sink())?;
+        allowed.set(MAX_HEADER_BYTES);
+    }
+    Ok(())
+}
+
+/// Decompresses an archive, and fails as soon as it has returned more than `allowed` bytes.
+struct LimitedReader<'a> {
+    decoder: MultiGzDecoder<&'a [u8]>,
+    allowed: &'a Cell<u64>,
+}
+
+impl Read for LimitedReader<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.decoder.read(buffer)?;
+        let Some(left) = self.allowed.get().checked_sub(count as u64) else {
+            return Err(io::Error::other("a header in the archive is too large"));
+        };
+        self.allowed.set(left);
+        Ok(count)
+    }
+}
+
 /// Opens an archive, which can consist of several concatenated archives.
 fn open_archive(packed: &[u8]) -> Archive<MultiGzDecoder<&[u8]>> {
     let mut archive = Archive::new(MultiGzDecoder::new(packed));
@@ -87,7 +133,7 @@ fn open_archive(packed: &[u8]) -> Archive<MultiGzDecoder<&[u8]>> {
     archive
 }
 
-fn unpack_entry(entry: &mut Entry<'_, impl io::Read>, directories: &[PathBuf]) -> io::Result<()> {
+fn unpack_entry(entry: &mut Entry<'_, impl Read>, directories: &[PathBuf]) -> io::Result<()> {
     let kind = entry.header().entry_type();
     if !matches!(kind, EntryType::Regular | EntryType::Symlink | EntryType::Link) {
         return Ok(());
@@ -142,6 +188,22 @@ mod tests {
         let (parent, name) = resolve_path(Path::new("./0/a/b"), &directories).unwrap();
         parent.write(name, b"inside", 0o644).unwrap();
         assert_eq!(fs::read(inside.join("a/b")).unwrap(), b"inside");
+    }
+
+    #[test]
+    fn huge_files_and_names_are_not_unpacked() {
+        for (name, size, expected) in [
+            ("0/a".to_owned(), MAX_UNPACKED_BYTES, "exceed the limit"),
+            ("a".repeat(2 << 20), 0, "is too large"),
+        ] {
+            let mut archive = Builder::new(GzEncoder::new(Vec::new(), Compression::fast()));
+            let mut header = tar::Header::new_gnu();
+            header.set_size(size);
+            archive.append_data(&mut header, name, io::empty()).unwrap();
+            let packed = archive.into_inner().unwrap().finish().unwrap();
+            let error = unpack(&packed, &[]).unwrap_err().to_string();
+            assert!(error.contains(expected), "{error}");
+        }
     }
 
     #[test]

@@ -130,9 +130,9 @@ pub struct ClusterBackend {
     runs: Mutex<HashMap<String, Arc<HandedOverRun>>>,
     orphans: Mutex<Orphans>,
     orphaned_runs: Mutex<Orphans>,
-    /// Errors from copying the files that runs have changed back to this machine. The next call of
-    /// [`Backend::take_back`] returns them.
-    copy_errors: Mutex<Vec<ApiError>>,
+    /// Errors from copying the files that runs have changed back to this machine, by run ID. The
+    /// next call of [`Backend::take_back`] returns them.
+    copy_errors: Mutex<BTreeMap<String, ApiError>>,
     /// The background task that checks whether an unavailable cluster responds again. It ends when
     /// the backend is dropped.
     _health_check: JoinSet<()>,
@@ -330,7 +330,8 @@ impl ClusterBackend {
         let Some(place) = place.filter(|place| !place.directories.is_empty()) else { return };
         let bring = || async {
             if let Err(error) = files::copy_back(&self.api, place).await {
-                self.copy_errors.lock().unwrap_or_else(PoisonError::into_inner).push(error);
+                let mut errors = self.copy_errors.lock().unwrap_or_else(PoisonError::into_inner);
+                errors.insert(place.run.clone(), error);
             }
         };
         known.copied_back.get_or_init(bring).await;
@@ -489,8 +490,8 @@ impl Backend for ClusterBackend {
             for known in self.all_known() {
                 self.copy_back(&known).await;
             }
-            let error = self.copy_errors.lock().unwrap_or_else(PoisonError::into_inner).pop();
-            error.map_or(Ok(()), |error| {
+            let error = self.copy_errors.lock().unwrap_or_else(PoisonError::into_inner).pop_last();
+            error.map_or(Ok(()), |(_, error)| {
                 Err(BackendError { code: codes::CLUSTER_FILES, message: error.message })
             })
         })

@@ -60,7 +60,8 @@ impl ClusterBackend {
             },
             () = cancel.unwanted.cancelled() => {}
         }
-        let error = self.copy_errors.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        let error =
+            self.copy_errors.lock().unwrap_or_else(PoisonError::into_inner).remove(&attempt.run_id);
         if let Some(error) = error {
             sink.note(&format!("warning: {}", error.message)).await;
         }
