@@ -14,6 +14,20 @@ use crate::error::BackendError;
 /// The name of the file that records the owner of its parent directory.
 pub const OWNER_FILE: &str = "owner";
 
+/// Returns whether a name selects an entry of a directory, rather than another place.
+pub(crate) fn is_file_name(name: &str) -> bool {
+    !matches!(name, "" | "." | "..") && !name.contains('/')
+}
+
+/// Returns the path of the entry `name` in `parent`. Use it for names that a run can influence.
+pub(crate) fn join_name(parent: &Path, name: &str) -> io::Result<PathBuf> {
+    if !is_file_name(name) {
+        let message = format!("{name:?} is not a valid file name");
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
+    }
+    Ok(parent.join(name))
+}
+
 /// Returns the entries of a directory, or an empty list if it does not exist. Steps must not control
 /// any part of the path.
 #[expect(clippy::disallowed_methods, reason = "only for directories of the agent")]

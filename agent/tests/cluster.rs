@@ -395,7 +395,7 @@ async fn directories_are_copied_without_privileges_to_a_restricted_namespace() {
             .await;
     let (home, source) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     std::fs::write(source.path().join("file"), "text").unwrap();
-    let backend = backend(&played, &home, owner()).await;
+    let backend = backend(&played, &home, Owner::Process).await;
     let mut spec = run("failing", "01files");
     let delegation = spec.delegation.as_mut().unwrap();
     let mut object: Value = serde_json::from_str(&delegation.run_json).unwrap();

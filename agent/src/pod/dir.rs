@@ -17,7 +17,9 @@ use tenon_confined::ConfinedDir;
 use tenon_proto::agent::v1::AttemptId;
 
 use crate::codes;
-use crate::directories::{OWNER_FILE, entries, is_executable, make_dir, private_base, remove_tree};
+use crate::directories::{
+    OWNER_FILE, entries, is_executable, join_name, make_dir, private_base, remove_tree,
+};
 use crate::error::BackendError;
 use crate::owner::{Owner, directories_of, reap_directories};
 
@@ -62,9 +64,9 @@ pub struct PodDir {
 impl PodDir {
     /// Returns the paths of an attempt's directories without creating the directories.
     pub fn of(data_dir: &Path, key: &str) -> io::Result<PodDir> {
-        let root = data_dir.join(ATTEMPTS_DIR).join(key);
+        let root = join_name(&data_dir.join(ATTEMPTS_DIR), key)?;
         let (private_base, private_in_memory) = private_base(data_dir);
-        let private = private_base.join(key);
+        let private = join_name(&private_base, key)?;
         let private_is_executable = is_executable(&private_base)?;
         Ok(PodDir { root, private, private_in_memory, private_is_executable })
     }
@@ -208,7 +210,7 @@ impl PodDir {
             make_dir(&self.run(index).join("status"), 0o777)?;
             let target = format!("/tekton/run/{index}/status");
             symlink(&target, self.steps().join(index.to_string()))?;
-            symlink(&target, self.steps().join(format!("step-{name}")))?;
+            symlink(&target, join_name(&self.steps(), &format!("step-{name}"))?)?;
         }
         Ok(())
     }
@@ -334,7 +336,7 @@ impl PodDir {
     pub fn make_record(&self, container: &str, in_memory: bool) -> io::Result<PathBuf> {
         let in_memory = in_memory && self.private_in_memory;
         let tree = if in_memory { &self.private } else { &self.root };
-        let dir = tree.join("record").join(container);
+        let dir = join_name(&tree.join("record"), container)?;
         make_dir(&dir, 0o777)?;
         let files = ConfinedDir::open(&dir)?;
         files.write("record", b"", 0o666)?;
@@ -347,7 +349,7 @@ impl PodDir {
     /// Creates the private directory for a container's spec file, and returns its path. Any user
     /// can write to it, because the container can run as any user.
     pub fn make_spec_dir(&self, container: &str) -> io::Result<PathBuf> {
-        let dir = self.private.join("spec").join(container);
+        let dir = join_name(&self.private.join("spec"), container)?;
         make_dir(&dir, 0o777)?;
         Ok(dir)
     }
@@ -400,6 +402,17 @@ mod tests {
         symlink("/etc", tree.join("link")).unwrap();
         fs::write(tree.join(OWNER_FILE), owner.name()).unwrap();
         base
+    }
+
+    #[test]
+    fn names_cannot_select_other_directories() {
+        let data_dir = tempfile::tempdir().unwrap();
+        let dir = PodDir::of(data_dir.path(), "key").unwrap();
+        for name in ["", "..", "a/../b"] {
+            assert!(PodDir::of(data_dir.path(), name).is_err(), "{name}");
+            assert!(dir.make_record(name, false).is_err(), "{name}");
+            assert!(dir.make_spec_dir(name).is_err(), "{name}");
+        }
     }
 
     #[test]

@@ -6,11 +6,12 @@ use tenon_tekton::k8s::Volume;
 
 use super::PodRefusal;
 use super::build::BuildError;
+use crate::directories::is_file_name;
 
 /// Checks that `name` is safe to use as a file name, for example that it has no slash. Valid
 /// Kubernetes names always pass.
 pub(super) fn safe_name(name: &str) -> Result<&str, BuildError> {
-    if name.is_empty() || name.contains('/') || name == "." || name == ".." {
+    if !is_file_name(name) {
         return Err(BuildError::Refused(PodRefusal {
             reason: "CreateContainerConfigError",
             message: format!("\"{name}\" is not a valid name of a volume, claim or Secret"),

@@ -236,6 +236,11 @@ impl ClusterBackend {
                     let delegation = &run::with_local_directories(delegation, &claims)?;
                     let object = serde_json::from_str(&delegation.run_json).unwrap_or_default();
                     let place = RunLocation::new(&spec, &object, self.cluster.namespace.as_deref());
+                    let is_sent = |path: &PathBuf| claims.values().any(|claim| claim == path);
+                    if self.options.owner.is_agent() && !place.directories.iter().all(is_sent) {
+                        let message = "a run cannot use a directory of the agent's machine";
+                        return Err(ApiError::new(ApiErrorKind::Refused, message));
+                    }
                     // The location is stored before the run is created, so that the run can be
                     // found if this process is killed.
                     let noted = serde_json::to_vec(&place).map_err(std::io::Error::from);
