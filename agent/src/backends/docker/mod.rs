@@ -280,6 +280,8 @@ impl DockerBackend {
         let Ok(found) = self.docker.inspect_container(id, none).await else { return };
         let is_frozen = found.state.and_then(|state| state.paused) == Some(true);
         let Some(image) = found.image.filter(|_| is_frozen) else { return };
+        // The image of the task is the last resort, for example on a full disk.
+        let image = remote::image::ensure(&self.docker).await.unwrap_or(image);
         let helper_task =
             HelperTask { image, args: &["kill-all"], inside: Some(id), ..HelperTask::default() };
         let owner = &self.options.owner;
@@ -332,7 +334,10 @@ impl Backend for DockerBackend {
     }
 
     fn prepare<'a>(&'a self, run: &'a RunSpec) -> BoxFuture<'a, Result<(), BackendError>> {
-        Box::pin(async move { own_directory(&self.run_dir(&run.run_id), &self.options.owner) })
+        Box::pin(async move {
+            self.tree_remover.prepare().await;
+            own_directory(&self.run_dir(&run.run_id), &self.options.owner)
+        })
     }
 
     fn run_task<'a>(

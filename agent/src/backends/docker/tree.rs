@@ -10,7 +10,7 @@ use bollard::Docker;
 
 use super::helper::{self, HelperTask};
 use super::remote::image;
-use crate::directories::remove_tree;
+use crate::directories::{remove_tree, user};
 use crate::owner::Owner;
 
 /// Removes directories, even if they contain files that containers have created as other users.
@@ -23,6 +23,16 @@ pub struct TreeRemover {
 impl TreeRemover {
     pub fn new(docker: Docker, entrypoint_dir: PathBuf, owner: Owner) -> TreeRemover {
         TreeRemover { docker, entrypoint_dir, owner }
+    }
+
+    /// Creates the image for the helper container in advance, if the agent needs it. This would be
+    /// impossible after a step has filled the disk.
+    pub async fn prepare(&self) {
+        if user() != 0
+            && let Err(error) = image::ensure(&self.docker).await
+        {
+            tracing::debug!(%error, "cannot create the image of helper containers in advance");
+        }
     }
 
     /// Removes a directory with its content, if it exists.
