@@ -205,12 +205,10 @@ fn replace_placeholders(text: &str, with: impl Fn(&str) -> Option<String>) -> St
     let mut rest = text;
     while let Some((before, after)) = rest.split_once(PLACEHOLDER_START) {
         replaced.push_str(before);
-        let found = after.split_once(PLACEHOLDER_END).and_then(|(key, after)| {
-            let is_key = |key: &&str| {
-                !key.is_empty() && key.bytes().all(|it| it.is_ascii_digit() || b":.".contains(&it))
-            };
-            Some((with(Some(key).filter(is_key)?)?, after))
-        });
+        let end = after.trim_start_matches(|c: char| c.is_ascii_digit() || ":.".contains(c));
+        let key = &after[..after.len() - end.len()];
+        let end = end.strip_prefix(PLACEHOLDER_END).filter(|_| !key.is_empty());
+        let found = end.and_then(|after| Some((with(key)?, after)));
         rest = match found {
             Some((value, after)) => {
                 replaced.push_str(&value);
@@ -352,6 +350,14 @@ mod tests {
         let secrets = SecretValues::new(vec!["compared".to_owned(), "hunter2".to_owned()]);
         let shown = hide(&secrets, "compared hunter2");
         assert!(shown.starts_with("compared ") && !shown.contains("hunter2"));
+    }
+
+    /// If the end were searched for each beginning, this test would not end within its timeout.
+    #[test]
+    fn many_beginnings_of_placeholders_are_read_once() {
+        let mut text = "\u{F7E0}¡".repeat(200_000);
+        mask_text(&mut text);
+        assert_eq!(text, "¡".repeat(200_000));
     }
 
     #[test]
