@@ -11,6 +11,9 @@
 //! The module [`tenon_tekton::mask`] defines which values are considered secret, also for the
 //! output of steps.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
 use serde_json::Value;
 use tenon_engine::custom::ExecutorResponse;
 use tenon_engine::report::{Outcome, StepEnd};
@@ -22,6 +25,9 @@ use tenon_tekton::v1::ParamValue;
 const MASK: &str = "***";
 /// Minimum length in bytes for a secret value to be assigned a stable placeholder number.
 const MIN_NUMBERED_BYTES: usize = 4;
+/// Maximum number of different secret values in one report that are looked up in the conditions of
+/// the run. Further ones are always hidden.
+const MAX_COMPARED_VALUES: usize = 32;
 /// The opening delimiter of a placeholder, which replaces a secret value in stored text. Both
 /// delimiters are Unicode private-use characters, so they have no meaning in YAML or program
 /// output.
@@ -69,6 +75,7 @@ impl SecretValues {
     /// `when` expression. These values are left in results, because a placeholder would break the
     /// comparison. They are already visible in the run's definition.
     pub(crate) fn hide(&self, report: &mut Report, is_compared: impl Fn(&str) -> bool) {
+        let is_compared = limit_comparisons(is_compared);
         match report {
             Report::StepEnded { end, .. } => {
                 let StepEnd { task_results, step_results, message, artifacts, .. } = end;
@@ -107,6 +114,7 @@ impl SecretValues {
         answer: &mut ExecutorResponse,
         is_compared: impl Fn(&str) -> bool,
     ) {
+        let is_compared = limit_comparisons(is_compared);
         answer.results.values_mut().for_each(|text| self.hide_text(text, &is_compared));
         self.hide_text(&mut answer.reason, &|_| false);
         self.hide_text(&mut answer.message, &|_| false);
@@ -131,8 +139,10 @@ impl SecretValues {
             if stays(value) {
                 continue;
             }
-            let numbered = self.numbered.iter().position(|numbered| numbered == value);
-            let key = match (numbered, form) {
+            let numbered = self.numbered.binary_search_by(|other| {
+                value.len().cmp(&other.len()).then_with(|| other.as_str().cmp(value))
+            });
+            let key = match (numbered.ok(), form) {
                 (Some(number), _) => Some(number.to_string()),
                 (None, Form::Whole(number)) => Some((self.numbered.len() + number).to_string()),
                 (None, Form::Escaped(number)) => self.masker.describe_escaped(number, value),
@@ -180,6 +190,19 @@ impl SecretValues {
 /// Replaces the placeholders in a stored JSON text with the secret values of the run.
 pub fn reveal_in_json(json: String, values: Vec<String>) -> String {
     SecretValues::new(values).reveal_in_json(json)
+}
+
+/// Wraps a search through the conditions of a run, so that it runs only once for each value, and for
+/// at most [`MAX_COMPARED_VALUES`] values.
+fn limit_comparisons(is_compared: impl Fn(&str) -> bool) -> impl Fn(&str) -> bool {
+    let answers = RefCell::new(BTreeMap::<String, bool>::new());
+    move |value: &str| {
+        let mut answers = answers.borrow_mut();
+        if !answers.contains_key(value) && answers.len() < MAX_COMPARED_VALUES {
+            answers.insert(value.to_owned(), is_compared(value));
+        }
+        answers.get(value) == Some(&true)
+    }
 }
 
 /// Removes the placeholders from a text that a task or a person has written. Their author could
@@ -350,6 +373,18 @@ mod tests {
         let secrets = SecretValues::new(vec!["compared".to_owned(), "hunter2".to_owned()]);
         let shown = hide(&secrets, "compared hunter2");
         assert!(shown.starts_with("compared ") && !shown.contains("hunter2"));
+    }
+
+    #[test]
+    fn the_conditions_are_searched_once_for_each_value() {
+        let searches = std::cell::Cell::new(0);
+        let is_compared = limit_comparisons(|_| {
+            searches.set(searches.get() + 1);
+            true
+        });
+        let values = (0..100).chain(0..100).map(|number| number.to_string());
+        assert_eq!(values.filter(|value| is_compared(value)).count(), 2 * MAX_COMPARED_VALUES);
+        assert_eq!(searches.get(), MAX_COMPARED_VALUES);
     }
 
     /// If the end were searched for each beginning, this test would not end within its timeout.
