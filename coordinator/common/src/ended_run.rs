@@ -10,7 +10,7 @@ use tenon_intake::RunMaterials;
 use tenon_proto::agent::v1::{AttemptId, TaskInvocation};
 use tenon_replica::{history, masking};
 use tenon_tekton::Object;
-use tenon_tekton::budget::Budget;
+use tenon_tekton::budget::{Budget, LIMIT_EXCEEDED};
 use tenon_tekton::k8s::Secret;
 use tenon_tekton::load::parse_tree;
 use tenon_tekton::pod::{PlanInput, plan};
@@ -76,7 +76,7 @@ impl EndedRun {
         let config_maps = self.original.config_maps.clone();
         let materials = RunMaterials { config_maps, secrets, ..RunMaterials::default() };
         let values = materials.values_to_mask();
-        let task_run = restore_secrets(task_run, &values);
+        let task_run = restore_secrets(task_run, &values)?;
         let status = status_of(&task_run, attempt).cloned().unwrap_or_default();
         let spec = status.task_spec.clone().unwrap_or_default();
         let account = match task_run.spec.service_account_name.as_str() {
@@ -162,12 +162,13 @@ fn object_uid(object: &Object) -> Option<String> {
 
 /// Restores the secret values in a stored TaskRun by replacing their placeholders. Placeholders
 /// occur in params that use the results of other tasks.
-fn restore_secrets(task_run: &TaskRun, values: &[String]) -> TaskRun {
+fn restore_secrets(task_run: &TaskRun, values: &[String]) -> Result<TaskRun, Rejection> {
     let json = serde_json::to_string(task_run)
         .expect("a Kubernetes object has only string keys, so it is always valid JSON");
-    let json = masking::reveal_in_json(json, values.to_vec());
-    tenon_tekton::json::from_str(&json)
-        .expect("revealing changes only the content of strings, so the shape still fits")
+    let json = masking::reveal_in_json(json, values.to_vec())
+        .map_err(|error| Rejection::new(LIMIT_EXCEEDED, error.to_string()))?;
+    Ok(tenon_tekton::json::from_str(&json)
+        .expect("revealing changes only the content of strings, so the shape still fits"))
 }
 
 /// The files with the results and exit codes of the steps.

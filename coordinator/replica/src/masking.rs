@@ -28,6 +28,10 @@ const MIN_NUMBERED_BYTES: usize = 4;
 /// Maximum number of different secret values in one report that are looked up in the conditions of
 /// the run. Further ones are always hidden.
 const MAX_COMPARED_VALUES: usize = 32;
+/// Maximum size in bytes of the secret values that replace the placeholders of one task.
+const MAX_REVEALED_BYTES: usize = 8 << 20;
+/// The bytes that each placeholder adds to this size, even if it stands for nothing.
+const BYTES_PER_PLACEHOLDER: usize = 64;
 /// The opening delimiter of a placeholder, which replaces a secret value in stored text. Both
 /// delimiters are Unicode private-use characters, so they have no meaning in YAML or program
 /// output.
@@ -176,19 +180,36 @@ impl SecretValues {
     }
 
     /// Replaces the placeholders in a JSON text with the secret values.
-    pub(crate) fn reveal_in_json(&self, json: String) -> String {
+    pub(crate) fn reveal_in_json(&self, json: String) -> Result<String, TooManySecrets> {
         if !json.contains(PLACEHOLDER_START) {
-            return json;
+            return Ok(json);
         }
-        replace_placeholders(&json, |key| {
+        let mut bytes = 0;
+        let revealed = replace_placeholders(&json, |key| {
+            bytes += BYTES_PER_PLACEHOLDER;
+            if bytes > MAX_REVEALED_BYTES {
+                return None;
+            }
             let quoted = Value::from(self.value(key)?).to_string();
+            bytes += quoted.len();
             Some(quoted[1..quoted.len() - 1].to_owned())
-        })
+        });
+        if bytes > MAX_REVEALED_BYTES { Err(TooManySecrets) } else { Ok(revealed) }
     }
 }
 
+/// The error for a task whose placeholders stand for too much text. The budget of a run only counts
+/// the placeholders, which can be much shorter than the secret values.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the secret values that results pass to this task exceed the limit of {} MiB: mount the Secret \
+     instead",
+    MAX_REVEALED_BYTES >> 20
+)]
+pub struct TooManySecrets;
+
 /// Replaces the placeholders in a stored JSON text with the secret values of the run.
-pub fn reveal_in_json(json: String, values: Vec<String>) -> String {
+pub fn reveal_in_json(json: String, values: Vec<String>) -> Result<String, TooManySecrets> {
     SecretValues::new(values).reveal_in_json(json)
 }
 
@@ -223,7 +244,7 @@ fn placeholder(key: &str) -> String {
 
 /// Replaces each placeholder in `text` with the result of calling `with` on its key. If `with`
 /// returns `None`, the placeholder is left unchanged.
-fn replace_placeholders(text: &str, with: impl Fn(&str) -> Option<String>) -> String {
+fn replace_placeholders(text: &str, mut with: impl FnMut(&str) -> Option<String>) -> String {
     let mut replaced = String::with_capacity(text.len());
     let mut rest = text;
     while let Some((before, after)) = rest.split_once(PLACEHOLDER_START) {
@@ -321,9 +342,9 @@ mod tests {
         let text = hide(&secrets, "a hunter2\"\n b hunter c");
         assert!(!text.contains("hunter"));
         // This is the format of placeholders from earlier releases.
-        assert_eq!(secrets.reveal_in_json(placeholder("0")), "hunter2\\\"\\n");
+        assert_eq!(secrets.reveal_in_json(placeholder("0")).unwrap(), "hunter2\\\"\\n");
 
-        let revealed = secrets.reveal_in_json(json!({ "k": text }).to_string());
+        let revealed = secrets.reveal_in_json(json!({ "k": text }).to_string()).unwrap();
         let mut shown = json!({"k": [text]});
         mask_json(&mut shown);
         assert_eq!(shown, json!({"k": ["a ***\n b *** c"]}));
@@ -343,7 +364,7 @@ mod tests {
         ] {
             let text = hide(&secrets, written);
             assert!(!text.contains("chen") && !text.contains("e4"), "{text}");
-            let revealed = secrets.reveal_in_json(json!({ "k": text }).to_string());
+            let revealed = secrets.reveal_in_json(json!({ "k": text }).to_string()).unwrap();
             let revealed: Value = serde_json::from_str(&revealed).unwrap();
             assert_eq!(revealed, json!({ "k": written }));
             let mut shown = text;
@@ -358,14 +379,14 @@ mod tests {
         assert_eq!(hide(&secrets, &placeholder("0")), "***");
         let array = hide(&secrets, r#"["\uf7e00\uf7e1", "\uF7E00\uF7E1"]"#);
         let array: Value = serde_json::from_str(&array).unwrap();
-        assert!(!secrets.reveal_in_json(array.to_string()).contains("hunter2"));
+        assert!(!secrets.reveal_in_json(array.to_string()).unwrap().contains("hunter2"));
     }
 
     #[test]
     fn short_values_and_other_text_do_not_change() {
         let secrets = SecretValues::new(vec!["abc".to_owned(), String::new()]);
         assert_eq!(hide(&secrets, "abc"), "abc");
-        assert_eq!(secrets.reveal_in_json("{}".to_owned()), "{}");
+        assert_eq!(secrets.reveal_in_json("{}".to_owned()).unwrap(), "{}");
     }
 
     #[test]
@@ -385,6 +406,13 @@ mod tests {
         let values = (0..100).chain(0..100).map(|number| number.to_string());
         assert_eq!(values.filter(|value| is_compared(value)).count(), 2 * MAX_COMPARED_VALUES);
         assert_eq!(searches.get(), MAX_COMPARED_VALUES);
+    }
+
+    #[test]
+    fn the_revealed_values_have_a_size_limit() {
+        let secrets = SecretValues::new(vec!["x".repeat(5_000)]);
+        assert_eq!(secrets.reveal_in_json(placeholder("0").repeat(10)).unwrap().len(), 50_000);
+        assert!(secrets.reveal_in_json(placeholder("0").repeat(2_000)).is_err());
     }
 
     /// If the end were searched for each beginning, this test would not end within its timeout.

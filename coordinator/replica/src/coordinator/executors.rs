@@ -8,6 +8,7 @@ use tenon_proto::control::v1::Executor;
 use tenon_proto::executor::v1::{
     self as proto, Call, CoordinatorMessage, Hello, Welcome, coordinator_message,
 };
+use tenon_tekton::budget::LIMIT_EXCEEDED;
 use tenon_tekton::pipelinerun::TENON_API_VERSION;
 
 use super::{CloseReason, Coordinator, Output, OwnProposal};
@@ -162,8 +163,24 @@ impl Coordinator {
         // The params of a nested run are stored and shown, so they keep their placeholders.
         let kind = CustomKind::of(brief.object);
         let starts_run = kind.api_version == TENON_API_VERSION && kind.kind == "Run";
-        let object =
-            if starts_run { object } else { self.duties.reveal_secrets(attempt.run, object) };
+        let revealed =
+            (!starts_run).then(|| self.duties.reveal_secrets(attempt.run, object.clone()));
+        let object = match revealed {
+            Some(Ok(revealed)) => revealed,
+            Some(Err(error)) if verb == ExecutorCall::Start => {
+                let refusal = proto::Answer {
+                    call,
+                    phase: proto::Phase::FailedForGood.into(),
+                    version: brief.version,
+                    reason: LIMIT_EXCEEDED.to_owned(),
+                    message: error.to_string(),
+                    ..proto::Answer::default()
+                };
+                return self.process_executor_answer(session, refusal);
+            }
+            // A task that was refused is finalized with its placeholders.
+            Some(Err(_)) | None => object,
+        };
         let reason = if verb == ExecutorCall::Kill { brief.reason.clone() } else { String::new() };
         let call = Call {
             id: call,

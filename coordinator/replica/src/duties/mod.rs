@@ -40,7 +40,7 @@ use tenon_proto::agent::v1::{
 use tenon_tekton::pod::Pod;
 
 use crate::coordinator::Options;
-use crate::masking::SecretValues;
+use crate::masking::{SecretValues, TooManySecrets};
 use crate::replica::AgentRecord;
 use crate::wire;
 
@@ -260,10 +260,14 @@ impl LeaderDuties {
 
     /// Restores the run's secret values in JSON that is sent to an agent, by replacing their
     /// placeholders.
-    pub(crate) fn reveal_secrets(&self, run: RunId, json: String) -> String {
+    pub(crate) fn reveal_secrets(
+        &self,
+        run: RunId,
+        json: String,
+    ) -> Result<String, TooManySecrets> {
         match self.loaded.get(&run) {
             Some(loaded) => loaded.secrets.reveal_in_json(json),
-            None => json,
+            None => Ok(json),
         }
     }
 
@@ -372,9 +376,13 @@ impl LeaderDuties {
         let of_others = uses.iter().filter(|used| used.owner != attempt.run);
         let pod_json = serde_json::to_string(pod)
             .expect("a Pod has only string keys, so it is always valid JSON");
+        // Agents of all releases fail an attempt whose Pod is a string, and quote the string.
+        let pod_json = loaded.secrets.reveal_in_json(pod_json);
+        let pod_json =
+            pod_json.unwrap_or_else(|error| serde_json::Value::from(error.to_string()).to_string());
         Some(TaskInvocation {
             attempt: Some(wire::attempt_to_wire(attempt)),
-            pod_json: loaded.secrets.reveal_in_json(pod_json),
+            pod_json,
             config_maps_json: selected.config_maps_json,
             secrets_json: selected.secrets_json,
             mask: loaded.materials.values_to_mask_after(&approvals),
