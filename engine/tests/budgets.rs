@@ -117,6 +117,23 @@ fn steps_that_declare_thousands_of_artifacts() {
 }
 
 #[test]
+fn steps_that_repeat_a_large_result() {
+    let names: Vec<String> = (0..30).map(|number| format!("s{number}")).collect();
+    let steps: Vec<Value> =
+        names.iter().map(|name| json!({"name": name, "image": "busybox"})).collect();
+    let tasks = [json!({"name": "t", "taskSpec": {"steps": steps}})];
+    let mut sim = Sim::new(pipeline(json!({"tasks": tasks}))).does("t", &[AgentBehavior::Hangs]);
+    sim.settle();
+    let attempt = sim.attempt("t");
+    for step in names {
+        let task_results = [("r".to_owned(), format!("[{}", ",".repeat(100_000)))].into();
+        sim.step_ended(&attempt, StepEnd { step, task_results, ..StepEnd::default() });
+    }
+    sim.end(&attempt, Outcome::Ran);
+    fails_alone(sim, SIZE);
+}
+
+#[test]
 fn thousands_of_workspaces() {
     let workspaces: Vec<Value> =
         (0..2_500).map(|number| json!({"name": format!("w{number}"), "emptyDir": {}})).collect();

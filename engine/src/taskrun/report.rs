@@ -165,6 +165,10 @@ impl TaskRunState {
             // The attempt fails when it ends.
             end.artifacts = None;
         }
+        if super::results::charge_results(&end, &ctx.materials.budget).is_err() {
+            end.task_results.clear();
+            end.step_results.clear();
+        }
         let failed = matches!(
             end.ending,
             Ending::Error | Ending::OomKilled | Ending::TimeoutExceeded | Ending::Cancelled

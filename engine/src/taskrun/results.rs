@@ -1,7 +1,7 @@
 //! The results of attempts, which steps write to files.
 
 use serde::Serialize;
-use tenon_tekton::budget::{Budget, Exceeded};
+use tenon_tekton::budget::{Budget, ELEMENT_SIZE, Exceeded};
 use tenon_tekton::rejection::Rejection;
 use tenon_tekton::results::{Artifacts, StepOutput, TaskResults, task_results};
 use tenon_tekton::substitute::escape_markup;
@@ -40,6 +40,14 @@ pub(super) fn artifacts(steps: &[StepProgress]) -> Artifacts {
         all.merge(Artifacts::read(&files.step));
     }
     all
+}
+
+/// Charges the results of a step. Each step repeats the results of the task that exist at its end.
+pub(super) fn charge_results(end: &StepEnd, budget: &Budget) -> Result<(), Exceeded> {
+    end.task_results.iter().chain(&end.step_results).try_for_each(|(name, text)| {
+        let commas = if text.starts_with(['[', '{']) { text.matches(',').count() } else { 0 };
+        budget.charge_size(name.len() + text.len() + (commas + 1) * ELEMENT_SIZE)
+    })
 }
 
 /// Charges the artifacts of a step, both as text and as the objects in the TaskRun's status.
