@@ -101,6 +101,8 @@ pub(crate) struct Shared {
     pub(crate) storage_cache: quotas::StorageCache,
     /// Limits the commits that are read for requests and schedules at the same time.
     pub(crate) fetch_slots: GitSlots,
+    /// Limits the webhook deliveries with large pipeline files that are in memory at the same time.
+    pub(crate) delivery_slots: GitSlots,
     /// The HTTP client for external servers.
     pub(crate) web_client: OnceLock<tenon_webclient::Client>,
     /// The settings for fetching remote references.
@@ -175,6 +177,7 @@ impl Node {
             chunk_peers: blobs::PeerConnections::default(),
             storage_cache: quotas::StorageCache::default(),
             fetch_slots: GitSlots::default(),
+            delivery_slots: GitSlots::default(),
             web_client: OnceLock::new(),
             reference_settings: OnceLock::new(),
             sends_spans: AtomicBool::new(false),

@@ -1,7 +1,7 @@
 //! Selects the PipelineRuns in a repository's files that an event starts, and gives the reason for
 //! each of the others. Does no I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tenon_fault::codes;
@@ -20,6 +20,8 @@ use super::path_filters::PathFilters;
 
 /// The maximum number of PipelineRuns in the files of one commit.
 const MAX_DEFINED_RUNS: usize = 1_000;
+/// The total size in bytes up to which pipeline files need little memory when they are parsed.
+const SMALL_FILE_BYTES: usize = 128 << 10;
 /// The message for pipeline files that no event can start.
 pub const NO_TRIGGERS: &str = "no PipelineRun in .tekton waits for an event; add one with the \
     annotations pipelinesascode.tekton.dev/on-event and on-target-branch, as `tenon init` does";
@@ -46,7 +48,29 @@ pub struct SelectedRun {
     pub annotations: BTreeMap<String, String>,
 }
 
+/// Returns whether parsing the files can need much memory, because of their size or their aliases.
+pub fn may_be_large(sources: &[Source]) -> bool {
+    let may_have_alias = |source: &Source| {
+        let bytes_after = |mark: u8| {
+            let pairs = source.text.as_bytes().windows(2);
+            let pairs = pairs.filter(|pair| pair[0] == mark && !pair[1].is_ascii_whitespace());
+            pairs.map(|pair| pair[1]).collect::<BTreeSet<u8>>()
+        };
+        // An alias `*name` needs an anchor `&name`.
+        !bytes_after(b'&').is_disjoint(&bytes_after(b'*'))
+    };
+    sources.iter().map(|source| source.text.len()).sum::<usize>() > SMALL_FILE_BYTES
+        || sources.iter().any(may_have_alias)
+}
+
 impl SelectedRun {
+    /// Returns whether annotations add Tasks or a Pipeline from other files.
+    pub fn adds_files(&self) -> bool {
+        let mut names =
+            self.annotations.keys().filter_map(|key| key.strip_prefix(PIPELINES_AS_CODE_PREFIX));
+        names.any(|name| name.starts_with("task") || name.starts_with("pipeline"))
+    }
+
     /// Returns a copy of the repository's YAML files, with all other PipelineRuns removed.
     pub fn sources(&self) -> Vec<Source> {
         let PipelineFiles { sources, loaded } = &*self.files;
@@ -169,4 +193,18 @@ pub fn format_diagnostic(found: &Diagnostic) -> String {
 fn find_unknown_annotations(documents: &[Document]) -> impl Iterator<Item = TriggerResult> {
     let found = as_code::find_unknown(documents).into_iter();
     found.map(|it| TriggerResult { failed: false, ..create_failed_result(&it.source.name, &it) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_files_and_aliases_count_as_large() {
+        let is_large =
+            |text: &str| may_be_large(&[Source { name: "a.yaml".to_owned(), text: text.into() }]);
+        assert!(!is_large("script: make 2>&1 && rm *.o"));
+        assert!(is_large("a: &steps [x]\nb: *steps"));
+        assert!(is_large(&"x".repeat(SMALL_FILE_BYTES + 1)));
+    }
 }

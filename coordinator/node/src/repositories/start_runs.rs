@@ -22,7 +22,7 @@ use super::path_filters::create_skipped_statuses;
 use super::reviews::create_held_status;
 use super::run_metadata::find_main_branch;
 use super::secrets::{describe_withheld_secrets, find_withheld_credentials};
-use super::selection::{NO_TRIGGERS, SelectedRun, Selection, select_runs};
+use super::selection::{NO_TRIGGERS, SelectedRun, Selection, may_be_large, select_runs};
 use super::submit::{DELIVERY_LABEL, RunTrigger, repository_urls, run_name_label, to_label_value};
 use super::{MAX_TOKEN_AGE, RepositoryWorker, StepError};
 
@@ -199,7 +199,7 @@ impl RepositoryWorker {
         outcome: &mut DeliveryOutcome,
     ) -> Result<(), StepError> {
         let command = CommentCommand::parse(&event.comment);
-        let sources = checkout.read_pipeline_files().await?;
+        let mut sources = checkout.read_pipeline_files().await?;
         if sources.is_empty() {
             outcome.add_message(event, NO_PIPELINE_FILES);
             return Ok(());
@@ -207,6 +207,14 @@ impl RepositoryWorker {
         outcome.count_file_bytes(sources.iter().map(|source| source.text.len()).sum())?;
         let annotation_event =
             to_complete_annotation_event(repository, delivery, event, &sources, checkout).await?;
+        // Only large files need a slot, so that ordinary deliveries never wait for a slow server of
+        // another repository. The files are not kept in memory during the wait.
+        let (slots, mut slot) = (&self.handle.shared.delivery_slots, None);
+        if may_be_large(&sources) {
+            sources.clear();
+            slot = Some(slots.acquire(&repository.namespace).await?);
+            sources = checkout.read_pipeline_files().await?;
+        }
         let named = match &command {
             Some(CommentCommand::Test(name) | CommentCommand::Retest(name)) => name.clone(),
             _ => Some(event.only.clone()).filter(|name| !name.is_empty()),
@@ -252,6 +260,12 @@ impl RepositoryWorker {
             outcome.add_message(event, remark);
         }
         let main_branch = find_main_branch(checkout, event).await?;
+        let _slot = match slot {
+            None if runs.iter().any(SelectedRun::adds_files) => {
+                Some(slots.acquire(&repository.namespace).await?)
+            }
+            slot => slot,
+        };
         let trigger = RunTrigger {
             repository: if event.is_own_code() { repository } else { &repository.for_fork() },
             delivery,
