@@ -51,6 +51,18 @@ impl DeliveryOutcome {
         Ok(())
     }
 
+    /// Counts the files that each run parses again. Fails if the delivery would parse too much.
+    pub fn count_parsed_bytes(&mut self, bytes: usize) -> Result<(), StepError> {
+        self.count_file_bytes(bytes).map_err(|_| {
+            StepError::Permanent(format!(
+                "each run reads the Tasks and Pipelines in .tekton, which exceeds the limit of {} \
+                 MiB for one delivery; let fewer PipelineRuns match, or store the Tasks in the \
+                 namespace",
+                MAX_FILE_BYTES >> 20
+            ))
+        })
+    }
+
     /// Counts the runs of an event. Fails if the delivery would start too many.
     pub fn count_runs(&mut self, runs: usize) -> Result<(), StepError> {
         let total = self.runs + runs;

@@ -71,6 +71,13 @@ impl SelectedRun {
         names.any(|name| name.starts_with("task") || name.starts_with("pipeline"))
     }
 
+    /// Returns the number of bytes that are parsed again to start this run, without white space.
+    pub fn parsed_bytes(&self) -> usize {
+        let count =
+            |source: &Source| source.text.split_ascii_whitespace().map(str::len).sum::<usize>();
+        self.sources().iter().map(count).sum()
+    }
+
     /// Returns a copy of the repository's YAML files, with all other PipelineRuns removed.
     pub fn sources(&self) -> Vec<Source> {
         let PipelineFiles { sources, loaded } = &*self.files;

@@ -255,6 +255,9 @@ impl RepositoryWorker {
             runs.retain(|run| !succeeded.contains(&run_name_label(&run.name)));
         }
         outcome.count_runs(runs.len())?;
+        tokio::task::block_in_place(|| {
+            runs.iter().try_for_each(|run| outcome.count_parsed_bytes(run.parsed_bytes()))
+        })?;
         let find_remarks = || find_withheld_credentials(repository, event, &sources);
         for remark in tokio::task::block_in_place(find_remarks) {
             outcome.add_message(event, remark);
