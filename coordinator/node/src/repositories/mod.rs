@@ -72,7 +72,7 @@ pub use self::check::{Inspection, InspectionOptions};
 use self::failures::{FORGE_BACKOFF, StepError};
 use self::git_slots::GitSlots;
 pub use self::manual_start::{RepositoryRevision, StartRequest};
-use self::reruns::KnownRuns;
+use self::reruns::{KnownRuns, Rerun};
 use super::Handle;
 use crate::object_keys::{DELIVERY, REPOSITORY, deliveries_in};
 use crate::stored;
@@ -98,6 +98,7 @@ enum Work {
     StartRuns,
     SendStatuses,
     CompareBranches,
+    ReportReruns,
 }
 
 /// A delivery that still has runs to start or commit statuses to send.
@@ -162,6 +163,8 @@ struct LeaderCache {
     /// reported.
     schedules: BTreeMap<String, Option<ComparisonSchedule>>,
     known_runs: KnownRuns,
+    /// The reruns of each repository that have to be reported, from oldest to newest.
+    reruns: BTreeMap<String, Vec<Rerun>>,
     state: Arc<Mutex<WorkerState>>,
 }
 
@@ -280,6 +283,13 @@ impl RepositoryWorker {
                     worker.send_all_statuses(&repository, unsent_ids).await
                 });
             }
+            if cache.reruns.contains_key(name)
+                && let Some(guard) = self.begin_work(name, Work::ReportReruns)
+                && let Some((name, reruns)) = cache.reruns.remove_entry(name)
+            {
+                let worker = self.clone();
+                self.spawn(guard, async move { worker.report_reruns(&name, &reruns).await });
+            }
             let schedule = cache.schedules.entry(name.clone()).or_default();
             if ComparisonSchedule::is_due(schedule, repository)
                 && let Some(schedule) = schedule
@@ -370,7 +380,7 @@ impl RepositoryWorker {
                 cache.open.extend(read.await?);
             }
             if !cache.repositories.is_empty() {
-                self.report_reruns(None).await?;
+                self.collect_reruns(cache, None).await?;
             }
             cache.seen = Some(version);
             return Ok(());
@@ -411,7 +421,7 @@ impl RepositoryWorker {
             cache.repositories = self.all_repositories().await?;
         }
         if !new_runs.is_empty() && !cache.repositories.is_empty() {
-            self.report_reruns(Some(new_runs)).await?;
+            self.collect_reruns(cache, Some(new_runs)).await?;
         }
         cache.seen = Some(version);
         Ok(())

@@ -8,7 +8,7 @@ use tenon_fault::Result;
 use tenon_forge::Delivery;
 use tenon_proto::control::v1::Run;
 
-use super::RepositoryWorker;
+use super::{LeaderCache, RepositoryWorker};
 use crate::blocking;
 use crate::object_keys::delivery_key;
 
@@ -17,6 +17,13 @@ use crate::object_keys::delivery_key;
 const LATEST_RUNS: usize = 500;
 /// The maximum number of run IDs in [`KnownRuns`].
 const MAX_KNOWN_RUNS: usize = 10_000;
+
+/// A rerun that has to be reported.
+pub struct Rerun {
+    /// The ID of the run that it repeats.
+    of: String,
+    id: String,
+}
 
 /// The IDs of runs that were checked recently. A run changes many times, but only has to be checked
 /// once.
@@ -35,9 +42,13 @@ impl KnownRuns {
 }
 
 impl RepositoryWorker {
-    /// Updates the commit statuses for the reruns among `runs`. If `runs` is `None`, checks the
-    /// most recent runs.
-    pub(super) async fn report_reruns(&self, runs: Option<Vec<RunId>>) -> Result<()> {
+    /// Adds the reruns among `runs` to those that have to be reported. If `runs` is `None`, checks
+    /// the most recent runs.
+    pub(super) async fn collect_reruns(
+        &self,
+        cache: &mut LeaderCache,
+        runs: Option<Vec<RunId>>,
+    ) -> Result<()> {
         let handle = self.handle.clone();
         let find = move || -> Result<Vec<Run>> {
             let (mut found, mut visited) = (Vec::new(), 0);
@@ -59,29 +70,30 @@ impl RepositoryWorker {
             found.sort_by(|one, other| one.id.cmp(&other.id));
             Ok(found)
         };
-        for run in blocking(find).await? {
-            self.report_rerun(&run).await?;
+        for Run { id, rerun_of, repository, .. } in blocking(find).await? {
+            // A rerun with other files has no repository.
+            if let Some(of) = rerun_of.filter(|_| cache.repositories.contains_key(&repository)) {
+                cache.reruns.entry(repository).or_default().push(Rerun { of, id });
+            }
         }
         Ok(())
     }
 
-    /// Adds a rerun to the webhook delivery that started the original run, so that the commit
-    /// status shows the rerun's progress. A rerun with other files has no repository, and is ignored.
-    async fn report_rerun(&self, run: &Run) -> Result<()> {
-        let repository = &run.repository;
-        let Some(of) = run.rerun_of.as_ref().filter(|_| !repository.is_empty()) else {
-            return Ok(());
+    /// Adds reruns to the webhook deliveries that started the original runs, so that the commit
+    /// statuses show the progress of the reruns.
+    pub(super) async fn report_reruns(&self, repository: &str, reruns: &[Rerun]) -> Result<()> {
+        let add_reruns = |delivery: &mut Delivery| {
+            reruns.iter().filter(|rerun| delivery.add_rerun(&rerun.of, &rerun.id)).count() > 0
         };
-        for known in self.deliveries_of(repository).await? {
-            if !known.clone().add_rerun(of, &run.id) {
+        for mut known in self.deliveries_of(repository).await? {
+            if !add_reruns(&mut known) {
                 continue;
             }
             let key = delivery_key(repository, &known.id);
             // The delivery may be changed at the same time, for example when a commit status was
             // sent.
             while let Some((mut delivery, version)) = self.read::<Delivery>(key.clone()).await? {
-                if !delivery.add_rerun(of, &run.id)
-                    || self.write(key.clone(), &delivery, version).await?
+                if !add_reruns(&mut delivery) || self.write(key.clone(), &delivery, version).await?
                 {
                     break;
                 }
