@@ -2,7 +2,7 @@
 //! each of the others. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use tenon_fault::codes;
 use tenon_forge::TriggerResult;
@@ -30,6 +30,14 @@ pub const NO_TRIGGERS: &str = "no PipelineRun in .tekton waits for an event; add
 struct PipelineFiles {
     sources: Vec<Source>,
     loaded: LoadResult,
+    shared: OnceLock<Vec<Source>>,
+}
+
+impl PipelineFiles {
+    /// Returns the files without any PipelineRuns. Removing them parses the files, so it is done once.
+    fn shared_sources(&self) -> &[Source] {
+        self.shared.get_or_init(|| only(&self.sources, &self.loaded, &[]).0)
+    }
 }
 
 /// A PipelineRun that an event starts.
@@ -71,17 +79,27 @@ impl SelectedRun {
         names.any(|name| name.starts_with("task") || name.starts_with("pipeline"))
     }
 
-    /// Returns the number of bytes that are parsed again to start this run, without white space.
+    /// Estimates the work to start this run, in bytes of files. The other runs in its own file count
+    /// for less, because they are parsed once and not three times.
     pub fn parsed_bytes(&self) -> usize {
-        let count =
-            |source: &Source| source.text.split_ascii_whitespace().map(str::len).sum::<usize>();
-        self.sources().iter().map(count).sum()
+        let shared: usize =
+            self.files.shared_sources().iter().map(|source| source.text.len()).sum();
+        shared + self.files.loaded.bundle.documents[self.position].source.text.len() / 3
     }
 
     /// Returns a copy of the repository's YAML files, with all other PipelineRuns removed.
     pub fn sources(&self) -> Vec<Source> {
-        let PipelineFiles { sources, loaded } = &*self.files;
-        only(sources, loaded, &[&loaded.bundle.documents[self.position]]).0
+        let PipelineFiles { sources, loaded, .. } = &*self.files;
+        let run = &loaded.bundle.documents[self.position];
+        let mut selected = Vec::new();
+        for (source, shared) in sources.iter().zip(self.files.shared_sources()) {
+            if *source == *run.source {
+                selected.extend(only(std::slice::from_ref(source), loaded, &[run]).0);
+            } else {
+                selected.push(shared.clone());
+            }
+        }
+        selected
     }
 }
 
@@ -106,7 +124,11 @@ pub fn select_runs(
     event: &TriggerEvent,
     named: Option<&str>,
 ) -> Result<Selection, StepError> {
-    let files = Arc::new(PipelineFiles { sources: sources.to_vec(), loaded: load(sources, flags) });
+    let files = Arc::new(PipelineFiles {
+        sources: sources.to_vec(),
+        loaded: load(sources, flags),
+        shared: OnceLock::new(),
+    });
     let loaded = &files.loaded;
     let count = loaded.bundle.documents.iter().filter(|document| is_run(document)).count();
     if count > MAX_DEFINED_RUNS {
