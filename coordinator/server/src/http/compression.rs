@@ -8,10 +8,15 @@ use axum::response::Response;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use http_body_util::BodyExt;
+use tenon_fault::Fault;
+use tenon_node::blocking;
 
 /// Minimum size, in bytes, of responses that are compressed. Smaller ones fit into one network
 /// packet anyway.
 const MIN_COMPRESSED_BYTES: u64 = 1400;
+
+/// Maximum size, in bytes, of responses that are compressed on an async worker thread.
+const MAX_INLINE_BYTES: usize = 64 << 10;
 
 /// Returns whether the client accepts responses that are compressed with gzip.
 pub fn accepts_gzip(headers: &HeaderMap) -> bool {
@@ -32,9 +37,14 @@ pub async fn compress(response: Response) -> Response {
     let (mut parts, body) = response.into_parts();
     // The body is already in memory, so this neither waits nor fails.
     let uncompressed = body.collect().await.map(|it| it.to_bytes()).unwrap_or_default();
-    let mut encoder =
-        GzEncoder::new(Vec::with_capacity(uncompressed.len() / 4), Compression::fast());
-    let Ok(compressed) = encoder.write_all(&uncompressed).and_then(|()| encoder.finish()) else {
+    let input = uncompressed.clone();
+    let gzip = move || {
+        let mut encoder = GzEncoder::new(Vec::with_capacity(input.len() / 4), Compression::fast());
+        encoder.write_all(&input).and_then(|()| encoder.finish()).map_err(Fault::internal)
+    };
+    let compressed =
+        if uncompressed.len() > MAX_INLINE_BYTES { blocking(gzip).await } else { gzip() };
+    let Ok(compressed) = compressed else {
         return Response::from_parts(parts, Body::from(uncompressed));
     };
     parts.headers.remove(header::CONTENT_LENGTH);
@@ -55,6 +65,8 @@ mod tests {
         let large = compress(Json(vec!["task"; 1000]).into_response()).await;
         assert_eq!(large.headers()[header::CONTENT_ENCODING], "gzip");
         assert!(large.into_body().collect().await.unwrap().to_bytes().len() < 200);
+        let huge = compress(Json("x".repeat(MAX_INLINE_BYTES)).into_response()).await;
+        assert_eq!(huge.headers()[header::CONTENT_ENCODING], "gzip");
         let small = compress(Json("task").into_response()).await;
         assert!(small.headers().get(header::CONTENT_ENCODING).is_none());
         let text = compress("x".repeat(5000).into_response()).await;

@@ -5,6 +5,7 @@ use axum::body::Body;
 use axum::http::header::{self, HeaderValue};
 use axum::response::Response;
 use tenon_fault::{Fault, Result};
+use tenon_node::blocking;
 use tenon_proto::control::v1::WhoAmIResponse;
 
 use super::{ApiCall, content, json};
@@ -14,7 +15,8 @@ use crate::statistics::pipelines::PipelineFilter;
 /// Handles `GET /v1/runs/{id}/tasks`.
 pub async fn tasks(mut call: ApiCall) -> Result<Response> {
     let id = call.path.remove("id").unwrap_or_default();
-    Ok(json(&call.api.run_tasks(id, call.context).await?))
+    let view = call.api.run_tasks(id, call.context).await?;
+    blocking(move || Ok(json(&view))).await
 }
 
 /// Handles `GET /v1/queue`.

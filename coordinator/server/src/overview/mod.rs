@@ -11,7 +11,7 @@ use serde_json::Value;
 use task_states::TaskStates;
 use tenon_engine::RunId;
 use tenon_fault::{Fault, Result};
-use tenon_node::blocking;
+use tenon_node::{Handle, blocking};
 use tenon_proto::control::v1::{ExplainRunRequest, Run, SubscribeRequest};
 use tenon_tekton::graph::dependencies;
 use tenon_tekton::v1::{PipelineRun, PipelineTask};
@@ -160,7 +160,9 @@ impl Api {
         let told = self.explain_run(explain, context.clone()).await?;
         let run = told.run.unwrap_or_default();
         let mut view = RunTasks { seq: run.last_seq, why: told.why, ..RunTasks::default() };
-        self.describe(&run, &mut view).await?;
+        let node = self.node.clone();
+        let read = move || describe(&node, &run, &mut view).map(|()| (run, view));
+        let (run, mut view) = blocking(read).await?;
 
         let request = SubscribeRequest {
             run: id,
@@ -188,33 +190,32 @@ impl Api {
         }
         Ok(view)
     }
+}
 
-    /// Adds data from the PipelineRun or TaskRun to the view: annotations, parameters, results and
-    /// the graph of the tasks.
-    async fn describe(&self, run: &Run, view: &mut RunTasks) -> Result<()> {
-        let Ok(id) = run.id.parse::<RunId>() else { return Ok(()) };
-        let (node, kind) = (self.node.clone(), run.kind.clone());
-        let found = blocking(move || node.run_objects_as_json(id, Some(&kind))).await?;
-        let Some(object) = found.and_then(|found| found.objects.into_iter().next()) else {
-            return Ok(());
-        };
-        let annotations = object["metadata"]["annotations"].as_object().into_iter().flatten();
-        let texts = annotations.filter_map(|(key, value)| Some((key.clone(), value.as_str()?)));
-        let short = texts.filter(|(_, text)| text.len() <= MAX_ANNOTATION_BYTES);
-        view.annotations = short.map(|(key, text)| (key, text.to_owned())).collect();
-        view.params = values_by_name(&object["spec"]["params"]);
-        view.results = values_by_name(&object["status"]["results"]);
-        if run.kind == "PipelineRun" {
-            let pipeline_run = tenon_tekton::json::from_value::<PipelineRun>(&object);
-            let pipeline_run = pipeline_run.map_err(Fault::internal)?;
-            let status = pipeline_run.status.and_then(|status| status.pipeline_spec);
-            if let Some(spec) = status.or(pipeline_run.spec.pipeline_spec) {
-                view.tasks.extend(spec.tasks.iter().map(|task| task_view(task, false)));
-                view.tasks.extend(spec.finally.iter().map(|task| task_view(task, true)));
-            }
+/// Adds data from the PipelineRun or TaskRun to the view: annotations, parameters, results and
+/// the graph of the tasks. Blocks the thread.
+fn describe(node: &Handle, run: &Run, view: &mut RunTasks) -> Result<()> {
+    let Ok(id) = run.id.parse::<RunId>() else { return Ok(()) };
+    let found = node.run_objects_as_json(id, Some(&run.kind))?;
+    let Some(object) = found.and_then(|found| found.objects.into_iter().next()) else {
+        return Ok(());
+    };
+    let annotations = object["metadata"]["annotations"].as_object().into_iter().flatten();
+    let texts = annotations.filter_map(|(key, value)| Some((key.clone(), value.as_str()?)));
+    let short = texts.filter(|(_, text)| text.len() <= MAX_ANNOTATION_BYTES);
+    view.annotations = short.map(|(key, text)| (key, text.to_owned())).collect();
+    view.params = values_by_name(&object["spec"]["params"]);
+    view.results = values_by_name(&object["status"]["results"]);
+    if run.kind == "PipelineRun" {
+        let pipeline_run = tenon_tekton::json::from_value::<PipelineRun>(&object);
+        let pipeline_run = pipeline_run.map_err(Fault::internal)?;
+        let status = pipeline_run.status.and_then(|status| status.pipeline_spec);
+        if let Some(spec) = status.or(pipeline_run.spec.pipeline_spec) {
+            view.tasks.extend(spec.tasks.iter().map(|task| task_view(task, false)));
+            view.tasks.extend(spec.finally.iter().map(|task| task_view(task, true)));
         }
-        Ok(())
     }
+    Ok(())
 }
 
 /// Converts a list of objects with `name` and `value`, such as params and results, to a map.
