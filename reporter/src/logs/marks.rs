@@ -58,8 +58,7 @@ impl LogMarkers {
             text
         };
         match command {
-            "group" | "error" if is_full => self.cut = true,
-            "group" if self.groups.len() < MAX_GROUPS => {
+            "group" if !is_full && self.groups.len() < MAX_GROUPS => {
                 self.open.push(Some(self.groups.len()));
                 self.groups.push(Group { title: text(), first: line.number, last: 0 });
             }
@@ -76,7 +75,7 @@ impl LogMarkers {
                     self.groups[group].last = line.number;
                 }
             }
-            "error" if self.errors.len() < MAX_ERRORS => {
+            "error" if !is_full && self.errors.len() < MAX_ERRORS => {
                 self.errors.push(ErrorLine { number: line.number, text: text() });
             }
             "error" => self.cut = true,

@@ -38,7 +38,9 @@ impl Pattern {
     pub fn text(text: &str) -> Result<Pattern, String> {
         let any_case = !text.chars().any(char::is_uppercase);
         if any_case && text.len() > MAX_UNMETERED_TEXT {
-            return Pattern::regex(&format!("(?i){}", regex::escape(text)));
+            // The cost limit would count each bracket as an expensive class of characters.
+            let escaped = regex::escape(text).replace(r"\[", r"\x5B");
+            return Pattern::regex(&format!("(?i){escaped}"));
         }
         Pattern::new(&regex::escape(text), any_case, None)
     }

@@ -232,6 +232,7 @@ fn search_finds_lines_in_all_steps() {
     assert_eq!(find(&everything, large, 1, 9).0, numbers.0);
     assert!(Pattern::regex("(").is_err());
     assert!(Pattern::text(&"k".repeat(1024)).is_ok());
+    assert!(Pattern::text(&"[".repeat(200)).is_ok());
     assert!(Pattern::regex(r"(\w{1000}){1000}").is_err());
 }
 
