@@ -33,12 +33,18 @@ fn output_of(name: &str, step: &StepProgress) -> StepOutput {
 
 /// Returns the artifacts that these steps have declared.
 pub(super) fn artifacts(steps: &[StepProgress]) -> Artifacts {
-    let mut all = Artifacts::default();
+    let mut declared = Artifacts::default();
     let ends = steps.iter().filter_map(|step| step.end.as_ref());
     for files in ends.filter_map(|(_, end)| end.artifacts.as_ref()) {
-        all.merge(Artifacts::read(&files.task));
-        all.merge(Artifacts::read(&files.step));
+        for file in [&files.task, &files.step] {
+            let Artifacts { inputs, outputs, .. } = Artifacts::read(file);
+            declared.inputs.extend(inputs);
+            declared.outputs.extend(outputs);
+        }
     }
+    // Each merge indexes all known artifacts, so there is only one.
+    let mut all = Artifacts::default();
+    all.merge(declared);
     all
 }
 
