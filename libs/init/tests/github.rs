@@ -20,7 +20,7 @@ fn a_matrix_with_include_and_exclude_keeps_its_linux_combinations() {
     strategy:
       matrix:
         os: [ubuntu-latest, windows-latest]
-        python: [3.9, 3.10, '3.11']
+        python: [3.9, '3.10', '3.11']
         exclude: [{python: 3.9}]
         include: [{python: '3.11', flags: -x}, {os: ubuntu-latest, python: pypy-3.10}]
     steps:
@@ -188,6 +188,7 @@ fn invalid_workflows_are_rejected_with_the_cause() {
         (0..40).map(|it| format!("a{}: &a{0} [*a{it}, *a{it}]\n", it + 1)).collect();
     for (text, expected) in [
         ("on: push\njobs:\n\ta: b".to_owned(), ":3: the file is not valid YAML"),
+        ("jobs:\n  a: {steps: [{run: a, run: b}]}".to_owned(), ":2: the key `run` occurs twice"),
         (String::new(), "does not contain a YAML mapping"),
         ("on: push\njobs: 1".to_owned(), "no mapping `jobs`"),
         ("on: push\njobs: {a: {needs: b}, b: {needs: a}}".to_owned(), "form a cycle"),

@@ -21,7 +21,7 @@ unit tests:
   <<: *shared
   extends: .base
   script: [!reference [.base, script], 'echo \"$TEXT $LEVEL\"']";
-    let base = "include: .gitlab-ci.yml\n.base: {variables: {LEVEL: 3.10}, script: [echo base]}";
+    let base = "include: .gitlab-ci.yml\n.base: {variables: {LEVEL: '3.10'}, script: [echo base]}";
     let created = create(&[(FILE, main), ("ci/base.yml", base)]);
     assert_eq!(created.image("unit-tests"), "debian:13");
     assert_eq!(

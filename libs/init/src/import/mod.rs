@@ -15,6 +15,7 @@ mod jobs;
 mod limits;
 mod predefined;
 mod runner_tools;
+mod scalars;
 mod script;
 mod services;
 pub(crate) mod yaml;
@@ -151,10 +152,9 @@ fn translate_file(
     gaps: &mut Vec<Note>,
 ) -> Result<Vec<Job>, Note> {
     let root = yaml::read(project, file)?;
-    let is_github = file.contains(GITHUB_DIRECTORY) || root.has("on") && root.has("jobs");
     let location = root.location.clone();
     let (earlier_notes, earlier_gaps) = (notes.len(), gaps.len());
-    let jobs = if is_github {
+    let jobs = if root.is_workflow() {
         github::translate(project, &root, is_selected, notes)
     } else {
         gitlab::translate(project, root, notes, gaps)

@@ -1,14 +1,14 @@
 //! Parses a CI file into a tree with line numbers.
 //!
-//! Unlike the parser for Tekton files, this one keeps scalars such as `on` and `3.10` as they are
-//! written, and it supports GitLab's tag `!reference`.
+//! Unlike the parser for Tekton files, this one keeps keys such as `on` as they are written, reads
+//! other scalars as the file's CI system does, and supports GitLab's tag `!reference`.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use granit_parser::{Event, Parser, ScalarStyle};
 
-use super::Location;
 use super::limits::limit_note;
+use super::{GITHUB_DIRECTORY, Location, scalars};
 use crate::pipeline::VARIABLE_MARK;
 use crate::project::Project;
 use crate::{Note, codes};
@@ -125,6 +125,27 @@ impl Node {
         }
     }
 
+    /// Returns whether this is the root of a GitHub Actions workflow.
+    pub fn is_workflow(&self) -> bool {
+        self.location.file.contains(GITHUB_DIRECTORY) || self.has("on") && self.has("jobs")
+    }
+
+    /// Replaces each unquoted scalar of this tree for which `convert` returns a text.
+    fn convert_scalars(&mut self, convert: fn(&str) -> Option<String>) {
+        match &mut self.value {
+            Value::Scalar { text, is_quoted: false } => {
+                if let Some(converted) = convert(text) {
+                    *text = converted;
+                }
+            }
+            Value::List(items) => items.iter_mut().for_each(|item| item.convert_scalars(convert)),
+            Value::Map(entries) => {
+                entries.iter_mut().for_each(|(_, node)| node.convert_scalars(convert));
+            }
+            _ => {}
+        }
+    }
+
     fn children(&self) -> Vec<&Node> {
         match &self.value {
             Value::List(items) | Value::Reference(items) => items.iter().collect(),
@@ -174,7 +195,16 @@ pub fn read(project: &Project<'_>, file: &str) -> Result<Node, Note> {
         added.map_err(|why| location.note(codes::INIT_INVALID_FILE, why))?;
     }
     let root = builder.root.filter(|root| !root.entries().is_empty());
-    root.ok_or_else(|| invalid("the file does not contain a YAML mapping with jobs".to_owned()))
+    let mut root = root
+        .ok_or_else(|| invalid("the file does not contain a YAML mapping with jobs".to_owned()))?;
+    let is_workflow = root.is_workflow();
+    if let Some(key) = builder.repeated_key.filter(|_| is_workflow) {
+        let name = key.text().unwrap_or_default();
+        let message = format!("the key `{name}` occurs twice, so GitHub rejects the workflow");
+        return Err(key.location.note(codes::INIT_INVALID_FILE, message));
+    }
+    root.convert_scalars(if is_workflow { scalars::for_github } else { scalars::for_gitlab });
+    Ok(root)
 }
 
 #[derive(Default)]
@@ -182,6 +212,8 @@ struct TreeBuilder {
     open: Vec<OpenCollection>,
     anchors: HashMap<usize, Node>,
     copied_size: usize,
+    /// The first key that occurs twice in a mapping.
+    repeated_key: Option<Node>,
     root: Option<Node>,
 }
 
@@ -204,19 +236,22 @@ impl TreeBuilder {
                 (anchor, Value::Reference)
             }
             Event::SequenceStart(_, anchor, _) => (anchor, Value::List),
-            Event::Scalar(text, style, anchor, _) => {
-                let is_quoted = style != ScalarStyle::Plain;
+            Event::Scalar(text, style, anchor, tag) => {
+                let is_quoted = style != ScalarStyle::Plain
+                    || tag.is_some_and(|tag| tag.to_string().ends_with("str"));
                 let value = match &*text {
-                    "" | "~" | "null" if !is_quoted => Value::Null,
-                    "True" | "TRUE" | "False" | "FALSE" if !is_quoted => {
-                        Value::Scalar { text: text.to_ascii_lowercase(), is_quoted }
-                    }
+                    "" | "~" | "null" | "Null" | "NULL" if !is_quoted => Value::Null,
                     _ => Value::Scalar { text: text.replace(VARIABLE_MARK, ""), is_quoted },
                 };
                 return self.add_node(Node { location, value }, anchor);
             }
             Event::SequenceEnd | Event::MappingEnd => {
                 let Some(open) = self.open.pop() else { return Ok(()) };
+                if matches!(event, Event::MappingEnd) && self.repeated_key.is_none() {
+                    let mut names = HashSet::new();
+                    let mut keys = open.children.iter().step_by(2);
+                    self.repeated_key = keys.find(|key| !names.insert(key.text())).cloned();
+                }
                 let value = (open.finish)(open.children);
                 return self.add_node(Node { location: open.location, value }, open.anchor);
             }

@@ -133,13 +133,9 @@ fn find_ci_files<'a>(
     }
 }
 
-fn is_github(root: &Node) -> bool {
-    root.has("on") && root.has("jobs")
-}
-
 /// Translates the triggers of one CI file.
 fn translate(root: &Node, notes: &mut Vec<Note>) -> Vec<Trigger> {
-    if is_github(root) {
+    if root.is_workflow() {
         return github::translate(root, notes);
     }
     if let Some(rules) = root.get("workflow").and_then(|workflow| workflow.get("rules")) {
@@ -194,7 +190,8 @@ fn describe_event_values(root: &Node) -> Option<Note> {
         let words = node.text().unwrap_or_default();
         let mut words = words.split(|c: char| !c.is_ascii_alphanumeric() && !"._".contains(c));
         let name = words.find(|word| EVENT_VALUES.iter().any(|start| word.starts_with(start)));
-        let keyword = ["only", "except"].into_iter().find(|key| !is_github(root) && node.has(key));
+        let keyword =
+            ["only", "except"].into_iter().find(|key| !root.is_workflow() && node.has(key));
         Some((node, name.or(keyword)?))
     })?;
     let message = format!(

@@ -49,7 +49,7 @@ fn tokenize(expression: &str) -> Option<Vec<&str>> {
     let mut tokens = Vec::new();
     let mut rest = expression.trim_start();
     while let Some(first) = rest.chars().next() {
-        let is_number = first.is_ascii_digit();
+        let is_number = first.is_ascii_digit() || first == '-';
         let is_word = |c: char| shell::is_name_character(c) || c == '-' || is_number && c == '.';
         let length = if first == '\'' {
             let mut end = 0;
@@ -205,8 +205,8 @@ fn call(name: &str, arguments: &[Json]) -> Option<Json> {
         ("fromjson", [text]) if !to_text(text).contains("\\u0000") => {
             serde_json::from_str(&to_text(text)).ok()?
         }
-        ("tojson", [value]) => {
-            Some(value.to_string()).filter(|it| it.len() <= MAX_TEXT_LENGTH)?.into()
+        ("tojson", [value]) if value.to_string().len() <= MAX_TEXT_LENGTH => {
+            Some(format!("{value:#}")).filter(|it| it.len() <= MAX_TEXT_LENGTH)?.into()
         }
         ("join", [Json::Array(items), rest @ ..]) => {
             let separator = rest.first().map_or(",".to_owned(), to_text);

@@ -99,7 +99,7 @@ pub fn to_json(node: &Node, budget: &Budget) -> Option<Json> {
             },
             Some(_) => return None,
             None => {
-                // A version such as 3.10 stays a string, because the number would be 3.1.
+                // A text that only JSON reads as another value, such as `1E+30`, stays a string.
                 let is_exact = |it: &Json| !is_quoted && !it.is_string() && to_text(it) == *text;
                 serde_json::from_str(text)
                     .ok()

@@ -290,9 +290,7 @@ fn translate_instance(
     commands::add_scripts(node, allow_failure, save_caches, &mut script);
     artifacts::declare(id, node, &with_params, &mut script.task, notes);
     add_secrets(&mut script);
-    script.task.may_fail = allow_failure
-        .and_then(Node::text)
-        .is_some_and(|text| ["true", "yes", "on"].contains(&text));
+    script.task.may_fail = allow_failure.and_then(Node::text) == Some("true");
     set_limits(node, &mut script);
     report_decision(node, decision, &mut script, notes);
     let (task, params) = script.into_task((file.project, file.root), (id, node), notes);
