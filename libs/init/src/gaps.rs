@@ -6,8 +6,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::Note;
 use crate::pipeline::{Pipeline, SOURCE, Step, Task, VARIABLE_MARK, reserve_name};
+use crate::{Note, shell};
 
 /// The name of the failing step, and of the task for gaps that belong to no other task.
 const NAME: &str = "not-imported";
@@ -75,5 +75,5 @@ fn failing_step(gaps: &[Note], removable: &str) -> Step {
 
 /// Formats a note as one line without placeholders of Pipelines-as-Code.
 pub fn to_script_line(note: &Note) -> String {
-    note.to_string().replace(char::is_control, " ").replace("{{", "{ {")
+    shell::separate_braces(&note.to_string().replace(char::is_control, " "), " ")
 }

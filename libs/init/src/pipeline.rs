@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::render::has_placeholder;
 use crate::{Note, TaskOrigin};
 
 /// A placeholder for the `$` in generated Tekton variables, replaced when the pipeline is rendered.
@@ -104,6 +105,17 @@ pub struct Sidecar {
     pub args: Vec<String>,
     pub env: Vec<(String, EnvValue)>,
     pub probe: Option<Probe>,
+}
+
+impl Sidecar {
+    /// Returns whether its command or a variable contains text such as `{{ revision }}`.
+    pub fn has_placeholder(&self) -> bool {
+        let values = self.env.iter().filter_map(|(_, value)| match value {
+            EnvValue::Text(text) => Some(text),
+            EnvValue::Secret(_) | EnvValue::Param(_) => None,
+        });
+        self.command.iter().chain(&self.args).chain(values).any(|text| has_placeholder(text))
+    }
 }
 
 /// The readiness probe of a sidecar.

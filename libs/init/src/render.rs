@@ -2,10 +2,10 @@
 
 use std::fmt::Write as _;
 
-use crate::Note;
 use crate::pipeline::{
     CACHE, EnvValue, Params, Pipeline, Probe, Sidecar, Task, VARIABLE_MARK, param_reference,
 };
+use crate::{Note, shell};
 
 /// The first words of all Tekton variables, such as `params` in `$(params.url)`.
 const VARIABLE_PREFIXES: [&str; 12] = [
@@ -76,7 +76,7 @@ impl Writer {
 
     fn comment(&mut self, indent: usize, text: &str) {
         // In `.tekton/`, even a comment with `{{ revision }}` selects Pipelines-as-Code.
-        let text = text.replace(|c| !is_printable(c), " ").replace("{{", "{ {");
+        let text = shell::separate_braces(&text.replace(|c| !is_printable(c), " "), " ");
         self.line(indent, &format!("# {text}"));
     }
 
@@ -259,6 +259,13 @@ fn escape_expansion(text: &str) -> String {
 /// Returns whether user-provided text contains something that Tekton would interpret as a variable.
 pub fn has_tekton_variable(text: &str) -> bool {
     text.split("$(").skip(1).any(starts_with_variable_name)
+}
+
+/// Returns whether user-provided text contains something like `{{ revision }}`, which would be
+/// replaced after a push.
+pub fn has_placeholder(text: &str) -> bool {
+    let mut rests = text.split("{{").skip(1);
+    rests.any(|rest| rest.trim_start().starts_with(|c: char| c.is_ascii_alphabetic()))
 }
 
 fn starts_with_variable_name(text: &str) -> bool {

@@ -1,6 +1,6 @@
 //! Quotes text for a POSIX shell, and finds commands and variables in scripts.
 
-use crate::render::has_tekton_variable;
+use crate::render::{has_placeholder, has_tekton_variable};
 
 /// Quotes `text` so that a shell reads it as a single literal word.
 pub fn quote(text: &str) -> String {
@@ -9,15 +9,32 @@ pub fn quote(text: &str) -> String {
         return text.to_owned();
     }
     let quoted = format!("'{}'", text.replace('\'', "'\\''"));
-    // An empty pair of quotes hides the text from Tekton without changing it for the shell.
-    if has_tekton_variable(text) { quoted.replace("$(", "$''(") } else { quoted }
+    hide_from_tekton(quoted, "''")
+}
+
+/// Inserts an empty pair of quotes into the variables and placeholders in quoted text. This prevents
+/// their replacement, without changing the text for the shell.
+fn hide_from_tekton(mut text: String, quotes: &str) -> String {
+    if has_tekton_variable(&text) {
+        text = text.replace("$(", &format!("${quotes}("));
+    }
+    if has_placeholder(&text) {
+        text = separate_braces(&text, quotes);
+    }
+    text
+}
+
+/// Inserts a separator between all adjacent opening braces.
+pub fn separate_braces(text: &str, separator: &str) -> String {
+    let separated = ["{", separator, "{"].concat();
+    text.replace("{{", &separated).replace("{{", &separated)
 }
 
 /// Escapes a text for use between double quotes.
 pub fn escape(text: &str) -> String {
     let escaped = text.replace('\\', "\\\\").replace('"', "\\\"");
     let escaped = escaped.replace('`', "\\`").replace('$', "\\$");
-    if has_tekton_variable(text) { escaped.replace("$(", "$\"\"(") } else { escaped }
+    hide_from_tekton(escaped, "\"\"")
 }
 
 /// Turns shell code for use between double quotes into a word. Omits the quotes if possible.

@@ -65,6 +65,7 @@ fn unknown_parts_of_a_job_fail_the_pipeline() {
         ("a: {strategy: {matrix: '${{ fromJSON(vars.M) }}'}", "computed at run time"),
         ("a: {container: {image: debian, options: --user 1}", "key `options`"),
         ("a: {services: {db: {image: redis, options: --read-only}}", "`--read-only`"),
+        ("a: {services: {db: {image: redis, env: {A: '{{ revision }}'}}}", "double braces"),
         ("test: {environment: staging", "-p enable=test"),
         ("ci: {name: Test and publish", "-p enable=ci"),
         ("e2e: {if: \"github.ref == 'refs/heads/main'\"", "only for the main branch"),

@@ -7,9 +7,9 @@ use super::jobs::to_param;
 use super::predefined::Predefined;
 use super::yaml::Node;
 use super::{exchange, runner_tools};
-use crate::pipeline::{EnvValue, Params, RUN_ID, SOURCE, Step, Task, param_reference};
+use crate::pipeline::{EnvValue, Params, RUN_ID, SOURCE, Sidecar, Step, Task, param_reference};
 use crate::project::Project;
-use crate::render::has_tekton_variable;
+use crate::render::{has_placeholder, has_tekton_variable};
 use crate::shell;
 use crate::toolchain::{
     COMPOSER_DIRECTORY, GENERAL_IMAGE, Language, composer_step, gradle_image, install_if_missing,
@@ -159,6 +159,10 @@ impl JobScript {
         if has_tekton_variable(&resolved) {
             let message = "the script contains text that Tekton would replace, such as `$(params.x)`; a space is inserted after `$(`";
             notes.push(location.note(codes::INIT_TEXT, message));
+        }
+        if has_placeholder(&resolved) || self.task.sidecars.iter().any(Sidecar::has_placeholder) {
+            let message = "a service or an input of an action contains double braces, which Tenon may replace as a placeholder";
+            self.task.gaps.push(location.note(codes::INIT_TEXT, message));
         }
         head.push(body);
         self.task.steps.push(Step::new("run", &head));

@@ -303,7 +303,7 @@ impl<'a> JobContext<'a> {
         for (index, Definition { name, quoted, plain, .. }) in all.iter().enumerate() {
             match plain {
                 _ if last.get(name) != Some(&index) => {}
-                Some(text) if !text.contains('$') => {
+                Some(text) if !text.contains('$') && !text.contains("{{") => {
                     self.script.task.env.push((name.clone(), EnvValue::Text(text.clone())));
                 }
                 _ => self.script.push(format!("export {name}={}", shell::to_word(quoted))),

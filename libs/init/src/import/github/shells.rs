@@ -4,6 +4,7 @@ use super::context::{JobContext, Target};
 use super::steps::Omission;
 use crate::import::script::SUDO;
 use crate::import::yaml::Node;
+use crate::render::has_placeholder;
 use crate::{codes, shell};
 
 const SECONDS_PER_MINUTE: f64 = 60.0;
@@ -29,8 +30,10 @@ pub fn translate(
     let has_container = context.script.own_image.is_some();
     let template = shell_template(name.trim(), has_container)?;
     // GitHub inserts values into the text of a script, before the shell reads it.
-    let is_dynamic = context.is_dynamic(script);
-    let target = if is_dynamic { Target::Quoted } else { Target::Text };
+    // Quoting the whole script also protects text such as `{{ revision }}`.
+    let is_quoted =
+        context.is_dynamic(script) || has_placeholder(&context.expand(script, Target::Text)?);
+    let target = if is_quoted { Target::Quoted } else { Target::Text };
     let text = context.expand(script.trim_end(), target)?;
     let timeout = timeout_seconds(context, step);
     let is_plain = |c: char| c.is_ascii_alphanumeric() || " ./_-=:".contains(c);
@@ -40,13 +43,13 @@ pub fn translate(
     // Bash parses a subshell before `shopt` in it has run, and an open quote would include the
     // commands of later steps.
     let has_open_quote = ['\'', '"'].iter().any(|quote| text.matches(*quote).count() % 2 == 1);
-    let needs_own_file = !is_dynamic && (text.contains("extglob") || has_open_quote);
+    let needs_own_file = !is_quoted && (text.contains("extglob") || has_open_quote);
     if let Some(options) = options.filter(|_| timeout.is_none() && !needs_own_file) {
         lines.extend(options);
         // A subshell must contain at least one command.
         let is_empty =
             text.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with('#'));
-        lines.push(if is_dynamic { format!("eval \"\n{text}\n\"") } else { text });
+        lines.push(if is_quoted { format!("eval \"\n{text}\n\"") } else { text });
         lines.extend(is_empty.then(|| ":".to_owned()));
         return Ok(lines);
     }
@@ -55,7 +58,7 @@ pub fn translate(
     if is_shell && !has_container && text.contains("sudo ") {
         lines.push(format!("echo {} > \"$_script\"", shell::quote(SUDO)));
     }
-    lines.push(append_to_script(&text, is_dynamic));
+    lines.push(append_to_script(&text, is_quoted));
     let limit = timeout.map(|seconds| format!("timeout -s KILL {seconds} ")).unwrap_or_default();
     lines.push(format!("{limit}{}", template.replace("{0}", "\"$_script\"")));
     Ok(lines)

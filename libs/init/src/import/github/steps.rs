@@ -237,7 +237,7 @@ fn omit(
     let note = step.location.note(code, message);
     let title = to_script_line(&note);
     if is_gap { &mut context.script.task.gaps } else { &mut context.notes }.push(note);
-    let script = step.text_of("run").unwrap_or_default().replace("${{", "${ {");
+    let script = shell::separate_braces(step.text_of("run").unwrap_or_default(), " ");
     Section {
         title,
         name: None,

@@ -4,6 +4,7 @@ use super::variables::{Variables, replace_references, to_shell_word};
 use crate::import::script::{JobScript, checksum_suffix, path_pattern, run_suffix};
 use crate::import::yaml::Node;
 use crate::project::is_inside;
+use crate::render::has_placeholder;
 use crate::{codes, shell};
 
 /// The predefined variables whose values change with the commit or the run.
@@ -62,8 +63,8 @@ pub fn add_scripts(
     on_success: Vec<String>,
     script: &mut JobScript,
 ) {
-    let main = commands(job, &["before_script", "script"]);
-    let after = commands(job, &["after_script"]);
+    let main = protect(commands(job, &["before_script", "script"]));
+    let after = protect(commands(job, &["after_script"]));
     let mut epilogue = save_commands(job, script);
     let exit_codes = allow_failure.map(|node| node.texts_of("exit_codes")).unwrap_or_default();
     for code in exit_codes.into_iter().filter_map(|code| code.parse::<u8>().ok()) {
@@ -74,12 +75,6 @@ pub fn add_scripts(
     if after.is_empty() && epilogue.is_empty() && on_success.is_empty() {
         return script.push(main);
     }
-    // Bash parses a subshell before `shopt` in it has run.
-    let main = if main.contains("extglob") {
-        format!("eval {}", shell::quote(&format!("\n{main}\n")))
-    } else {
-        main
-    };
     // The subshell keeps `cd` and `exit` in the script from affecting the commands after it.
     script.push(format!("set +e\n(\nset -e\n{main}\n)\n_status=$?"));
     if !after.is_empty() {
@@ -90,6 +85,15 @@ pub fn add_scripts(
     script.lines.extend(epilogue);
     script.push("[ $_status = 0 ] || exit $_status");
     script.lines.extend(on_success);
+}
+
+/// Passes a script to `eval` if its text would not work as it is: Bash parses a subshell before
+/// `shopt` in it has run, and unquoted placeholders such as `{{ revision }}` would be replaced.
+fn protect(script: String) -> String {
+    if script.contains("extglob") || has_placeholder(&script) {
+        return format!("eval {}", shell::quote(&format!("\n{script}\n")));
+    }
+    script
 }
 
 /// Returns the commands that pass the artifacts and the dotenv report of a job on.

@@ -103,8 +103,8 @@ impl Variables {
             .collect()
     }
 
-    /// Adds the variables to a task. Variables that refer to other variables are exported in the
-    /// script instead, in dependency order.
+    /// Adds the variables to a task. Variables that refer to other variables, or that look like
+    /// placeholders, are exported in the script instead, in dependency order.
     pub fn apply(&self, job: &Node, script: &mut JobScript) {
         for Variable { name, .. } in
             self.all.iter().filter(|variable| !shell::is_variable_name(&variable.name))
@@ -113,7 +113,8 @@ impl Variables {
             script.task.gaps.push(job.location.note(codes::INIT_VARIABLE, message));
         }
         let valid = self.all.iter().filter(|it| shell::is_variable_name(&it.name));
-        let (mut pending, simple): (Vec<_>, Vec<_>) = valid.partition(|it| it.value.contains('$'));
+        let (mut pending, simple): (Vec<_>, Vec<_>) = valid
+            .partition(|variable| variable.value.contains('$') || variable.value.contains("{{"));
         script
             .task
             .env
