@@ -138,6 +138,22 @@ jobs:
 }
 
 #[test]
+fn the_files_of_tenon_are_not_changes_of_a_job() {
+    let workflow = "\
+on: pull_request
+jobs:
+  test:
+    steps:
+    - uses: actions/checkout@v4
+    - run: git status --porcelain | sed 's/^.../@/'";
+    let (project, _) = Project::import([(WORKFLOW, workflow)]);
+    let mut git = std::process::Command::new("git");
+    git.args(["init", "--quiet"]).current_dir(project.0.dir().join("project"));
+    assert!(git.status().unwrap().success());
+    assert_eq!(project.result(), "green @.github/");
+}
+
+#[test]
 fn a_step_ends_at_its_timeout() {
     let workflow = "on: push\njobs: {test: {steps: [{run: sleep 600, timeout-minutes: 0.01}]}}";
     assert_eq!(Project::import([(WORKFLOW, workflow)]).0.result(), "red");

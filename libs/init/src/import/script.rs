@@ -23,12 +23,14 @@ pub const PROJECT_DIRECTORY: &str = "/workspace/project";
 const IMAGES_WITH_BASH: &str =
     "buildpack-deps debian fedora gcc golang gradle maven node php pypy python ruby rust ubuntu";
 /// The definition of a shell function that replaces `sudo`.
-pub const SUDO: &str = "# The step already runs as root.\nsudo() { while [ \"${1#-}\" != \"$1\" ]; do shift; done; env \"$@\"; }";
+pub const SUDO: &str = include_str!("functions/sudo.sh");
+const COPY_PROJECT: &str = include_str!("functions/copy_project.sh");
 
 /// The definitions of shell functions. A generated script includes a definition only if it calls one
 /// of the names next to it.
-const FUNCTIONS: [(&[&str], &str); 17] = [
-    (&["sudo"], SUDO),
+const FUNCTIONS: [(&[&str], &str); 18] = [
+    (&["check_out"], COPY_PROJECT),
+    (&["check_out"], include_str!("functions/check_out.sh")),
     (
         &["upload_artifact", "save_artifacts", "save_dotenv"],
         include_str!("functions/find_artifact_files.sh"),
@@ -61,7 +63,7 @@ pub struct JobScript {
     /// The languages that the job sets up, as `(language, image)` pairs. The first entry determines
     /// the task's image.
     pub toolchains: Vec<(Language, String)>,
-    /// The directory to copy the project into, or `None` if the job does not need the project's
+    /// The directory to copy the project into, or `None` if the job starts without the project's
     /// files.
     pub checkout: Option<String>,
     pub predefined: Predefined,
@@ -122,6 +124,7 @@ impl JobScript {
             self.task.steps.push(checkout_step(directory));
         }
         if self.own_image.is_none() {
+            head.extend(calls_any(&["sudo"]).then(|| function_text(SUDO)));
             head.extend(self.prepare_image(&image, &languages, &resolved));
             let text = self.with_variables(&resolved);
             head.extend(runner_tools::install_commands(&text, &image));
@@ -250,14 +253,14 @@ fn shebang(image: &str) -> Vec<String> {
 }
 
 /// Returns the definition of a shell function, without the directives for ShellCheck.
-fn function_text(code: &str) -> String {
+pub fn function_text(code: &str) -> String {
     let lines = code.lines().filter(|line| !line.trim_start().starts_with("# shellcheck "));
     lines.collect::<Vec<_>>().join("\n")
 }
 
 /// Returns a step that copies the project, so that tasks do not change each other's files.
 fn checkout_step(directory: &str) -> Step {
-    let mut lines = vec![function_text(include_str!("functions/copy_project.sh"))];
+    let mut lines = vec![function_text(COPY_PROJECT)];
     if directory != "." {
         lines.push(format!("mkdir -p {0}; cd {0}", shell::quote(directory)));
     }

@@ -125,6 +125,13 @@ impl Node {
         }
     }
 
+    /// Returns whether a key or a scalar in this tree contains `part`.
+    pub fn mentions(&self, part: &str) -> bool {
+        self.text().is_some_and(|text| text.contains(part))
+            || self.entries().iter().any(|(key, _)| key.contains(part))
+            || self.children().into_iter().any(|child| child.mentions(part))
+    }
+
     /// Returns whether this is the root of a GitHub Actions workflow.
     pub fn is_workflow(&self) -> bool {
         self.location.file.contains(GITHUB_DIRECTORY) || self.has("on") && self.has("jobs")

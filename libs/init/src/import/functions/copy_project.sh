@@ -11,7 +11,8 @@ copy_project() {
           tr -c '[:print:]' '\n' 2>/dev/null < "$1/.git/index" | grep -q "^.\{0,1\}$name/" || continue
         fi ;;
     esac
-    if [ -e "$path" ] || [ -L "$path" ]; then cp -RP "$path" .; fi
+    if [ -e "$path" ] || [ -L "$path" ]; then cp -RP "$path" . || return; fi
   done
-  if [ -d .git ] && command -v git >/dev/null; then git clean -fdqX; fi
+  # Until they are committed, Tenon's own files would look like changes made by the job.
+  if [ -d .git ] && command -v git >/dev/null; then git clean -fdqX -e /.tekton -e /tenon.toml; fi
 }

@@ -3,7 +3,9 @@
 use super::context::{JobContext, Target, UnknownExpression};
 use super::steps::Omission;
 use super::{artifacts, caches, known, setup, transfer};
+use crate::import::predefined::COMMIT;
 use crate::import::yaml::Node;
+use crate::pipeline::SOURCE;
 use crate::project::is_inside;
 use crate::{codes, shell};
 
@@ -37,7 +39,7 @@ pub fn translate(context: &mut JobContext<'_>, step: &Node) -> Result<Action, Om
     let mut input =
         |key: &str| context.expand(inputs.text_of(key).unwrap_or_default(), Target::Text);
     Ok(match name.as_str() {
-        "actions/checkout" => checkout(context, inputs)?,
+        "actions/checkout" => checkout(context, step, inputs)?,
         "actions/cache" | "actions/cache/restore" | "actions/cache/save" => {
             caches::translate(context, step, inputs, &name)
         }
@@ -67,6 +69,7 @@ pub fn translate(context: &mut JobContext<'_>, step: &Node) -> Result<Action, Om
                 Some("highest") => "update",
                 _ => "install",
             };
+            context.has_checking_action = true;
             let directory = context.word(inputs.text_of("working-directory").unwrap_or("."))?;
             Action::Setup(vec![
                 format!(
@@ -81,7 +84,7 @@ pub fn translate(context: &mut JobContext<'_>, step: &Node) -> Result<Action, Om
     })
 }
 
-fn checkout(context: &mut JobContext<'_>, inputs: &Node) -> Result<Action, Omission> {
+fn checkout(context: &mut JobContext<'_>, step: &Node, inputs: &Node) -> Result<Action, Omission> {
     let path = context.expand(inputs.text_of("path").unwrap_or("."), Target::Constant)?;
     if let Some(repository) = inputs.text_of("repository").filter(|name| {
         !name.contains("github.repository }}") && !name.contains(".head.repo.full_name")
@@ -95,7 +98,7 @@ fn checkout(context: &mut JobContext<'_>, inputs: &Node) -> Result<Action, Omiss
             format!("{git} checkout --quiet FETCH_HEAD"),
         ]));
     }
-    if context.script.checkout.is_some() || !is_inside(&path) {
+    if context.has_checkout || !is_inside(&path) {
         let reason = "a task has only one copy of the project, in its working directory";
         return Err(Omission::gap(codes::INIT_ACTION, reason));
     }
@@ -106,6 +109,14 @@ fn checkout(context: &mut JobContext<'_>, inputs: &Node) -> Result<Action, Omiss
     if let Some(node) = inputs.get("ref").filter(|node| !node.text().is_some_and(is_own)) {
         let message = "`ref` is ignored; the task uses the files in your directory";
         context.gap(node, codes::INIT_FIELD, message);
+    }
+    context.has_checkout = true;
+    if context.has_used_directory || step.has("if") {
+        let directory = shell::quote(&path);
+        return Ok(Action::Setup(vec![
+            format!("check_out \"{SOURCE}\" {directory}"),
+            format!("GITHUB_SHA=$(cd ./{directory} && echo \"{COMMIT}\")"),
+        ]));
     }
     context.script.checkout = Some(path);
     Ok(Action::Setup(Vec::new()))

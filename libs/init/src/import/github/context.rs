@@ -89,6 +89,12 @@ pub struct JobContext<'a> {
     pub step_env: BTreeMap<String, Value>,
     /// True after the first `run` step, which may change variables through `$GITHUB_ENV`.
     pub has_run_script: bool,
+    /// True after the first step with commands, which may read or write the working directory.
+    pub has_used_directory: bool,
+    /// True after the step that checks out the project.
+    pub has_checkout: bool,
+    /// True if an action fails when the project is broken, so that the job needs no `run` step.
+    pub has_checking_action: bool,
     /// The earlier steps, by the result of [`step_name`].
     pub steps: BTreeMap<String, StepState>,
     /// The steps whose outcome is read by an expression.
@@ -117,6 +123,9 @@ impl<'a> JobContext<'a> {
             env: None,
             step_env: BTreeMap::new(),
             has_run_script: false,
+            has_used_directory: false,
+            has_checkout: false,
+            has_checking_action: false,
             steps: BTreeMap::new(),
             observed_steps: BTreeSet::new(),
             final_commands: Vec::new(),

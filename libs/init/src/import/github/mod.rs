@@ -52,6 +52,8 @@ struct Workflow<'a> {
     skipped: BTreeSet<String>,
     /// True if a job downloads artifacts.
     has_downloads: bool,
+    /// True if the workflow may set `BASH_ENV`, which only affects steps that start their own shell.
+    sets_startup_file: bool,
 }
 
 impl Workflow<'_> {
@@ -109,6 +111,7 @@ pub fn translate(
         other_event: other_event(root, event, &events),
         needed: nodes.iter().flat_map(|(_, node)| node.texts_of("needs")).collect(),
         skipped: BTreeSet::new(),
+        sets_startup_file: root.mentions("BASH_ENV"),
         has_downloads: (nodes.iter())
             .any(|(_, node)| known::uses_action(node, "actions/download-artifact")),
     };

@@ -101,6 +101,7 @@ pub fn translate(
             }
         }
         Language::Ruby if context.is_enabled(inputs, "bundler-cache") => {
+            context.has_checking_action = true;
             commands.push("bundle install".to_owned());
         }
         Language::Php => {
@@ -142,6 +143,7 @@ fn package_manager(context: &mut JobContext<'_>, name: &str, inputs: &Node) -> O
     };
     let mut commands = vec![USE_NPM_TOOLS.to_owned(), install_npm_tool(&package)];
     if inputs.get("run_install").is_some_and(|node| node.text() != Some("false")) {
+        context.has_checking_action = true;
         commands.push("pnpm install".to_owned());
     }
     Some(commands)

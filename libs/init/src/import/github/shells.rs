@@ -2,7 +2,7 @@
 
 use super::context::{JobContext, Target};
 use super::steps::Omission;
-use crate::import::script::SUDO;
+use crate::import::script::{SUDO, function_text};
 use crate::import::yaml::Node;
 use crate::render::has_placeholder;
 use crate::{codes, shell};
@@ -43,7 +43,8 @@ pub fn translate(
     // Bash parses a subshell before `shopt` in it has run, and an open quote would include the
     // commands of later steps.
     let has_open_quote = ['\'', '"'].iter().any(|quote| text.matches(*quote).count() % 2 == 1);
-    let needs_own_file = !is_quoted && (text.contains("extglob") || has_open_quote);
+    let needs_own_file = context.workflow.sets_startup_file
+        || !is_quoted && (text.contains("extglob") || has_open_quote);
     if let Some(options) = options.filter(|_| timeout.is_none() && !needs_own_file) {
         lines.extend(options);
         // A subshell must contain at least one command.
@@ -56,7 +57,7 @@ pub fn translate(
     lines.push("_script=$(mktemp); export _script".to_owned());
     let is_shell = ["bash", "sh"].contains(&program(template));
     if is_shell && !has_container && text.contains("sudo ") {
-        lines.push(format!("echo {} > \"$_script\"", shell::quote(SUDO)));
+        lines.push(format!("echo {} > \"$_script\"", shell::quote(&function_text(SUDO))));
     }
     lines.push(append_to_script(&text, is_quoted));
     let limit = timeout.map(|seconds| format!("timeout -s KILL {seconds} ")).unwrap_or_default();

@@ -60,6 +60,7 @@ pub fn translate(context: &mut JobContext<'_>, is_deployment: bool) -> Result<()
             Ok(Some(section)) => {
                 has_commands |= matches!(section.code, Code::Script(_));
                 let is_empty = matches!(&section.code, Code::Setup(lines) if lines.is_empty());
+                context.has_used_directory |= !is_empty;
                 sections.extend((!is_empty || section.name.is_some()).then_some(section));
                 // Outputs that a script prints to its log are not collected.
                 match step.text_of("run").filter(|script| !script.contains("::set-output")) {
@@ -87,7 +88,7 @@ pub fn translate(context: &mut JobContext<'_>, is_deployment: bool) -> Result<()
     let transfers = known::uses_action(context.job, "actions/download-artifact")
         || context.workflow.is_needed(context.id)
             && known::uses_action(context.job, "actions/upload-artifact");
-    if !has_commands && !transfers && outputs.is_empty() {
+    if !has_commands && !context.has_checking_action && !transfers && outputs.is_empty() {
         return Err(NO_COMMANDS.to_owned());
     }
     sections::write(context, &sections, outputs);

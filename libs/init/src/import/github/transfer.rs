@@ -27,6 +27,7 @@ pub fn upload(
     reference: &str,
 ) -> Result<Action, Omission> {
     let is_required = context.setting(inputs, "if-no-files-found").as_deref() == Some("error");
+    context.has_checking_action |= is_required;
     let mut options = vec![if is_required { "required" } else { "optional" }];
     options.extend(context.is_enabled(inputs, "overwrite").then_some("overwrite"));
     options.extend((major_version(reference) < 4).then_some("merge"));
