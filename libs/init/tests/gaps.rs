@@ -37,6 +37,7 @@ fn unknown_parts_of_a_step_fail_the_task() {
         ("run: make, if: \"hashFiles('a') != ''\"", "hashFiles"),
         ("run: make, if: github.event_name == 'push'", "only for some of the pushes"),
         ("run: make, env: {A: '${{ github.actor }}'}", "A is not set"),
+        ("run: make, if: vars.FULL", "the params that replace `vars`"),
         ("run: make, shell: pwsh", "shell pwsh"),
         ("run: make $GITHUB_REPOSITORY", "$GITHUB_REPOSITORY"),
         ("run: make GITHUB_ACTOR=$GITHUB_ACTOR", "$GITHUB_ACTOR"),
@@ -66,6 +67,8 @@ fn unknown_parts_of_a_job_fail_the_pipeline() {
         ("a: {container: {image: debian, options: --user 1}", "key `options`"),
         ("a: {services: {db: {image: redis, options: --read-only}}", "`--read-only`"),
         ("a: {services: {db: {image: redis, env: {A: '{{ revision }}'}}}", "double braces"),
+        ("e2e: {if: \"startsWith(github.head_ref, 'feature/')\"", "only for some branches"),
+        ("a: {if: vars.RUN_TESTS == 'true'", "the params that replace `vars`"),
         ("test: {environment: staging", "-p enable=test"),
         ("ci: {name: Test and publish", "-p enable=ci"),
         ("e2e: {if: \"github.ref == 'refs/heads/main'\"", "only for the main branch"),
@@ -109,6 +112,8 @@ fn parts_that_cannot_affect_the_result_are_accepted() {
         "a: {steps: [{run: make}, {run: pip install coveralls; coveralls --service=github}]}",
         "a: {steps: [{run: make}, {uses: a/b@v1, if: \"startsWith(github.ref, 'refs/tags')\"}]}",
         "a: {steps: [{uses: actions/checkout@v4, with: {fetch-depth: 0, lfs: false}}, {run: make}]}",
+        "a: {if: vars.SKIP != 'true', steps: [{run: make}]}",
+        "build: {if: \"startsWith(github.ref, 'refs/tags/')\", steps: [{run: make}]}",
         "deploy: {steps: [{uses: a/b@v1}]}",
     ] {
         let created = import_job(job);
@@ -134,6 +139,8 @@ fn unknown_parts_of_a_gitlab_file_fail_the_pipeline() {
         ("a: {script: [make $CI_PROJECT_PATH]}", "$CI_PROJECT_PATH"),
         ("a: {script: [make, aws s3 ls]}", "-p enable=a"),
         ("a: {script: [npm test], environment: staging}", "-p enable=a"),
+        ("a: {script: [npm test], only: [/^feature/]}", "only for some branches"),
+        ("test: {script: [a], rules: [{if: $CI_COMMIT_BRANCH == 'b'}]}", "only for some branches"),
         ("a: {script: [npm test], only: [main]}", "only for the main branch"),
     ] {
         let created = create(&[(GITLAB, &format!("first: {{script: [make]}}\n{line}"))]);
@@ -147,6 +154,23 @@ fn variables_that_differ_for_merge_requests_fail_the_task() {
 workflow: {rules: [{if: $CI_MERGE_REQUEST_IID, variables: {A: b}}, {if: $CI_COMMIT_BRANCH}]}
 test: {script: [make]}";
     assert_fails(&create(&[(GITLAB, text)]), GITLAB, "several rules");
+}
+
+#[test]
+fn checks_for_tags_and_schedules_are_accepted() {
+    let text = "\
+unit-test: {script: [make]}
+release-test: {script: [make], only: [tags, schedules]}
+nightly-test: {script: [make], rules: [{if: $CI_COMMIT_BRANCH && $NIGHTLY}]}";
+    assert_eq!(create(&[(GITLAB, text)]).plan.gaps, []);
+}
+
+#[test]
+fn the_result_of_a_job_that_github_may_skip_is_unknown() {
+    let jobs = "\
+a: {needs: first, if: needs.first.outputs.full, steps: [{run: make}]}
+  b: {needs: a, if: always(), steps: [{run: 'test ${{ needs.a.result }} = success'}]}";
+    assert_fails(&import_job(jobs), &format!("{WORKFLOW}:5:"), "`needs.a.result`");
 }
 
 #[test]

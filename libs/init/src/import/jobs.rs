@@ -45,6 +45,8 @@ pub enum Disabled {
 
 /// The reason for not running a job that checks the project after a push to the main branch.
 pub const ONLY_FOR_MAIN_BRANCH: &str = "it runs only for the main branch";
+/// The reason for not running a job that checks the project if the branch has a certain name.
+pub const ONLY_FOR_SOME_BRANCHES: &str = "it runs only for some branches";
 /// The usual names of a main branch.
 pub const MAIN_BRANCHES: [&str; 2] = ["main", "master"];
 

@@ -107,6 +107,8 @@ pub struct JobContext<'a> {
     pub has_read_status: bool,
     /// True while variables are read when the task runs, even if their first value is known.
     pub is_env_dynamic: bool,
+    /// True while a condition is evaluated for a run that passes no values for GitHub's `vars`.
+    pub has_default_params: bool,
 }
 
 impl<'a> JobContext<'a> {
@@ -132,6 +134,7 @@ impl<'a> JobContext<'a> {
             status: None,
             has_read_status: false,
             is_env_dynamic: false,
+            has_default_params: false,
         }
     }
 
@@ -182,6 +185,20 @@ impl<'a> JobContext<'a> {
         let truth = self.condition(condition, Status::Success).truth();
         self.event = self.workflow.event;
         truth != Some(false)
+    }
+
+    /// Adds a gap if a job or step is skipped only because the values of GitHub's `vars` are missing.
+    pub fn check_default_params(&mut self, owner: &Node) {
+        let Some(node) = owner.get("if").filter(|node| node.mentions("vars")) else { return };
+        let condition = node.text().unwrap_or_default();
+        let is_undecided = self.condition(condition, Status::Success).truth().is_none();
+        self.has_default_params = true;
+        let is_skipped = self.condition(condition, Status::Success).truth() == Some(false);
+        self.has_default_params = false;
+        if is_undecided && is_skipped {
+            let message = "the condition is false, unless you set the params that replace `vars`";
+            self.gap(node, codes::INIT_CONDITION, message);
+        }
     }
 
     fn evaluate(&mut self, expression: &str, target: Target) -> Value {

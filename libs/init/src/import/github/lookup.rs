@@ -74,6 +74,7 @@ impl JobContext<'_> {
             ["env", _] => self.env_variable(&path[1]),
             ["secrets", name] => self.import_variable("SECRET", name, EnvValue::Secret),
             ["github", "token"] => self.import_variable("SECRET", "GITHUB_TOKEN", EnvValue::Secret),
+            ["vars", _] if self.has_default_params => Value::text(""),
             ["vars", name] => {
                 let name = name.to_ascii_uppercase();
                 let message = format!("`vars.{name}` is empty unless you pass `-p {name}=VALUE`");
@@ -205,6 +206,7 @@ impl JobContext<'_> {
         let result = |job: &&str| if is_skipped(job) { "skipped" } else { "success" };
         match (needs.iter().find(|job| job.eq_ignore_ascii_case(id)), property) {
             (_, ["result"]) if id == "*" => Value::Known(needs.iter().map(result).collect()),
+            (Some(job), ["result"]) if self.workflow.conditional.contains(*job) => Value::Unknown,
             (Some(job), ["result"]) => Value::text(result(job)),
             (_, ["outputs", name]) if id == "*" || *name == "*" => Value::Unknown,
             (Some(job), ["outputs", name]) if !is_skipped(job) => Value::dynamic_text(format!(

@@ -24,8 +24,8 @@ use std::collections::BTreeSet;
 use serde_json::Value as Json;
 
 use super::jobs::{
-    Disabled, Job, MAIN_BRANCHES, ONLY_FOR_MAIN_BRANCH, Variant, check_job_count, seems_to_check,
-    sort_by_dependencies,
+    Disabled, Job, MAIN_BRANCHES, ONLY_FOR_MAIN_BRANCH, ONLY_FOR_SOME_BRANCHES, Variant,
+    check_job_count, seems_to_check, sort_by_dependencies,
 };
 use super::limits::charge_job;
 use super::services::add_host_names;
@@ -39,6 +39,9 @@ use value::{Value, to_text};
 /// The reason for not running a job or step whose condition only holds for [`Workflow::other_event`].
 const ONLY_FOR_PUSHES: &str = "it runs only for some of the pushes that start the workflow";
 
+/// Maximum number of branch names for which a false condition is evaluated again.
+const MAX_TESTED_BRANCHES: usize = 10;
+
 struct Workflow<'a> {
     project: &'a Project<'a>,
     root: &'a Node,
@@ -50,6 +53,11 @@ struct Workflow<'a> {
     needed: BTreeSet<&'a str>,
     /// The jobs that GitHub skips for `event`, among those that have been translated so far.
     skipped: BTreeSet<String>,
+    /// The jobs that are skipped or wait for a skipped job, even indirectly. GitHub skips all jobs
+    /// that need them, unless their conditions call a function such as `always()`.
+    after_skip: BTreeSet<String>,
+    /// The jobs whose tasks always run, although their conditions depend on values of the run.
+    conditional: BTreeSet<String>,
     /// True if a job downloads artifacts.
     has_downloads: bool,
     /// True if the workflow may set `BASH_ENV`, which only affects steps that start their own shell.
@@ -64,6 +72,12 @@ impl Workflow<'_> {
             "push" => "its condition is false for a push to a feature branch".to_owned(),
             other => format!("its condition is false for the event {other}"),
         }
+    }
+
+    /// Returns the combined result of the jobs for which a job waits.
+    fn needs_status(&self, job: &Node) -> Status {
+        let has_skipped = job.texts_of("needs").iter().any(|need| self.after_skip.contains(*need));
+        if has_skipped { Status::Skipped } else { Status::Success }
     }
 
     fn is_needed(&self, id: &str) -> bool {
@@ -111,6 +125,8 @@ pub fn translate(
         other_event: other_event(root, event, &events),
         needed: nodes.iter().flat_map(|(_, node)| node.texts_of("needs")).collect(),
         skipped: BTreeSet::new(),
+        after_skip: BTreeSet::new(),
+        conditional: BTreeSet::new(),
         sets_startup_file: root.mentions("BASH_ENV"),
         has_downloads: (nodes.iter())
             .any(|(_, node)| known::uses_action(node, "actions/download-artifact")),
@@ -126,9 +142,14 @@ pub fn translate(
         let Some((id, node)) = nodes.iter().find(|(id, _)| *id == job.id) else { continue };
         let deployment = deployment_reason(&workflow, id, node);
         let mut condition_notes = Vec::new();
-        if !check_condition(&workflow, job, node, deployment.is_some(), &mut condition_notes) {
-            workflow.skipped.insert(id.clone());
+        let value =
+            check_condition(&workflow, job, node, deployment.is_some(), &mut condition_notes);
+        let is_skipped = value.truth() == Some(false);
+        if is_skipped || workflow.needs_status(node) == Status::Skipped {
+            workflow.after_skip.insert(id.clone());
         }
+        workflow.skipped.extend(is_skipped.then(|| id.clone()));
+        workflow.conditional.extend(matches!(value, Value::Dynamic { .. }).then(|| id.clone()));
         let is_deployment = deployment.is_some();
         job.disabled = job.disabled.take().or(deployment);
         add_variants(&workflow, job, (id, node), is_deployment, notes);
@@ -166,8 +187,8 @@ fn other_event<'a>(root: &'a Node, event: &str, events: &[&str]) -> Option<Event
     }
 }
 
-/// Evaluates a job's `if` condition, and disables the job if necessary. Returns false if GitHub
-/// skips the job.
+/// Evaluates a job's `if` condition, and disables the job if necessary. Returns the value of
+/// the condition.
 ///
 /// If the condition cannot be evaluated, the job runs. That can only reveal more failures.
 fn check_condition(
@@ -176,11 +197,11 @@ fn check_condition(
     node: &Node,
     is_deployment: bool,
     notes: &mut Vec<Note>,
-) -> bool {
+) -> Value {
     let id = job.id.clone();
     let mut context = JobContext::new(workflow, &id, node, Json::Null);
     let condition = node.text_of("if").unwrap_or("true");
-    let status = needs_status(&context);
+    let status = workflow.needs_status(node);
     let value = context.condition(condition, status);
     if value.truth() == Some(false) {
         job.disabled = Some(if status == Status::Skipped {
@@ -192,10 +213,17 @@ fn check_condition(
                 .any(|branch| context.holds_for(Event { name: "push", branch }, condition))
         {
             Disabled::Uncertain(ONLY_FOR_MAIN_BRANCH.to_owned())
+        } else if seems_to_check(&id, node)
+            && named_branches(condition).any(|branch| {
+                let events = [workflow.event.name, "push"].map(|name| Event { name, branch });
+                events.into_iter().any(|event| context.holds_for(event, condition))
+            })
+        {
+            Disabled::Uncertain(ONLY_FOR_SOME_BRANCHES.to_owned())
         } else {
             Disabled::Skipped(workflow.false_condition_reason())
         });
-        return false;
+        return value;
     }
     let needs = std::mem::take(&mut job.needs).into_iter();
     (job.after, job.needs) = needs.partition(|need| workflow.skipped.contains(need));
@@ -209,14 +237,14 @@ fn check_condition(
         let message = "the task does not run after a failure of an earlier task";
         notes.push(location.note(codes::INIT_CONDITION, message));
     }
-    true
+    value
 }
 
-/// Returns the combined result of the jobs that a job needs.
-fn needs_status(context: &JobContext<'_>) -> Status {
-    let needs = context.job.texts_of("needs");
-    let has_skipped = needs.into_iter().any(|need| context.workflow.skipped.contains(need));
-    if has_skipped { Status::Skipped } else { Status::Success }
+/// Returns the names of branches that a condition may test, such as `develop` or `feature/`.
+fn named_branches(condition: &str) -> impl Iterator<Item = &str> {
+    let literals = condition.split('\'').skip(1).step_by(2);
+    let names = literals.map(|literal| literal.trim_start_matches("refs/heads/"));
+    names.filter(|name| !name.is_empty() && !name.contains("tags")).take(MAX_TESTED_BRANCHES)
 }
 
 /// Translates a job for each combination of its matrix.
@@ -354,8 +382,10 @@ fn translate_combination(context: &mut JobContext<'_>, is_deployment: bool) -> R
     context.script.predefined = context.predefined_variables();
     // Jobs that need this one could not tell that it has ended early.
     if let Some(text) = job.text_of("if").filter(|_| !context.workflow.is_needed(context.id))
-        && let Value::Dynamic { condition, .. } = context.condition(text, needs_status(context))
+        && let Value::Dynamic { condition, .. } =
+            context.condition(text, context.workflow.needs_status(job))
     {
+        context.check_default_params(job);
         let skip = "echo 'The condition of the job is false.'; exit 0";
         context.script.push(format!("{condition} || {{ {skip}; }}"));
     }

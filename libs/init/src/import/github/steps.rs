@@ -137,6 +137,7 @@ fn translate_step(
         let reason = UnknownExpression(condition.to_owned()).reason();
         return Err(Omission::Gap(codes::INIT_CONDITION, reason));
     };
+    context.check_default_params(step);
     let may_fail = context.is_enabled(step, "continue-on-error");
     // A single `export` command computes all values before it changes a variable.
     let assignments: Vec<String> = (definitions.iter())

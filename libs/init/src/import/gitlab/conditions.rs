@@ -29,7 +29,20 @@ const ASSUMED_VARIABLES: [(&str, &str); 7] = [
     ("CI_MERGE_REQUEST_TITLE", "Change"),
 ];
 
+/// The variables that contain the name of the branch.
+const BRANCH_VARIABLES: [&str; 4] = [
+    "CI_COMMIT_BRANCH",
+    "CI_COMMIT_REF_NAME",
+    "CI_COMMIT_REF_SLUG",
+    "CI_MERGE_REQUEST_SOURCE_BRANCH_NAME",
+];
+/// The entries of `only` and `except` that select other events than pushes and merge requests.
+const OTHER_EVENTS: &str = "api chat external external_pull_requests pipelines schedules tags \
+    triggers web";
+
 pub struct Evaluator<'a> {
+    /// True if comparisons with the name of the branch have no known result.
+    pub is_any_branch: bool,
     project: &'a Project<'a>,
     own: BTreeMap<&'a str, &'a str>,
     predefined: Predefined,
@@ -57,6 +70,7 @@ impl<'a> Evaluator<'a> {
         is_merge_request: bool,
     ) -> Evaluator<'a> {
         Evaluator {
+            is_any_branch: false,
             project,
             own,
             predefined: predefined_variables(is_merge_request),
@@ -92,6 +106,10 @@ impl<'a> Evaluator<'a> {
             "branches" | "pushes" => Some(!self.is_merge_request),
             "merge_requests" => Some(self.is_merge_request),
             _ if name.starts_with("branches@") => None,
+            _ if OTHER_EVENTS.split(' ').any(|event| name.split('@').next() == Some(event)) => {
+                Some(false)
+            }
+            _ if self.is_any_branch => None,
             _ if name.starts_with('/') => matches_pattern(BRANCH, name, &self.project.budget),
             _ => Some(false),
         };
@@ -123,7 +141,14 @@ impl<'a> Evaluator<'a> {
         }
         for operator in ["==", "!=", "=~", "!~"] {
             if let [left, right] = split(condition, operator)[..] {
+                let has_branch =
+                    BRANCH_VARIABLES.iter().any(|name| left.contains(name) || right.contains(name));
                 let (left, right) = (self.operand(left)?, self.operand(right)?);
+                let has_values =
+                    [left, right].iter().all(|value| value.is_some_and(|text| !text.is_empty()));
+                if self.is_any_branch && has_branch && has_values {
+                    return None;
+                }
                 let is_match = if operator.ends_with('~') {
                     matches_pattern(left.unwrap_or_default(), right?, budget)?
                 } else {

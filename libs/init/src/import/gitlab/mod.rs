@@ -15,7 +15,8 @@ use tenon_tekton::budget::{Budget, Exceeded};
 use super::MAX_COMBINATIONS;
 use super::exchange::directory_name;
 use super::jobs::{
-    Disabled, Job, ONLY_FOR_MAIN_BRANCH, Variant, seems_to_check, sort_by_dependencies, to_param,
+    Disabled, Job, ONLY_FOR_MAIN_BRANCH, ONLY_FOR_SOME_BRANCHES, Variant, seems_to_check,
+    sort_by_dependencies, to_param,
 };
 use super::limits::{charge_job, limit_note};
 use super::script::JobScript;
@@ -124,8 +125,13 @@ fn plan_job<'a>(
     }
     let inactive = instances.first().and_then(|instance| instance.decision.inactive);
     let disable = |reason: &str| {
-        if reason == rules::EXCLUDED && rules::name_main_branch(node) && seems_to_check(id, node) {
+        let is_excluded_check = reason == rules::EXCLUDED && seems_to_check(id, node);
+        if is_excluded_check && rules::name_main_branch(node) {
             Disabled::Uncertain(ONLY_FOR_MAIN_BRANCH.to_owned())
+        } else if is_excluded_check
+            && rules::may_start_for_some_branch((node, file.root), scenarios, file.project)
+        {
+            Disabled::Uncertain(ONLY_FOR_SOME_BRANCHES.to_owned())
         } else {
             Disabled::Skipped(reason.to_owned())
         }

@@ -22,6 +22,8 @@ const SETTINGS: [&str; 2] = ["variables", "allow_failure"];
 #[derive(Clone, Copy, Default)]
 pub struct Scenario<'a> {
     pub is_merge_request: bool,
+    /// True if the name of the branch is unknown, so that it may match any name or pattern.
+    is_any_branch: bool,
     /// The entry of `workflow:rules` that creates the pipeline.
     workflow_rule: Option<&'a Node>,
 }
@@ -48,7 +50,7 @@ pub fn scenarios<'a>(
     gaps: &mut Vec<Note>,
 ) -> Vec<Scenario<'a>> {
     let all =
-        [false, true].map(|is_merge_request| Scenario { is_merge_request, workflow_rule: None });
+        [false, true].map(|is_merge_request| Scenario { is_merge_request, ..Scenario::default() });
     let Some(workflow) = root.get("workflow").filter(|workflow| workflow.has("rules")) else {
         return all.to_vec();
     };
@@ -101,7 +103,8 @@ pub fn decide<'a>(
         let mut decision = Decision { scenario: *scenario, ..Decision::default() };
         let mut variables = variables(job, root, &decision, project);
         combination.iter().for_each(|(name, value)| variables.set(name, value));
-        let evaluator = Evaluator::new(project, variables.to_map(), scenario.is_merge_request);
+        let mut evaluator = Evaluator::new(project, variables.to_map(), scenario.is_merge_request);
+        evaluator.is_any_branch = scenario.is_any_branch;
         let is_included = if job.get("rules").is_some() {
             (decision.rule, decision.unknown) = find_rule(job, &evaluator);
             decision.rule.is_some()
@@ -126,6 +129,17 @@ pub fn decide<'a>(
         first.is_ambiguous = true;
     }
     first
+}
+
+/// Returns whether a job may start for a branch with a suitable name.
+pub fn may_start_for_some_branch(
+    (job, root): (&Node, &Node),
+    scenarios: &[Scenario<'_>],
+    project: &Project<'_>,
+) -> bool {
+    let scenarios: Vec<Scenario<'_>> =
+        scenarios.iter().map(|scenario| Scenario { is_any_branch: true, ..*scenario }).collect();
+    decide((job, root), &Combination::new(), &scenarios, project).inactive.is_none()
 }
 
 /// Returns whether the `rules` or the `only` filter of a job mention the main branch.
