@@ -45,7 +45,7 @@ pub struct Task {
     /// True if the run continues after a failure of the task.
     pub may_fail: bool,
     pub retries: u32,
-    pub timeout_minutes: Option<u32>,
+    pub timeout_seconds: Option<u32>,
     pub is_source_read_only: bool,
     /// True if the steps request privileged containers.
     pub is_privileged: bool,

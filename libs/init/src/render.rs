@@ -102,8 +102,12 @@ impl Writer {
         } else if task.retries > 0 {
             self.line(4, &format!("retries: {}", task.retries));
         }
-        if let Some(minutes) = task.timeout_minutes {
-            self.line(4, &format!("timeout: {minutes}m"));
+        match task.timeout_seconds {
+            Some(seconds) if seconds % 60 == 0 => {
+                self.line(4, &format!("timeout: {}m", seconds / 60))
+            }
+            Some(seconds) => self.line(4, &format!("timeout: {seconds}s")),
+            None => {}
         }
         self.matrix(&task.matrix);
         self.line(4, "workspaces:\n- name: source");

@@ -127,6 +127,7 @@ fn unknown_parts_of_a_gitlab_file_fail_the_pipeline() {
         ("include: [{remote: 'https://example.invalid/ci.yml'}]", "include is ignored"),
         ("a: {trigger: {include: child.yml}}", "another pipeline"),
         ("a: {script: [make], extends: .missing}", "template .missing"),
+        ("a: {script: [make], tags: [linux-arm64]}", "runner `linux-arm64`"),
         ("a: {script: [make], hooks: {}}", "key `hooks`"),
         ("a: {script: [make], stage: missing}", "not listed in `stages`"),
         ("a: {script: [make], artifacts: {untracked: true}}", "key `untracked`"),

@@ -147,3 +147,8 @@ unit:
     assert_eq!(annotations["tenon.dev/test-reports"], "report.xml");
     created.assert_note(".gitlab-ci.yml:5", "unknown variable");
 }
+
+#[test]
+fn a_timeout_is_not_rounded() {
+    assert_eq!(import("a: {script: [make], timeout: 1m 5s}").task("a")["timeout"], "65s");
+}

@@ -296,13 +296,18 @@ impl TreeBuilder {
         match self.open.last_mut() {
             Some(parent) => parent.children.push(node),
             None if node.value == Value::Null => {}
-            None if self.root.as_ref().is_some_and(|root| !root.has("spec")) => {
+            None if self.root.as_ref().is_some_and(|root| !is_header(root)) => {
                 return Err("the file contains several YAML documents");
             }
             None => self.root = Some(node),
         }
         Ok(())
     }
+}
+
+/// Returns whether a document is the header of a GitLab CI file.
+fn is_header(document: &Node) -> bool {
+    matches!(document.entries(), [(key, _)] if key == "spec")
 }
 
 /// Builds a mapping from alternating keys and values. If a key occurs twice, the last value wins.

@@ -407,8 +407,7 @@ fn translate_combination(context: &mut JobContext<'_>, is_deployment: bool) -> R
         }
     }
     context.script.task.may_fail = context.is_enabled(job, "continue-on-error");
-    let seconds = shells::timeout_seconds(context, job);
-    context.script.task.timeout_minutes = seconds.map(|seconds| seconds.div_ceil(60));
+    context.script.task.timeout_seconds = shells::timeout_seconds(context, job);
     steps::translate(context, is_deployment)
 }
 

@@ -14,7 +14,10 @@ const CHANGING_VARIABLES: [&str; 5] =
 /// Returns the commands in fields such as `script`.
 pub fn commands(job: &Node, keys: &[&str]) -> String {
     let lines = keys.iter().flat_map(|key| job.texts_of(key));
-    lines.map(str::trim_end).collect::<Vec<_>>().join("\n")
+    // GitLab prints each command before it runs, which resets `$?`.
+    let reset = |line: &str| line.contains("$?").then_some("true");
+    let lines = lines.flat_map(|line| reset(line).into_iter().chain([line.trim_end()]));
+    lines.collect::<Vec<_>>().join("\n")
 }
 
 /// Returns the paths of the files that a job passes on to later jobs.

@@ -1,5 +1,6 @@
 //! Resolves `include`, `extends`, `!reference` and `default` in a GitLab CI file.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use tenon_tekton::budget::Budget;
@@ -12,8 +13,11 @@ use crate::project::{Project, is_inside};
 use crate::{Note, codes};
 
 /// The keys at the top of the file that are not jobs.
-const GLOBAL_KEYS: [&str; 6] = ["default", "include", "stages", "variables", "workflow", "spec"];
-/// The keys that jobs inherit from `default`. Older GitLab CI files define them at the top level.
+const GLOBAL_KEYS: [&str; 5] = ["default", "include", "stages", "variables", "workflow"];
+/// The defaults that older GitLab CI files define at the top level.
+const GLOBAL_DEFAULT_KEYS: [&str; 5] =
+    ["image", "services", "cache", "before_script", "after_script"];
+/// The keys that jobs inherit from `default`.
 const DEFAULT_KEYS: [&str; 11] = [
     "hooks",
     "id_tokens",
@@ -50,9 +54,8 @@ pub struct Config {
 
 impl Config {
     pub fn load(project: &Project<'_>, root: Node, gaps: &mut Vec<Note>) -> Result<Config, Note> {
-        let mut included = vec![root.location.file.to_string()];
         let mut config = Config {
-            root: add_includes(project, root, &mut included, gaps)?,
+            root: add_includes(project, root, &[], &mut 0, gaps)?,
             copied_size: 0,
             budget: Rc::clone(&project.budget),
         };
@@ -73,7 +76,7 @@ impl Config {
         let is_job = |name: &&String| {
             !name.starts_with('.')
                 && !GLOBAL_KEYS.contains(&name.as_str())
-                && !DEFAULT_KEYS.contains(&name.as_str())
+                && !GLOBAL_DEFAULT_KEYS.contains(&name.as_str())
         };
         let names: Vec<String> =
             self.root.entries().iter().map(|(name, _)| name).filter(is_job).cloned().collect();
@@ -82,6 +85,7 @@ impl Config {
         for name in names {
             let mut gaps = Vec::new();
             let Some(mut job) = self.inherit(&name, 0, &mut gaps)? else { continue };
+            self.replace_references(&mut job, 0, &mut gaps)?;
             self.add_defaults(&mut job);
             self.count_copy(&job)?;
             self.replace_references(&mut job, 0, &mut gaps)?;
@@ -132,10 +136,14 @@ impl Config {
         Ok(Some(merged))
     }
 
+    /// Adds the values that a job inherits from `default`. A key with the value null counts as missing.
     fn add_defaults(&self, job: &mut Node) {
+        if let Value::Map(entries) = &mut job.value {
+            entries.retain(|(_, node)| node.value != Value::Null);
+        }
         for key in DEFAULT_KEYS {
-            let default =
-                self.root.get("default").and_then(|it| it.get(key)).or(self.root.get(key));
+            let global = self.root.get(key).filter(|_| GLOBAL_DEFAULT_KEYS.contains(&key));
+            let default = self.root.get("default").and_then(|all| all.get(key)).or(global);
             let default = default.filter(|_| !job.has(key) && inherits(job, "default", key));
             if let (Some(default), Value::Map(entries)) = (default, &mut job.value) {
                 entries.push((key.to_owned(), default.clone()));
@@ -210,13 +218,16 @@ fn merge(base: &mut Node, update: Node, budget: &Budget) -> Result<(), Note> {
 }
 
 /// Resolves the local `include` entries of a GitLab CI file and merges the file on top of them.
-/// Each file is included only once.
+/// `parents` are the files that include this one, and `count` counts all includes.
 fn add_includes(
     project: &Project<'_>,
     root: Node,
-    included: &mut Vec<String>,
+    parents: &[&str],
+    count: &mut usize,
     gaps: &mut Vec<Note>,
 ) -> Result<Node, Note> {
+    let chain = [parents, &[&*root.location.file]].concat();
+    let mut included = BTreeSet::new();
     let mut merged = Node::default();
     for entry in root.items_of("include") {
         let path = entry.text().or(entry.text_of("local")).filter(|it| !it.contains("://"));
@@ -229,19 +240,19 @@ fn add_includes(
             gaps.push(entry.location.note(codes::INIT_INCLUDE, message));
             continue;
         };
-        if included.iter().any(|other| other == path) {
+        if chain.contains(&path) || !included.insert(path) {
             continue;
         }
-        if included.len() > MAX_INCLUDES {
+        *count += 1;
+        if *count > MAX_INCLUDES {
             return Err(entry.location.note(
                 codes::INIT_INVALID_FILE,
                 format!("more than {MAX_INCLUDES} files are included"),
             ));
         }
-        included.push(path.to_owned());
         merge(
             &mut merged,
-            add_includes(project, yaml::read(project, path)?, included, gaps)?,
+            add_includes(project, yaml::read(project, path)?, &chain, count, gaps)?,
             &project.budget,
         )?;
     }

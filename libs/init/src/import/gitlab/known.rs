@@ -23,6 +23,9 @@ const NESTED_KEYS: [(&str, &str); 10] = [
     ("rules", "if changes exists when allow_failure variables start_in interruptible"),
     ("services", "name alias entrypoint command variables pull_policy"),
 ];
+/// Parts of runner tags that select other hardware or systems than an ordinary Linux machine.
+const SPECIAL_MACHINES: [&str; 8] =
+    ["aarch64", "arm64", "armv", "bsd", "gpu", "ppc64", "riscv", "s390"];
 /// Variables that change how the runner works, with the values that are translated.
 const RUNNER_SETTINGS: [(&str, &[&str]); 6] = [
     ("AFTER_SCRIPT_IGNORE_ERRORS", &["true"]),
@@ -43,6 +46,13 @@ pub fn find_gaps(job: &Node, root: &Node) -> Vec<Note> {
         && image.texts_of("entrypoint").iter().any(|word| !is_neutral_entrypoint(word))
     {
         gaps.push(image.location.note(codes::INIT_FIELD, "`entrypoint` is not translated"));
+    }
+    for node in job.items_of("tags") {
+        let tag = node.text().unwrap_or_default().to_ascii_lowercase();
+        if SPECIAL_MACHINES.iter().any(|word| tag.contains(word)) {
+            let message = format!("the task does not select a machine like the runner `{tag}`");
+            gaps.push(node.location.note(codes::INIT_FIELD, message));
+        }
     }
     for (name, translated) in RUNNER_SETTINGS {
         let node = [job, root].into_iter().find_map(|owner| owner.get("variables")?.get(name));

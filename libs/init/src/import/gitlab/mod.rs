@@ -335,8 +335,8 @@ fn set_limits(job: &Node, script: &mut JobScript) {
         retry.text().or(retry.text_of("max").filter(|_| retry.entries().len() == 1))
     });
     script.task.retries = retries.and_then(|count| count.parse().ok()).unwrap_or(0).min(2);
-    script.task.timeout_minutes = job.text_of("timeout").and_then(parse_minutes);
-    if let Some(node) = job.get("timeout").filter(|_| script.task.timeout_minutes.is_none()) {
+    script.task.timeout_seconds = job.text_of("timeout").and_then(parse_seconds);
+    if let Some(node) = job.get("timeout").filter(|_| script.task.timeout_seconds.is_none()) {
         let message = "`timeout` is ignored, because its format is unknown";
         script.task.gaps.push(node.location.note(codes::INIT_FIELD, message));
     }
@@ -459,8 +459,8 @@ fn add_secrets(script: &mut JobScript) {
     }
 }
 
-/// Converts a duration such as `1h 30m` or `3 hours` to minutes, rounded up.
-fn parse_minutes(text: &str) -> Option<u32> {
+/// Converts a duration such as `1h 30m` or `3 hours` to seconds.
+fn parse_seconds(text: &str) -> Option<u32> {
     let mut seconds = 0u32;
     let mut rest = text.trim();
     while !rest.is_empty() {
@@ -476,5 +476,5 @@ fn parse_minutes(text: &str) -> Option<u32> {
         seconds = seconds.checked_add(number.parse::<u32>().ok()?.checked_mul(factor)?)?;
         rest = after.trim_start_matches(|c: char| !c.is_ascii_digit());
     }
-    Some(seconds.div_ceil(60)).filter(|minutes| *minutes > 0)
+    (seconds > 0).then_some(seconds)
 }
