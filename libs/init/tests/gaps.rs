@@ -104,6 +104,33 @@ fn a_script_that_prints_outputs_fails_the_task() {
 }
 
 #[test]
+fn unknown_variables_are_found_in_the_files_that_a_job_runs() {
+    let files = [
+        ("ci/check", "test -z \"$GITHUB_REPOSITORY\""),
+        ("sub/Makefile", "test:\n\t@python3 -u check.py\n\ttest -z '$(GITHUB_ACTOR)'"),
+        ("check.py", "GITHUB_REPOSITORY = os.environ.get('GITHUB_REPOSITORY')"),
+        ("package.json", r#"{"scripts": {"test": "lint --since $GITHUB_BASE_REF"}}"#),
+        ("Makefile", "RUNNER_FLAGS ?= -v\ntest:\n\trun ${RUNNER_FLAGS} $(GITHUB_ORG)"),
+        ("README.md", "Set $GITHUB_ACTOR."),
+    ];
+    let import = |command: &str| {
+        let workflow = format!("on: pull_request\njobs: {{a: {{steps: [{{run: {command}}}]}}}}");
+        create(&[&files[..], &[(WORKFLOW, workflow.as_str())]].concat())
+    };
+    for (command, location, name) in [
+        ("sh ci/check", "ci/check:1:", "$GITHUB_REPOSITORY"),
+        ("$GITHUB_WORKSPACE/ci/check", "ci/check:1:", "$GITHUB_REPOSITORY"),
+        ("cd sub; make", "sub/Makefile:3:", "$GITHUB_ACTOR"),
+        ("make -C sub", "check.py:1:", "$GITHUB_REPOSITORY"),
+        ("npm test", "package.json:1:", "$GITHUB_BASE_REF"),
+        ("printenv GITHUB_ACTOR", WORKFLOW, "$GITHUB_ACTOR"),
+    ] {
+        assert_fails(&import(command), location, name);
+    }
+    assert_eq!(import("make test; cat README.md").plan.gaps, []);
+}
+
+#[test]
 fn parts_that_cannot_affect_the_result_are_accepted() {
     for job in [
         "a: {permissions: {contents: read}, concurrency: a, steps: [{run: make}]}",

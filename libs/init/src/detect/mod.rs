@@ -10,7 +10,7 @@ mod node;
 mod php;
 mod python;
 mod ruby;
-mod task_runner;
+pub mod task_runner;
 
 use std::collections::BTreeSet;
 

@@ -9,7 +9,7 @@ use crate::toolchain::{GENERAL_IMAGE, Language, install_missing_programs};
 use crate::{Note, codes, shell};
 
 pub const MAKEFILES: [&str; 3] = ["GNUmakefile", "Makefile", "makefile"];
-const JUSTFILES: [&str; 3] = ["justfile", "Justfile", ".justfile"];
+pub const JUSTFILES: [&str; 3] = ["justfile", "Justfile", ".justfile"];
 /// Programs that are unavailable to steps: the images lack them, and Debian packages cannot provide
 /// them.
 const UNAVAILABLE_PROGRAMS: [&str; 7] =

@@ -18,6 +18,7 @@ mod runner_tools;
 mod scalars;
 mod script;
 mod services;
+mod unknown_variables;
 pub(crate) mod yaml;
 
 use crate::deployment::may_be_check;

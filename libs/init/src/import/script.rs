@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::jobs::to_param;
 use super::predefined::Predefined;
 use super::yaml::Node;
-use super::{exchange, runner_tools};
+use super::{exchange, runner_tools, unknown_variables};
 use crate::pipeline::{EnvValue, Params, RUN_ID, SOURCE, Sidecar, Step, Task, param_reference};
 use crate::project::Project;
 use crate::render::{has_placeholder, has_tekton_variable};
@@ -106,7 +106,7 @@ impl JobScript {
         let image = self.select_image(&languages, &resolved);
         let mut head = shebang(&image);
         head.extend(self.predefined.export_commands(&self.task));
-        let gaps = self.predefined.find_gaps(&resolved, &self.task, job, project);
+        let gaps = unknown_variables::find_gaps(&self, &resolved, job, project);
         self.task.gaps.extend(gaps);
         let words: BTreeSet<&str> = resolved.split(|c| !shell::is_name_character(c)).collect();
         let calls_any = |names: &[&str]| names.iter().any(|name| words.contains(name));
